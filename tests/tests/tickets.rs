@@ -273,7 +273,7 @@ async fn topic_requires_tickets() {
     assert_eq!(next(&mut prices).await, 1);
     // The consumer's ticket expires and is replaced.
     within(producer.when().offline()).await;
-    refused("no valid ticket of class `jwt`: it ended at").await;
+    refused("no valid ticket of class `jwt`: it expired at").await;
     give(&consuming, HOUR);
     within(producer.when().online()).await;
     within(producer.send(Price { cents: 2 })).await.unwrap();

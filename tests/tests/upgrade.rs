@@ -265,7 +265,7 @@ fn changed_command_types_are_refused_with_reason() {
     cluster.add("bank_changed");
     for at in 0..2 {
         cluster.member(at).ask_until("explain", |line| {
-            line.contains("`deposit` takes or returns other types there (9)")
+            line.contains("`deposit` takes or returns other types on the peer (9)")
         });
     }
 }

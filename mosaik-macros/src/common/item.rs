@@ -16,14 +16,14 @@ pub(crate) struct Declared {
     pub(crate) derives: Derives,
 }
 
-/// Parses the item. If it is not a struct or an enum, fails with the message `complaint`.
-pub(crate) fn parse(tokens: TokenStream, complaint: &str) -> syn::Result<Declared> {
+/// Parses the item. If it is not a struct or an enum, fails with the message `message`.
+pub(crate) fn parse(tokens: TokenStream, message: &str) -> syn::Result<Declared> {
     let item: Item = syn::parse2(tokens)?;
     let (ident, generics) = match &item {
         Item::Struct(item) => (item.ident.clone(), item.generics.clone()),
         Item::Enum(item) => (item.ident.clone(), item.generics.clone()),
         other => {
-            return Err(syn::Error::new_spanned(subject(other), complaint));
+            return Err(syn::Error::new_spanned(subject(other), message));
         }
     };
     let mut declared = Declared {
@@ -84,9 +84,9 @@ impl Declared {
     }
 
     /// Returns an error for each lifetime parameter, because declared types cannot borrow.
-    pub(crate) fn lifetimes(&self, complaint: &str) -> Vec<syn::Error> {
+    pub(crate) fn lifetimes(&self, message: &str) -> Vec<syn::Error> {
         let lifetimes = self.generics.lifetimes();
-        let errors = lifetimes.map(|each| syn::Error::new_spanned(&each.lifetime, complaint));
+        let errors = lifetimes.map(|each| syn::Error::new_spanned(&each.lifetime, message));
         errors.collect()
     }
 

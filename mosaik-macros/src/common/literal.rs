@@ -8,7 +8,7 @@ const MAX_NAME: usize = 256;
 /// Validates a name that is sent over the wire.
 pub(crate) fn name(literal: LitStr) -> syn::Result<LitStr> {
     let name = literal.value();
-    let complaint = if name.is_empty() {
+    let message = if name.is_empty() {
         "this must not be empty"
     } else if name.len() > MAX_NAME {
         "this must not be longer than 256 bytes"
@@ -19,7 +19,7 @@ pub(crate) fn name(literal: LitStr) -> syn::Result<LitStr> {
     } else {
         return Ok(literal);
     };
-    Err(syn::Error::new(literal.span(), complaint))
+    Err(syn::Error::new(literal.span(), message))
 }
 
 /// Parses a number between `least` and `u32::MAX`.

@@ -235,7 +235,7 @@ fn voters(meta: &ParseNestedMeta<'_>) -> syn::Result<u64> {
         return Err(syn::Error::new(
             literal.span(),
             format!(
-                "this must be odd and at most {MAX_VOTERS}: one voter more than an odd number bears no more failures"
+                "this must be odd and at most {MAX_VOTERS}: an even number tolerates no more failures than one voter fewer"
             ),
         ));
     }
@@ -288,7 +288,7 @@ fn recover(meta: &ParseNestedMeta<'_>) -> syn::Result<u64> {
 fn elections(meta: &ParseNestedMeta<'_>) -> syn::Result<Setting> {
     let input = value(meta)?;
     if !input.peek(syn::token::Paren) {
-        return Err(input.error("expected the least and the most, as in `(\"150ms\", \"250ms\")`"));
+        return Err(input.error("expected a minimum and a maximum, as in `(\"150ms\", \"250ms\")`"));
     }
     let inner;
     syn::parenthesized!(inner in input);
@@ -300,7 +300,7 @@ fn elections(meta: &ParseNestedMeta<'_>) -> syn::Result<Setting> {
     if shortest >= longest {
         return Err(syn::Error::new(
             max.span(),
-            "this must be longer than the first",
+            "this must be longer than the minimum",
         ));
     }
     Ok(Setting::MaybeDurations(shortest, longest))

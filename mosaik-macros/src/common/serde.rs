@@ -31,13 +31,16 @@ const FORBIDDEN: [(&str, &str); 7] = [
     ),
     (
         "flatten",
-        "fields have no names to be merged by: nest the struct",
+        "the encoding has no field names to merge by: nest the struct",
     ),
     (
         "skip_serializing",
-        "whoever receives it would still expect it: use `skip`",
+        "the receiver would still expect the field: use `skip`",
     ),
-    ("skip_deserializing", "it would still be sent: use `skip`"),
+    (
+        "skip_deserializing",
+        "the field would still be sent: use `skip`",
+    ),
 ];
 
 /// Returns an error at the first forbidden key in a serde attribute.

@@ -59,8 +59,8 @@ impl Kind {
     /// The reason why this kind of method cannot be `async`.
     pub(super) fn why_not_async(self) -> &'static str {
         match self {
-            Self::Command => "is applied by every member, at once and alike",
-            Self::Query => "is answered from the state as it is",
+            Self::Command => "runs on every member, and must give the same result without waiting",
+            Self::Query => "reads the current state without waiting",
         }
     }
 }
@@ -103,7 +103,7 @@ pub(super) fn take(function: &mut ImplItemFn) -> Option<(Method, Vec<syn::Error>
             errors.push(syn::Error::new_spanned(&attribute.meta, text));
         }
         if kind.is_some() {
-            let text = "a method is one command, or one query";
+            let text = "a method takes only one `#[command]` or `#[query]`";
             errors.push(syn::Error::new_spanned(attribute, text));
         }
         kind.get_or_insert(found);
@@ -205,7 +205,7 @@ pub(super) fn clashes(methods: &mut [Method]) -> Vec<syn::Error> {
             continue;
         };
         let text = format!(
-            "`{taken}` is what sends many `{of}` at once: give this {} another name",
+            "`{taken}` is generated to send many `{of}` at once: give this {} another name",
             other.kind
         );
         errors.push(syn::Error::new(other.ident.span(), text));

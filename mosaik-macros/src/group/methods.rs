@@ -90,7 +90,7 @@ fn state(block: &ItemImpl) -> syn::Result<Path> {
         }) => Ok(path.clone()),
         other => Err(syn::Error::new_spanned(
             other,
-            "the state of a group is a struct or an enum, by its name",
+            "expected the name of a struct or an enum as the group's state",
         )),
     }
 }

@@ -67,7 +67,7 @@ pub(super) fn parse(kind: Kind, signature: &mut Signature) -> Parsed {
     if let Some(argument) = arguments.get(MAX_ARGUMENTS) {
         errors.push(syn::Error::new(
             argument.ident.span(),
-            format!("a {kind} has at most {MAX_ARGUMENTS} arguments: gather some in a struct"),
+            format!("a {kind} has at most {MAX_ARGUMENTS} arguments: move some into a struct"),
         ));
     }
     let mut is_opaque = false;
@@ -76,10 +76,10 @@ pub(super) fn parse(kind: Kind, signature: &mut Signature) -> Parsed {
         parts.visit_type(ty);
         is_opaque = !parts.opaque.is_empty();
         if kind == Kind::Command {
-            errors.extend(unordered(ty, "sort what it returns"));
+            errors.extend(unordered(ty, "sort the result"));
         }
         errors.extend(parts.errors(&format!(
-            "what a {kind} returns travels to whoever asked, so it cannot borrow"
+            "the result of a {kind} is sent to the caller, so it cannot borrow"
         )));
     }
     Parsed {
@@ -113,7 +113,7 @@ fn unordered(ty: &Type, remedy: &str) -> Vec<syn::Error> {
     let found = valid::unordered(ty).into_iter();
     let errors = found.map(|(found, instead)| {
         let text = format!(
-            "a `{found}` has another order on each replica, which would differ then: use a `{instead}`, or {remedy}"
+            "a `{found}` has a different order on each replica, so the replicas would diverge: use a `{instead}`, or {remedy}"
         );
         syn::Error::new(found.span(), text)
     });
@@ -125,7 +125,7 @@ fn modifiers(kind: Kind, signature: &Signature, errors: &mut Vec<syn::Error>) {
     if let Some(token) = &signature.asyncness {
         errors.push(syn::Error::new(
             token.span(),
-            format!("a {kind} cannot wait: it {}", kind.why_not_async()),
+            format!("a {kind} cannot be `async`: it {}", kind.why_not_async()),
         ));
     }
     if let Safety::Unsafe(token) = &signature.safety {
@@ -140,15 +140,15 @@ fn modifiers(kind: Kind, signature: &Signature, errors: &mut Vec<syn::Error>) {
     if !generics.params.is_empty() {
         let text = match generics.type_params().next() {
             Some(_) => format!(
-                "a {kind} cannot be generic: the types of its arguments are what members agree on"
+                "a {kind} cannot be generic: all members must agree on the types of its arguments"
             ),
             None => {
-                format!("a {kind} has no parameters of its own: a plain `&T` needs no lifetime")
+                format!("a {kind} cannot have generic parameters: a plain `&T` needs no lifetime")
             }
         };
         errors.push(syn::Error::new_spanned(&generics.params, text));
     } else if let Some(conditions) = &generics.where_clause {
-        let text = format!("a {kind} cannot have conditions: put them on the `impl` block");
+        let text = format!("a {kind} cannot have a `where` clause: put it on the `impl` block");
         errors.push(syn::Error::new_spanned(conditions, text));
     }
 }
@@ -167,10 +167,10 @@ fn receiver(kind: Kind, signature: &Signature) -> Option<syn::Error> {
         (Kind::Command, ReceiverKind::Reference(_, None, Some(_)))
         | (Kind::Query, ReceiverKind::Reference(_, None, None)) => return None,
         (Kind::Command, ReceiverKind::Reference(..)) => {
-            "a command changes the state: it takes `&mut self`; what only reads is a `#[query]`"
+            "a command changes the state: it takes `&mut self`; use `#[query]` for a method that only reads"
         }
         (Kind::Query, ReceiverKind::Reference(..)) => {
-            "a query only reads: it takes `&self`; what changes the state is a `#[command]`"
+            "a query only reads: it takes `&self`; use `#[command]` for a method that changes the state"
         }
         (Kind::Command, _) => "a command takes `&mut self`",
         (Kind::Query, _) => "a query takes `&self`",
@@ -196,11 +196,11 @@ fn context(kind: Kind, ty: &Type, first: bool) -> Option<syn::Result<()>> {
     let wrong = |text: &str| Some(Err(syn::Error::new_spanned(ty, text)));
     match ty {
         _ if kind == Kind::Query => {
-            wrong("only a command has a `Ctx`: a query is no entry of the log")
+            wrong("only a command has a `Ctx`: a query is not written to the log")
         }
         Type::Reference(reference) if reference.mutability.is_none() && first => Some(Ok(())),
         Type::Reference(reference) if reference.mutability.is_none() => {
-            wrong("the `Ctx` comes first, right behind `&mut self`")
+            wrong("the `Ctx` must come directly after `&mut self`")
         }
         _ => wrong("a command takes the context as `&Ctx`"),
     }
@@ -218,7 +218,9 @@ fn argument(kind: Kind, pattern: &Pat, ty: &Type, at: usize) -> (Argument, Vec<s
             ..
         }) => ident.clone(),
         pattern => {
-            let text = format!("an argument of a {kind} has a plain name, which its callers see");
+            let text = format!(
+                "an argument of a {kind} must be a plain name, not a pattern, because callers see the name"
+            );
             errors.push(syn::Error::new_spanned(pattern, text));
             variable(&format!("argument_{at}"))
         }
@@ -244,7 +246,7 @@ fn argument(kind: Kind, pattern: &Pat, ty: &Type, at: usize) -> (Argument, Vec<s
             "a command is kept in the log, so it owns its arguments: `String` for `&str`, `Vec<T>` for `&[T]`"
         }
         Kind::Query => {
-            "an argument of a query may travel, so it is owned, or a plain `&T` of what can be owned"
+            "a query may be sent to another node, so an argument must be owned, or a plain `&T` with an owned form"
         }
     }));
     let argument = Argument {
@@ -270,7 +272,7 @@ impl UnsendableParts {
         let spans = references.chain(self.lifetimes.iter().map(Lifetime::span));
         let borrowed = spans.map(|span| syn::Error::new(span, borrows));
         let opaque = self.opaque.iter().map(|token| {
-            let text = "`impl Trait` is no type that members could agree on: name it";
+            let text = "members cannot agree on an `impl Trait`: name the concrete type";
             syn::Error::new(token.span(), text)
         });
         borrowed.chain(opaque).collect()

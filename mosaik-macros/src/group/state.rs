@@ -13,7 +13,7 @@ use crate::common::{
 };
 
 /// The error message for an unsupported kind of item.
-const UNSUPPORTED_ITEM: &str = "`#[group]` declares the state of a group: it stands on a struct or an enum, and on its `impl` block";
+const UNSUPPORTED_ITEM: &str = "`#[group]` declares the state of a group: put it on a struct or an enum, and on its `impl` block";
 
 pub(super) fn group(args: TokenStream, item: TokenStream) -> TokenStream {
     let mut declared = match item::parse(item.clone(), UNSUPPORTED_ITEM) {
@@ -337,7 +337,7 @@ impl<'a> Expansion<'a> {
         let awaiting = self.awaiting();
         quote! {
             #[doc = #doc]
-            #[must_use = "a batch is sent when it is awaited"]
+            #[must_use = "a batch does nothing unless awaited"]
             #[allow(dead_code)]
             #visibility struct #batch #defined (#inner) #conditions;
 

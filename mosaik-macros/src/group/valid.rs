@@ -8,8 +8,7 @@ use crate::common::{item::Declared, serde};
 const UNORDERED: [(&str, &str); 2] = [("HashMap", "BTreeMap"), ("HashSet", "BTreeSet")];
 
 pub(super) fn check(declared: &Declared) -> Vec<syn::Error> {
-    let mut errors = declared
-        .lifetimes("the state of a group outlives whoever made it, so it must own what it holds");
+    let mut errors = declared.lifetimes("the state of a group cannot borrow: it must own its data");
     errors.extend(serde::check(declared, "group"));
     let fields = declared.fields().into_iter();
     let fields = fields.filter(|field| !field.attrs.iter().any(is_exception));
@@ -18,7 +17,7 @@ pub(super) fn check(declared: &Declared) -> Vec<syn::Error> {
         syn::Error::new(
             found.span(),
             format!(
-                "a `{found}` has another order on each replica: use a `{instead}`, or mark the field with \
+                "a `{found}` has a different order on each replica: use a `{instead}`, or mark the field with \
                  `#[nondeterministic_ok]` if no command or query depends on its order"
             ),
         )

@@ -51,16 +51,15 @@ pub(super) fn of(declared: &Declared) -> Result<Shape, Vec<syn::Error>> {
         let Item::Enum(item) = &declared.item else {
             return Err(Vec::new());
         };
-        let complaint =
-            "`#[replicated]` stands on a struct: its fields are collections, all of them at once";
-        return Err(vec![syn::Error::new(item.enum_token.span(), complaint)]);
+        let message = "`#[replicated]` needs a struct, with one collection in each field";
+        return Err(vec![syn::Error::new(item.enum_token.span(), message)]);
     };
     match &item.fields {
         Fields::Named(fields) if !fields.named.is_empty() => named(fields),
         Fields::Unnamed(fields) if fields.unnamed.len() == 1 => newtype(declared, fields),
         Fields::Unnamed(fields) if fields.unnamed.len() > 1 => Err(vec![syn::Error::new_spanned(
             &fields.unnamed[1],
-            "give the collections names, by which members know them: only one of its own has none",
+            "use named fields, because members identify collections by name: a tuple struct can hold only one",
         )]),
         _ => Err(vec![syn::Error::new(
             declared.ident.span(),
@@ -80,8 +79,8 @@ fn named(fields: &FieldsNamed) -> Result<Shape, Vec<syn::Error>> {
         };
         let text = name.unraw().to_string();
         if text.starts_with("__") {
-            let complaint = "names that begin with `__` are taken by what is generated";
-            errors.push(syn::Error::new(name.span(), complaint));
+            let message = "names that begin with `__` are reserved for generated code";
+            errors.push(syn::Error::new(name.span(), message));
         }
         named.push(Field {
             name: name.clone(),
@@ -118,14 +117,16 @@ fn newtype(declared: &Declared, fields: &FieldsUnnamed) -> Result<Shape, Vec<syn
 /// Returns an error for each unsupported attribute of a field.
 fn attributes(attributes: &[Attribute]) -> Vec<syn::Error> {
     let wrong = attributes.iter().filter_map(|attribute| {
-        let complaint = match attribute.path().to_token_stream().to_string().as_str() {
+        let message = match attribute.path().to_token_stream().to_string().as_str() {
             "cfg" | "cfg_attr" => {
-                "a collection cannot depend on how a node is built: all of them hold the same"
+                "a collection cannot depend on `cfg`: all nodes must hold the same collections"
             }
-            "serde" => "a collection is written by mosaik: `serde` has no say here",
+            "serde" => {
+                "mosaik encodes collections itself, so `serde` attributes have no effect here"
+            }
             _ => return None,
         };
-        Some(syn::Error::new_spanned(attribute, complaint))
+        Some(syn::Error::new_spanned(attribute, message))
     });
     wrong.collect()
 }
@@ -170,10 +171,10 @@ fn check_collection_type(ty: &Type) -> Option<syn::Error> {
     let name = path.path.segments.last()?.ident.to_string();
     let known = |(names, _): &&(&[&str], &str)| names.contains(&name.as_str());
     let (_, instead) = INSTEAD.iter().find(known)?;
-    let complaint = format!(
-        "a `{name}` is no replicated collection: use a `{instead}` from `mosaik::collections`"
+    let message = format!(
+        "a `{name}` is not a replicated collection: use a `{instead}` from `mosaik::collections`"
     );
-    Some(syn::Error::new_spanned(ty, complaint))
+    Some(syn::Error::new_spanned(ty, message))
 }
 
 /// Returns the attributes that are copied to the fields of the handles.

@@ -18,9 +18,9 @@ use crate::common::{
 
 /// The error message for an unsupported kind of item.
 const UNSUPPORTED_ITEM: &str =
-    "`#[replicated]` stands on a struct whose fields are collections of `mosaik::collections`";
+    "`#[replicated]` needs a struct whose fields are collections of `mosaik::collections`";
 /// The error message for a lifetime parameter.
-const BORROWS: &str = "what is replicated outlives whoever wrote it, so it must own what it holds";
+const BORROWS: &str = "a replicated struct cannot borrow: it must own its data";
 
 pub(crate) fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
     let declared = match item::parse(item.clone(), UNSUPPORTED_ITEM) {

@@ -11,7 +11,7 @@ use crate::common::{error, item};
 
 /// The error message for an unsupported kind of item.
 const UNSUPPORTED_ITEM: &str =
-    "`#[stream]` declares the datums of a stream: it stands on a struct or an enum";
+    "`#[stream]` declares the datums of a stream: put it on a struct or an enum";
 
 /// Expands the attribute. Emits any errors first, then an expansion that causes no further errors.
 pub(crate) fn stream(args: TokenStream, item: TokenStream) -> TokenStream {

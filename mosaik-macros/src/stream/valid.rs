@@ -22,20 +22,20 @@ pub(crate) fn lag(policy: &Ident) -> syn::Result<Ident> {
 
 pub(crate) fn check(declared: &Declared) -> Vec<syn::Error> {
     let mut errors = declared.lifetimes(
-        "a datum outlives whoever sends it, so it must own what it holds: use `String` for \
-         `&str`, `Vec<T>` for `&[T]`",
+        "a datum cannot borrow, because it outlives the call that sends it: use `String` for `&str`, `Vec<T>` for \
+         `&[T]`",
     );
     let keys = declared.field_attributes().into_iter();
     for (at, key) in keys.filter(|attribute| is_key(attribute)).enumerate() {
-        let complaint = match &declared.item {
-            Item::Enum(_) => "`#[key]` needs a struct: put the key and this enum into one",
+        let message = match &declared.item {
+            Item::Enum(_) => "`#[key]` needs a struct: wrap the key and this enum in a struct",
             _ if at > 0 => {
                 "a datum has one `#[key]`: put the fields into one type that implements `Display`"
             }
             _ if key.meta.require_path_only().is_err() => "`#[key]` takes no arguments",
             _ => continue,
         };
-        errors.push(syn::Error::new_spanned(key, complaint));
+        errors.push(syn::Error::new_spanned(key, message));
     }
     errors.extend(serde::check(declared, "stream"));
     errors

@@ -22,10 +22,10 @@ use crate::{
 };
 
 const ABOUT: &str = "\
-Publishes, reads and looks around in a mosaik network.
+Publishes to, reads from and inspects a mosaik network.
 
 Processes of one user on one machine find each other by themselves. So do processes of a network that you
-name, on any machines that reach the internet: whoever knows the name can join, unless there is a secret.
+name, on any machines that reach the internet: anyone who knows the name can join, unless there is a secret.
 Elsewhere, give one peer to start from: `mosaik beacon` prints its ticket, `--bootstrap` takes it.";
 
 const EXAMPLES: &str = "\
@@ -37,7 +37,7 @@ Examples, each in a terminal of its own:
 Exit codes:
   0    success
   1    failed at run time
-  2    the arguments are not understood
+  2    invalid arguments
   130  interrupted by Ctrl-C or SIGTERM";
 
 const PUB_EXAMPLES: &str = "\
@@ -49,9 +49,9 @@ Examples:
                                              publish text that is not UTF-8
 
 Exit codes:
-  0    every line arrived at as many consumers as asked for
+  0    every line reached the requested number of consumers
   1    some line did not, or could not be read; standard error names the lines
-  2    the arguments are not understood
+  2    invalid arguments
   130  interrupted by Ctrl-C or SIGTERM";
 
 const SUB_EXAMPLES: &str = "\
@@ -64,15 +64,15 @@ Examples:
   mosaik sub --state ticks.json ticks        continue after a restart
 
 Exit codes:
-  0    the count was reached, or whoever read the output has closed it
+  0    the count was reached, or the reader closed standard output
   1    failed at run time
-  2    the arguments are not understood
+  2    invalid arguments
   130  interrupted by Ctrl-C or SIGTERM";
 
 const BEACON_EXAMPLES: &str = "\
 Examples:
   mosaik beacon                              print a ticket, and serve until stopped
-  mosaik beacon --new                        serve a network that nobody guesses, and print what others need
+  mosaik beacon --new                        serve a network with a random id, and print how to join it
   mosaik beacon --bind 0.0.0.0:4000 --bind [::]:4000 --data-dir /var/lib/mosaik
                                              the same ticket after every start
   mosaik beacon --network one --network two  serve two networks
@@ -81,19 +81,19 @@ Examples:
 Exit codes:
   0    stopped by Ctrl-C or SIGTERM
   1    failed at run time
-  2    the arguments are not understood";
+  2    invalid arguments";
 
 const PEERS_EXAMPLES: &str = "\
 Examples:
-  mosaik peers                               list who is there
+  mosaik peers                               list the live peers
   mosaik peers --json | jq -r .peer          only the ids
-  mosaik peers --watch                       tell of changes until stopped
+  mosaik peers --watch                       print changes until stopped
   mosaik peers --wait 10s --bootstrap mosaik1…
 
 Exit codes:
-  0    success, also when nobody is there
+  0    success, also when no peer is found
   1    failed at run time
-  2    the arguments are not understood
+  2    invalid arguments
   130  interrupted by Ctrl-C or SIGTERM";
 
 #[cfg(feature = "dht")]
@@ -106,36 +106,36 @@ Examples:
 Exit codes:
   0    success, also when nothing is published
   1    the DHT does not answer
-  2    the arguments are not understood
+  2    invalid arguments
   130  interrupted by Ctrl-C or SIGTERM";
 
 const GROUPS_EXAMPLES: &str = "\
 Examples:
   mosaik groups                              list the groups, and how each is doing
   mosaik groups --json | jq -r 'select(.online | not) | .group'
-                                             the names of those that are not online
+                                             the names of the groups that are not online
 
 Exit codes:
   0    success, also when there is no group
   1    failed at run time
-  2    the arguments are not understood
+  2    invalid arguments
   130  interrupted by Ctrl-C or SIGTERM";
 
 const GROUP_EXAMPLES: &str = "\
 Examples:
-  mosaik group show orders                   all that its members say
+  mosaik group show orders                   print the report of each member
   mosaik group wait orders --timeout 1m      wait until its members have caught up, and show how far they are
-  mosaik group recover orders --at 5c3f…     found it anew there, after its quorum was lost
+  mosaik group recover orders --at 5c3f…     restart it from that member's replica, after its quorum was lost
   mosaik group end orders --charter 6a28…    of two charters, end this one
-  mosaik group resume orders --charter 6a28… have it go on after it ended
+  mosaik group resume orders --charter 6a28… resume a charter that has ended
   mosaik group export orders orders.export   write its state to a file
-  mosaik group import orders orders.export   have a group that was founded anew take it over
+  mosaik group import orders orders.export   load that state into a newly founded group
   mosaik group upgrade orders                switch to the new types that all members run
 
 Exit codes:
   0    success
   1    failed at run time; standard error says why
-  2    the arguments are not understood
+  2    invalid arguments
   130  interrupted by Ctrl-C or SIGTERM";
 
 const SCHEMA_EXAMPLES: &str = "\
@@ -146,7 +146,7 @@ Examples:
 Exit codes:
   0    success
   1    failed at run time, or the programs do not fit
-  2    the arguments are not understood
+  2    invalid arguments
   130  interrupted by Ctrl-C or SIGTERM";
 
 const COMPLETIONS_EXAMPLES: &str = "\
@@ -158,7 +158,7 @@ Examples:
 Exit codes:
   0    success
   1    failed at run time
-  2    the arguments are not understood";
+  2    invalid arguments";
 
 /// The command line.
 #[derive(Debug, Parser)]
@@ -229,7 +229,7 @@ pub(super) enum Group {
     /// Compare the states of all members of a group, and fail if they differ
     #[command(after_help = GROUP_EXAMPLES)]
     Verify(Verify),
-    /// Copy the state of one member to all other members, after they have come to differ
+    /// Copy the state of one member to all other members, after their states have diverged
     #[command(after_help = GROUP_EXAMPLES)]
     Repair(Repair),
 }
@@ -242,7 +242,7 @@ pub(super) struct Publish {
     /// Consumers to wait for at the start, and that every line must arrive at
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = parse_count)]
     pub(super) consumers: usize,
-    /// How long to wait for the first consumers, such as `30s`; for ever unless given
+    /// How long to wait for the first consumers, such as `30s`; no limit by default
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(super) wait: Option<Duration>,
     /// How long to hold lines that no consumer takes, once publishing has begun, before giving up
@@ -285,7 +285,7 @@ pub(super) struct Subscribe {
     /// Print only the datums with this key; may be repeated
     #[arg(long = "key", value_name = "KEY")]
     pub(super) keys: Vec<String>,
-    /// Only look: producers do not count this consumer, and never wait for it
+    /// Read passively: producers do not count this consumer, and never wait for it
     #[arg(long)]
     pub(super) passive: bool,
     /// File that keeps the position, so that the next run continues where this one stops
@@ -343,13 +343,13 @@ pub(super) struct Dht {
     pub(super) network: NetworkName,
     #[command(flatten)]
     pub(super) nodes: DhtNodes,
-    /// Ask no public DHT
+    /// Do not use the public DHT
     #[arg(long, env = "MOSAIK_OFFLINE", action = ArgAction::SetTrue, value_parser = FalseyValueParser::new())]
     pub(super) offline: bool,
     /// Same as `--offline`
     #[arg(long, env = "MOSAIK_NO_DHT", action = ArgAction::SetTrue, value_parser = FalseyValueParser::new())]
     pub(super) no_dht: bool,
-    /// Log to standard error, `-vv` more; without it RUST_LOG decides, else warnings only
+    /// Log to standard error, `-vv` for more; without it RUST_LOG decides, else warnings only
     #[arg(short, long, action = ArgAction::Count)]
     pub(super) verbose: u8,
 }
@@ -409,7 +409,7 @@ pub(super) struct Show {
 pub(super) struct Wait {
     /// Name of the group
     pub(super) group: String,
-    /// How long the command may take, such as `1m`, before it is a failure; for ever unless given
+    /// How long the command may take before it fails, such as `1m`; no limit by default
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(super) timeout: Option<Duration>,
     /// Print a JSON object once all have caught up
@@ -551,7 +551,7 @@ pub(super) struct Upgrade {
     /// Hold the switch back, so that the older program can still return
     #[arg(long)]
     pub(super) hold: bool,
-    /// End a hold; the switch then comes by itself
+    /// End a hold; the group then switches automatically
     #[arg(long, conflicts_with = "hold")]
     pub(super) release: bool,
     #[command(flatten)]
@@ -590,7 +590,7 @@ pub(super) enum SchemaAction {
 
 #[derive(Debug, Args)]
 pub(super) struct Completions {
-    /// Shell that is to complete the command
+    /// Shell to print the script for
     pub(super) shell: Shell,
 }
 
@@ -628,14 +628,14 @@ pub(super) struct Node {
     /// Use nothing outside the local networks: no relay, no DNS, no DHT
     #[arg(long, env = "MOSAIK_OFFLINE", action = ArgAction::SetTrue, value_parser = FalseyValueParser::new())]
     pub(super) offline: bool,
-    /// Find no peers through the DHT, and be found by none
+    /// Do not search or announce in the DHT
     #[cfg(feature = "dht")]
     #[arg(long, env = "MOSAIK_NO_DHT", action = ArgAction::SetTrue, value_parser = FalseyValueParser::new())]
     pub(super) no_dht: bool,
     #[cfg(feature = "dht")]
     #[command(flatten)]
     pub(super) dht: DhtNodes,
-    /// Find no peers on the local network by multicast, and be found by none
+    /// Do not search or announce on the local network by multicast
     #[cfg(feature = "lan")]
     #[arg(long, env = "MOSAIK_NO_LAN", action = ArgAction::SetTrue, value_parser = FalseyValueParser::new())]
     pub(super) no_lan: bool,
@@ -648,7 +648,7 @@ pub(super) struct Node {
     /// Tag to carry; may be repeated
     #[arg(long = "tag", value_name = "TAG")]
     pub(super) tags: Vec<String>,
-    /// Secret that peers must prove to know before they may connect
+    /// Secret that peers must prove they know before they may connect
     #[arg(
         long,
         value_name = "SECRET",
@@ -656,7 +656,7 @@ pub(super) struct Node {
         hide_env_values = true
     )]
     pub(super) shared_secret: Option<String>,
-    /// Another secret that peers may prove, while the shared one is replaced; may be repeated
+    /// Another accepted secret, for use while the shared secret is rotated; may be repeated
     #[arg(
         long = "also-accept-secret",
         value_name = "SECRET",
@@ -682,7 +682,7 @@ pub(super) struct Node {
         value_parser = parse_access_ticket
     )]
     pub(super) access_tickets: Vec<AccessTicket>,
-    /// Log to standard error, `-vv` more; without it RUST_LOG decides, else warnings only
+    /// Log to standard error, `-vv` for more; without it RUST_LOG decides, else warnings only
     #[arg(short, long, action = ArgAction::Count)]
     pub(super) verbose: u8,
 }

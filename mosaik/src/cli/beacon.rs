@@ -65,7 +65,7 @@ async fn serve(args: &Beacon, networks: &mut Vec<Network>) -> anyhow::Result<()>
         note(JOIN);
         note(match args.node.shared_secret {
             Some(_) => "others need the shared secret too, in MOSAIK_SHARED_SECRET",
-            None => "whoever has the id can join: keep it like a password",
+            None => "anyone who has the id can join: keep it like a password",
         });
     }
     let mut out = Output::new();

@@ -16,14 +16,14 @@ use crate::{groups::GroupReport, network::Network};
 
 /// The warning to an operator who is about to end a charter.
 const WARNING: &str = "\
-a charter that has a quorum takes no more commands once it has ended; its state can be read and exported. Of a charter
-that has none, every member that answers erases its replica and joins the other charter: export the state before if it
-is wanted.";
+if the charter has a quorum, it accepts no more commands once it has ended; its state can be read and exported. If it
+has no quorum, every member that answers erases its replica and joins the other charter: export the state first if you
+need it.";
 
 pub(super) async fn end(args: End, interrupt: &Interrupt) -> anyhow::Result<Ended> {
     note(format_args!("warning: {WARNING}"));
     if !args.yes {
-        bail!("nothing was done; give `--yes` to go on");
+        bail!("nothing was done; give `--yes` to confirm");
     }
     let builder = node::builder(&args.network.name, &args.node, 0)?;
     node::with(builder, interrupt, |network| async move {
@@ -47,10 +47,10 @@ pub(super) async fn resume(args: Resume, interrupt: &Interrupt) -> anyhow::Resul
         let charter = matching(&network, &args.group, &args.charter).await?;
         let key = args.key.key.as_deref();
         let resumed = network.groups().resume_charter(&args.group, charter, key);
-        resumed.await.context("the charter does not go on")?;
+        resumed.await.context("the charter was not resumed")?;
         let charter = HEXLOWER.encode(&charter);
         note(format_args!(
-            "charter {charter} of `{}` goes on",
+            "charter {charter} of `{}` was resumed",
             args.group
         ));
         Ok(Ended::Done)

@@ -70,8 +70,8 @@ impl Encoding {
             Self::Utf8 => String::from_utf8(line).map_err(|error| {
                 let at = error.utf8_error().valid_up_to() + 1;
                 format!(
-                    "UTF-8: byte {at} of it does not fit; give `--encoding latin-1` or `--encoding utf-16` \
-                     if it is other text, or `--bytes` if it is none"
+                    "UTF-8: byte {at} is invalid; give `--encoding latin-1` or `--encoding utf-16` for other \
+                     encodings, or `--bytes` for binary data"
                 )
             }),
             Self::Utf16 => utf16(&line, u16::from_le_bytes),
@@ -86,6 +86,6 @@ fn utf16(line: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
     let text: Result<String, _> = char::decode_utf16(units.iter().copied().map(unit)).collect();
     match text {
         Ok(text) if odd.is_empty() => Ok(text),
-        _ => Err("UTF-16: a character of it is incomplete".into()),
+        _ => Err("UTF-16: a character is incomplete".into()),
     }
 }

@@ -102,7 +102,7 @@ impl Formats {
                 }
             }
         };
-        let unknown = || Format::Unknown("it left before it said what its datums look like".into());
+        let unknown = || Format::Unknown("it left before it sent its schema".into());
         let format = rt::timeout(WAIT, known).await;
         format.unwrap_or_else(|_| Arc::new(unknown()))
     }
@@ -135,7 +135,7 @@ async fn ask(shared: Arc<FormatCache>, peer: PeerId, fingerprint: Option<Fingerp
             Ok(Some(schema)) => break Format::Schema(schema),
             Ok(None) => break Format::Unknown("it serves no schema".into()),
             Err(error) if tries == TRIES => {
-                break Format::Unknown(format!("its schema is not to be had: {error}"));
+                break Format::Unknown(format!("its schema cannot be fetched: {error}"));
             }
             Err(error) => debug!(peer = %peer.short(), %error, "no schema yet"),
         }

@@ -25,8 +25,8 @@ const TICK: Duration = Duration::from_millis(200);
 const BAR: &str = "{spinner} {msg} {bytes} of {total_bytes} {wide_bar} {bytes_per_sec}, {eta} left";
 /// The warning for `--replace`.
 const WARNING: &str = "\
-all that the group holds is lost for the state of the file, and so is what it acknowledges until then.
-`mosaik group export` saves it.";
+the file replaces the group's whole state, including commands that are acknowledged before the import ends.
+`mosaik group export` saves the current state.";
 
 pub(super) async fn run(args: Import, interrupt: &Interrupt) -> anyhow::Result<End> {
     if args.replace {
@@ -61,7 +61,7 @@ async fn import(network: &Network, args: &Import, export: Export) -> anyhow::Res
     let importing = groups.import(export, args.at, key, args.replace);
     let mut importing = importing.await.with_context(failed)?;
     note(format_args!(
-        "importing `{}` as it was at version {} of charter {} by way of {}, {}",
+        "importing `{}` as it was at version {} of charter {} through {}, {}",
         printable(&header.group),
         header.version,
         HEXLOWER.encode(&header.charter),
@@ -79,7 +79,7 @@ async fn import(network: &Network, args: &Import, export: Export) -> anyhow::Res
     }
     bar.finish_and_clear();
     let Some(version) = version else {
-        bail!("{}: it ended without an end", failed());
+        bail!("{}: the transfer ended without a result", failed());
     };
     if args.json {
         let imported = json!({

@@ -45,7 +45,7 @@ struct Options {
         value_delimiter = ','
     )]
     networks: Vec<String>,
-    /// Serve a fresh network that nobody guesses, and print what others need to join it, ready to paste
+    /// Serve a new network with a random id, and print what others need to join it, ready to paste
     #[arg(long)]
     new: bool,
 }
@@ -61,7 +61,7 @@ impl FromArgMatches for Served {
         match matches.value_source("networks") {
             Some(ValueSource::CommandLine) => Err(Error::raw(
                 ErrorKind::ArgumentConflict,
-                "`--new` makes a network of its own: leave `--network` out, or `--new`",
+                "`--new` creates a network, so it cannot be combined with `--network`",
             )),
             _ => Ok(Self::New),
         }

@@ -112,7 +112,7 @@ where
             return Ok(());
         };
         let waited = rt::timeout(limit, enough).await;
-        waited.map_err(|_| anyhow!("{what} did not come within {limit:?}"))
+        waited.map_err(|_| anyhow!("{what} did not connect within {limit:?}"))
     }
 
     async fn send(&mut self, batch: Vec<T>) -> anyhow::Result<()> {
@@ -126,7 +126,7 @@ where
                 Err(TrySendError::Full(line) | TrySendError::Offline(line)) => {
                     let producer = self.producer.clone();
                     let sending = producer.send(line);
-                    let sent = self.until("for consumers to go on", sending).await?;
+                    let sent = self.until("for consumers to read more", sending).await?;
                     self.sent(sent)?;
                 }
                 Err(TrySendError::Failed(error)) => self.sent(Err(error))?,
@@ -201,7 +201,7 @@ where
         };
         let lost = match self.delivery.lost() {
             0 => String::new(),
-            lost => format!(", nor did {lost} before"),
+            lost => format!(", nor did {lost} earlier line(s)"),
         };
         format!(
             "gave up after {:?} without progress: {held}{lost}",

@@ -17,14 +17,14 @@ use super::{
 const TICK: Duration = Duration::from_millis(200);
 const BAR: &str = "{spinner} {msg}, {elapsed}";
 const WARNING: &str = "\
-this founds the group anew from the replica of one member. What the member had not received yet is lost. A majority that
-is merely out of reach may go on without it: then there are two groups, and one of them has to be given up.
-Recover only if the majority is gone for good, or is shut down and stays so.";
+this founds the group again from the replica of one member. Commands that the member has not received are lost. If the
+majority is only unreachable, it may continue: then there are two groups, and you must discard one of them.
+Recover only if the majority is permanently lost, or is shut down and stays down.";
 
 pub(super) async fn run(args: Recover, interrupt: &Interrupt) -> anyhow::Result<End> {
     note(format_args!("warning: {WARNING}"));
     if !args.yes {
-        bail!("nothing was done; give `--yes` to go on");
+        bail!("nothing was done; give `--yes` to confirm");
     }
     let builder = node::builder(&args.network.name, &args.node, 0)?;
     node::with(builder, interrupt, |network| async move {
@@ -37,7 +37,7 @@ pub(super) async fn run(args: Recover, interrupt: &Interrupt) -> anyhow::Result<
         recovered
             .with_context(|| format!("{} did not recover `{}`", args.at.short(), args.group))?;
         note(format_args!(
-            "`{}` was founded anew at {}; `mosaik group wait` tells when the others have its state",
+            "`{}` was founded again at {}; `mosaik group wait` shows when the others have its state",
             args.group,
             args.at.short()
         ));
@@ -50,7 +50,7 @@ pub(super) async fn run(args: Recover, interrupt: &Interrupt) -> anyhow::Result<
 fn bar(args: &Recover) -> anyhow::Result<ProgressBar> {
     let bar = ProgressBar::new_spinner().with_style(ProgressStyle::with_template(BAR)?);
     let at = args.at.short();
-    bar.set_message(format!("{at} founds `{}` anew", printable(&args.group)));
+    bar.set_message(format!("{at} recovers `{}`", printable(&args.group)));
     bar.enable_steady_tick(TICK);
     Ok(bar)
 }

@@ -216,7 +216,7 @@ impl Printer {
                 self.unreadable.remove(&peer);
             }
             Event::Fenced { producer, dropped } => note(format_args!(
-                "dropped {dropped} datums of {}, which has lost its lead",
+                "dropped {dropped} datums of {}, which is no longer the leader",
                 producer.short()
             )),
             Event::Restarted(peer) => note(format_args!(

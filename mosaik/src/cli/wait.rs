@@ -162,12 +162,12 @@ fn check_restarts(report: &GroupReport) -> anyhow::Result<()> {
         let Some(why) = member.changed_by_restart() else {
             continue;
         };
-        let said = format!("{} was {why}", member.peer.short());
+        let message = format!("{} was {why}", member.peer.short());
         // A single voter confirms its own results, also if they hold a clock value.
         if voters(report).len() > 1 {
-            bail!(said);
+            bail!(message);
         }
-        note(format_args!("{said}"));
+        note(format_args!("{message}"));
     }
     Ok(())
 }
@@ -184,8 +184,8 @@ fn outvoted(found: &Verification, voters: &[PeerId]) -> Option<PeerId> {
     let counts = |peer: &PeerId| voters.contains(peer) && !found.unconfirmed.contains(peer);
     let digests = || (members.iter()).filter_map(|(peer, it)| Some((*peer, *it.as_ref().ok()?)));
     let votes = |digest| digests().filter(move |(peer, it)| *it == digest && counts(peer));
-    let (_, right) = digests().find(|(_, it)| votes(*it).count() > (voters.len() / 2).max(1))?;
-    Some(digests().find(|(_, digest)| *digest != right)?.0)
+    let (_, majority) = digests().find(|(_, it)| votes(*it).count() > (voters.len() / 2).max(1))?;
+    Some(digests().find(|(_, digest)| *digest != majority)?.0)
 }
 
 /// Describes the members that have not caught up.
@@ -294,7 +294,7 @@ impl CatchUp {
         // A missing voter is treated like a voter that does not answer.
         let places = best.map(|best| best.members.as_slice()).unwrap_or_default();
         for place in places.iter().filter(|place| place.voter) {
-            let gone = || MemberProgress::Waits("is not there".into());
+            let gone = || MemberProgress::Waits("was not found".into());
             self.members.entry(place.peer).or_insert_with(gone);
         }
     }
@@ -531,7 +531,7 @@ mod tests {
         );
         assert_eq!(
             catch_up.members[&peer(3)],
-            MemberProgress::Waits("is not there".into())
+            MemberProgress::Waits("was not found".into())
         );
         assert_eq!(catch_up.reached(), None);
         let opening = MemberReport {

@@ -29,7 +29,7 @@ pub trait DeclaredCollections: Sized {
 
 /// A `#[mosaik::replicated]` declaration whose contents can be replicated: keys implement
 /// [`Key`](super::Key) and values implement [`Value`](super::Value).
-#[diagnostic::on_unimplemented(message = "what the collections hold cannot be replicated")]
+#[diagnostic::on_unimplemented(message = "the types in the collections cannot be replicated")]
 pub trait Replicated: DeclaredCollections<Collections: StoredList> + 'static {}
 
 impl<D: DeclaredCollections<Collections: StoredList> + 'static> Replicated for D {}

@@ -17,7 +17,7 @@ use crate::groups::number;
 /// The associated types exist for any content type, but can be used only if the contents can be
 /// replicated.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` is no replicated collection",
+    message = "`{Self}` is not a replicated collection",
     label = "not one of the types in `mosaik::collections`",
     note = "use `Map`, `SortedMap`, `Vec`, `Set`, `Cell`, `Once`, `PriorityQueue`, `Counter` or `Lock` from \
             `mosaik::collections`; a plain value is a `Cell`"

@@ -185,8 +185,8 @@ pub enum ConflictError {
     },
     /// A group and a store share a name, but a store is also a group. Rename one with `name = "…"`.
     #[error(
-        "`{name}` is declared as the {} at {} and as the {} at {}, which cannot both be there; \
-         give one of them another name with `name = \"…\"`",
+        "`{name}` is declared as the {} at {} and as the {} at {}, which cannot share a name; give one of them another \
+         name with `name = \"…\"`",
         first.0, first.1, second.0, second.1
     )]
     Kinds {

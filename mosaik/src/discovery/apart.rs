@@ -16,7 +16,7 @@ use crate::{
 /// Maximum number of peers that are remembered.
 const MAX_PEERS: usize = 16;
 /// How long a failed dial is reported.
-const LATELY: Duration = Duration::from_secs(60);
+const RECENT: Duration = Duration::from_secs(60);
 
 /// The peers that this node has lately failed to dial for want of a relay, oldest first.
 #[derive(Debug, Default)]
@@ -37,7 +37,7 @@ impl Peers {
     pub(super) fn on_failed(&mut self, unreached: Unreached, version: Option<Version>) {
         let earlier = self
             .remove(&unreached.peer)
-            .filter(|it| it.failed.elapsed() < LATELY);
+            .filter(|it| it.failed.elapsed() < RECENT);
         let first = earlier.as_ref().and_then(|it| it.version).or(version);
         if self.0.len() == MAX_PEERS {
             self.0.pop_front();
@@ -60,7 +60,7 @@ impl Peers {
             .0
             .iter()
             .rev()
-            .filter(|it| it.is_alive && it.failed.elapsed() < LATELY);
+            .filter(|it| it.is_alive && it.failed.elapsed() < RECENT);
         recent.map(|it| &it.unreached)
     }
 

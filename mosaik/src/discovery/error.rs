@@ -24,7 +24,7 @@ pub enum SyncError {
     #[error("the peer did not complete the exchange in time")]
     TimedOut,
     /// The exchange was interrupted; try again, or try another peer.
-    #[error("the exchange broke off: {0}")]
+    #[error("the exchange was interrupted: {0}")]
     Broken(String),
     /// The network is shut down; build a new network.
     #[error("this network is shut down")]

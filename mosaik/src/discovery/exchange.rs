@@ -108,7 +108,7 @@ async fn run(
         }
         match rx.recv().await? {
             None => Ok(()),
-            Some(_) => Err(SyncError::Broken("message behind the last".into())),
+            Some(_) => Err(SyncError::Broken("message after the end".into())),
         }
     };
     tokio::try_join!(write, read)?;
@@ -135,7 +135,7 @@ async fn refute(shared: &Arc<DiscoveryInner>, from: PeerId, entry: SignedEntry) 
             shared.send_input(Input::Refute(record.version())).await;
         }
         Ok(_) => {
-            let refusal = Refusal::Malformed("another's entry in place of ours".into());
+            let refusal = Refusal::Malformed("another peer's entry in place of this node's".into());
             shared.send_input(Input::Refused(from, refusal)).await;
         }
         Err(error) => {

@@ -185,9 +185,9 @@ impl Gossip {
         tracing::debug!("restarting gossip: its state holds too many departed peers");
         // The neighbours must forget us first, or they would treat the join as already answered.
         // The links stay open, so the quit arrives before the join.
-        let mut parting = Vec::new();
-        self.command(Command::Quit, &mut parting);
-        out.extend(parting.extract_if(.., |output| !matches!(output, Output::Release(_))));
+        let mut quit_outputs = Vec::new();
+        self.command(Command::Quit, &mut quit_outputs);
+        out.extend(quit_outputs.extract_if(.., |output| !matches!(output, Output::Release(_))));
         self.generation += 1;
         self.state = state(&self.me);
         self.memory = MemoryBudget::new(rt::now());

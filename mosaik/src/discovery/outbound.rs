@@ -59,7 +59,7 @@ pub(super) async fn gossip(
     let peer = addr.peer;
     let mut refused = false;
     if let Err(error) = send_gossip(&shared, &addr, &mut queue).await {
-        tracing::debug!(peer = %peer.short(), %error, "gossip link broke");
+        tracing::debug!(peer = %peer.short(), %error, "gossip link failed");
         refused = matches!(&error, SyncError::Dial(error) if proves_life(error));
     }
     shared

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// How long a refusal is reported as a cause. A refused peer retries within this time.
-const LATELY: Duration = Duration::from_secs(60);
+const RECENT: Duration = Duration::from_secs(60);
 
 impl Discovery {
     /// Describes a misconfiguration that separates this node from a peer, such as different shared
@@ -56,7 +56,7 @@ impl DiscoveryStatus {
     /// Describes a misconfiguration that separates this node from a peer. Only considers refusals
     /// from the last minute whose peer matches `is_apart`.
     pub(crate) fn fault(&self, is_apart: impl Fn(&PeerId) -> bool) -> Option<String> {
-        if let Some(rival) = self.rival.as_ref().filter(|rival| rival.gives_way) {
+        if let Some(rival) = self.rival.as_ref().filter(|rival| rival.yields) {
             return Some(rival.text.clone());
         }
         if let RendezvousStatus::Taken(rival) = &self.rendezvous {
@@ -71,7 +71,7 @@ impl DiscoveryStatus {
     fn recent_refusals(&self) -> impl Iterator<Item = &RefusalStatus> {
         let now = rt::now();
         let latest = self.refusals.iter().rev();
-        latest.take_while(move |refusal| now < refusal.at + LATELY)
+        latest.take_while(move |refusal| now < refusal.at + RECENT)
     }
 
     /// Why no other node is known.
@@ -107,7 +107,7 @@ impl DiscoveryStatus {
 /// Describes the refusal if it will persist until a node is reconfigured.
 fn lasting_refusal(refusal: &RefusalStatus) -> Option<String> {
     let peer = refusal.peer.short();
-    let (who, error) = match &refusal.reason {
+    let (subject, error) = match &refusal.reason {
         Refusal::Dial(DialError::Connect(error)) => (format!("{peer} refused this node"), error),
         Refusal::Incoming(DialError::Connect(error)) => (format!("{peer} was refused"), error),
         _ => return None,
@@ -120,7 +120,7 @@ fn lasting_refusal(refusal: &RefusalStatus) -> Option<String> {
                 | CloseCode::VersionMismatch
                 | CloseCode::IdentityInUse,
             reason,
-        } => Some(format!("{who}: {reason}")),
+        } => Some(format!("{subject}: {reason}")),
         _ => None,
     }
 }
@@ -147,7 +147,7 @@ mod tests {
         assert_eq!(status.fault(|_| true).as_ref(), Some(&expected));
         assert_eq!(status.alone(), expected);
         assert_eq!(status.fault(|apart| *apart != peer), None);
-        rt::sleep(LATELY).await;
+        rt::sleep(RECENT).await;
         assert_eq!(status.fault(|_| true), None);
         assert!(status.alone().contains("start one"));
         // A repeated refusal is reported again.

@@ -76,7 +76,7 @@ async fn stream(
             return farewell(shared, connection, link, tombstone).await;
         }
         Some(Frame::Sync(_) | Frame::Fetched(_) | Frame::Pong) => {
-            malformed(shared, connection, "a stream that begins with an answer").await;
+            malformed(shared, connection, "a stream begins with a response").await;
             return Ok(());
         }
         None => return Ok(()),
@@ -103,7 +103,7 @@ async fn gossip(
         bytes = match link.rx.recv().await? {
             Some(Frame::Gossip(bytes)) => bytes,
             Some(_) => {
-                malformed(shared, connection, "something else on a gossip stream").await;
+                malformed(shared, connection, "unexpected message on a gossip stream").await;
                 return Ok(());
             }
             None => return Ok(()),
@@ -121,7 +121,7 @@ async fn farewell(
         Ok(record) if record.peer() == connection.peer() && record.body().departed => {
             shared.send_input(Input::Farewell(record)).await;
         }
-        Ok(_) => malformed(shared, connection, "a farewell that is none").await,
+        Ok(_) => malformed(shared, connection, "an invalid farewell").await,
         Err(error) => {
             let refusal = Refusal::Entry(error);
             shared

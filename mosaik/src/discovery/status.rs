@@ -44,7 +44,7 @@ pub(crate) struct RivalStatus {
     /// A description of the conflict for the user.
     pub(crate) text: String,
     /// Whether this node yields to the rival.
-    pub(crate) gives_way: bool,
+    pub(crate) yields: bool,
 }
 
 /// A recent refusal, with its number of repetitions.

@@ -607,7 +607,7 @@ fn unbound(bind: &[SocketAddr]) -> Option<String> {
         SocketAddr::V6(_) => ("0.0.0.0", "IPv4"),
     };
     let port = any.port();
-    let text = format!("{any} leaves {version} out: bind {other}:{port} too, unless that is meant");
+    let text = format!("{any} omits {version}: bind {other}:{port} too, unless that is intended");
     bind.iter().all(is_same).then_some(text)
 }
 
@@ -628,7 +628,7 @@ pub enum BuildError {
     #[error("`{0}` is not the URL of a relay: give one such as `https://relay.example`")]
     Relay(String),
     /// The authority of relays cannot be read. Holds the reason.
-    #[error("the authority of relays cannot be read: {0}; give the text of a certificate in PEM")]
+    #[error("the relay authority cannot be read: {0}; give the text of a certificate in PEM")]
     RelayAuthority(String),
     /// The URL of the proxy is invalid. The message leaves the URL out, because it may hold a password.
     #[error("the URL of the proxy is invalid: give one such as `http://proxy.example:3128`")]
@@ -636,7 +636,7 @@ pub enum BuildError {
     /// The external address cannot be dialed. Use the IP address and port at which peers reach the
     /// node.
     #[error(
-        "`{0}` is no external address: give the IP address and port at which others reach the node"
+        "`{0}` is not an external address: give the IP address and port at which others reach the node"
     )]
     ExternalAddr(SocketAddr),
     /// The data directory cannot be used; check its owner, mode and free space.

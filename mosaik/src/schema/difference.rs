@@ -124,7 +124,7 @@ fn compare(here: &Table, there: &Table, step: &Step, walk: &mut Walk) -> Option<
             let theirs = expression(there, step.whole.there);
             return Some(if mine == theirs {
                 // The types share a name but differ in kind, or the differing text was truncated.
-                format!("{} is another `{mine}` here than there", step.label)
+                format!("{} is a different `{mine}` here and there", step.label)
             } else {
                 format!("{} is {mine} here and {theirs} there", step.label)
             });

@@ -366,9 +366,9 @@ pub enum SchemaError {
     /// postcard, its values could be sent but not decoded. Store that part as a `String` of JSON,
     /// or implement `Serialize` and `Deserialize` without `deserialize_any`.
     #[error(
-        "`{type_name}` cannot be carried: it asks the format what comes next, as `untagged`, `tag`, \
-         `flatten` and dynamic values such as `serde_json::Value` do, and postcard does not say; \
-         take an enum without these attributes, or hold that part as a `String` of JSON"
+        "`{type_name}` cannot be carried: it needs a self-describing format, as `untagged`, `tag`, `flatten` and \
+         dynamic values such as `serde_json::Value` do, but the format is postcard; use an enum without these \
+         attributes, or hold that part as a `String` of JSON"
     )]
     SelfDescribing {
         /// The type that was traced.
@@ -398,8 +398,8 @@ pub enum SchemaError {
     /// The schema is larger than peers accept. Make the type smaller, or state a version with
     /// `schema = "v1"` on the declaration.
     #[error(
-        "the schema takes {len} bytes, at most {MAX_SCHEMA} travel; state a version with \
-         `schema = \"v1\"` on the declaration"
+        "the schema takes {len} bytes, over the limit of {MAX_SCHEMA}; state a version with `schema = \"v1\"` on the \
+         declaration"
     )]
     TooLarge {
         /// Length of its encoding, in bytes.

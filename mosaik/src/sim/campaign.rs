@@ -103,8 +103,8 @@ impl Campaign {
                 match attempt(self.hosts, seed, &schedule, &scenario) {
                     Ok(again) if again == digest => {}
                     Ok(again) => panic!(
-                        "seed {seed} gave another run the second time ({digest}, then {again}): \
-                         something in it does not come from the seed"
+                        "seed {seed} gave a different run the second time ({digest}, then {again}): something in it \
+                         does not come from the seed"
                     ),
                     Err(why) => panic!("seed {seed} failed the second time only: {why}"),
                 }
@@ -267,6 +267,6 @@ mod tests {
             });
         });
         let why = text(&*catch_unwind(run).unwrap_err());
-        assert!(why.contains("another run the second time"), "{why}");
+        assert!(why.contains("a different run the second time"), "{why}");
     }
 }

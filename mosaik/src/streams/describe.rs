@@ -113,7 +113,7 @@ pub enum DescribeError {
     #[error("the peer does not produce that topic (any more)")]
     NotProduced,
     /// The peer sent an unexpected response, so it is faulty or runs another version.
-    #[error("the peer gave an answer out of place")]
+    #[error("the peer sent an unexpected response")]
     OutOfPlace,
     /// The peer was unreachable or refused the request.
     #[error(transparent)]

@@ -110,7 +110,7 @@ impl Streams {
             if rt::timeout(limit * 3 / 4, done).await.is_err() {
                 debug!(
                     share = name,
-                    "a worker drains before its own node's jobs are done"
+                    "timed out waiting for this node's jobs before draining a worker"
                 );
             }
             queue.drain(tasks).await;

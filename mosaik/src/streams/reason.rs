@@ -219,14 +219,14 @@ impl WatchedHandle {
             }
         };
         let why = format!(
-            "{connected} peer(s) are connected, fewer than are waited for, or without the tags"
+            "{connected} peer(s) are connected: too few for the condition, or without its tags"
         );
         warn!(topic = topic.name, %why, "still waiting for a topic condition");
     }
 }
 
 fn unannounced(name: &str, reason: &str) -> String {
-    format!("`{name}` may not be announced, so that nobody finds it: {reason}")
+    format!("`{name}` is possibly not announced, so peers may not find it: {reason}")
 }
 
 /// Suggests the topic that the user probably meant.

@@ -123,7 +123,7 @@ impl fmt::Display for StreamsStatus {
             let state = if producer.online {
                 format!("online, {connected} consumer(s)")
             } else if producer.ended {
-                "ended; what its consumers do not have yet is kept for a while".into()
+                "ended; undelivered datums are kept for a while".into()
             } else {
                 format!(
                     "waiting for consumers: has {connected}, needs {}",
@@ -151,7 +151,7 @@ impl fmt::Display for StreamsStatus {
                 f,
                 consumer.unchecked.as_ref(),
                 &consumer.channels,
-                "byte(s) not taken yet",
+                "byte(s) not read yet",
             )?;
             if let (token, dropped @ 1..) = consumer.fenced {
                 writeln!(
@@ -189,7 +189,7 @@ impl ProducerStatus {
             let (name, open, abandoned) = (&share.name, share.open, share.abandoned);
             write!(f, "  share `{name}`: {} worker(s)", share.workers)?;
             if share.is_unattended && share.workers > 0 {
-                write!(f, ", which hang")?;
+                write!(f, ", all stalled")?;
             } else if share.failing_workers > 0 {
                 write!(f, ", of which {} fail most jobs", share.failing_workers)?;
             }
@@ -219,7 +219,7 @@ fn describe(
             ChannelState::Connected => "connected".into(),
             ChannelState::Reconnecting => "lost, reconnecting".into(),
             ChannelState::Cut => {
-                "cut: took nothing for too long; its place is kept for a while".into()
+                "cut: stalled for too long; its position is kept for a while".into()
             }
             ChannelState::Refused(reason) => format!("refused: {reason}"),
         };

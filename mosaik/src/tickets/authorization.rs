@@ -20,7 +20,7 @@ pub(crate) struct Authorization {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NotAdmitted {
     /// The peer is not in the catalog yet, so its tickets are unknown.
-    #[error("what it carries is not known yet")]
+    #[error("its tickets are not known yet")]
     Unknown,
     /// The peer carries no valid ticket.
     #[error("{0}")]

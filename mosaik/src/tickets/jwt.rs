@@ -255,7 +255,8 @@ impl TicketValidator for Jwt {
             }
         }
         if let Some(begin) = claims.nbf {
-            let begin = time(begin).ok_or_else(|| Rejection::Invalid("it never begins".into()))?;
+            let begin = time(begin)
+                .ok_or_else(|| Rejection::Invalid("its `nbf` is out of range".into()))?;
             let begin = begin.checked_sub(self.leeway).unwrap_or(UNIX_EPOCH);
             if begin > now {
                 return Err(Rejection::NotYet(begin));
@@ -263,7 +264,7 @@ impl TicketValidator for Jwt {
         }
         match claims.exp {
             None if self.unlimited => Ok(Validity::Unlimited),
-            None => Err(Rejection::Invalid("it has no end (`exp`)".into())),
+            None => Err(Rejection::Invalid("it has no expiry time (`exp`)".into())),
             // An expiry beyond the range of `SystemTime` counts as unlimited.
             Some(end) => match time(end).and_then(|end| end.checked_add(self.leeway)) {
                 None => Ok(Validity::Unlimited),

@@ -56,9 +56,9 @@ use crate::discovery::Entry;
 /// The validator is called under a lock, so it must not block. Fetch any external data in a
 /// separate task. If the validator panics, the ticket is rejected.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` checks no tickets",
-    label = "this is no `mosaik::tickets::TicketValidator`",
-    note = "`mosaik::tickets::Jwt` is one, for JSON Web Tokens"
+    message = "`{Self}` is not a ticket validator",
+    label = "does not implement `mosaik::tickets::TicketValidator`",
+    note = "`mosaik::tickets::Jwt` validates JSON Web Tokens"
 )]
 pub trait TicketValidator: Send + Sync + 'static {
     /// The ticket class to check. Only tickets of this class are passed to `validate`.
@@ -99,10 +99,10 @@ pub enum Validity {
 #[non_exhaustive]
 pub enum Rejection {
     /// The ticket expired at this time. Issue a new ticket to its holder.
-    #[error("it ended at {} (Unix time)", required::unix(.0))]
+    #[error("it expired at {} (Unix time)", required::unix(.0))]
     Expired(SystemTime),
     /// The ticket becomes valid at this time, and is checked again then.
-    #[error("it begins at {} (Unix time)", required::unix(.0))]
+    #[error("it is not valid before {} (Unix time)", required::unix(.0))]
     NotYet(SystemTime),
     /// The ticket does not meet the requirements, for the given reason.
     #[error("{0}")]

@@ -272,7 +272,7 @@ mod tests {
         let check = |tickets: &[(&str, &str)], now| one.check(&holder(tickets), at(now));
         // A ticket is already invalid at its exact expiry time.
         let ended = check(&[("a", "100")], 100).unwrap_err();
-        assert_eq!(ended.why, "it ended at 100 (Unix time)");
+        assert_eq!(ended.why, "it expired at 100 (Unix time)");
         assert_eq!(ended.again, None);
         let soon = check(&[("a", "from 150"), ("a", "from 130")], 100).unwrap_err();
         assert_eq!(soon.again, Some(at(130)));

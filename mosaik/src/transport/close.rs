@@ -70,7 +70,7 @@ close_codes! {
     /// Another connection between the same two peers took over.
     Duplicate = 7, "duplicate connection";
     /// The peer restarted, and this connection belonged to its previous incarnation.
-    Superseded = 8, "superseded by a later boot";
+    Superseded = 8, "superseded by a restart";
     /// Too many connections, streams or subscriptions already.
     NoCapacity = 9, "no capacity";
     /// The requested topic or group does not exist on this peer.

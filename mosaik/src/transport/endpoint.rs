@@ -345,7 +345,7 @@ pub enum BindError {
 #[non_exhaustive]
 pub enum ConnectError {
     /// The target is the local peer.
-    #[error("cannot connect to myself")]
+    #[error("a node cannot connect to itself")]
     Myself,
     /// No address is known for the peer. Provide its address, or bootstrap from a peer that knows
     /// the address.

@@ -545,7 +545,7 @@ fn dial_error(error: endpoint::ConnectError, endpoint: &endpoint::Endpoint) -> C
             let mut closed = closed(source);
             if closed.reason.contains("invalid peer certificate") {
                 closed.reason =
-                    "another node is at this address; its id is not the dialed one".into();
+                    "another node is at this address; its id differs from the dialed id".into();
             }
             closed.into()
         }

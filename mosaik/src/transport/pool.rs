@@ -169,7 +169,7 @@ impl Pool {
             .get(peer)
             .filter(|connection| connection.boot() != boot);
         if let Some(connection) = &stale {
-            connection.close(CloseCode::Superseded, "a later boot of the peer is known");
+            connection.close(CloseCode::Superseded, "the peer has restarted since");
         }
         stale.is_some()
     }
@@ -180,7 +180,7 @@ impl Pool {
             .get(peer)
             .filter(|connection| connection.boot() == boot);
         if let Some(connection) = stale {
-            connection.close(CloseCode::Superseded, "a later boot of the peer is known");
+            connection.close(CloseCode::Superseded, "the peer has restarted since");
         }
     }
 
@@ -318,7 +318,7 @@ impl Inner {
             // After simultaneous dials, both ends must keep the same connection regardless of
             // arrival order.
             if let Some(old) = old.filter(|old| self.wins_against(old, &connection)) {
-                connection.close(CloseCode::Duplicate, "another connection stands");
+                connection.close(CloseCode::Duplicate, "another connection is already open");
                 return old;
             }
             match room {
@@ -399,7 +399,7 @@ impl Dial {
 /// including the new connection. All connections are therefore closed, and the peer redials.
 const EARLIER_BOOT: (CloseCode, &str) = (
     CloseCode::Superseded,
-    "an earlier boot of the peer was still connected; dial again",
+    "the peer was still connected from before its restart; dial again",
 );
 
 /// The refusal for the second of two live nodes that share a secret key.
@@ -458,7 +458,7 @@ impl Inner {
     /// Refuses an incoming connection if our own dial to the peer takes precedence.
     async fn tie_break(&self, peer: PeerId, boot: u64) -> Result<(), (CloseCode, &'static str)> {
         const LOCAL_DIAL_WINS: (CloseCode, &str) =
-            (CloseCode::Duplicate, "this peer's own dial stands");
+            (CloseCode::Duplicate, "this peer's own dial wins");
         if self.endpoint.peer() > peer {
             return Ok(());
         }

@@ -80,7 +80,7 @@ impl Reach {
         if given.any(|url| url.scheme() == "https") {
             let system = rt::blocking(rustls_native_certs::load_native_certs).await;
             for error in system.errors {
-                tracing::debug!(%error, "failed to load an authority of the operating system");
+                tracing::debug!(%error, "failed to load a root certificate of the operating system");
             }
             authorities.extend(system.certs);
         }

@@ -127,14 +127,14 @@ async fn import_overwrites_only_with_replace_flag() {
         assert_eq!(within(counts.query(())).await.unwrap(), 100);
     };
     let key = ["--key", "sesame"];
-    refused(&file, &key, "the group holds what commands have made").await;
+    refused(&file, &key, "the group has already applied commands").await;
     refused(&file, &["--replace"], "the group keys differ").await;
     let missing = world.runtime.path().join("missing");
     refused(&missing, &key, "cannot read").await;
     let good = fs::read(&file).unwrap();
     let bad = world.runtime.path().join("bad");
     fs::write(&bad, "something else").unwrap();
-    refused(&bad, &key, "this is no export of a group").await;
+    refused(&bad, &key, "this is not an export of a group").await;
     for at in [good.len() - 1, good.len() / 2] {
         let mut damaged = good.clone();
         damaged[at] ^= 1;
@@ -147,7 +147,7 @@ async fn import_overwrites_only_with_replace_flag() {
     let (_, code, notes) = group(&world, network, "import", &file, &replace).await;
     assert_eq!(code, 0, "{notes:#?}");
     assert!(
-        notes[0].contains("all that the group holds is lost"),
+        notes[0].contains("the file replaces the group's whole state"),
         "{notes:#?}"
     );
     for (_, counts) in &members {

@@ -53,7 +53,7 @@ fn new_flag_conflicts_with_network_flag() {
     let world = World::new("new and named");
     let mut refused = world.start(&["beacon", "--new"]);
     assert_eq!(refused.code(), 2);
-    refused.err.expect("leave `--network` out");
+    refused.err.expect("cannot be combined with `--network`");
 }
 
 #[test]

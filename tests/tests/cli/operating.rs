@@ -240,7 +240,7 @@ async fn export_writes_state_to_file() {
     let observer = members[3].0.local().id().to_string();
     refused(
         &["--key", "sesame", "--at", &observer],
-        "it only follows the group",
+        "it is only an observer",
     )
     .await;
     assert_eq!(
@@ -269,7 +269,7 @@ async fn export_writes_state_to_file() {
         within(network.shutdown()).await;
     }
     reported(first, |report| report.answers().all(|a| !a.online)).await;
-    refused(&["--key", "sesame"], "no majority of those who answer").await;
+    refused(&["--key", "sesame"], "no majority of the answers").await;
     let at = first.local().id().to_string();
     let (_, code, notes) = export(&["--key", "sesame", "--at", &at]).await;
     assert_eq!(code, 0, "{notes:#?}");

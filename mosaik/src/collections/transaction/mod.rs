@@ -91,7 +91,7 @@ use crate::{
 };
 
 #[diagnostic::on_unimplemented(
-    message = "a transaction returns `Some` or `Ok` to apply what it writes, `None` or `Err` not to, and not `{Self}`",
+    message = "a transaction must return an `Option` or a `Result` (`Some` or `Ok` commits), not `{Self}`",
     label = "neither an `Option` nor a `Result`",
     note = "end its closure with `Some(())`"
 )]

@@ -128,20 +128,20 @@ impl Driver {
         let verdict = self.rival.met(boot, versions, self.has_joined);
         let resolution = match verdict {
             Verdict::Older | Verdict::Outbid => return true,
-            Verdict::OutbidAlive => "the other one is to give way",
-            Verdict::Yield => "it was there first, so this one gives way",
+            Verdict::OutbidAlive => "the other node must yield",
+            Verdict::Yield => "that node started first, so this node yields",
         };
         let addr = &record.body().addr;
-        let gives_way = verdict == Verdict::Yield;
+        let yields = verdict == Verdict::Yield;
         let text = format!(
             "another live node has this node's secret key, at {addr}: {resolution}; give each node a key of its own"
         );
-        let rival = RivalStatus { text, gives_way };
+        let rival = RivalStatus { text, yields };
         let named = self.shared.status().rival.replace(rival.clone());
         if named.as_ref() != Some(&rival) {
             tracing::warn!("{}", rival.text);
         }
-        !gives_way
+        !yields
     }
 
     /// Replies with a copy of the catalog for an exchange with `peer`.

@@ -321,13 +321,13 @@ impl Driver {
         gauge!(names::DISCOVERY_CONNECTIONS).set(connections.len() as f64);
         gauge!(names::DISCOVERY_NEIGHBOURS).set(neighbours.len() as f64);
         let wanted = MIN_NEIGHBOURS.min(self.catalog.live_len());
-        let lonely = neighbours.len() < wanted;
+        let needs_neighbours = neighbours.len() < wanted;
         {
             let mut status = self.shared.status();
             status.connections = connections.len();
             status.neighbours = neighbours;
         }
-        if lonely
+        if needs_neighbours
             && !self.departed
             && let Some(peer) = self.random_peer()
             && !self.gossip.neighbours().contains(&peer)

@@ -324,7 +324,7 @@ impl Record {
         }
         let malformed = |error: wire::DecodeError| EntryError::Malformed(error.to_string());
         let protocol = leading_version(&signed.body)
-            .ok_or_else(|| EntryError::Malformed("no version in it".into()))?;
+            .ok_or_else(|| EntryError::Malformed("it has no protocol version".into()))?;
         if protocol != PROTOCOL_VERSION {
             return Err(EntryError::UnsupportedVersion { theirs: protocol });
         }
@@ -499,7 +499,7 @@ fn leading_version(body: &[u8]) -> Option<u16> {
 #[non_exhaustive]
 pub enum EntryError {
     /// The entry was forged or corrupted in transit; get it from its peer again.
-    #[error("the entry's signature is not its peer's")]
+    #[error("the entry is not signed by its peer")]
     BadSignature,
     /// The entry belongs to another network. Give both peers the same network id.
     #[error("the entry belongs to another network; give both peers the same network id")]

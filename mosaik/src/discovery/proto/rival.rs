@@ -43,7 +43,7 @@ pub(crate) enum Verdict {
 pub(crate) struct Rival {
     me: u64,
     other: Option<RivalIncarnation>,
-    gives_way: bool,
+    yields: bool,
 }
 
 impl Rival {
@@ -52,7 +52,7 @@ impl Rival {
         Self {
             me,
             other: None,
-            gives_way: false,
+            yields: false,
         }
     }
 
@@ -67,7 +67,7 @@ impl Rival {
     ) -> Verdict {
         let known = self.other.filter(|other| other.boot == boot);
         if known.is_none() {
-            self.gives_way = false;
+            self.yields = false;
         }
         let other = self.other.insert(known.unwrap_or(RivalIncarnation {
             boot,
@@ -78,7 +78,7 @@ impl Rival {
         if theirs < own {
             return Verdict::Older;
         }
-        if self.gives_way {
+        if self.yields {
             return Verdict::Yield;
         }
         // Until this node has signed its response, more leftover entries of an earlier process may
@@ -90,8 +90,8 @@ impl Rival {
         if other.returns == 0 {
             return Verdict::Outbid;
         }
-        self.gives_way = other.was_first || (other.returns > ROUNDS && self.me > boot);
-        match self.gives_way {
+        self.yields = other.was_first || (other.returns > ROUNDS && self.me > boot);
+        match self.yields {
             true => Verdict::Yield,
             false => Verdict::OutbidAlive,
         }
@@ -101,7 +101,7 @@ impl Rival {
     /// again.
     pub(crate) fn ended(&mut self) {
         self.other = None;
-        self.gives_way = false;
+        self.yields = false;
     }
 }
 

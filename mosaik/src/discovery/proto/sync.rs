@@ -164,7 +164,7 @@ impl Exchange {
             }
             (Phase::Entries, Message::Batch(entries)) => out.push(Output::Merge(entries)),
             (Phase::Entries, Message::Gone(gone)) if gone.len() > MAX_GONE => {
-                out.push(Output::Abort("too many burials"));
+                out.push(Output::Abort("too many tombstones"));
             }
             (Phase::Entries, Message::Gone(gone)) => {
                 self.phase = Phase::Done;

@@ -216,8 +216,8 @@ impl Display for SourceStatus {
         let (source, found, since) = (self.source, self.found, self.since.as_secs());
         write!(f, "{source}: {found} peer(s) found in {since} s")?;
         match &self.last_error {
-            Some(error) => write!(f, "; the last look failed: {error}"),
-            None if !self.has_looked => write!(f, "; the first look is not over"),
+            Some(error) => write!(f, "; the last lookup failed: {error}"),
+            None if !self.has_looked => write!(f, "; the first lookup is still running"),
             None => Ok(()),
         }
     }

@@ -144,10 +144,10 @@ impl LanPeers {
             (1.., _) => format!(
                 "{left_out} interface(s) are left out; raise `net.ipv4.igmp_max_memberships`"
             ),
-            (0, 0) => "announced, and nobody was heard in 60 s; multicast may be blocked".into(),
+            (0, 0) => "announced, but no node was seen in 60 s; multicast may be blocked".into(),
             (0, others) => format!(
-                "{others} other node(s) were heard, and the network names or the shared secrets differ; for nodes \
-                 of other machines, multicast may be blocked"
+                "{others} other node(s) were seen, but the network names or the shared secrets differ; for nodes of \
+                 other machines, multicast may be blocked"
             ),
         }
     }

@@ -126,7 +126,7 @@ async fn forged_hello_version_is_refused() {
         (forge(a.id()), Refusal::Entry(EntryError::BadSignature)),
         (
             forge(key.peer()),
-            Refusal::Malformed("another's entry in place of ours".into()),
+            Refusal::Malformed("another peer's entry in place of this node's".into()),
         ),
     ] {
         let _link = say_buried(b, a, &forged).await;

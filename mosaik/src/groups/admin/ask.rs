@@ -50,10 +50,10 @@ pub enum Unanswered {
     TimedOut,
     /// The peer has left the group, has not joined it yet, or runs a version that does not answer
     /// such requests.
-    #[error("it takes no part in the group, or is of a version that does not answer")]
+    #[error("it is not in the group, or its version does not support this request")]
     NoPart,
     /// The peer was skipped because the group has more nodes than one report asks.
-    #[error("not asked: {MAX_ASKED} others were")]
+    #[error("not asked: a report covers at most {MAX_ASKED} nodes")]
     NotAsked,
     /// The two nodes run different versions. Update the older one.
     #[error("it answers in format {found}, which this version does not know")]
@@ -62,7 +62,7 @@ pub enum Unanswered {
         found: u16,
     },
     /// The peer is faulty: its response is invalid.
-    #[error("it answers what cannot be read: {0}")]
+    #[error("its response cannot be decoded: {0}")]
     Malformed(String),
 }
 
@@ -79,7 +79,7 @@ impl Unanswered {
 
     /// The response does not belong to the request.
     pub(super) fn unexpected() -> Self {
-        Self::Malformed("it answers something else".into())
+        Self::Malformed("it sent an unexpected response".into())
     }
 }
 
@@ -182,7 +182,7 @@ async fn report_of(
         link.rx.answer().await
     });
     let report = Some(asked.await?.read()?).filter(|report| report.peer == peer);
-    report.ok_or_else(|| Unanswered::Malformed("it says that it is another".into()))
+    report.ok_or_else(|| Unanswered::Malformed("it reports another peer id".into()))
 }
 
 /// Connects to a peer and runs `steps`, both within the time limit.

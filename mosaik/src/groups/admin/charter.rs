@@ -42,7 +42,7 @@ pub enum CharterOrderError {
         why: Refusal,
     },
     /// The member is at its limit of concurrent admin requests. Try again in a moment.
-    #[error("{} carries out as many orders as it may at once; try again in a moment", .0.short())]
+    #[error("{} is busy with other operator requests; try again in a moment", .0.short())]
     Busy(PeerId),
     /// The member could not end or resume the charter.
     #[error("{}: {why}", .peer.short())]

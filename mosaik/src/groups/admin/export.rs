@@ -49,11 +49,11 @@ pub enum ExportRefused {
     #[error("it holds no state yet")]
     NoState,
     /// The node only follows the group. Ask a voter or a learner: see [`Groups::report`].
-    #[error("it only follows the group; ask a voter or a learner")]
+    #[error("it is only an observer; ask a voter or a learner")]
     Follower,
     /// The member could not capture its state, and is unharmed. Fix the cause in the text, or ask
     /// another member.
-    #[error("its state cannot be had: {0}")]
+    #[error("its state is not available: {0}")]
     Image(String),
 }
 
@@ -69,7 +69,7 @@ pub enum ExportError {
     Refused(Refusal),
     /// The member is at its limit of concurrent admin requests. Try again in a moment, or ask
     /// another member.
-    #[error("the member carries out as many orders as it may at once; try again in a moment")]
+    #[error("the member is busy with other operator requests; try again in a moment")]
     Busy,
     /// The member cannot provide a state.
     #[error(transparent)]
@@ -78,15 +78,15 @@ pub enum ExportError {
     /// which nodes hold the state. Check the name, or find an answering member with
     /// [`Groups::report`] and name it explicitly.
     #[error(
-        "nobody is known to hold the state of group `{name}`: no node that takes part in it answers, or no majority of \
-         those who answer agrees on who holds it; look at the name, or name the member to ask"
+        "no member is known to hold the state of group `{name}`: no node of the group answers, or no majority of the \
+         answers agrees on a member; check the group's name, or name the member to ask"
     )]
     NoMember {
         /// The group's name.
         name: String,
     },
     /// The transfer was interrupted. Start the export again.
-    #[error("the export broke off: {0}")]
+    #[error("the export was interrupted: {0}")]
     Broken(String),
 }
 
@@ -282,11 +282,11 @@ impl Exporting {
             ExportSource::Local(chunks) => chunks.next().await.map_err(|error| broken(&error))?,
             ExportSource::Peer(transfer) => {
                 let received = rt::timeout(STALL_TIMEOUT, transfer.link.rx.recv()).await;
-                let received = received.map_err(|_| broken(&"nothing comes any more"))?;
+                let received = received.map_err(|_| broken(&"the member stopped sending"))?;
                 match received.map_err(|error| broken(&error))? {
                     Some(AdminResponse::Chunk(chunk)) => Some(chunk),
                     None => None,
-                    Some(_) => return Err(broken(&"the member sends something else")),
+                    Some(_) => return Err(broken(&"the member sent an unexpected response")),
                 }
             }
         };
@@ -297,7 +297,7 @@ impl Exporting {
                 self.left = left;
                 Ok(chunk)
             }
-            _ => Err(broken(&"the state is not as long as was said")),
+            _ => Err(broken(&"the state's length differs from its header")),
         }
     }
 }
@@ -317,7 +317,7 @@ impl Exporting {
                 header: self.header,
                 state,
             }),
-            false => Err(ExportError::Broken("some of it was read before".into())),
+            false => Err(ExportError::Broken("a part was already read".into())),
         }
     }
 }

@@ -71,19 +71,17 @@ pub enum ImportRefused {
         length: u64,
     },
     /// The group has already applied commands. Pass `replace` if its current state may be lost.
-    #[error(
-        "the group holds what commands have made; import with `replace` if all of that may be lost"
-    )]
+    #[error("the group has already applied commands; import with `replace` to discard its state")]
     HasCommands,
     /// The state does not match its announced length or digest. Read the file again; if the error
     /// persists, export again.
-    #[error("what arrived is not what was announced")]
+    #[error("the received state does not match its announced length or digest")]
     Damaged,
     /// This state machine cannot decode the state. Run the version of the program that exported it.
     #[error("the state cannot be read: {0}")]
     Unreadable(String),
     /// Another import replaced this one. Retry while no other import runs.
-    #[error("another import took its place")]
+    #[error("another import replaced this import")]
     Replaced,
     /// The member's charter was superseded. Import through a member of the surviving charter.
     #[error("the group's charter was superseded by another")]
@@ -94,14 +92,14 @@ pub enum ImportRefused {
     NoLeader,
     /// The outcome of the last step is unknown. Check the group's state before you import again.
     #[error(
-        "the group stopped answering at the very end; look whether it has the state before you import again"
+        "the group stopped answering in the last step; check whether it has the state before you import again"
     )]
     Outcome,
     /// A member does not support imports. Update the members.
-    #[error("the leader cannot take the state; update all members")]
+    #[error("the leader does not support imports; update all members")]
     Unsupported,
     /// The member no longer takes part in the group.
-    #[error("the member takes part in the group no longer")]
+    #[error("the member no longer takes part in the group")]
     Closed,
 }
 
@@ -117,7 +115,7 @@ pub enum ImportError {
     Refused(Refusal),
     /// The member is at its limit of concurrent admin requests. Try again in a moment, or ask
     /// another member.
-    #[error("the member carries out as many orders as it may at once; try again in a moment")]
+    #[error("the member is busy with other operator requests; try again in a moment")]
     Busy,
     /// The group did not accept the state.
     #[error(transparent)]
@@ -125,7 +123,7 @@ pub enum ImportError {
     /// No member that a majority confirms is online. Start as many members as the group has
     /// founders, so that they found it empty. Or name the member to ask.
     #[error(
-        "no member of group `{name}` is online that a majority knows; start as many as it has founders, or name one"
+        "no member of group `{name}` is online and known to a majority; start as many nodes as it has founders, or name a member"
     )]
     NoMember {
         /// The group's name.
@@ -133,7 +131,7 @@ pub enum ImportError {
     },
     /// The transfer was interrupted, but the import may have completed. Check the group before you
     /// retry.
-    #[error("the import broke off: {0}")]
+    #[error("the import was interrupted: {0}")]
     Broken(String),
 }
 
@@ -352,7 +350,7 @@ impl RemoteImport {
             Some(AdminResponse::Replicated(bytes)) => Ok(ImportStep::Replicated(bytes)),
             Some(AdminResponse::Imported(version)) => Ok(ImportStep::Imported(version)),
             Some(answer) => Err(refusal(answer)),
-            None => Err(broken(&"the member says no more")),
+            None => Err(broken(&"the member closed the stream")),
         }
     }
 
@@ -374,7 +372,7 @@ fn broken(error: &dyn fmt::Display) -> ImportError {
 }
 
 fn late() -> ImportError {
-    broken(&"the member does not go on")
+    broken(&"the member makes no progress")
 }
 
 impl fmt::Debug for Importing {
@@ -601,7 +599,7 @@ impl ImportReplicator {
             ImportReply::HasCommands => ImportRefused::HasCommands,
             ImportReply::TooLarge => ImportRefused::TooLarge { length },
             ImportReply::Damaged => ImportRefused::Damaged,
-            ImportReply::Unreadable => ImportRefused::Unreadable("the replicas cannot".into()),
+            ImportReply::Unreadable => ImportRefused::Unreadable("decoding failed".into()),
             ImportReply::Superseded => ImportRefused::Superseded,
         };
         self.ended = true;

@@ -25,7 +25,7 @@ pub enum RecoverAtError {
     #[error("the member refuses: {0}")]
     Refused(Refusal),
     /// The member is at its limit of concurrent admin requests. Try again in a moment.
-    #[error("the member carries out as many orders as it may at once; try again in a moment")]
+    #[error("the member is busy with other operator requests; try again in a moment")]
     Busy,
     /// The member could not found a descendant charter.
     #[error(transparent)]

@@ -116,7 +116,7 @@ pub enum MemberRole {
     Opening,
     /// The member knows no charter yet.
     Founding,
-    /// The node follows another member's log from outside the membership.
+    /// An observer: the node copies another member's log from outside the membership.
     Follower,
     /// The member receives the log and votes.
     Voter,
@@ -466,7 +466,7 @@ mod tests {
         assert_eq!(agreed(vec![voter(1), voter(2)], &[3]), all[..2]);
         // The quorum is lost.
         assert_eq!(agreed(vec![voter(1)], &[2, 3]), []);
-        // A follower confirms members, but is not a member itself.
+        // An observer confirms members, but is not a member itself.
         let follower = report_of(4, Follower, C, &[1, 2, 3]);
         assert_eq!(agreed(vec![voter(1), voter(2), follower], &[3]), all[..2]);
         // A node with a wrong view: alone, in another charter, with another incarnation, or not

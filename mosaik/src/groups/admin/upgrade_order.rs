@@ -38,7 +38,7 @@ impl Upgrade {
     /// Returns the number of the schema afterwards.
     pub(super) async fn execute(self, local_member: &LocalMember) -> Result<u32, String> {
         let executed = rt::timeout(ORDER_TIMEOUT, self.run(local_member)).await;
-        executed.map_err(|_| "the order timed out, and may still take effect")??;
+        executed.map_err(|_| "the request timed out, and may still take effect")??;
         Ok(local_member.schema_status(false).number)
     }
 

@@ -84,7 +84,7 @@ impl Groups {
         };
         let ordered = self.order_member(report.id, best.peer, AdminAction::Verify, key);
         let AdminResponse::Verified(verified) = ordered.await? else {
-            return Err(failed("it answers something else".into()));
+            return Err(failed("it sent an unexpected response".into()));
         };
         let verified = verified.map_err(failed)?;
         let mut members = verified.members;
@@ -128,7 +128,7 @@ impl Groups {
             let ordered = self.order_member(report.id, peer, AdminAction::Repair(from), key);
             let result = match ordered.await? {
                 AdminResponse::Repaired(result) => result,
-                _ => Err("it answers something else".into()),
+                _ => Err("it sent an unexpected response".into()),
             };
             result.map_err(|why| RepairError::Failed { peer, why })?;
         }

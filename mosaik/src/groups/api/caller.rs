@@ -110,11 +110,11 @@ impl Caller {
         }
         let finish = move |outputs: &[u8]| match lost_event::find(outputs) {
             Some(why) => Err(GroupError::Encoding(format!(
-                "the command was applied, and {why}"
+                "the command was applied, but {why}"
             ))),
             None => finish(outputs),
         };
-        let mut execution = match count {
+        let mut pending_command = match count {
             1 => PendingCommand::of_one(shared.clone(), commands)?,
             _ => PendingCommand::new(shared.clone(), count, commands)?,
         };
@@ -122,7 +122,7 @@ impl Caller {
         let executed = {
             // Both waits share one future, because dropping the future loses its position in the
             // queue.
-            let mut outcome = pin!(execution.outcome());
+            let mut outcome = pin!(pending_command.outcome());
             let executed = rt::timeout(timeout.min(PATIENCE), outcome.as_mut()).await;
             match executed {
                 Err(_) if timeout > PATIENCE => {
@@ -134,16 +134,16 @@ impl Caller {
         metrics::command_ended(began.elapsed());
         match executed {
             Ok(outputs) => finish(&outputs?),
-            Err(_) if execution.is_sent() => {
+            Err(_) if pending_command.is_sent() => {
                 let executing = async move {
                     let _connected = connected;
-                    finish(&execution.outcome().await?)
+                    finish(&pending_command.outcome().await?)
                 };
                 let pending = Pending::new(executing, timeout, shared.tasks());
                 let cause = shared.obstacle().map(|obstacle| obstacle.to_string());
                 Err(GroupError::Timeout(pending.because(cause)))
             }
-            Err(_) => Err(unsent(&shared, began, execution.waits_for_room())),
+            Err(_) => Err(unsent(&shared, began, pending_command.waits_for_room())),
         }
     }
 
@@ -220,15 +220,19 @@ fn keep_waiting<'a>(
 
 /// The error for a command that timed out before it was sent.
 fn unsent(shared: &GroupInner, began: Instant, waits_for_room: bool) -> GroupError {
-    match shared.lacks(began) {
+    match shared.why_unavailable(began) {
         None if waits_for_room => GroupError::Busy,
-        lacks => GroupError::Unavailable(lacks.unwrap_or(Unavailable::NoLeader)),
+        reason => GroupError::Unavailable(reason.unwrap_or(Unavailable::NoLeader)),
     }
 }
 
 /// The error for a query that timed out. A known leader that does not answer counts as no leader.
 fn unanswered(shared: &GroupInner, began: Instant) -> GroupError {
-    GroupError::Unavailable(shared.lacks(began).unwrap_or(Unavailable::NoLeader))
+    GroupError::Unavailable(
+        shared
+            .why_unavailable(began)
+            .unwrap_or(Unavailable::NoLeader),
+    )
 }
 
 /// Appends the encoded `value` to `bytes`.
@@ -287,8 +291,8 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), GroupError> {
     postcard::take_from_bytes(bytes).map_err(|error| {
         GroupError::Encoding(match bytes.is_empty() {
             true => format!(
-                "the command was applied, and what it returned cannot be sent: look for attributes of serde in `{}` that \
-                 skip a field or a variant",
+                "the command was applied, but its result cannot be sent: look for serde attributes in `{}` that skip a \
+                 field or a variant",
                 type_name::<T>()
             ),
             false => error.to_string(),
@@ -314,7 +318,7 @@ mod tests {
     /// Maximum number of commands in flight.
     const ROOM: usize = 2048;
 
-    fn execution(shared: &Arc<GroupInner>) -> PendingCommand {
+    fn pending_command(shared: &Arc<GroupInner>) -> PendingCommand {
         PendingCommand::new(shared.clone(), 1, Bytes::from_static(b"?")).unwrap()
     }
 
@@ -342,22 +346,22 @@ mod tests {
         let no_leader = matches!(lost, Err(GroupError::Unavailable(Unavailable::NoLeader)));
         assert!(no_leader, "{lost:?}");
 
-        let mut before: Vec<_> = (0..ROOM).map(|_| execution(&shared)).collect();
-        for execution in &mut before {
-            assert!(execution.outcome().now_or_never().is_none());
-            assert!(!execution.waits_for_room());
+        let mut before: Vec<_> = (0..ROOM).map(|_| pending_command(&shared)).collect();
+        for pending_command in &mut before {
+            assert!(pending_command.outcome().now_or_never().is_none());
+            assert!(!pending_command.waits_for_room());
         }
         let busy = called().await;
         assert!(matches!(busy, Err(GroupError::Busy)), "{busy:?}");
         // The permits are exhausted because the group cannot answer.
-        let lacks = Unavailable::NoQuorum {
+        let reason = Unavailable::NoQuorum {
             have: 1,
             need: 2,
             missing: Vec::new(),
         };
-        set(&shared, Phase::Voter, Some(lacks.clone()));
+        set(&shared, Phase::Voter, Some(reason.clone()));
         let minority = called().await;
-        assert!(matches!(&minority, Err(GroupError::Unavailable(why)) if *why == lacks));
+        assert!(matches!(&minority, Err(GroupError::Unavailable(why)) if *why == reason));
         set(&shared, Phase::Opening, None);
         let unfounded = called().await;
         let not_founded = matches!(
@@ -381,9 +385,9 @@ mod tests {
         let tasks = Tasks::new(tracing::Span::none());
         let shared = GroupInner::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
         set(&shared, Phase::Voter, None);
-        let mut before: Vec<_> = (0..ROOM).map(|_| execution(&shared)).collect();
-        for execution in &mut before {
-            assert!(execution.outcome().now_or_never().is_none());
+        let mut before: Vec<_> = (0..ROOM).map(|_| pending_command(&shared)).collect();
+        for pending_command in &mut before {
+            assert!(pending_command.outcome().now_or_never().is_none());
         }
         let called = async |after: Duration, timeout: Duration| {
             rt::sleep(after).await;

@@ -67,7 +67,7 @@ impl When {
 /// A condition costs nothing until it is polled, and is free to drop. A clone starts its own wait.
 /// If the group is not online after 5 seconds, the cause is logged once as a warning.
 #[derive(Clone, Debug)]
-#[must_use = "a condition waits when it is awaited"]
+#[must_use = "a condition does nothing unless awaited"]
 pub struct Condition(Wait<When>);
 
 condition_methods!();

@@ -15,7 +15,7 @@ use crate::{
 /// A type with `#[mosaik::group]`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not declared as the state of a group",
-    label = "this is no group yet",
+    label = "not declared as a group",
     note = "put `#[mosaik::group]` on the struct too"
 )]
 pub trait DeclaredGroup: Sized + 'static {

@@ -87,7 +87,7 @@ impl<M: Emits> Group<M> {
     /// Streams the events after the version `after`, in log order and without duplicates.
     ///
     /// The replica keeps up to 128 MiB of events. After a restart, a durable replica has the events of
-    /// its log, with at most 64 MiB from before its snapshot. A slow follower never delays the group,
+    /// its log, with at most 64 MiB from before its snapshot. A slow [`Follower`] never delays the group,
     /// and gets [`Followed::Reset`] instead. If only other members have the events, the follower takes
     /// them from there.
     ///

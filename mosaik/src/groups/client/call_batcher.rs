@@ -307,8 +307,8 @@ async fn send(shared: Arc<GroupInner>, mut calls: Vec<QueuedCall>) -> usize {
     };
     let applied = async {
         let count = u32::try_from(called).unwrap_or(u32::MAX);
-        let mut execution = PendingCommand::of_calls(shared.clone(), count, commands.into())?;
-        execution.outcome().await
+        let mut pending = PendingCommand::of_calls(shared.clone(), count, commands.into())?;
+        pending.outcome().await
     };
     let outcome = tokio::select! {
         biased;

@@ -64,7 +64,7 @@ impl Encoded {
             return self.each_output(&outputs).ok_or(GroupError::SessionExpired);
         }
         let failed = |why| {
-            format!("the command was applied, and this program cannot read its output: {why}")
+            format!("the command was applied, but this program cannot read its output: {why}")
         };
         self.results(&outputs)
             .map(Blob::from)

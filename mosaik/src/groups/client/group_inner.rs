@@ -211,7 +211,7 @@ impl GroupInner {
     /// The error for a command or query that `peer` does not know.
     pub(crate) fn unsupported(&self, number: u64, peer: PeerId) -> GroupError {
         if self.program.schemas().get().is_early(number) {
-            let why = "the command came with the new types".into();
+            let why = "the command exists only in the new types".into();
             return self.untranslatable(
                 Untranslatable {
                     method: number,
@@ -363,7 +363,7 @@ impl GroupInner {
         });
     }
 
-    /// Makes the followers of events reset, because the events that they have seen may be wrong.
+    /// Makes the event followers reset, because the events that they have seen may be wrong.
     pub(crate) fn discard_events(&self) {
         if let Some((journal, _)) = self.program().events() {
             rt::lock(journal).discard();
@@ -417,7 +417,7 @@ impl GroupInner {
             Ok(Err(_)) => Err(RecoverError::Closed),
             Err(_) => {
                 let waits = self.status.borrow().recovery.clone();
-                let waits = waits.unwrap_or_else(|| "the group is not driven".into());
+                let waits = waits.unwrap_or_else(|| "the member has reported no progress".into());
                 Err(RecoverError::TimedOut { waits })
             }
         }

@@ -1,4 +1,4 @@
-//! Waits for the next page of events, for local followers and for clients.
+//! Waits for the next page of events, for local event followers and for clients.
 //!
 //! A client asks with a query that has a reserved number. The member holds that query until it has
 //! events. So following shares the client's connection, admission and failover.
@@ -23,7 +23,7 @@ pub(crate) const FOLLOW: u64 = number("mosaik::follow");
 /// Like [`FOLLOW`], with a cursor in the request and after the page. mosaik 0.1.1 lacks this query.
 pub(crate) const FOLLOW_FROM: u64 = number("mosaik::follow_from");
 
-/// A wait ends after this time, so that a follower notices another charter.
+/// A wait ends after this time, so that an event follower notices another charter.
 const MAX_WAIT: Duration = Duration::from_secs(2);
 
 /// A client's place, and the BLAKE3 digest of the schema that it has.

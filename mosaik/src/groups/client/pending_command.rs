@@ -103,14 +103,14 @@ impl PendingCommand {
 
     /// Starts one command, which is batched with other calls if many are in flight.
     pub(crate) fn of_one(shared: Arc<GroupInner>, command: Bytes) -> Result<Self, GroupError> {
-        let mut execution = Self::new(shared, 1, command)?;
-        let (shared, command) = (&execution.shared, &execution.commands);
+        let mut pending = Self::new(shared, 1, command)?;
+        let (shared, command) = (&pending.shared, &pending.commands);
         if shared.is_led()
             && let Some(wait) = shared.client().batcher().join(shared, command)
         {
-            execution.stage = Stage::Batched(wait);
+            pending.stage = Stage::Batched(wait);
         }
-        Ok(execution)
+        Ok(pending)
     }
 
     /// Starts the commands of `count` calls as one [`Item::Calls`].
@@ -318,8 +318,8 @@ impl PendingCommand {
                 // No attempt was applied, or the session would have returned its outputs.
                 ItemReply::OtherSchema => (self.slot, self.sends) = (None, 0),
                 ItemReply::Answered => return Err(GroupError::SessionExpired),
-                ItemReply::Withdrawn if let Some(lacks) = self.unsupported.take() => {
-                    return Err(self.shared.unsupported(lacks.0, lacks.1));
+                ItemReply::Withdrawn if let Some(unsupported) = self.unsupported.take() => {
+                    return Err(self.shared.unsupported(unsupported.0, unsupported.1));
                 }
                 reply => debug!(?reply, "a command has to be sent again"),
             },
@@ -383,7 +383,7 @@ mod tests {
         GroupInner::new("g", PeerId::from_bytes([1; 32]), Vec::new(), tasks)
     }
 
-    fn execution(shared: &Arc<GroupInner>) -> PendingCommand {
+    fn pending(shared: &Arc<GroupInner>) -> PendingCommand {
         PendingCommand::new(shared.clone(), 1, Bytes::from_static(b"?")).unwrap()
     }
 
@@ -393,15 +393,15 @@ mod tests {
         let slot = shared
             .client()
             .opened(&shared, CharterId::from_bytes([1; 16]), SessionId(1));
-        let mut execution = execution(&shared);
-        execution.slot = slot;
-        execution
+        let mut pending = pending(&shared);
+        pending.slot = slot;
+        pending
     }
 
     /// Simulates one attempt with the given result.
-    fn sent(execution: &mut PendingCommand, result: SubmitResult) -> Result<bool, GroupError> {
-        execution.sends += 1;
-        execution.on_result(result)
+    fn sent(pending: &mut PendingCommand, result: SubmitResult) -> Result<bool, GroupError> {
+        pending.sends += 1;
+        pending.on_result(result)
     }
 
     #[tokio::test]
@@ -409,7 +409,7 @@ mod tests {
         let tasks = Tasks::new(tracing::Span::none());
         let shared = shared(&tasks);
         shared.end(CloseReason::Superseded);
-        let executed = execution(&shared).outcome().now_or_never();
+        let executed = pending(&shared).outcome().now_or_never();
         assert!(
             matches!(executed, Some(Err(GroupError::Superseded))),
             "{executed:?}"
@@ -430,14 +430,14 @@ mod tests {
         // The first attempt is lost and another leader refuses the retry. The log decides whether
         // the first attempt was applied.
         let lost = || {
-            let mut execution = placed(&tasks);
-            let request = execution.slot.as_ref().unwrap().request();
+            let mut pending = placed(&tasks);
+            let request = pending.slot.as_ref().unwrap().request();
             for failed in [SubmitError::Unknown, unsupported(), SubmitError::Unknown] {
-                assert!(!sent(&mut execution, Err(failed)).unwrap());
+                assert!(!sent(&mut pending, Err(failed)).unwrap());
             }
-            assert_eq!(execution.item(), Some(Item::Withdraw { request }));
-            assert!(execution.is_sent());
-            execution
+            assert_eq!(pending.item(), Some(Item::Withdraw { request }));
+            assert!(pending.is_sent());
+            pending
         };
         let outcome = sent(&mut lost(), Ok((at, ItemReply::Withdrawn)));
         let Err(GroupError::Unsupported(why)) = outcome else {
@@ -454,25 +454,22 @@ mod tests {
     #[tokio::test]
     async fn cancelled_wait_resumes_at_same_stage() {
         let tasks = Tasks::new(tracing::Span::none());
-        let mut execution = placed(&tasks);
-        let request = execution.slot.as_ref().unwrap().request();
+        let mut pending = placed(&tasks);
+        let request = pending.slot.as_ref().unwrap().request();
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let receiver: ResultReceiver = receiver;
-        (execution.sends, execution.stage) = (1, Stage::Sent(receiver.into()));
+        (pending.sends, pending.stage) = (1, Stage::Sent(receiver.into()));
         let outputs = Blob::from(&b"!"[..]);
         let at = LogId { term: 1, index: 9 };
-        assert!(execution.outcome().now_or_never().is_none());
-        assert!(execution.is_sent());
+        assert!(pending.outcome().now_or_never().is_none());
+        assert!(pending.is_sent());
         sender
             .send(Ok((at, ItemReply::Applied(outputs.clone()))))
             .unwrap();
         // The leader has applied the command, but the local replica has not.
-        assert!(execution.outcome().now_or_never().is_none());
-        execution.shared.progress().advance(at.index);
-        assert_eq!(
-            execution.outcome().now_or_never().unwrap().unwrap(),
-            outputs
-        );
+        assert!(pending.outcome().now_or_never().is_none());
+        pending.shared.progress().advance(at.index);
+        assert_eq!(pending.outcome().now_or_never().unwrap().unwrap(), outputs);
 
         // A lost item is resent unchanged, whichever wait resumes it.
         let mut lost = placed(&tasks);
@@ -496,15 +493,15 @@ mod tests {
             CharterId::from_bytes([1; 16]),
             CharterId::from_bytes([2; 16]),
         );
-        let mut execution = placed(&tasks);
-        assert!(execution.has_slot(one).unwrap());
-        assert!(!execution.has_slot(other).unwrap());
+        let mut pending = placed(&tasks);
+        assert!(pending.has_slot(one).unwrap());
+        assert!(!pending.has_slot(other).unwrap());
         let not_applied = SubmitError::NotLeader { leader: None };
-        assert!(!sent(&mut execution, Err(not_applied)).unwrap());
-        assert!(!execution.has_slot(other).unwrap());
-        assert!(!sent(&mut execution, Err(SubmitError::Unknown)).unwrap());
-        assert!(execution.has_slot(one).unwrap());
-        let refused = execution.has_slot(other);
+        assert!(!sent(&mut pending, Err(not_applied)).unwrap());
+        assert!(!pending.has_slot(other).unwrap());
+        assert!(!sent(&mut pending, Err(SubmitError::Unknown)).unwrap());
+        assert!(pending.has_slot(one).unwrap());
+        let refused = pending.has_slot(other);
         assert!(
             matches!(refused, Err(GroupError::SessionExpired)),
             "{refused:?}"
@@ -520,12 +517,12 @@ mod tests {
             let mut all = Vec::new();
             loop {
                 let commands = Bytes::from(vec![0; len]);
-                let mut execution = PendingCommand::new(shared.clone(), 1, commands).unwrap();
-                assert!(execution.outcome().now_or_never().is_none());
-                if !execution.has_permits {
+                let mut pending = PendingCommand::new(shared.clone(), 1, commands).unwrap();
+                assert!(pending.outcome().now_or_never().is_none());
+                if !pending.has_permits {
                     return all.len();
                 }
-                all.push(execution);
+                all.push(pending);
             }
         };
         for _ in 0..2 {
@@ -537,8 +534,8 @@ mod tests {
     #[tokio::test]
     async fn command_and_future_stay_small() {
         let tasks = Tasks::new(tracing::Span::none());
-        let mut execution = execution(&shared(&tasks));
-        let (held, waits) = (size_of_val(&execution), size_of_val(&execution.outcome()));
+        let mut pending = pending(&shared(&tasks));
+        let (held, waits) = (size_of_val(&pending), size_of_val(&pending.outcome()));
         // Both are stored inline in the caller's future.
         assert!(held <= 256 && waits <= 720, "{held} and {waits} bytes");
     }

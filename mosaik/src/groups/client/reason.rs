@@ -19,22 +19,22 @@ impl GroupInner {
     /// Why the group cannot answer, as far as this node knows.
     pub(crate) fn obstacle(&self) -> Option<Obstacle> {
         let status = self.status().borrow().clone();
-        let lacks = unavailability(&status)?;
-        let cause = self.cause(&status, &lacks);
-        Some(Obstacle { lacks, cause })
+        let reason = unavailability(&status)?;
+        let cause = self.cause(&status, &reason);
+        Some(Obstacle { reason, cause })
     }
 
     /// The reason to put in the error of a call that started at `began`. Also logs the underlying
     /// cause.
-    pub(crate) fn lacks(&self, began: Instant) -> Option<Unavailable> {
+    pub(crate) fn why_unavailable(&self, began: Instant) -> Option<Unavailable> {
         self.report_cause(began);
-        let lacks = unavailability(&self.status().borrow())?;
-        if matches!(lacks, Unavailable::NotFounded | Unavailable::NoMember)
+        let reason = unavailability(&self.status().borrow())?;
+        if matches!(reason, Unavailable::NotFounded | Unavailable::NoMember)
             && let Some(why) = self.discovery().and_then(|discovery| discovery.exclusion())
         {
             return Some(Unavailable::NotAdmitted(why));
         }
-        Some(lacks)
+        Some(reason)
     }
 
     /// The error for a call that must fail fast because there is no quorum.
@@ -42,10 +42,10 @@ impl GroupInner {
         if !self.is_fail_fast() {
             return None;
         }
-        let lacks = self.status().borrow().unavailable.clone();
-        let lacks = lacks.filter(|lacks| matches!(lacks, Unavailable::NoQuorum { .. }))?;
+        let reason = self.status().borrow().unavailable.clone();
+        let reason = reason.filter(|reason| matches!(reason, Unavailable::NoQuorum { .. }))?;
         self.report_cause(rt::now());
-        Some(GroupError::Unavailable(lacks))
+        Some(GroupError::Unavailable(reason))
     }
 
     /// Logs why a call or condition is waiting, unless that was logged recently.
@@ -79,23 +79,23 @@ impl GroupInner {
         }
         let why = obstacle.map(ToString::to_string);
         let why = why.unwrap_or_else(|| "the leader has not answered yet".into());
-        warn!(group = self.name(), %why, "the group is waited for");
+        warn!(group = self.name(), %why, "the group is not ready yet");
     }
 
-    fn cause(&self, status: &GroupStatus, lacks: &Unavailable) -> Option<String> {
-        let is_unknown = matches!(lacks, Unavailable::NotFounded | Unavailable::NoMember);
-        let is_unled = matches!(lacks, Unavailable::NoLeader | Unavailable::NoQuorum { .. });
-        if !is_unknown && !is_unled {
+    fn cause(&self, status: &GroupStatus, reason: &Unavailable) -> Option<String> {
+        let is_unknown = matches!(reason, Unavailable::NotFounded | Unavailable::NoMember);
+        let is_leaderless = matches!(reason, Unavailable::NoLeader | Unavailable::NoQuorum { .. });
+        if !is_unknown && !is_leaderless {
             return None;
         }
         let discovery = self.discovery()?;
         let catalog = discovery.catalog();
         let is_known = catalog.iter().any(|entry| entry.group(self.id()).is_some());
-        let is_concerned = |peer: &PeerId| concerns(status, lacks, peer);
+        let is_concerned = |peer: &PeerId| concerns(status, reason, peer);
         if !is_known && let Some(fault) = discovery.fault(is_concerned) {
             return Some(fault);
         }
-        if is_unled {
+        if is_leaderless {
             return None;
         }
         if let Some((peer, refusal)) = status.refusals.first() {
@@ -130,8 +130,8 @@ impl GroupInner {
 
 /// Whether a connection fault with `peer` could explain why the group is unavailable. If the
 /// membership is known, only members count.
-fn concerns(status: &GroupStatus, lacks: &Unavailable, peer: &PeerId) -> bool {
-    match (lacks, &status.membership) {
+fn concerns(status: &GroupStatus, reason: &Unavailable, peer: &PeerId) -> bool {
+    match (reason, &status.membership) {
         (Unavailable::NoQuorum { missing, .. }, _) => missing.contains(peer),
         (_, Some(membership)) => membership.members().iter().any(|at| at.peer == *peer),
         (_, None) => true,

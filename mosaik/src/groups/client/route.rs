@@ -228,8 +228,8 @@ impl PeerRoute {
         };
         let halves = self.local_member.open(header).await?;
         // Members do not get status updates on this stream.
-        let (receiver, _) = watch::channel(None);
-        Ok(LeaderClient::start(halves, receiver, &self.tasks))
+        let (status_updates, _) = watch::channel(None);
+        Ok(LeaderClient::start(halves, status_updates, &self.tasks))
     }
 }
 

@@ -437,12 +437,12 @@ pub(crate) async fn or_unavailable<T>(
         let mut status = shared.status().subscribe();
         let shut = |status: &GroupStatus| shared.rejects_calls(status);
         let known = status.wait_for(shut).await.ok();
-        let lacks = known.and_then(|status| status.unavailable.clone());
-        let Some(lacks) = lacks else {
+        let reason = known.and_then(|status| status.unavailable.clone());
+        let Some(reason) = reason else {
             return pending().await;
         };
         shared.report_cause(rt::now());
-        lacks
+        reason
     };
     tokio::select! {
         biased;

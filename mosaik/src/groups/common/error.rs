@@ -37,7 +37,7 @@ pub enum GroupError {
     /// concurrent writes to the same data.
     ///
     /// This is also the outcome of a timed-out exchange that would need another attempt.
-    #[error("others changed what was read each time it was tried; nothing was written")]
+    #[error("every attempt conflicted with a concurrent write; nothing was written")]
     Contended,
     /// A voter runs a version of the program that does not know the command. No command of the
     /// batch was applied. Update that member, or wait for its update. Commands that all voters know
@@ -240,7 +240,7 @@ impl fmt::Display for Unavailable {
             Self::CommandsLost(why) => write!(f, "{why}; the node then rejoins without them"),
             Self::RolledBack(why) => write!(
                 f,
-                "{why}; the leader takes this member in anew, or put the newer disk back"
+                "{why}; wait for the leader to readmit this member, or restore the newer disk"
             ),
             Self::Storage { dir, why } => {
                 write!(f, "its log in {} cannot be opened: {why}", dir.display())
@@ -337,8 +337,8 @@ impl fmt::Display for Refusal {
             ),
             Self::Declared => write!(
                 f,
-                "this node takes part in the group already, with another machine or other options, or as one that only \
-                 follows (6); declare the same everywhere, and take part as a member first"
+                "this node already takes part in the group, with another state machine or other options, or as an \
+                 observer (6); declare the same everywhere, and join as a writer first"
             ),
             Self::BadOptions(reason) => write!(f, "bad options (7): {reason}"),
             Self::PanicAbort => write!(
@@ -347,11 +347,11 @@ impl fmt::Display for Refusal {
             ),
             Self::Signature { method } => write!(
                 f,
-                "`{method}` takes or returns other types there (9); give the changed one a new name"
+                "`{method}` takes or returns other types on the peer (9); give the changed method a new name"
             ),
             Self::Ticket { class, why } => write!(
                 f,
-                "no valid ticket of class `{class}` (10): {why}; add one, it is let in then"
+                "no valid ticket of class `{class}` (10): {why}; the node is admitted once it carries one"
             ),
             Self::StoredTypes { dir, why } => write!(
                 f,
@@ -374,7 +374,7 @@ pub enum TransferError {
     },
     /// The target is not a voter. [`Group::members`](crate::groups::Group::members) lists the
     /// voters.
-    #[error("{} is no voter", .0.short())]
+    #[error("{} is not a voter", .0.short())]
     NotVoter(PeerId),
     /// The target did not take over in time. It may be lagging or gone.
     #[error("leadership was not taken over in time")]
@@ -401,19 +401,19 @@ pub enum RecoverError {
     #[error("nothing to recover from: a quorum of the voters is connected")]
     QuorumReachable,
     /// This node only observes or follows, so it has no log to recover from. Ask a member.
-    #[error("this node is no member of the group's charter, so it has nothing to recover from")]
+    #[error("this node is not a member of the group's charter, so it has nothing to recover from")]
     NotMember,
     /// The group continues under another charter. Export the local state if you need it.
     #[error("the group's charter was superseded by another")]
     Superseded,
     /// No charter was founded in time. Fix the cause in the text, then call again.
-    #[error("no descendant was founded in time: {waits}")]
+    #[error("no descendant charter was founded in time: {waits}")]
     TimedOut {
         /// The condition that recovery was still waiting for.
         waits: String,
     },
     /// The node no longer takes part in the group.
-    #[error("this node takes part in the group no longer")]
+    #[error("this node no longer takes part in the group")]
     Closed,
 }
 
@@ -422,19 +422,19 @@ pub enum RecoverError {
 #[non_exhaustive]
 pub enum CharterError {
     /// This node is not a member of the charter. Send the request to a member.
-    #[error("this node is no member of that charter")]
+    #[error("this node is not a member of that charter")]
     NotMember,
     /// A charter with a quorum can end only in favour of another connected charter that has a
     /// quorum and commands.
-    #[error("no other charter with a quorum and commands is connected, so this one goes on")]
+    #[error("no other charter with a quorum and commands is connected, so this charter continues")]
     NoOther,
     /// The quorum was only just lost, and an election may be in progress. Retry in a few seconds.
-    #[error("the charter lost its quorum only just now; order it again in a few seconds")]
+    #[error("the charter lost its quorum moments ago; try again in a few seconds")]
     JustLost,
     /// In development mode, the older of two charters wins automatically. First stop the nodes that
     /// hold the older charter.
     #[error(
-        "another charter goes on before this one, which would end again; stop the nodes that hold the other one first"
+        "another charter takes precedence, so this charter would end again; first stop the nodes of the other charter"
     )]
     EndsAgain,
     /// This member is not the leader. Send the request to the leader.
@@ -444,10 +444,10 @@ pub enum CharterError {
         leader: Option<PeerId>,
     },
     /// The leader changed during the request. Check the group, then retry.
-    #[error("the order was not committed, as far as is known; look at the group")]
+    #[error("the request is not known to be committed; check the group's status")]
     NotCommitted,
     /// The request timed out, but may still take effect. Check the group.
-    #[error("the order was not carried out in time; look at the group")]
+    #[error("the request did not complete in time; check the group's status")]
     TimedOut,
 }
 

@@ -201,7 +201,7 @@ impl Options {
             .is_some_and(|after| after < self.evict_after)
         {
             return Err(bad(
-                "`recover_after` must be at least `evict_after`: a majority is not given up sooner than one voter"
+                "`recover_after` must be at least `evict_after`: the group must wait at least as long for a majority as for one voter"
                     .into(),
             ));
         }

@@ -112,7 +112,7 @@ impl PeerRefusal {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Obstacle {
     /// The reason as errors report it.
-    pub(crate) lacks: Unavailable,
+    pub(crate) reason: Unavailable,
     /// The underlying cause, if known. Released variants of [`Unavailable`] have no field for it.
     pub(crate) cause: Option<String>,
 }
@@ -120,8 +120,8 @@ pub(crate) struct Obstacle {
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.cause {
-            Some(cause) => write!(f, "{}: {cause}", self.lacks),
-            None => write!(f, "{}", self.lacks),
+            Some(cause) => write!(f, "{}: {cause}", self.reason),
+            None => write!(f, "{}", self.reason),
         }
     }
 }
@@ -143,7 +143,7 @@ impl fmt::Display for OtherCharter {
         let quorum = if self.quorum { "a" } else { "no" };
         write!(
             f,
-            "another charter of the group was met: {}, held by {}; it has {quorum} quorum by their word, and `mosaik group show` compares the charters",
+            "another charter of the group was found: {}, held by {}; they report {quorum} quorum, and `mosaik group show` compares the charters",
             self.charter,
             holders.join(", ")
         )
@@ -205,8 +205,8 @@ impl fmt::Display for GroupExplanation {
         status.phase(f)?;
         if let Some(obstacle) = &self.obstacle {
             let cause = obstacle.cause.iter().map(|cause| format!(": {cause}"));
-            let (lacks, cause) = (status.describe(&obstacle.lacks), cause.collect::<String>());
-            writeln!(f, "  not available: {lacks}{cause}")?;
+            let (reason, cause) = (status.describe(&obstacle.reason), cause.collect::<String>());
+            writeln!(f, "  not available: {reason}{cause}")?;
         }
         if let Some(why) = status
             .sickness
@@ -223,10 +223,7 @@ impl fmt::Display for GroupExplanation {
         if status.behind > 0 {
             writeln!(f, "  catching up: {} entries behind", status.behind)?;
         } else if status.joining && status.unavailable.is_none() {
-            writeln!(
-                f,
-                "  catching up: waits to hear from the leader how far the log is"
-            )?;
+            writeln!(f, "  catching up: waiting for the leader's commit index")?;
         }
         if status.resting {
             writeln!(f, "  rests: nothing to do")?;
@@ -238,8 +235,12 @@ impl fmt::Display for GroupExplanation {
 impl GroupExplanation {
     /// Why the group is not available. If the underlying cause is known, returns only that cause.
     pub(crate) fn cause(&self) -> Option<String> {
-        let Obstacle { lacks, cause } = self.obstacle.as_ref()?;
-        Some(cause.clone().unwrap_or_else(|| self.status.describe(lacks)))
+        let Obstacle { reason, cause } = self.obstacle.as_ref()?;
+        Some(
+            cause
+                .clone()
+                .unwrap_or_else(|| self.status.describe(reason)),
+        )
     }
 }
 
@@ -269,12 +270,12 @@ impl GroupStatus {
 
     /// Describes why the group is not available. The released variant `NoLeader` also stands for a leader
     /// that is known, but not connected.
-    pub(crate) fn describe(&self, lacks: &Unavailable) -> String {
-        match (lacks, self.leader) {
+    pub(crate) fn describe(&self, reason: &Unavailable) -> String {
+        match (reason, self.leader) {
             (Unavailable::NoLeader, Some(leader)) => {
                 format!("the leader {} cannot be reached", leader.peer.short())
             }
-            _ => lacks.to_string(),
+            _ => reason.to_string(),
         }
     }
 
@@ -303,7 +304,7 @@ impl GroupStatus {
         if self.development {
             writeln!(
                 f,
-                "  development mode: one founder is enough; say `founders = 3` for production"
+                "  development mode: one founder is enough; set `founders = 3` for production"
             )?;
         }
         // A refused member has no log.
@@ -353,16 +354,16 @@ impl GroupStatus {
                 source: Some(source),
             } => writeln!(f, "  follows {source}, outside the membership")?,
             Phase::Voter => writeln!(f, "  this member votes")?,
-            Phase::Learner => writeln!(f, "  this member learns, and does not vote")?,
+            Phase::Learner => writeln!(f, "  this member is a learner, and does not vote")?,
             Phase::Connecting => writeln!(
                 f,
                 "  a client: no member that holds the state can be reached yet"
             )?,
             Phase::Client(member) => writeln!(f, "  a client, served by {member}")?,
-            Phase::RolledBack => writeln!(f, "  taken in as this member no longer")?,
+            Phase::RolledBack => writeln!(f, "  rolled back: waiting to be readmitted")?,
             Phase::Superseded => writeln!(
                 f,
-                "  superseded: another charter of the group lives on; the state here can be read"
+                "  superseded: another charter of the group continues; the state here can be read"
             )?,
             Phase::Ended(why) => writeln!(f, "  ended: {why}")?,
         }

@@ -73,8 +73,8 @@ impl Future for InFlight {
             }
             Self::Passed(result) => return result.poll_unpin(cx),
         };
-        let receiver = ready!(receiver.poll_unpin(cx));
-        Poll::Ready(receiver.unwrap_or(Err(SubmitError::Unknown)))
+        let result = ready!(receiver.poll_unpin(cx));
+        Poll::Ready(result.unwrap_or(Err(SubmitError::Unknown)))
     }
 }
 
@@ -617,7 +617,7 @@ mod tests {
     #[tokio::test]
     async fn queued_items_are_rechecked_on_voter_change() {
         let supported = supported();
-        let mut receiver = Vec::new();
+        let mut results = Vec::new();
         let mut batch = Vec::new();
         let mut admit = |item: Item| {
             let (reply, result) = oneshot::channel();
@@ -626,7 +626,7 @@ mod tests {
                 admitted,
                 reply_to: ReplyTo::Local(reply),
             });
-            receiver.push(result);
+            results.push(result);
         };
         admit(calls(0, &[("add", 1)]));
         admit(calls(1, &[("add", 1), ("take", 1)]));
@@ -636,12 +636,12 @@ mod tests {
         let (items, replies) = still_admitted(&supported, batch, |failed| failed);
         assert_eq!(items, [calls(0, &[("add", 1)]), Item::Open { peer: PEER }]);
         assert_eq!(replies.len(), 2);
-        let refused = receiver[1].try_recv().unwrap();
+        let refused = results[1].try_recv().unwrap();
         let Err(SubmitError::Unsupported { command, .. }) = refused else {
             panic!("{refused:?}");
         };
         assert_eq!(command, number("take"));
-        assert!(receiver[0].try_recv().is_err(), "item is still pending");
+        assert!(results[0].try_recv().is_err(), "item is still pending");
         // If the gaps have not changed, an admitted item is not checked again.
         let admitted = supported.admit_known(calls(2, &[("add", 1)])).unwrap();
         supported.set(lacking(&["take"]));

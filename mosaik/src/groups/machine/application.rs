@@ -24,7 +24,7 @@ pub type Rebase<I> = Box<dyn FnOnce(&mut I, (u64, u64))>;
 /// Do not implement this trait by hand. Its items are not part of the public API.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` has no commands and queries that a group could run",
-    label = "this is no state of a group yet",
+    label = "not the state of a group",
     note = "put `#[mosaik::group]` on its `impl` block, or implement `mosaik::groups::StateMachine`"
 )]
 pub trait Application: Default + Send + Sync + 'static {

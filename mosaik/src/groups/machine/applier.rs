@@ -120,7 +120,7 @@ impl Applier {
     }
 
     /// Creates an applier that is about to restore a peer's snapshot. Readers see the old state until
-    /// then. Followers of events reset, because the old events may be wrong.
+    /// then. Event followers reset, because the old events may be wrong.
     pub(crate) fn replacing(
         machine: Box<dyn Machine>,
         charter_id: CharterId,
@@ -468,14 +468,14 @@ impl Applier {
     /// discarded in favour of another charter.
     fn import(&mut self, index: u64, step: Step) -> ImportReply {
         let state = &mut self.state;
-        let standing = ImportContext {
+        let context = ImportContext {
             commands: state.commands,
             superseded: state.superseded.is_some(),
             uptime: state.sessions.uptime(),
         };
         let restore = self.machine.restore();
         let mut is_new = false;
-        let taken = state.imports.take(step, standing, |bytes| {
+        let taken = state.imports.take(step, context, |bytes| {
             let restored = restore(bytes);
             if let Err(error) = &restored {
                 tracing::error!(%error, "a state that was imported cannot be read");
@@ -785,8 +785,8 @@ impl EntryReplies {
         match (&reply, compared.mark) {
             (ItemReply::Panicked { command, .. }, _) => {
                 let (command, message) = (*command, String::new());
-                let unsaid = ItemReply::Panicked { command, message };
-                self.digest.add(&encode(&unsaid)?);
+                let without_message = ItemReply::Panicked { command, message };
+                self.digest.add(&encode(&without_message)?);
             }
             (ItemReply::Applied(_), Some(mark)) => self.digest.add(&mark.to_le_bytes()),
             _ => self.digest.add(released.as_ref().unwrap_or(&encoded)),

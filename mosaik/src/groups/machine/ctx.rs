@@ -94,12 +94,12 @@ impl Ctx {
         self.caller
     }
 
-    /// Passes an event to the group's [followers](crate::groups::Group::follow). If the command panics,
+    /// Passes an event to the group's [event followers](crate::groups::Group::follow). If the command panics,
     /// its events are undone with it.
     ///
     /// If the group declares another type with `event = …`, the event is converted through serde: `1`
     /// becomes a `u64`, and a `&str` becomes a `String`. If the event does not fit, the command is still
-    /// applied. Followers then see a reset, and the call returns
+    /// applied. Event followers then see a reset, and the call returns
     /// [`GroupError::Encoding`](crate::groups::GroupError::Encoding).
     pub fn emit<E: Serialize + 'static>(&self, event: E) {
         match &self.emitter {

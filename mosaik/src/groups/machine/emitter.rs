@@ -51,7 +51,7 @@ impl EventType {
         rt::caught(|| plan.decode::<E>(event).is_ok()).unwrap_or(false)
     }
 
-    /// Drops saved events up to the last event that this type cannot read. A follower then gets a
+    /// Drops saved events up to the last event that this type cannot read. An event follower gets a
     /// reset, and not an error that every retry would repeat.
     pub(super) fn drop_unreadable(&self, saved: &mut SavedEvents) {
         let unreadable = saved.runs().rev().find_map(|(schema, entries)| {
@@ -69,7 +69,7 @@ impl EventType {
         if let Some(&(index, _)) = unreadable {
             warn!(
                 index,
-                "saved events have a type that this program cannot read, so followers reset"
+                "saved events have a type that this program cannot read, so event followers reset"
             );
             saved.drop_through(index);
         }
@@ -111,7 +111,7 @@ impl Emitter {
         });
         if let Err(error) = checked {
             let event = type_name::<E>();
-            error!(%error, event, "an event is lost, so followers reset");
+            error!(%error, event, "an event is lost, so event followers reset");
             lock(&self.journal).lose();
             return Err(format!("its event of type `{event}` is lost: {error}"));
         }

@@ -735,8 +735,8 @@ fn decode<M: Application>(
                 None => {
                     first = Some(command);
                     // Estimate the number of remaining commands from the size of the first.
-                    let alike = left.len() / (rest.len() - left.len()).max(1);
-                    others.reserve((count as usize - 1).min(alike).min(MAX_PREALLOCATED));
+                    let estimate = left.len() / (rest.len() - left.len()).max(1);
+                    others.reserve((count as usize - 1).min(estimate).min(MAX_PREALLOCATED));
                 }
                 Some(_) => others.push(command),
             }

@@ -22,7 +22,7 @@ pub(crate) enum FatalError {
     #[error("this program cannot follow the switch in entry {index}; update this member: {reason}")]
     Switch { index: u64, reason: String },
     /// An entry arrived out of order. This is a bug and should be reported.
-    #[error("entry {got} cannot be applied behind {last:?}")]
+    #[error("entry {got} cannot be applied after {last:?}")]
     Order {
         /// The last entry that was applied.
         last: Option<LogId>,

@@ -126,7 +126,7 @@ impl Imports {
     pub(super) fn take(
         &mut self,
         step: Step,
-        standing: ImportContext,
+        context: ImportContext,
         restore: impl FnOnce(&[u8]) -> bool,
     ) -> ImportReply {
         let (Step::Begin { id, .. }
@@ -136,7 +136,7 @@ impl Imports {
         if self.done == Some(id) {
             return ImportReply::Imported;
         }
-        if standing.superseded {
+        if context.superseded {
             return ImportReply::Superseded;
         }
         let known = self.incoming.as_deref_mut().filter(|known| known.id == id);
@@ -151,7 +151,7 @@ impl Imports {
                 },
                 None,
             ) => {
-                if standing.commands && !replace {
+                if context.commands && !replace {
                     return ImportReply::HasCommands;
                 }
                 if length > MAX_IMPORT {
@@ -164,12 +164,12 @@ impl Imports {
                     replace,
                     chunks: Vec::new(),
                     received: 0,
-                    touched: standing.uptime,
+                    touched: context.uptime,
                 }));
                 ImportReply::Upto(0)
             }
             (Step::Chunk { at, bytes, .. }, Some(known)) => {
-                let taken = known.add(at, bytes, standing.uptime);
+                let taken = known.add(at, bytes, context.uptime);
                 if taken == ImportReply::Damaged {
                     self.incoming = None;
                 }
@@ -178,7 +178,7 @@ impl Imports {
             (Step::Finish { .. }, Some(known)) if known.received < known.length => {
                 ImportReply::Upto(known.received)
             }
-            (Step::Finish { .. }, Some(_)) => self.finish(standing, restore),
+            (Step::Finish { .. }, Some(_)) => self.finish(context, restore),
             (Step::Abandon { .. }, Some(_)) => {
                 self.incoming = None;
                 ImportReply::Unknown
@@ -189,13 +189,13 @@ impl Imports {
 
     fn finish(
         &mut self,
-        standing: ImportContext,
+        context: ImportContext,
         restore: impl FnOnce(&[u8]) -> bool,
     ) -> ImportReply {
         let Some(incoming) = self.incoming.take() else {
             return ImportReply::Unknown;
         };
-        if standing.commands && !incoming.replace {
+        if context.commands && !incoming.replace {
             return ImportReply::HasCommands;
         }
         let bytes = incoming.chunks.concat();
@@ -281,9 +281,9 @@ mod tests {
         steps: Vec<(Step, ImportContext, ImportReply)>,
     ) -> Vec<Vec<u8>> {
         let mut restored = Vec::new();
-        for (step, standing, expected) in steps {
+        for (step, context, expected) in steps {
             let said = format!("{step:?}");
-            let taken = imports.take(step, standing, |bytes| {
+            let taken = imports.take(step, context, |bytes| {
                 restored.push(bytes.to_vec());
                 true
             });

@@ -70,7 +70,7 @@ pub(crate) enum InterfaceError {
         error: SchemaError,
     },
     /// Two method names hash to the same number.
-    #[error("`{0}` and `{1}` have one number: rename one of them")]
+    #[error("`{0}` and `{1}` hash to the same number: rename one of them")]
     Number(&'static str, &'static str),
     /// Split the state into several groups, or merge commands.
     #[error("{count} {what} are more than the {MAX_METHODS} that a group may have")]

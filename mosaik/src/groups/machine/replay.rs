@@ -101,7 +101,7 @@ async fn take(applier: &mut Applier, snapshot: &Snapshot) -> Result<(), FatalErr
 /// The state is whole without its events, so an unreadable file does not stop the replica.
 async fn saved_events(snapshot: &Snapshot, event_type: Arc<EventType>) -> Option<SavedEvents> {
     let mut saved = snapshot.events().await.unwrap_or_else(|error| {
-        tracing::warn!(%error, "cannot read the events of a snapshot, so followers may reset");
+        tracing::warn!(%error, "cannot read the events of a snapshot, so event followers may reset");
         None
     })?;
     rt::blocking(move || {

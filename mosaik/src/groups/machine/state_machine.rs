@@ -75,7 +75,7 @@ use super::Ctx;
 /// ```
 #[diagnostic::on_unimplemented(
     message = "`{Self}` has no commands and queries that a group could run",
-    label = "this is no state of a group yet",
+    label = "not the state of a group",
     note = "put `#[mosaik::group]` on its `impl` block, or implement `mosaik::groups::StateMachine`"
 )]
 pub trait StateMachine: Default + Send + Sync + 'static {

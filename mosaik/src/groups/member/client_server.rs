@@ -122,7 +122,7 @@ impl Gateway {
     }
 
     /// Subscribes to changes of the leader and the membership.
-    pub(crate) fn standings(&self, knows_doubt: Arc<AtomicBool>) -> StatusUpdates {
+    pub(crate) fn updates(&self, knows_doubt: Arc<AtomicBool>) -> StatusUpdates {
         StatusUpdates::new(self.local_member.shared().status().subscribe(), knows_doubt)
     }
 
@@ -322,14 +322,11 @@ impl LocalMember {
         let (Some(_place), Some(gateway), None) = (place, gateway, &refusal) else {
             return link.tx.reply(&refusal.unwrap_or(Welcome::NotNow)).await;
         };
-        let (standings, gateway) = (
-            gateway.standings(conn.has_greeted.clone()),
-            Arc::new(gateway),
-        );
+        let (updates, gateway) = (gateway.updates(conn.has_greeted.clone()), Arc::new(gateway));
         let welcome = Welcome::Served {
             charter_id: gateway.replica.charter_id(),
             member: gateway.replica.me(),
-            standing: Box::new(standings.last().clone()),
+            standing: Box::new(updates.last().clone()),
             proof: conn.proof_as(self.key(), End::Member, self.group()),
         };
         link.tx.send(&welcome).await?;
@@ -339,7 +336,7 @@ impl LocalMember {
         }
         let Link { tx, mut rx } = link.cast::<(), Request>(wire::MAX_FRAME);
         let mut tx = tx.into_half();
-        let served = request_server::serve_borrowed(&gateway, &mut tx, &mut rx, Some(standings));
+        let served = request_server::serve_borrowed(&gateway, &mut tx, &mut rx, Some(updates));
         let ended = gateway.while_served(served).await;
         if gateway.replica.is_disowned() {
             tx.reset(DISOWNED);

@@ -1,10 +1,10 @@
-//! Lets a node outside the membership follow the committed log of any member.
+//! Lets an observer, a node outside the membership, copy the committed log of any member.
 //!
-//! The follower sends its last applied log id. If the next entries were purged, the source first
+//! The observer sends its last applied log id. If the next entries were purged, the source first
 //! sends a snapshot. The source then streams entries as it applies them. Following does not affect
-//! the membership. If the source goes away or is not online, the follower picks the next source.
+//! the membership. If the source goes away or is not online, the observer picks the next source.
 //!
-//! The follower stores the entries in its own log. To become a member, the follower starts Raft on
+//! The observer stores the entries in its own log. To become a member, the observer starts Raft on
 //! that log, so no entry is sent twice.
 
 use std::{io, sync::Arc, time::Duration};
@@ -43,22 +43,22 @@ use crate::{
 const READ_BYTES: usize = 1024 * 1024;
 /// The keep-alive interval on an idle stream.
 const TICK: Duration = Duration::from_secs(1);
-/// How late a keep-alive may be, besides two round trips, before the follower picks the next source.
+/// How late a keep-alive may be, besides two round trips, before the observer picks the next source.
 const LATE: Duration = Duration::from_millis(400);
 /// How long a source may take for one frame that has begun to arrive.
 const SILENCE: Duration = Duration::from_secs(4);
-/// How long a follower stays with a source that is not online.
+/// How long an observer stays with a source that is not online.
 const PATIENCE: Duration = Duration::from_millis(250);
 /// The patience after all sources were tried, and none was online.
 const LONG_PATIENCE: Duration = Duration::from_secs(2);
-/// How long a follower may take to receive or to apply one frame, and still be online.
+/// How long an observer may take to receive or to apply one frame, and still be online.
 const STALLED: Duration = Duration::from_millis(1250);
-/// How long frames may wait for a follower without a break, before the follower is offline.
+/// How long frames may wait for an observer without a break, before the observer is offline.
 const BEHIND: Duration = Duration::from_secs(5);
 /// The delay before trying another source, with ±50% jitter.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// A message from the source to a follower.
+/// A message from the source to an observer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum Frame {
     /// A snapshot follows, in chunks.
@@ -75,7 +75,7 @@ enum Frame {
         /// Set if the sender lacks a quorum.
         lacks: Option<MissingQuorum>,
     },
-    /// The sender has committed this entry, which contradicts the follower's last entry. Ends the
+    /// The sender has committed this entry, which contradicts the observer's last entry. Ends the
     /// stream. A released version cannot decode this frame, and then tries another source.
     Contradicts(LogId),
 }
@@ -109,12 +109,12 @@ impl MissingQuorum {
 }
 
 impl From<MissingQuorum> for Unavailable {
-    fn from(lacks: MissingQuorum) -> Self {
+    fn from(no_quorum: MissingQuorum) -> Self {
         let MissingQuorum {
             have,
             need,
             missing,
-        } = lacks;
+        } = no_quorum;
         Self::NoQuorum {
             have,
             need,
@@ -123,7 +123,7 @@ impl From<MissingQuorum> for Unavailable {
     }
 }
 
-/// A follower's view of the group.
+/// An observer's view of the group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FollowStatus {
     /// The member being followed.
@@ -134,14 +134,14 @@ pub(crate) struct FollowStatus {
     /// The source's applied index.
     pub(crate) applied: Option<u64>,
     /// Set if the source lacks a quorum.
-    pub(crate) lacks: Option<MissingQuorum>,
+    pub(crate) no_quorum: Option<MissingQuorum>,
     /// Why the state does not advance, although the source may have a quorum.
     pub(crate) trouble: Option<&'static str>,
-    /// Set if the group has lost entries that this follower has applied. The follower has then stopped.
+    /// Set if the group has lost entries that this observer has applied. The observer has then stopped.
     pub(crate) contradiction: Option<Contradiction>,
 }
 
-/// Sends the committed entries after `applied` to a follower, until the stream breaks.
+/// Sends the committed entries after `applied` to an observer, until the stream breaks.
 pub(crate) async fn serve(
     shared: &GroupInner,
     replica: &Arc<Replica>,
@@ -164,7 +164,7 @@ pub(crate) async fn serve(
     };
     let mut group = shared.status().subscribe();
     let mut next = applied.map_or(0, |applied| applied.index + 1);
-    // The follower's last entry, until this member has applied as far.
+    // The observer's last entry, until this member has applied as far.
     let mut unverified = applied;
     loop {
         let seen = replica.progress().get();
@@ -215,8 +215,8 @@ async fn entry_near(replica: &Replica, index: u64) -> Result<Option<LogId>, Link
     Ok(found.or(replica.log().ends().0))
 }
 
-/// Ends the stream to a follower of another history. The history with the later term continues, so
-/// the follower is notified only if that is the local history.
+/// Ends the stream to an observer of another history. The history with the later term continues, so
+/// the observer is notified only if that is the local history.
 async fn refuse(mut link: Link<Frame, ()>, ours: LogId, is_later: bool) -> Result<(), LinkError> {
     if is_later {
         link.tx.send(&Frame::Contradicts(ours)).await?;
@@ -225,7 +225,7 @@ async fn refuse(mut link: Link<Frame, ()>, ours: LogId, is_later: bool) -> Resul
 }
 
 fn broken(error: &dyn std::fmt::Display) -> LinkError {
-    debug!(%error, "a follower cannot be served");
+    debug!(%error, "an observer cannot be served");
     LinkError::Stream(CloseCode::NotFound)
 }
 
@@ -248,7 +248,7 @@ async fn send_some(
     }
     let snapshot = replica.store().current();
     let snapshot = snapshot.filter(|snapshot| snapshot.header().last.index >= next);
-    let snapshot = snapshot.ok_or_else(|| broken(&"entries are gone and no snapshot has them"))?;
+    let snapshot = snapshot.ok_or_else(|| broken(&"no snapshot has the purged entries"))?;
     let damaged = |error: &dyn std::fmt::Display| {
         replica.store().report_damage();
         broken(error)
@@ -279,7 +279,7 @@ pub(crate) async fn run(
     mut machine: RaftMachine,
     reported: watch::Sender<FollowStatus>,
 ) {
-    // A repaired follower starts from the snapshot of a peer.
+    // A repaired observer starts from the snapshot of a peer.
     if replica.store().current().is_some() {
         let end = LogId::behind(replica.log().committed());
         if let Err(error) = Box::pin(machine.replay(end)).await {
@@ -363,7 +363,7 @@ struct Follower<'a> {
     compaction: &'a mut Compaction,
 }
 
-/// A follower's time with one source.
+/// An observer's time with one source.
 struct Stay {
     source: MemberId,
     /// How long the source may be offline.
@@ -453,13 +453,16 @@ async fn follow(
             Frame::State {
                 leader,
                 applied,
-                lacks,
+                lacks: no_quorum,
             } => {
-                stay.note(leader.is_some() && lacks.is_none());
+                stay.note(leader.is_some() && no_quorum.is_none());
                 reported.send_if_modified(|status| {
                     let before = status.clone();
-                    let last_leader = leader.or(status.last_leader).filter(|_| lacks.is_none());
-                    (status.source, status.applied, status.lacks) = (Some(source), applied, lacks);
+                    let last_leader = leader
+                        .or(status.last_leader)
+                        .filter(|_| no_quorum.is_none());
+                    (status.source, status.applied, status.no_quorum) =
+                        (Some(source), applied, no_quorum);
                     (status.leader, status.last_leader) = (leader, last_leader);
                     *status != before
                 });
@@ -490,7 +493,7 @@ async fn receive(link: &mut Link<(), Frame>) -> Result<Frame, LinkError> {
     within(SILENCE, link.rx.answer()).await
 }
 
-/// Awaits `work`. If that takes long, the follower is offline until it asks for the next frame.
+/// Awaits `work`. If that takes long, the observer is offline until it asks for the next frame.
 async fn watched<T>(work: impl Future<Output = T>, reported: &watch::Sender<FollowStatus>) -> T {
     let mut work = Box::pin(work);
     if let Ok(done) = rt::timeout(STALLED, &mut work).await {
@@ -518,7 +521,7 @@ impl Follower<'_> {
         // The entries are already committed, so there is no need to wait for the local write.
         let done = |written: Result<(), WriteError>| {
             if let Err(error) = written {
-                debug!(%error, "entries that are followed were not written");
+                debug!(%error, "cannot write the entries from the source");
             }
         };
         let log = self.replica.log();

@@ -119,7 +119,7 @@ struct MemberState {
     /// Peers whose disks were rolled back, with their connections.
     rolled_back_peers: BTreeMap<PeerId, (MemberId, PeerConnection)>,
     /// Peers that have sent a founding message.
-    spoken: BTreeSet<PeerId>,
+    founding_senders: BTreeSet<PeerId>,
     /// The claim with which this member announces its established charter.
     claim: Option<Claim>,
     /// Incremented whenever a peer announces its methods.
@@ -163,7 +163,7 @@ impl PeerSession {
     pub(crate) fn announces(&self) -> Option<CharterId> {
         self.claim
             .as_ref()
-            .map(|said| said.claim.charter.charter_id)
+            .map(|received| received.claim.charter.charter_id)
     }
 
     /// Whether this session has the given connection and incarnation.
@@ -233,7 +233,7 @@ impl LocalMember {
             rolled_back: false,
             promises: DurabilityRecord::default(),
             rolled_back_peers: BTreeMap::new(),
-            spoken: BTreeSet::new(),
+            founding_senders: BTreeSet::new(),
             claim: None,
             announcements: 0,
             strangers: BTreeMap::new(),
@@ -533,13 +533,13 @@ impl LocalMember {
     pub(crate) fn set_claim(&self, claim: Option<Claim>) {
         let mut core = self.core();
         let before = std::mem::replace(&mut core.claim, claim);
-        let says = |claim: &Option<Claim>| {
+        let key_fields = |claim: &Option<Claim>| {
             let claim = claim.as_ref();
             claim.map(|claim| (claim.commands, claim.served.is_zero()))
         };
         let served = |claim: &Option<Claim>| claim.as_ref().map_or(Duration::ZERO, |c| c.served);
         let learned = served(&core.claim) > served(&before).saturating_add(LEARNED);
-        let news = learned || says(&before) != says(&core.claim);
+        let news = learned || key_fields(&before) != key_fields(&core.claim);
         if before.is_some() == core.claim.is_some() {
             // Peers resolve conflicts by whether a charter has commands and a quorum, so announce
             // such changes.
@@ -682,8 +682,8 @@ impl LocalMember {
     }
 
     /// Whether the peer has sent a founding message.
-    pub(crate) fn has_spoken(&self, peer: &PeerId) -> bool {
-        self.core().spoken.contains(peer)
+    pub(crate) fn has_sent_founding_message(&self, peer: &PeerId) -> bool {
+        self.core().founding_senders.contains(peer)
     }
 
     /// Serves a group stream opened by a member that has a peer session.

@@ -104,7 +104,7 @@ pub(crate) enum Kind {
     Forward,
     /// The committed log, for a member outside the membership.
     Follow {
-        /// The follower's last applied entry.
+        /// The observer's last applied entry.
         applied: Option<LogId>,
     },
     /// An exchange of digests.

@@ -1,4 +1,4 @@
-//! The place of a follower or a feed, which stays meaningful across restores.
+//! The place of an event follower or a feed, which stays meaningful across restores.
 
 use std::collections::VecDeque;
 

@@ -32,7 +32,7 @@ const PAGE_BYTES: usize = 256 << 10;
 /// The approximate memory of an entry besides its events, in bytes.
 const OVERHEAD: usize = 128;
 
-/// The place of a follower.
+/// The place of an event follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Bookmark {
     /// `None` before the first page.
@@ -145,7 +145,7 @@ pub(crate) struct Journal {
     /// Identifies the last import up to `last`.
     import: u64,
     terms: TermStarts,
-    /// The number of times that wrong events were discarded. A follower that may have seen them must
+    /// The number of times that wrong events were discarded. An event follower that saw them must
     /// reset, and not continue with the events of another member.
     pub(crate) discards: u64,
     /// The place of the readable state, or `None` while the state changes. The state stays as it is
@@ -184,7 +184,7 @@ impl Journal {
         std::mem::take(&mut self.digest)
     }
 
-    /// Makes followers reset at the entry that is being applied.
+    /// Makes event followers reset at the entry that is being applied.
     pub(crate) fn lose(&mut self) {
         self.is_incomplete = true;
     }

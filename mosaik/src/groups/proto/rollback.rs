@@ -66,7 +66,7 @@ struct Promise {
 /// A member's disk was rolled back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error(
-    "its disk holds {found}, where it has acknowledged {acknowledged}: it was restored from an older image"
+    "its disk holds {found}, but it has acknowledged {acknowledged}: it was restored from an older image"
 )]
 pub(crate) struct Rollback {
     pub(crate) acknowledged: Extent,

@@ -326,10 +326,10 @@ mod tests {
             assert_eq!(gaps.iter().collect::<Vec<_>>(), expected);
             assert_eq!(gaps.is_empty(), expected.is_empty());
             for command in own {
-                let lacks = expected.iter().find(|(c, _)| c == command);
+                let unknown = expected.iter().find(|(c, _)| c == command);
                 assert_eq!(
                     gaps.voter_lacking(*command),
-                    lacks.map(|(_, member)| *member)
+                    unknown.map(|(_, member)| *member)
                 );
             }
         };

@@ -592,15 +592,15 @@ impl RaftSnapshotBuilder<Types> for Builder {
                     return raft_snapshot(snapshot);
                 }
                 Err(SnapshotBuildError::Full(error)) => {
-                    tracing::warn!(%error, "no room for a snapshot: the log grows until there is");
+                    tracing::warn!(%error, "no room for a snapshot: the log grows until disk space is freed");
                     self.applied.set_full(Some(format!(
-                        "no room for a snapshot of the state, so the log grows until there is; make some: {error}"
+                        "no room for a snapshot of the state, so the log grows; free some disk space: {error}"
                     )));
                     rt::sleep(backoff.delay()).await;
                 }
                 Err(SnapshotBuildError::Unencodable(error)) => {
                     let why = format!(
-                        "no snapshot can be made, so the log grows until the program is corrected and started anew: \
+                        "no snapshot can be made, so the log grows until the program is corrected and restarted: \
                          {error}"
                     );
                     tracing::error!("{why}");
@@ -662,7 +662,7 @@ impl Applied {
 
     /// Publishes a fatal error and converts it to an I/O error.
     fn halt(&self, halt: FatalError) -> io::Error {
-        tracing::error!(%halt, "the state of a group stops");
+        tracing::error!(%halt, "the state machine of a group has stopped");
         self.shared.progress.send_modify(|progress| {
             progress.halted.get_or_insert(halt.clone());
         });

@@ -488,7 +488,7 @@ pub(super) enum CallError {
     Damaged,
     #[error("too many groups of this node elect at once")]
     Busy,
-    #[error("no majority answers this leader, which keeps silent for a while")]
+    #[error("no majority answers this leader, so it pauses its messages")]
     Silent,
     #[error("no answer for {0:?}")]
     Late(Duration),

@@ -726,7 +726,7 @@ pub(crate) enum ProposeError {
     #[error("leadership was lost before the outcome was known")]
     Unknown,
     /// The proposal was not applied. Propose less data per entry.
-    #[error("{len} bytes are more than an entry holds, {MAX_PAYLOAD}")]
+    #[error("{len} bytes are over the limit of {MAX_PAYLOAD} for an entry")]
     TooLarge { len: usize },
     /// The proposal was not applied. The status holds the reason for the stop.
     #[error("this member has stopped")]
@@ -761,7 +761,7 @@ pub(crate) enum ChangeError {
         leader: Option<MemberId>,
     },
     /// The membership has changed, possibly through the first step of this change. Plan again.
-    #[error("the membership is another than the one that the change is based on")]
+    #[error("the change is based on an outdated membership")]
     Outdated,
     /// The change is invalid, and nothing was changed.
     #[error("the change cannot be made: {0}")]

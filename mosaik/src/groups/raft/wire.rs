@@ -444,7 +444,7 @@ pub(crate) enum ProtocolViolation {
     #[error("{0} entries in one frame are more than {MAX_ENTRIES}")]
     TooMany(usize),
     /// Payloads are longer than their frame.
-    #[error("the payloads of a frame are cut off")]
+    #[error("the payloads of a frame are truncated")]
     Short,
     /// A term or index is out of range.
     #[error("term or index {0} is out of range")]

@@ -78,7 +78,7 @@ pub(crate) struct Connector {
 /// The member that serves the client now.
 pub(super) struct Served {
     pub(super) remote: Arc<ViaMember>,
-    standing: watch::Receiver<Option<GroupStatusUpdate>>,
+    status_rx: watch::Receiver<Option<GroupStatusUpdate>>,
     pub(super) now: GroupStatusUpdate,
     since: Instant,
     /// The tasks that keep the route open.
@@ -109,10 +109,10 @@ impl Served {
 
     /// Waits for a status update. Returns `false` if the member no longer serves the client.
     async fn changed(&mut self) -> bool {
-        if self.standing.changed().await.is_err() {
+        if self.status_rx.changed().await.is_err() {
             return false;
         }
-        if let Some(now) = self.standing.borrow_and_update().clone() {
+        if let Some(now) = self.status_rx.borrow_and_update().clone() {
             if now.leader != self.now.leader {
                 self.since = rt::now();
             }
@@ -251,12 +251,12 @@ impl ConnectorState {
         };
         let members = membership.members().into_iter();
         let quorum = quorum(membership, &members.filter(is_live).collect());
-        let lacks = Unavailable::NoQuorum {
+        let reason = Unavailable::NoQuorum {
             have: quorum.have,
             need: quorum.need,
             missing: peers(&quorum.missing),
         };
-        (!quorum.reached()).then_some(lacks)
+        (!quorum.reached()).then_some(reason)
     }
 
     /// If all members refuse the client, returns one of the refusals.
@@ -443,14 +443,13 @@ impl Connector {
             Err(refusal) => self.translation(&gateway.schema(), refusal)?,
         };
         let tasks = self.tasks.child();
-        let (mut standings, gateway) =
-            (gateway.standings(Arc::new(true.into())), Arc::new(gateway));
-        let (status_tx, standing) = watch::channel(None);
-        let now = standings.last().clone();
+        let (mut updates, gateway) = (gateway.updates(Arc::new(true.into())), Arc::new(gateway));
+        let (status_tx, status_rx) = watch::channel(None);
+        let now = updates.last().clone();
         let serving = gateway.clone();
         tasks.spawn(async move {
             let forward_status = async {
-                while let Some(now) = standings.next().await {
+                while let Some(now) = updates.next().await {
                     status_tx.send_replace(Some(now));
                 }
                 Ok(())
@@ -461,7 +460,7 @@ impl Connector {
         Ok(self.served(
             (charter_id, member),
             (MemberRoute::Local(gateway), translation),
-            standing,
+            status_rx,
             now,
             tasks,
         ))
@@ -546,12 +545,12 @@ impl Connector {
             }
             Some(Welcome::Refused(why)) => return Err(Unserved::Refused(why)),
             Some(Welcome::NotNow) | None => {
-                return Err(Unserved::Away("it serves nobody now".into()));
+                return Err(Unserved::Away("it serves no clients now".into()));
             }
         };
         let (halves, translation) = self.receive_schema(link.into_halves(), refusal).await?;
         let tasks = self.tasks.child();
-        let (status_tx, standing) = watch::channel(None);
+        let (status_tx, status_rx) = watch::channel(None);
         let forwarding = LeaderClient::start(halves, status_tx, &tasks);
         tasks.spawn(detect_silence(
             forwarding.clone(),
@@ -559,14 +558,14 @@ impl Connector {
             tasks.clone(),
         ));
         let route = (MemberRoute::Peer(forwarding), translation);
-        Ok(self.served((charter_id, member), route, standing, now, tasks))
+        Ok(self.served((charter_id, member), route, status_rx, now, tasks))
     }
 
     fn served(
         &self,
         (charter_id, member): (CharterId, MemberId),
         (route, translation): (MemberRoute, Arc<Translation>),
-        standing: watch::Receiver<Option<GroupStatusUpdate>>,
+        status_rx: watch::Receiver<Option<GroupStatusUpdate>>,
         now: GroupStatusUpdate,
         tasks: Tasks,
     ) -> Served {
@@ -579,7 +578,7 @@ impl Connector {
         };
         Served {
             remote: Arc::new(remote),
-            standing,
+            status_rx,
             now,
             since: rt::now(),
             tasks,

@@ -1,4 +1,4 @@
-//! Fetches events from another member, if the follower's own member lacks them.
+//! Fetches events from another member, if an event follower's own member lacks them.
 //!
 //! A member that has joined by snapshot lacks the events before that snapshot. An older member may still
 //! have them.
@@ -77,7 +77,7 @@ impl Detour {
         // No schema has this digest, so each page carries its schema.
         let request = wire::encode(&(FOLLOW_FROM.to_le_bytes(), from, [0_u8; 32])).ok()?;
         let answer = self.served.remote.query(request.into()).await;
-        let answer = answer.inspect_err(|why| debug!(?why, "a detour has ended"));
+        let answer = answer.inspect_err(|why| debug!(?why, "event fetch ended"));
         let (mut page, mut next): (Page, Cursor) = wire::decode(&answer.ok()?.ok()?.bytes).ok()?;
         // Later events may be ahead of the follower's own replica.
         page.entries.retain(|(index, _)| *index <= self.until);

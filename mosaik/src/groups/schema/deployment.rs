@@ -43,7 +43,7 @@ impl GroupTypes {
         events.map_err(|error| format!("the saved type of the events is damaged: {error}"))
     }
 
-    /// Checks that followers of each program can read the events of the other. Returns a note.
+    /// Checks that event followers of each program can read the events of the other. Returns a note.
     fn check_events(&self, deployed: &Self) -> Result<&'static str, String> {
         match (deployed.events()?, self.events()?) {
             (None, Some(Some(_))) | (Some(Some(_)), None) => {

@@ -104,7 +104,7 @@ pub enum ExportFileError {
     #[error("an export cannot be read: {0}")]
     Io(#[from] io::Error),
     /// The file is not an export. Check that it is the right file.
-    #[error("this is no export of a group")]
+    #[error("this is not an export of a group")]
     Foreign,
     /// A newer version wrote the file. Read it with that version.
     #[error("an export has format {found}, this version knows {EXPORT_FORMAT}")]
@@ -160,7 +160,7 @@ impl Export {
             ));
         }
         if header.hasher()?.update(&state).finalize() != blake3::Hash::from_bytes(digest) {
-            return Err(ExportFileError::Damaged("its digest is another"));
+            return Err(ExportFileError::Damaged("its digest does not match"));
         }
         Ok(Self { header, state })
     }

@@ -303,7 +303,7 @@ fn verify(file: &File, pointer: &Pointer) -> io::Result<Header> {
         checks.update(&check);
     }
     if *checks.finalize().as_bytes() != header.digest {
-        return Err(damaged("its chunks are not those of its header"));
+        return Err(damaged("its chunks do not match its header"));
     }
     Ok(header)
 }
@@ -325,15 +325,15 @@ fn read_header(file: &File, pointer: &Pointer) -> io::Result<Header> {
     let header_len = header_len.first_chunk().copied().map(u32::from_le_bytes);
     let header_len = header_len.map_or(0, |len| len as usize);
     if magic != MAGIC || header_len > MAX_HEADER {
-        return Err(damaged("it does not end like one"));
+        return Err(damaged("its trailer is invalid"));
     }
     let at = at.checked_sub(header_len as u64).ok_or_else(short)?;
     let mut header = vec![0; header_len];
     file.read_at(at, &mut header)?;
     if *blake3::hash(&header).as_bytes() != pointer.digest {
-        return Err(damaged("it is not the one that the log says"));
+        return Err(damaged("it is not the snapshot that the log names"));
     }
-    let header: Header = wire::decode(&header).map_err(|_| damaged("its header is none"))?;
+    let header: Header = wire::decode(&header).map_err(|_| damaged("its header is invalid"))?;
     header
         .verify(header.group, header.charter_id)
         .map_err(damaged)?;

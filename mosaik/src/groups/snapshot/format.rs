@@ -62,7 +62,7 @@ pub(crate) enum HeaderError {
     #[error("a snapshot has format {found}, this version knows {SNAPSHOT_FORMAT}")]
     Format { found: u8 },
     /// The sender is faulty: the snapshot belongs to another group or charter.
-    #[error("a snapshot is of {group:?} in {charter_id:?}")]
+    #[error("a snapshot belongs to {group:?} in {charter_id:?}")]
     Foreign {
         group: GroupId,
         charter_id: CharterId,
@@ -113,7 +113,7 @@ impl Header {
             .chunk_len(n)
             .filter(|len| chunk.len() == len + CHECK_LEN);
         let damaged = || {
-            let text = format!("chunk {n} of a snapshot is not what was written");
+            let text = format!("chunk {n} of a snapshot fails its checksum");
             io::Error::new(io::ErrorKind::InvalidData, text)
         };
         let payload = chunk.split_to(len.ok_or_else(damaged)?);

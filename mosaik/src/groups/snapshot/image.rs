@@ -148,10 +148,10 @@ impl io::Write for Part {
             return Err(io::ErrorKind::WriteZero.into());
         }
         let skip = self.from.saturating_sub(self.seen);
-        let lacks = self.len - self.bytes.len() as u64;
+        let remaining = self.len - self.bytes.len() as u64;
         let clamp = |n: u64| usize::try_from(n).map_or(bytes.len(), |n| n.min(bytes.len()));
         let begin = clamp(skip);
-        let end = clamp(skip.saturating_add(lacks));
+        let end = clamp(skip.saturating_add(remaining));
         self.bytes.extend_from_slice(&bytes[begin..end]);
         self.seen += bytes.len() as u64;
         Ok(bytes.len())

@@ -131,7 +131,7 @@ impl Incoming {
     async fn finish(self) -> io::Result<Snapshot> {
         let header = self.header;
         if *self.checks.finalize().as_bytes() != header.digest {
-            let text = "the chunks of a snapshot are not those of its header";
+            let text = "the chunks of a snapshot do not match its header";
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
         match self.location {

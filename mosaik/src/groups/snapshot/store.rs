@@ -400,7 +400,7 @@ fn open_current(
         reason,
     };
     let pointer = Pointer::decode(&stored_pointer).map_err(|reason| {
-        let reason = format!("the log does not say which snapshot counts: {reason}");
+        let reason = format!("the log's pointer to its snapshot is invalid: {reason}");
         damaged(dir, reason)
     })?;
     let path = pointer.path(dir, group);

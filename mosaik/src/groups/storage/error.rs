@@ -171,14 +171,14 @@ pub(crate) enum Refusal {
         got: LogId,
     },
     /// Committed entries are never truncated.
-    #[error("cannot cut the log behind {after:?}, entry {committed} is committed")]
+    #[error("cannot truncate the log after {after:?}, entry {committed} is committed")]
     Committed {
         /// The last entry that would be kept.
         after: Option<LogId>,
         committed: LogId,
     },
     /// A truncation cannot reach into the purged entries.
-    #[error("cannot cut the log behind {after:?}, entry {purged} was purged")]
+    #[error("cannot truncate the log after {after:?}, entry {purged} was purged")]
     Purged {
         /// The last entry that would be kept.
         after: Option<LogId>,

@@ -122,11 +122,11 @@ fn check(key: &[u8], body: &[u8]) -> [u8; CHECK_LEN] {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum UnsealError {
-    #[error("an entry is cut off")]
+    #[error("an entry is truncated")]
     Short,
     #[error("an entry has format {found}, this version knows {FORMAT}")]
     Format { found: u8 },
-    #[error("an entry is not what was written")]
+    #[error("an entry fails its checksum")]
     Check,
     #[error("an entry cannot be decoded: {0}")]
     Malformed(#[from] DecodeError),

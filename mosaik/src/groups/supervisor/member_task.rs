@@ -75,7 +75,7 @@ impl MemberTask {
             let is_stopped = matches!(ended, CloseReason::Stopped(_));
             self.set_sickness(is_stopped.then(|| format!("stopped: {text}")), true);
             match &ended {
-                CloseReason::Stopped(why) => warn!(why, "the replica stopped for good"),
+                CloseReason::Stopped(why) => warn!(why, "the replica has stopped permanently"),
                 CloseReason::Refused(why) => warn!(%why, "the group is refused"),
                 CloseReason::Superseded | CloseReason::Closed => {}
             }

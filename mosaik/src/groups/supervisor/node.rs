@@ -128,7 +128,7 @@ impl Node {
         let awaited = if resolved.founders == 1 {
             warn!(
                 group = name,
-                "founded by one node alone: development mode; say `founders = 3` for production"
+                "founded by one node alone: development mode; set `founders = 3` for production"
             );
             self.awaited()
         } else {

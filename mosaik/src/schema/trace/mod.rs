@@ -192,7 +192,7 @@ impl TraceError {
 impl fmt::Display for TraceError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::SelfDescribing => f.write_str("it asks the format what comes next"),
+            Self::SelfDescribing => f.write_str("it needs a self-describing format"),
             Self::Refused(reason)
             | Self::Limit(reason)
             | Self::Mismatched(reason)
@@ -435,9 +435,8 @@ impl Tracer {
         }
         let field = self.failed_field.map(|field| field.label());
         TraceError::Uncarried(format!(
-            "{} holds a `Decimal`, which asks the format what comes next; put \
-             `#[serde(with = \"rust_decimal::serde::str\")]` on the field, or enable the feature \
-             `serde-str` of rust_decimal",
+            "{} holds a `Decimal`, which needs a self-describing format; put `#[serde(with = \
+             \"rust_decimal::serde::str\")]` on the field, or enable the feature `serde-str` of rust_decimal",
             field.as_deref().unwrap_or("it")
         ))
     }

@@ -166,7 +166,7 @@ impl<O, R> fmt::Debug for History<O, R> {
 /// An operation that was invoked and has not completed.
 ///
 /// Dropping this value leaves the outcome unknown, as if the client had crashed.
-#[must_use = "an operation that nobody completes is of unknown outcome"]
+#[must_use = "an operation that is never completed has an unknown outcome"]
 pub struct Pending<O, R> {
     history: History<O, R>,
     index: usize,

@@ -93,7 +93,7 @@ pub enum Violation {
         position: u64,
     },
     /// The positions of a log do not increase.
-    #[error("disordered: the log goes on from entry {previous} with entry {position}")]
+    #[error("disordered: the log continues from entry {previous} with entry {position}")]
     Disordered {
         /// The preceding position.
         previous: u64,
@@ -101,7 +101,7 @@ pub enum Violation {
         position: u64,
     },
     /// `second` took effect before `first`, although `first` completed before `second` began.
-    #[error("out of order: {second} stands before {first}, which was over when it began")]
+    #[error("out of order: {second} is ordered before {first}, which had completed when it began")]
     OutOfOrder {
         /// The earlier operation by time.
         first: Witness,
@@ -109,7 +109,7 @@ pub enum Violation {
         second: Witness,
     },
     /// A read missed an operation that completed before the read began.
-    #[error("stale: {read} does not see {newer}, which was over when it began")]
+    #[error("stale: {read} does not see {newer}, which had completed when it began")]
     Stale {
         /// The stale read.
         read: Witness,
@@ -288,8 +288,8 @@ mod tests {
                     read: operation(2),
                     newer: operation(1),
                 },
-                "stale: #2 by client 1: Get -> 2 [0, 1] does not see \
-                 #1 by client 1: Get -> 1 [0, 1], which was over when it began",
+                "stale: #2 by client 1: Get -> 2 [0, 1] does not see #1 by client 1: Get -> 1 [0, 1], which had \
+                 completed when it began",
             ),
             (
                 Violation::Diverged {

@@ -22,7 +22,7 @@ use crate::{
         handle::Inner,
         info::ChannelState,
         producer::{
-            channels::{Identity, Wishes},
+            channels::{Identity, SubscribeOptions},
             closed_producers::ProducerLookup,
             subscriber_slot::{Next, SubscriberSlot},
         },
@@ -302,7 +302,7 @@ impl Session {
             consumer,
             start.position,
             Some(start.consumed_bytes.clone()),
-            Wishes {
+            SubscribeOptions {
                 filter: self.receive_queue.filter(),
                 extras: Some(self.receive_queue.extras()),
                 boot: self.streams.discovery().me().boot(),
@@ -457,7 +457,7 @@ impl Session {
                 return Err(AttemptEnd::Refused(CloseCode::from_code(code), reason));
             }
             _ => {
-                let reason = "an answer out of place".into();
+                let reason = "an unexpected response".into();
                 return Err(AttemptEnd::Refused(CloseCode::Malformed, reason));
             }
         };
@@ -582,7 +582,7 @@ impl ActiveSubscription<'_> {
     }
 
     fn reject(&mut self, error: &LinkError) -> AttemptEnd {
-        warn!(peer = %self.session.peer.short(), %error, "producer sent garbage");
+        warn!(peer = %self.session.peer.short(), %error, "producer sent a malformed message");
         metrics::malformed();
         self.half.stop(CloseCode::Malformed);
         AttemptEnd::Refused(CloseCode::Malformed, error.to_string())

@@ -64,7 +64,7 @@ pub(crate) struct Identity {
 
 /// The options with which a consumer subscribes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wishes<'a> {
+pub(crate) struct SubscribeOptions<'a> {
     pub(crate) filter: &'a Filter,
     /// `None` if the consumer is older than version 0.1.2.
     pub(crate) extras: Option<Extras>,
@@ -436,9 +436,9 @@ impl Channels {
         consumer: Identity,
         resume: Option<Position>,
         consumed_bytes: Option<Arc<ConsumedBytes>>,
-        wishes: Wishes<'_>,
+        options: SubscribeOptions<'_>,
     ) -> Attached {
-        let (filter, extras) = (wishes.filter, wishes.extras.unwrap_or_default());
+        let (filter, extras) = (options.filter, options.extras.unwrap_or_default());
         let (keys, depth, resume) = match filter {
             Filter::All => (None, usize::MAX, resume),
             Filter::Some { keys, history } => (keys.clone(), *history as usize, resume),
@@ -448,7 +448,7 @@ impl Channels {
         let from = next.or_else(|| self.reserved_for(consumer));
         let attached = (self.ring).attach(from.filter(|from| self.may_catch_up(consumer, *from)));
         let history_end = extras.marks_history_end.then(|| self.ring.next());
-        let reports_lost_keys = self.topic.options.key.is_some() && wishes.extras.is_some();
+        let reports_lost_keys = self.topic.options.key.is_some() && options.extras.is_some();
         let mut reader = Reader::new(keys, self.topic.fence, history_end, reports_lost_keys);
         let first = match next {
             Some(next) => reader.resume(&self.history, next, attached.first),
@@ -469,7 +469,7 @@ impl Channels {
         let seamless = resume.is_some_and(|resume| resume.next == attached.first);
         let channel = Channel {
             consumer,
-            boot: wishes.boot,
+            boot: options.boot,
             first: earlier.filter(|_| seamless).unwrap_or(attached.first),
             wake: Arc::default(),
             idle: false,
@@ -482,7 +482,7 @@ impl Channels {
             reader,
             is_passive: extras.is_passive,
             is_fencing: false,
-            probe: FenceProbe::new(wishes.extras.is_none()),
+            probe: FenceProbe::new(options.extras.is_none()),
             wants_ack: false,
             dropped: 0,
             counters: Arc::default(),
@@ -495,7 +495,7 @@ impl Channels {
             counters: channel.counters.clone(),
         };
         self.channels.insert(attached.cursor, channel);
-        self.join_share(consumer, &made, wishes);
+        self.join_share(consumer, &made, options);
         self.recount();
         made
     }
@@ -510,8 +510,13 @@ impl Channels {
     }
 
     /// Makes a new channel a member of its share, if the consumer is a worker.
-    fn join_share(&mut self, consumer: Identity, channel: &Attached, wishes: Wishes<'_>) {
-        let Filter::Share { name, terms } = wishes.filter else {
+    fn join_share(
+        &mut self,
+        consumer: Identity,
+        channel: &Attached,
+        options: SubscribeOptions<'_>,
+    ) {
+        let Filter::Share { name, terms } = options.filter else {
             return;
         };
         // A member gets copies from its share.
@@ -519,8 +524,8 @@ impl Channels {
         let profile = Profile {
             id: consumer.consumer,
             terms: *terms,
-            retry_delay: wishes.extras.unwrap_or_default().retry_delay,
-            is_legacy: wishes.extras.is_none(),
+            retry_delay: options.extras.unwrap_or_default().retry_delay,
+            is_legacy: options.extras.is_none(),
         };
         let member = (channel.cursor, channel.wake.clone());
         self.shares.join(name, self.ring.next(), member, profile);
@@ -575,7 +580,7 @@ impl Channels {
     /// The reason, if any, why the channel must close before it has read everything.
     pub(super) fn forced_end(&self, cursor: CursorId) -> Option<(CloseCode, &'static str)> {
         match self.channels.get(&cursor).map(|channel| channel.state) {
-            None => Some((CloseCode::Duplicate, "the consumer connected anew")),
+            None => Some((CloseCode::Duplicate, "the consumer reconnected")),
             Some(SubscriberState::Cut { .. }) => {
                 Some((CloseCode::TooSlow, "fell a full buffer behind"))
             }

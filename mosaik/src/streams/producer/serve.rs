@@ -15,7 +15,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tracing::{debug, warn};
 
 use super::{
-    channels::{Identity, Wishes},
+    channels::{Identity, SubscribeOptions},
     closed_producers::ProducerLookup,
     subscriber_slot::{Next, SubscriberSlot},
     topic_producer::TopicProducer,
@@ -237,12 +237,12 @@ async fn subscribed(
         peer,
         consumer: request.consumer,
     };
-    let wishes = Wishes {
+    let options = SubscribeOptions {
         filter: &request.filter,
         extras: checks.extras,
         boot: connection.boot(),
     };
-    let slot = match topic_producer.subscribe(consumer, request.resume, None, wishes) {
+    let slot = match topic_producer.subscribe(consumer, request.resume, None, options) {
         Ok(slot) => slot,
         Err((code, reason)) => return refuse(link, code, reason).await,
     };
@@ -272,7 +272,7 @@ async fn subscribed(
         },
         acked = acks(&slot, &sending, connection, &mut link.rx, false) => acked,
         (code, denial) = streams.mesh().lost(admission) => {
-            warn!(peer = %peer.short(), topic = topic_producer.topic().name, %denial, "a consumer is cut off");
+            warn!(peer = %peer.short(), topic = topic_producer.topic().name, %denial, "disconnecting a consumer that is no longer admitted");
             half.reset(code);
             link.rx.stop(code);
             Ok(())

@@ -13,7 +13,7 @@ use serde::Serialize;
 use tokio::sync::Notify;
 
 use super::{
-    channels::{Channels, Identity, Wishes},
+    channels::{Channels, Identity, SubscribeOptions},
     expected_workers::ExpectedWorkers,
     subscriber_slot::SubscriberSlot,
     writing::DatumEncoder,
@@ -312,13 +312,13 @@ impl TopicProducer {
         consumer: Identity,
         resume: Option<Position>,
         consumed_bytes: Option<Arc<ConsumedBytes>>,
-        wishes: Wishes<'_>,
+        options: SubscribeOptions<'_>,
     ) -> Result<SubscriberSlot, (CloseCode, &'static str)> {
         let resume = resume.filter(|resume| resume.epoch == self.epoch);
         let attached = {
             let mut state = self.state();
             // A closed producer serves only resuming consumers, and workers for its open jobs.
-            let is_owed = match wishes.filter {
+            let is_owed = match options.filter {
                 Filter::Share { name, .. } => state.shares.has_work_for(name),
                 _ => resume.is_some(),
             };
@@ -328,10 +328,10 @@ impl TopicProducer {
             if !state.has_slot_for(consumer, self.topic.options.max_consumers) {
                 return Err((
                     CloseCode::NoCapacity,
-                    "the producer serves as many consumers as it may",
+                    "the producer has reached its limit of consumers",
                 ));
             }
-            match wishes.filter {
+            match options.filter {
                 Filter::Some { keys: Some(_), .. } if self.topic.options.key.is_none() => {
                     return Err((
                         CloseCode::NotAllowed,
@@ -341,10 +341,10 @@ impl TopicProducer {
                 Filter::Share { name, .. } if !state.make_room_for_share(name) => {
                     return Err((
                         CloseCode::NoCapacity,
-                        "the producer has as many shares as it may",
+                        "the producer has reached its limit of shares",
                     ));
                 }
-                _ => state.attach(consumer, resume, consumed_bytes, wishes),
+                _ => state.attach(consumer, resume, consumed_bytes, options),
             }
         };
         self.refresh();
@@ -513,7 +513,7 @@ mod tests {
                 consumer,
                 resume,
                 consumed,
-                Wishes {
+                SubscribeOptions {
                     filter: &Filter::All,
                     extras: None,
                     boot: 0,
@@ -618,12 +618,12 @@ mod tests {
                 name: "pool".into(),
                 terms,
             };
-            let wishes = Wishes {
+            let options = SubscribeOptions {
                 filter,
                 extras: None,
                 boot: 0,
             };
-            let slot = producer.subscribe(of(1, 1), None, None, wishes).unwrap();
+            let slot = producer.subscribe(of(1, 1), None, None, options).unwrap();
             (0..4).for_each(|datum| push(&producer, datum).unwrap());
             let undecodable = work_as_legacy(&slot, is_fenced) + work_as_legacy(&slot, is_fenced);
             assert_eq!((undecodable, producer.is_flushed(4)), (1, true));

@@ -257,7 +257,7 @@ fn warn_of_short_secret(algorithm: Algorithm, secret: &[u8]) {
     if secret.len() < bytes {
         warn!(
             ?algorithm,
-            "the secret of tickets is short enough to be guessed; use {bytes} random bytes or more"
+            "the secret for tickets is short enough to be guessed; use {bytes} random bytes or more"
         );
     }
 }

@@ -170,14 +170,14 @@ fn token_is_valid_between_nbf_and_exp() {
         Ok(Validity::Until(at(2005)))
     );
     let endless = token(&serde_json::json!({ "sub": peer }));
-    assert_eq!(invalid(&exact, &endless), "it has no end (`exp`)");
+    assert_eq!(invalid(&exact, &endless), "it has no expiry time (`exp`)");
     let unlimited = checker().unlimited();
     assert_eq!(check(&unlimited, &endless), Ok(Validity::Unlimited));
     assert!(check_at(&unlimited, &ticket, at(2006)).is_err());
     let far = token(&serde_json::json!({ "sub": peer, "exp": 1e300 }));
     assert_eq!(check(&exact, &far), Ok(Validity::Unlimited));
     let never = token(&serde_json::json!({ "sub": peer, "exp": 1e300, "nbf": 1e300 }));
-    assert_eq!(invalid(&exact, &never), "it never begins");
+    assert_eq!(invalid(&exact, &never), "its `nbf` is out of range");
     let always = token(&serde_json::json!({ "sub": peer, "exp": 2000, "nbf": -1 }));
     assert!(check_at(&exact, &always, at(1)).is_ok());
     let past = token(&serde_json::json!({ "sub": peer, "exp": -1 }));
@@ -199,7 +199,7 @@ fn required_claims_are_enforced() {
     for (other, why) in [
         (
             good.clone().issuer("x"),
-            "its issuer (`iss`) is another".to_owned(),
+            "it is from another issuer (`iss`)".to_owned(),
         ),
         (
             good.clone().audience("x"),
@@ -368,7 +368,7 @@ fn header_is_checked_against_the_standard() {
         ("{", "JSON error: EOF"),
     ] {
         let said = check(header).unwrap_err();
-        let why = format!("it is no token that can be read: {why}");
+        let why = format!("it is not a valid token: {why}");
         assert!(said.starts_with(&why), "{header}: {said}");
     }
 }
@@ -386,7 +386,7 @@ fn issuer_and_audience_in_lists_are_found() {
         (
             vec!["x"].into(),
             "desk".into(),
-            "its issuer (`iss`) is another",
+            "it is from another issuer (`iss`)",
         ),
         (1.into(), "desk".into(), "it has no claim `iss`"),
         ("ops".into(), Value::Null, "it has no claim `aud`"),
@@ -396,7 +396,7 @@ fn issuer_and_audience_in_lists_are_found() {
     }
     // A validator without an audience accepts only tokens without an audience.
     let nobody = "it is for another audience (`aud`)";
-    let unknown = "it is no token that can be read: Invalid format for claim: aud";
+    let unknown = "it is not a valid token: Invalid format for claim: aud";
     assert!(check(&checker(), &claims(1.into(), Value::Null)).is_ok());
     for (aud, why) in [(Value::Array(vec![]), nobody), (1.into(), unknown)] {
         assert_eq!(invalid(&checker(), &claims("ops".into(), aud)), why);

@@ -28,20 +28,20 @@ pub(super) enum Fault {
     Missing(&'static str),
     #[error("its subject (`sub`) is not the peer that carries it")]
     Subject,
-    #[error("its issuer (`iss`) is another")]
+    #[error("it is from another issuer (`iss`)")]
     Issuer,
     #[error("it is for another audience (`aud`)")]
     Audience,
     /// The audience is neither a string nor an array of strings.
-    #[error("it is no token that can be read: Invalid format for claim: aud")]
+    #[error("it is not a valid token: Invalid format for claim: aud")]
     UnknownAudience,
     /// The token does not have three parts, or its header asks for an extension.
-    #[error("it is no token that can be read: InvalidToken")]
+    #[error("it is not a valid token: InvalidToken")]
     Form,
-    #[error("it is no token that can be read: Base64 error: {0}")]
+    #[error("it is not a valid token: Base64 error: {0}")]
     Base64(#[from] base64::DecodeError),
     /// The header or the claims failed to deserialize.
-    #[error("it is no token that can be read: JSON error: {0}")]
+    #[error("it is not a valid token: JSON error: {0}")]
     Json(#[from] serde_json::Error),
 }
 

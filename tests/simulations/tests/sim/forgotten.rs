@@ -180,7 +180,8 @@ fn yielded_disk_recovers_only_on_request() {
         old.explained(&world, "has a quorum, and this one").await;
         let charter = old.charter().await;
         shut_down(&serving).await;
-        old.explained(&world, "had a quorum when it was met").await;
+        old.explained(&world, "had a quorum when it was last seen")
+            .await;
         world.sleep(declared * 2).await;
         assert_eq!(old.charter().await, charter);
         // The member still remembers the other charter after a restart.

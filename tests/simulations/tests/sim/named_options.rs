@@ -65,7 +65,7 @@ fn other_stated_schema_and_surplus_consumer_are_refused() {
         refused(&fleet, &consumer("v2"), "v2").await;
         let _admitted = consumer("v1");
         producer.when().online().await;
-        refused(&fleet, &consumer("v1"), "as many consumers").await;
+        refused(&fleet, &consumer("v1"), "its limit of consumers").await;
     });
 }
 

@@ -211,7 +211,10 @@ fn lone_node_and_similar_group_are_named() {
         let exported = hosts[0].run(async move { groups.export("nobody", None, None).await });
         let error = within(exported).await.unwrap().unwrap_err();
         assert!(matches!(error, ExportError::NoMember { .. }), "{error}");
-        assert!(error.to_string().contains("look at the name"), "{error}");
+        assert!(
+            error.to_string().contains("check the group's name"),
+            "{error}"
+        );
 
         let second = simulated(&world, &hosts[1]).await;
         let client = second.groups().connect::<Counter>("bank");

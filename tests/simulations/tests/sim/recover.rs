@@ -274,7 +274,7 @@ fn unproven_quorum_loss_waits_for_operator() {
             world.sleep(Duration::from_secs(120)).await;
             let explained = left.group.explain().to_string();
             assert!(
-                explained.contains("moved on to other voters"),
+                explained.contains("changed the membership before they died"),
                 "{explained}"
             );
             assert!(!left.group.is_online());
@@ -311,10 +311,10 @@ fn known_descendant_prevents_second_founding() {
                 other.count(1).await;
                 world.heal_all();
                 if founders == 2 {
-                    let met = "another charter of the group was met";
+                    let met = "another charter of the group was found";
                     left.explained(&world, &[met]).await;
                     world.sleep(Duration::from_secs(60)).await;
-                    let waits = "a descendant of the charter lives on";
+                    let waits = " is running: `recover()` discards";
                     assert!(left.explains(waits), "{}", left.group.explain());
                     assert!(!left.group.is_online());
                     assert_eq!(left.recover().await, Ok(()));
@@ -472,7 +472,7 @@ fn recover_after_triggers_recovery() {
                 let refounded = left.refounded();
                 hosts[0].crash().await;
                 hosts[1].crash().await;
-                left.explained(&world, &["re-forms by itself", "as declared"])
+                left.explained(&world, &["founded again automatically", "as declared"])
                     .await;
                 let began = world.elapsed();
                 assert_eq!(within(refounded).await, 2, "both lost voters may be alive");

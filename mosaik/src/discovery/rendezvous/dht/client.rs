@@ -55,7 +55,7 @@ pub(crate) enum DhtError {
     #[error("no node of the DHT answers")]
     Silent,
     /// Another node wrote at the same time, or the nodes of the DHT refuse.
-    #[error("the nodes of the DHT have not stored it: {0}")]
+    #[error("the nodes of the DHT did not store the value: {0}")]
     NotStored(String),
 }
 

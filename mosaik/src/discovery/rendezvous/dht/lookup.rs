@@ -100,7 +100,7 @@ impl Lookup<'_> {
         match self.read(keys, own, budget).await {
             Ok(page) => drop(pages.insert(own, page)),
             Err(error) if pages.is_empty() => return Err(error),
-            Err(error) => tracing::debug!(%error, "failed to read the own slot"),
+            Err(error) => tracing::debug!(%error, "failed to read this node's slot"),
         }
         let context = ReadContext {
             now: self.shared.time(),

@@ -55,7 +55,7 @@ fn check_private(dir: &Path) -> io::Result<()> {
     }
     removed?;
     if found.mode() & 0o022 != 0 {
-        return refuse("may be written to by others; take that right from them");
+        return refuse("is writable by other users; remove that permission");
     }
     Ok(())
 }

@@ -151,13 +151,13 @@ fn used_commands_survive_snapshot_and_panic() {
         journal.push(vec![calls(3, &[("fail", 0)])]),
     ];
     let used = |applier: &Applier| applier.used().clone();
-    let lacks = |used: &UsedCommands, names: &[&str]| used.missing_in(&knows(names));
+    let unknown = |used: &UsedCommands, names: &[&str]| used.missing_in(&knows(names));
     let mut replica = applier::<2>();
     for record in &records[..2] {
         replica.apply(record).unwrap();
     }
-    assert_eq!(lacks(&used(&replica), &["add"]), Some(number("take")));
-    assert_eq!(lacks(&used(&replica), &["add", "take"]), None);
+    assert_eq!(unknown(&used(&replica), &["add"]), Some(number("take")));
+    assert_eq!(unknown(&used(&replica), &["add", "take"]), None);
     // A snapshot preserves the used commands.
     let mut content = Vec::new();
     let frozen = replica.freeze().unwrap();
@@ -174,7 +174,7 @@ fn used_commands_survive_snapshot_and_panic() {
         assert!(replica.roll_back());
         let replies = replica.apply(&records[2]).unwrap();
         assert!(matches!(replies[..], [ItemReply::Panicked { .. }]));
-        let all = lacks(&used(replica), &["add", "take"]);
+        let all = unknown(&used(replica), &["add", "take"]);
         assert_eq!(all, Some(number("fail")));
     }
     assert_eq!(used(&other), used(&replica));

@@ -62,7 +62,7 @@ pub(super) fn describe(difference: &Difference, commands: &[String]) -> String {
         true => {
             "These members are a majority, so this member is out of service until it has their state"
         }
-        false if aspect == Aspect::Events => "Followers of these members get different events",
+        false if aspect == Aspect::Events => "Their event followers get different events",
         false => {
             "A member that a majority outvotes repairs itself. If no majority agrees, all members \
              continue to serve: stop calling the command, run `mosaik group repair`, and only then deploy a \

@@ -96,16 +96,16 @@ impl Pace {
         wanted: Option<u64>,
         has_states: bool,
     ) -> Option<Instant> {
-        let mut wishes: Vec<_> = wanted.map(|index| (index, true)).into_iter().collect();
+        let mut requests: Vec<_> = wanted.map(|index| (index, true)).into_iter().collect();
         for report in peers.values() {
             let states = report.last_state().map(|point| point.index);
-            wishes.extend(report.wanted.iter().chain(&states).map(|at| (*at, true)));
-            wishes.extend(report.points.last().map(|point| (point.index, false)));
+            requests.extend(report.wanted.iter().chain(&states).map(|at| (*at, true)));
+            requests.extend(report.points.last().map(|point| (point.index, false)));
         }
-        let mut wish = None;
-        for (index, has_state) in wishes {
+        let mut requested = None;
+        for (index, has_state) in requests {
             self.recorder.want(index, has_state && has_states);
-            wish = wish.max((Some(index) == position.index).then_some(has_state));
+            requested = requested.max((Some(index) == position.index).then_some(has_state));
         }
         let now = rt::now();
         if self.seen.0 != position.index {
@@ -121,13 +121,13 @@ impl Pace {
             (true, false, true) => Some(state_due),
             _ => None,
         };
-        let due = due.map(|due| match due <= now && wish.is_none() {
+        let due = due.map(|due| match due <= now && requested.is_none() {
             true => *self.turn.get_or_insert_with(|| self.turns.reserve()),
             false => due,
         });
         let is_due = due.is_some_and(|due| due <= now);
-        let has_state = lacks_state && (wish == Some(true) || is_due && state_due <= now);
-        if has_state || lacks_point && (is_due || wish.is_some()) {
+        let has_state = lacks_state && (requested == Some(true) || is_due && state_due <= now);
+        if has_state || lacks_point && (is_due || requested.is_some()) {
             // A peer's point replaces a turn that is near. A later turn stays, so that each group holds one at most.
             self.turn.take_if(|turn| *turn <= now + BURST);
             let (recorder, checker) = (self.recorder.clone(), self.checker.clone());

@@ -18,7 +18,7 @@ use crate::groups::{
 
 /// How long a charter must lack a quorum before a member may discard its replica. Much longer than
 /// a reconnect or an election takes.
-const GIVES_UP_AFTER: Duration = Duration::from_secs(10);
+const GIVE_UP_AFTER: Duration = Duration::from_secs(10);
 
 /// Proposes one end or resumption at a time.
 #[derive(Default)]
@@ -129,7 +129,7 @@ fn judge(host: &Host, rivals: &Rivals, ordered: &QueuedRequest) -> RequestAction
     let item = match ordered.order {
         CharterRequest::End if ended => return RequestAction::Done(Ok(())),
         CharterRequest::Resume if !ended => return RequestAction::Done(Ok(())),
-        CharterRequest::End if lacks_quorum.is_some_and(|lacks| lacks >= GIVES_UP_AFTER) => {
+        CharterRequest::End if lacks_quorum.is_some_and(|elapsed| elapsed >= GIVE_UP_AFTER) => {
             return RequestAction::GivesUp;
         }
         // The other members may be electing a leader.

@@ -52,10 +52,10 @@ impl DataLoss {
     }
 
     /// Logs and records the latest description of a loss of commands.
-    pub(super) fn note_lost_commands(&mut self, said: String) {
-        error!("{said}");
-        self.lost_commands.1.clone_from(&said);
-        self.excluded = Some(said);
+    pub(super) fn note_lost_commands(&mut self, message: String) {
+        error!("{message}");
+        self.lost_commands.1.clone_from(&message);
+        self.excluded = Some(message);
     }
 
     /// Counts a loss of commands, once the [`Rescue`] has ended.
@@ -76,9 +76,9 @@ impl DataLoss {
     pub(super) fn describe(&self, status: &mut GroupStatus) {
         status.rollbacks.clone_from(&self.rollbacks);
         status.lost_commands.clone_from(&self.lost_commands);
-        let (count, said) = &self.lost_commands;
-        if *count > 0 && self.excluded.as_ref() != Some(said) {
-            status.membership_notes.push(said.clone());
+        let (count, message) = &self.lost_commands;
+        if *count > 0 && self.excluded.as_ref() != Some(message) {
+            status.membership_notes.push(message.clone());
         }
     }
 }
@@ -98,7 +98,7 @@ pub(super) struct Rescue {
 impl Rescue {
     /// Waits until the replica is between two entries. The caller must then stop the replica.
     pub(super) async fn new(replica: Arc<Replica>, found: &Contradiction, lost: String) -> Self {
-        // Raft takes an image only after the entries in flight. A follower has already stopped.
+        // Raft takes an image only after the entries in flight. An observer has already stopped.
         let image = match replica.node() {
             Some(node) => node.image().await.ok().flatten(),
             None => None,
@@ -129,10 +129,10 @@ impl Rescue {
         let Some(path) = &self.saved else {
             return Ok(lost.clone());
         };
-        let said = format!("{lost}; this node's state is saved in {}", path.display());
+        let message = format!("{lost}; this node's state is saved in {}", path.display());
         let end = LogId::behind(host.log().ends().1);
         if end <= self.last.index + 1 {
-            return Ok(said);
+            return Ok(message);
         }
         let files = host.files(charter_id, Ok(self.replica.store().clone()));
         let image = files.image_before(end).await;
@@ -143,15 +143,15 @@ impl Rescue {
             Err(why) if self.failed_reads < MAX_READS => return Err(not_yet(&why)),
             Err(why) => {
                 return Ok(format!(
-                    "{said}; the later entries of its log cannot be read: {why}"
+                    "{message}; the later entries of its log cannot be read: {why}"
                 ));
             }
         };
         let Some(path) = path.as_ref().map(|path| path.display()) else {
-            return Ok(said);
+            return Ok(message);
         };
         Ok(format!(
-            "{said}, and with the later entries of its log, which may have been acknowledged too, in {path}"
+            "{message}, and with the later entries of its log, which may have been acknowledged too, in {path}"
         ))
     }
 }

@@ -77,7 +77,7 @@ fn phase(host: &Host, data_loss: &DataLoss, repair: &Repair, votes: bool) -> Pha
         }
         None if data_loss.is_excluded() => return Phase::RolledBack,
         None if !host.is_suspended() && !repair.is_needed() => {
-            let waits = "no member that holds the state was heard of yet";
+            let waits = "no member that holds the state is known yet";
             return Phase::Founding(waits.into());
         }
         _ => {}
@@ -95,8 +95,8 @@ fn why_unavailable(
     if running.is_none() && !host.is_suspended() {
         return Some(Unavailable::NotFounded);
     }
-    if let Some(lacks) = running.and_then(|running| running.followed().lacks) {
-        return Some(lacks.into());
+    if let Some(no_quorum) = running.and_then(|running| running.followed().no_quorum) {
+        return Some(no_quorum.into());
     }
     let me = host.me();
     let follows = running.is_some_and(|running| !running.has_raft());
@@ -139,12 +139,12 @@ fn follows_ended(host: &Host) -> Option<CharterId> {
 fn waits_for_charter(host: &Host) -> Option<String> {
     if let Some(charter) = follows_ended(host) {
         return Some(format!(
-            "charter {charter} has ended. This node joins another one as soon as it is connected to one that has a quorum"
+            "charter {charter} has ended. This node joins another charter as soon as it reaches one that has a quorum"
         ));
     }
     let running = host.running()?;
     let followed = running.followed();
-    followed.lacks?;
+    followed.no_quorum?;
     let (charter, source) = (running.charter().charter_id, followed.source?);
     Some(format!(
         "charter {charter}, held by {source}, has no quorum as far as that member knows; `mosaik group show {}` \

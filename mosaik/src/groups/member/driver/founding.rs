@@ -91,7 +91,7 @@ impl Founding {
                     .get(peer)
                     .is_some_and(|entry| entry.group(local_member.group()).is_none());
                 elsewhere
-                    || local_member.has_spoken(peer)
+                    || local_member.has_sent_founding_message(peer)
                     || refused.iter().any(|(other, _)| other == peer)
             }
             Awaited::Rendezvous(_) => peer_table.has_looked_up(),

@@ -213,11 +213,11 @@ impl Checkup {
         let me = running.replica().me();
         let leads = running.leader() == Some(me);
         let unreached = self.roll_call.unreached.clone();
-        let is_unled = !unreached.is_empty() && !host.shared().is_led();
+        let is_leaderless = !unreached.is_empty() && !host.shared().is_led();
         let timing = measured.timing(running.charter());
         let health = Health {
             unreached,
-            last: (running.raft_status().filter(|_| is_unled)).and_then(|status| status.last),
+            last: (running.raft_status().filter(|_| is_leaderless)).and_then(|status| status.last),
             verdict: match leads {
                 true => self.judged.verdict.clone(),
                 false => Verdict::default(),

@@ -451,7 +451,7 @@ impl Host {
         charter: &Charter,
         mut also: Vec<Op>,
     ) -> Result<(), DriverExit> {
-        let unnamed = || DriverExit::halted("the log does not say which charter it is of");
+        let unnamed = || DriverExit::halted("the log does not name its charter");
         let ancestor = self.log_charter().ok_or_else(unnamed)?;
         if ancestor == charter.charter_id {
             return Ok(());

@@ -291,7 +291,7 @@ impl Recovery {
         } else if named_for >= NAMED_FOR {
             Some(new_descendant(host, &lost, unfenced))
         } else {
-            self.waits = Some("waits for what the others may still say".into());
+            self.waits = Some("waiting for late reports from the other members".into());
             None
         })
     }
@@ -355,9 +355,9 @@ impl Recovery {
             bound,
             operator: self.is_asked(),
         };
-        let says = |r: &Report| (r.charter_id, r.names, r.bound, r.operator);
+        let key_fields = |r: &Report| (r.charter_id, r.names, r.bound, r.operator);
         if let Some((at, before)) = &self.reported
-            && says(before) == says(&report)
+            && key_fields(before) == key_fields(&report)
             && now.duration_since(*at) < REPORT_EVERY
         {
             return;
@@ -406,7 +406,7 @@ impl Recovery {
         }
         let bound_for = rt::now().duration_since(bound.since);
         if bound_for >= BOUND_FOR {
-            warn!(%founder, "no descendant was founded in time, restarting Raft");
+            warn!(%founder, "no descendant charter was founded in time, restarting Raft");
             return Some(RecoveryRequest::Resume(lost.charter));
         }
         if bound_for < BOUND_REPORTS {
@@ -447,15 +447,15 @@ impl Recovery {
         match descendants.find(counts) {
             None => Successor::None,
             Some(Charter { charter_id, .. }) if host.member().is_announced(*charter_id) => {
-                let how = "`recover()` gives the replica here up, and joins it";
+                let how = "`recover()` discards the local replica, and joins that charter";
                 Successor::Waits(format!(
-                    "a descendant of the charter lives on, {charter_id}: {how}"
+                    "the descendant charter {charter_id} is running: {how}"
                 ))
             }
             Some(Charter { charter_id, .. }) => {
-                let why = "and may live on where it cannot be reached";
+                let why = "and may still run on unreachable nodes";
                 Successor::Waits(format!(
-                    "a descendant of the charter was met, {charter_id}, {why}"
+                    "the descendant charter {charter_id} was seen, {why}"
                 ))
             }
         }
@@ -634,20 +634,20 @@ fn step(
     let silent = silent.filter(|voter| !loss.survivors.contains_key(voter));
     if let Some(list) = list(silent) {
         let waits =
-            format!("these are connected and do not report that the quorum is lost: {list}");
+            format!("these peers are connected and do not report that the quorum is lost: {list}");
         return wait(None, waits);
     }
     let ready = |report: &Report| report.names == Some(founder);
     if founder == me {
         let unbound = reports.iter().filter(|(_, r)| !(ready(r) && r.bound));
         match list(unbound.map(|(member, _)| member)) {
-            Some(list) => wait(Some(me), format!("these are to stop first: {list}")),
+            Some(list) => wait(Some(me), format!("these members must stop first: {list}")),
             None => (Some(me), None),
         }
     } else if reports.get(&founder).is_some_and(ready) {
         (Some(founder), None)
     } else {
-        let waits = format!("{founder} holds most and is to found");
+        let waits = format!("{founder} has the latest log, and will found the new charter");
         wait(Some(founder), waits)
     }
 }
@@ -657,7 +657,7 @@ fn why_yields(host: &Host, rivals: &Rivals, ours: CharterId, other: CharterId) -
     let name = host.shared().name();
     let has = match rivals.serves(other) {
         true => "has a quorum",
-        false => "had a quorum when it was met",
+        false => "had a quorum when it was last seen",
     };
     format!(
         "charter {other} of the group {has}, and this one, {ours}, has none as far as this member knows. An \

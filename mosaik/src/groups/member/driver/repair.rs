@@ -382,7 +382,7 @@ impl Repair {
             let also = vec![forget_digests(new.store.charter_id(), is_ordered)];
             let found = new.store.found(host.log(), new.snapshot, also).await;
             found.map_err(DriverExit::storage)?;
-            info!(index = last.index, "took the state of a peer");
+            info!(index = last.index, "copied the state of a peer");
             host.replace_snapshots(new.store);
             (self.is_replacing, self.failure) = (new.was_readable, None);
             self.saved += u32::from(self.has_saved.swap(false, Ordering::Relaxed));

@@ -98,7 +98,7 @@ impl Rivals {
                 .iter()
                 .any(|known| known.charter.charter_id == charter_id)
             {
-                warn!(%charter_id, by = ?members, "another charter of the group was met");
+                warn!(%charter_id, by = ?members, "another charter of the group was found");
             }
             if charter.succeeds(ours) && self.descendants.len() < MAX_DESCENDANTS {
                 self.descendants.insert(charter_id, charter.clone());

@@ -309,10 +309,10 @@ impl Driver {
         self.stop_replica().await;
         self.host.member().set_claim(None);
         self.host.shared().discard_events();
-        let said = loop {
+        let message = loop {
             match Box::pin(rescue.save(&self.host)).await {
-                Ok(said) => break said,
-                Err(said) => self.data_loss.note_lost_commands(said),
+                Ok(message) => break message,
+                Err(message) => self.data_loss.note_lost_commands(message),
             }
             self.publish_status();
             let stopped = self.host.events().0.wait_for(|stop| *stop != Stop::No);
@@ -322,7 +322,7 @@ impl Driver {
         };
         // The events of a replay are of the lost history too.
         self.host.shared().discard_events();
-        self.data_loss.note_lost_commands(said);
+        self.data_loss.note_lost_commands(message);
         self.data_loss.count_lost_commands();
         self.publish_status();
         if replica.node().is_none() {

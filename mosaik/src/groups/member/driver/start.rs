@@ -62,7 +62,7 @@ pub(super) async fn raft(
     if is_new && charter.founders.contains(&parts.me) {
         let founders = tasks.scope(node.initialize(charter.founders.clone()));
         if let Err(error) = founders.await {
-            warn!(%error, "the log could not be founded");
+            warn!(%error, "cannot initialize the log");
         }
     }
     let (_, followed) = watch::channel(FollowStatus::default());

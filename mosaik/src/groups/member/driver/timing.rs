@@ -99,7 +99,7 @@ impl Measured {
             return Ok(None);
         };
         let charter = running.charter().clone();
-        info!(%timing, "the round trips have changed, and so does the timing");
+        info!(%timing, "adjusting the timing to changed round trips");
         self.faster = Some((charter.charter_id, timing));
         if running.leader() != Some(running.replica().me()) {
             return Ok(Some(Request::StartRaft(charter)));

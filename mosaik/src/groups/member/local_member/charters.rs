@@ -61,7 +61,7 @@ impl LocalMember {
             .peer_sessions
             .values()
             .filter_map(|peer_session| peer_session.claim.as_deref());
-        let of_charter = claims.filter(|said| said.claim.charter.charter_id == charter);
+        let of_charter = claims.filter(|received| received.claim.charter.charter_id == charter);
         of_charter.map(Claimed::served).max().unwrap_or_default()
     }
 
@@ -96,8 +96,8 @@ impl LocalMember {
 impl MemberState {
     fn announced(&self, wanted: impl Fn(CharterId) -> bool) -> Vec<Rival> {
         let claims = self.peer_sessions.values().filter_map(|peer_session| {
-            let said = peer_session.claim.as_deref()?;
-            Some((peer_session.member, &said.claim, said.served()))
+            let received = peer_session.claim.as_deref()?;
+            Some((peer_session.member, &received.claim, received.served()))
         });
         rivals(claims.filter(|(_, claim, _)| wanted(claim.charter.charter_id)))
     }

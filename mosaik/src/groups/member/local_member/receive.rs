@@ -136,7 +136,7 @@ impl LocalMember {
         let found = presence.found;
         if let Some(Err(rollback)) = found.map(|found| core.promises.found(member, found)) {
             core.exclude_rolled_back(member, conn.clone());
-            warn!(%member, %rollback, "a member is not let in");
+            warn!(%member, %rollback, "a member is not admitted");
             conn.send(Control::RolledBack {
                 group: self.group(),
                 to: member.boot,
@@ -316,8 +316,8 @@ impl LocalMember {
             }
         }
         core.send(Input::Received { from, message });
-        if core.spoken.len() < MAX_REMEMBERED {
-            core.spoken.insert(peer);
+        if core.founding_senders.len() < MAX_REMEMBERED {
+            core.founding_senders.insert(peer);
         }
         drop(core);
         self.news.notify_one();

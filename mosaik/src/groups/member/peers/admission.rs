@@ -62,14 +62,14 @@ impl Admissions {
         required: &RequiredTickets,
     ) -> Result<(), NotAdmitted> {
         if !required.is_empty() {
-            let right = self.mesh.authorize_soon(&self.peer, required).await?;
-            self.hold(group, right);
+            let authorization = self.mesh.authorize_soon(&self.peer, required).await?;
+            self.hold(group, authorization);
         }
         Ok(())
     }
 
-    fn hold(&self, group: GroupId, right: Authorization) {
-        lock(&self.held).insert(group, right);
+    fn hold(&self, group: GroupId, authorization: Authorization) {
+        lock(&self.held).insert(group, authorization);
         self.news.notify_one();
     }
 
@@ -90,13 +90,15 @@ impl Admissions {
         // If the peer is gone, its connection detects that.
         let entry = catalog.get(&self.peer);
         let mut denied = None;
-        held.retain(|_, right| match right.review(entry.as_ref()) {
-            Ok(()) => true,
-            Err(denial) => {
-                denied = Some(denial);
-                false
-            }
-        });
+        held.retain(
+            |_, authorization| match authorization.review(entry.as_ref()) {
+                Ok(()) => true,
+                Err(denial) => {
+                    denied = Some(denial);
+                    false
+                }
+            },
+        );
         match denied {
             Some(denial) => Err(denial),
             None => Ok(held.values().filter_map(Authorization::until).min()),

@@ -105,7 +105,7 @@ impl PeerConnection {
     pub(crate) fn send(&self, message: Control) {
         if let Err(mpsc::error::TrySendError::Full(_)) = self.control.try_send(message) {
             debug!(peer = %self.connection.peer().short(), "control message queue is full");
-            let reason = "control messages were not taken";
+            let reason = "the peer does not read control messages";
             self.connection.close(CloseCode::TooSlow, reason);
         }
     }

@@ -52,7 +52,7 @@ async fn serve(
         false => header(acceptor.next().await.ok_or(LinkError::Truncated)?).await?,
     };
     let (Header::Control, halves) = control else {
-        connection.close(CloseCode::Malformed, "the first stream is not for control");
+        connection.close(CloseCode::Malformed, "expected the control stream");
         return Ok(());
     };
     start_control(peer_table, connection, halves);
@@ -133,7 +133,7 @@ fn start_control(peer_table: &PeerTable, connection: &Connection, halves: Halves
         let mut tx = tx.into_half();
         if let Err(error) = send(&mut tx, messages).await {
             debug!(%error, "control messages cannot be sent");
-            let reason = "the control stream broke";
+            let reason = "the control stream failed";
             sending.connection.close(CloseCode::Done, reason);
         }
     });

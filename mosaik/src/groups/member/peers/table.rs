@@ -323,7 +323,7 @@ impl PeerTable {
                 // After reconnecting, the peer resends all its presences. Shared groups are then
                 // always remembered.
                 debug!("a peer's presence was dropped earlier, reconnecting");
-                let reason = "it takes part in more groups than are remembered";
+                let reason = "it takes part in too many groups";
                 link.conn.connection.close(CloseCode::Done, reason);
             }
         }

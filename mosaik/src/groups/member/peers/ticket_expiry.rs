@@ -24,7 +24,7 @@ fn review(peer_table: &PeerTable, catalog: &Catalog) -> Option<SystemTime> {
             Ok(end) => next = next.into_iter().chain(end).min(),
             Err(denial) => {
                 let peer = conn.connection.peer();
-                warn!(peer = %peer.short(), %denial, "a peer is cut off");
+                warn!(peer = %peer.short(), %denial, "disconnecting a peer without a valid ticket");
                 let reason = denial.to_string();
                 conn.connection.close(CloseCode::TicketExpired, &reason);
             }

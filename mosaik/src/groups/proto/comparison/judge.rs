@@ -348,17 +348,17 @@ impl Judge {
         let ranges = differing.values().map(|(_, range)| *range);
         let (first, last) = ranges.min_by_key(|(first, last)| (*last, last - first))?;
         let majority = self.report.points.iter().rev().find_map(|point| {
-            let mut camps = BTreeMap::<_, BTreeSet<_>>::new();
+            let mut groups = BTreeMap::<_, BTreeSet<_>>::new();
             for (member, (report, _)) in differing.iter().filter(|(_, it)| it.0.has_voice) {
                 if let Some(theirs) = report.at(point.index)
                     && aspect.is_equal(point, theirs) == Some(false)
                 {
-                    camps.entry(aspect.of(theirs)).or_default().insert(*member);
+                    groups.entry(aspect.of(theirs)).or_default().insert(*member);
                 }
             }
-            let mut camps = camps.into_values();
+            let mut groups = groups.into_values();
             // A single voter is no witness: a program that stores a clock value would lose all readers.
-            camps.find(|camp| camp.len() > 1 && quorum(membership, camp).reached())
+            groups.find(|agreeing| agreeing.len() > 1 && quorum(membership, agreeing).reached())
         });
         // A new build may emit other events, and a snapshot would not change that.
         let majority = majority.filter(|_| aspect != Aspect::Events);

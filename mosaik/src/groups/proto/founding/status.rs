@@ -178,7 +178,7 @@ impl fmt::Display for Status {
                 write!(f, "waiting for {} to propose a charter", by.peer.short())
             }
             Self::Bound { charter, missing } => {
-                write!(f, "bound to charter {charter}; not heard to accept it: ")?;
+                write!(f, "bound to charter {charter}; no acceptance yet from: ")?;
                 list(f, members(missing))
             }
             Self::Pledged {
@@ -190,7 +190,7 @@ impl fmt::Display for Status {
                 let have = pledges.len();
                 write!(
                     f,
-                    "gave up charter {charter}; {have} of {need} pledges; none from "
+                    "abandoned charter {charter}; {have} of {need} pledges; none from "
                 )?;
                 list(f, members(missing))
             }

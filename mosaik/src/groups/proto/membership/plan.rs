@@ -102,15 +102,19 @@ fn step(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     if membership.leaving.is_some() {
         return Some(Step::FinishJoint);
     }
-    let goes = leader_is_leaving(view);
-    if goes
+    let leaves = leader_is_leaving(view);
+    if leaves
         && view
             .last_hand_over
             .is_some_and(|tried| view.since(tried) < HAND_OVER_TIME)
     {
         return None;
     }
-    let step_down = if goes { step_down(view, reasons) } else { None };
+    let step_down = if leaves {
+        step_down(view, reasons)
+    } else {
+        None
+    };
     step_down
         .or_else(|| change_voters(view, reasons))
         .or_else(|| drop_learners(view))
@@ -121,8 +125,8 @@ fn step(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
 /// Whether the leader is about to be removed or to shut down.
 fn leader_is_leaving(view: &View) -> bool {
     view.facts.get(&view.leader).is_some_and(|facts| {
-        let goes = facts.departed || view.health(&view.leader) != MemberHealth::Live;
-        goes || !view.membership.votes(&view.leader)
+        let leaves = facts.departed || view.health(&view.leader) != MemberHealth::Live;
+        leaves || !view.membership.votes(&view.leader)
     })
 }
 

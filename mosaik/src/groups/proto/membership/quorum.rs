@@ -49,10 +49,10 @@ pub(crate) fn quorum(membership: &Membership, live: &BTreeSet<MemberId>) -> Quor
         need: majority(config.len()),
         missing: config.difference(live).copied().collect(),
     };
-    let lacks = |quorum: &Quorum| quorum.need.saturating_sub(quorum.have);
+    let shortfall = |quorum: &Quorum| quorum.need.saturating_sub(quorum.have);
     let target = of(&membership.voters);
     match membership.leaving.as_ref().map(of) {
-        Some(left) if lacks(&left) > lacks(&target) => left,
+        Some(left) if shortfall(&left) > shortfall(&target) => left,
         _ => target,
     }
 }
@@ -79,7 +79,7 @@ pub(crate) fn provably_dead(
     reachable: &BTreeSet<MemberId>,
     evidence: &BTreeMap<MemberId, Death>,
 ) -> bool {
-    let doomed = |config: &BTreeSet<MemberId>| {
+    let has_lost_quorum = |config: &BTreeSet<MemberId>| {
         let left = config.iter().filter(|voter| !evidence.contains_key(voter));
         left.count() < majority(config.len())
     };
@@ -88,6 +88,6 @@ pub(crate) fn provably_dead(
     };
     let mut configs = membership.configs();
     volatile
-        && membership.configs().any(doomed)
-        && configs.all(|config| doomed(config) || reached(config))
+        && membership.configs().any(has_lost_quorum)
+        && configs.all(|config| has_lost_quorum(config) || reached(config))
 }

@@ -29,7 +29,7 @@ pub(crate) enum Reason {
     #[error("{0} is not caught up: nothing replicated yet")]
     NothingReplicated(MemberId),
     /// A learner has not responded recently.
-    #[error("{member} has not been heard from for {}", Whole(*silent_for))]
+    #[error("{member} has not answered for {}", Whole(*silent_for))]
     NoResponse {
         member: MemberId,
         silent_for: Duration,
@@ -38,13 +38,15 @@ pub(crate) enum Reason {
     #[error("{0} stays a learner: it has no data directory")]
     NoDataDir(MemberId),
     /// A learner does not support a used command. As a voter, it would stop at that command.
-    #[error("{0} loses its seat: it does not know a command that was used; update it")]
+    #[error("{0} loses its vote: it does not know a command that was used; update it")]
     OutdatedProgram(MemberId),
     /// A learner has not announced which commands it supports.
-    #[error("{0} has not said yet which commands it knows")]
+    #[error("{0} has not reported its commands yet")]
     UnknownProgram(MemberId),
     /// Another incarnation of the same peer is still in the membership and not known to be dead.
-    #[error("{member} waits: boot {boot} of the same peer is a member and not known to be dead")]
+    #[error(
+        "{member} waits: incarnation {boot} of the same peer is a member and not known to be dead"
+    )]
     OtherBoot {
         /// The member that waits.
         member: MemberId,
@@ -88,7 +90,7 @@ pub(crate) enum Reason {
         fewest: usize,
     },
     /// A voter is leaving, but its removal would take the voter count below `View::floor`.
-    #[error("{member} is to leave, but {floor} voters are needed and no learner is ready yet")]
+    #[error("{member} is leaving, but {floor} voters are needed and no learner is ready yet")]
     BelowFloor {
         member: MemberId,
         /// Minimum number of voters.
@@ -97,8 +99,8 @@ pub(crate) enum Reason {
     /// A learner is ready, but an even number of voters tolerates no more failures than one voter
     /// fewer.
     #[error(
-        "{member} stays a learner: {voters} voters and one more bear no more failures, so it waits for \
-         another"
+        "{member} stays a learner: {voters} voters plus one tolerate no more failures, so it waits for a second \
+         learner"
     )]
     WaitsForPair {
         member: MemberId,
@@ -109,7 +111,7 @@ pub(crate) enum Reason {
     #[error("the voters would be left without a quorum: {0}")]
     WouldLoseQuorum(Quorum),
     /// The leader is leaving, but no other voter is live and caught up.
-    #[error("the leader is to go, but no other voter is live and caught up")]
+    #[error("the leader is leaving, but no other voter is live and caught up")]
     NoSuccessor,
     /// Another voter should lead, but a leadership transfer was attempted recently.
     #[error("{to} should lead; handing over is tried again in {}", Up(*next_in))]
@@ -119,7 +121,7 @@ pub(crate) enum Reason {
         next_in: Duration,
     },
     /// All voter and learner slots are taken, so some writers follow from outside the membership.
-    #[error("writers that follow from outside, all seats being taken: {writers}")]
+    #[error("writers that act as observers, because all seats are taken: {writers}")]
     NoSlot { writers: usize },
 }
 

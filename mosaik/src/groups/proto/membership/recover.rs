@@ -145,8 +145,8 @@ pub(crate) enum RecoveryBlocked {
     /// The dead voters were numerous enough to have changed the membership without the survivors'
     /// knowledge.
     #[error(
-        "the dead may have moved on to other voters before they died: {need} members must attest that \
-         they did not, {attested} do"
+        "the lost voters may have changed the membership before they died: {need} members must attest that they did \
+         not, {attested} do"
     )]
     MayHaveMovedOn {
         /// Number of members that attest that there is no later membership.
@@ -163,7 +163,7 @@ pub(crate) enum RecoveryBlocked {
         change: LogId,
     },
     /// The group re-forms by itself, later.
-    #[error("the group re-forms by itself in {}, {}", Up(*next_in), cause.why())]
+    #[error("the group is founded again automatically in {}, {}", Up(*next_in), cause.why())]
     After {
         /// Time until the group re-forms.
         next_in: Duration,

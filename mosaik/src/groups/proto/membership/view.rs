@@ -270,8 +270,8 @@ impl View {
     /// Whether a member answers now, though it may be about to leave.
     pub(crate) fn answers(&self, member: &MemberId) -> bool {
         self.facts.get(member).is_some_and(|facts| {
-            let lately = facts.silent_for < self.options.live_within;
-            *member == self.leader || (lately && !facts.superseded && !facts.departed)
+            let is_recent = facts.silent_for < self.options.live_within;
+            *member == self.leader || (is_recent && !facts.superseded && !facts.departed)
         })
     }
 

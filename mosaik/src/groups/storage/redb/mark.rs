@@ -74,7 +74,7 @@ impl CommitMark {
             });
         }
         let (slot, format, id, sequence) =
-            best.ok_or_else(|| OpenError::damaged(path, "no slot verifies"))?;
+            best.ok_or_else(|| OpenError::damaged(path, "no slot has a valid checksum"))?;
         Ok(Self {
             path: path.into(),
             file,

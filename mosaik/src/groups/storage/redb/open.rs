@@ -75,7 +75,7 @@ pub(super) fn open(dir: &Path) -> Result<Opened, OpenError> {
     // A damaged file can make redb panic. Report the panic as damage.
     let opened = catch_unwind(AssertUnwindSafe(|| open_existing(dir)));
     opened.unwrap_or_else(|_| {
-        let text = "the database gave up on it";
+        let text = "redb panicked while opening it";
         Err(OpenError::damaged(&database, text))
     })
 }

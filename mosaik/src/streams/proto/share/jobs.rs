@@ -155,7 +155,7 @@ impl<M> Job<M> {
     }
 
     /// Whether some members are ruled out for the job.
-    pub(super) fn is_choosy(&self) -> bool {
+    pub(super) fn excludes_members(&self) -> bool {
         self.is_suspect() || !self.failed_by.is_empty() || !self.unreadable_by.is_empty()
     }
 }
@@ -290,10 +290,10 @@ impl<M: Copy + Ord> Share<M> {
         let (profile, held) = (member.profile, member.held.clone());
         // A legacy member has no time-out of its own.
         let is_overdue = profile.is_legacy && reason == AbandonReason::TimedOut;
-        let is_guilty = held.len() == 1 && (member.holds_suspect || is_overdue);
+        let is_to_blame = held.len() == 1 && (member.holds_suspect || is_overdue);
         for seq in held {
             (self.jobs.entry(seq)).and_modify(|job| job.deaths = job.deaths.saturating_add(1));
-            match is_guilty {
+            match is_to_blame {
                 true => self.fail(seq, profile, reason.clone(), None, now),
                 false => self.retry(seq),
             }
@@ -454,7 +454,7 @@ impl<M: Copy + Ord> Share<M> {
 
     /// The number of members, and the number of those that fail most jobs.
     pub(crate) fn member_counts(&self) -> (usize, usize) {
-        let sick = self.members.values().filter(|it| it.standing.is_sick);
+        let sick = self.members.values().filter(|it| it.eligibility.is_sick);
         (self.members.len(), sick.count())
     }
 

@@ -74,14 +74,14 @@ pub(super) struct Member {
     is_sick: bool,
     pub(super) rests_until: Duration,
     /// The standing by which the waiting jobs were routed.
-    pub(super) standing: Standing,
+    pub(super) eligibility: Eligibility,
     pub(super) turn: u64,
     pub(super) outbox: Vec<Piece>,
 }
 
 /// The facts about a member that decide which jobs it gets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Standing {
+pub(super) struct Eligibility {
     /// Whether the member takes jobs, now or after its current job.
     pub(super) is_present: bool,
     /// Whether the member takes jobs now.
@@ -105,7 +105,7 @@ impl Member {
             surplus: 0,
             is_sick: false,
             rests_until: Duration::ZERO,
-            standing: Standing::default(),
+            eligibility: Eligibility::default(),
             turn: 0,
             outbox: Vec::new(),
         }
@@ -122,9 +122,9 @@ impl Member {
     }
 
     /// Beside a sound member, a sick member takes one job at a time, and rests after each failure.
-    pub(super) fn standing_at(&self, now: Duration, has_sound_member: bool) -> Standing {
+    pub(super) fn eligibility_at(&self, now: Duration, has_sound_member: bool) -> Eligibility {
         let is_rested = self.held.is_empty() && self.rests_until <= now;
-        Standing {
+        Eligibility {
             is_present: matches!(self.pause, None | Some(Pause::Busy)),
             is_open: self.pause.is_none()
                 && (!self.is_sick || !has_sound_member || is_rested)
@@ -136,7 +136,7 @@ impl Member {
 
     pub(super) fn can_take(&self, is_suspect: bool) -> bool {
         let has_room = self.held.len() < self.profile.terms.prefetch as usize && !is_suspect;
-        self.standing.is_open && (self.held.is_empty() || has_room)
+        self.eligibility.is_open && (self.held.is_empty() || has_room)
     }
 
     pub(super) fn is_late(&self, now: Duration) -> bool {

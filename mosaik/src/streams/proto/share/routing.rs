@@ -21,7 +21,7 @@ impl<M: Copy + Ord> Share<M> {
         let due = self.timers.range(..=(now, u64::MAX));
         self.unrouted.extend(due.map(|(_, seq)| seq));
         loop {
-            self.update_standings(now);
+            self.update_eligibility(now);
             while let Some(seq) = self.unrouted.pop_first() {
                 self.route(seq, now);
             }
@@ -42,12 +42,12 @@ impl<M: Copy + Ord> Share<M> {
     }
 
     /// Routes the waiting jobs again if a member has changed.
-    fn update_standings(&mut self, now: Duration) {
+    fn update_eligibility(&mut self, now: Duration) {
         let has_sound_member = self.members.values().any(Member::is_sound);
         let mut has_changed = std::mem::take(&mut self.has_lost_member);
         for member in self.members.values_mut() {
-            let standing = member.standing_at(now, has_sound_member);
-            has_changed |= std::mem::replace(&mut member.standing, standing) != standing;
+            let eligibility = member.eligibility_at(now, has_sound_member);
+            has_changed |= std::mem::replace(&mut member.eligibility, eligibility) != eligibility;
         }
         if has_changed {
             let queued = self.members.values().flat_map(|member| &member.queue);
@@ -60,7 +60,7 @@ impl<M: Copy + Ord> Share<M> {
         let job = &self.jobs[&seq];
         let place = if job.due > now {
             Place::Parked(Some(job.due))
-        } else if job.key.is_none() && !job.is_choosy() {
+        } else if job.key.is_none() && !job.excludes_members() {
             Place::Pool
         } else if let Some(id) = self.choose(seq, job, now) {
             Place::Queued(id)
@@ -86,26 +86,26 @@ impl<M: Copy + Ord> Share<M> {
     /// Whether the share has members, and each has failed to decode the job.
     fn is_unreadable(&self, job: &Job<M>) -> bool {
         let members = self.members.values();
-        let mut present = members.filter(|it| it.standing.is_present).peekable();
+        let mut present = members.filter(|it| it.eligibility.is_present).peekable();
         present.peek().is_some() && present.all(|it| job.unreadable_by.contains(&it.profile.id))
     }
 
     /// Returns the member for a job, or `None` if the job must wait.
     fn choose(&self, seq: u64, job: &Job<M>, now: Duration) -> Option<M> {
         let able = self.members.iter().filter(|(_, member)| {
-            member.standing.is_present
-                && (member.standing.is_open || job.patient_until > now)
+            member.eligibility.is_present
+                && (member.eligibility.is_open || job.patient_until > now)
                 && !job.unreadable_by.contains(&member.profile.id)
                 // A member's death counts against a suspect, so the member must be known to read.
-                && (member.standing.has_asked || !job.is_suspect())
+                && (member.eligibility.has_asked || !job.is_suspect())
         });
         // A job that has failed waits a while for the best members, even if they are busy.
         let flaws = |member: &Member| {
-            let is_sick = member.standing.is_sick && !job.failed_by.is_empty();
+            let is_sick = member.eligibility.is_sick && !job.failed_by.is_empty();
             (is_sick, job.failed_by.contains(&member.profile.id))
         };
         let fewest = able.clone().map(|(_, member)| flaws(member)).min()?;
-        let open = able.filter(|(_, member)| member.standing.is_open && flaws(member) == fewest);
+        let open = able.filter(|(_, member)| member.eligibility.is_open && flaws(member) == fewest);
         let lane = job.key.and_then(|key| self.lanes.get(&key));
         let detour = lane.and_then(|lane| lane.detour.filter(|(_, last)| seq <= *last));
         let hash = job.key.map_or(seq, |key| key.short());
@@ -113,9 +113,9 @@ impl<M: Copy + Ord> Share<M> {
             let is_detour = detour.is_some_and(|(to, _)| to == **id);
             // A suspect waits until its member holds nothing, so it avoids members with old jobs.
             let oldest = member.held.front().copied().unwrap_or(u64::MAX);
-            let youth = if job.is_suspect() { oldest } else { 0 };
+            let oldest_held = if job.is_suspect() { oldest } else { 0 };
             (
-                youth,
+                oldest_held,
                 is_detour,
                 wire::mix(wire::mix(0, hash), member.profile.id),
             )
@@ -147,7 +147,7 @@ impl<M: Copy + Ord> Share<M> {
         };
         job.place = Place::Held(id);
         if let Some(lane) = job.key.and_then(|key| self.lanes.get_mut(&key)) {
-            if job.is_choosy() {
+            if job.excludes_members() {
                 lane.detour = lane.waiting.last().map(|last| (id, *last));
             }
             lane.waiting.remove(&seq);

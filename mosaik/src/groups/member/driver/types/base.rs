@@ -181,7 +181,7 @@ impl BaseSchema {
         } else if !has_values
             && yields((&host.member().schema_status(false), ours), status, &joined)
         {
-            info!(peer = %peer.short(), "taking the schema of a peer");
+            info!(peer = %peer.short(), "adopting the schema of a peer");
             let base = joined.extended_base(|_| false);
             return Ok(adoption(base, theirs.state.clone(), true));
         }

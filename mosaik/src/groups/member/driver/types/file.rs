@@ -52,7 +52,7 @@ impl Lost {
             Self::Missing => (
                 "is missing",
                 ". Only if mosaik 0.1.0 was the last to write this data, and did so with this program's types, set \
-                 `ignore_stored_types(true)`; with data of a later version, that can exchange fields",
+                 `ignore_stored_types(true)`; with data of a later version, that can swap fields",
             ),
             Self::Damaged => ("is damaged", ""),
         };

@@ -79,10 +79,10 @@ impl Versions {
 
     fn record_announcements(&mut self, host: &Host, membership: Option<&Membership>) {
         let sessions = host.member().peer_sessions();
-        let said = sessions.iter().map(|it| (it.member, &*it.announced));
+        let reports = sessions.iter().map(|it| (it.member, &*it.announced));
         match membership {
-            Some(known) => self.by_member.record_members(said, &known.members()),
-            None => self.by_member.record_any(said),
+            Some(known) => self.by_member.record_members(reports, &known.members()),
+            None => self.by_member.record_any(reports),
         }
     }
 
@@ -184,17 +184,17 @@ impl Versions {
             let member = peer_session.member;
             let commands = peer_session.announced.commands.numbers();
             programs.insert(member, judge(&used, Some(commands)));
-            let lacks = used.missing_in(commands);
-            let lacks = lacks.filter(|_| peer_session.writer && !membership.votes(&member));
-            let Some(lacks) = lacks else {
+            let unknown = used.missing_in(commands);
+            let unknown = unknown.filter(|_| peer_session.writer && !membership.votes(&member));
+            let Some(unknown) = unknown else {
                 known.remove(&member.peer);
                 continue;
             };
             if known.contains_key(&member.peer) || known.len() < MAX_OUTDATED {
-                let before = known.insert(member.peer, (member, lacks));
+                let before = known.insert(member.peer, (member, unknown));
                 if before.is_none_or(|(before, _)| before != member) {
-                    let command = program.name(lacks);
-                    warn!(%member, command, "not taken in: it does not know a command that was used; update it");
+                    let command = program.name(unknown);
+                    warn!(%member, command, "not admitted: it does not know a command that was used; update it");
                 }
             }
         }
@@ -250,7 +250,7 @@ impl Versions {
         let outdated = self.outdated.values().map(|(member, command)| {
             let command = program.name(*command);
             format!(
-                "{member} is not taken in: it does not know `{command}`, which was used; update it"
+                "{member} is not admitted: it does not know `{command}`, which was used; update it"
             )
         });
         gaps.chain(outdated).collect()

@@ -140,8 +140,8 @@ fn proof_needs_deaths_and_attestations() {
 fn dead_majority_may_have_changed_membership() {
     // Possible history: 2 and 3 replaced the isolated 1, made 4 and 5 voters, and then restarted.
     let crashed = loss(&[1, 2, 3], &[1]).superseded(&[2, 3]);
-    let why = "the dead may have moved on to other voters before they died: 2 members must attest that \
-               they did not, 1 do";
+    let why = "the lost voters may have changed the membership before they died: 2 members must attest that they did \
+               not, 1 do";
     refuses(&crashed, why);
     let testified = loss(&[1, 2, 3], &[1])
         .superseded(&[3])
@@ -166,8 +166,8 @@ fn joint_proof_needs_attestations_in_both_sets() {
         joint.with(|loss| loss.membership.leaving = Some(set(&[1, 2, 3])))
     };
     // 3, 4 and 5 may have finished the change among themselves.
-    let why = "the dead may have moved on to other voters before they died: 2 members must attest that \
-               they did not, 0 do";
+    let why = "the lost voters may have changed the membership before they died: 2 members must attest that they did \
+               not, 0 do";
     refuses(&joint(&[1], &[2, 3, 4, 5]), &why.replace("0 do", "1 do"));
     let both = joint(&[3], &[1, 2, 4, 5]);
     refuses(&both, &why.replace("0 do", "1 do"));
@@ -224,7 +224,7 @@ fn declared_or_development_timeout_recovers() {
     founds(&declared(5), Cause::Declared, 1, &[n(1)]);
     refuses(
         &declared(60),
-        "the group re-forms by itself in 55 s, as declared",
+        "the group is founded again automatically in 55 s, as declared",
     );
     let development = |lost_for| {
         loss(&[1, 2], &[2]).with(|loss| {
@@ -235,10 +235,13 @@ fn declared_or_development_timeout_recovers() {
     founds(&development(10), Cause::Development, 2, &[n(2)]);
     refuses(
         &development(7),
-        "the group re-forms by itself in 3 s, in development mode",
+        "the group is founded again automatically in 3 s, in development mode",
     );
     let slower = development(30).with(|loss| loss.recover_after = Some(secs(60)));
-    refuses(&slower, "the group re-forms by itself in 30 s, as declared");
+    refuses(
+        &slower,
+        "the group is founded again automatically in 30 s, as declared",
+    );
     let durable = development(30).with(|loss| loss.options.durable = true);
     refuses(
         &durable,
@@ -258,7 +261,7 @@ fn declared_or_development_timeout_recovers() {
     assert!(declared(30).is_timed_out());
     refuses(
         &declared(31),
-        "the group re-forms by itself in 1 s, as declared",
+        "the group is founded again automatically in 1 s, as declared",
     );
     assert!(declared(31).ends_in_time() && !declared(31).is_timed_out());
 }

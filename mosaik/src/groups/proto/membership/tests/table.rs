@@ -72,13 +72,13 @@ fn leftover_joint_membership_is_finished_first() {
 fn writers_become_learners_with_two_spares() {
     check(view(&[1], &[]).outside(&[2]), add(&[2]), &[]);
     let many = [2, 3, 4, 5, 6, 7, 8, 9, 10];
-    let outside = ["writers that follow from outside, all seats being taken: 3"];
+    let outside = ["writers that act as observers, because all seats are taken: 3"];
     check(view(&[1], &[]).outside(&many), add(&many[..6]), &outside);
     let full = view(&[1, 2, 3, 4, 5], &[6, 7]).outside(&[8]);
     check(
         full,
         None,
-        &["writers that follow from outside, all seats being taken: 1"],
+        &["writers that act as observers, because all seats are taken: 1"],
     );
     // The replacement for a removable voter is added in addition to the spares.
     let short = view(&[1, 2, 3, 4, 5], &[6, 7]).outside(&[8, 9]);
@@ -115,8 +115,7 @@ fn voters_grow_to_an_odd_number_or_two() {
     check(view(&[1, 2, 3, 4], &[5]), voters(&[5], &[], &[]), &[]);
     check(view(&[1, 2, 3], &[4, 5, 6]), voters(&[4, 5], &[], &[]), &[]);
     check(view(&[1, 2, 3, 4, 5], &[6, 7]), None, &[]);
-    let waits = "n4 stays a learner: 3 voters and one more bear no more failures, so it waits for \
-                 another";
+    let waits = "n4 stays a learner: 3 voters plus one tolerate no more failures, so it waits for a second learner";
     check(view(&[1, 2, 3], &[4]), None, &[waits]);
 }
 
@@ -127,7 +126,7 @@ fn promotion_needs_live_caught_up_durable_learner() {
     let waits = "n3 is not caught up: 1024 entries behind";
     check(behind(1024), None, &[waits]);
     let quiet = view(&[1, 2], &[3]).silent(&[3], 5);
-    check(quiet, None, &["n3 has not been heard from for 5 s"]);
+    check(quiet, None, &["n3 has not answered for 5 s"]);
     let volatile = view(&[1, 2], &[3])
         .durable()
         .with(n(3), |f| f.durable = false);
@@ -143,7 +142,7 @@ fn promotion_needs_live_caught_up_durable_learner() {
     check(
         full,
         add(&[9]),
-        &["writers that follow from outside, all seats being taken: 2"],
+        &["writers that act as observers, because all seats are taken: 2"],
     );
     let room = view(&[1, 2, 3, 4, 5], &[6]).outside(&[7, 8]).durable();
     let room = room.with(n(7), diskless).with(n(8), diskless);
@@ -185,7 +184,7 @@ fn new_incarnation_replaces_superseded_voter() {
     };
     check(two, Some(step), &[]);
     // A second incarnation of a peer waits until the first is known to be dead.
-    let waits = "n3 waits: boot 1 of the same peer is a member and not known to be dead";
+    let waits = "n3 waits: incarnation 1 of the same peer is a member and not known to be dead";
     let alive = back.clone().with(n(3), |f| f.superseded = false);
     check(alive.clone(), None, &[waits]);
     let mut outside = alive;
@@ -270,7 +269,7 @@ fn leaving_voter_is_removed_or_replaced() {
     );
     // The count does not drop below the floor while a live writer is catching up.
     let catching_up = view(&[1, 2, 3], &[4]).with(n(4), |f| f.matched = None);
-    let waits = "n3 is to leave, but 3 voters are needed and no learner is ready yet";
+    let waits = "n3 is leaving, but 3 voters are needed and no learner is ready yet";
     check(catching_up.with(n(3), leaving), None, &[waits]);
     // The leaving voter stays if the remaining voters would have no quorum.
     let needed = view(&[1, 2, 3], &[]).silent(&[2], 10).with(n(3), leaving);
@@ -306,7 +305,7 @@ fn stopped_durable_voter_stays_until_replaced() {
 fn gone_learners_are_dropped() {
     let drop = |peers: &[u8]| Some(Step::DropLearners(set(peers)));
     let quiet = view(&[1, 2, 3, 4, 5], &[6, 7]).silent(&[6], 29);
-    check(quiet, None, &["n6 has not been heard from for 29 s"]);
+    check(quiet, None, &["n6 has not answered for 29 s"]);
     let silent = view(&[1, 2, 3, 4, 5], &[6, 7]).silent(&[6, 7], 30);
     check(silent, drop(&[6, 7]), &[]);
     let left = view(&[1, 2, 3], &[6, 7])
@@ -323,7 +322,7 @@ fn gone_learners_are_dropped() {
 fn outdated_learner_is_dropped_not_promoted() {
     let outdated = |f: &mut Facts| f.program = Program::Outdated;
     let drop = |peers: &[u8]| Some(Step::DropLearners(set(peers)));
-    let says = "n3 loses its seat: it does not know a command that was used; update it";
+    let says = "n3 loses its vote: it does not know a command that was used; update it";
     let old = view(&[1, 2], &[3]).with(n(3), outdated);
     check(old.clone(), drop(&[3]), &[says]);
     // The dropped learner is not added again and does not count towards the floor.
@@ -337,11 +336,7 @@ fn outdated_learner_is_dropped_not_promoted() {
     check(replaced, voters(&[4], &[5], &[]), &[says]);
     // A learner keeps its slot until it announces its commands.
     let unheard = view(&[1, 2], &[3]).with(n(3), |f| f.program = Program::NoResponse);
-    check(
-        unheard,
-        None,
-        &["n3 has not said yet which commands it knows"],
-    );
+    check(unheard, None, &["n3 has not reported its commands yet"]);
     // An outdated voter keeps its vote as long as it is live.
     let voter = view(&[1, 2, 3], &[]).with(n(3), outdated);
     check(voter.clone(), None, &[]);
@@ -380,7 +375,7 @@ fn leaving_leader_transfers_leadership_first() {
     let behind = view(&[1, 2, 3], &[]).with(n(2), |f| f.matched = None);
     check(behind.with(n(1), leaving), to(3), &[]);
     let alone = view(&[1], &[2]).with(n(1), leaving);
-    let waits = "the leader is to go, but no other voter is live and caught up";
+    let waits = "the leader is leaving, but no other voter is live and caught up";
     check(alone, voters(&[2], &[], &[]), &[waits]);
     check(view(&[1], &[]).with(n(1), leaving), None, &[waits]);
     let avoids = view(&[1, 2, 3], &[]).with(n(2), |f| f.preference = Preference::Avoid);
