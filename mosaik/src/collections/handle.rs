@@ -222,7 +222,8 @@ pub(super) fn check_item_size<S: State>(write: &S::Write, len: usize) -> Result<
 
 /// Generates the constructors, methods and trait implementations that all collections share.
 ///
-/// The anonymous constant keeps the imports out of the caller's module.
+/// The anonymous constant keeps the imports out of the caller's module. The caller imports `Builder`,
+/// which would make an import cycle here.
 macro_rules! collection {
     (
         $Type:ident $(<$($T:ident: $Bound:ident),+>)?, $State:ty,
@@ -233,7 +234,7 @@ macro_rules! collection {
         use futures::stream::BoxStream;
 
         use crate::collections::{
-            Builder, Changes, Collection, Store, Stored,
+            Changes, Collection, Store, Stored,
             feed::{feed, feed_from},
             state::State,
             store_layout::{DraftOf, HandleOf},

@@ -5,7 +5,10 @@ pub(crate) mod transaction;
 
 use std::sync::Arc;
 
-use super::handle::{Handle, collection};
+use super::{
+    Builder,
+    handle::{Handle, collection},
+};
 use crate::groups::GroupError;
 use state::{CounterState, CounterWrite, CounterWrote};
 use transaction::CounterTransaction;

@@ -11,7 +11,10 @@ use futures::{FutureExt as _, future::BoxFuture};
 use tokio::sync::oneshot;
 
 pub use self::guard::LockGuard;
-use super::handle::{Handle, collection};
+use super::{
+    Builder,
+    handle::{Handle, collection},
+};
 use crate::{groups::GroupError, id::PeerId};
 use state::{Holder, LockState, LockWrite};
 use transaction::LockTransaction;

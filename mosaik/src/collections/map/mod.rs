@@ -14,7 +14,7 @@ use std::{
 use futures::{FutureExt as _, future::BoxFuture};
 
 use super::{
-    Key, Value,
+    Builder, Key, Value,
     handle::{Handle, collection},
     state::{
         exchange::{self, Exchanged},

@@ -6,7 +6,7 @@ pub(crate) mod transaction;
 use std::{fmt, marker::PhantomData, sync::Arc};
 
 use super::{
-    Value,
+    Builder, Value,
     handle::{Handle, collection},
     state::shared::Stamped,
 };

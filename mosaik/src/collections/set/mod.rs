@@ -8,7 +8,7 @@ use std::{fmt, marker::PhantomData, ops::RangeBounds, sync::Arc};
 use futures::{FutureExt as _, future::BoxFuture};
 
 use super::{
-    Key,
+    Builder, Key,
     handle::{Handle, collection},
     map::span,
 };

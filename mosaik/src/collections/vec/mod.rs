@@ -13,7 +13,7 @@ use std::{
 use futures::{FutureExt as _, future::BoxFuture};
 
 use super::{
-    Value,
+    Builder, Value,
     handle::{Handle, collection},
     state::shared::Stamped,
 };
