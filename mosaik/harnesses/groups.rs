@@ -1,9 +1,11 @@
 //! Harnesses for the messages of groups, and for the values that a member stores.
 
 use super::{
-    client::leader_client::{Request, Response},
     member::schema_status::{SchemaStatus, StoredSchemas},
-    message::{client, peer},
+    message::{
+        client, peer,
+        request::{Request, Response},
+    },
     proto::{comparison, founding, journal, versions::StoredVersions},
     storage::GroupState,
 };
