@@ -7,7 +7,7 @@ use std::{
 
 use futures::FutureExt as _;
 use serde::Serialize;
-use tokio::sync::mpsc::{self, error::TrySendError};
+use tokio::sync::mpsc::{self, Permit, error::TrySendError};
 
 use crate::{
     rt::lock,
@@ -66,17 +66,26 @@ impl<M, W> Requests<M, W> {
         (requests, Outbox { queue, table })
     }
 
-    /// Queues the message for a new id. If the future is dropped before it completes, nothing is sent.
-    pub(crate) async fn send(&self, waiter: W, message: impl FnOnce(u64) -> M) -> Result<(), Unsent>
+    /// Waits for room in the queue. A caller that gives up meanwhile leaves no request behind.
+    pub(crate) async fn reserve(&self) -> Result<Permit<'_, M>, Unsent>
     where
         M: Send,
     {
-        let room = match self.queue.try_reserve() {
-            Ok(room) => room,
-            Err(TrySendError::Closed(())) => return Err(Unsent),
+        match self.queue.try_reserve() {
+            Ok(room) => Ok(room),
+            Err(TrySendError::Closed(())) => Err(Unsent),
             // Boxed, because this is rare and each call's future would carry it.
-            Err(TrySendError::Full(())) => self.queue.reserve().boxed().await.or(Err(Unsent))?,
-        };
+            Err(TrySendError::Full(())) => self.queue.reserve().boxed().await.or(Err(Unsent)),
+        }
+    }
+
+    /// Queues the message for a new id.
+    pub(crate) fn send(
+        &self,
+        room: Permit<'_, M>,
+        waiter: W,
+        message: impl FnOnce(u64) -> M,
+    ) -> Result<(), Unsent> {
         let id = {
             let mut waiters = lock(&self.table.0);
             if waiters.is_closed {
@@ -178,7 +187,10 @@ mod tests {
     #[test]
     fn cancelled_request_is_not_sent() {
         let (requests, mut outbox) = Requests::new(1);
-        let send = |waiter| requests.send(waiter, |id| id).now_or_never();
+        let send = |waiter| {
+            let room = requests.reserve().now_or_never()?;
+            Some(room.and_then(|room| requests.send(room, waiter, |id| id)))
+        };
         assert!(matches!(send('a'), Some(Ok(()))) && send('b').is_none());
         assert_eq!(outbox.queue.try_recv(), Ok(0));
         assert!(matches!(send('c'), Some(Ok(()))));

@@ -127,8 +127,9 @@ impl LeaderClient {
         waiter: impl FnOnce(oneshot::Sender<T>) -> Waiter,
         request: impl FnOnce(u64) -> Request,
     ) -> Result<oneshot::Receiver<T>, SubmitError> {
+        let room = self.requests.reserve().await;
         let (reply, receiver) = oneshot::channel();
-        let sent = self.requests.send(waiter(reply), request).await;
+        let sent = room.and_then(|room| self.requests.send(room, waiter(reply), request));
         sent.or(Err(SubmitError::NotLeader { leader: None }))?;
         Ok(receiver)
     }
