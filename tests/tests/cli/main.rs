@@ -410,7 +410,7 @@ fn pub_without_consumer_times_out() {
     let mut publish = world.start(&["pub", "logs", "--wait", "200ms"]);
     publish.feed("one\n");
     assert_eq!(publish.code(), 1);
-    publish.err.expect("a consumer of `logs` did not come");
+    publish.err.expect("a consumer of `logs` did not connect");
 }
 
 #[test]
