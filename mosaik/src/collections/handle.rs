@@ -367,7 +367,7 @@ macro_rules! collection {
             /// If conflicts persist until the store's `command_timeout`, returns
             /// [`GroupError::Contended`] and writes nothing. See [`GroupError`] for other errors.
             /// After [`GroupError::Timeout`] the writes are still in flight. Their
-            /// [outcome](crate::groups::common::pending::Pending::outcome) is a `bool` that says whether they were
+            /// [outcome](crate::groups::Pending::outcome) is a `bool` that says whether they were
             /// applied.
             pub fn transaction<F, O>(
                 &self,

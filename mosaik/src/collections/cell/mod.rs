@@ -145,7 +145,7 @@ impl<T: Value> CellWriter<T> {
     /// value otherwise.
     ///
     /// # Errors
-    /// Same as [`set`](Self::set). After a timeout, the [outcome](crate::groups::common::pending::Pending::outcome)
+    /// Same as [`set`](Self::set). After a timeout, the [outcome](crate::groups::Pending::outcome)
     /// has the type of the inner `Result`. If the exchange needs a retry, the outcome is
     /// [`GroupError::Contended`] and nothing was written.
     pub fn compare_exchange(

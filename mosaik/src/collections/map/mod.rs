@@ -291,7 +291,7 @@ macro_rules! map {
             ///
             /// # Errors
             /// Same as [`insert`](Self::insert). After a timeout, the
-            /// [outcome](crate::groups::common::pending::Pending::outcome) has the type of the inner `Result`. If
+            /// [outcome](crate::groups::Pending::outcome) has the type of the inner `Result`. If
             /// the exchange needs a retry, the outcome is [`GroupError::Contended`] and nothing was
             /// written.
             pub fn compare_exchange(
