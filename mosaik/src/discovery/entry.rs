@@ -98,11 +98,6 @@ impl Entry {
         self.record.version()
     }
 
-    /// Whether the peer has a worker in a share of the named topic.
-    pub(crate) fn has_worker(&self, topic: &str, share: &str) -> bool {
-        self.offer(&offer::worker_name(topic, share)).is_some()
-    }
-
     fn offer(&self, name: &str) -> Option<&TopicInfo> {
         self.consumes(TopicId::from_name(name))
     }

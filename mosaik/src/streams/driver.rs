@@ -13,7 +13,7 @@ use super::{
     topic::{MAX_TOPICS, Topic},
 };
 use crate::{
-    discovery::{DepartReason, Entry, EntryError, Event, Offer, TopicInfo},
+    discovery::{Entry, EntryError, Offer, TopicInfo},
     id::PeerId,
     mesh::PeerTasks,
     rt::{self, Tasks},
@@ -45,24 +45,12 @@ pub(super) fn start(streams: &Inner, connections: mpsc::Receiver<Connection>) {
     streams.tasks().spawn(sweep(streams.clone()));
 }
 
-/// Runs the periodic cleanup. A farewell goes first, so that the cleanup does not take it for a crash.
+/// Runs the periodic cleanup.
 async fn sweep(streams: Inner) {
-    let mut events = streams.discovery().events();
-    let mut due = rt::now() + SWEEP_INTERVAL;
     loop {
-        tokio::select! {
-            biased;
-            Some(event) = events.next() => {
-                if let Event::Departed { peer, reason: DepartReason::Left } = event {
-                    streams.forget_workers_of(peer);
-                }
-            }
-            () = rt::sleep_until(due) => {
-                streams.sweep();
-                streams.mesh().sweep();
-                due = rt::now() + SWEEP_INTERVAL;
-            }
-        }
+        rt::sleep(SWEEP_INTERVAL).await;
+        streams.sweep();
+        streams.mesh().sweep();
     }
 }
 
@@ -76,7 +64,7 @@ async fn announce(streams: Inner) {
     loop {
         changes.mark_unchanged();
         let (produced, consumed) = (streams.produced(), streams.consumed());
-        let (with_jobs, workers) = (streams.topics_with_jobs(), streams.shares_with_workers());
+        let with_jobs = streams.topics_with_jobs();
         let fences = produced.iter().filter_map(|it| {
             let (topic, token) = (it.name.as_str(), it.fence?);
             Some(Offer::Fence { topic, token })
@@ -84,7 +72,6 @@ async fn announce(streams: Inner) {
         // Consumed topics come last, because they are announced for diagnostics only.
         let others = fences
             .chain(with_jobs.iter().map(info).map(Offer::OpenJobs))
-            .chain((workers.iter()).map(|(topic, share)| Offer::Worker { topic, share }))
             .chain(consumed.iter().map(info).map(Offer::Consumes));
         let offers = produced.iter().map(info).map(Offer::Produces);
         let announced = (streams.discovery()).set_offers(offers.chain(others.take(MAX_TOPICS)));

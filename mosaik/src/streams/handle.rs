@@ -1,7 +1,7 @@
 //! The public handle for creating producers and consumers.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, btree_map},
+    collections::{BTreeMap, btree_map},
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::Duration,
 };
@@ -17,7 +17,7 @@ use super::{
     describe, driver,
     producer::{
         closed_producers::{ClosedProducers, ProducerLookup},
-        expected_workers::ExpectedWorkers,
+        former_shares::FormerShares,
         topic_producer::TopicProducer,
     },
     proto::{
@@ -194,8 +194,7 @@ struct State {
     topic_producers: BTreeMap<TopicId, (Arc<TopicProducer>, Weak<ProducerGuard>)>,
     closed_producers: ClosedProducers,
     receive_queues: BTreeMap<u64, (Weak<ReceiveQueue>, Arc<Topic>, Tasks)>,
-    /// The workers of each topic whose producer has closed, by the topic's name.
-    former_workers: BTreeMap<String, ExpectedWorkers>,
+    former_shares: FormerShares,
     /// The number of closed producers with open jobs at the last sweep.
     with_jobs: usize,
     refusals: Vec<Refused>,
@@ -214,18 +213,6 @@ impl State {
             .chain(self.closed_producers.topic_producers())
             .cloned()
             .collect()
-    }
-
-    /// Remembers the workers of a producer. A closed producer sends them away once it has no jobs.
-    fn remember_workers(&mut self, topic_producer: &TopicProducer) {
-        let workers = topic_producer.state().workers();
-        if !workers.is_empty() {
-            let topic = topic_producer.topic().name.clone();
-            self.former_workers
-                .entry(topic)
-                .or_default()
-                .extend(workers);
-        }
     }
 
     fn live_queues(&self) -> Vec<Arc<ReceiveQueue>> {
@@ -289,30 +276,12 @@ impl Inner {
         {
             let (topic_producer, _) = live.remove();
             warn!(topic = topic.name, by = %by.short(), "a producer with a greater fencing token has taken over");
-            state.remember_workers(&topic_producer);
+            state.former_shares.keep(&topic_producer);
             topic_producer.fence();
             state.closed_producers.push(topic_producer);
         }
         drop(state);
         self.changed();
-    }
-
-    /// Remembers a worker that has come for the open jobs of a closed producer.
-    pub(super) fn note_subscription(&self, topic_producer: &TopicProducer) {
-        if topic_producer.is_closing() {
-            self.state().remember_workers(topic_producer);
-        }
-    }
-
-    /// Stops expecting the workers of a node that has left in good order.
-    pub(super) fn forget_workers_of(&self, peer: PeerId) {
-        let mut state = self.state();
-        for workers in state.former_workers.values_mut() {
-            workers.remove_peer(peer);
-        }
-        for topic_producer in state.all_producers() {
-            topic_producer.state().expected_workers.remove_peer(peer);
-        }
     }
 
     /// Records that the catalog lists another peer.
@@ -383,17 +352,6 @@ impl Inner {
         consumed.into_values().collect()
     }
 
-    /// The topic's name and the share of each local worker.
-    pub(super) fn shares_with_workers(&self) -> BTreeSet<(String, String)> {
-        let queues = self.state().live_queues();
-        let of = |it: &Arc<ReceiveQueue>| Some((it.topic().name.clone(), it.share()?.into()));
-        queues
-            .iter()
-            .filter(|it| !it.is_closed())
-            .filter_map(of)
-            .collect()
-    }
-
     /// The topics of the closed producers that have open jobs.
     pub(super) fn topics_with_jobs(&self) -> Vec<Arc<Topic>> {
         let state = self.state();
@@ -407,10 +365,6 @@ impl Inner {
         let topic_producers = {
             let mut state = self.state();
             state.closed_producers.sweep();
-            state.former_workers.retain(|topic, workers| {
-                workers.sweep(topic, &self.0.mesh.discovery);
-                !workers.is_empty()
-            });
             let with_jobs = state.closed_producers.with_jobs().count();
             if std::mem::replace(&mut state.with_jobs, with_jobs) != with_jobs {
                 self.changed();
@@ -418,7 +372,6 @@ impl Inner {
             state.all_producers()
         };
         for topic_producer in topic_producers {
-            topic_producer.sweep_workers(&self.0.mesh.discovery);
             topic_producer.sweep();
         }
     }
@@ -530,7 +483,7 @@ impl Inner {
                 return guard;
             }
             let current = current.clone();
-            state.remember_workers(&current);
+            state.former_shares.keep(&current);
             earlier.push(current);
         }
         let id = topic.id;
@@ -552,15 +505,11 @@ impl Inner {
             }),
             None => self.unregistered(topic, None),
         };
-        for earlier in earlier {
-            guard.topic_producer.succeed(&earlier);
+        let fence = guard.topic_producer.topic().fence;
+        for earlier in earlier.iter().filter(|it| it.topic().fence < fence) {
+            earlier.fence();
         }
-        if let Some(workers) = state
-            .former_workers
-            .remove(&guard.topic_producer.topic().name)
-        {
-            guard.topic_producer.expect_workers(workers);
-        }
+        state.former_shares.hand_to(&guard.topic_producer);
         let slot = (guard.topic_producer.clone(), Arc::downgrade(&guard));
         if let Some((old, _)) = state.topic_producers.insert(id, slot) {
             state.closed_producers.push(old);
@@ -654,7 +603,7 @@ impl Drop for ProducerGuard {
         let live = state.topic_producers.get(&id);
         let is_live = live.is_some_and(|(live, _)| Arc::ptr_eq(live, &self.topic_producer));
         if is_live {
-            state.remember_workers(&self.topic_producer);
+            state.former_shares.keep(&self.topic_producer);
         }
         self.topic_producer
             .close(CloseCode::Done, "the producer was dropped");
@@ -692,7 +641,6 @@ impl Subscription {
             () = self.receive_queue.drain(&self.tasks) => {}
             () = self.streams.tasks().cancelled() => {}
         }
-        self.streams.changed();
     }
 }
 

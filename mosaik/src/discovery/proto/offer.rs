@@ -7,11 +7,9 @@
 use std::collections::BTreeSet;
 
 use super::{info::TopicInfo, pages::PageId};
-use crate::id::TopicId;
 
 const FENCE: &str = "mosaik/fence/";
 const JOBS: &str = "mosaik/jobs/";
-const WORKER: &str = "mosaik/worker/";
 
 /// Something that a node announces in its entry.
 #[derive(Clone, Debug)]
@@ -25,10 +23,6 @@ pub(crate) enum Offer<'a> {
     },
     /// The open jobs of a producer whose last handle was dropped.
     OpenJobs(TopicInfo),
-    Worker {
-        topic: &'a str,
-        share: &'a str,
-    },
 }
 
 impl Offer<'_> {
@@ -43,7 +37,6 @@ impl Offer<'_> {
                 (fence_name(topic), Some(bytes))
             }
             Self::OpenJobs(topic) => (jobs_name(&topic.name), topic.fingerprint),
-            Self::Worker { topic, share } => (worker_name(topic, share), None),
         };
         consumes.push(TopicInfo { name, fingerprint });
     }
@@ -66,14 +59,9 @@ pub(crate) fn jobs_name(topic: &str) -> String {
     format!("{JOBS}{topic}")
 }
 
-pub(crate) fn worker_name(topic: &str, share: &str) -> String {
-    let digest = TopicId::from_name(&format!("{}/{topic}/{share}", topic.len()));
-    format!("{WORKER}{}", digest.short())
-}
-
 /// Whether a consumed topic stands for another offer.
 pub(crate) fn is_reserved(topic: &TopicInfo) -> bool {
-    [FENCE, JOBS, WORKER]
+    [FENCE, JOBS]
         .iter()
         .any(|it| topic.name.starts_with(it))
 }

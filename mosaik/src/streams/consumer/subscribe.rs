@@ -305,13 +305,11 @@ impl Session {
             SubscribeOptions {
                 filter: self.receive_queue.filter(),
                 extras: Some(self.receive_queue.extras()),
-                boot: self.streams.discovery().me().boot(),
             },
         ) {
             Ok(slot) => slot,
             Err((code, reason)) => return AttemptEnd::Refused(code, reason.into()),
         };
-        self.streams.note_subscription(&topic_producer);
         self.joined(topic_producer.epoch(), slot.first, &start);
         let mut intake = Intake::new(
             &self.receive_queue,

@@ -9,7 +9,7 @@ use std::{
 use tokio::sync::Notify;
 use tracing::{info, warn};
 
-use super::{expected_workers::ExpectedWorkers, shares::Shares};
+use super::shares::Shares;
 use crate::{
     declare::Lag,
     id::PeerId,
@@ -68,8 +68,6 @@ pub(crate) struct SubscribeOptions<'a> {
     pub(crate) filter: &'a Filter,
     /// `None` if the consumer is older than version 0.1.2.
     pub(crate) extras: Option<Extras>,
-    /// The incarnation of the consumer's node.
-    pub(crate) boot: u64,
 }
 
 /// The mutable state of a `TopicProducer`.
@@ -80,7 +78,6 @@ pub(crate) struct Channels {
     keys: RingKeys,
     history: History,
     pub(crate) shares: Shares,
-    pub(crate) expected_workers: ExpectedWorkers,
     channels: BTreeMap<CursorId, Channel>,
     /// The number of connected channels.
     pub(crate) connected: usize,
@@ -117,7 +114,6 @@ struct Full {
 #[derive(Debug)]
 pub(crate) struct Channel {
     consumer: Identity,
-    boot: u64,
     /// Sequence number of the consumer's first datum, including earlier connections.
     first: u64,
     pub(crate) wake: Arc<Notify>,
@@ -179,7 +175,6 @@ impl Channels {
             keys: RingKeys::default(),
             history: History::new(options.history, options.history_bytes),
             shares: Shares::new(topic.clone()),
-            expected_workers: ExpectedWorkers::default(),
             topic,
             channels: BTreeMap::new(),
             connected: 0,
@@ -309,7 +304,6 @@ impl Channels {
     pub(super) fn remove_share(&mut self, name: &str) -> Result<u64, RemoveShareError> {
         let (open, first) = self.shares.remove(name)?;
         self.losses.on_gone(first..self.ring.next(), 0..0);
-        self.expected_workers.remove_share(name);
         Ok(open)
     }
 
@@ -320,21 +314,10 @@ impl Channels {
     }
 
     /// Begins a share before its first worker has connected, if there is room.
-    pub(super) fn begin_share(&mut self, name: &str, is_provisional: bool) {
+    pub(super) fn begin_share(&mut self, name: &str) {
         if self.make_room_for_share(name) {
-            self.shares.begin(name, self.ring.next(), is_provisional);
+            self.shares.begin(name, self.ring.next());
         }
-    }
-
-    /// The workers that are connected or expected.
-    pub(crate) fn workers(&self) -> ExpectedWorkers {
-        let mut workers = self.expected_workers.clone();
-        for (cursor, channel) in &self.channels {
-            if let Some(share) = self.shares.name_of(*cursor) {
-                workers.insert(share, channel.consumer.peer, channel.boot);
-            }
-        }
-        workers
     }
 
     /// Records that a consumer drops the datums for their fencing token.
@@ -375,10 +358,6 @@ impl Channels {
             return false;
         }
         self.shares.sweep();
-        for name in self.shares.lapsed_provisional() {
-            let removed = self.remove_share(&name);
-            debug_assert!(removed.is_ok(), "a provisional share has no workers");
-        }
         self.advance_shares();
         true
     }
@@ -469,7 +448,6 @@ impl Channels {
         let seamless = resume.is_some_and(|resume| resume.next == attached.first);
         let channel = Channel {
             consumer,
-            boot: options.boot,
             first: earlier.filter(|_| seamless).unwrap_or(attached.first),
             wake: Arc::default(),
             idle: false,
@@ -529,7 +507,6 @@ impl Channels {
         };
         let member = (channel.cursor, channel.wake.clone());
         self.shares.join(name, self.ring.next(), member, profile);
-        self.expected_workers.remove(name, consumer.peer);
         self.advance_shares();
     }
 
@@ -630,9 +607,7 @@ impl Channels {
     /// Marks a consumer as lost and reserves its slot until `until`. Returns its peer if it was
     /// connected.
     pub(crate) fn lose(&mut self, cursor: CursorId, until: Instant) -> Option<PeerId> {
-        if let Some(share) = self.shares.name_of(cursor) {
-            let Channel { consumer, boot, .. } = self.channels.get(&cursor)?;
-            self.expected_workers.insert(share, consumer.peer, *boot);
+        if self.shares.held_by(cursor).is_some() {
             // The member's jobs go to other members at once.
             self.remove(cursor);
             return None;

@@ -4,13 +4,13 @@
 //! - `topic_producer` is the state that a topic's handles share. `channels` tracks their consumers, each with a
 //!   `subscriber_slot`. `closed_producers` remembers earlier epochs.
 //! - `serve` runs this end of a subscription.
-//! - `shares` runs the shares, and `dead_letters` returns their abandoned jobs. `expected_workers` hands shares
+//! - `shares` runs the shares, and `dead_letters` returns their abandoned jobs. `former_shares` hands shares
 //!   on to the next producer.
 
 pub(super) mod channels;
 pub(super) mod closed_producers;
 pub(super) mod dead_letters;
-pub(super) mod expected_workers;
+pub(super) mod former_shares;
 pub(super) mod handle;
 pub(super) mod serve;
 mod shares;

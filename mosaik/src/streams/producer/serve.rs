@@ -240,13 +240,11 @@ async fn subscribed(
     let options = SubscribeOptions {
         filter: &request.filter,
         extras: checks.extras,
-        boot: connection.boot(),
     };
     let slot = match topic_producer.subscribe(consumer, request.resume, None, options) {
         Ok(slot) => slot,
         Err((code, reason)) => return refuse(link, code, reason).await,
     };
-    streams.note_subscription(&topic_producer);
     let acceptance = checks.acceptance(&topic_producer, slot.first);
     link.tx.send(&acceptance).await?;
     debug!(peer = %peer.short(), topic = topic_producer.topic().name, "consumer subscribed");

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tokio::sync::Notify;
 use tracing::warn;
 
-use super::{dead_letters::Letters, expected_workers::ExpectedWorkers};
+use super::dead_letters::Letters;
 use crate::{
     metrics,
     rt::{self, Instant},
@@ -52,8 +52,6 @@ struct Attached {
     last_active: Instant,
     /// Whether the share has lacked active members for so long that writers no longer wait for it.
     has_lapsed: bool,
-    /// Whether the share exists only for expected workers, of which none has connected.
-    is_provisional: bool,
     abandoned: u64,
     /// The number of abandoned jobs since the last warning, and the last reason.
     unlogged: Option<(u64, AbandonReason)>,
@@ -136,53 +134,28 @@ impl Shares {
         (member, wake): (CursorId, Arc<Notify>),
         profile: Profile,
     ) {
-        self.attached(name, next, false).share.join(member, profile);
+        self.attached(name, next).share.join(member, profile);
         self.wakers.insert(member, wake);
     }
 
-    /// The names of the shares that have members or jobs, and are not provisional.
-    pub(super) fn in_use(&self) -> Vec<String> {
-        let used = self
-            .shares
-            .iter()
-            .filter(|(_, one)| !one.is_unused() && !one.is_provisional);
-        used.map(|(name, _)| name.clone()).collect()
+    pub(super) fn names(&self) -> Vec<String> {
+        self.shares.keys().cloned().collect()
     }
 
     /// Begins a share with the datum `next`, unless the share exists.
-    pub(crate) fn begin(&mut self, name: &str, next: u64, is_provisional: bool) {
-        self.attached(name, next, is_provisional);
+    pub(super) fn begin(&mut self, name: &str, next: u64) {
+        self.attached(name, next);
     }
 
-    /// Ends the provisional shares whose workers have all left in good order, as if they had never begun.
-    /// Returns whether any share has ended.
-    pub(super) fn end_provisional(&mut self, expected: &ExpectedWorkers) -> bool {
-        let before = self.shares.len();
-        (self.shares)
-            .retain(|name, one| !one.is_provisional || expected.shares().any(|it| it == name));
-        self.shares.len() < before
-    }
-
-    /// The provisional shares whose jobs have waited in vain for a worker, for example because it is refused.
-    pub(super) fn lapsed_provisional(&self) -> Vec<String> {
-        let shares = self.shares.iter();
-        let lapsed =
-            shares.filter(|(_, one)| one.is_provisional && one.has_lapsed && one.has_work());
-        lapsed.map(|(name, _)| name.clone()).collect()
-    }
-
-    fn attached(&mut self, name: &str, next: u64, is_provisional: bool) -> &mut Attached {
-        let one = self.shares.entry(name.into()).or_insert_with(|| Attached {
+    fn attached(&mut self, name: &str, next: u64) -> &mut Attached {
+        self.shares.entry(name.into()).or_insert_with(|| Attached {
             share: Share::new(),
             first: next,
             last_active: rt::now(),
             has_lapsed: false,
-            is_provisional,
             abandoned: 0,
             unlogged: None,
-        });
-        one.is_provisional &= is_provisional;
-        one
+        })
     }
 
     /// Returns whether the channel was a member.
@@ -244,12 +217,6 @@ impl Shares {
     pub(crate) fn take(&mut self, member: CursorId) -> Option<(Vec<Piece>, bool)> {
         let one = self.of(member)?;
         Some((one.share.take(member), one.has_work()))
-    }
-
-    /// The name of the share of which a channel is a member.
-    pub(super) fn name_of(&self, member: CursorId) -> Option<&str> {
-        let mut shares = self.shares.iter();
-        shares.find_map(|(name, one)| one.share.held_by(member).map(|_| name.as_str()))
     }
 
     /// The number of jobs that a channel holds, or `None` if it is no member.
@@ -317,8 +284,7 @@ impl Shares {
 
     /// The datums before `next` that each share accounts for.
     pub(crate) fn ranges(&self, next: u64) -> impl Iterator<Item = Range<u64>> {
-        let shares = self.shares.values().filter(|one| !one.is_provisional);
-        shares.map(move |one| one.first..next)
+        self.shares.values().map(move |one| one.first..next)
     }
 
     /// Whether each share that has not lapsed has settled all datums before `seq`.

@@ -14,13 +14,11 @@ use tokio::sync::Notify;
 
 use super::{
     channels::{Channels, Identity, SubscribeOptions},
-    expected_workers::ExpectedWorkers,
     subscriber_slot::SubscriberSlot,
     writing::DatumEncoder,
 };
 use crate::{
     declare::Lag,
-    discovery::Discovery,
     rt::{self, Instant, watch},
     streams::{
         consumed::ConsumedBytes,
@@ -118,38 +116,6 @@ impl TopicProducer {
         };
         self.refresh();
         is_reopened
-    }
-
-    /// Begins the shares of an earlier producer of the topic, so that no datum passes their workers by. Fences
-    /// that producer if its token is smaller.
-    pub(crate) fn succeed(&self, earlier: &Self) {
-        let names = earlier.state().shares.in_use();
-        for name in names {
-            self.state().begin_share(&name, false);
-        }
-        if earlier.topic.fence < self.topic.fence {
-            earlier.fence();
-        }
-    }
-
-    /// Begins the shares of the workers that the last producer of the topic had.
-    pub(crate) fn expect_workers(&self, workers: ExpectedWorkers) {
-        let mut state = self.state();
-        workers
-            .shares()
-            .for_each(|share| state.begin_share(share, true));
-        state.expected_workers = workers;
-    }
-
-    /// Stops expecting the workers that have ended. The share of a lost worker keeps its jobs.
-    pub(crate) fn sweep_workers(&self, discovery: &Discovery) {
-        let state = &mut *self.state();
-        for share in state.expected_workers.sweep(&self.topic.name, discovery) {
-            state.begin_share(&share, false);
-        }
-        if state.shares.end_provisional(&state.expected_workers) {
-            self.wake_waiting();
-        }
     }
 
     /// Closes the producer, because another producer has a greater fencing token.
@@ -516,7 +482,6 @@ mod tests {
                 SubscribeOptions {
                     filter: &Filter::All,
                     extras: None,
-                    boot: 0,
                 },
             )
         }
@@ -621,7 +586,6 @@ mod tests {
             let options = SubscribeOptions {
                 filter,
                 extras: None,
-                boot: 0,
             };
             let slot = producer.subscribe(of(1, 1), None, None, options).unwrap();
             (0..4).for_each(|datum| push(&producer, datum).unwrap());

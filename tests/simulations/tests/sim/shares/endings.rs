@@ -207,12 +207,14 @@ fn recreated_producer_passes_no_running_worker_by() {
                 drop(producer);
                 worker.when().offline().await;
             }
-            // The share of a worker that has ended meanwhile fails no flush.
+            // A share outlasts its workers too, until it is removed.
             drop(worker);
             let (producer, _plain) = (topic(0).produce(), topic(at).consume());
             producer.send(3).await.unwrap();
-            producer.flush().await.unwrap();
-            assert_eq!(producer.shares().len(), 0);
+            assert_eq!(producer.flush().await, Err(SendError::Unacknowledged(1)));
+            assert_eq!(producer.remove_share("pool"), Ok(1));
+            drop(producer);
+            assert_eq!(topic(0).produce().shares().len(), 0);
         });
     }
 }
@@ -227,22 +229,29 @@ fn recreated_producer_counts_the_jobs_of_a_lost_worker() {
             first.when().subscribed().await;
             drop(first);
             worker.when().offline().await;
-            let mut _restarted = None;
+            let mut restarted = None;
             match ending {
                 "crash" => fleet.hosts[1].crash().await,
-                "restart" => _restarted = Some(fleet.restart(1).await),
+                "restart" => restarted = Some(fleet.restart(1).await),
                 _ => fleet.nodes[1].shutdown().await,
             }
             let second = topic(0).produce();
             second.send(1).await.unwrap();
-            let expected = (ending != "shutdown").then_some(SendError::Unacknowledged(1));
-            assert_eq!(second.flush().await.err(), expected, "{ending}");
+            let expected = Err(SendError::Unacknowledged(1));
+            assert_eq!(second.flush().await, expected, "{ending}");
+            let node = match restarted {
+                Some(node) => node,
+                None => fleet.restart(1).await,
+            };
+            let mut worker = jobs(&node).consumer_builder().share("pool").build();
+            assert_eq!(worker.recv().await.unwrap().ack(), 1, "{ending}");
+            second.flush().await.unwrap();
         });
     }
 }
 
 #[test]
-fn worker_of_a_closed_producer_is_expected_by_the_next() {
+fn share_outlasts_its_producers_and_their_type() {
     simulate(1, 2, async |fleet| {
         let topic = |at: usize| jobs(&fleet.nodes[at]);
         let pool = || topic(1).consumer_builder().share("pool").build();
@@ -260,16 +269,14 @@ fn worker_of_a_closed_producer_is_expected_by_the_next() {
         assert_eq!(late.recv().await.unwrap().ack(), 2);
         second.flush().await.unwrap();
         drop(second);
-        // The worker cannot read the next type, so its share ends and is counted once.
+        // The worker cannot read the next type, so its job waits.
         let third = fleet.nodes[0]
             .streams()
             .topic::<String>("jobs")
             .online_when(0)
             .produce();
         third.send("three".into()).await.unwrap();
-        assert_eq!(third.flush().await, Err(SendError::Undelivered(1)));
-        third.send("four".into()).await.unwrap();
-        third.flush().await.unwrap();
+        assert_eq!(third.flush().await, Err(SendError::Unacknowledged(1)));
     });
 }
 
