@@ -61,9 +61,7 @@ pub(crate) fn jobs_name(topic: &str) -> String {
 
 /// Whether a consumed topic stands for another offer.
 pub(crate) fn is_reserved(topic: &TopicInfo) -> bool {
-    [FENCE, JOBS]
-        .iter()
-        .any(|it| topic.name.starts_with(it))
+    [FENCE, JOBS].iter().any(|it| topic.name.starts_with(it))
 }
 
 pub(super) fn page_reference(page: PageId) -> TopicInfo {
