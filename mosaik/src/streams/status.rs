@@ -52,6 +52,8 @@ struct ProducerStatus {
 #[derive(Clone, Debug)]
 struct ConsumerStatus {
     topic: String,
+    share: Option<String>,
+    is_closed: bool,
     /// The greatest known fencing token, and the number of datums that were dropped for a smaller one.
     fenced: (u64, u64),
     unchecked: Option<String>,
@@ -98,6 +100,8 @@ impl StreamsStatus {
         };
         let consumer = |receive_queue: &Arc<ReceiveQueue>| ConsumerStatus {
             topic: receive_queue.topic().name.clone(),
+            share: receive_queue.share().map(Into::into),
+            is_closed: receive_queue.is_closed(),
             fenced: (receive_queue.fence(), receive_queue.fenced()),
             unchecked: receive_queue
                 .topic()
@@ -142,11 +146,15 @@ impl fmt::Display for StreamsStatus {
         for consumer in &self.consumers {
             let connected = connected(&consumer.channels);
             let state = match (connected, consumer.channels.len()) {
+                _ if consumer.is_closed => "ended".into(),
                 (0, 0) => "waiting for a producer: no live peer announces the topic".into(),
                 (0, known) => format!("waiting for a producer: {known} known, none connected"),
                 (connected, _) => format!("online, {connected} producer(s)"),
             };
             writeln!(f, "consumer of `{}`: {state}", consumer.topic)?;
+            if let Some(share) = &consumer.share {
+                writeln!(f, "  works in share `{share}`")?;
+            }
             describe(
                 f,
                 consumer.unchecked.as_ref(),
