@@ -48,7 +48,8 @@ impl Upgrade {
             .borrow()
             .clone()
             .ok_or("it has no replica")?;
-        let deposed = "it no longer leads; try again";
+        let deposed =
+            "it has lost the lead or its quorum; `mosaik group show` lists the voters that answer";
         let index = replica.read_index().await.map_err(|_| deposed)?;
         replica.progress().wait_for(index.unwrap_or(0)).await;
         let asked = local_member
