@@ -11,6 +11,7 @@ use std::sync::{
 };
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use tokio::sync::oneshot;
 use tracing::debug;
 
@@ -122,16 +123,18 @@ impl LeaderClient {
         !(self.requests.table()).has(1, |it| !matches!(it, Waiter::Read(_)))
     }
 
-    async fn ask<T>(
+    /// An `async fn` would hold each argument twice, in the future of every command.
+    fn ask<T>(
         &self,
         waiter: impl FnOnce(oneshot::Sender<T>) -> Waiter,
         request: impl FnOnce(u64) -> Request,
-    ) -> Result<oneshot::Receiver<T>, SubmitError> {
-        let room = self.requests.reserve().await;
-        let (reply, receiver) = oneshot::channel();
-        let sent = room.and_then(|room| self.requests.send(room, waiter(reply), request));
-        sent.or(Err(SubmitError::NotLeader { leader: None }))?;
-        Ok(receiver)
+    ) -> impl Future<Output = Result<oneshot::Receiver<T>, SubmitError>> {
+        self.requests.reserve().map(move |room| {
+            let (reply, receiver) = oneshot::channel();
+            let sent = room.and_then(|room| self.requests.send(room, waiter(reply), request));
+            sent.or(Err(SubmitError::NotLeader { leader: None }))?;
+            Ok(receiver)
+        })
     }
 }
 

@@ -537,6 +537,6 @@ mod tests {
         let mut pending = pending(&shared(&tasks));
         let (held, waits) = (size_of_val(&pending), size_of_val(&pending.outcome()));
         // Both are stored inline in the caller's future.
-        assert!(held <= 256 && waits <= 736, "{held} and {waits} bytes");
+        assert!(held <= 256 && waits <= 720, "{held} and {waits} bytes");
     }
 }
