@@ -34,10 +34,14 @@ pub(super) async fn run(args: Verify, interrupt: &Interrupt) -> anyhow::Result<E
                 "the state has no stable encoding, so only the results of commands were compared"
             ));
         }
-        for member in groups.report(&args.group).await?.answers() {
+        let report = groups.report(&args.group).await?;
+        for member in report.answers() {
             if let Some(why) = member.changed_by_restart() {
                 note(format_args!("{} was {why}", member.peer.short()));
             }
+        }
+        if !report.has_leader_with_quorum() {
+            note(format_args!("`{group}` has no leader with a quorum"));
         }
         if !found.is_equal() {
             bail!("the members of `{group}` differ at version {version}, or were not all compared");
