@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -197,6 +197,6 @@ impl FormatCache {
     }
 
     fn known(&self) -> MutexGuard<'_, BTreeMap<PeerId, ProducerFormat>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        rt::lock(&self.known)
     }
 }

@@ -3,11 +3,11 @@
 use std::{
     any::TypeId,
     collections::{BTreeMap, HashMap},
-    sync::{LazyLock, Mutex, PoisonError},
+    sync::{LazyLock, Mutex},
 };
 
 use super::topic::{Declaration, GenericDecl, GroupDecl, Location, TopicDecl};
-use crate::schema::SchemaError;
+use crate::{rt, schema::SchemaError};
 
 /// An entry that a macro expansion submits to the link-time registry.
 #[derive(Debug)]
@@ -52,7 +52,7 @@ static INSTANCES: Mutex<BTreeMap<Key, Declaration>> = Mutex::new(BTreeMap::new()
 /// Returns all declarations of this binary, sorted by name. Instances of generic declarations are
 /// included once they have been used.
 pub fn declarations() -> Vec<Declaration> {
-    let instances = INSTANCES.lock().unwrap_or_else(PoisonError::into_inner);
+    let instances = rt::lock(&INSTANCES);
     let declared = DECLARED.values().chain(instances.values());
     let mut all: Vec<_> = declared.cloned().collect();
     all.sort_by_key(|decl| (decl.name(), decl.kind(), decl.type_name()));
@@ -88,7 +88,7 @@ pub(crate) fn register_instance(decl: Declaration) -> Result<(), ConflictError> 
     if DECLARED.contains_key(&key(&decl)) {
         return Ok(());
     }
-    let mut instances = INSTANCES.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut instances = rt::lock(&INSTANCES);
     if instances.contains_key(&key(&decl)) {
         return Ok(());
     }

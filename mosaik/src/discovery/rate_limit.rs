@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -46,7 +46,7 @@ impl RateLimits {
     }
 
     fn peers(&self) -> MutexGuard<'_, BTreeMap<PeerId, Arc<PeerLimiter>>> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
+        rt::lock(&self.peers)
     }
 }
 
@@ -101,7 +101,7 @@ impl PeerLimiter {
     }
 
     fn rates(&self) -> MutexGuard<'_, Rates> {
-        self.rates.lock().unwrap_or_else(PoisonError::into_inner)
+        rt::lock(&self.rates)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -162,11 +162,11 @@ impl DiscoveryInner {
     }
 
     pub(super) fn own(&self) -> MutexGuard<'_, LocalEntry> {
-        self.own.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.own)
     }
 
     pub(super) fn status(&self) -> MutexGuard<'_, DiscoveryStatus> {
-        self.status.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.status)
     }
 
     /// Sends an input to the driver. After shutdown the input is dropped.

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -11,7 +11,7 @@ use super::{
     Entry,
     proto::{entry::Record, rtt::Rtt},
 };
-use crate::id::PeerId;
+use crate::{id::PeerId, rt};
 
 /// The other live peers of the network at one moment; this peer itself is not among them.
 ///
@@ -80,12 +80,12 @@ pub(super) struct Rtts {
 
 impl Rtts {
     pub(super) fn get(&self, peer: &PeerId) -> Option<Duration> {
-        let table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let table = rt::lock(&self.table);
         table.get(peer).map(|rtt| rtt.smoothed())
     }
 
     pub(super) fn observe(&self, peer: PeerId, sample: Duration) {
-        let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = rt::lock(&self.table);
         table
             .entry(peer)
             .and_modify(|rtt| rtt.observe(sample))
@@ -93,12 +93,12 @@ impl Rtts {
     }
 
     pub(super) fn retain(&self, mut wanted: impl FnMut(&PeerId) -> bool) {
-        let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = rt::lock(&self.table);
         table.retain(|peer, _| wanted(peer));
     }
 
     pub(super) fn forget(&self, peer: &PeerId) {
-        let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = rt::lock(&self.table);
         table.remove(peer);
     }
 }

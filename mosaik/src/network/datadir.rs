@@ -8,7 +8,7 @@ use std::{
     io,
     net::SocketAddr,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
 };
 
 use super::{BuildError, keyfile, sockets};
@@ -89,7 +89,7 @@ impl DataDir {
 
     /// Releases the lock, even if clones still exist.
     pub(super) fn release(&self) {
-        let mut lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lock = rt::lock(&self.lock);
         drop(lock.take());
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -193,7 +193,7 @@ impl Pool {
 
 impl Inner {
     fn slots(&self) -> MutexGuard<'_, BTreeMap<PeerId, Slot>> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+        rt::lock(&self.slots)
     }
 
     /// Dials `addr` and any additional addresses concurrently. The first connection wins.

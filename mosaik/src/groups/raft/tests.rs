@@ -5,7 +5,7 @@ mod machine;
 use std::{
     io,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -26,7 +26,7 @@ use super::{
 use crate::{
     groups::storage::{LogId, Storage},
     id::{GroupId, MemberId, PeerId},
-    rt::{Tasks, simulated},
+    rt::{self, Tasks, simulated},
 };
 
 impl From<u64> for MemberId {
@@ -136,7 +136,7 @@ struct State {
 
 impl Applied {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        rt::lock(&self.0)
     }
 }
 

@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, VecDeque},
     ops::Range,
     path::Path,
-    sync::{Mutex, PoisonError},
+    sync::Mutex,
 };
 
 use super::{
@@ -13,7 +13,7 @@ use super::{
     record::Record,
     state::{GroupState, Op},
 };
-use crate::{groups::proto::log_size_index::LogSizeIndex, id::GroupId};
+use crate::{groups::proto::log_size_index::LogSizeIndex, id::GroupId, rt};
 
 #[derive(Debug, Default)]
 pub(super) struct Volatile {
@@ -36,7 +36,7 @@ impl Volatile {
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut BTreeMap<GroupId, Log>) -> T) -> Result<T, Failure> {
-        let mut logs = self.logs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logs = rt::lock(&self.logs);
         logs.as_mut().map(work).ok_or(Failure::Closed)
     }
 }
@@ -95,7 +95,7 @@ impl LogEngine for Volatile {
     }
 
     fn close(&self) {
-        *self.logs.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *rt::lock(&self.logs) = None;
     }
 }
 

@@ -313,7 +313,7 @@ async fn write(
     half: &mut tcp::Sender,
     pace: Option<Control>,
 ) -> Result<(), LinkError> {
-    let locked = || sending.lock().unwrap_or_else(PoisonError::into_inner);
+    let locked = || rt::lock(sending);
     let mut pieces = Vec::new();
     let mut chunks: Vec<Bytes> = pace
         .iter()

@@ -5,7 +5,7 @@
 
 use std::{
     any::type_name,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
@@ -377,7 +377,7 @@ impl TopicProducer {
 
     #[inline]
     pub(crate) fn state(&self) -> MutexGuard<'_, Channels> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        rt::lock(&self.state)
     }
 
     /// Expires reserved slots. After `close`, also disconnects stalled consumers.

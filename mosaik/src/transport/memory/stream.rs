@@ -2,7 +2,7 @@
 
 use std::{
     collections::VecDeque,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use bytes::{Buf as _, Bytes, BytesMut};
@@ -41,7 +41,7 @@ struct Flow {
 
 impl Pipe {
     fn flow(&self) -> MutexGuard<'_, Flow> {
-        self.flow.lock().unwrap_or_else(PoisonError::into_inner)
+        rt::lock(&self.flow)
     }
 }
 

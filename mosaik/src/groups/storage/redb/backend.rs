@@ -10,7 +10,7 @@ use std::{
 
 use ::redb::StorageBackend;
 
-use crate::rt::fs::File;
+use crate::{rt, rt::fs::File};
 
 /// A file that rejects all operations after its first error.
 ///
@@ -57,7 +57,7 @@ impl FileGate {
         }
         work().inspect_err(|error| {
             self.shut();
-            let mut first = self.error.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut first = rt::lock(&self.error);
             first.get_or_insert_with(|| (error.kind(), error.to_string()));
         })
     }
