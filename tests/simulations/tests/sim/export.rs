@@ -58,9 +58,10 @@ impl StateMachine for Many {
 /// The value that an export holds.
 async fn value(mut exporting: Exporting) -> u64 {
     let mut state = Vec::new();
-    while let Some(chunk) = within(exporting.next()).await.unwrap() {
-        state.extend_from_slice(&chunk);
+    while (state.len() as u64) < exporting.header().length {
+        state.extend_from_slice(&within(exporting.recv()).await.unwrap());
     }
+    assert_eq!(within(exporting.recv()).await, Err(ExportError::Complete));
     postcard::from_bytes::<Counter>(&state).unwrap().value()
 }
 

@@ -107,14 +107,16 @@ async fn exported(world: &World) -> Export {
 /// Drives the import until `upto` bytes are replicated. Returns the version if the import completes
 /// first.
 async fn drive_import(importing: &mut Importing, upto: u64) -> Result<Option<u64>, ImportError> {
-    while let Some(step) = within(importing.next()).await? {
-        match step {
+    loop {
+        match within(importing.recv()).await? {
             ImportStep::Replicated(bytes) if bytes >= upto => return Ok(None),
-            ImportStep::Imported(version) => return Ok(Some(version)),
+            ImportStep::Imported(version) => {
+                assert_eq!(importing.recv().await, Err(ImportError::Ended));
+                return Ok(Some(version));
+            }
             _ => {}
         }
     }
-    panic!("the import ended without an `Imported` step")
 }
 
 async fn founded(world: &World) -> Vec<Member> {

@@ -28,6 +28,11 @@ fn leaving_worker_finishes_its_job_and_hands_back_the_rest() {
                     false => leaving.drain().await,
                 }
                 assert!(has_finished.get() && leaving.next().await.is_none());
+                let explained = leaving.explain().to_string();
+                assert!(
+                    explained.contains(": ended\n  works in share `workers`"),
+                    "{explained}"
+                );
             };
             let work = async {
                 for id in 1..4 {
