@@ -215,7 +215,8 @@ impl<T: DeserializeOwned + Send + 'static> ConsumerBuilder<T> {
 
     /// Divides the datums among all workers that use this name, each datum to one worker.
     ///
-    /// A producer starts the share when the first worker connects, without history. A share cannot be
+    /// A producer starts the share when the first worker connects, without history. The share lasts until
+    /// [`Producer::remove_share`], also in the node's next producer of the topic. A share cannot be
     /// combined with `keys`, `history`, `resume`, `mark_history_end` or `passive`.
     pub fn share(self, name: impl Into<String>) -> WorkerBuilder<T> {
         WorkerBuilder {

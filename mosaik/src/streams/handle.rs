@@ -38,6 +38,8 @@ use crate::{
 
 /// Maximum number of refusals kept for [`Network::explain`](crate::Network::explain).
 const MAX_REFUSALS: usize = 16;
+/// The reason that the consumers of a dropped producer get.
+const DROPPED: &str = "the producer was dropped";
 
 /// Creates producers and consumers. Returned by [`Network::streams`](crate::Network::streams).
 #[derive(Clone, Debug)]
@@ -276,12 +278,17 @@ impl Inner {
         {
             let (topic_producer, _) = live.remove();
             warn!(topic = topic.name, by = %by.short(), "a producer with a greater fencing token has taken over");
-            state.former_shares.keep(&topic_producer);
             topic_producer.fence();
+            state.former_shares.keep(&topic_producer);
             state.closed_producers.push(topic_producer);
         }
         drop(state);
         self.changed();
+    }
+
+    /// Keeps a share that was removed from a closed producer away from the next producer.
+    pub(crate) fn forget_share(&self, producer: &TopicProducer, share: &str) {
+        self.state().former_shares.forget(producer, share);
     }
 
     /// Records that the catalog lists another peer.
@@ -467,7 +474,7 @@ impl Inner {
             return guard;
         }
         let earlier = state.closed_producers.with_jobs();
-        let mut earlier: Vec<_> = earlier
+        let earlier: Vec<_> = earlier
             .filter(|it| it.topic().id == topic.id)
             .cloned()
             .collect();
@@ -483,8 +490,12 @@ impl Inner {
                 return guard;
             }
             let current = current.clone();
+            match topic.fence == current.topic().fence {
+                // The last handle is gone, and its `drop` waits for the lock.
+                true => current.close(CloseCode::Done, DROPPED),
+                false => current.fence(),
+            }
             state.former_shares.keep(&current);
-            earlier.push(current);
         }
         let id = topic.id;
         if state.topic_producers.len() >= topic::MAX_TOPICS
@@ -498,7 +509,8 @@ impl Inner {
             return self.refused_guard(topic, reason);
         }
         // The shares of a dropped producer continue with its open jobs.
-        let guard = match state.closed_producers.reopen(&topic) {
+        let shares = state.former_shares.take(&topic.name);
+        let guard = match state.closed_producers.reopen(&topic, &shares) {
             Some(topic_producer) => Arc::new(ProducerGuard {
                 topic_producer,
                 streams: self.clone(),
@@ -509,7 +521,7 @@ impl Inner {
         for earlier in earlier.iter().filter(|it| it.topic().fence < fence) {
             earlier.fence();
         }
-        state.former_shares.hand_to(&guard.topic_producer);
+        guard.topic_producer.state().begin_shares(&shares);
         let slot = (guard.topic_producer.clone(), Arc::downgrade(&guard));
         if let Some((old, _)) = state.topic_producers.insert(id, slot) {
             state.closed_producers.push(old);
@@ -602,12 +614,9 @@ impl Drop for ProducerGuard {
         let id = self.topic_producer.topic().id;
         let live = state.topic_producers.get(&id);
         let is_live = live.is_some_and(|(live, _)| Arc::ptr_eq(live, &self.topic_producer));
+        self.topic_producer.close(CloseCode::Done, DROPPED);
         if is_live {
             state.former_shares.keep(&self.topic_producer);
-        }
-        self.topic_producer
-            .close(CloseCode::Done, "the producer was dropped");
-        if is_live {
             state.topic_producers.remove(&id);
             state.closed_producers.push(self.topic_producer.clone());
         }

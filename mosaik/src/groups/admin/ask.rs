@@ -40,7 +40,7 @@ const MAX_ASKED: usize = 64;
 #[non_exhaustive]
 pub enum Unanswered {
     /// The peer is not in the catalog. Check its id, or wait until discovery has found it.
-    #[error("no such peer is known; it has stopped, or the id is wrong")]
+    #[error("no such peer is known; it has stopped or is not found yet, or the id is wrong")]
     Unknown,
     /// The connection to the peer failed; the text has the cause.
     #[error("it cannot be reached: {0}")]

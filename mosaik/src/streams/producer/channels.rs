@@ -313,9 +313,9 @@ impl Channels {
             || (self.shares.longest_unused()).is_some_and(|it| self.remove_share(&it).is_ok())
     }
 
-    /// Begins a share before its first worker has connected, if there is room.
-    pub(super) fn begin_share(&mut self, name: &str) {
-        if self.make_room_for_share(name) {
+    /// Begins the shares of the topic's last producer, before their workers have connected.
+    pub(crate) fn begin_shares(&mut self, names: &[String]) {
+        for name in names {
             self.shares.begin(name, self.ring.next());
         }
     }

@@ -66,15 +66,20 @@ impl ClosedProducers {
         self.topic_producers.iter().filter(|it| it.has_jobs(None))
     }
 
-    /// Takes and reopens a producer with open jobs, if it can stand for a new producer of `topic`.
-    pub(crate) fn reopen(&mut self, topic: &Topic) -> Option<Arc<TopicProducer>> {
+    /// Takes and reopens a producer with open jobs, if it can stand for a new producer of `topic` with these `shares`.
+    pub(crate) fn reopen(
+        &mut self,
+        topic: &Topic,
+        shares: &[String],
+    ) -> Option<Arc<TopicProducer>> {
         let is_same = |old: &Topic| {
             (old.id, old.fence, old.fingerprint()) == (topic.id, topic.fence, topic.fingerprint())
                 && old.options == topic.options
                 && old.compare_lengths(topic.lengths()).is_ok()
         };
         let mut producers = self.topic_producers.iter();
-        let at = producers.rposition(|it| is_same(it.topic()) && it.reopen())?;
+        let has_shares = |it: &TopicProducer| it.state().shares.names() == shares;
+        let at = producers.rposition(|it| is_same(it.topic()) && has_shares(it) && it.reopen())?;
         Some(self.topic_producers.remove(at))
     }
 

@@ -12,31 +12,51 @@ use crate::rt::{self, Instant};
 /// Maximum number of topics whose shares are kept. The topic that was closed first gives way.
 const MAX_TOPICS: usize = 16_384;
 
-/// The names of the shares and the time of closing, by the topic's name.
+/// The shares by the topic's name.
 #[derive(Debug, Default)]
-pub(crate) struct FormerShares(BTreeMap<String, (Vec<String>, Instant)>);
+pub(crate) struct FormerShares(BTreeMap<String, Kept>);
+
+#[derive(Debug)]
+struct Kept {
+    names: Vec<String>,
+    /// The epoch of the closed producer.
+    epoch: u64,
+    closed: Instant,
+}
 
 impl FormerShares {
-    /// Keeps the shares of a producer that is no longer the topic's live producer.
+    /// Keeps the shares of the topic's last live producer. Close that producer first, so that no further share begins.
     pub(crate) fn keep(&mut self, producer: &TopicProducer) {
-        let shares = producer.state().shares.names();
-        if shares.is_empty() {
+        let kept = Kept {
+            names: producer.state().shares.names(),
+            epoch: producer.epoch(),
+            closed: rt::now(),
+        };
+        if kept.names.is_empty() {
             return;
         }
-        (self.0).insert(producer.topic().name.clone(), (shares, rt::now()));
+        self.0.insert(producer.topic().name.clone(), kept);
         if self.0.len() > MAX_TOPICS
-            && let Some((topic, _)) = self.0.iter().min_by_key(|(_, (_, closed))| closed)
+            && let Some((topic, _)) = self.0.iter().min_by_key(|(_, kept)| kept.closed)
         {
             warn!(topic, "the node forgets the shares of a closed producer");
             self.0.remove(&topic.clone());
         }
     }
 
-    /// Begins the kept shares in the topic's new producer.
-    pub(crate) fn hand_to(&mut self, producer: &TopicProducer) {
-        if let Some((shares, _)) = self.0.remove(&producer.topic().name) {
-            let mut state = producer.state();
-            shares.iter().for_each(|name| state.begin_share(name));
+    /// Forgets a share that was removed from a closed producer, unless a later producer has taken the shares.
+    pub(crate) fn forget(&mut self, producer: &TopicProducer, share: &str) {
+        let kept = self.0.get_mut(&producer.topic().name);
+        if let Some(kept) = kept.filter(|kept| kept.epoch == producer.epoch()) {
+            kept.names.retain(|name| name != share);
         }
+    }
+
+    /// Takes the names of a topic's shares, in order, for its new producer.
+    pub(crate) fn take(&mut self, topic: &str) -> Vec<String> {
+        self.0
+            .remove(topic)
+            .map(|kept| kept.names)
+            .unwrap_or_default()
     }
 }

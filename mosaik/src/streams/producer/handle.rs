@@ -187,12 +187,17 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     }
 
     /// Removes a share that has no workers, so that it collects no more jobs. Abandons its open jobs, and
-    /// returns their number.
+    /// returns their number. Until then, the node's next producer of the topic continues the share.
     ///
     /// # Errors
     /// Fails if the share does not exist, or has workers.
     pub fn remove_share(&self, name: &str) -> Result<u64, RemoveShareError> {
         let removed = self.topic_producer().state().remove_share(name);
+        if removed.is_ok() {
+            self.guard
+                .streams()
+                .forget_share(self.topic_producer(), name);
+        }
         self.topic_producer().wake_waiting();
         removed
     }

@@ -286,6 +286,32 @@ fn share_outlasts_its_producers_and_their_type() {
 }
 
 #[test]
+fn removed_share_does_not_return() {
+    simulate(1, 2, async |fleet| {
+        let topic = |at: usize| jobs(&fleet.nodes[at]);
+        let with_job = async |producer: mosaik::Producer<u64>| {
+            let mut worker = topic(1).consumer_builder().share("old").build();
+            producer.when().subscribed().await;
+            worker.drain().await;
+            producer.when().unsubscribed().await;
+            producer.send(1).await.unwrap();
+            producer
+        };
+        // The first producer keeps its job, and a third one with its options could continue it.
+        drop(with_job(topic(0).produce()).await);
+        assert_eq!(topic(0).capacity(10).produce().remove_share("old"), Ok(0));
+        assert_eq!(topic(0).produce().shares().len(), 0);
+
+        let fenced = |at: usize, token| topic(at).producer_builder().fence(token).build();
+        let deposed = with_job(fenced(0, 1)).await;
+        let _rival = fenced(1, 2);
+        deposed.when().offline().await;
+        assert_eq!(deposed.remove_share("old"), Ok(0));
+        assert_eq!(fenced(0, 3).shares().len(), 0);
+    });
+}
+
+#[test]
 fn acknowledgements_outlast_a_lost_connection() {
     simulate(2, 2, async |fleet| {
         let (producer, mut worker) = (Task::producer(&fleet.nodes[0]), worker(&fleet.nodes[1], 1));
