@@ -510,7 +510,7 @@ impl Inner {
         }
         // The shares of a dropped producer continue with its open jobs.
         let shares = state.former_shares.take(&topic.name);
-        let guard = match state.closed_producers.reopen(&topic, &shares) {
+        let guard = match state.closed_producers.reopen(&topic, &shares.names) {
             Some(topic_producer) => Arc::new(ProducerGuard {
                 topic_producer,
                 streams: self.clone(),
@@ -521,7 +521,8 @@ impl Inner {
         for earlier in earlier.iter().filter(|it| it.topic().fence < fence) {
             earlier.fence();
         }
-        guard.topic_producer.state().begin_shares(&shares);
+        let next = guard.topic_producer.next();
+        guard.topic_producer.state().shares.inherit(shares, next);
         let slot = (guard.topic_producer.clone(), Arc::downgrade(&guard));
         if let Some((old, _)) = state.topic_producers.insert(id, slot) {
             state.closed_producers.push(old);

@@ -313,13 +313,6 @@ impl Channels {
             || (self.shares.longest_unused()).is_some_and(|it| self.remove_share(&it).is_ok())
     }
 
-    /// Begins the shares of the topic's last producer, before their workers have connected.
-    pub(crate) fn begin_shares(&mut self, names: &[String]) {
-        for name in names {
-            self.shares.begin(name, self.ring.next());
-        }
-    }
-
     /// Records that a consumer drops the datums for their fencing token.
     pub(crate) fn set_fencing(&mut self, cursor: CursorId) {
         (self.channels.entry(cursor)).and_modify(|channel| channel.is_fencing = true);

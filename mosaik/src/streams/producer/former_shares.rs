@@ -1,12 +1,13 @@
 //! The shares of closed producers.
 //!
-//! The node's next producer of a topic begins these shares at once, so that no datum passes their workers by.
+//! The node's next producer of a topic begins these shares at once, so that no datum passes their workers by. Its
+//! `flush` also reports the abandoned jobs that no earlier `flush` has reported.
 
 use std::collections::BTreeMap;
 
 use tracing::warn;
 
-use super::topic_producer::TopicProducer;
+use super::{shares::Inheritance, topic_producer::TopicProducer};
 use crate::rt::{self, Instant};
 
 /// Maximum number of topics whose shares are kept. The topic that was closed first gives way.
@@ -18,7 +19,7 @@ pub(crate) struct FormerShares(BTreeMap<String, Kept>);
 
 #[derive(Debug)]
 struct Kept {
-    names: Vec<String>,
+    shares: Inheritance,
     /// The epoch of the closed producer.
     epoch: u64,
     closed: Instant,
@@ -28,11 +29,11 @@ impl FormerShares {
     /// Keeps the shares of the topic's last live producer. Close that producer first, so that no further share begins.
     pub(crate) fn keep(&mut self, producer: &TopicProducer) {
         let kept = Kept {
-            names: producer.state().shares.names(),
+            shares: producer.state().shares.inheritance(),
             epoch: producer.epoch(),
             closed: rt::now(),
         };
-        if kept.names.is_empty() {
+        if kept.shares.is_empty() {
             return;
         }
         self.0.insert(producer.topic().name.clone(), kept);
@@ -48,15 +49,15 @@ impl FormerShares {
     pub(crate) fn forget(&mut self, producer: &TopicProducer, share: &str) {
         let kept = self.0.get_mut(&producer.topic().name);
         if let Some(kept) = kept.filter(|kept| kept.epoch == producer.epoch()) {
-            kept.names.retain(|name| name != share);
+            kept.shares.names.retain(|name| name != share);
         }
     }
 
-    /// Takes the names of a topic's shares, in order, for its new producer.
-    pub(crate) fn take(&mut self, topic: &str) -> Vec<String> {
+    /// Takes a topic's shares for its new producer.
+    pub(crate) fn take(&mut self, topic: &str) -> Inheritance {
         self.0
             .remove(topic)
-            .map(|kept| kept.names)
+            .map(|kept| kept.shares)
             .unwrap_or_default()
     }
 }

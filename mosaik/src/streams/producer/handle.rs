@@ -136,7 +136,8 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     /// # Errors
     /// [`SendError::Undelivered`] says how many datums no consumer received, or a share has abandoned. All
     /// producers of the topic on this node share a buffer, so their datums count too. Each datum is reported once:
-    /// the next `flush` of this producer or of a clone counts only later losses.
+    /// the next `flush` of this producer or of a clone counts only later losses. Abandoned jobs of a dropped producer
+    /// count too, unless a `flush` has reported them.
     ///
     /// [`SendError::Unacknowledged`] says how many jobs wait in a share without workers.
     ///
@@ -157,13 +158,13 @@ impl<T: Serialize + Send + 'static> Producer<T> {
         }
         let was_fenced = std::mem::take(&mut topic_producer.state().was_fenced_by_all);
         if was_fenced || topic_producer.is_fenced() {
+            topic_producer.state().shares.take_unreported();
             return Err(SendError::Fenced);
         }
-        // A job may be abandoned between the two calls, and must be in one of the counts.
-        let waiting = topic_producer.state().shares.open_before(seq);
-        let undelivered = topic_producer.undelivered_before(seq);
+        let (waiting, undelivered, unreported) = topic_producer.report_before(seq);
         self.reported.fetch_max(undelivered, Ordering::Relaxed);
-        match (undelivered - reported, waiting) {
+        // The jobs that this handle has seen abandoned are in both counts.
+        match ((undelivered - reported).max(unreported), waiting) {
             (0, 0) => Ok(()),
             (0, waiting) => Err(SendError::Unacknowledged(waiting)),
             (lost, waiting) => Err(SendError::Undelivered(lost + waiting)),

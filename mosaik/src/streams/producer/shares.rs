@@ -3,7 +3,14 @@
 //! A share copies its jobs, so one open job keeps no other datum in memory. The topic's `capacity` and
 //! `capacity_bytes` limit the open jobs of each share.
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
 
 use bytes::Bytes;
 use tokio::sync::Notify;
@@ -30,6 +37,20 @@ use crate::{
 /// Maximum number of shares of one producer.
 const MAX_SHARES: usize = 64;
 
+/// What a producer hands on to the node's next producer of its topic.
+#[derive(Debug, Default)]
+pub(crate) struct Inheritance {
+    /// The names of the shares, in order.
+    pub(crate) names: Vec<String>,
+    unreported: Arc<AtomicU64>,
+}
+
+impl Inheritance {
+    pub(super) fn is_empty(&self) -> bool {
+        self.names.is_empty() && self.unreported.load(Ordering::Relaxed) == 0
+    }
+}
+
 /// The shares of one producer. A member is identified by the id of its channel.
 #[derive(Debug)]
 pub(crate) struct Shares {
@@ -40,6 +61,8 @@ pub(crate) struct Shares {
     wakers: BTreeMap<CursorId, Arc<Notify>>,
     /// The number of jobs that all shares have abandoned.
     pub(crate) abandoned: u64,
+    /// The abandoned jobs that no `flush` has reported. Successive producers of a topic share this count.
+    unreported: Arc<AtomicU64>,
     pub(super) letters: Letters,
 }
 
@@ -90,6 +113,7 @@ impl Shares {
             began: rt::now(),
             shares: BTreeMap::new(),
             wakers: BTreeMap::new(),
+            unreported: Arc::default(),
             abandoned: 0,
         }
     }
@@ -142,9 +166,24 @@ impl Shares {
         self.shares.keys().cloned().collect()
     }
 
-    /// Begins a share with the datum `next`, unless the share exists.
-    pub(super) fn begin(&mut self, name: &str, next: u64) {
-        self.attached(name, next);
+    pub(super) fn inheritance(&self) -> Inheritance {
+        Inheritance {
+            names: self.names(),
+            unreported: self.unreported.clone(),
+        }
+    }
+
+    /// Begins the missing shares of an earlier producer with the datum `next`, before their workers have connected.
+    pub(crate) fn inherit(&mut self, Inheritance { names, unreported }: Inheritance, next: u64) {
+        for name in names {
+            self.attached(&name, next);
+        }
+        self.unreported = unreported;
+    }
+
+    /// Returns the number of abandoned jobs that no `flush` has reported, and marks them as reported.
+    pub(super) fn take_unreported(&self) -> u64 {
+        self.unreported.swap(0, Ordering::Relaxed)
     }
 
     fn attached(&mut self, name: &str, next: u64) -> &mut Attached {
@@ -251,6 +290,7 @@ impl Shares {
                 one.unlogged = Some((unlogged + 1, job.reason.clone()));
                 one.abandoned += 1;
                 self.abandoned += 1;
+                self.unreported.fetch_add(1, Ordering::Relaxed);
                 self.letters.push(name, job);
             }
         }

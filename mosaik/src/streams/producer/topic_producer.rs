@@ -261,10 +261,12 @@ impl TopicProducer {
         self.state().undelivered()
     }
 
-    /// The number of undelivered datums, with every datum before `seq` decided. Call it once `seq` is
-    /// [flushed](Self::is_flushed).
-    pub(crate) fn undelivered_before(&self, seq: u64) -> u64 {
-        self.state().decide_before(seq)
+    /// Returns the open jobs before `seq`, the undelivered datums with every datum before `seq` decided, and the abandoned
+    /// jobs that no `flush` has reported. Call it once `seq` is [flushed](Self::is_flushed).
+    pub(crate) fn report_before(&self, seq: u64) -> (u64, u64, u64) {
+        let mut state = self.state();
+        let (waiting, undelivered) = (state.shares.open_before(seq), state.decide_before(seq));
+        (waiting, undelivered, state.shares.take_unreported())
     }
 
     /// Sequence number of the next datum.
@@ -469,6 +471,10 @@ mod tests {
     };
 
     impl TopicProducer {
+        fn undelivered_before(&self, seq: u64) -> u64 {
+            self.report_before(seq).1
+        }
+
         fn attach(
             self: &Arc<Self>,
             consumer: Identity,

@@ -286,6 +286,39 @@ fn share_outlasts_its_producers_and_their_type() {
 }
 
 #[test]
+fn next_producer_reports_unreported_abandoned_jobs_once() {
+    for (is_removed, is_flushed) in [(false, false), (true, false), (true, true)] {
+        simulate(1, 2, async |fleet| {
+            let topic = |at: usize| jobs(&fleet.nodes[at]).capacity(10);
+            let pool = || topic(1).consumer_builder().share("pool").build();
+            let (first, worker) = (topic(0).produce(), pool());
+            first.when().subscribed().await;
+            drop(worker);
+            first.when().unsubscribed().await;
+            first.send_all(stream::iter(0..15)).await.unwrap();
+            if is_removed {
+                assert_eq!(first.remove_share("pool"), Ok(10));
+            }
+            if is_flushed {
+                assert_eq!(first.flush().await, Err(SendError::Undelivered(15)));
+            }
+            drop(first);
+            let (second, open) = (topic(0).produce(), if is_removed { 0 } else { 10 });
+            let _worker = {
+                let mut worker = pool();
+                for _ in 0..open {
+                    worker.recv().await.unwrap().ack();
+                }
+                worker
+            };
+            let expected = (!is_flushed).then_some(SendError::Undelivered(15 - open));
+            assert_eq!(second.flush().await.err(), expected);
+            second.flush().await.unwrap();
+        });
+    }
+}
+
+#[test]
 fn removed_share_does_not_return() {
     simulate(1, 2, async |fleet| {
         let topic = |at: usize| jobs(&fleet.nodes[at]);
