@@ -6,7 +6,7 @@ use std::{
     any::{TypeId, type_name},
     collections::BTreeMap,
     fmt::Display,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
@@ -29,7 +29,6 @@ use crate::{
     collections::layout_of,
     declare::{KeyOf, topic_setters},
     discovery::Entry,
-    rt,
     schema::{Schema, SchemaError},
     tickets::TicketValidator,
 };
@@ -88,7 +87,7 @@ pub fn trace_store<D: Replicated>() -> Result<Schema, SchemaError> {
 /// types.
 pub fn instance_name<T: 'static>(base: &'static str) -> &'static str {
     static NAMES: Mutex<BTreeMap<(&str, TypeId), &'static str>> = Mutex::new(BTreeMap::new());
-    let mut names = rt::lock(&NAMES);
+    let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
     names.entry((base, TypeId::of::<T>())).or_insert_with(|| {
         let path = crate::declare::default_topic_name::<T>();
         let arguments = path.find('<').map_or("", |at| &path[at..]);
