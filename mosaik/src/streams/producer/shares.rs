@@ -37,7 +37,7 @@ use crate::{
 /// Maximum number of shares of one producer.
 const MAX_SHARES: usize = 64;
 
-/// What a producer hands on to the node's next producer of its topic.
+/// The state of a closed producer's shares. The node's next producer of the topic takes this state.
 #[derive(Debug, Default)]
 pub(crate) struct Inheritance {
     /// The names of the shares, in order.
