@@ -1,7 +1,7 @@
 //! The public handle for creating producers and consumers.
 
 use std::{
-    collections::{BTreeMap, btree_map},
+    collections::{BTreeMap, BTreeSet, btree_map},
     sync::{Arc, Mutex, MutexGuard, Weak},
     time::Duration,
 };
@@ -28,7 +28,7 @@ use super::{
     topic::{self, Topic},
 };
 use crate::{
-    discovery::Discovery,
+    discovery::{Discovery, Entry, Role},
     id::{PeerId, TopicId},
     mesh::Mesh,
     rt::{self, Tasks, watch},
@@ -206,6 +206,28 @@ struct State {
 }
 
 impl State {
+    /// Makes room for the producer of a further topic, or returns the reason for refusing that producer.
+    fn make_room(&mut self, topic: &str, discovery: &Discovery) -> Result<(), String> {
+        if self.topic_producers.len() >= topic::MAX_TOPICS {
+            return Err(format!(
+                "this node produces {} topics already, and can announce no more: drop a producer, or use another node",
+                topic::MAX_TOPICS
+            ));
+        }
+        if !self.former_shares.is_full_for(topic) {
+            return Ok(());
+        }
+        let catalog = discovery.catalog();
+        let entries: Vec<_> = catalog.iter().collect();
+        // A node at the limit may consume topics that it does not announce.
+        let is_partial = (entries.iter()).any(|it| it.topics().count() >= topic::MAX_TOPICS);
+        let remote = entries.iter().flat_map(Entry::topics);
+        let remote = remote.filter_map(|(role, it)| (role == Role::Consumer).then_some(&*it.name));
+        let local = self.receive_queues.values().map(|it| &*it.1.name);
+        let consumed: BTreeSet<&str> = remote.chain(local).collect();
+        (self.former_shares).make_room(|topic| is_partial || consumed.contains(topic))
+    }
+
     fn all_producers(&self) -> Vec<Arc<TopicProducer>> {
         let topic_producers = self
             .topic_producers
@@ -498,14 +520,10 @@ impl Inner {
             state.former_shares.keep(&current);
         }
         let id = topic.id;
-        if state.topic_producers.len() >= topic::MAX_TOPICS
-            && !state.topic_producers.contains_key(&id)
+        if !state.topic_producers.contains_key(&id)
+            && let Err(reason) = state.make_room(&topic.name, self.discovery())
         {
             drop(state);
-            let reason = format!(
-                "this node produces {} topics already, and can announce no more: drop a producer, or use another node",
-                topic::MAX_TOPICS
-            );
             return self.refused_guard(topic, reason);
         }
         // The shares of a dropped producer continue with its open jobs.

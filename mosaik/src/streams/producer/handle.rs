@@ -161,10 +161,12 @@ impl<T: Serialize + Send + 'static> Producer<T> {
             topic_producer.state().shares.take_unreported();
             return Err(SendError::Fenced);
         }
-        let (waiting, undelivered, unreported) = topic_producer.report_before(seq);
-        self.reported.fetch_max(undelivered, Ordering::Relaxed);
+        let report = topic_producer.report_before(seq);
+        self.reported
+            .fetch_max(report.undelivered, Ordering::Relaxed);
         // The jobs that this handle has seen abandoned are in both counts.
-        match ((undelivered - reported).max(unreported), waiting) {
+        let lost = (report.undelivered - reported).max(report.unreported_jobs);
+        match (lost, report.open_jobs) {
             (0, 0) => Ok(()),
             (0, waiting) => Err(SendError::Unacknowledged(waiting)),
             (lost, waiting) => Err(SendError::Undelivered(lost + waiting)),

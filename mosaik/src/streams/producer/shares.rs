@@ -49,6 +49,19 @@ impl Inheritance {
     pub(super) fn is_empty(&self) -> bool {
         self.names.is_empty() && self.unreported.load(Ordering::Relaxed) == 0
     }
+
+    /// Whether all abandoned jobs are reported, and no closed producer is left that could abandon more.
+    pub(super) fn owes_no_report(&self) -> bool {
+        Arc::strong_count(&self.unreported) == 1 && self.unreported.load(Ordering::Relaxed) == 0
+    }
+
+    #[cfg(test)]
+    pub(super) fn of(share: &str, unreported: u64) -> Self {
+        Self {
+            names: vec![share.into()],
+            unreported: Arc::new(unreported.into()),
+        }
+    }
 }
 
 /// The shares of one producer. A member is identified by the id of its channel.

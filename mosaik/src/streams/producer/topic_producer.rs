@@ -61,6 +61,17 @@ pub(crate) struct TopicProducer {
     status: watch::Sender<Status>,
 }
 
+/// The counts from which a `flush` takes its result.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FlushReport {
+    /// The jobs that wait for a worker.
+    pub(crate) open_jobs: u64,
+    /// All datums of this producer that no consumer received.
+    pub(crate) undelivered: u64,
+    /// The abandoned jobs that no earlier `flush` has reported.
+    pub(crate) unreported_jobs: u64,
+}
+
 impl TopicProducer {
     pub(crate) fn new(topic: Arc<Topic>, refused: Option<String>) -> Self {
         let options = &topic.options;
@@ -261,12 +272,14 @@ impl TopicProducer {
         self.state().undelivered()
     }
 
-    /// Returns the open jobs before `seq`, the undelivered datums with every datum before `seq` decided, and the abandoned
-    /// jobs that no `flush` has reported. Call it once `seq` is [flushed](Self::is_flushed).
-    pub(crate) fn report_before(&self, seq: u64) -> (u64, u64, u64) {
+    /// Decides each datum before `seq`, for a `flush`. Call it once `seq` is [flushed](Self::is_flushed).
+    pub(crate) fn report_before(&self, seq: u64) -> FlushReport {
         let mut state = self.state();
-        let (waiting, undelivered) = (state.shares.open_before(seq), state.decide_before(seq));
-        (waiting, undelivered, state.shares.take_unreported())
+        FlushReport {
+            open_jobs: state.shares.open_before(seq),
+            undelivered: state.decide_before(seq),
+            unreported_jobs: state.shares.take_unreported(),
+        }
     }
 
     /// Sequence number of the next datum.
@@ -472,7 +485,7 @@ mod tests {
 
     impl TopicProducer {
         fn undelivered_before(&self, seq: u64) -> u64 {
-            self.report_before(seq).1
+            self.report_before(seq).undelivered
         }
 
         fn attach(
