@@ -6,6 +6,7 @@
 //!
 //! This layer is above discovery, because options hold ticket validators that read catalog entries.
 
+mod encoder;
 mod once;
 mod registry;
 mod rules;
@@ -20,7 +21,8 @@ pub use topic::{
     TopicOptions, default_topic_name,
 };
 
-pub(crate) use once::{TypeCache, once};
+pub(crate) use encoder::DatumEncoder;
+pub(crate) use once::{TypeCache, checked, once, traced};
 pub(crate) use registry::register_instance;
 pub(crate) use rules::{KeyOf, Predicates};
 pub(crate) use topic::topic_setters;

@@ -1,8 +1,17 @@
 //! A cache of results by type: tracing a type takes time.
 
-use std::{any::TypeId, collections::HashMap, sync::Mutex};
+use std::{
+    any::TypeId,
+    collections::HashMap,
+    sync::{LazyLock, Mutex},
+};
 
-use crate::rt::lock;
+use serde::de::DeserializeOwned;
+
+use crate::{
+    rt::lock,
+    schema::{Schema, SchemaError},
+};
 
 pub(crate) type TypeCache<V> = Mutex<HashMap<TypeId, V>>;
 
@@ -13,4 +22,18 @@ pub(crate) fn once<V: Clone>(known: &TypeCache<V>, ty: TypeId, find: impl FnOnce
         let found = find();
         lock(known).entry(ty).or_insert(found).clone()
     })
+}
+
+/// Traces each type once.
+pub(crate) fn traced<T: DeserializeOwned + 'static>() -> Result<Schema, SchemaError> {
+    static TRACED: LazyLock<TypeCache<Result<Schema, SchemaError>>> =
+        LazyLock::new(TypeCache::default);
+    once(&TRACED, TypeId::of::<T>(), Schema::trace::<T>)
+}
+
+/// Checks, once per type, that the wire format supports a type with a stated schema.
+pub(crate) fn checked<T: DeserializeOwned + 'static>() -> Result<(), SchemaError> {
+    static CHECKED: LazyLock<TypeCache<Result<(), SchemaError>>> =
+        LazyLock::new(TypeCache::default);
+    once(&CHECKED, TypeId::of::<T>(), Schema::check_stated::<T>)
 }

@@ -9,7 +9,7 @@ use super::{
     consumer::{desk::Desk, handle::Consumer, receive_queue::ReceiveQueue, worker::Worker},
     handle::{Streams, Subscription},
     position::Position,
-    producer::{handle::Producer, writing::DatumEncoder},
+    producer::handle::Producer,
     proto::{
         key::Key,
         receipt::Terms,
@@ -17,7 +17,7 @@ use super::{
     },
     topic::{self, Topic},
 };
-use crate::declare::{self, Declaration, Declared};
+use crate::declare::{self, DatumEncoder, Declaration, Declared};
 
 /// The default limit on unconsumed bytes that each producer may send to a consumer: 2 MiB.
 pub const DEFAULT_WINDOW: usize = 2 * 1024 * 1024;

@@ -1,11 +1,11 @@
 //! A topic's name, schema and options.
 
-use std::{any::TypeId, sync::LazyLock};
+use std::any::TypeId;
 
 use serde::de::DeserializeOwned;
 
 use crate::{
-    declare::{self, SchemaSource, TopicDecl, TopicOptions, TypeCache, once},
+    declare::{self, SchemaSource, TopicDecl, TopicOptions, checked, traced},
     discovery::MAX_LISTED,
     id::TopicId,
     schema::{Fingerprint, Lengths, Plan, Schema, SchemaError},
@@ -231,20 +231,6 @@ pub(crate) fn check_name(name: &str) -> Result<(), String> {
         return Err("the topic's name holds control characters".into());
     }
     Ok(())
-}
-
-/// Traces each type once.
-fn traced<T: DeserializeOwned + 'static>() -> Result<Schema, SchemaError> {
-    static TRACED: LazyLock<TypeCache<Result<Schema, SchemaError>>> =
-        LazyLock::new(TypeCache::default);
-    once(&TRACED, TypeId::of::<T>(), Schema::trace::<T>)
-}
-
-/// Checks, once per type, that the wire format supports a type with a stated schema.
-fn checked<T: DeserializeOwned + 'static>() -> Result<(), SchemaError> {
-    static CHECKED: LazyLock<TypeCache<Result<(), SchemaError>>> =
-        LazyLock::new(TypeCache::default);
-    once(&CHECKED, TypeId::of::<T>(), Schema::check_stated::<T>)
 }
 
 #[cfg(test)]

@@ -21,9 +21,9 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{
     dead_letters::DeadLetters,
     topic_producer::{Refusal, TopicProducer},
-    writing::DatumEncoder,
 };
 use crate::{
+    declare::DatumEncoder,
     rt::{self, Patience},
     streams::{
         condition::When,

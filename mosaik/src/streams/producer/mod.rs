@@ -1,6 +1,6 @@
 //! The sending side of a topic.
 //!
-//! - `handle` is the public `Producer`, and `writing` encodes its datums.
+//! - `handle` is the public `Producer`.
 //! - `topic_producer` is the state that a topic's handles share. `channels` tracks their consumers, each with a
 //!   `subscriber_slot`. `closed_producers` remembers earlier epochs.
 //! - `serve` runs this end of a subscription.
@@ -16,4 +16,3 @@ pub(super) mod serve;
 mod shares;
 pub(super) mod subscriber_slot;
 pub(super) mod topic_producer;
-pub(super) mod writing;

@@ -15,15 +15,15 @@ use tokio::sync::Notify;
 use super::{
     channels::{Channels, Identity, SubscribeOptions},
     subscriber_slot::SubscriberSlot,
-    writing::DatumEncoder,
 };
 use crate::{
-    declare::Lag,
+    declare::{DatumEncoder, Lag},
     rt::{self, Instant, watch},
     streams::{
         consumed::ConsumedBytes,
         info::ChannelInfo,
         proto::{
+            key::Key,
             record::Control,
             ring::PushError,
             share::{AbandonReason, Abandoned},
@@ -193,7 +193,7 @@ impl TopicProducer {
             return Err(Refusal::Refused(reason.clone()));
         }
         let unencodable = |error| self.unencodable(type_name::<T>(), &error);
-        let key = writing.key(datum).map_err(unencodable)?;
+        let key = writing.key(datum, Key::EMPTY).map_err(unencodable)?;
         loop {
             let mut state = self.state();
             match state.closing {

@@ -1,16 +1,19 @@
-//! Encodes datums so that consumers decode the same value that was sent.
+//! Encodes the values of users, so that their receivers decode the same value that was sent.
 
 use std::{
     any::{Any, TypeId},
+    fmt,
     sync::{Arc, LazyLock},
 };
 
 use serde::{Serialize, de::DeserializeOwned};
 
+use super::{
+    once::{TypeCache, once},
+    rules::KeyOf,
+};
 use crate::{
-    declare::{KeyOf, TypeCache, once},
     schema::{Schema, SchemaError},
-    streams::proto::key::Key,
     wire::{self, EncodeError, ReadBack, Rules, Unwritable},
 };
 
@@ -62,13 +65,16 @@ impl DatumEncoder {
         }
     }
 
-    /// Returns `None` if the topic has no keys.
+    /// Writes the text of the datum's key to `key`. Returns `None` if the topic has no keys.
     #[inline]
-    pub(crate) fn key(&self, datum: &dyn Any) -> Result<Option<Key>, EncodeError> {
+    pub(crate) fn key<K: fmt::Write>(
+        &self,
+        datum: &dyn Any,
+        mut key: K,
+    ) -> Result<Option<K>, EncodeError> {
         let Some(key_of) = &self.key else {
             return Ok(None);
         };
-        let mut key = Key::EMPTY;
         key_of
             .write(datum, &mut key)
             .map_err(|_| Unwritable::new("its key cannot be displayed".into()))?;
