@@ -4,6 +4,7 @@ mod common;
 mod group;
 mod path;
 mod replicated;
+mod service;
 mod stream;
 
 use proc_macro::TokenStream;
@@ -253,4 +254,64 @@ pub fn group(args: TokenStream, item: TokenStream) -> TokenStream {
 #[proc_macro_attribute]
 pub fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
     replicated::replicated(args.into(), item.into()).into()
+}
+
+/// Declares a service: methods that other nodes call.
+///
+/// Put the attribute on an `impl` block or on a trait, and `#[call]` on each method to offer. A method takes
+/// `&self`, optionally `caller: &Caller`, and owned serde values. It returns a serde value, or a stream of them.
+///
+/// ```ignore
+/// #[mosaik::service(name = "pricing", timeout = "2s")]
+/// impl Venue {
+///     #[call(idempotent)]
+///     pub async fn quote(&self, symbol: String) -> Result<Quote, UnknownSymbol> { … }
+/// }
+///
+/// let serving = Venue::new().serve(&network);
+/// let quote = Venue::client(&network).quote("ETH".into()).await??;
+/// ```
+///
+/// # Generated items
+///
+/// | item | purpose |
+/// |---|---|
+/// | `serve(self, &network)` | starts a server |
+/// | `server_builder(self: Arc<Self>, &network)` | for a shared value, or options at run time |
+/// | `VenueClient` | the methods, with `at`, `by_key`, `all`, `with_timeout`, `when`, `is_online` and `explain` |
+/// | `VenueClient::new(&network)`, `::builder(&network)` | create a client; an `impl` block also gets `client(&network)` |
+/// | `VenueAll` | the result of `all()`, whose methods ask every server |
+///
+/// A method of yours with the name of a client's method replaces that method.
+///
+/// # Options of the service
+///
+/// | option | default | meaning |
+/// |---|---|---|
+/// | `name = "…"` | `<package>/<type>` | the name in the catalog |
+/// | `timeout = "2s"` | 10 s | the time for a call, or for the first item of a stream |
+/// | `fail_fast` | off | without a server, a call fails at once |
+/// | `max_concurrent = N` | 1,024 | handlers that run at once |
+/// | `max_queued = N` | 4,096 | calls that wait for a handler |
+/// | `max_streams = N` | 4,096 | open answer streams |
+/// | `max_bytes = N` | 512 MiB | the size of all requests that run or wait |
+/// | `grace = "5s"` | 5 s | the time that a closing server waits for its calls |
+/// | `require`, `server_require`, `client_require` | | a predicate on the other side's `Entry`, which both sides, the server or the client apply |
+/// | `ticket = validator` | | a ticket that both sides require of each other |
+/// | `crate = path` | `::mosaik` | the path of the library |
+///
+/// # Options of `#[call]`
+///
+/// | option | meaning |
+/// |---|---|
+/// | `idempotent` | the call may be repeated, and its handler dropped |
+/// | `hedge = "20ms"` | a further server is asked after this time; needs `idempotent` |
+/// | `timeout = "…"` | replaces the service's timeout |
+/// | `name = "…"` | the name on the wire, by default the method's name |
+/// | `schema = "v1"` | a version for types that cannot be traced |
+///
+/// Arguments are matched by name, and may have `#[serde(…)]` attributes.
+#[proc_macro_attribute]
+pub fn service(args: TokenStream, item: TokenStream) -> TokenStream {
+    service::service(args.into(), item.into()).into()
 }

@@ -25,6 +25,7 @@ pub use crate::groups::{
     Application, AskError, Batch, BatchOfAtMostTwelve, DeclaredGroup, Here, Interface, Previous,
     Reply, Unencodable, Unknown, number,
 };
+pub use crate::services::Items;
 use crate::{
     collections::layout_of,
     declare::{KeyOf, topic_setters},

@@ -6,6 +6,7 @@ use crate::{
     discovery::{BootstrapStatus, DiscoveryStatus, RendezvousStatus},
     groups::GroupExplanation,
     id::{NetworkId, PeerAddr},
+    services::ServiceExplanation,
     streams::StreamsStatus,
 };
 
@@ -29,6 +30,7 @@ pub struct Explanation {
     pub(crate) discovery: DiscoveryStatus,
     pub(crate) streams: StreamsStatus,
     pub(crate) groups: Vec<GroupExplanation>,
+    pub(crate) services: Vec<ServiceExplanation>,
 }
 
 impl fmt::Display for Explanation {
@@ -52,21 +54,24 @@ impl fmt::Display for Explanation {
         }
         self.discovery(f)?;
         write!(f, "{}", self.streams)?;
-        self.groups
-            .iter()
-            .try_for_each(|group| write!(f, "{group}"))
+        for group in &self.groups {
+            write!(f, "{group}")?;
+        }
+        (self.services.iter()).try_for_each(|service| write!(f, "{service}"))
     }
 }
 
 impl Explanation {
-    /// The reasons why groups and streams are waiting, without duplicates.
+    /// The reasons why groups, streams and services are waiting, without duplicates.
     fn causes(&self) -> Vec<String> {
         if self.stopped {
             return Vec::new();
         }
         let mut causes: Vec<String> = Vec::new();
         let groups = self.groups.iter().filter_map(GroupExplanation::cause);
-        for cause in groups.chain(self.streams.waits.iter().cloned()) {
+        let services = self.services.iter().filter_map(ServiceExplanation::cause);
+        let streams = self.streams.waits.iter().cloned();
+        for cause in groups.chain(streams).chain(services) {
             if !causes.contains(&cause) {
                 causes.push(cause);
             }

@@ -54,6 +54,7 @@
 //!   a state machine by hand.
 //! - [`replicated`] declares a store of [`collections`]: std-like containers with the same contents
 //!   on every node.
+//! - [`service`] declares methods that other nodes call. [`services`] documents their guarantees.
 //! - [`discovery`] lists the live peers with their tags, topics and groups.
 //! - [`Network::explain`] reports which parts of a node are waiting, and why.
 //!
@@ -87,6 +88,7 @@ mod metrics;
 mod network;
 mod rt;
 mod schema;
+pub mod services;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;
 pub mod streams;
@@ -108,7 +110,7 @@ pub use id::{
     GroupId, MemberId, NetworkId, ParseAddrError, ParseNetworkIdError, PeerAddr, PeerId, SecretKey,
     StoreId, Tag, Ticket, TopicId,
 };
-pub use mosaik_macros::{group, replicated, stream};
+pub use mosaik_macros::{group, replicated, service, stream};
 pub use network::{
     Bootstrap, BuildError, Builder, Local, Network, ProgramSchemas, SchemaDiff, Topic,
 };

@@ -88,6 +88,18 @@ pub const GROUP_COMMAND_SECONDS: &str = "mosaik_group_command_seconds";
 /// queries are not counted.
 pub const GROUP_QUERY_SECONDS: &str = "mosaik_group_query_seconds";
 
+/// Histogram: duration of a call to a service in seconds, including failed calls. For an answer stream, the
+/// time until its first item.
+pub const SERVICE_CALL_SECONDS: &str = "mosaik_service_call_seconds";
+/// Counter: calls of this process that ended with a `CallError`.
+pub const SERVICE_CALLS_FAILED: &str = "mosaik_service_calls_failed_total";
+/// Counter: repeats and hedges that the clients of this process sent.
+pub const SERVICE_REPEATS: &str = "mosaik_service_repeats_total";
+/// Counter: calls that the servers of this process refused as busy.
+pub const SERVICE_CALLS_BUSY: &str = "mosaik_service_calls_busy_total";
+/// Counter: handlers of this process that panicked.
+pub const SERVICE_PANICS: &str = "mosaik_service_panics_total";
+
 /// Counts datums handed to the transport.
 pub(crate) fn sent(datums: u64, bytes: usize) {
     metrics::counter!(STREAM_DATUMS_SENT).increment(datums);
@@ -137,4 +149,24 @@ pub(crate) fn fenced(datums: u64) {
 
 pub(crate) fn abandoned(datums: u64) {
     metrics::counter!(STREAM_DATUMS_ABANDONED).increment(datums);
+}
+
+pub(crate) fn call_ended(took: Duration) {
+    metrics::histogram!(SERVICE_CALL_SECONDS).record(took);
+}
+
+pub(crate) fn call_failed() {
+    metrics::counter!(SERVICE_CALLS_FAILED).increment(1);
+}
+
+pub(crate) fn call_repeated() {
+    metrics::counter!(SERVICE_REPEATS).increment(1);
+}
+
+pub(crate) fn call_busy() {
+    metrics::counter!(SERVICE_CALLS_BUSY).increment(1);
+}
+
+pub(crate) fn handler_panicked() {
+    metrics::counter!(SERVICE_PANICS).increment(1);
 }

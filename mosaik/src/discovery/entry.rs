@@ -86,7 +86,23 @@ impl Entry {
 
     /// The fencing token with which the peer produces the named topic.
     pub fn fence(&self, topic: &str) -> Option<u64> {
-        offer::fence_token(self.offer(&offer::fence_name(topic))?)
+        offer::number(self.offer(&offer::fence_name(topic))?)
+    }
+
+    /// The names of the [services](crate::services) that the peer offers.
+    pub fn services(&self) -> impl Iterator<Item = &str> {
+        let consumes = self.record.body().consumes.iter();
+        consumes.filter_map(offer::as_service)
+    }
+
+    /// The number of consumed topics, with the offers that travel as such.
+    pub(crate) fn consumed_count(&self) -> usize {
+        self.record.body().consumes.len()
+    }
+
+    /// The instance of the peer's server of a service.
+    pub(crate) fn server(&self, service: &str) -> Option<u64> {
+        offer::number(self.offer(&offer::service_name(service))?)
     }
 
     /// Describes the named topic if the peer has open jobs of a closed producer.

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::sync::{broadcast, mpsc, oneshot};
 
+use super::proto::offer;
 use super::{
     Catalog, Config, Dial, DialError, DiscoveryStatus, Entry, EntryError, Events, Offer, Refusal,
     RendezvousStatus, Snapshots, SyncError,
@@ -242,7 +243,7 @@ impl Discovery {
         self.shared.edits.subscribe()
     }
 
-    /// Replaces the offers in the local entry.
+    /// Replaces the offers of streams in the local entry.
     ///
     /// # Errors
     /// Fails if there are too many topics or a name is too long.
@@ -254,10 +255,26 @@ impl Discovery {
         for offer in offers {
             offer.encode(&mut produces, &mut consumes);
         }
+        // A topic with a reserved name must not pass for a service.
+        consumes.retain(|it| offer::as_service(it).is_none());
         self.edit(|body| {
             body.produces = produces;
-            body.consumes = consumes;
+            body.consumes.retain(|it| offer::as_service(it).is_some());
+            body.consumes.splice(..0, consumes);
         })
+    }
+
+    /// Adds a server to the local entry.
+    ///
+    /// # Errors
+    /// Fails if there are too many offers or the name is too long.
+    pub(crate) fn offer_service(&self, name: &str, instance: u64) -> Result<(), EntryError> {
+        let offer = Offer::Service { name, instance };
+        self.edit(|body| offer.encode(&mut body.produces, &mut body.consumes))
+    }
+
+    pub(crate) fn withdraw_service(&self, name: &str) {
+        self.reduce(|body| (body.consumes).retain(|it| offer::as_service(it) != Some(name)));
     }
 
     /// Replaces the groups in the local entry.

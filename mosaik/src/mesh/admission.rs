@@ -11,7 +11,7 @@ use crate::{
     id::PeerId,
     rt,
     tickets::{Authorization, Denial, NotAdmitted, RequiredTickets, until},
-    transport::{CloseCode, Connection},
+    transport::{Alpn, CloseCode, Connection},
 };
 
 /// How long to wait for a requesting peer to appear in the catalog.
@@ -162,6 +162,10 @@ async fn sleep_until_review(then: Option<SystemTime>) {
 
 fn unmet(connection: &Connection) -> Denied {
     let peer = connection.peer().short();
-    let reason = format!("{peer} does not meet a `require` of the topic");
+    let subject = match connection.alpn() {
+        Alpn::Services => "service",
+        _ => "topic",
+    };
+    let reason = format!("{peer} does not meet a `require` of the {subject}");
     (CloseCode::NotAllowed, reason)
 }

@@ -21,6 +21,7 @@ use crate::{
     id::{NetworkId, ParseAddrError, PeerAddr, SecretKey},
     mesh::Mesh,
     rt::{self, Tasks},
+    services::Services,
     streams::Streams,
     tickets::AccessTicket,
     transport::{
@@ -383,6 +384,7 @@ impl Builder {
         let (discovery_pool, discovery_connections) = pool(Alpn::Discovery);
         let (streams_pool, streams_connections) = pool(Alpn::Streams);
         let (groups_pool, groups_connections) = pool(Alpn::Groups);
+        let (services_pool, services_connections) = pool(Alpn::Services);
         let is_public = self.is_public() && !simulated;
         let groups_config = groups::Config {
             founders: self.founders,
@@ -416,16 +418,18 @@ impl Builder {
         )?;
         let mesh = |pool: &Pool| Mesh::new(pool.clone(), discovery.clone(), tasks.clone());
         let tcp = TcpCarrier::new(&endpoint, self.tcp.then_some(self.tcp_port));
+        let services = Services::start(mesh(&services_pool), services_connections, tcp.clone());
         let streams = Streams::start(mesh(&streams_pool), streams_connections, tcp);
         let groups = Groups::start(groups_config, mesh(&groups_pool), groups_connections);
         Ok(Network::start(NodeParts {
             id: self.network,
             is_public,
             endpoint,
-            pools: [discovery_pool, streams_pool, groups_pool],
+            pools: [discovery_pool, streams_pool, groups_pool, services_pool],
             discovery,
             streams,
             groups,
+            services,
             tasks,
             data_dir,
         }))

@@ -25,6 +25,7 @@ use crate::{
     groups::Groups,
     id::{NetworkId, PeerAddr, PeerId, Ticket},
     rt::{self, Tasks},
+    services::Services,
     streams::Streams,
     transport::{CloseCode, Endpoint, MAX_ADMISSIONS, Pool},
 };
@@ -44,7 +45,7 @@ const GRACEFUL_CLOSE: Duration = Duration::from_secs(4);
 ///
 /// Dropping the last handle stops the node. On a multi-thread runtime, the drop waits up to 250 ms
 /// for connected consumers to receive buffered datums. Notifying peers takes up to 750 ms more,
-/// usually much less. On other runtimes the node stops in the background. Prefer
+/// usually much less. Running calls of services get 250 ms before that. On other runtimes the node stops in the background. Prefer
 /// [`shutdown`](Self::shutdown), which waits longer for consumers.
 #[derive(Clone, Debug)]
 pub struct Network {
@@ -67,10 +68,11 @@ pub(super) struct NodeParts {
     /// Whether guessing the network name is enough to find this node and join.
     pub(super) is_public: bool,
     pub(super) endpoint: Endpoint,
-    pub(super) pools: [Pool; 3],
+    pub(super) pools: [Pool; 4],
     pub(super) discovery: Discovery,
     pub(super) streams: Streams,
     pub(super) groups: Groups,
+    pub(super) services: Services,
     pub(super) tasks: Tasks,
     pub(super) data_dir: Option<DataDir>,
 }
@@ -136,6 +138,11 @@ impl Network {
         &self.inner.parts.groups
     }
 
+    /// Returns the handle for serving and calling services.
+    pub fn services(&self) -> &Services {
+        &self.inner.parts.services
+    }
+
     /// Reports which parts of the node are online, which are waiting, and why.
     pub fn explain(&self) -> Explanation {
         let parts = &self.inner.parts;
@@ -148,12 +155,13 @@ impl Network {
             discovery: parts.discovery.status(),
             streams: parts.streams.status(),
             groups: parts.groups.explain(),
+            services: parts.services.explain(),
         }
     }
 
     /// Stops the node gracefully.
     ///
-    /// First, the node's workers [drain](crate::streams::Worker::drain) for up to four seconds. The node
+    /// First, the node's services [close](crate::services::Serving::close). Then its workers [drain](crate::streams::Worker::drain) for up to four seconds. The node
     /// hands over the groups that it leads and stops accepting datums. Connected consumers get the rest
     /// of five seconds to receive buffered datums. The node then notifies its peers and
     /// frees sockets, files and tasks. Afterwards all handles of the node, its producers and its
@@ -184,7 +192,11 @@ impl AsRef<Groups> for Network {
 impl NodeParts {
     /// Stops gracefully. Boxed so that the future is not compiled in every crate that awaits it.
     fn boxed_stop(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.stop(DRAIN, GRACEFUL_CLOSE))
+        Box::pin(async {
+            // A handler may need groups and producers, so the services finish first.
+            self.services.close(Duration::MAX).await;
+            self.stop(DRAIN, GRACEFUL_CLOSE).await;
+        })
     }
 
     /// Drains the streams for at most `limit`, sends final acknowledgements, notifies peers and
@@ -205,6 +217,7 @@ impl NodeParts {
         self.tasks.cancel();
         self.endpoint.close(close).await;
         self.tasks.wait().await;
+        self.services.clear();
         if let Some(dir) = &self.data_dir {
             dir.release();
         }
@@ -217,11 +230,19 @@ impl Drop for Inner {
             return;
         }
         let idle = self.parts.streams.is_drained();
-        self.parts.streams.close();
+        // Running handlers may need their producers, which `stop` closes afterwards.
+        let for_services = match self.parts.services.has_servers() {
+            true => LINGER,
+            false => {
+                self.parts.streams.close();
+                Duration::ZERO
+            }
+        };
         let (done, stopped) = std::sync::mpsc::channel::<()>();
         let parts = self.parts.clone();
         // If the runtime is gone or shutting down, it drops this task and `done` immediately.
         let stopping = self.parts.tasks.spawn_uncancelled(async move {
+            parts.services.close(for_services).await;
             parts.stop(LINGER, CLOSE).await;
             drop(done);
         });
@@ -233,7 +254,7 @@ impl Drop for Inner {
             return;
         }
         // Use a blocking timeout, because the runtime's timers do not fire while it shuts down.
-        let wait = || stopped.recv_timeout(LINGER + GOODBYE_TIMEOUT);
+        let wait = || stopped.recv_timeout(for_services + LINGER + GOODBYE_TIMEOUT);
         let waited = match Handle::try_current() {
             // Inside a `LocalSet` tokio panics here; the node then stops in the background too.
             Ok(_) => std::panic::catch_unwind(AssertUnwindSafe(|| block_in_place(wait)))
@@ -257,7 +278,7 @@ fn may_block() -> bool {
 }
 
 /// Admits connections until the endpoint closes.
-async fn accept(endpoint: Endpoint, pools: [Pool; 3], discovery: Discovery, tasks: Tasks) {
+async fn accept(endpoint: Endpoint, pools: [Pool; 4], discovery: Discovery, tasks: Tasks) {
     let admissions = Arc::new(Semaphore::new(MAX_ADMISSIONS));
     while let Ok(permit) = admissions.clone().acquire_owned().await {
         let Some(incoming) = endpoint.accept().await else {

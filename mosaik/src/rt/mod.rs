@@ -10,6 +10,7 @@
 
 mod awake;
 mod backoff;
+mod deadline;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod disk;
 pub(crate) mod fs;
@@ -37,6 +38,7 @@ use rand::{Rng as _, RngExt as _, TryRng, rngs::SysRng};
 
 pub(crate) use awake::timeout_awake;
 pub(crate) use backoff::Backoff;
+pub(crate) use deadline::{inherited_deadline, with_deadline};
 pub(crate) use kernel::kernel_boot_id;
 #[cfg(any(test, feature = "sim"))]
 use machine::Machine;

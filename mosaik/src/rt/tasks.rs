@@ -124,6 +124,11 @@ impl Tasks {
         self.runtime.spawn(task)
     }
 
+    /// Makes [`wait`](Self::wait) wait until the token is dropped, as if it were a task.
+    pub(crate) fn token(&self) -> TaskTrackerToken {
+        self.tracker.token()
+    }
+
     pub(crate) fn is_cancelled(&self) -> bool {
         self.token.is_cancelled()
     }

@@ -179,6 +179,14 @@ impl Schema {
         self.lengths.as_deref()
     }
 
+    /// Adds the fixed lengths that a peer has sent beside the schema.
+    pub(crate) fn with_lengths(self, lengths: Option<Lengths>) -> Self {
+        Self {
+            lengths: lengths.map(Arc::new),
+            ..self
+        }
+    }
+
     pub(crate) fn without_lengths(self) -> Self {
         Self {
             lengths: None,

@@ -220,7 +220,7 @@ impl State {
         let catalog = discovery.catalog();
         let entries: Vec<_> = catalog.iter().collect();
         // A node at the limit may consume topics that it does not announce.
-        let is_partial = (entries.iter()).any(|it| it.topics().count() >= topic::MAX_TOPICS);
+        let is_partial = (entries.iter()).any(|it| it.consumed_count() >= topic::MAX_TOPICS);
         let remote = entries.iter().flat_map(Entry::topics);
         let remote = remote.filter_map(|(role, it)| (role == Role::Consumer).then_some(&*it.name));
         let local = self.receive_queues.values().map(|it| &*it.1.name);

@@ -33,21 +33,25 @@ pub(crate) enum Alpn {
     Streams,
     /// Consensus groups, all of them on one connection.
     Groups,
+    /// Calls to services.
+    Services,
 }
 
 impl Alpn {
-    pub(crate) const ALL: [Self; 3] = [Self::Discovery, Self::Streams, Self::Groups];
+    pub(crate) const ALL: [Self; 4] =
+        [Self::Discovery, Self::Streams, Self::Groups, Self::Services];
 
     /// The later identifiers of `Streams`, the preferred one first. Version 2 adds the frames of TCP and paced
     /// acknowledgements. Version 3 adds the messages of mosaik 0.1.2.
     pub(super) const NEWER_STREAMS: [&str; 2] = ["mosaik/streams/3", "mosaik/streams/2"];
 
-    /// The ALPN identifier that all releases know.
+    /// The first ALPN identifier of the protocol.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Discovery => "mosaik/discovery/1",
             Self::Streams => "mosaik/streams/1",
             Self::Groups => "mosaik/groups/1",
+            Self::Services => "mosaik/services/1",
         }
     }
 

@@ -17,9 +17,9 @@ use std::{
 use scanner::{Target, code, functions, paths, shipped, tokens, use_tree};
 
 /// The modules of `mosaik/src` that each module may use. Higher layers may use lower layers:
-/// `id, wire ← rt ← transport ← discovery ← tickets, schema ← declare ← mesh ← {streams, groups}`,
+/// `id, wire ← rt ← transport ← discovery ← tickets, schema ← declare ← mesh ← {streams, groups, services}`,
 /// `groups ← collections`, and `network` on top. `id` uses `wire` to encode tickets.
-const DIRECTION: [(&str, &str); 18] = [
+const DIRECTION: [(&str, &str); 19] = [
     ("wire", ""),
     ("id", "wire"),
     ("metrics", ""),
@@ -39,13 +39,17 @@ const DIRECTION: [(&str, &str); 18] = [
         "id wire rt transport discovery tickets schema declare mesh metrics",
     ),
     (
+        "services",
+        "id wire rt transport discovery tickets schema declare mesh metrics",
+    ),
+    (
         "collections",
         "id wire rt transport discovery tickets schema declare groups metrics",
     ),
-    ("explain", "id discovery streams groups"),
+    ("explain", "id discovery streams groups services"),
     (
         "network",
-        "id wire rt transport discovery tickets schema declare mesh streams groups collections explain metrics",
+        "id wire rt transport discovery tickets schema declare mesh streams groups services collections explain metrics",
     ),
     ("sim", "id rt transport network"),
     (
@@ -54,7 +58,7 @@ const DIRECTION: [(&str, &str); 18] = [
     ),
     (
         "__private",
-        "discovery tickets schema declare groups collections",
+        "discovery tickets schema declare groups services collections",
     ),
 ];
 

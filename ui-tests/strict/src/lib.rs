@@ -13,6 +13,7 @@
 
 pub mod group;
 pub mod replicated;
+pub mod service;
 pub mod stream;
 
 #[cfg(test)]

@@ -14,4 +14,5 @@ macro_rules! here {
 
 mod group;
 mod replicated;
+mod service;
 mod stream;

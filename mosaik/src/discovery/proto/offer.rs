@@ -10,6 +10,7 @@ use super::{info::TopicInfo, pages::PageId};
 
 const FENCE: &str = "mosaik/fence/";
 const JOBS: &str = "mosaik/jobs/";
+const SERVICE: &str = "mosaik/service/";
 
 /// Something that a node announces in its entry.
 #[derive(Clone, Debug)]
@@ -23,6 +24,11 @@ pub(crate) enum Offer<'a> {
     },
     /// The open jobs of a producer whose last handle was dropped.
     OpenJobs(TopicInfo),
+    /// A service. Each server draws its own `instance`, so clients notice a new server on the same node.
+    Service {
+        name: &'a str,
+        instance: u64,
+    },
 }
 
 impl Offer<'_> {
@@ -31,11 +37,8 @@ impl Offer<'_> {
         let (name, fingerprint) = match self {
             Self::Produces(topic) => return produces.push(topic),
             Self::Consumes(topic) => return consumes.push(topic),
-            Self::Fence { topic, token } => {
-                let mut bytes = [0; 32];
-                bytes[..8].copy_from_slice(&token.to_le_bytes());
-                (fence_name(topic), Some(bytes))
-            }
+            Self::Fence { topic, token } => (fence_name(topic), Some(padded(token))),
+            Self::Service { name, instance } => (service_name(name), Some(padded(instance))),
             Self::OpenJobs(topic) => (jobs_name(&topic.name), topic.fingerprint),
         };
         consumes.push(TopicInfo { name, fingerprint });
@@ -46,9 +49,15 @@ pub(crate) fn fence_name(topic: &str) -> String {
     format!("{FENCE}{topic}")
 }
 
-/// The token of an encoded `Offer::Fence`.
-pub(crate) fn fence_token(fence: &TopicInfo) -> Option<u64> {
-    fence
+fn padded(number: u64) -> [u8; 32] {
+    let mut bytes = [0; 32];
+    bytes[..8].copy_from_slice(&number.to_le_bytes());
+    bytes
+}
+
+/// The token of an encoded `Offer::Fence`, or the instance of an encoded `Offer::Service`.
+pub(crate) fn number(offer: &TopicInfo) -> Option<u64> {
+    offer
         .fingerprint?
         .first_chunk()
         .copied()
@@ -59,9 +68,20 @@ pub(crate) fn jobs_name(topic: &str) -> String {
     format!("{JOBS}{topic}")
 }
 
+pub(crate) fn service_name(service: &str) -> String {
+    format!("{SERVICE}{service}")
+}
+
+/// The name of the service for which a consumed topic stands.
+pub(crate) fn as_service(topic: &TopicInfo) -> Option<&str> {
+    topic.name.strip_prefix(SERVICE)
+}
+
 /// Whether a consumed topic stands for another offer.
 pub(crate) fn is_reserved(topic: &TopicInfo) -> bool {
-    [FENCE, JOBS].iter().any(|it| topic.name.starts_with(it))
+    [FENCE, JOBS, SERVICE]
+        .iter()
+        .any(|it| topic.name.starts_with(it))
 }
 
 pub(super) fn page_reference(page: PageId) -> TopicInfo {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use tracing::debug;
+use tracing::warn;
 
 use super::{shares::Inheritance, topic_producer::TopicProducer};
 use crate::rt::{self, Instant};
@@ -59,7 +59,7 @@ impl FormerShares {
                  unreported jobs: `flush` and `remove_share` before a producer is dropped"
             ));
         };
-        debug!(topic, "the idle shares of a closed producer give way");
+        warn!(topic, "the idle shares of a closed producer give way");
         self.0.remove(&topic.clone());
         Ok(())
     }

@@ -35,6 +35,7 @@ mod reasons;
 mod recover;
 mod restore;
 mod rollback;
+mod services;
 mod shares;
 mod slow;
 mod streams;

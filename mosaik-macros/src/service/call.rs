@@ -1,0 +1,291 @@
+//! Parses and validates one method with `#[call]`.
+
+use proc_macro2::{TokenStream, TokenTree};
+use quote::ToTokens;
+use syn::{
+    Attribute, Error, FnArg, GenericArgument, Ident, LitStr, Meta, Pat, PatType, PathArguments,
+    PathSegment, ReturnType, Signature, Type, TypeParamBound, Visibility,
+    ext::IdentExt as _,
+    parse_quote,
+    visit::{self, Visit},
+    visit_mut::VisitMut as _,
+};
+
+use super::options::CallOptions;
+use crate::common::replace_self::ReplaceSelf;
+
+/// A method that other nodes can call.
+pub(super) struct Call {
+    pub(super) ident: Ident,
+    pub(super) vis: Visibility,
+    /// The `doc` and `cfg` attributes.
+    pub(super) attrs: Vec<Attribute>,
+    /// The name on the wire.
+    pub(super) name: LitStr,
+    pub(super) options: CallOptions,
+    pub(super) parameters: Vec<Parameter>,
+    /// The answer, or the item of a stream.
+    pub(super) answer: Type,
+    pub(super) is_stream: bool,
+    pub(super) is_async: bool,
+}
+
+/// A parameter after `&self`.
+pub(super) enum Parameter {
+    Caller,
+    Argument(Box<Argument>),
+}
+
+/// A value that the caller sends.
+pub(super) struct Argument {
+    pub(super) ident: Ident,
+    pub(super) ty: Type,
+    pub(super) serde: Vec<Attribute>,
+}
+
+impl Call {
+    /// Returns `None` if the method has no `#[call]`. Removes `#[call]`, and `#[serde]` from the parameters.
+    pub(super) fn take(
+        attrs: &mut Vec<Attribute>,
+        vis: Visibility,
+        signature: &mut Signature,
+        own: Option<&Type>,
+    ) -> Option<syn::Result<Self>> {
+        let marks: Vec<_> = attrs
+            .extract_if(.., |it| it.path().is_ident("call"))
+            .collect();
+        let mark = marks.first()?;
+        let declared = signature.clone();
+        for input in &mut signature.inputs {
+            if let FnArg::Typed(typed) = input {
+                typed.attrs.retain(|it| !it.path().is_ident("serde"));
+            }
+        }
+        if let Some(second) = marks.get(1) {
+            return Some(Err(Error::new_spanned(
+                second,
+                "this method has `#[call]` already",
+            )));
+        }
+        let is_kept = |it: &&Attribute| it.path().is_ident("doc") || it.path().is_ident("cfg");
+        let attrs = attrs.iter().filter(is_kept).cloned().collect();
+        Some(Self::parse(mark, attrs, vis, declared, own))
+    }
+
+    pub(super) fn arguments(&self) -> impl Iterator<Item = &Argument> {
+        self.parameters.iter().filter_map(|it| match it {
+            Parameter::Caller => None,
+            Parameter::Argument(argument) => Some(&**argument),
+        })
+    }
+
+    pub(super) fn cfgs(&self) -> impl Iterator<Item = &Attribute> {
+        self.attrs.iter().filter(|it| it.path().is_ident("cfg"))
+    }
+
+    fn parse(
+        mark: &Attribute,
+        attrs: Vec<Attribute>,
+        vis: Visibility,
+        signature: Signature,
+        own: Option<&Type>,
+    ) -> syn::Result<Self> {
+        let options = match &mark.meta {
+            Meta::Path(_) => CallOptions::default(),
+            other => CallOptions::parse(other.require_list()?.tokens.clone())?,
+        };
+        check_signature(&signature)?;
+        let typed = signature.inputs.iter().filter_map(|it| match it {
+            FnArg::Typed(typed) => Some(parameter(typed, own)),
+            FnArg::Receiver(_) => None,
+        });
+        let parameters = typed.collect::<syn::Result<_>>()?;
+        let output = match signature.output {
+            ReturnType::Default => parse_quote!(()),
+            ReturnType::Type(_, ty) => *ty,
+        };
+        let item = stream_item(&output).cloned();
+        match &options.hedge {
+            Some(hedge) if item.is_some() => {
+                return Err(Error::new_spanned(
+                    hedge,
+                    "an answer stream cannot be hedged",
+                ));
+            }
+            Some(hedge) if !options.is_idempotent => {
+                return Err(Error::new_spanned(
+                    hedge,
+                    "a hedged call runs twice: add `idempotent` if that does no harm",
+                ));
+            }
+            _ => {}
+        }
+        let ident = signature.ident;
+        let own_name = || LitStr::new(&ident.unraw().to_string(), ident.span());
+        Ok(Self {
+            name: options.name.clone().unwrap_or_else(own_name),
+            is_stream: item.is_some(),
+            answer: sendable(item.unwrap_or(output), own)?,
+            is_async: signature.asyncness.is_some(),
+            ident,
+            vis,
+            attrs,
+            options,
+            parameters,
+        })
+    }
+}
+
+fn check_signature(signature: &Signature) -> syn::Result<()> {
+    if let Some(param) = signature.generics.params.first() {
+        return Err(Error::new_spanned(
+            param,
+            "a call cannot be generic, because both sides must know its types",
+        ));
+    }
+    let Some(receiver) = signature.receiver() else {
+        return Err(Error::new_spanned(
+            &signature.ident,
+            "a call takes `&self` as its first parameter",
+        ));
+    };
+    match receiver
+        .to_token_stream()
+        .to_string()
+        .replace(' ', "")
+        .as_str()
+    {
+        "&self" | "self:&Self" => Ok(()),
+        _ => Err(Error::new_spanned(
+            receiver,
+            "a call takes `&self`, because calls run at the same time: keep changing state behind a lock",
+        )),
+    }
+}
+
+fn parameter(typed: &PatType, own: Option<&Type>) -> syn::Result<Parameter> {
+    let is_caller = |ty| last_segment(ty).is_some_and(|it| it.ident == "Caller");
+    if let Some(cfg) = typed.attrs.iter().find(|it| it.path().is_ident("cfg")) {
+        return Err(Error::new_spanned(
+            cfg,
+            "an argument cannot have `#[cfg]`: put it on the method",
+        ));
+    }
+    match ungrouped(&typed.ty) {
+        Type::Reference(it) if it.mutability.is_none() && is_caller(&it.elem) => {
+            return Ok(Parameter::Caller);
+        }
+        ty if is_caller(ty) => {
+            return Err(Error::new_spanned(
+                ty,
+                "a call takes its caller by reference: write `&Caller`",
+            ));
+        }
+        _ => {}
+    }
+    let Pat::Ident(name) = &*typed.pat else {
+        return Err(Error::new_spanned(
+            &typed.pat,
+            "an argument needs a name, because both sides match arguments by name",
+        ));
+    };
+    let serde = typed.attrs.iter().filter(|it| it.path().is_ident("serde"));
+    Ok(Parameter::Argument(Box::new(Argument {
+        ident: name.ident.clone(),
+        ty: sendable((*typed.ty).clone(), own)?,
+        serde: serde.cloned().collect(),
+    })))
+}
+
+/// Checks that a type is owned and has a name, and replaces `Self` in it.
+fn sendable(mut ty: Type, own: Option<&Type>) -> syn::Result<Type> {
+    struct Check(Option<Error>);
+
+    impl Visit<'_> for Check {
+        fn visit_type(&mut self, ty: &Type) {
+            let message = match ty {
+                Type::Reference(_) => {
+                    "a reference cannot be sent: use an owned type, such as `String` for `&str`"
+                }
+                Type::ImplTrait(_) => {
+                    "this type cannot be sent: use a serde type, or return `impl Stream<Item = …>` with errors in its items"
+                }
+                _ => return visit::visit_type(self, ty),
+            };
+            self.0
+                .get_or_insert_with(|| Error::new_spanned(ty, message));
+        }
+    }
+
+    let mut check = Check(None);
+    check.visit_type(&ty);
+    match (check.0, own, find_self(ty.to_token_stream())) {
+        (Some(error), ..) => return Err(error),
+        (_, Some(own), _) => ReplaceSelf(own).visit_type_mut(&mut ty),
+        (_, None, Some(at)) => {
+            return Err(Error::new_spanned(
+                at,
+                "the client does not know `Self`: name the type",
+            ));
+        }
+        _ => {}
+    }
+    Ok(ty)
+}
+
+fn find_self(tokens: TokenStream) -> Option<Ident> {
+    tokens.into_iter().find_map(|token| match token {
+        TokenTree::Ident(ident) if ident == "Self" => Some(ident),
+        TokenTree::Group(group) => find_self(group.stream()),
+        _ => None,
+    })
+}
+
+/// The item of `impl Stream<Item = T>`, `Pin<Box<dyn Stream<Item = T>>>` or `BoxStream<'_, T>`.
+fn stream_item(ty: &Type) -> Option<&Type> {
+    let bounds = match ungrouped(ty) {
+        Type::ImplTrait(it) => &it.bounds,
+        Type::TraitObject(it) => &it.bounds,
+        _ => {
+            let segment = last_segment(ty)?;
+            return match segment.ident.to_string().as_str() {
+                "BoxStream" => last_type(segment),
+                "Pin" | "Box" => stream_item(last_type(segment)?),
+                _ => None,
+            };
+        }
+    };
+    bounds.iter().find_map(|bound| match bound {
+        TypeParamBound::Trait(it) => {
+            last_type(it.path.segments.last().filter(|it| it.ident == "Stream")?)
+        }
+        _ => None,
+    })
+}
+
+fn last_segment(ty: &Type) -> Option<&PathSegment> {
+    match ungrouped(ty) {
+        Type::Path(it) => it.path.segments.last(),
+        _ => None,
+    }
+}
+
+/// Removes the invisible brackets around a type that a `macro_rules!` has passed on.
+fn ungrouped(ty: &Type) -> &Type {
+    match ty {
+        Type::Group(it) => ungrouped(&it.elem),
+        _ => ty,
+    }
+}
+
+/// The last type between the angle brackets of a segment.
+fn last_type(segment: &PathSegment) -> Option<&Type> {
+    let PathArguments::AngleBracketed(arguments) = &segment.arguments else {
+        return None;
+    };
+    match arguments.args.last()? {
+        GenericArgument::Type(ty) => Some(ty),
+        GenericArgument::AssocType(it) => Some(&it.ty),
+        _ => None,
+    }
+}

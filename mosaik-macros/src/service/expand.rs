@@ -1,0 +1,358 @@
+//! Generates the server and the client of a service.
+//!
+//! Each call gets a struct of its arguments and a constant `Method`. Both are hidden in a `const _` block.
+
+use proc_macro2::{Span, TokenStream, TokenTree};
+use quote::{format_ident, quote};
+use syn::{Ident, ItemTrait, ReturnType, TraitItem, ext::IdentExt as _, parse_quote};
+
+use super::{
+    Service,
+    call::{Call, Parameter},
+    options::{Options, Setting},
+};
+
+/// The items beside the annotated item.
+pub(super) fn service(service: &Service, options: &Options) -> TokenStream {
+    let (root, vis) = (options.runtime.root(), &service.vis);
+    let (client, all) = (service.named("Client"), service.named("All"));
+    let client_doc = format!(
+        "Calls the service `{}`. Clones share their connections.",
+        service.ident
+    );
+    let all_doc = format!("Calls every server of the service `{}`.", service.ident);
+    let declarations = service
+        .calls
+        .iter()
+        .enumerate()
+        .map(|(at, call)| declaration(at, call, options));
+    let calls = service.calls.iter().enumerate();
+    let on_one = calls.clone().map(|(at, call)| {
+        client_method(
+            at,
+            call,
+            if call.is_stream { "stream" } else { "call" },
+            &root,
+        )
+    });
+    let on_all = calls
+        .filter(|(_, it)| !it.is_stream)
+        .map(|(at, call)| client_method(at, call, "all", &root));
+    let (builders, helpers) = (builders(service, options), helpers(service, &root));
+    let entries = service.own.as_ref().map(|own| {
+        let serving = serving(service, quote!(#vis), quote!(), &root);
+        quote! {
+            #[allow(dead_code, private_interfaces)]
+            impl #own {
+                #serving
+
+                /// Creates a client of this service.
+                #vis fn client(network: &#root::Network) -> #client {
+                    #client::__builder(network).build()
+                }
+            }
+        }
+    });
+    quote! {
+        #[doc = #client_doc]
+        #[derive(::core::clone::Clone, ::core::fmt::Debug)]
+        #vis struct #client(#root::services::Client);
+
+        #[doc = #all_doc]
+        #[derive(::core::clone::Clone, ::core::fmt::Debug)]
+        #[allow(dead_code)]
+        #vis struct #all(#root::services::Client);
+
+        const _: () = {
+            #(#declarations)*
+            #entries
+
+            #[allow(dead_code, private_interfaces, clippy::too_many_arguments)]
+            impl #client {
+                #builders
+                #helpers
+                #(#on_one)*
+            }
+
+            #[allow(dead_code, private_interfaces, clippy::too_many_arguments)]
+            impl #all {
+                #(#on_all)*
+            }
+        };
+    }
+}
+
+/// Makes the futures of a trait's calls `Send`, and adds the methods that start a server.
+pub(super) fn extend_trait(declared: &mut ItemTrait, service: &Service, options: &Options) {
+    for item in &mut declared.items {
+        let TraitItem::Fn(method) = item else {
+            continue;
+        };
+        if service.calls.iter().all(|it| it.ident != method.sig.ident) {
+            continue;
+        }
+        if let ReturnType::Type(_, output) = &mut method.sig.output
+            && let syn::Type::ImplTrait(stream) = &mut **output
+            && !stream
+                .bounds
+                .iter()
+                .any(|it| quote!(#it).to_string().ends_with("Send"))
+        {
+            stream.bounds.push(parse_quote!(::core::marker::Send));
+        }
+        if method.sig.asyncness.take().is_some() {
+            let output = match &method.sig.output {
+                ReturnType::Default => quote!(()),
+                ReturnType::Type(_, ty) => quote!(#ty),
+            };
+            method.sig.output = parse_quote!(-> impl ::core::future::Future<Output = #output> + ::core::marker::Send);
+            if let Some(body) = &mut method.default {
+                *body = parse_quote!({ async move #body });
+            }
+        }
+    }
+    let serving = serving(
+        service,
+        quote!(#[allow(dead_code)]),
+        quote!(where Self: ::core::marker::Sized),
+        &options.runtime.root(),
+    );
+    declared.items.push(TraitItem::Verbatim(serving));
+}
+
+impl Service {
+    fn named(&self, suffix: &str) -> Ident {
+        format_ident!("{}{suffix}", self.ident.unraw())
+    }
+}
+
+/// The methods `serve` and `server_builder`.
+fn serving(
+    service: &Service,
+    prefix: TokenStream,
+    bounds: TokenStream,
+    root: &TokenStream,
+) -> TokenStream {
+    let client = service.named("Client");
+    quote! {
+        /// Serves this value until the result is closed or dropped.
+        #prefix fn serve(self, network: &#root::Network) -> #root::services::Serving #bounds {
+            #client::__server(::std::sync::Arc::new(self), network).serve()
+        }
+
+        /// Returns a builder with the methods and the options of this service.
+        #prefix fn server_builder(self: ::std::sync::Arc<Self>, network: &#root::Network) -> #root::services::ServerBuilder #bounds {
+            #client::__server(self, network)
+        }
+    }
+}
+
+fn names(at: usize) -> (Ident, Ident) {
+    (
+        format_ident!("__Arguments{at}"),
+        format_ident!("__METHOD_{at}"),
+    )
+}
+
+/// The struct of a call's arguments, and its `Method`.
+fn declaration(at: usize, call: &Call, options: &Options) -> TokenStream {
+    let (root, serde) = (options.runtime.root(), options.runtime.serde());
+    let ((arguments, method), serde_path) = (names(at), serde.to_string());
+    let (name, answer, cfgs) = (&call.name, &call.answer, call.cfgs().collect::<Vec<_>>());
+    let fields = call.arguments().map(|argument| {
+        let (ident, ty, serde) = (&argument.ident, &argument.ty, &argument.serde);
+        // An implementation that ignores an argument must still match it by name.
+        let plain = ident.unraw().to_string().trim_start_matches('_').to_owned();
+        let is_renamed = serde.iter().any(|it| {
+            let mut keys = it
+                .meta
+                .require_list()
+                .into_iter()
+                .flat_map(|list| list.tokens.clone());
+            keys.any(|token| matches!(token, TokenTree::Ident(key) if key == "rename"))
+        });
+        let rename =
+            (ident.unraw() != plain && !is_renamed).then(|| quote!(#[serde(rename = #plain)]));
+        quote!(#(#serde)* #rename #ident: #ty)
+    });
+    let idempotent = call.options.is_idempotent.then(|| quote!(.idempotent()));
+    let settings = chain(&call.options.settings);
+    quote! {
+        #(#cfgs)*
+        #[derive(#serde::Serialize, #serde::Deserialize)]
+        #[serde(crate = #serde_path, rename = #name)]
+        struct #arguments { #(#fields),* }
+
+        #(#cfgs)*
+        const #method: #root::services::Method<#arguments, #answer> = #root::services::Method::new(#name) #idempotent #settings;
+    }
+}
+
+fn chain(settings: &[Setting]) -> TokenStream {
+    settings
+        .iter()
+        .map(|(setter, value)| quote!(.#setter(#value)))
+        .collect()
+}
+
+/// The hidden functions that return the builders of both sides.
+fn builders(service: &Service, options: &Options) -> TokenStream {
+    let (root, ident) = (options.runtime.root(), &service.ident);
+    let default_name = ident.unraw().to_string();
+    let name = match &options.name {
+        Some(name) => quote!(#name),
+        None => quote!(::core::concat!(::core::env!("CARGO_PKG_NAME"), "/", #default_name)),
+    };
+    let [this, network, builder] = ["this", "network", "builder"].map(local);
+    let (generics, own) = match &service.own {
+        Some(own) => (quote!(), quote!(#own)),
+        None => (quote!(<__S: #ident>), quote!(__S)),
+    };
+    let calls = service.calls.iter().enumerate();
+    let handlers = calls.clone().map(|(at, call)| handler(at, call, &own));
+    let methods = calls.map(|(at, call)| {
+        let (method, cfgs) = (names(at).1, call.cfgs());
+        let kind = local(if call.is_stream { "stream" } else { "call" });
+        quote!(#(#cfgs)* let #builder = #builder.#kind(#method);)
+    });
+    let (server, client) = (chain(&options.server), chain(&options.client));
+    quote! {
+        fn __server #generics(#this: ::std::sync::Arc<#own>, #network: &#root::Network) -> #root::services::ServerBuilder {
+            let #builder = #network.services().server_builder(#name);
+            #(#handlers)*
+            #builder #server
+        }
+
+        fn __builder(#network: &#root::Network) -> #root::services::ClientBuilder<Self> {
+            let #builder = #network.services().client_builder(#name);
+            #(#methods)*
+            #builder.wrapped(Self) #client
+        }
+    }
+}
+
+/// A name that the user's tokens cannot see.
+fn local(name: &str) -> Ident {
+    Ident::new(name, Span::mixed_site())
+}
+
+/// The statement that adds a call's handler to the server's builder.
+fn handler(at: usize, call: &Call, own: &TokenStream) -> TokenStream {
+    let [this, builder, caller, request, items] =
+        ["this", "builder", "_caller", "_request", "items"].map(local);
+    let (method, ident, cfgs) = (names(at).1, &call.ident, call.cfgs());
+    let passed = call.parameters.iter().map(|it| match it {
+        Parameter::Caller => quote!(&#caller),
+        Parameter::Argument(argument) => {
+            let field = &argument.ident;
+            quote!(#request.#field)
+        }
+    });
+    let awaited = call.is_async.then(|| quote!(.await));
+    let answer = quote!(<#own>::#ident(&*#this, #(#passed),*) #awaited);
+    let (adder, items, body) = match call.is_stream {
+        true => (
+            local("borrowing_stream"),
+            Some(&items),
+            quote!(#items.send_all(#answer).await),
+        ),
+        false => (local("call"), None, answer),
+    };
+    quote! {
+        #(#cfgs)*
+        let #builder = #builder.#adder(#method, {
+            let #this = ::std::sync::Arc::clone(&#this);
+            move |#caller, #request, #items| {
+                let #this = ::std::sync::Arc::clone(&#this);
+                async move { #body }
+            }
+        });
+    }
+}
+
+/// A method of the client that passes its arguments to the library's method `kind`.
+fn client_method(at: usize, call: &Call, kind: &str, root: &TokenStream) -> TokenStream {
+    let Call {
+        ident,
+        vis,
+        attrs,
+        answer,
+        ..
+    } = call;
+    let result = local(match kind {
+        "call" => "Call",
+        "stream" => "Answers",
+        _ => "Replies",
+    });
+    let ((arguments, method), kind) = (names(at), local(kind));
+    let (fields, types): (Vec<_>, Vec<_>) = call.arguments().map(|it| (&it.ident, &it.ty)).unzip();
+    let is_documented = attrs.iter().any(|it| it.path().is_ident("doc"));
+    let doc =
+        (!is_documented).then(|| quote!(#[doc = "Calls the service's method with this name."]));
+    quote! {
+        #(#attrs)* #doc
+        #vis fn #ident(&self, #(#fields: #types),*) -> #root::services::#result<#answer> {
+            self.0.#kind(#method, #arguments { #(#fields),* })
+        }
+    }
+}
+
+/// The methods that every client has, except those whose names the service's calls take.
+fn helpers(service: &Service, root: &TokenStream) -> TokenStream {
+    let (vis, all) = (&service.vis, service.named("All"));
+    let helpers = [
+        (
+            "new",
+            "Creates a client with the declared options.",
+            quote!((network: &#root::Network) -> Self { Self::__builder(network).build() }),
+        ),
+        (
+            "builder",
+            "Returns a builder with the declared options.",
+            quote!((network: &#root::Network) -> #root::services::ClientBuilder<Self> { Self::__builder(network) }),
+        ),
+        (
+            "at",
+            "Returns a client whose calls go only to `peer`.",
+            quote!((&self, peer: #root::PeerId) -> Self { Self(self.0.at(peer)) }),
+        ),
+        (
+            "by_key",
+            "Returns a client whose calls go to the owner of `key`.",
+            quote!((&self, key: impl ::core::fmt::Display) -> Self { Self(self.0.by_key(key)) }),
+        ),
+        (
+            "all",
+            "Returns a client whose calls go to every server.",
+            quote!((&self) -> #all { #all(::core::clone::Clone::clone(&self.0)) }),
+        ),
+        (
+            "with_timeout",
+            "Returns a client whose calls have this timeout.",
+            quote!((&self, timeout: ::core::time::Duration) -> Self { Self(self.0.with_timeout(timeout)) }),
+        ),
+        (
+            "is_online",
+            "Whether each method has a server that is ready.",
+            quote!((&self) -> bool { self.0.is_online() }),
+        ),
+        (
+            "when",
+            "Returns conditions to wait for.",
+            quote!((&self) -> #root::services::When { self.0.when() }),
+        ),
+        (
+            "explain",
+            "Reports the state of each server.",
+            quote!((&self) -> #root::services::ServiceExplanation { self.0.explain() }),
+        ),
+    ];
+    let free = helpers
+        .into_iter()
+        .filter(|(name, ..)| service.calls.iter().all(|it| it.ident.unraw() != name));
+    free.map(|(name, doc, rest)| {
+        let name = Ident::new(name, Span::call_site());
+        quote!(#[doc = #doc] #vis fn #name #rest)
+    })
+    .collect()
+}

@@ -1,0 +1,299 @@
+//! Drives one call to its first answer: chooses servers, repeats and hedges.
+
+use std::{
+    future::{pending, poll_fn},
+    sync::Arc,
+    task::Poll,
+    time::Duration,
+};
+
+use bytes::Bytes;
+
+use super::{
+    routes::{Choice, Routes, SHUT_DOWN, Target, Wish},
+    session::{Attempt, Session},
+};
+use crate::{
+    id::PeerId,
+    metrics,
+    rt::{self, Instant},
+    services::{
+        error::CallError,
+        proto::{
+            message::{Cause, Failure, Outcome},
+            repeat::{self, MAX_ATTEMPTS, Next},
+        },
+    },
+};
+
+/// The mean delay before a repeat.
+const REPEAT_DELAY: Duration = Duration::from_millis(2);
+/// A longer timeout counts as this timeout, so that no deadline overflows.
+const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// Keeps a client's sessions open, for its handles and their calls.
+#[derive(Debug)]
+pub(super) struct Lease(pub(super) Arc<Routes>);
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        self.0.tasks.cancel();
+    }
+}
+
+/// An encoded call.
+#[derive(Clone, Debug)]
+pub(super) struct Request {
+    pub(super) lease: Arc<Lease>,
+    pub(super) method: usize,
+    pub(super) payload: Bytes,
+    pub(super) target: Target,
+    pub(super) timeout: Duration,
+    pub(super) fail_fast: bool,
+}
+
+/// The attempt that has answered.
+#[derive(Debug)]
+pub(super) struct Answered {
+    pub(super) attempt: Attempt,
+    /// The answer, the first item, or `None` for an empty stream.
+    pub(super) first: Option<Bytes>,
+    lease: Arc<Lease>,
+    method: usize,
+}
+
+impl Answered {
+    /// The error for a failure after the first answer.
+    pub(super) fn error(&self, mut failure: Failure) -> CallError {
+        failure.outcome = Outcome::Ran;
+        error(
+            &self.lease.0,
+            self.method,
+            Some(self.attempt.session.peer),
+            failure,
+        )
+    }
+}
+
+impl Request {
+    pub(super) async fn run(self) -> Result<Answered, CallError> {
+        let (routes, began) = (&*self.lease.0, rt::now());
+        let own = began + self.timeout.min(MAX_TIMEOUT);
+        let deadline = rt::inherited_deadline().map_or(own, |it| it.min(own));
+        routes.note_call();
+        let mut attempts = Attempts {
+            request: &self,
+            routes,
+            deadline,
+            running: Vec::new(),
+            tried: Vec::new(),
+            counted: 1,
+            outcome: Outcome::DidNotRun,
+            last: None,
+        };
+        let raced = match deadline > began {
+            true => rt::timeout_at(deadline, attempts.race()).await.ok(),
+            false => None,
+        };
+        let raced = raced.unwrap_or_else(|| Err(attempts.time_out(deadline - began)));
+        metrics::call_ended(began.elapsed());
+        let (attempt, first) = raced.map_err(|mut failure| {
+            failure.outcome = failure.outcome.max(attempts.outcome);
+            error(
+                routes,
+                self.method,
+                attempts.tried.last().map(|it| it.peer),
+                failure,
+            )
+        })?;
+        Ok(Answered {
+            attempt,
+            first,
+            lease: self.lease.clone(),
+            method: self.method,
+        })
+    }
+}
+
+fn error(routes: &Routes, method: usize, peer: Option<PeerId>, failure: Failure) -> CallError {
+    let (service, method) = (&routes.config.name, routes.methods()[method].options.name);
+    CallError::new(&format!("{service}.{method}"), peer, failure)
+}
+
+struct Attempts<'a> {
+    request: &'a Request,
+    routes: &'a Routes,
+    deadline: Instant,
+    running: Vec<Attempt>,
+    tried: Vec<Arc<Session>>,
+    /// The attempts that count against `MAX_ATTEMPTS`.
+    counted: u32,
+    /// The greatest outcome of the attempts that have ended.
+    outcome: Outcome,
+    /// The failure of the last attempt that has ended.
+    last: Option<Failure>,
+}
+
+impl Attempts<'_> {
+    /// Returns the first attempt that answers.
+    async fn race(&mut self) -> Result<(Attempt, Option<Bytes>), Failure> {
+        loop {
+            if self.running.is_empty() {
+                let session = self.wait_for_server().await?;
+                if let Err(failure) = self.send(session) {
+                    self.after(failure, false).await?;
+                    continue;
+                }
+            }
+            let (delay, running) = (self.hedge_delay(), &self.running);
+            let ended = poll_fn(|cx| {
+                let mut polled = running
+                    .iter()
+                    .enumerate()
+                    .map(|(at, it)| it.poll_next(cx).map(|it| (at, it)));
+                polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
+            });
+            let hedge = async {
+                match delay {
+                    Some(delay) => rt::sleep(delay.saturating_add(rt::jitter(delay / 8))).await,
+                    None => pending().await,
+                }
+            };
+            let (at, ended) = tokio::select! {
+                biased;
+                ended = ended => ended,
+                () = hedge => {
+                    self.hedge();
+                    continue;
+                }
+            };
+            let attempt = self.running.remove(at);
+            match ended {
+                Ok(first) => return Ok((attempt, first)),
+                Err(failure) => self.after(failure, attempt.agreed.is_idempotent).await?,
+            }
+        }
+    }
+
+    fn wish(&self) -> Wish<'_> {
+        Wish {
+            method: self.request.method,
+            target: self.request.target,
+            tried: &self.tried,
+            needs_idempotent: self.outcome != Outcome::DidNotRun || !self.running.is_empty(),
+        }
+    }
+
+    async fn wait_for_server(&self) -> Result<Arc<Session>, Failure> {
+        let mut changes = None;
+        loop {
+            match self.routes.choose(self.wish()) {
+                Choice::Session(session) => return Ok(session),
+                _ if self.routes.tasks.is_cancelled() => {
+                    return Err(Failure::not_run(Cause::ShutDown, SHUT_DOWN));
+                }
+                Choice::None if self.request.fail_fast => return Err(self.no_server()),
+                Choice::None | Choice::Connecting => {}
+            }
+            // The first pass needs no subscription. The second pass covers a change before the subscription.
+            match &mut changes {
+                None => changes = Some(self.routes.by_peer.subscribe()),
+                Some(changes) => tokio::select! {
+                    biased;
+                    Ok(()) = changes.changed() => {}
+                    () = self.routes.tasks.cancelled() => {}
+                },
+            }
+        }
+    }
+
+    fn send(&mut self, session: Arc<Session>) -> Result<(), Failure> {
+        let sent = session.send(
+            self.request.method,
+            self.request.payload.clone(),
+            self.deadline,
+        );
+        self.tried.push(session);
+        sent.map(|attempt| self.running.push(attempt))
+    }
+
+    /// Handles a failed attempt. Returns the failure if the call ends with it.
+    async fn after(&mut self, failure: Failure, is_idempotent: bool) -> Result<(), Failure> {
+        self.outcome = self.outcome.max(failure.outcome);
+        let continues = match repeat::after(&failure, is_idempotent) {
+            _ if !self.running.is_empty() => true,
+            Next::Fail => false,
+            Next::Move => true,
+            Next::RepeatElsewhere if self.other_server().is_none() => false,
+            Next::Repeat | Next::RepeatElsewhere => {
+                let is_allowed = self.count_repeat();
+                if is_allowed {
+                    self.last = Some(failure.clone());
+                    rt::sleep(rt::jitter(REPEAT_DELAY)).await;
+                }
+                is_allowed
+            }
+        };
+        if !continues {
+            return Err(failure);
+        }
+        self.last = Some(failure);
+        Ok(())
+    }
+
+    /// The delay until the next hedge, if the call may have one.
+    fn hedge_delay(&self) -> Option<Duration> {
+        let delay = self.routes.methods()[self.request.method].options.hedge?;
+        let is_safe = self.running.iter().all(|it| it.agreed.is_idempotent);
+        (is_safe && self.counted < MAX_ATTEMPTS).then_some(delay)
+    }
+
+    fn hedge(&mut self) {
+        if let Some(session) = self.other_server()
+            && self.count_repeat()
+        {
+            // The earlier attempts continue if this request cannot be sent.
+            self.last = self.send(session).err();
+        }
+    }
+
+    /// A server that is ready and was not tried. A call to one peer or to the owner of a key has none.
+    fn other_server(&self) -> Option<Arc<Session>> {
+        match (self.request.target, self.routes.choose(self.wish())) {
+            (Target::Any, Choice::Session(session)) => Some(session),
+            _ => None,
+        }
+    }
+
+    fn count_repeat(&mut self) -> bool {
+        let is_allowed = self.counted < MAX_ATTEMPTS && self.routes.take_repeat();
+        if is_allowed {
+            self.counted += 1;
+            metrics::call_repeated();
+        }
+        is_allowed
+    }
+
+    /// Cancels the running attempts, and returns the failure of the call.
+    fn time_out(&mut self, timeout: Duration) -> Failure {
+        let outcome = self.running.drain(..).map(|it| it.cancel()).max();
+        if outcome.is_none() && !timeout.is_zero() {
+            return self.no_server();
+        }
+        let outcome = outcome.unwrap_or(Outcome::DidNotRun);
+        Failure::new(
+            outcome,
+            Cause::TimedOut,
+            format!("no answer has arrived within {timeout:.0?}"),
+        )
+    }
+
+    /// The failure of a call that finds no server. After an attempt, the failure of that attempt says more.
+    fn no_server(&self) -> Failure {
+        let why = || {
+            self.routes
+                .why_none(self.request.method, self.request.target)
+        };
+        (self.last.clone()).unwrap_or_else(|| Failure::not_run(Cause::NoServer, why()))
+    }
+}

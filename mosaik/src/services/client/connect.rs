@@ -1,0 +1,238 @@
+//! Keeps a session with each node that offers a client's service.
+
+use std::{future::pending, sync::Arc, time::Duration};
+
+use super::{
+    routes::{Route, Routes, SHUT_DOWN},
+    session::{Agreed, Session},
+};
+use crate::{
+    id::PeerId,
+    mesh::{Admission, Claim, PeerTasks},
+    rt::{self, Backoff},
+    services::{
+        method::Declaration,
+        node::OPEN_TIMEOUT,
+        pipe::Pipe,
+        proto::message::{Cause, Hello, Malformed, Opening, Signature, Welcome},
+    },
+    transport::{Link, LinkError, within},
+    wire::MAX_FRAME,
+};
+
+/// The delay before the next session with a server, unless its entry changes first.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
+
+/// Lists the servers that are known now, and follows the catalog from then on.
+pub(super) fn start(routes: &Arc<Routes>) {
+    let discovery = &routes.node.mesh.discovery;
+    let (mut catalog, mut edits) = (discovery.snapshots(), discovery.edits());
+    let supervisor = Supervisor {
+        routes: routes.clone(),
+        peers: PeerTasks::default(),
+    };
+    supervisor.claim_servers();
+    routes.tasks.spawn(async move {
+        loop {
+            tokio::select! {
+                biased;
+                Ok(()) = catalog.changed() => {}
+                Ok(()) = edits.changed() => {}
+                else => pending().await,
+            }
+            supervisor.claim_servers();
+        }
+    });
+}
+
+struct Supervisor {
+    routes: Arc<Routes>,
+    peers: PeerTasks,
+}
+
+impl Supervisor {
+    fn claim_servers(&self) {
+        let (routes, discovery) = (&self.routes, &self.routes.node.mesh.discovery);
+        let catalog = discovery.catalog();
+        let entries = catalog.iter().chain([discovery.me()]);
+        let servers = entries.filter(|it| it.server(&routes.config.name).is_some());
+        let claims: Vec<_> = servers
+            .filter_map(|it| self.peers.claim(it.peer()))
+            .collect();
+        if !claims.is_empty() {
+            routes.update(|it| it.extend(claims.iter().map(|it| (it.peer, Route::Connecting))));
+        }
+        for claim in claims {
+            routes.tasks.spawn(keep_session(routes.clone(), claim));
+        }
+    }
+}
+
+impl Drop for Supervisor {
+    /// The tasks are cancelled, so `update` removes all routes.
+    fn drop(&mut self) {
+        self.routes.update(|routes| routes.clear());
+    }
+}
+
+/// Opens one session after another, while the peer offers the service.
+async fn keep_session(routes: Arc<Routes>, claim: Claim) {
+    let (mesh, peer) = (&routes.node.mesh, claim.peer);
+    let set = |route| routes.update(|it| drop(it.insert(peer, route)));
+    let offer = || {
+        let entry = if peer == mesh.me {
+            Some(mesh.discovery.me())
+        } else {
+            mesh.entry(&peer)
+        };
+        entry?.server(&routes.config.name)
+    };
+    // The route goes under the lock of the claims, so it cannot take the route of the next claim with it.
+    let is_offered = || {
+        let is_offered = offer().is_some();
+        if !is_offered {
+            routes.update(|it| drop(it.remove(&peer)));
+        }
+        is_offered
+    };
+    let (mut backoff, mut instance) = (BACKOFF, offer());
+    while claim.keep_if(is_offered) {
+        if offer() != instance {
+            (backoff, instance) = (BACKOFF, offer());
+            set(Route::Connecting);
+        }
+        let began = rt::now();
+        let opened = tokio::select! {
+            biased;
+            opened = open(&routes, peer) => opened,
+            // A dial to the address of a dead incarnation must not delay the session with the next incarnation.
+            () = mesh.until(|_| offer() != instance) => continue,
+        };
+        match opened {
+            Ok(session) => {
+                set(Route::Ready(session.clone()));
+                set(Route::Unavailable(session.closing().await));
+            }
+            Err(route) => set(route),
+        }
+        if began.elapsed() > OPEN_TIMEOUT + BACKOFF.longest {
+            backoff.reset();
+        }
+        if offer() == instance {
+            // Both results lead to the next try.
+            drop(rt::timeout(backoff.delay(), mesh.entry_changed(&peer)).await);
+        }
+    }
+}
+
+/// Opens a session, which runs in its own task until its last call has ended.
+async fn open(routes: &Arc<Routes>, peer: PeerId) -> Result<Arc<Session>, Route> {
+    let hello = Hello {
+        service: routes.config.name.clone(),
+        methods: routes
+            .methods()
+            .iter()
+            .map(|it| it.signature.clone())
+            .collect(),
+    };
+    let opened = match peer == routes.node.mesh.me {
+        true => {
+            let (pipe, methods) = routes.node.open_local(&hello).map_err(Route::Unavailable)?;
+            Opened {
+                pipe,
+                methods,
+                admission: None,
+                round_trip: Duration::ZERO,
+            }
+        }
+        false => open_remote(routes, peer, hello).await?,
+    };
+    if opened.methods.len() != routes.methods().len() {
+        return Err(Route::Unavailable(Malformed.to_string()));
+    }
+    let methods = routes.methods().iter().zip(opened.methods);
+    let methods = methods.map(|(own, other)| agree(own, &other?)).collect();
+    let session = Arc::new(Session::new(
+        peer,
+        methods,
+        opened.pipe.outbox.clone(),
+        opened.round_trip,
+    ));
+    let (running, mesh) = (RunningSession(session.clone()), routes.node.mesh.clone());
+    routes.tasks.spawn(async move {
+        let session = &running.0;
+        let watched = async {
+            session.expel(mesh.lost(opened.admission).await.1);
+            pending().await
+        };
+        tokio::select! {
+            biased;
+            () = session.drained() => {}
+            () = watched => {}
+            reason = opened.pipe.run(session.clone()) => match mesh.tasks.is_cancelled() {
+                true => {}
+                false => session.end(Cause::Disconnected, format!("the session has ended: {reason}")),
+            },
+        }
+    });
+    Ok(session)
+}
+
+struct Opened {
+    pipe: Pipe,
+    methods: Vec<Result<Signature, String>>,
+    admission: Option<Admission>,
+    round_trip: Duration,
+}
+
+async fn open_remote(routes: &Routes, peer: PeerId, hello: Hello) -> Result<Opened, Route> {
+    let mesh = &routes.node.mesh;
+    let connection = mesh.connect(&peer).await.map_err(|error| {
+        mesh.sweep();
+        Route::Unavailable(format!("the server cannot be reached: {error}"))
+    })?;
+    let admission = routes.config.requirements.admit(mesh, &connection).await;
+    let admission = admission.map_err(Route::Excluded)?;
+    let failed =
+        |error: LinkError| Route::Unavailable(format!("the session was not opened: {error}"));
+    let request =
+        async |opening| Link::<Opening, Welcome>::request(&connection, MAX_FRAME, &opening).await;
+    let greeted = within(OPEN_TIMEOUT, async {
+        let mut main = request(Opening::Session(hello)).await?;
+        Ok((main.rx.answer().await?, main))
+    });
+    let (session, methods, main) = match greeted.await.map_err(failed)? {
+        (Welcome::Accepted { session, methods }, main) => (session, methods, main),
+        (Welcome::Refused(why), _) => {
+            return Err(Route::Unavailable(format!(
+                "the server refuses this node: {why}"
+            )));
+        }
+    };
+    let bulk = within(OPEN_TIMEOUT, request(Opening::Bulk { session })).await;
+    let lanes = [main, bulk.map_err(failed)?].map(Link::into_halves);
+    Ok(Opened {
+        pipe: Pipe::remote(&routes.node.tcp, &connection, lanes, &mesh.tasks),
+        methods,
+        admission,
+        round_trip: connection.rtt().unwrap_or_default(),
+    })
+}
+
+fn agree(own: &Declaration, other: &Signature) -> Result<Agreed, String> {
+    let reading = own.reading(other);
+    Ok(Agreed {
+        reading: reading.map_err(|why| format!("the client cannot read the answer: {why}"))?,
+        is_stream: other.is_stream,
+        is_idempotent: own.signature.is_idempotent && other.is_idempotent,
+    })
+}
+
+/// Fails the calls of a session whose task is cancelled.
+struct RunningSession(Arc<Session>);
+
+impl Drop for RunningSession {
+    fn drop(&mut self) {
+        self.0.end(Cause::ShutDown, SHUT_DOWN.into());
+    }
+}

@@ -1,0 +1,333 @@
+//! The public client and its builder.
+
+use std::{any::TypeId, fmt, marker::PhantomData, sync::Arc, time::Duration};
+
+use tracing::warn;
+
+use super::{
+    attempts::{Lease, Request},
+    connect,
+    results::{Answers, Call, Replies},
+    routes::{Config, Route, Routes, Target},
+};
+use crate::{
+    id::PeerId,
+    services::{
+        condition::When,
+        error::CallError,
+        explanation::{Explained as _, ServiceExplanation},
+        method::{self, Declaration, Message, Method},
+        node::Node,
+        proto::message::{Cause, Failure, Outcome},
+        requirements::{Requirements, requirement_setters},
+    },
+};
+
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The methods and options of a client. `C` is the type that [`build`](Self::build) returns.
+#[derive(Debug)]
+#[must_use = "no client exists before `build`"]
+pub struct ClientBuilder<C = Client> {
+    node: Arc<Node>,
+    name: String,
+    methods: Vec<Result<Declaration, String>>,
+    timeout: Duration,
+    fail_fast: bool,
+    requirements: Requirements,
+    wrap: fn(Client) -> C,
+}
+
+impl ClientBuilder {
+    pub(in crate::services) fn new(node: Arc<Node>, name: String) -> Self {
+        Self {
+            node,
+            name,
+            methods: Vec::new(),
+            timeout: DEFAULT_TIMEOUT,
+            fail_fast: false,
+            requirements: Requirements::NONE,
+            wrap: |client| client,
+        }
+    }
+
+    /// Adds a method with one answer.
+    pub fn call<Req: Message, Res: Message>(mut self, method: Method<Req, Res>) -> Self {
+        self.methods
+            .push(Declaration::new::<Req, Res>(method.options, false));
+        self
+    }
+
+    /// Adds a method with an answer stream.
+    pub fn stream<Req: Message, Item: Message>(mut self, method: Method<Req, Item>) -> Self {
+        self.methods
+            .push(Declaration::new::<Req, Item>(method.options, true));
+        self
+    }
+
+    #[doc(hidden)]
+    pub fn wrapped<C>(self, wrap: fn(Client) -> C) -> ClientBuilder<C> {
+        ClientBuilder {
+            node: self.node,
+            name: self.name,
+            methods: self.methods,
+            timeout: self.timeout,
+            fail_fast: self.fail_fast,
+            requirements: self.requirements,
+            wrap,
+        }
+    }
+}
+
+impl<C> ClientBuilder<C> {
+    /// Sets the time for a call with all its attempts, or for the first item of a stream. Default 10 s.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
+        self
+    }
+
+    /// Fails a call at once if no server is ready or connecting. By default, the call waits until its deadline.
+    pub fn fail_fast(mut self, fail_fast: bool) -> Self {
+        self.fail_fast = fail_fast;
+        self
+    }
+
+    requirement_setters!();
+
+    /// Creates the client, which connects to all servers in the background.
+    ///
+    /// If a type cannot be sent, the client is refused. It then logs a warning, and each call fails with the reason.
+    pub fn build(self) -> C {
+        let methods = self
+            .methods
+            .into_iter()
+            .collect::<Result<Vec<_>, _>>()
+            .and_then(|methods| {
+                method::check_name(&self.name)?;
+                method::check_methods(methods.iter().map(|it| it.options.name)).map(|()| methods)
+            });
+        let config = Config {
+            name: self.name,
+            methods,
+            timeout: self.timeout,
+            fail_fast: self.fail_fast,
+            requirements: self.requirements,
+        };
+        (self.wrap)(Client::start(config, self.node))
+    }
+}
+
+/// Calls the methods of a service. Clones share their sessions, so create one client and clone it.
+///
+/// A `Client<Method<Req, Res>>` has a single method. See [`Services::client`](crate::services::Services::client).
+pub struct Client<M = ()> {
+    lease: Arc<Lease>,
+    target: Target,
+    timeout: Option<Duration>,
+    methods: PhantomData<M>,
+}
+
+impl Client {
+    fn start(config: Config, node: Arc<Node>) -> Self {
+        let routes = Arc::new(Routes::new(config, node));
+        routes.node.add_client(Arc::<Routes>::downgrade(&routes));
+        match &routes.config.methods {
+            Ok(_) => connect::start(&routes),
+            Err(reason) => warn!(service = routes.config.name, reason, "client refused"),
+        }
+        Self {
+            lease: Arc::new(Lease(routes)),
+            target: Target::Any,
+            timeout: None,
+            methods: PhantomData,
+        }
+    }
+
+    /// Calls a method with one answer.
+    pub fn call<Req: Message, Res: Message>(
+        &self,
+        method: Method<Req, Res>,
+        request: Req,
+    ) -> Call<Res> {
+        Call::new(self.request(method, &request, false))
+    }
+
+    /// Calls a method with an answer stream.
+    pub fn stream<Req: Message, Item: Message>(
+        &self,
+        method: Method<Req, Item>,
+        request: Req,
+    ) -> Answers<Item> {
+        Answers::new(self.request(method, &request, true))
+    }
+
+    /// Calls a method on each server that is known now. A server that cannot take the call yields an error.
+    pub fn all<Req: Message, Res: Message>(
+        &self,
+        method: Method<Req, Res>,
+        request: Req,
+    ) -> Replies<Res> {
+        Replies::new(self.request(method, &request, false), self.known_servers())
+    }
+}
+
+impl<Req: Message, Res: Message> Client<Method<Req, Res>> {
+    /// Calls the method.
+    pub fn call(&self, request: Req) -> Call<Res> {
+        Call::new(self.request(Method::<Req, Res>::DEFAULT, &request, false))
+    }
+
+    /// Calls the method on each server that is known now. A server that cannot take the call yields an error.
+    pub fn all(&self, request: Req) -> Replies<Res> {
+        self.cast::<()>().all(Method::DEFAULT, request)
+    }
+}
+
+impl<M> Client<M> {
+    /// Returns a client whose calls go to `peer`, and never to another node.
+    #[must_use]
+    pub fn at(&self, peer: PeerId) -> Self {
+        Self {
+            target: Target::Peer(peer),
+            ..self.cast()
+        }
+    }
+
+    /// Returns a client whose calls go to the owner of a key.
+    ///
+    /// Clients that reach the same servers choose the same owner for the same text. A key moves only when its
+    /// owner leaves or cannot be reached, or when a new server takes it. So two servers can get calls for one key
+    /// at the same time.
+    #[must_use]
+    pub fn by_key(&self, key: impl fmt::Display) -> Self {
+        let mut hash = [0; 8];
+        let mut hasher = blake3::Hasher::new();
+        hasher
+            .update(key.to_string().as_bytes())
+            .finalize_xof()
+            .fill(&mut hash);
+        Self {
+            target: Target::Key(u64::from_le_bytes(hash)),
+            ..self.cast()
+        }
+    }
+
+    /// Returns a client whose calls have this timeout, in place of the timeouts of the service and its methods.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self {
+            timeout: Some(timeout),
+            ..self.cast()
+        }
+    }
+
+    /// Whether each method has a server that is ready. [`at`](Self::at) and [`by_key`](Self::by_key) do not
+    /// change this.
+    pub fn is_online(&self) -> bool {
+        self.lease.0.status.borrow().is_online
+    }
+
+    /// Returns conditions to wait for.
+    pub fn when(&self) -> When {
+        let routes = &self.lease.0;
+        When::new(
+            routes.status.subscribe(),
+            Arc::<Routes>::downgrade(routes),
+            routes.tasks.clone(),
+        )
+    }
+
+    /// Reports the state of each server, and the reason why the client is offline.
+    pub fn explain(&self) -> ServiceExplanation {
+        self.lease.0.explain()
+    }
+
+    pub(crate) fn cast<N>(&self) -> Client<N> {
+        Client {
+            lease: self.lease.clone(),
+            target: self.target,
+            timeout: self.timeout,
+            methods: PhantomData,
+        }
+    }
+
+    /// The peer of `at`, or else the servers that the client does not exclude. A refused client has no routes, but its
+    /// calls must fail visibly.
+    fn known_servers(&self) -> Vec<PeerId> {
+        let (routes, discovery) = (&self.lease.0, &self.lease.0.node.mesh.discovery);
+        if let Target::Peer(peer) = self.target {
+            return vec![peer];
+        }
+        if routes.config.methods.is_err() {
+            let catalog = discovery.catalog();
+            let entries = catalog.iter().chain([discovery.me()]);
+            return entries
+                .filter_map(|it| it.server(&routes.config.name).map(|_| it.peer()))
+                .collect();
+        }
+        let by_peer = routes.by_peer.borrow();
+        let included = by_peer
+            .iter()
+            .filter(|(_, it)| !matches!(it, Route::Excluded(_)));
+        included.map(|(peer, _)| *peer).collect()
+    }
+
+    fn request<Req: Message, Res: Message>(
+        &self,
+        method: Method<Req, Res>,
+        request: &Req,
+        is_stream: bool,
+    ) -> Result<Request, CallError> {
+        let (config, name) = (&self.lease.0.config, method.options.name);
+        let failed = |failure| CallError::new(&format!("{}.{name}", config.name), None, failure);
+        let found = self.find(name, TypeId::of::<(Req, Res)>(), is_stream);
+        let (method, declaration) =
+            found.map_err(|why| failed(Failure::not_run(Cause::Misdeclared, why)))?;
+        Ok(Request {
+            lease: self.lease.clone(),
+            method,
+            payload: declaration
+                .encode(request, Outcome::DidNotRun)
+                .map_err(failed)?,
+            target: self.target,
+            timeout: (self.timeout.or(declaration.options.timeout)).unwrap_or(config.timeout),
+            fail_fast: config.fail_fast,
+        })
+    }
+
+    fn find(
+        &self,
+        name: &str,
+        types: TypeId,
+        is_stream: bool,
+    ) -> Result<(usize, &Declaration), &str> {
+        let methods = self
+            .lease
+            .0
+            .config
+            .methods
+            .as_ref()
+            .map_err(String::as_str)?;
+        let mut methods = methods.iter().enumerate();
+        let found = methods.find(|(_, it)| {
+            it.options.name == name && it.types == types && it.signature.is_stream == is_stream
+        });
+        found.ok_or("the client's builder has no method with this name, these types and this kind")
+    }
+}
+
+impl<M> Clone for Client<M> {
+    fn clone(&self) -> Self {
+        self.cast()
+    }
+}
+
+impl<M> fmt::Debug for Client<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut client = f.debug_struct("Client");
+        client
+            .field("service", &self.lease.0.config.name)
+            .field("target", &self.target)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,16 @@
+//! The calling side.
+//!
+//! - `handle` has the public client, and `results` the futures and streams that it returns.
+//! - `attempts` repeats and hedges one call.
+//! - `connect` keeps a session with each server, and `routes` chooses among them.
+//! - `session` has the calls in flight to one server.
+
+mod attempts;
+mod connect;
+mod handle;
+mod results;
+mod routes;
+mod session;
+
+pub use handle::{Client, ClientBuilder};
+pub use results::{Answers, Call, Replies};

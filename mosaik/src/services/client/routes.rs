@@ -1,0 +1,292 @@
+//! The state that a client's handles share: the known servers, and the choice among them.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use super::session::Session;
+use crate::{
+    id::PeerId,
+    rt::{self, Instant, Tasks, lock, watch},
+    services::{
+        condition::Status,
+        explanation::{Explained, ServiceExplanation},
+        method::Declaration,
+        node::Node,
+        proto::repeat::Budget,
+        requirements::Requirements,
+    },
+    wire,
+};
+
+pub(super) const SHUT_DOWN: &str = "the network has shut down";
+
+/// The settings of a client.
+#[derive(Debug)]
+pub(super) struct Config {
+    pub(super) name: String,
+    /// The methods, or the reason why the client is refused.
+    pub(super) methods: Result<Vec<Declaration>, String>,
+    pub(super) timeout: Duration,
+    pub(super) fail_fast: bool,
+    pub(super) requirements: Requirements,
+}
+
+/// The state of the way to one node that offers the service.
+#[derive(Clone, Debug)]
+pub(super) enum Route {
+    /// The first session with this server is being opened.
+    Connecting,
+    Ready(Arc<Session>),
+    /// The server is closing, cannot be reached, or refuses this node.
+    Unavailable(String),
+    /// The server does not meet the client's requirements.
+    Excluded(String),
+}
+
+/// The servers that a call may go to.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Target {
+    Any,
+    Peer(PeerId),
+    /// The owner of the key with this hash.
+    Key(u64),
+}
+
+/// The server that one attempt needs.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Wish<'a> {
+    pub(super) method: usize,
+    pub(super) target: Target,
+    /// The sessions of the call's earlier attempts.
+    pub(super) tried: &'a [Arc<Session>],
+    /// Whether the server must declare the method idempotent, because an earlier attempt may have run.
+    pub(super) needs_idempotent: bool,
+}
+
+#[derive(Debug)]
+pub(super) enum Choice {
+    Session(Arc<Session>),
+    /// A session that may fit is being opened.
+    Connecting,
+    None,
+}
+
+#[derive(Debug)]
+pub(super) struct Routes {
+    pub(super) config: Config,
+    pub(super) node: Arc<Node>,
+    /// Cancelled when the last handle is dropped, or the network stops.
+    pub(super) tasks: Tasks,
+    pub(super) by_peer: watch::Sender<BTreeMap<PeerId, Route>>,
+    pub(super) status: watch::Sender<Status>,
+    budget: Mutex<Budget>,
+    began: Instant,
+    /// The state of a random generator, because `rt` makes a system call for each number.
+    random: AtomicU64,
+}
+
+impl Routes {
+    pub(super) fn new(config: Config, node: Arc<Node>) -> Self {
+        Self {
+            config,
+            tasks: node.mesh.tasks.child(),
+            node,
+            by_peer: watch::Sender::default(),
+            status: watch::Sender::default(),
+            budget: Mutex::default(),
+            began: rt::now(),
+            random: rt::random_u64().into(),
+        }
+    }
+
+    pub(super) fn methods(&self) -> &[Declaration] {
+        self.config.methods.as_deref().unwrap_or_default()
+    }
+
+    /// Changes the routes, and with them the status.
+    pub(super) fn update(&self, change: impl FnOnce(&mut BTreeMap<PeerId, Route>)) {
+        self.by_peer.send_modify(|routes| {
+            change(routes);
+            if self.tasks.is_cancelled() {
+                routes.clear();
+            }
+            let servers = |method| {
+                routes
+                    .values()
+                    .filter(|it| it.obstacle(method).is_none())
+                    .count()
+            };
+            let peers = (0..self.methods().len()).map(servers).min().unwrap_or(0);
+            self.status.send_replace(Status {
+                is_online: peers > 0,
+                peers,
+            });
+        });
+    }
+
+    pub(super) fn choose(&self, wish: Wish<'_>) -> Choice {
+        let routes = self.by_peer.borrow();
+        let usable = routes.iter().filter(|(_, route)| route.may_serve(wish));
+        let route = match wish.target {
+            Target::Peer(peer) => routes.get(&peer).filter(|it| it.may_serve(wish)),
+            // Rendezvous hashing. A server that is still connecting keeps its keys, so all clients agree.
+            Target::Key(key) => usable
+                .max_by_key(|(peer, _)| rank(key, peer))
+                .map(|it| it.1),
+            Target::Any => {
+                let mut usable = usable.map(|it| it.1);
+                match self.better_of_two(usable.clone().filter_map(Route::session)) {
+                    Some(session) => return Choice::Session(session.clone()),
+                    None => usable.next(),
+                }
+            }
+        };
+        match route {
+            Some(Route::Ready(session)) => Choice::Session(session.clone()),
+            Some(_) => Choice::Connecting,
+            None => Choice::None,
+        }
+    }
+
+    /// Draws two sessions, and returns the session with the lower cost.
+    fn better_of_two<'a>(
+        &self,
+        mut sessions: impl Iterator<Item = &'a Arc<Session>> + Clone,
+    ) -> Option<&'a Arc<Session>> {
+        let count = sessions.clone().count();
+        if count < 2 {
+            return sessions.next();
+        }
+        let random = wire::mix(0, self.random.fetch_add(1, Ordering::Relaxed));
+        let first = (random >> 32) as usize % count;
+        let second = (first + 1 + random as u32 as usize % (count - 1)) % count;
+        let (first, second, now) = (
+            sessions.clone().nth(first)?,
+            sessions.nth(second)?,
+            rt::now(),
+        );
+        Some(if second.cost(now) < first.cost(now) {
+            second
+        } else {
+            first
+        })
+    }
+
+    pub(super) fn note_call(&self) {
+        lock(&self.budget).note_call();
+    }
+
+    /// Takes one repeat from the budget, if there is one.
+    pub(super) fn take_repeat(&self) -> bool {
+        lock(&self.budget).take(self.began.elapsed())
+    }
+
+    /// Says why no server takes a method.
+    pub(super) fn why_none(&self, method: usize, target: Target) -> String {
+        let (name, discovery) = (&self.config.name, &self.node.mesh.discovery);
+        let routes = self.by_peer.borrow().clone();
+        let is_wanted = |peer: &PeerId| !matches!(target, Target::Peer(wanted) if wanted != *peer);
+        let mut wanted = routes.iter().filter(|(peer, _)| is_wanted(peer));
+        let obstacle = wanted
+            .clone()
+            .find_map(|(peer, route)| Some((peer.short(), route.obstacle(method)?)));
+        match (obstacle, target) {
+            _ if self.tasks.is_cancelled() => SHUT_DOWN.into(),
+            (Some((peer, why)), _) => format!("{peer} is not asked: {why}"),
+            _ if wanted.next().is_some() => "no further server is ready".into(),
+            (_, Target::Peer(peer)) if self.node.mesh.is_live(&peer) => {
+                format!("{} does not serve `{name}`", peer.short())
+            }
+            (_, Target::Peer(peer)) => format!("{} is not in the catalog", peer.short()),
+            _ => discovery.alone().unwrap_or_else(|| {
+                let other =
+                    discovery.find(|it| it.services().find(|it| it != name).map(String::from));
+                let hint =
+                    other.map(|(peer, other)| format!("; {} serves `{other}`", peer.short()));
+                format!("no node serves `{name}`{}", hint.unwrap_or_default())
+            }),
+        }
+    }
+}
+
+impl Explained for Routes {
+    fn explain(&self) -> ServiceExplanation {
+        let (name, routes) = (&self.config.name, self.by_peer.borrow().clone());
+        let methods = || self.methods().iter().map(|it| it.options.name).enumerate();
+        let unserved =
+            methods().find(|(at, _)| routes.values().all(|it| it.obstacle(*at).is_some()));
+        let cause = match &self.config.methods {
+            Ok(_) => unserved.map(|(at, method)| {
+                format!(
+                    "`{name}.{method}` has no server: {}",
+                    self.why_none(at, Target::Any)
+                )
+            }),
+            Err(reason) => Some(format!("the client of `{name}` is refused: {reason}")),
+        };
+        let mut lines = Vec::new();
+        for (peer, route) in &routes {
+            let peer = peer.short();
+            match route {
+                Route::Connecting => lines.push(format!("{peer}: connecting")),
+                Route::Unavailable(why) | Route::Excluded(why) => {
+                    lines.push(format!("{peer}: not asked: {why}"))
+                }
+                Route::Ready(_) => {
+                    lines.push(format!("{peer}: ready"));
+                    let unfit = |(at, method)| {
+                        Some(format!(
+                            "{peer}: not asked for `{method}`: {}",
+                            route.obstacle(at)?
+                        ))
+                    };
+                    lines.extend(methods().filter_map(unfit));
+                }
+            }
+        }
+        ServiceExplanation {
+            heading: format!("client of `{name}`"),
+            cause,
+            lines,
+        }
+    }
+}
+
+impl Route {
+    fn session(&self) -> Option<&Arc<Session>> {
+        match self {
+            Self::Ready(session) => Some(session),
+            _ => None,
+        }
+    }
+
+    /// Why a method cannot be called on this route now.
+    fn obstacle(&self, method: usize) -> Option<&str> {
+        match self {
+            Self::Connecting => Some("the connection is not established yet"),
+            Self::Ready(session) => session.methods[method].as_ref().err().map(String::as_str),
+            Self::Unavailable(why) | Self::Excluded(why) => Some(why),
+        }
+    }
+
+    fn may_serve(&self, wish: Wish<'_>) -> bool {
+        let Self::Ready(session) = self else {
+            return matches!(self, Self::Connecting);
+        };
+        let agreed = session.methods[wish.method].as_ref();
+        agreed.is_ok_and(|it| it.is_idempotent || !wish.needs_idempotent)
+            && !wish.tried.iter().any(|it| Arc::ptr_eq(it, session))
+    }
+}
+
+/// The rank of a server for a key. All versions must compute it alike.
+fn rank(key: u64, peer: &PeerId) -> u64 {
+    let (words, _) = peer.as_bytes().as_chunks();
+    (words.iter()).fold(key, |rank, word| wire::mix(rank, u64::from_le_bytes(*word)))
+}

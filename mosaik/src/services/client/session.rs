@@ -1,0 +1,350 @@
+//! The client's side of a session: the calls in flight to one server.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::{Arc, Mutex},
+    task::{Context, Poll, Waker},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use tokio::sync::Notify;
+
+use crate::{
+    id::PeerId,
+    rt::{self, Instant, lock},
+    services::{
+        method::Reading,
+        pipe::{MAX_BACKLOG, Outbox, Recipient},
+        proto::{
+            frame::{COPIED, LARGE},
+            load::Load,
+            message::{
+                Cause, Failure, Malformed, Outcome, STREAM_WINDOW, ToClient, ToServer, item_cost,
+            },
+        },
+    },
+};
+
+/// The cost of read items at which the server gets new credit.
+const CREDIT_STEP: u64 = STREAM_WINDOW / 4;
+
+/// A method that both sides can use.
+#[derive(Clone, Debug)]
+pub(super) struct Agreed {
+    pub(super) reading: Reading,
+    pub(super) is_stream: bool,
+    /// Whether both sides declare the method idempotent.
+    pub(super) is_idempotent: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Session {
+    pub(super) peer: PeerId,
+    /// For each method of the client: the agreement, or the reason why there is none.
+    pub(super) methods: Vec<Result<Agreed, String>>,
+    outbox: Arc<Outbox>,
+    began: Instant,
+    state: Mutex<State>,
+    /// Notified when the session begins to close, and when a closing session has no call left.
+    changed: Notify,
+}
+
+#[derive(Debug)]
+struct State {
+    next_id: u64,
+    /// The attempts that exist. An attempt removes its entry when it is dropped.
+    inboxes: BTreeMap<u64, Inbox>,
+    /// The number of inboxes without an ending.
+    open: usize,
+    /// Why the session takes no further call.
+    closing: Option<String>,
+    load: Load,
+}
+
+/// The messages that have arrived for one attempt.
+#[derive(Debug, Default)]
+struct Inbox {
+    is_stream: bool,
+    is_large: bool,
+    /// The time of sending, until the first message arrives.
+    sent_at: Option<Duration>,
+    items: VecDeque<Bytes>,
+    /// The cost of the items for which the server has no credit yet.
+    uncredited: u64,
+    /// The part of `uncredited` that the caller has read.
+    read: u64,
+    ending: Option<Result<Option<Bytes>, Failure>>,
+    waker: Option<Waker>,
+}
+
+impl Session {
+    pub(super) fn new(
+        peer: PeerId,
+        methods: Vec<Result<Agreed, String>>,
+        outbox: Arc<Outbox>,
+        round_trip: Duration,
+    ) -> Self {
+        let state = State {
+            next_id: 0,
+            inboxes: BTreeMap::new(),
+            open: 0,
+            closing: None,
+            load: Load::new(round_trip),
+        };
+        Self {
+            peer,
+            methods,
+            outbox,
+            began: rt::now(),
+            state: Mutex::new(state),
+            changed: Notify::new(),
+        }
+    }
+
+    /// See [`Load::cost`].
+    pub(super) fn cost(&self, now: Instant) -> f64 {
+        lock(&self.state).load.cost(now.duration_since(self.began))
+    }
+
+    /// Sends a request for a method that both sides have agreed on.
+    pub(super) fn send(
+        self: &Arc<Self>,
+        method: usize,
+        payload: Bytes,
+        deadline: Instant,
+    ) -> Result<Attempt, Failure> {
+        let agreed = self.methods[method].clone();
+        let agreed = agreed.map_err(|why| Failure::not_run(Cause::NoServer, why))?;
+        let (is_large, lane, now) = (
+            payload.len() > LARGE,
+            self.outbox.lane_for(payload.len()),
+            rt::now(),
+        );
+        // A large request leaves the queue when its call is dropped, so only small requests need a limit.
+        if !is_large && lane.backlog() > MAX_BACKLOG {
+            return Err(Failure::not_run(
+                Cause::Busy,
+                "too many requests wait to be sent to the server",
+            ));
+        }
+        let mut state = lock(&self.state);
+        if let Some(reason) = &state.closing {
+            return Err(Failure::not_run(Cause::Closing, reason));
+        }
+        let (id, sent_at) = (state.next_id, now.duration_since(self.began));
+        let inbox = Inbox {
+            is_stream: agreed.is_stream,
+            is_large,
+            sent_at: Some(sent_at),
+            ..Inbox::default()
+        };
+        state.next_id += 1;
+        state.open += 1;
+        state.inboxes.insert(id, inbox);
+        state.load.sent(sent_at);
+        let timeout_micros = deadline.saturating_duration_since(now).as_micros() as u64;
+        let call = ToServer::Call {
+            id,
+            method: method as u32,
+            timeout_micros,
+        };
+        lane.push(id, &call, payload, is_large || state.open > 1);
+        Ok(Attempt {
+            session: self.clone(),
+            id,
+            agreed,
+        })
+    }
+
+    /// Takes no further calls. The first reason stays.
+    pub(super) fn close(&self, reason: String) {
+        lock(&self.state).closing.get_or_insert(reason);
+        self.changed.notify_waiters();
+    }
+
+    /// Closes the session, and fails its open streams.
+    pub(super) fn expel(&self, reason: String) {
+        self.fail(Cause::Closing, reason, |inbox| inbox.is_stream);
+    }
+
+    /// Closes the session, and fails all its calls.
+    pub(super) fn end(&self, cause: Cause, reason: String) {
+        self.fail(cause, reason, |_| true);
+    }
+
+    /// Returns the reason once the session is closing.
+    pub(super) async fn closing(&self) -> String {
+        self.until(|state| state.closing.clone()).await
+    }
+
+    /// Completes once the session is closing and has no call in flight.
+    pub(super) async fn drained(&self) {
+        self.until(|state| (state.closing.is_some() && state.open == 0).then_some(()))
+            .await;
+    }
+
+    async fn until<T>(&self, find: impl Fn(&State) -> Option<T>) -> T {
+        loop {
+            let changed = self.changed.notified();
+            if let Some(found) = find(&lock(&self.state)) {
+                return found;
+            }
+            changed.await;
+        }
+    }
+
+    fn fail(&self, cause: Cause, reason: String, matches: impl Fn(&Inbox) -> bool) {
+        self.close(reason.clone());
+        let mut state = lock(&self.state);
+        let open = state
+            .inboxes
+            .iter()
+            .filter(|(_, it)| it.ending.is_none() && matches(it));
+        for id in open.map(|(id, _)| *id).collect::<Vec<_>>() {
+            let failure = Failure::new(self.cancel(id, &state.inboxes[&id]), cause, &reason);
+            self.deliver(&mut state, id, |inbox| inbox.ending = Some(Err(failure)));
+        }
+    }
+
+    /// Recalls a request, or else notifies the server.
+    fn cancel(&self, id: u64, inbox: &Inbox) -> Outcome {
+        if inbox.is_large && self.outbox.bulk.recall(id) {
+            return Outcome::DidNotRun;
+        }
+        // The notice takes the lane of its request, so that it cannot overtake the request.
+        let lane = if inbox.is_large {
+            &self.outbox.bulk
+        } else {
+            &self.outbox.main
+        };
+        lane.push(id, &ToServer::Cancel { id }, Bytes::new(), true);
+        Outcome::MayHaveRun
+    }
+
+    /// Changes the inbox of an attempt that has not ended, and wakes that attempt.
+    fn deliver(&self, state: &mut State, id: u64, change: impl FnOnce(&mut Inbox)) {
+        let Some(inbox) = state.inboxes.get_mut(&id).filter(|it| it.ending.is_none()) else {
+            return;
+        };
+        change(inbox);
+        if let Some(sent_at) = inbox.sent_at.take() {
+            let now = self.began.elapsed();
+            match &inbox.ending {
+                Some(Err(_)) => state.load.failed(now),
+                _ => state.load.answered(now, now.saturating_sub(sent_at)),
+            }
+        }
+        let (waker, has_ended) = (inbox.waker.take(), inbox.ending.is_some());
+        if has_ended {
+            self.count_ending(state);
+        }
+        waker.into_iter().for_each(Waker::wake);
+    }
+
+    fn count_ending(&self, state: &mut State) {
+        state.open -= 1;
+        if state.open == 0 && state.closing.is_some() {
+            self.changed.notify_waiters();
+        }
+    }
+}
+
+impl Recipient for Session {
+    type Header = ToClient;
+
+    fn receive(self: &Arc<Self>, header: ToClient, payload: Bytes) -> Result<(), Malformed> {
+        let (id, is_stream, ending) = match header {
+            ToClient::Closing { reason } => {
+                self.close(reason);
+                return Ok(());
+            }
+            ToClient::Answer { id } => (id, Some(false), Some(Ok(Some(payload.clone())))),
+            ToClient::Item { id } => (id, Some(true), None),
+            ToClient::End { id } => (id, Some(true), Some(Ok(None))),
+            ToClient::Failed { id, failure } => (id, None, Some(Err(failure))),
+        };
+        let mut state = lock(&self.state);
+        let is_invalid = |inbox: &Inbox| {
+            is_stream.is_some_and(|it| it != inbox.is_stream)
+                || ending.is_none() && inbox.uncredited >= STREAM_WINDOW
+        };
+        if state.inboxes.get(&id).is_some_and(is_invalid) {
+            return Err(Malformed);
+        }
+        self.deliver(&mut state, id, |inbox| match ending {
+            Some(ending) => inbox.ending = Some(ending),
+            None => {
+                inbox.uncredited += item_cost(payload.len());
+                // A small item that waits for its reader must not keep a whole read buffer alive.
+                let copy = (payload.len() <= COPIED).then(|| Bytes::copy_from_slice(&payload));
+                inbox.items.push_back(copy.unwrap_or(payload));
+            }
+        });
+        Ok(())
+    }
+}
+
+/// One request to one server. Dropping it cancels the request.
+#[derive(Debug)]
+pub(super) struct Attempt {
+    pub(super) session: Arc<Session>,
+    pub(super) agreed: Agreed,
+    id: u64,
+}
+
+impl Attempt {
+    /// The answer, the next item, or `None` at the end of a stream.
+    pub(super) fn poll_next(&self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Failure>> {
+        let (mut state, id) = (lock(&self.session.state), self.id);
+        let Some(inbox) = state.inboxes.get_mut(&id) else {
+            return Poll::Ready(Ok(None));
+        };
+        if let Some(item) = inbox.items.pop_front() {
+            inbox.read += item_cost(item.len());
+            if inbox.read >= CREDIT_STEP && inbox.ending.is_none() {
+                let cost = std::mem::take(&mut inbox.read);
+                inbox.uncredited -= cost;
+                (self.session.outbox.main).push(
+                    id,
+                    &ToServer::Credit { id, cost },
+                    Bytes::new(),
+                    false,
+                );
+            }
+            return Poll::Ready(Ok(Some(item)));
+        }
+        let Some(ending) = inbox.ending.take() else {
+            inbox.waker = Some(cx.waker().clone());
+            return Poll::Pending;
+        };
+        state.inboxes.remove(&id);
+        Poll::Ready(ending)
+    }
+
+    /// Cancels the request, and returns whether its handler has run.
+    pub(super) fn cancel(&self) -> Outcome {
+        let (session, mut state) = (&self.session, lock(&self.session.state));
+        let Some(inbox) = state.inboxes.remove(&self.id) else {
+            return Outcome::MayHaveRun;
+        };
+        match &inbox.ending {
+            Some(Err(failure)) => failure.outcome,
+            Some(Ok(_)) => Outcome::Ran,
+            None => {
+                if let Some(sent_at) = inbox.sent_at {
+                    let now = session.began.elapsed();
+                    state.load.abandoned(now, now.saturating_sub(sent_at));
+                }
+                session.count_ending(&mut state);
+                session.cancel(self.id, &inbox)
+            }
+        }
+    }
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        self.cancel();
+    }
+}

@@ -1,0 +1,275 @@
+//! The public handles for creating servers and clients.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::Stream;
+use tokio::sync::mpsc;
+
+use super::{
+    client::{Client, ClientBuilder},
+    condition::When,
+    explanation::{Explained as _, ServiceExplanation},
+    method::{self, Message, Method},
+    node::Node,
+    proto::gate::Limits,
+    requirements::{Requirements, requirement_setters},
+    server::{
+        Caller, Items,
+        handler::Handler,
+        state::{Config, Server},
+    },
+};
+use crate::{
+    mesh::Mesh,
+    transport::{Connection, tcp::TcpCarrier},
+};
+
+const DEFAULT_GRACE: Duration = Duration::from_secs(5);
+const CLOSED: &str = "the server was closed";
+
+/// Serves and calls services without the attribute. Returned by [`Network::services`](crate::Network::services).
+///
+/// ```
+/// # #[tokio::main] async fn main() -> anyhow::Result<()> {
+/// # let network = mosaik::Network::builder(mosaik::NetworkId::random()).offline().build().await?;
+/// let serving = network.services().serve("double", |n: u64| async move { n * 2 });
+/// let double = network.services().client::<u64, u64>("double");
+/// assert_eq!(double.call(21).await?, 42);
+/// # Ok(()) }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Services(Arc<Node>);
+
+impl Services {
+    pub(crate) fn start(
+        mesh: Mesh,
+        connections: mpsc::Receiver<Connection>,
+        tcp: TcpCarrier,
+    ) -> Self {
+        Self(Node::start(mesh, connections, tcp))
+    }
+
+    /// Serves one method, [`Method::DEFAULT`], with the default options.
+    pub fn serve<Req: Message, Res: Message, F: Future<Output = Res> + Send + 'static>(
+        &self,
+        name: impl Into<String>,
+        handler: impl Fn(Req) -> F + Send + Sync + 'static,
+    ) -> Serving {
+        let builder = self.server_builder(name);
+        builder
+            .call(Method::DEFAULT, move |_, it| handler(it))
+            .serve()
+    }
+
+    /// Returns a client for [`serve`](Self::serve), with the default options.
+    pub fn client<Req: Message, Res: Message>(
+        &self,
+        name: impl Into<String>,
+    ) -> Client<Method<Req, Res>> {
+        let builder = self.client_builder(name);
+        builder.call(Method::<Req, Res>::DEFAULT).build().cast()
+    }
+
+    /// Returns a builder for a server with several methods, answer streams or options.
+    pub fn server_builder(&self, name: impl Into<String>) -> ServerBuilder {
+        ServerBuilder {
+            node: self.0.clone(),
+            name: name.into(),
+            handlers: Vec::new(),
+            limits: Limits::default(),
+            grace: DEFAULT_GRACE,
+            requirements: Requirements::NONE,
+        }
+    }
+
+    /// Returns a builder for a client with several methods, answer streams or options.
+    pub fn client_builder(&self, name: impl Into<String>) -> ClientBuilder {
+        ClientBuilder::new(self.0.clone(), name.into())
+    }
+
+    #[cfg(test)]
+    pub(super) fn node(&self) -> &Node {
+        &self.0
+    }
+
+    pub(crate) fn explain(&self) -> Vec<ServiceExplanation> {
+        self.0.explain()
+    }
+
+    /// Closes all servers. Each gets its grace period, but at most `limit`.
+    pub(crate) async fn close(&self, limit: Duration) {
+        self.0.close(limit).await;
+    }
+
+    pub(crate) fn has_servers(&self) -> bool {
+        self.0.has_servers()
+    }
+
+    /// Frees the remaining calls, after the network's tasks have ended.
+    pub(crate) fn clear(&self) {
+        self.0.clear();
+    }
+}
+
+/// The methods and options of a server.
+///
+/// Each limit counts the calls of all callers. Of the queue, the streams and the bytes, no caller holds more than
+/// it leaves free. So a single caller gets half of them.
+#[derive(Debug)]
+#[must_use = "nothing is served before `serve`"]
+pub struct ServerBuilder {
+    node: Arc<Node>,
+    name: String,
+    handlers: Vec<Result<Handler, String>>,
+    limits: Limits,
+    grace: Duration,
+    requirements: Requirements,
+}
+
+impl ServerBuilder {
+    /// Adds a method with one answer. Each call runs in its own task.
+    pub fn call<Req: Message, Res: Message, F: Future<Output = Res> + Send + 'static>(
+        mut self,
+        method: Method<Req, Res>,
+        handler: impl Fn(Caller, Req) -> F + Send + Sync + 'static,
+    ) -> Self {
+        self.handlers.push(Handler::of_call(method, handler));
+        self
+    }
+
+    /// Adds a method with an answer stream. The stream is polled as fast as the caller reads.
+    pub fn stream<Req: Message, Item: Message, S: Stream<Item = Item> + Send + 'static>(
+        self,
+        method: Method<Req, Item>,
+        handler: impl Fn(Caller, Req) -> S + Send + Sync + 'static,
+    ) -> Self {
+        self.borrowing_stream(method, move |caller, request, items| {
+            items.send_all(handler(caller, request))
+        })
+    }
+
+    #[doc(hidden)]
+    pub fn borrowing_stream<
+        Req: Message,
+        Item: Message,
+        F: Future<Output = Items<Item>> + Send + 'static,
+    >(
+        mut self,
+        method: Method<Req, Item>,
+        handler: impl Fn(Caller, Req, Items<Item>) -> F + Send + Sync + 'static,
+    ) -> Self {
+        self.handlers.push(Handler::of_stream(method, handler));
+        self
+    }
+
+    /// Sets the number of handlers that run at once, without streams. Default 1,024, at least 1.
+    pub fn max_concurrent(mut self, calls: usize) -> Self {
+        self.limits.concurrent = calls.max(1);
+        self
+    }
+
+    /// Sets the number of calls that wait for a handler. Default 4,096.
+    pub fn max_queued(mut self, calls: usize) -> Self {
+        self.limits.queued = calls;
+        self
+    }
+
+    /// Sets the number of open answer streams. Default 4,096.
+    pub fn max_streams(mut self, streams: usize) -> Self {
+        self.limits.streams = streams;
+        self
+    }
+
+    /// Sets the encoded size of all requests that run or wait, in bytes. Default 512 MiB.
+    pub fn max_bytes(mut self, bytes: usize) -> Self {
+        self.limits.bytes = bytes;
+        self
+    }
+
+    /// Sets how long a closing server waits for its calls. Default 5 s.
+    pub fn grace(mut self, grace: Duration) -> Self {
+        self.grace = grace;
+        self
+    }
+
+    requirement_setters!();
+
+    /// Starts the server, and announces it in the catalog.
+    ///
+    /// If a type cannot be sent, or the node serves this name already, the server is refused. It then logs a
+    /// warning and stays offline, and [`Serving::explain`] has the reason.
+    pub fn serve(self) -> Serving {
+        let handlers: Result<Vec<_>, _> = self
+            .handlers
+            .into_iter()
+            .map(|it| it.map(Arc::new))
+            .collect();
+        let checked = method::check_name(&self.name).and_then(|()| match &handlers {
+            Ok(handlers) => {
+                method::check_methods(handlers.iter().map(|it| it.declaration.options.name))
+            }
+            Err(reason) => Err(reason.clone()),
+        });
+        let config = Config {
+            name: self.name,
+            handlers: handlers.unwrap_or_default(),
+            limits: self.limits,
+            grace: self.grace,
+            requirements: self.requirements,
+        };
+        let server = Arc::new(Server::new(config, &self.node.mesh.tasks));
+        self.node.add_server(&server, checked);
+        Serving {
+            node: self.node,
+            server,
+        }
+    }
+}
+
+/// A running server. Dropping it closes the server in the background.
+#[derive(Debug)]
+#[must_use = "dropping it closes the server"]
+pub struct Serving {
+    node: Arc<Node>,
+    server: Arc<Server>,
+}
+
+impl Serving {
+    /// Withdraws the offer, and waits until the calls in flight are answered.
+    ///
+    /// Later calls move to other servers. Open answer streams end with an error. After the
+    /// [grace period](ServerBuilder::grace), the remaining calls fail as "may have run". Their handlers continue
+    /// until the network stops, unless they are idempotent.
+    pub async fn close(&self) {
+        self.node.withdraw(&self.server, CLOSED);
+        self.server.drain(Duration::MAX).await;
+    }
+
+    /// Whether the server is announced and takes calls.
+    pub fn is_online(&self) -> bool {
+        self.server.status.borrow().is_online
+    }
+
+    /// Returns conditions to wait for.
+    pub fn when(&self) -> When {
+        let of = Arc::downgrade(&self.server);
+        When::new(
+            self.server.status.subscribe(),
+            of,
+            self.node.mesh.tasks.clone(),
+        )
+    }
+
+    /// Reports the server's load, or the reason why it is offline.
+    pub fn explain(&self) -> ServiceExplanation {
+        self.server.explain()
+    }
+}
+
+impl Drop for Serving {
+    fn drop(&mut self) {
+        self.node.withdraw(&self.server, CLOSED);
+        let server = self.server.clone();
+        (self.node.mesh.tasks).spawn(async move { server.drain(Duration::MAX).await });
+    }
+}

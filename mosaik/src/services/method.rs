@@ -1,0 +1,259 @@
+//! The declaration of a method, and the encoding of its values.
+
+use std::{any::TypeId, fmt, marker::PhantomData, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::proto::message::{Cause, Failure, MAX_MESSAGE, Outcome, Signature};
+use crate::{
+    declare::{self, DatumEncoder},
+    schema::{Lengths, Plan, Schema, SchemaError},
+    wire,
+};
+
+/// The longest name of a service or a method, in bytes.
+const MAX_NAME: usize = 200;
+/// The most methods of a service.
+const MAX_METHODS: usize = 1024;
+
+/// A request, an answer or an item of a stream: any owned serde type that [topics](crate::streams) can carry.
+pub trait Message: Serialize + DeserializeOwned + Send + 'static {}
+
+impl<T: Serialize + DeserializeOwned + Send + 'static> Message for T {}
+
+/// The declaration of a method with requests `Req` and answers `Res`. For an answer stream, `Res` is the item.
+///
+/// ```
+/// use mosaik::services::Method;
+///
+/// const QUOTE: Method<String, u64> = Method::new("quote").idempotent();
+/// ```
+pub struct Method<Req, Res> {
+    pub(super) options: MethodOptions,
+    types: PhantomData<fn(Req) -> Res>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct MethodOptions {
+    pub(super) name: &'static str,
+    pub(super) is_idempotent: bool,
+    pub(super) hedge: Option<Duration>,
+    pub(super) timeout: Option<Duration>,
+    stated: Option<&'static str>,
+}
+
+impl<Req, Res> Method<Req, Res> {
+    /// The method of [`Services::serve`](super::Services::serve) and
+    /// [`Services::client`](super::Services::client). Its name is `call`.
+    pub const DEFAULT: Self = Self::new("call");
+
+    /// A method that is not idempotent, and has the timeout of its client.
+    pub const fn new(name: &'static str) -> Self {
+        let options = MethodOptions {
+            name,
+            is_idempotent: false,
+            hedge: None,
+            timeout: None,
+            stated: None,
+        };
+        Self {
+            options,
+            types: PhantomData,
+        }
+    }
+
+    /// Declares that a second run does no harm, and that the handler may be dropped at any `await`.
+    #[must_use]
+    pub const fn idempotent(mut self) -> Self {
+        self.options.is_idempotent = true;
+        self
+    }
+
+    /// Asks a further server if no answer has arrived after `delay`. The method must be idempotent, and no stream.
+    #[must_use]
+    pub const fn hedge(mut self, delay: Duration) -> Self {
+        self.options.hedge = Some(delay);
+        self
+    }
+
+    /// Replaces the client's timeout for this method.
+    #[must_use]
+    pub const fn timeout(mut self, timeout: Duration) -> Self {
+        self.options.timeout = Some(timeout);
+        self
+    }
+
+    /// States a version for types that cannot be traced. Only sides with the same version meet.
+    #[must_use]
+    pub const fn schema(mut self, version: &'static str) -> Self {
+        self.options.stated = Some(version);
+        self
+    }
+}
+
+impl<Req, Res> Clone for Method<Req, Res> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<Req, Res> Copy for Method<Req, Res> {}
+
+impl<Req, Res> fmt::Debug for Method<Req, Res> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.options.fmt(f)
+    }
+}
+
+/// One side's view of a method.
+#[derive(Debug)]
+pub(super) struct Declaration {
+    pub(super) options: MethodOptions,
+    pub(super) signature: Signature,
+    /// The written and the read type.
+    pub(super) types: TypeId,
+    encoder: Arc<DatumEncoder>,
+    /// The schema of the type that this side reads.
+    reads: Schema,
+    resolve: fn(&Schema, &Schema) -> Result<Plan, String>,
+}
+
+/// The way in which one side reads the other side's values: by name with a plan, or else by position.
+#[derive(Clone, Debug)]
+pub(super) struct Reading(Option<Arc<Plan>>);
+
+impl Declaration {
+    /// Declares the side that writes `W` and reads `R`.
+    ///
+    /// # Errors
+    /// Returns the reason why the method cannot be used.
+    pub(super) fn new<W: Message, R: Message>(
+        options: MethodOptions,
+        is_stream: bool,
+    ) -> Result<Self, String> {
+        let name = options.name;
+        check_name(name)?;
+        if options.hedge.is_some() && (is_stream || !options.is_idempotent) {
+            return Err(format!(
+                "`{name}` has a `hedge`, which needs an idempotent method with one answer"
+            ));
+        }
+        let refused = |error: SchemaError| format!("a type of `{name}` cannot be used: {error}");
+        let writes = schema::<W>(&options).map_err(refused)?.with_aliases();
+        Ok(Self {
+            options,
+            signature: Signature {
+                name: name.into(),
+                is_stream,
+                is_idempotent: options.is_idempotent,
+                schema: writes.encode(),
+                lengths: writes.lengths().map(Lengths::encode),
+            },
+            types: TypeId::of::<(W, R)>(),
+            encoder: DatumEncoder::of::<W>(writes.is_stated()).map_err(refused)?,
+            reads: schema::<R>(&options).map_err(refused)?,
+            resolve: Schema::resolve::<R>,
+        })
+    }
+
+    /// Plans how to read the values of the other side.
+    ///
+    /// # Errors
+    /// Returns the difference that prevents it.
+    pub(super) fn reading(&self, other: &Signature) -> Result<Reading, String> {
+        if other.is_stream != self.signature.is_stream {
+            return Err("only one side declares an answer stream".into());
+        }
+        let lengths = other.lengths.as_deref().map(Lengths::decode).transpose();
+        let written = Schema::decode(&other.schema).and_then(|it| Ok(it.with_lengths(lengths?)));
+        let written = written.map_err(|error| error.to_string())?;
+        match self.reads.with_aliases().difference(&written) {
+            None => Ok(Reading(None)),
+            Some(difference) if self.reads.is_stated() || written.is_stated() => Err(difference),
+            Some(_) => (self.resolve)(&self.reads, &written).map(|it| Reading(Some(it.into()))),
+        }
+    }
+
+    /// Encodes a value of the written type. A failure has the given `outcome`.
+    pub(super) fn encode<W: Serialize>(
+        &self,
+        value: &W,
+        outcome: Outcome,
+    ) -> Result<Bytes, Failure> {
+        let mut bytes = Vec::with_capacity(64);
+        let written = self.encoder.write(value, &mut bytes);
+        written.map_err(|error| Failure::new(outcome, Cause::Unencodable, error))?;
+        match bytes.len() {
+            0..=MAX_MESSAGE => Ok(bytes.into()),
+            len => {
+                let what = if outcome == Outcome::DidNotRun {
+                    "request"
+                } else {
+                    "answer"
+                };
+                let detail = format!(
+                    "the {what} has {len} bytes, and the limit is {MAX_MESSAGE}: send it in parts"
+                );
+                Err(Failure::new(outcome, Cause::TooLarge, detail))
+            }
+        }
+    }
+}
+
+impl Reading {
+    /// Decodes a value of the read type. A failure has the given `outcome`.
+    pub(super) fn decode<R: DeserializeOwned>(
+        &self,
+        bytes: &[u8],
+        outcome: Outcome,
+    ) -> Result<R, Failure> {
+        let decoded = match &self.0 {
+            Some(plan) => plan.decode(bytes),
+            None => wire::decode(bytes).map_err(|error| error.to_string()),
+        };
+        let what = if outcome == Outcome::DidNotRun {
+            "request"
+        } else {
+            "answer"
+        };
+        decoded.map_err(|error| {
+            Failure::new(
+                outcome,
+                Cause::Undecodable,
+                format!("the {what} cannot be decoded: {error}"),
+            )
+        })
+    }
+}
+
+fn schema<T: Message>(options: &MethodOptions) -> Result<Schema, SchemaError> {
+    match options.stated {
+        Some(version) => declare::checked::<T>().map(|()| Schema::stated(options.name, version)),
+        None => declare::traced::<T>(),
+    }
+}
+
+/// Checks the name of a service or a method.
+pub(super) fn check_name(name: &str) -> Result<(), String> {
+    match (1..=MAX_NAME).contains(&name.len()) && !name.contains(char::is_control) {
+        true => Ok(()),
+        false => Err(format!(
+            "the name {name:?} must have 1 to {MAX_NAME} bytes, and no control characters"
+        )),
+    }
+}
+
+/// Checks the number of a service's methods, and that their names differ.
+pub(super) fn check_methods<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), String> {
+    let mut names: Vec<_> = names.collect();
+    names.sort_unstable();
+    match names.windows(2).find(|pair| pair[0] == pair[1]) {
+        Some(pair) => Err(format!("the method `{}` is declared twice", pair[0])),
+        None if names.is_empty() => Err("no method is declared".into()),
+        None if names.len() > MAX_METHODS => {
+            Err(format!("more than {MAX_METHODS} methods are declared"))
+        }
+        None => Ok(()),
+    }
+}

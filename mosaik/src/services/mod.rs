@@ -1,0 +1,63 @@
+//! Typed calls from node to node.
+//!
+//! A service answers questions without consensus. Any number of nodes serve it, and a client asks one of
+//! them. Declare a service with [`#[mosaik::service]`](macro@crate::service), or at run time with [`Services`].
+//!
+//! ```
+//! # #[tokio::main] async fn main() -> anyhow::Result<()> {
+//! # let network = mosaik::Network::builder(mosaik::NetworkId::random()).offline().build().await?;
+//! struct Greeter;
+//!
+//! #[mosaik::service(name = "greeter", timeout = "2s")]
+//! impl Greeter {
+//!     #[call(idempotent)]
+//!     async fn greet(&self, name: String) -> String {
+//!         format!("hello, {name}")
+//!     }
+//! }
+//!
+//! let serving = Greeter.serve(&network);
+//! // On any node of the network:
+//! let greeter = Greeter::client(&network);
+//! assert_eq!(greeter.greet("Ada".into()).await?, "hello, Ada");
+//! serving.close().await;
+//! # Ok(()) }
+//! ```
+//!
+//! # Guarantees
+//!
+//! - Each [`CallError`] has an [`Outcome`]: the call did not run, may have run, or ran.
+//! - A call that is not idempotent runs at most once. Its handler runs to its end when the caller goes away.
+//! - A call that did not run moves to another server. A call that may have run is repeated only if both
+//!   sides declare its method idempotent.
+//! - [`Serving::close`] fails no call that ends within the server's grace period.
+//! - A server past its limits refuses calls at once, as [`Cause::Busy`].
+
+// A client keeps one *session* with each server: two byte streams, which `pipe` drives. `proto` has the
+// messages and the decisions. `node` lists the servers of this node, and accepts sessions for them.
+mod client;
+mod condition;
+mod error;
+mod explanation;
+#[cfg(any(test, fuzzing))]
+#[path = "../../harnesses/services.rs"]
+mod fuzz;
+mod handle;
+mod method;
+mod node;
+mod pipe;
+mod proto;
+mod requirements;
+mod server;
+mod tests;
+
+pub use client::{Answers, Call, Client, ClientBuilder, Replies};
+pub use condition::{Condition, When};
+pub use error::CallError;
+pub use explanation::ServiceExplanation;
+pub use handle::{ServerBuilder, Services, Serving};
+pub use method::{Message, Method};
+pub use proto::message::{Cause, MAX_MESSAGE, Outcome};
+pub use server::Caller;
+#[doc(hidden)]
+pub use server::Items;

@@ -1,0 +1,275 @@
+//! The servers and clients of one node. Accepts the sessions that peers open.
+
+use std::{
+    collections::BTreeMap,
+    future::pending,
+    sync::{Arc, Mutex, Once, Weak},
+    time::Duration,
+};
+
+use futures::future::join_all;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio_util::task::task_tracker::TaskTrackerToken;
+use tracing::{debug, warn};
+
+use super::{
+    explanation::{Explained, ServiceExplanation},
+    method,
+    pipe::Pipe,
+    proto::message::{Hello, Opening, Signature, Welcome},
+    server::{
+        session::{self, Bindings},
+        state::Server,
+    },
+};
+use crate::{
+    mesh::Mesh,
+    rt::{self, lock},
+    transport::{Acceptor, Connection, Halves, Link, LinkError, tcp::TcpCarrier, within},
+    wire::MAX_FRAME,
+};
+
+/// The most servers on one node.
+const MAX_SERVERS: usize = 1024;
+/// The most sessions that one peer has with the servers of this node.
+const MAX_SESSIONS: usize = 4096;
+/// The most streams of one connection whose first frame is awaited. Further streams wait to be accepted.
+const MAX_OPENINGS: usize = 16;
+/// The time limit for each step that opens a session.
+pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+const SHUT_DOWN: &str = "the network has shut down";
+
+#[derive(Debug)]
+pub(super) struct Node {
+    pub(super) mesh: Mesh,
+    pub(super) tcp: TcpCarrier,
+    state: Mutex<State>,
+    watching: Once,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The servers that are announced.
+    offered: BTreeMap<String, Arc<Server>>,
+    /// All servers, including those that are closing or were refused.
+    servers: Vec<Weak<Server>>,
+    clients: Vec<Weak<dyn Explained>>,
+    is_closed: bool,
+}
+
+/// The sessions that one connection is opening or has opened.
+struct Accepted {
+    connection: Connection,
+    sessions: Arc<Semaphore>,
+    /// The sessions that wait for their bulk lane.
+    halfway: Mutex<BTreeMap<u64, oneshot::Sender<Halves>>>,
+}
+
+impl Node {
+    pub(super) fn start(
+        mesh: Mesh,
+        connections: mpsc::Receiver<Connection>,
+        tcp: TcpCarrier,
+    ) -> Arc<Self> {
+        let node = Arc::new(Self {
+            mesh,
+            tcp,
+            state: Mutex::default(),
+            watching: Once::new(),
+        });
+        let serving = node.clone();
+        node.mesh
+            .serve(connections, move |it| serving.clone().accept(it));
+        node
+    }
+
+    /// Announces a server, unless its declaration is invalid.
+    pub(super) fn add_server(&self, server: &Arc<Server>, checked: Result<(), String>) {
+        let mut state = lock(&self.state);
+        state.servers.retain(|it| it.strong_count() > 0);
+        state.servers.push(Arc::downgrade(server));
+        let name = &server.config.name;
+        let announced = checked.and_then(|()| match state.offered.len() {
+            _ if state.is_closed => Err(SHUT_DOWN.into()),
+            _ if state.offered.contains_key(name) => {
+                Err("this node serves it already: close that server first".into())
+            }
+            MAX_SERVERS.. => Err(format!("this node has {MAX_SERVERS} servers already")),
+            _ => (self.mesh.discovery.offer_service(name, rt::random_u64()))
+                .map_err(|it| it.to_string()),
+        });
+        match announced {
+            Ok(()) => drop(state.offered.insert(name.clone(), server.clone())),
+            Err(reason) => {
+                warn!(service = name, reason, "server refused");
+                server.refuse_calls(&reason);
+            }
+        }
+    }
+
+    pub(super) fn add_client(&self, client: Weak<dyn Explained>) {
+        // Only a client could dial a dead incarnation, so other nodes save this task.
+        (self.watching).call_once(|| {
+            self.mesh
+                .tasks
+                .spawn(self.mesh.clone().close_dead_incarnations())
+        });
+        let mut state = lock(&self.state);
+        state.clients.retain(|it| it.strong_count() > 0);
+        state.clients.push(client);
+    }
+
+    /// Withdraws the offer of a server, which then refuses calls.
+    pub(super) fn withdraw(&self, server: &Arc<Server>, reason: &str) {
+        let (mut state, name) = (lock(&self.state), &server.config.name);
+        if state
+            .offered
+            .get(name)
+            .is_some_and(|it| Arc::ptr_eq(it, server))
+        {
+            state.offered.remove(name);
+            self.mesh.discovery.withdraw_service(name);
+        }
+        server.refuse_calls(reason);
+    }
+
+    /// Closes all servers for good. Each gets its grace period, but at most `limit`.
+    pub(super) async fn close(&self, limit: Duration) {
+        lock(&self.state).is_closed = true;
+        let servers = self.servers();
+        servers.iter().for_each(|it| self.withdraw(it, SHUT_DOWN));
+        join_all(servers.iter().map(|it| it.drain(limit))).await;
+    }
+
+    pub(super) fn has_servers(&self) -> bool {
+        !self.servers().is_empty()
+    }
+
+    /// Frees the calls that were still queued when the network cancelled its tasks.
+    pub(super) fn clear(&self) {
+        self.servers().iter().for_each(|it| it.clear());
+    }
+
+    pub(super) fn explain(&self) -> Vec<ServiceExplanation> {
+        let clients = lock(&self.state).clients.clone();
+        let clients = clients
+            .iter()
+            .filter_map(|it| Some(it.upgrade()?.explain()));
+        (self.servers().iter().map(|it| it.explain()).chain(clients)).collect()
+    }
+
+    /// Opens a session with a server on this node. Returns the client's end, and the methods of a `Welcome`.
+    pub(super) fn open_local(
+        &self,
+        hello: &Hello,
+    ) -> Result<(Pipe, Vec<Result<Signature, String>>), String> {
+        let (server, _opening) = self.offered(hello)?;
+        let bindings = Bindings::new(&server, hello);
+        let (methods, [near, far]) = (bindings.signatures(), Pipe::local(&self.mesh.tasks));
+        session::spawn(&server, self.mesh.me, bindings, far, pending());
+        Ok((near, methods))
+    }
+
+    fn servers(&self) -> Vec<Arc<Server>> {
+        let servers = lock(&self.state).servers.clone();
+        servers.iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Finds the server for a session. A closing server waits for the token, because the client may already
+    /// send calls.
+    fn offered(&self, hello: &Hello) -> Result<(Arc<Server>, TaskTrackerToken), String> {
+        method::check_methods(hello.methods.iter().map(|it| it.name.as_str()))?;
+        let state = lock(&self.state);
+        let server = state
+            .offered
+            .get(&hello.service)
+            .ok_or("the server has closed")?;
+        Ok((server.clone(), server.sessions.token()))
+    }
+
+    async fn accept(self: Arc<Self>, connection: Connection) {
+        let accepted = Arc::new(Accepted {
+            connection: connection.clone(),
+            sessions: Semaphore::new(MAX_SESSIONS).into(),
+            halfway: Mutex::default(),
+        });
+        let acceptor = Acceptor::new(&connection, MAX_OPENINGS);
+        let mut number = 0;
+        while let Some((halves, permit)) = acceptor.next().await {
+            number += 1;
+            let (node, accepted) = (self.clone(), accepted.clone());
+            self.mesh.tasks.spawn(async move {
+                let mut link = Link::<Welcome, Opening>::resume(halves, MAX_FRAME);
+                let opening = within(OPEN_TIMEOUT, link.rx.answer()).await;
+                drop(permit);
+                let served = match opening {
+                    Ok(Opening::Session(hello)) => node.welcome(&accepted, number, link, hello).await,
+                    Ok(Opening::Bulk { session }) => {
+                        let waiting = lock(&accepted.halfway).remove(&session);
+                        let passed = waiting.and_then(|it| it.send(link.into_halves()).ok());
+                        passed.ok_or(LinkError::TIMED_OUT)
+                    }
+                    Err(error) => Err(error),
+                };
+                lock(&accepted.halfway).remove(&number);
+                if let Err(error) = served {
+                    debug!(peer = %accepted.connection.peer().short(), %error, "a session was not opened");
+                }
+            });
+        }
+        self.mesh.sweep();
+    }
+
+    /// Answers a peer's `hello`, awaits its bulk lane, and starts the session.
+    async fn welcome(
+        &self,
+        accepted: &Accepted,
+        session: u64,
+        mut link: Link<Welcome, Opening>,
+        hello: Hello,
+    ) -> Result<(), LinkError> {
+        let connection = &accepted.connection;
+        let admitted = async {
+            let permit = accepted.sessions.clone().try_acquire_owned();
+            let permit = permit.map_err(|_| {
+                format!("this node has {MAX_SESSIONS} sessions there: clone clients")
+            })?;
+            let (server, opening) = self.offered(&hello)?;
+            let admission = server
+                .config
+                .requirements
+                .admit(&self.mesh, connection)
+                .await?;
+            Ok((permit, server, opening, admission))
+        };
+        let (permit, server, _opening, admission) = match admitted.await {
+            Ok(admitted) => admitted,
+            Err(reason) => {
+                return within(OPEN_TIMEOUT, link.tx.reply(&Welcome::Refused(reason))).await;
+            }
+        };
+        let (bindings, (sender, bulk)) = (Bindings::new(&server, &hello), oneshot::channel());
+        lock(&accepted.halfway).insert(session, sender);
+        let welcome = Welcome::Accepted {
+            session,
+            methods: bindings.signatures(),
+        };
+        let opened = async {
+            link.tx.send(&welcome).await?;
+            bulk.await.or(Err(LinkError::Truncated))
+        };
+        let bulk = within(OPEN_TIMEOUT, opened).await?;
+        let pipe = Pipe::remote(
+            &self.tcp,
+            connection,
+            [link.into_halves(), bulk],
+            &self.mesh.tasks,
+        );
+        let mesh = self.mesh.clone();
+        session::spawn(&server, connection.peer(), bindings, pipe, async move {
+            let _permit = permit;
+            mesh.lost(admission).await.1
+        });
+        Ok(())
+    }
+}

@@ -1,0 +1,294 @@
+//! Carries the messages of a session over its two lanes, or within one node.
+
+use std::{
+    convert::Infallible,
+    sync::{Arc, Mutex},
+};
+
+use bytes::{Bytes, BytesMut};
+use futures::{FutureExt as _, future::BoxFuture};
+use serde::{Serialize, de::DeserializeOwned};
+use tokio::{
+    sync::{Notify, mpsc},
+    task::yield_now,
+};
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+use super::proto::{
+    frame::{FrameQueue, FrameReader, LARGE},
+    message::Malformed,
+};
+use crate::{
+    rt::{Tasks, lock},
+    transport::{
+        Connection, Halves, LinkError,
+        tcp::{Receiver, Sender, TcpCarrier},
+    },
+};
+
+/// The unwritten bytes of a main lane at which further calls are refused. At twice as many, the session is not read.
+pub(super) const MAX_BACKLOG: usize = 64 * 1024 * 1024;
+/// The read buffer grows by the first size, or by the second size after a read has filled it.
+const READ_SIZES: (usize, usize) = (4 * 1024, 256 * 1024);
+const ENDED: &str = "the other side has ended the session";
+
+/// The messages that one side of a session has queued.
+#[derive(Debug, Default)]
+pub(super) struct Outbox {
+    pub(super) main: Lane,
+    pub(super) bulk: Lane,
+    closed: CancellationToken,
+}
+
+impl Outbox {
+    /// Waits while either lane holds too many messages that cannot be recalled.
+    async fn until_writable(&self) {
+        for lane in [&self.main, &self.bulk] {
+            lane.until(|it| it.small_len() <= 2 * MAX_BACKLOG).await;
+        }
+    }
+
+    /// The lane for a payload of `len` bytes.
+    pub(super) fn lane_for(&self, len: usize) -> &Lane {
+        if len > LARGE { &self.bulk } else { &self.main }
+    }
+}
+
+/// The queue of one lane.
+#[derive(Debug, Default)]
+pub(super) struct Lane {
+    pending: Mutex<Pending>,
+    filled: Notify,
+    taken: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Pending {
+    frames: FrameQueue,
+    expects_more: bool,
+}
+
+impl Lane {
+    /// Queues a message of the call `id`. With `expects_more`, other tasks get a turn before the write, so that
+    /// their messages share one system call.
+    pub(super) fn push(
+        &self,
+        id: u64,
+        header: &impl Serialize,
+        payload: Bytes,
+        expects_more: bool,
+    ) {
+        let mut pending = lock(&self.pending);
+        let was_empty = pending.frames.len() == 0;
+        pending.frames.push(id, header, payload);
+        pending.expects_more = expects_more;
+        drop(pending);
+        if was_empty {
+            self.filled.notify_one();
+        }
+    }
+
+    /// See [`FrameQueue::recall`].
+    pub(super) fn recall(&self, id: u64) -> bool {
+        lock(&self.pending).frames.recall(id)
+    }
+
+    /// The queued bytes.
+    pub(super) fn backlog(&self) -> usize {
+        lock(&self.pending).frames.len()
+    }
+
+    pub(super) async fn until(&self, holds: impl Fn(&FrameQueue) -> bool) {
+        loop {
+            let taken = self.taken.notified();
+            if holds(&lock(&self.pending).frames) {
+                return;
+            }
+            taken.await;
+        }
+    }
+
+    /// Waits for queued bytes, and moves them to `chunks`. Cancel-safe.
+    async fn take(&self, chunks: &mut Vec<Bytes>) {
+        while self.backlog() == 0 {
+            self.filled.notified().await;
+        }
+        if lock(&self.pending).expects_more {
+            yield_now().await;
+        }
+        lock(&self.pending).frames.take(chunks);
+        self.taken.notify_waiters();
+    }
+}
+
+/// Handles the messages that arrive in a session.
+pub(super) trait Recipient: Send + Sync + 'static {
+    type Header: DeserializeOwned + Send;
+
+    fn receive(self: &Arc<Self>, header: Self::Header, payload: Bytes) -> Result<(), Malformed>;
+}
+
+/// One side's end of a session. Dropping it ends the session.
+pub(super) struct Pipe {
+    pub(super) outbox: Arc<Outbox>,
+    ends: Vec<End>,
+    tasks: Tasks,
+}
+
+/// The far end of one lane.
+enum End {
+    Remote(Box<(Sender, Receiver)>),
+    Local(Arc<Outbox>),
+}
+
+impl Pipe {
+    /// The `streams` are the main lane and the bulk lane. Each may move to TCP.
+    pub(super) fn remote(
+        tcp: &TcpCarrier,
+        connection: &Connection,
+        streams: [Halves; 2],
+        tasks: &Tasks,
+    ) -> Self {
+        let carried = |(send, recv)| (tcp.sender(connection, send), tcp.receiver(connection, recv));
+        Self {
+            outbox: Arc::default(),
+            ends: streams.map(|it| End::Remote(Box::new(carried(it)))).into(),
+            tasks: tasks.child(),
+        }
+    }
+
+    /// Both ends of a session within one node.
+    pub(super) fn local(tasks: &Tasks) -> [Self; 2] {
+        let outboxes: [Arc<Outbox>; 2] = Default::default();
+        [0, 1].map(|side| Self {
+            outbox: outboxes[side].clone(),
+            ends: [(); 2]
+                .map(|()| End::Local(outboxes[1 - side].clone()))
+                .into(),
+            tasks: tasks.child(),
+        })
+    }
+
+    /// Carries messages until the session breaks or the other side ends it. Returns the reason.
+    pub(super) async fn run<R: Recipient>(mut self, recipient: Arc<R>) -> String {
+        let (ended, mut reasons) = mpsc::channel(1);
+        let spawn = |task: BoxFuture<'static, Result<Infallible, Broken>>| {
+            let ended = ended.clone();
+            // Only the first reason counts.
+            self.tasks
+                .spawn(task.map(move |Err(why)| drop(ended.try_send(why))));
+        };
+        let lanes: [fn(&Outbox) -> &Lane; 2] = [|it| &it.main, |it| &it.bulk];
+        for (end, lane) in std::mem::take(&mut self.ends).into_iter().zip(lanes) {
+            let recipient = recipient.clone();
+            match end {
+                End::Remote(halves) => {
+                    let (sender, receiver) = *halves;
+                    spawn(write(sender, self.outbox.clone(), lane).boxed());
+                    spawn(read(receiver, self.outbox.clone(), recipient).boxed());
+                }
+                End::Local(other) => spawn(read_local(other, lane, recipient).boxed()),
+            }
+        }
+        drop(ended);
+        let reason = reasons.recv().await.unwrap_or(Broken::Ended);
+        if let Broken::Malformed(error) = &reason {
+            warn!(%error, "a session of a service has ended");
+        }
+        reason.to_string()
+    }
+}
+
+impl Drop for Pipe {
+    fn drop(&mut self) {
+        self.tasks.cancel();
+        self.outbox.closed.cancel();
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Broken {
+    #[error("{ENDED}")]
+    Ended,
+    #[error(transparent)]
+    Link(#[from] LinkError),
+    #[error(transparent)]
+    Malformed(#[from] Malformed),
+}
+
+async fn write(
+    mut sender: Sender,
+    outbox: Arc<Outbox>,
+    lane: fn(&Outbox) -> &Lane,
+) -> Result<Infallible, Broken> {
+    let mut chunks = Vec::new();
+    loop {
+        tokio::select! {
+            biased;
+            () = lane(&outbox).take(&mut chunks) => sender.write_chunks(&mut chunks).await?,
+            step = sender.drive() => step?,
+        }
+    }
+}
+
+async fn read<R: Recipient>(
+    mut receiver: Receiver,
+    outbox: Arc<Outbox>,
+    recipient: Arc<R>,
+) -> Result<Infallible, Broken> {
+    let (mut frames, mut buffer, mut read_size) =
+        (FrameReader::default(), BytesMut::new(), READ_SIZES.0);
+    loop {
+        // A peer that sends calls and reads no answers must not fill the memory.
+        tokio::select! {
+            biased;
+            () = outbox.until_writable() => {}
+            never = receiver.pause() => match never {},
+        }
+        if buffer.capacity() - buffer.len() < read_size / 4 {
+            buffer.reserve(read_size);
+        }
+        if receiver.read_buf(&mut buffer).await? == 0 {
+            return Err(Broken::Ended);
+        }
+        let is_full = buffer.len() == buffer.capacity();
+        read_size = if is_full { READ_SIZES.1 } else { READ_SIZES.0 };
+        deliver(&mut frames, &mut buffer, &recipient).await?;
+    }
+}
+
+async fn read_local<R: Recipient>(
+    other: Arc<Outbox>,
+    lane: fn(&Outbox) -> &Lane,
+    recipient: Arc<R>,
+) -> Result<Infallible, Broken> {
+    let (mut frames, mut buffer, mut chunks) =
+        (FrameReader::default(), BytesMut::new(), Vec::new());
+    loop {
+        tokio::select! {
+            biased;
+            () = lane(&other).take(&mut chunks) => {}
+            () = other.closed.cancelled() => return Err(Broken::Ended),
+        }
+        chunks
+            .drain(..)
+            .for_each(|it| buffer.extend_from_slice(&it));
+        deliver(&mut frames, &mut buffer, &recipient).await?;
+    }
+}
+
+async fn deliver<R: Recipient>(
+    frames: &mut FrameReader,
+    buffer: &mut BytesMut,
+    recipient: &Arc<R>,
+) -> Result<(), Malformed> {
+    while let Some((header, payload)) = frames.next(buffer)? {
+        recipient.receive(header, payload)?;
+    }
+    // A large message must not keep the thread from small calls.
+    if frames.is_assembling() {
+        yield_now().await;
+    }
+    Ok(())
+}

@@ -1,0 +1,176 @@
+//! The messages of the protocol `mosaik/services/1`.
+//!
+//! A client opens a stream with [`Opening::Session`], and gets a [`Welcome`]. It then opens a second stream with
+//! [`Opening::Bulk`]. Both streams continue as the *lanes* of the session, with the messages [`ToServer`] and
+//! [`ToClient`]. The main lane carries small calls. The bulk lane carries large messages and answer streams.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// The largest encoded request, answer or item of a stream, in bytes: 16 MiB.
+pub const MAX_MESSAGE: usize = 16 * 1024 * 1024;
+/// A server sends the next item of a stream while the caller has less than this cost to read.
+pub(crate) const STREAM_WINDOW: u64 = 1024 * 1024;
+
+/// The share of [`STREAM_WINDOW`] that an item of `len` bytes takes. An empty item needs memory too.
+pub(crate) fn item_cost(len: usize) -> u64 {
+    len as u64 + 64
+}
+
+/// The first frame of a stream.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Opening {
+    Session(Hello),
+    Bulk { session: u64 },
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Hello {
+    pub(crate) service: String,
+    /// A call names its method by the index in this list.
+    pub(crate) methods: Vec<Signature>,
+}
+
+/// One side's declaration of a method, with the layout of the values that this side writes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Signature {
+    pub(crate) name: String,
+    pub(crate) is_stream: bool,
+    pub(crate) is_idempotent: bool,
+    pub(crate) schema: Vec<u8>,
+    pub(crate) lengths: Option<Vec<u8>>,
+}
+
+/// The reply to [`Opening::Session`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Welcome {
+    Accepted {
+        session: u64,
+        /// For each method of the client: the server's declaration, or the reason why the method cannot be called.
+        methods: Vec<Result<Signature, String>>,
+    },
+    Refused(String),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ToServer {
+    /// The request follows.
+    Call {
+        id: u64,
+        method: u32,
+        /// The deadline is relative, so the clocks of two nodes need not agree.
+        timeout_micros: u64,
+    },
+    Cancel {
+        id: u64,
+    },
+    /// The caller has read items of this cost.
+    Credit {
+        id: u64,
+        cost: u64,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ToClient {
+    /// The answer follows.
+    Answer {
+        id: u64,
+    },
+    /// An item of a stream follows.
+    Item {
+        id: u64,
+    },
+    /// A stream is complete.
+    End {
+        id: u64,
+    },
+    Failed {
+        id: u64,
+        failure: Failure,
+    },
+    /// The server takes no further call. The client ends the session when all its calls are answered.
+    Closing {
+        reason: String,
+    },
+}
+
+/// The end of an attempt without an answer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Failure {
+    pub(crate) outcome: Outcome,
+    pub(crate) cause: Cause,
+    pub(crate) detail: String,
+}
+
+impl Failure {
+    /// The longest detail, in characters. A panic's message can have any length.
+    const MAX_DETAIL: usize = 2048;
+
+    pub(crate) fn new(outcome: Outcome, cause: Cause, detail: impl fmt::Display) -> Self {
+        Self {
+            outcome,
+            cause,
+            detail: detail.to_string().chars().take(Self::MAX_DETAIL).collect(),
+        }
+    }
+
+    pub(crate) fn not_run(cause: Cause, detail: impl fmt::Display) -> Self {
+        Self::new(Outcome::DidNotRun, cause, detail)
+    }
+}
+
+/// Whether the handler of a failed call has run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Outcome {
+    /// No handler has started, and none will start. The call is safe to repeat.
+    DidNotRun,
+    /// A handler may have run in whole or in part. It may still be running, or start later.
+    MayHaveRun,
+    /// The handler has produced an answer, or the first items of a stream.
+    Ran,
+}
+
+impl fmt::Display for Outcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::DidNotRun => "did not run",
+            Self::MayHaveRun => "may have run",
+            Self::Ran => "ran",
+        })
+    }
+}
+
+/// Why a call failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Cause {
+    /// No server can take the call. The error's text says why.
+    NoServer,
+    /// A limit on calls or bytes is reached.
+    Busy,
+    /// The server is closing, or one side no longer admits the other side.
+    Closing,
+    /// The deadline passed before the answer arrived.
+    TimedOut,
+    /// The connection ended before the answer arrived.
+    Disconnected,
+    /// The handler panicked.
+    Panicked,
+    /// A message exceeds [`MAX_MESSAGE`].
+    TooLarge,
+    /// A value cannot be encoded.
+    Unencodable,
+    /// The receiver cannot decode a value, for example because it lacks a variant.
+    Undecodable,
+    /// The caller's network has shut down.
+    ShutDown,
+    /// The client lacks this method, or its declaration is invalid.
+    Misdeclared,
+}
+
+/// A peer has violated the protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the peer sent a malformed message")]
+pub(crate) struct Malformed;

@@ -1,0 +1,7 @@
+//! The messages and decisions of services, without I/O.
+
+pub(super) mod frame;
+pub(super) mod gate;
+pub(super) mod load;
+pub(super) mod message;
+pub(super) mod repeat;

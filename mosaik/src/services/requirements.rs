@@ -1,0 +1,54 @@
+//! The tickets and predicates that one side of a service requires of the other side.
+
+use crate::{
+    declare::Predicates,
+    mesh::{Admission, Mesh},
+    tickets::RequiredTickets,
+    transport::Connection,
+};
+
+#[derive(Clone, Debug)]
+pub(super) struct Requirements {
+    pub(super) tickets: RequiredTickets,
+    pub(super) predicates: Predicates,
+}
+
+impl Requirements {
+    pub(super) const NONE: Self = Self {
+        tickets: RequiredTickets::new(),
+        predicates: Predicates::NONE,
+    };
+
+    /// Checks the peer of a connection.
+    pub(super) async fn admit(
+        &self,
+        mesh: &Mesh,
+        connection: &Connection,
+    ) -> Result<Option<Admission>, String> {
+        let admitted = mesh.admit(connection, &self.tickets, &self.predicates);
+        admitted.await.map_err(|(_, reason)| reason)
+    }
+}
+
+/// Generates the setters for a builder with a field `requirements`.
+macro_rules! requirement_setters {
+    () => {
+        /// Adds a predicate that the other side must meet, unless it is on this node.
+        pub fn require(
+            mut self,
+            predicate: impl Fn(&$crate::discovery::Entry) -> bool + Send + Sync + 'static,
+        ) -> Self {
+            self.requirements
+                .predicates
+                .add(::std::sync::Arc::new(predicate));
+            self
+        }
+
+        /// Adds a [ticket](crate::tickets) that the other side must hold, unless it is on this node.
+        pub fn ticket(mut self, validator: impl $crate::tickets::TicketValidator) -> Self {
+            self.requirements.tickets.require(validator);
+            self
+        }
+    };
+}
+pub(super) use requirement_setters;

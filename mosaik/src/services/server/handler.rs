@@ -1,0 +1,197 @@
+//! Runs the application's handler for one call.
+
+use std::{any::Any, fmt, future::poll_fn, marker::PhantomData, pin::pin, sync::Arc, task::Poll};
+
+use bytes::Bytes;
+use futures::{FutureExt as _, Stream, StreamExt as _, future::BoxFuture};
+use tracing::warn;
+
+use super::caller::Caller;
+use crate::{
+    metrics, rt,
+    services::{
+        method::{Declaration, Message, Method, Reading},
+        pipe::Outbox,
+        proto::{
+            frame::LARGE,
+            message::{Cause, Failure, Outcome, STREAM_WINDOW, ToClient, item_cost},
+        },
+    },
+};
+
+/// The answer of a call, or `None` at the end of a stream.
+pub(super) type Ending = Result<Option<Bytes>, Failure>;
+
+type Start = dyn Fn(Request) -> Result<BoxFuture<'static, Ending>, Failure> + Send + Sync;
+
+/// The handler of one method, without its types.
+pub(crate) struct Handler {
+    pub(crate) declaration: Arc<Declaration>,
+    start: Box<Start>,
+}
+
+/// A call that is ready to start.
+#[derive(Debug)]
+pub(super) struct Request {
+    pub(super) id: u64,
+    pub(super) caller: Caller,
+    pub(super) payload: Bytes,
+    pub(super) reading: Reading,
+    pub(super) outbox: Arc<Outbox>,
+}
+
+impl Handler {
+    pub(crate) fn of_call<Req: Message, Res: Message, F: Future<Output = Res> + Send + 'static>(
+        method: Method<Req, Res>,
+        handler: impl Fn(Caller, Req) -> F + Send + Sync + 'static,
+    ) -> Result<Self, String> {
+        let declaration = Arc::new(Declaration::new::<Res, Req>(method.options, false)?);
+        let shared = declaration.clone();
+        let start = move |request: Request| {
+            let arguments = request
+                .reading
+                .decode(&request.payload, Outcome::DidNotRun)?;
+            let (answer, declaration) = (handler(request.caller, arguments), shared.clone());
+            Ok(answer
+                .map(move |it| declaration.encode(&it, Outcome::Ran).map(Some))
+                .boxed())
+        };
+        Ok(Self {
+            declaration,
+            start: Box::new(start),
+        })
+    }
+
+    pub(crate) fn of_stream<
+        Req: Message,
+        Item: Message,
+        F: Future<Output = Items<Item>> + Send + 'static,
+    >(
+        method: Method<Req, Item>,
+        handler: impl Fn(Caller, Req, Items<Item>) -> F + Send + Sync + 'static,
+    ) -> Result<Self, String> {
+        let declaration = Arc::new(Declaration::new::<Item, Req>(method.options, true)?);
+        let shared = declaration.clone();
+        let start = move |request: Request| {
+            let arguments = request
+                .reading
+                .decode(&request.payload, Outcome::DidNotRun)?;
+            let items = Items {
+                id: request.id,
+                caller: request.caller.clone(),
+                outbox: request.outbox,
+                declaration: shared.clone(),
+                ending: Ok(None),
+                item: PhantomData,
+            };
+            Ok(handler(request.caller, arguments, items)
+                .map(|it| it.ending)
+                .boxed())
+        };
+        Ok(Self {
+            declaration,
+            start: Box::new(start),
+        })
+    }
+
+    /// Runs a call to its end. An idempotent handler is dropped when its caller goes away.
+    pub(super) async fn run(&self, request: Request) -> Ending {
+        let (caller, signature) = (request.caller.clone(), &self.declaration.signature);
+        let mut running = self.caught(|| (self.start)(request))??;
+        let polled = poll_fn(|cx| {
+            let polled = self.caught(|| running.poll_unpin(cx));
+            polled.unwrap_or_else(|failure| Poll::Ready(Err(failure)))
+        });
+        let ending = match caller.deadline() {
+            _ if !signature.is_idempotent => polled.await,
+            Some(deadline) => tokio::select! {
+                biased;
+                ending = rt::with_deadline(deadline, polled) => ending,
+                () = caller.cancelled() => Err(Failure::new(Outcome::MayHaveRun, Cause::TimedOut, "the handler did not answer in time")),
+            },
+            None => tokio::select! {
+                biased;
+                ending = polled => ending,
+                () = caller.cancelled() => Err(broken_stream()),
+            },
+        };
+        self.caught(|| drop(running)).and(ending)
+    }
+
+    fn caught<T>(&self, run: impl FnOnce() -> T) -> Result<T, Failure> {
+        rt::caught(run).map_err(|panic| {
+            let (method, message) = (self.declaration.options.name, panic_message(&*panic));
+            warn!(method, message, "a handler of a service panicked");
+            metrics::handler_panicked();
+            Failure::new(
+                Outcome::MayHaveRun,
+                Cause::Panicked,
+                format!("the handler panicked: {message}"),
+            )
+        })
+    }
+}
+
+/// Only the closing of its session cancels a stream whose caller still listens.
+fn broken_stream() -> Failure {
+    Failure::new(Outcome::MayHaveRun, Cause::Closing, "the server is closing")
+}
+
+fn panic_message(panic: &(dyn Any + Send)) -> &str {
+    let formatted = panic.downcast_ref::<String>().map(String::as_str);
+    (formatted.or(panic.downcast_ref().copied())).unwrap_or("no message")
+}
+
+impl fmt::Debug for Handler {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.declaration.options.fmt(f)
+    }
+}
+
+/// Sends the items of an answer stream. Generated code uses it for streams that borrow from the service.
+#[derive(Debug)]
+pub struct Items<T> {
+    id: u64,
+    caller: Caller,
+    outbox: Arc<Outbox>,
+    declaration: Arc<Declaration>,
+    ending: Ending,
+    item: PhantomData<fn(T)>,
+}
+
+impl<T: Message> Items<T> {
+    #[cfg(test)]
+    pub(in crate::services) fn outbox(&self) -> Arc<Outbox> {
+        self.outbox.clone()
+    }
+
+    /// Sends all items of `stream`, as fast as the caller reads them. Drops `stream` if the caller goes away.
+    pub async fn send_all(mut self, stream: impl Stream<Item = T>) -> Self {
+        self.ending = tokio::select! {
+            biased;
+            () = self.caller.cancelled() => Err(broken_stream()),
+            sent = self.forward(stream) => sent.map(|()| None),
+        };
+        self
+    }
+
+    async fn forward(&self, stream: impl Stream<Item = T>) -> Result<(), Failure> {
+        let (mut stream, id, lane) = (pin!(stream), self.id, &self.outbox.bulk);
+        while let Some(item) = stream.next().await {
+            let payload = self.declaration.encode(&item, Outcome::Ran)?;
+            drop(item);
+            // The items of a dropped stream stay queued, so credit alone does not limit the lane.
+            lane.until(|it| it.small_len() as u64 <= STREAM_WINDOW)
+                .await;
+            let len = payload.len();
+            lane.push(id, &ToClient::Item { id }, payload, true);
+            self.caller.spend(item_cost(len)).await;
+            if len > LARGE {
+                // The next message would overtake this item.
+                lane.until(|it| !it.holds(id)).await;
+            }
+            tokio::task::consume_budget().await;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,13 @@
+//! The serving side.
+//!
+//! - `state` is a server: its handlers, its limits, and its closing.
+//! - `session` takes the calls of one client.
+//! - `handler` runs one call, and `caller` is the state that the handler sees.
+
+mod caller;
+pub(super) mod handler;
+pub(super) mod session;
+pub(super) mod state;
+
+pub use caller::Caller;
+pub use handler::Items;

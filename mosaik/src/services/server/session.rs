@@ -1,0 +1,290 @@
+//! The server's side of a session: takes the calls of one client, and sends their answers.
+
+use std::{
+    collections::BTreeMap,
+    future::pending,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use tracing::debug;
+
+use super::{
+    caller::Caller,
+    handler::{Ending, Handler, Request},
+    state::{Job, ReplyTo, Server},
+};
+use crate::{
+    id::PeerId,
+    metrics,
+    rt::{self, lock},
+    services::{
+        method::Reading,
+        pipe::{MAX_BACKLOG, Outbox, Pipe, Recipient},
+        proto::{
+            frame::LARGE,
+            gate::Demand,
+            message::{Cause, Failure, Hello, Malformed, Signature, ToClient, ToServer},
+        },
+    },
+};
+
+/// The unwritten bytes of a bulk lane at which methods with large answers are busy.
+const MAX_BULK_BACKLOG: usize = 256 * 1024 * 1024;
+
+/// The handlers for the methods of one client, in the client's order.
+#[derive(Debug)]
+pub(crate) struct Bindings(Vec<Result<Binding, String>>);
+
+#[derive(Debug)]
+struct Binding {
+    handler: Arc<Handler>,
+    reading: Reading,
+    has_large_answers: AtomicBool,
+}
+
+impl Bindings {
+    pub(crate) fn new(server: &Server, hello: &Hello) -> Self {
+        let bind = |wanted: &Signature| {
+            let mut handlers = server.config.handlers.iter();
+            let handler = handlers.find(|it| it.declaration.signature.name == wanted.name);
+            let handler = handler.ok_or("the server lacks this method")?.clone();
+            let reading = handler.declaration.reading(wanted);
+            Ok(Binding {
+                reading: reading
+                    .map_err(|why| format!("the server cannot read the request: {why}"))?,
+                handler,
+                has_large_answers: false.into(),
+            })
+        };
+        Self(hello.methods.iter().map(bind).collect())
+    }
+
+    /// The methods of a `Welcome`.
+    pub(crate) fn signatures(&self) -> Vec<Result<Signature, String>> {
+        let signature = |it: &Binding| it.handler.declaration.signature.clone();
+        let bindings = self.0.iter().map(Result::as_ref);
+        bindings
+            .map(|it| it.map(signature).map_err(Clone::clone))
+            .collect()
+    }
+}
+
+/// Serves a session in a task of the server. If `expelled` yields a reason, the session closes.
+pub(crate) fn spawn(
+    server: &Arc<Server>,
+    peer: PeerId,
+    bindings: Bindings,
+    pipe: Pipe,
+    expelled: impl Future<Output = String> + Send + 'static,
+) {
+    server.status.send_modify(|it| it.peers += 1);
+    let open = OpenSession(Arc::new(Session {
+        server: server.clone(),
+        peer,
+        bindings,
+        outbox: pipe.outbox.clone(),
+        calls: Mutex::default(),
+    }));
+    server.sessions.spawn(async move {
+        let (session, server) = (&open.0, &open.0.server);
+        let closed = async {
+            let mut status = server.status.subscribe();
+            let reason = tokio::select! {
+                biased;
+                _ = status.wait_for(|it| !it.is_online) => "the server is closing".into(),
+                reason = expelled => reason,
+            };
+            session.close(reason);
+            pending().await
+        };
+        tokio::select! {
+            biased;
+            () = closed => {}
+            reason = pipe.run(session.clone()) => debug!(peer = %peer.short(), reason, "a session has ended"),
+        }
+    });
+}
+
+/// Cancels the calls of a session when its task ends.
+struct OpenSession(Arc<Session>);
+
+impl Drop for OpenSession {
+    fn drop(&mut self) {
+        let mut calls = lock(&self.0.calls);
+        calls.closing = Some("the session has ended".into());
+        let open = std::mem::take(&mut calls.open);
+        drop(calls);
+        open.values().for_each(Caller::cancel);
+        self.0.server.status.send_modify(|it| it.peers -= 1);
+    }
+}
+
+#[derive(Debug)]
+struct Session {
+    server: Arc<Server>,
+    peer: PeerId,
+    bindings: Bindings,
+    outbox: Arc<Outbox>,
+    calls: Mutex<Calls>,
+}
+
+#[derive(Debug, Default)]
+struct Calls {
+    /// The calls whose callers wait.
+    open: BTreeMap<u64, Caller>,
+    /// Why further calls are refused.
+    closing: Option<String>,
+}
+
+impl Session {
+    fn call(
+        self: &Arc<Self>,
+        id: u64,
+        method: usize,
+        timeout: Duration,
+        payload: Bytes,
+    ) -> Result<(), Malformed> {
+        let Some(Ok(binding)) = self.bindings.0.get(method) else {
+            return Err(Malformed);
+        };
+        let is_stream = binding.handler.declaration.signature.is_stream;
+        let caller = Caller::new(self.peer, (!is_stream).then(|| rt::now() + timeout));
+        let mut calls = lock(&self.calls);
+        if calls.open.contains_key(&id) {
+            return Err(Malformed);
+        }
+        calls.open.insert(id, caller.clone());
+        let closing = calls.closing.clone();
+        drop(calls);
+        if let Some(reason) = closing {
+            self.reply(id, method, Err(Failure::not_run(Cause::Closing, reason)));
+            return Ok(());
+        }
+        let job = Job {
+            handler: binding.handler.clone(),
+            demand: Demand {
+                caller: self.peer,
+                bytes: payload.len(),
+                is_stream,
+            },
+            request: Request {
+                id,
+                caller,
+                payload,
+                reading: binding.reading.clone(),
+                outbox: self.outbox.clone(),
+            },
+            reply_to: self.clone(),
+            method,
+        };
+        let submitted = self
+            .check_backlog(binding)
+            .and_then(|()| self.server.submit(job, timeout));
+        if let Err(limit) = submitted {
+            metrics::call_busy();
+            self.reply(
+                id,
+                method,
+                Err(Failure::not_run(
+                    Cause::Busy,
+                    format!("the server is busy: {limit}"),
+                )),
+            );
+        }
+        Ok(())
+    }
+
+    fn check_backlog(&self, binding: &Binding) -> Result<(), &'static str> {
+        let is_large = binding.has_large_answers.load(Ordering::Relaxed);
+        match self.outbox.main.backlog() > MAX_BACKLOG
+            || is_large && self.outbox.bulk.backlog() > MAX_BULK_BACKLOG
+        {
+            true => Err("too many answers wait to be sent to this client"),
+            false => Ok(()),
+        }
+    }
+
+    /// Refuses further calls, and ends the open streams.
+    fn close(&self, reason: String) {
+        let mut calls = lock(&self.calls);
+        calls.closing = Some(reason.clone());
+        let streams = calls.open.values().filter(|it| it.deadline().is_none());
+        streams.for_each(Caller::cancel);
+        drop(calls);
+        (self.outbox.main).push(0, &ToClient::Closing { reason }, Bytes::new(), false);
+    }
+}
+
+impl Recipient for Session {
+    type Header = ToServer;
+
+    fn receive(self: &Arc<Self>, header: ToServer, payload: Bytes) -> Result<(), Malformed> {
+        match header {
+            ToServer::Call {
+                id,
+                method,
+                timeout_micros,
+            } => {
+                self.call(
+                    id,
+                    method as usize,
+                    Duration::from_micros(timeout_micros),
+                    payload,
+                )?;
+            }
+            ToServer::Cancel { id } => {
+                lock(&self.calls).open.remove(&id).inspect(Caller::cancel);
+                self.outbox.bulk.recall(id);
+            }
+            ToServer::Credit { id, cost } => {
+                lock(&self.calls)
+                    .open
+                    .get(&id)
+                    .inspect(|it| it.credit(cost));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl ReplyTo for Session {
+    fn reply(&self, id: u64, method: usize, ending: Ending) {
+        let mut calls = lock(&self.calls);
+        let Some(caller) = calls.open.remove(&id) else {
+            // A cancelled stream may have queued one more item.
+            self.outbox.bulk.recall(id);
+            return;
+        };
+        let (expects_more, closing) = (!calls.open.is_empty(), calls.closing.clone());
+        drop(calls);
+        let (header, payload) = match ending {
+            Ok(Some(payload)) => (ToClient::Answer { id }, payload),
+            Ok(None) => (ToClient::End { id }, Bytes::new()),
+            Err(mut failure) => {
+                if let Some(reason) = closing.filter(|_| failure.cause == Cause::Closing) {
+                    failure.detail = reason;
+                }
+                (ToClient::Failed { id, failure }, Bytes::new())
+            }
+        };
+        if let Ok(binding) = &self.bindings.0[method]
+            && payload.len() > LARGE
+        {
+            binding.has_large_answers.store(true, Ordering::Relaxed);
+        }
+        let lane = match caller.deadline() {
+            Some(_) => self.outbox.lane_for(payload.len()),
+            // The end of a stream follows its items. A failure must not overtake a large item.
+            None => {
+                self.outbox.bulk.recall(id);
+                &self.outbox.bulk
+            }
+        };
+        lane.push(id, &header, payload, expects_more);
+    }
+}

@@ -1,0 +1,210 @@
+//! Callers that go away, servers that close, and networks that stop.
+
+use mosaik::services::Method;
+
+use super::*;
+
+#[test]
+fn departed_caller_stops_only_idempotent_handler() {
+    for is_killed in [false, true] {
+        simulate(async |world| {
+            let cluster = Cluster::start(world, 1).await;
+            let (buy, quote) = (cluster.client.buy(1, 8000), cluster.client.quote(2, 8000));
+            let calls = tokio::spawn(async { tokio::join!(biased; buy, quote) });
+            join_all([1, 2].map(|id| cluster.begun(id))).await;
+            match is_killed {
+                true => cluster.hosts[1].kill().await,
+                false => calls.abort(),
+            }
+            world.sleep(SECOND * 30).await;
+            assert_eq!(
+                cluster.log.steps(1),
+                [Step::Began, Step::Ended, Step::SawCancel]
+            );
+            assert_eq!(cluster.log.steps(2), [Step::Began]);
+        });
+    }
+}
+
+#[test]
+fn only_idempotent_handler_passes_its_deadline_on() {
+    const LEFT: Method<(), Option<Duration>> = Method::new("left");
+    const ORDINARY: Method<(), Option<Duration>> = Method::new("ordinary");
+    const IDEMPOTENT: Method<(), Option<Duration>> = Method::new("idempotent").idempotent();
+    simulate(async |world| {
+        let node = simulated(world, &world.host("a")).await;
+        let client = node
+            .services()
+            .client_builder("relay")
+            .call(LEFT)
+            .call(ORDINARY)
+            .call(IDEMPOTENT)
+            .build();
+        let inner = client.clone();
+        let relay = move |_, ()| {
+            let call = inner.call(LEFT, ());
+            async { call.await.unwrap() }
+        };
+        let server = node
+            .services()
+            .server_builder("relay")
+            .call(LEFT, async |caller, ()| caller.time_left());
+        let _serving = server
+            .call(ORDINARY, relay.clone())
+            .call(IDEMPOTENT, relay)
+            .serve();
+        client.when().online().await;
+        let client = client.with_timeout(SECOND);
+        assert_eq!(client.call(IDEMPOTENT, ()).await, Ok(Some(SECOND)));
+        assert_eq!(client.call(ORDINARY, ()).await, Ok(Some(SECOND * 10)));
+    });
+}
+
+#[test]
+fn shutdown_answers_calls_and_breaks_open_streams() {
+    simulate(async |world| {
+        let mut cluster = Cluster::start(world, 1).await;
+        let mut unread = cluster.client.depth(1, 100_000);
+        unread.recv().await.unwrap();
+        let bought = tokio::spawn(cluster.client.buy(2, 1000));
+        cluster.begun(2).await;
+        let began = Instant::now();
+        cluster.shut_down(0).await;
+        assert!(began.elapsed() < SECOND * 2, "{:?}", began.elapsed());
+        assert_eq!(bought.await.unwrap(), Ok(0));
+        let mut rest: Vec<_> = unread.collect().await;
+        check(rest.pop().unwrap(), Outcome::Ran, Cause::Closing);
+        assert!(rest.iter().all(Result::is_ok) && !cluster.client.is_online());
+    });
+}
+
+#[test]
+fn close_ends_after_grace_and_handler_continues() {
+    simulate(async |world| {
+        let cluster = Cluster::start(world, 1).await;
+        let bought = tokio::spawn(cluster.client.buy(1, 9000));
+        cluster.begun(1).await;
+        let ((network, serving), began) = (cluster.servers[0].as_ref().unwrap(), Instant::now());
+        let venue = Venue {
+            number: 7,
+            log: cluster.log.clone(),
+            is_broken: false,
+        };
+        let rival = venue.clone().serve(network);
+        assert!(
+            rival
+                .explain()
+                .cause()
+                .unwrap()
+                .contains("serves it already")
+                && !rival.is_online()
+        );
+        serving.close().await;
+        assert_eq!(began.elapsed(), SECOND * 5);
+        check(
+            bought.await.unwrap(),
+            Outcome::MayHaveRun,
+            Cause::Disconnected,
+        );
+        let _next = venue.serve(network);
+        assert_eq!(cluster.client.buy(2, 5000).await, Ok(7));
+        assert_eq!(
+            cluster.log.steps(1),
+            [Step::Began, Step::Ended, Step::SawCancel]
+        );
+    });
+}
+
+#[test]
+fn no_call_outlives_its_own_network() {
+    simulate(async |world| {
+        let cluster = Cluster::start(world, 1).await;
+        let running = tokio::spawn(cluster.client.buy(1, 15_000));
+        let waiting = tokio::spawn(cluster.at(1).buy(2, 0));
+        cluster.begun(1).await;
+        cluster.node.shutdown().await;
+        assert_eq!(
+            running.await.unwrap().unwrap_err().outcome(),
+            Outcome::MayHaveRun
+        );
+        check(waiting.await.unwrap(), Outcome::DidNotRun, Cause::ShutDown);
+        for client in [cluster.client.clone(), Venue::client(&cluster.node)] {
+            check(client.buy(3, 0).await, Outcome::DidNotRun, Cause::ShutDown);
+            assert!(!client.is_online());
+        }
+    });
+}
+
+#[test]
+fn peers_are_asked_and_served_only_while_they_meet_requirements() {
+    simulate(async |world| {
+        let mut cluster = Cluster::empty(world, 2).await;
+        cluster
+            .serve_with(0, false, |it| it.require(|peer| peer.has_tag("trader")))
+            .await;
+        let text = check(
+            cluster.client.buy(1, 0).await,
+            Outcome::DidNotRun,
+            Cause::NoServer,
+        );
+        assert!(
+            text.contains("does not meet a `require` of the service"),
+            "{text}"
+        );
+        cluster.node.discovery().add_tags(["trader"]).unwrap();
+        let mut levels = cluster.client.depth(2, 100_000);
+        levels.recv().await.unwrap();
+        let bought = tokio::spawn(cluster.client.buy(3, 3000));
+        cluster.begun(3).await;
+        cluster.node.discovery().remove_tags(["trader"]);
+        assert_eq!(bought.await.unwrap(), Ok(0));
+        check(
+            levels.collect::<Vec<_>>().await.pop().unwrap(),
+            Outcome::Ran,
+            Cause::Closing,
+        );
+        assert!(!cluster.client.is_online());
+
+        cluster.serve(1).await;
+        cluster.client.when().online().await;
+        let chosen = cluster.peer(1);
+        let picky = VenueClient::builder(&cluster.node)
+            .require(move |it| it.peer() == chosen)
+            .build();
+        assert_eq!(
+            picky.all().buy(4, 0).collect::<Vec<_>>().await,
+            [(chosen, Ok(1))]
+        );
+    });
+}
+
+#[test]
+fn close_during_opening_of_session_fails_no_call() {
+    // The session opens within a few round trips of 2 to 4 ms.
+    for delay in 0..16 {
+        simulate(async |world| {
+            let cluster = Cluster::start(world, 2).await;
+            let key = (0..).map(|key| cluster.client.by_key(key).quote(0, 0));
+            let key = stream::iter(key)
+                .then(|it| it)
+                .take_while(|it| std::future::ready(*it != Ok(0)))
+                .count()
+                .await;
+            let bought = tokio::spawn(Venue::client(&cluster.node).by_key(key).buy(1, 0));
+            sleep(MS * delay).await;
+            cluster.servers[0].as_ref().unwrap().1.close().await;
+            assert!(bought.await.unwrap().is_ok(), "after {delay} ms");
+        });
+    }
+}
+
+#[test]
+fn ordinary_method_that_returns_stream_runs_to_its_end() {
+    simulate(async |world| {
+        let cluster = Cluster::start(world, 1).await;
+        let mut fills = cluster.client.with_timeout(SECOND).buy_and_watch(1, 2000);
+        check(fills.recv().await, Outcome::MayHaveRun, Cause::TimedOut);
+        world.sleep(SECOND * 5).await;
+        assert_eq!(cluster.log.steps(1), [Step::Began, Step::Ended]);
+    });
+}

@@ -1,0 +1,225 @@
+//! Servers that restart, die, pause, are cut off, fail fast or join late.
+
+use std::{cell::Cell, collections::BTreeSet};
+
+use super::*;
+
+#[test]
+fn rolling_restart_under_load_fails_no_call() {
+    simulate(async |world| {
+        let mut cluster = Cluster::start(world, 3).await;
+        let (client, log, ids, is_done) = (
+            cluster.client.clone(),
+            cluster.log.clone(),
+            Cell::new(0),
+            Cell::new(false),
+        );
+        let load = join_all((0..16).map(async |worker| {
+            while !is_done.get() {
+                let id = ids.replace(ids.get() + 1);
+                let client = if worker % 2 == 0 {
+                    client.clone()
+                } else {
+                    client.by_key(id)
+                };
+                client.buy(id, 30).await.unwrap();
+                assert_eq!(log.runs(id), 1);
+            }
+        }));
+        let roll = async {
+            for number in 0..3 {
+                sleep(MS * 200).await;
+                cluster.shut_down(number).await;
+                cluster.serve(number).await;
+                client.when().at_least(3).await;
+            }
+            is_done.set(true);
+        };
+        tokio::join!(biased; load, roll);
+        assert!(ids.get() > 200, "{} calls", ids.get());
+    });
+}
+
+#[test]
+fn lost_server_fails_ordinary_call_and_idempotent_call_moves() {
+    for fault in ["killed", "paused", "deaf", "mute"] {
+        simulate(async |world| {
+            let cluster = Cluster::start(world, 2).await;
+            let (owned, caller) = (cluster.client.by_key("key"), &cluster.hosts[2]);
+            let owner = owned.quote(0, 0).await.unwrap();
+            let strike = async {
+                join_all([1, 2].map(|id| cluster.begun(id))).await;
+                let host = &cluster.hosts[owner];
+                match fault {
+                    "killed" => host.kill().await,
+                    "paused" => host.pause(),
+                    "deaf" => world.cut_one_way(caller, host),
+                    _ => world.cut_one_way(host, caller),
+                }
+            };
+            let (bought, quoted, ()) =
+                tokio::join!(biased; owned.buy(1, 9000), owned.quote(2, 9000), strike);
+            check(bought, Outcome::MayHaveRun, Cause::Disconnected);
+            assert_eq!((cluster.log.runs(1), quoted), (1, Ok(1 - owner)), "{fault}");
+        });
+    }
+}
+
+#[test]
+fn hedge_hides_paused_server() {
+    simulate(async |world| {
+        let cluster = Cluster::start(world, 2).await;
+        cluster.hosts[0].pause();
+        let began = Instant::now();
+        let answers = join_all((0..20).map(|id| cluster.client.hedged(id, 1))).await;
+        assert!(answers.iter().all(|it| *it == Ok(1)), "{answers:?}");
+        assert!(
+            (MS * 20..MS * 50).contains(&began.elapsed()),
+            "{:?}",
+            began.elapsed()
+        );
+    });
+}
+
+#[test]
+fn server_that_fails_fast_attracts_few_calls() {
+    simulate(async |world| {
+        let mut cluster = Cluster::empty(world, 3).await;
+        for number in 0..3 {
+            cluster.serve_with(number, number == 0, |it| it).await;
+        }
+        cluster.client.when().at_least(3).await;
+        let quotes = stream::iter(0..1000).map(|id| cluster.client.quote(id, 50));
+        let quotes: Vec<_> = quotes.buffer_unordered(10).collect().await;
+        assert!(quotes.iter().all(Result::is_ok));
+        assert!(
+            (1..30).contains(&cluster.log.runs_on(0)),
+            "{}",
+            cluster.log.runs_on(0)
+        );
+        let text = check(
+            cluster.at(0).buy(1000, 0).await,
+            Outcome::MayHaveRun,
+            Cause::Panicked,
+        );
+        assert!(
+            text.contains("`venue.buy`") && text.ends_with("broken"),
+            "{text}"
+        );
+    });
+}
+
+#[test]
+fn late_server_gets_its_share_and_takes_keys_only_for_itself() {
+    simulate(async |world| {
+        let mut cluster = Cluster::empty(world, 3).await;
+        let early = tokio::spawn(cluster.client.buy(0, 0));
+        cluster.serve(0).await;
+        assert_eq!(early.await.unwrap(), Ok(0));
+        cluster.serve(1).await;
+        let client = cluster.client.clone();
+        client.when().at_least(2).await;
+        let owners = async |client: &VenueClient| {
+            join_all((0..90).map(|key| client.by_key(key).quote(0, 0))).await
+        };
+        let before = owners(&client).await;
+
+        cluster.serve(2).await;
+        client.when().at_least(3).await;
+        stream::iter(1..=600)
+            .for_each_concurrent(12, async |id| assert!(client.buy(id, 20).await.is_ok()))
+            .await;
+        assert!(cluster.log.runs_on(2) > 150, "{}", cluster.log.runs_on(2));
+        let after = owners(&client).await;
+        let moved: Vec<_> = before.iter().zip(&after).filter(|(a, b)| a != b).collect();
+        assert!(
+            (15..45).contains(&moved.len()) && moved.iter().all(|it| *it.1 == Ok(2)),
+            "{moved:?}"
+        );
+        // A client that is still connecting chooses the same owners.
+        assert_eq!(owners(&Venue::client(&cluster.node)).await, after);
+    });
+}
+
+#[test]
+fn all_yields_one_result_for_each_server() {
+    simulate(async |world| {
+        let cluster = Cluster::start(world, 3).await;
+        cluster.hosts[1].kill().await;
+        let replies: Vec<_> = Venue::client(&cluster.node).all().buy(1, 0).collect().await;
+        let results: BTreeSet<_> = replies
+            .iter()
+            .map(|(peer, it)| (*peer, it.clone().ok()))
+            .collect();
+        let expected = [Some(0), None, Some(2)]
+            .into_iter()
+            .enumerate()
+            .map(|(n, it)| (cluster.peer(n), it));
+        assert_eq!((replies.len(), results), (3, expected.collect()));
+        assert_eq!(
+            cluster.at(2).all().buy(2, 0).collect::<Vec<_>>().await,
+            [(cluster.peer(2), Ok(2))]
+        );
+    });
+}
+
+#[test]
+fn call_without_server_names_the_cause() {
+    simulate(async |world| {
+        let mut cluster = Cluster::empty(world, 2).await;
+        let _other = simulated(world, &cluster.hosts[1]).await;
+        let text = check(
+            cluster.client.buy(1, 0).await,
+            Outcome::DidNotRun,
+            Cause::NoServer,
+        );
+        assert!(text.contains("no node serves `venue`"), "{text}");
+        assert!(
+            cluster
+                .node
+                .explain()
+                .to_string()
+                .contains("no node serves `venue`")
+        );
+
+        let (impatient, began) = (
+            VenueClient::builder(&cluster.node).fail_fast(true).build(),
+            Instant::now(),
+        );
+        check(
+            impatient.buy(1, 0).await,
+            Outcome::DidNotRun,
+            Cause::NoServer,
+        );
+        assert_eq!(began.elapsed(), Duration::ZERO);
+
+        cluster.serve(0).await;
+        cluster.client.when().online().await;
+        let text = check(
+            cluster.at(1).buy(1, 0).await,
+            Outcome::DidNotRun,
+            Cause::NoServer,
+        );
+        assert!(
+            text.contains("does not serve `venue`") && cluster.log.runs(1) == 0,
+            "{text}"
+        );
+    });
+}
+
+#[test]
+fn clocks_an_hour_apart_change_no_deadline() {
+    for ahead in [3_600_000, -3_600_000] {
+        simulate(async |world| {
+            let cluster = Cluster::start(world, 1).await;
+            cluster.hosts[0].set_clock(ahead);
+            let client = cluster.client.with_timeout(SECOND);
+            assert_eq!(client.quote(1, 900).await, Ok(0));
+            check(
+                client.quote(2, 1100).await,
+                Outcome::MayHaveRun,
+                Cause::TimedOut,
+            );
+        });
+    }
+}

@@ -1,0 +1,10 @@
+struct Venue;
+
+#[mosaik::service]
+impl Venue {
+    #[call]
+    #[call(idempotent)]
+    fn quote(&self) {}
+}
+
+fn main() {}

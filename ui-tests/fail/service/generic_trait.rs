@@ -1,0 +1,7 @@
+#[mosaik::service]
+trait Venue<T> {
+    #[call]
+    fn quote(&self) -> T;
+}
+
+fn main() {}

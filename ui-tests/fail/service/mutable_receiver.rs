@@ -1,0 +1,9 @@
+struct Venue;
+
+#[mosaik::service]
+impl Venue {
+    #[call]
+    fn buy(&mut self) {}
+}
+
+fn main() {}

@@ -1,0 +1,8 @@
+struct Venue;
+
+#[mosaik::service]
+impl Venue {
+    fn quote(&self) {}
+}
+
+fn main() {}

@@ -1,0 +1,6 @@
+#[mosaik::service]
+pub struct Venue {
+    cents: u64,
+}
+
+fn main() {}

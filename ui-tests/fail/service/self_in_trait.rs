@@ -1,0 +1,7 @@
+#[mosaik::service]
+trait Venue {
+    #[call]
+    fn copy(&self) -> Box<Self>;
+}
+
+fn main() {}
