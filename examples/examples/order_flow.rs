@@ -1,12 +1,13 @@
-//! An order flow: ingress → sequencer → builders → blocks.
+//! An order flow: ingress → simulators → sequencer → builders → blocks.
 //!
 //! ```text
 //! cargo run --example order_flow
 //! ```
 //!
-//! A gateway submits orders to a group of three, which numbers them. Each member follows the group and
-//! builds the same blocks. Only the leader streams them, with its fencing token. Halfway,
-//! the leader stops. All four nodes run in this process.
+//! A gateway asks one of three simulators whether an order would succeed. It submits the good orders to a
+//! group of three, which numbers them. Each member follows the group and builds the same blocks. Only the
+//! leader streams them, with its fencing token. Halfway, the leader and its simulator stop. All four nodes run
+//! in this process.
 
 use std::collections::VecDeque;
 
@@ -20,6 +21,23 @@ const ORDERS_PER_BLOCK: u64 = 5;
 
 /// The number of blocks that a new leader repeats, in case the old leader did not deliver them.
 const REPEATED: usize = 16;
+
+/// Predicts the effect of an order, without changing any state.
+struct Simulator {
+    listed: &'static str,
+}
+
+#[mosaik::service(timeout = "5s")]
+impl Simulator {
+    /// Returns the gas that the order would use.
+    #[call(idempotent, hedge = "100ms")]
+    fn simulate(&self, order: String) -> Result<u64, String> {
+        match order.ends_with(self.listed) {
+            true => Ok(21_000 + 16 * order.len() as u64),
+            false => Err(format!("only {} is listed", self.listed)),
+        }
+    }
+}
 
 #[mosaik::group(founders = 3, event = (u64, String))]
 #[derive(Debug, Default)]
@@ -88,13 +106,14 @@ async fn build(network: Network, sequencer: SequencerGroup) -> Result<()> {
 async fn main() -> Result<()> {
     let id = NetworkId::random();
     let gateway = Network::builder(id).offline().build().await?;
-    let mut members = Vec::new();
+    let (mut members, mut servers) = (Vec::new(), Vec::new());
     for _ in 0..3 {
         let network = Network::builder(id)
             .offline()
             .bootstrap([gateway.local().addr()])
             .build()
             .await?;
+        servers.push(Simulator { listed: "ETH" }.serve(&network));
         let sequencer = Sequencer::join(&network);
         let building = build(network.clone(), sequencer.clone());
         let builder = tokio::spawn(async {
@@ -107,11 +126,17 @@ async fn main() -> Result<()> {
     members[0].1.when().online().voters(3).await;
 
     let (ingress, mut blocks) = (Sequencer::connect(&gateway), Block::consumer(&gateway));
+    let simulators = Simulator::client(&gateway);
+    if let Err(reason) = simulators.simulate("buy 1 DOGE".into()).await? {
+        println!("an order is rejected: {reason}");
+    }
     for height in 1..=4 {
         let orders: Vec<_> = (0..ORDERS_PER_BLOCK)
             .map(|n| format!("buy {height}.{n} ETH"))
             .collect();
         for order in &orders {
+            let gas = simulators.simulate(order.clone()).await?;
+            ensure!(gas.is_ok(), "{order} would fail: {gas:?}");
             ingress.submit(order.clone()).await?;
         }
         let mut block = blocks.recv().await?;

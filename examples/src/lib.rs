@@ -10,6 +10,8 @@ mod book {
     mod getting_started {}
     #[doc = include_str!("../../book/src/streams.md")]
     mod streams {}
+    #[doc = include_str!("../../book/src/services.md")]
+    mod services {}
     #[doc = include_str!("../../book/src/groups.md")]
     mod groups {}
     #[doc = include_str!("../../book/src/commands.md")]

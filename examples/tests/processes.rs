@@ -112,6 +112,11 @@ fn order_desk_deploys_new_field_without_failed_call() {
 fn order_flow_continues_with_next_leader() {
     check(
         "order_flow",
-        &["the leader stops", "block 3", "all 20 orders are in blocks"],
+        &[
+            "an order is rejected",
+            "the leader stops",
+            "block 3",
+            "all 20 orders are in blocks",
+        ],
     );
 }
