@@ -1,0 +1,73 @@
+//! The settings that a child process receives from its parent.
+
+use std::{
+    fs,
+    net::{SocketAddr, TcpListener},
+    path::{Path, PathBuf},
+};
+
+use serde::{Deserialize, Serialize};
+
+/// One column of the table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum System {
+    Mosaik,
+    /// mosaik with `tcp(false)`.
+    MosaikQuic,
+    Tonic,
+    Nats,
+    BareTls,
+}
+
+impl System {
+    pub(crate) const ALL: [Self; 5] = [
+        Self::Mosaik,
+        Self::MosaikQuic,
+        Self::Tonic,
+        Self::Nats,
+        Self::BareTls,
+    ];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Mosaik => "mosaik",
+            Self::MosaikQuic => "mosaik-quic",
+            Self::Tonic => "tonic",
+            Self::Nats => "nats",
+            Self::BareTls => "bare-tls",
+        }
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Setup {
+    pub(crate) system: System,
+    /// The address of the server or, for NATS, of the broker.
+    pub(crate) addr: SocketAddr,
+    /// A temporary directory that all processes share.
+    pub(crate) dir: PathBuf,
+}
+
+impl Setup {
+    /// Picks a free port, and writes a self-signed certificate.
+    pub(crate) fn create(system: System, dir: &Path) -> anyhow::Result<Self> {
+        let addr = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+        let setup = Self {
+            system,
+            addr,
+            dir: dir.into(),
+        };
+        let identity = rcgen::generate_simple_self_signed([addr.ip().to_string()])?;
+        fs::write(setup.certificate(), identity.cert.pem())?;
+        fs::write(setup.key(), identity.signing_key.serialize_pem())?;
+        Ok(setup)
+    }
+
+    pub(crate) fn certificate(&self) -> PathBuf {
+        self.dir.join("certificate.pem")
+    }
+
+    pub(crate) fn key(&self) -> PathBuf {
+        self.dir.join("key.pem")
+    }
+}
