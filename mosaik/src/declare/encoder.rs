@@ -2,7 +2,7 @@
 
 use std::{
     any::{Any, TypeId},
-    fmt,
+    fmt, io,
     sync::{Arc, LazyLock},
 };
 
@@ -96,6 +96,37 @@ impl DatumEncoder {
         if let Some(read_back) = self.read_back {
             read_back(&out[start..], &self.rules)?;
         }
+        Ok(())
+    }
+
+    /// Encodes a datum of at most `limit` bytes. Returns `None`, after little work, for a longer datum or an error.
+    pub(crate) fn write_short<T: Serialize>(&self, datum: &T, limit: usize) -> Option<Vec<u8>> {
+        let mut out = Capped(Vec::with_capacity(64), limit);
+        wire::write_to(datum, &self.rules, &mut out).ok()?;
+        let is_read_back = |read_back: ReadBack| read_back(&out.0, &self.rules).is_ok();
+        self.read_back.is_none_or(is_read_back).then_some(out.0)
+    }
+}
+
+/// A buffer with a limit on its length.
+struct Capped(Vec<u8>, usize);
+
+impl io::Write for Capped {
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_all(bytes).map(|()| bytes.len())
+    }
+
+    #[inline]
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if self.0.len() + bytes.len() > self.1 {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
 }

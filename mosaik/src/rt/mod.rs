@@ -178,6 +178,18 @@ pub(crate) fn drop_aside(value: Box<dyn Send>) {
     }
 }
 
+/// Runs a long computation on the blocking thread pool. In a simulation it takes no time.
+///
+/// # Panics
+/// Propagates a panic of `work`.
+pub(crate) async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    #[cfg(any(test, feature = "sim"))]
+    if Machine::current().is_some() {
+        return work();
+    }
+    blocking(work).await
+}
+
 /// Runs `work` on the blocking thread pool.
 ///
 /// # Panics

@@ -1,13 +1,20 @@
 //! The declaration of a method, and the encoding of its values.
+//!
+//! Large values are encoded and decoded on the blocking pool, because a long poll can keep tokio from reading any socket.
 
 use std::{any::TypeId, fmt, marker::PhantomData, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::proto::message::{Cause, Failure, MAX_MESSAGE, Outcome, Signature};
+use super::proto::{
+    frame::LARGE,
+    message::{Cause, Failure, MAX_MESSAGE, Outcome, Signature},
+};
 use crate::{
     declare::{self, DatumEncoder},
+    rt,
     schema::{Lengths, Plan, Schema, SchemaError},
     wire,
 };
@@ -176,54 +183,69 @@ impl Declaration {
     }
 
     /// Encodes a value of the written type. A failure has the given `outcome`.
-    pub(super) fn encode<W: Serialize>(
+    pub(super) async fn encode<W: Message>(
         &self,
-        value: &W,
+        value: W,
         outcome: Outcome,
     ) -> Result<Bytes, Failure> {
-        let mut bytes = Vec::with_capacity(64);
-        let written = self.encoder.write(value, &mut bytes);
-        written.map_err(|error| Failure::new(outcome, Cause::Unencodable, error))?;
-        match bytes.len() {
-            0..=MAX_MESSAGE => Ok(bytes.into()),
-            len => {
-                let what = if outcome == Outcome::DidNotRun {
-                    "request"
-                } else {
-                    "answer"
-                };
-                let detail = format!(
-                    "the {what} has {len} bytes, and the limit is {MAX_MESSAGE}: send it in parts"
-                );
-                Err(Failure::new(outcome, Cause::TooLarge, detail))
-            }
+        if let Some(bytes) = self.encoder.write_short(&value, LARGE) {
+            return Ok(bytes.into());
+        }
+        let encoder = self.encoder.clone();
+        let written = rt::compute(move || {
+            let mut bytes = Vec::new();
+            encoder.write(&value, &mut bytes).map(|()| bytes)
+        });
+        match written.boxed().await {
+            Ok(bytes) if bytes.len() <= MAX_MESSAGE => Ok(bytes.into()),
+            Ok(bytes) => Err(too_large(bytes.len(), outcome)),
+            Err(error) => Err(Failure::new(outcome, Cause::Unencodable, error)),
         }
     }
 }
 
 impl Reading {
     /// Decodes a value of the read type. A failure has the given `outcome`.
-    pub(super) fn decode<R: DeserializeOwned>(
+    pub(super) async fn decode<R: Message>(
         &self,
-        bytes: &[u8],
+        bytes: Bytes,
         outcome: Outcome,
     ) -> Result<R, Failure> {
-        let decoded = match &self.0 {
-            Some(plan) => plan.decode(bytes),
-            None => wire::decode(bytes).map_err(|error| error.to_string()),
+        let (is_large, plan) = (bytes.len() > LARGE, self.0.clone());
+        let decode = move || match plan {
+            Some(plan) => plan.decode(&bytes),
+            None => wire::decode(&bytes).map_err(|error| error.to_string()),
         };
-        let what = if outcome == Outcome::DidNotRun {
-            "request"
+        let decoded = if is_large {
+            rt::compute(decode).boxed().await
         } else {
-            "answer"
+            decode()
         };
-        decoded.map_err(|error| {
-            Failure::new(
-                outcome,
-                Cause::Undecodable,
-                format!("the {what} cannot be decoded: {error}"),
-            )
-        })
+        decoded.map_err(|error| undecodable(&error, outcome))
+    }
+}
+
+fn too_large(len: usize, outcome: Outcome) -> Failure {
+    let detail = format!(
+        "the {} has {len} bytes, and the limit is {MAX_MESSAGE}: send it in parts",
+        subject(outcome)
+    );
+    Failure::new(outcome, Cause::TooLarge, detail)
+}
+
+fn undecodable(error: &str, outcome: Outcome) -> Failure {
+    Failure::new(
+        outcome,
+        Cause::Undecodable,
+        format!("the {} cannot be decoded: {error}", subject(outcome)),
+    )
+}
+
+fn subject(outcome: Outcome) -> &'static str {
+    if outcome == Outcome::DidNotRun {
+        "request"
+    } else {
+        "answer"
     }
 }
 

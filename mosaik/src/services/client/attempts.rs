@@ -19,6 +19,7 @@ use crate::{
     rt::{self, Instant},
     services::{
         error::CallError,
+        method::Message,
         proto::{
             message::{Cause, Failure, Outcome},
             repeat::{self, MAX_ATTEMPTS, Next},
@@ -63,6 +64,12 @@ pub(super) struct Answered {
 }
 
 impl Answered {
+    /// Decodes the answer, or an item.
+    pub(super) async fn decode<T: Message>(&self, bytes: Bytes) -> Result<T, CallError> {
+        let decoded = self.attempt.agreed.reading.decode(bytes, Outcome::Ran);
+        decoded.await.map_err(|failure| self.error(failure))
+    }
+
     /// The error for a failure after the first answer.
     pub(super) fn error(&self, mut failure: Failure) -> CallError {
         failure.outcome = Outcome::Ran;

@@ -149,7 +149,7 @@ impl Client {
         method: Method<Req, Res>,
         request: Req,
     ) -> Call<Res> {
-        Call::new(self.request(method, &request, false))
+        Call::new(self.clone().encode(method, request, false))
     }
 
     /// Calls a method with an answer stream.
@@ -158,7 +158,7 @@ impl Client {
         method: Method<Req, Item>,
         request: Req,
     ) -> Answers<Item> {
-        Answers::new(self.request(method, &request, true))
+        Answers::new(self.clone().encode(method, request, true))
     }
 
     /// Calls a method on each server that is known now. A server that cannot take the call yields an error.
@@ -167,14 +167,64 @@ impl Client {
         method: Method<Req, Res>,
         request: Req,
     ) -> Replies<Res> {
-        Replies::new(self.request(method, &request, false), self.known_servers())
+        Replies::new(
+            self.clone().encode(method, request, false),
+            self.known_servers(),
+        )
+    }
+
+    async fn encode<Req: Message, Res: Message>(
+        self,
+        method: Method<Req, Res>,
+        request: Req,
+        is_stream: bool,
+    ) -> Result<Request, CallError> {
+        let (config, name) = (&self.lease.0.config, method.options.name);
+        let failed = |failure| CallError::new(&format!("{}.{name}", config.name), None, failure);
+        let found = self.find(name, TypeId::of::<(Req, Res)>(), is_stream);
+        let (method, declaration) =
+            found.map_err(|why| failed(Failure::not_run(Cause::Misdeclared, why)))?;
+        Ok(Request {
+            method,
+            payload: declaration
+                .encode(request, Outcome::DidNotRun)
+                .await
+                .map_err(failed)?,
+            target: self.target,
+            timeout: (self.timeout.or(declaration.options.timeout)).unwrap_or(config.timeout),
+            fail_fast: config.fail_fast,
+            lease: self.lease,
+        })
+    }
+
+    fn find(
+        &self,
+        name: &str,
+        types: TypeId,
+        is_stream: bool,
+    ) -> Result<(usize, &Declaration), &str> {
+        let methods = self
+            .lease
+            .0
+            .config
+            .methods
+            .as_ref()
+            .map_err(String::as_str)?;
+        let mut methods = methods.iter().enumerate();
+        let found = methods.find(|(_, it)| {
+            it.options.name == name && it.types == types && it.signature.is_stream == is_stream
+        });
+        found.ok_or("the client's builder has no method with this name, these types and this kind")
     }
 }
 
 impl<Req: Message, Res: Message> Client<Method<Req, Res>> {
     /// Calls the method.
     pub fn call(&self, request: Req) -> Call<Res> {
-        Call::new(self.request(Method::<Req, Res>::DEFAULT, &request, false))
+        Call::new(
+            self.cast()
+                .encode(Method::<Req, Res>::DEFAULT, request, false),
+        )
     }
 
     /// Calls the method on each server that is known now. A server that cannot take the call yields an error.
@@ -270,49 +320,6 @@ impl<M> Client<M> {
             .iter()
             .filter(|(_, it)| !matches!(it, Route::Excluded(_)));
         included.map(|(peer, _)| *peer).collect()
-    }
-
-    fn request<Req: Message, Res: Message>(
-        &self,
-        method: Method<Req, Res>,
-        request: &Req,
-        is_stream: bool,
-    ) -> Result<Request, CallError> {
-        let (config, name) = (&self.lease.0.config, method.options.name);
-        let failed = |failure| CallError::new(&format!("{}.{name}", config.name), None, failure);
-        let found = self.find(name, TypeId::of::<(Req, Res)>(), is_stream);
-        let (method, declaration) =
-            found.map_err(|why| failed(Failure::not_run(Cause::Misdeclared, why)))?;
-        Ok(Request {
-            lease: self.lease.clone(),
-            method,
-            payload: declaration
-                .encode(request, Outcome::DidNotRun)
-                .map_err(failed)?,
-            target: self.target,
-            timeout: (self.timeout.or(declaration.options.timeout)).unwrap_or(config.timeout),
-            fail_fast: config.fail_fast,
-        })
-    }
-
-    fn find(
-        &self,
-        name: &str,
-        types: TypeId,
-        is_stream: bool,
-    ) -> Result<(usize, &Declaration), &str> {
-        let methods = self
-            .lease
-            .0
-            .config
-            .methods
-            .as_ref()
-            .map_err(String::as_str)?;
-        let mut methods = methods.iter().enumerate();
-        let found = methods.find(|(_, it)| {
-            it.options.name == name && it.types == types && it.signature.is_stream == is_stream
-        });
-        found.ok_or("the client's builder has no method with this name, these types and this kind")
     }
 }
 

@@ -2,76 +2,57 @@
 
 use std::{
     fmt,
-    marker::PhantomData,
+    future::{poll_fn, ready},
     pin::Pin,
-    task::{Context, Poll, ready},
+    task::{Context, Poll},
 };
 
 use futures::{
     FutureExt as _, Stream, StreamExt as _,
     future::BoxFuture,
-    stream::{FusedStream, FuturesUnordered},
+    stream::{self, BoxStream, Fuse, FusedStream, FuturesUnordered},
 };
 
 use super::{
-    attempts::{Answered, Request},
+    attempts::Request,
     routes::{Route, Target},
 };
 use crate::{
     id::PeerId,
-    rt::{StreamEnded, next_method},
-    services::{
-        error::CallError,
-        method::Message,
-        proto::message::{Cause, Failure, Outcome},
-    },
+    rt::{next_method, wrapped_stream},
+    services::{error::CallError, method::Message},
 };
 
-type Running = BoxFuture<'static, Result<Answered, CallError>>;
-
-fn running(request: Result<Request, CallError>) -> Running {
-    Box::pin(async move { request?.run().await })
+/// A future that encodes a call.
+pub(super) trait Encoding:
+    Future<Output = Result<Request, CallError>> + Send + 'static
+{
 }
 
-fn decode<T: Message>(answered: &Answered, bytes: &[u8]) -> Result<T, CallError> {
-    let decoded = answered.attempt.agreed.reading.decode(bytes, Outcome::Ran);
-    decoded.map_err(|failure| answered.error(failure))
-}
+impl<F: Future<Output = Result<Request, CallError>> + Send + 'static> Encoding for F {}
 
-/// Decodes the single answer of a call.
-fn answer<T: Message>(answered: Result<Answered, CallError>) -> Result<T, CallError> {
-    let answered = answered?;
-    match &answered.first {
-        Some(bytes) => decode(&answered, bytes),
-        None => Err(answered.error(Failure::new(
-            Outcome::Ran,
-            Cause::Undecodable,
-            "the answer is missing",
-        ))),
-    }
+async fn answer<T: Message>(request: Request) -> Result<T, CallError> {
+    let mut answered = request.run().await?;
+    // The session accepts the end of a stream only for a stream, so the answer is there.
+    let bytes = answered.first.take().unwrap_or_default();
+    answered.decode(bytes).await
 }
 
 /// The answer to a call. The call starts at the first poll, and dropping the future cancels it.
 #[must_use = "a call is not sent unless awaited"]
-pub struct Call<T> {
-    running: Running,
-    answer: PhantomData<fn() -> T>,
-}
+pub struct Call<T>(BoxFuture<'static, Result<T, CallError>>);
 
-impl<T> Call<T> {
-    pub(super) fn new(request: Result<Request, CallError>) -> Self {
-        Self {
-            running: running(request),
-            answer: PhantomData,
-        }
+impl<T: Message> Call<T> {
+    pub(super) fn new(request: impl Encoding) -> Self {
+        Self(Box::pin(async move { answer(request.await?).await }))
     }
 }
 
-impl<T: Message> Future for Call<T> {
+impl<T> Future for Call<T> {
     type Output = Result<T, CallError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.running.poll_unpin(cx).map(answer)
+        self.0.poll_unpin(cx)
     }
 }
 
@@ -79,27 +60,33 @@ impl<T: Message> Future for Call<T> {
 ///
 /// A stream that breaks yields one error and then ends. So a stream without an error is complete.
 #[must_use = "a call is not sent unless its stream is read"]
-pub struct Answers<T> {
-    state: State,
-    item: PhantomData<fn() -> T>,
-}
+pub struct Answers<T>(Fuse<BoxStream<'static, Result<T, CallError>>>);
 
-enum State {
-    Starting(Running),
-    Open(Answered),
-    Ended,
-}
-
-impl<T> Answers<T> {
-    pub(super) fn new(request: Result<Request, CallError>) -> Self {
-        Self {
-            state: State::Starting(running(request)),
-            item: PhantomData,
-        }
+impl<T: Message> Answers<T> {
+    pub(super) fn new(request: impl Encoding) -> Self {
+        let opened = async move {
+            let items =
+                stream::try_unfold(request.await?.run().await?, |mut answered| async move {
+                    let bytes = match answered.first.take() {
+                        None => poll_fn(|cx| answered.attempt.poll_next(cx)).await,
+                        first => Ok(first),
+                    };
+                    match bytes.map_err(|failure| answered.error(failure))? {
+                        Some(bytes) => Ok(Some((answered.decode(bytes).await?, answered))),
+                        None => Ok(None),
+                    }
+                });
+            Ok(items)
+        };
+        Self(
+            futures::TryFutureExt::try_flatten_stream(opened)
+                .boxed()
+                .fuse(),
+        )
     }
 }
 
-impl<T: Message> Answers<T> {
+impl<T> Answers<T> {
     next_method! {
         /// The next item, or `None` once the stream has ended. Cancel-safe.
     }
@@ -111,63 +98,51 @@ impl<T: Message> Answers<T> {
     pub async fn recv(&mut self) -> Result<Option<T>, CallError> {
         self.next().await.transpose()
     }
-
-    fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<T>, CallError>> {
-        if let State::Starting(running) = &mut self.state {
-            let mut answered = ready!(running.poll_unpin(cx))?;
-            let first = answered.first.take().map(|it| decode(&answered, &it));
-            self.state = State::Open(answered);
-            return Poll::Ready(first.transpose());
-        }
-        let State::Open(answered) = &self.state else {
-            return Poll::Ready(Ok(None));
-        };
-        let bytes = ready!(answered.attempt.poll_next(cx)).map_err(|it| answered.error(it))?;
-        Poll::Ready(bytes.map(|it| decode(answered, &it)).transpose())
-    }
 }
 
-impl<T: Message> Stream for Answers<T> {
+impl<T> Stream for Answers<T> {
     type Item = Result<T, CallError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let item = ready!(self.poll_item(cx));
-        if !matches!(item, Ok(Some(_))) {
-            self.state = State::Ended;
-        }
-        Poll::Ready(item.transpose())
+        self.0.poll_next_unpin(cx)
     }
 }
 
-impl<T: Message> FusedStream for Answers<T> {
+impl<T> FusedStream for Answers<T> {
     fn is_terminated(&self) -> bool {
-        matches!(self.state, State::Ended)
+        self.0.is_done()
     }
 }
 
-type Reply = Option<(PeerId, Result<Answered, CallError>)>;
+type Reply<T> = (PeerId, Result<T, CallError>);
 
-/// One result for each server that was known at the call, in the order of arrival.
+/// One result for each server that was known at the call, in the order of arrival. Then the stream ends.
 ///
 /// The calls start at the first poll, and dropping the stream cancels them.
 #[must_use = "the calls are not sent unless the stream is read"]
 pub struct Replies<T> {
-    calls: FuturesUnordered<BoxFuture<'static, Reply>>,
-    answer: PhantomData<fn() -> T>,
+    inner: Fuse<BoxStream<'static, Reply<T>>>,
 }
 
-impl<T> Replies<T> {
-    pub(super) fn new(request: Result<Request, CallError>, peers: Vec<PeerId>) -> Self {
-        let ask = |peer| ask_one(request.clone(), peer).boxed();
+impl<T: Message> Replies<T> {
+    pub(super) fn new(request: impl Encoding, peers: Vec<PeerId>) -> Self {
+        let calls = request.map(|request| {
+            let ask = |peer| ask_one(request.clone(), peer);
+            peers.into_iter().map(ask).collect::<FuturesUnordered<_>>()
+        });
         Self {
-            calls: peers.into_iter().map(ask).collect(),
-            answer: PhantomData,
+            inner: calls.flatten_stream().filter_map(ready).boxed().fuse(),
         }
     }
 }
 
+wrapped_stream!(Replies<T>, (PeerId, Result<T, CallError>));
+
 /// Returns `None` if the peer turns out not to meet the client's requirements.
-async fn ask_one(request: Result<Request, CallError>, peer: PeerId) -> Reply {
+async fn ask_one<T: Message>(
+    request: Result<Request, CallError>,
+    peer: PeerId,
+) -> Option<Reply<T>> {
     let request = match request {
         Ok(request) => Request {
             target: Target::Peer(peer),
@@ -177,46 +152,13 @@ async fn ask_one(request: Result<Request, CallError>, peer: PeerId) -> Reply {
         Err(error) => return Some((peer, Err(error))),
     };
     let lease = request.lease.clone();
-    let result = request.run().await;
+    let result = answer(request).await;
     let is_excluded = matches!(
         lease.0.by_peer.borrow().get(&peer),
         Some(Route::Excluded(_))
     );
     let was_asked = result.as_ref().err().is_none_or(|it| it.peer().is_some());
     (was_asked || !is_excluded).then_some((peer, result))
-}
-
-impl<T: Message> Replies<T> {
-    next_method! {
-        /// The next server with its result, or `None` after the last server. Cancel-safe.
-    }
-
-    /// The next server with its result. Cancel-safe.
-    ///
-    /// # Errors
-    /// Fails after the last server.
-    pub async fn recv(&mut self) -> Result<(PeerId, Result<T, CallError>), StreamEnded> {
-        self.next().await.ok_or(StreamEnded)
-    }
-}
-
-impl<T: Message> Stream for Replies<T> {
-    type Item = (PeerId, Result<T, CallError>);
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        while let Some(reply) = ready!(self.calls.poll_next_unpin(cx)) {
-            if let Some((peer, answered)) = reply {
-                return Poll::Ready(Some((peer, answer(answered))));
-            }
-        }
-        Poll::Ready(None)
-    }
-}
-
-impl<T: Message> FusedStream for Replies<T> {
-    fn is_terminated(&self) -> bool {
-        self.calls.is_terminated()
-    }
 }
 
 macro_rules! opaque_debug {

@@ -22,7 +22,7 @@ use crate::{
 /// The answer of a call, or `None` at the end of a stream.
 pub(super) type Ending = Result<Option<Bytes>, Failure>;
 
-type Start = dyn Fn(Request) -> Result<BoxFuture<'static, Ending>, Failure> + Send + Sync;
+type Start = dyn Fn(Request) -> BoxFuture<'static, Ending> + Send + Sync;
 
 /// The handler of one method, without its types.
 pub(crate) struct Handler {
@@ -46,15 +46,19 @@ impl Handler {
         handler: impl Fn(Caller, Req) -> F + Send + Sync + 'static,
     ) -> Result<Self, String> {
         let declaration = Arc::new(Declaration::new::<Res, Req>(method.options, false)?);
-        let shared = declaration.clone();
+        let shared = Arc::new((declaration.clone(), handler));
         let start = move |request: Request| {
-            let arguments = request
-                .reading
-                .decode(&request.payload, Outcome::DidNotRun)?;
-            let (answer, declaration) = (handler(request.caller, arguments), shared.clone());
-            Ok(answer
-                .map(move |it| declaration.encode(&it, Outcome::Ran).map(Some))
-                .boxed())
+            let shared = shared.clone();
+            let running = async move {
+                let (declaration, handler) = &*shared;
+                let arguments = request
+                    .reading
+                    .decode(request.payload, Outcome::DidNotRun)
+                    .await?;
+                let answer = handler(request.caller, arguments).await;
+                declaration.encode(answer, Outcome::Ran).await.map(Some)
+            };
+            running.boxed()
         };
         Ok(Self {
             declaration,
@@ -71,22 +75,26 @@ impl Handler {
         handler: impl Fn(Caller, Req, Items<Item>) -> F + Send + Sync + 'static,
     ) -> Result<Self, String> {
         let declaration = Arc::new(Declaration::new::<Item, Req>(method.options, true)?);
-        let shared = declaration.clone();
+        let shared = Arc::new((declaration.clone(), handler));
         let start = move |request: Request| {
-            let arguments = request
-                .reading
-                .decode(&request.payload, Outcome::DidNotRun)?;
-            let items = Items {
-                id: request.id,
-                caller: request.caller.clone(),
-                outbox: request.outbox,
-                declaration: shared.clone(),
-                ending: Ok(None),
-                item: PhantomData,
+            let shared = shared.clone();
+            let running = async move {
+                let (declaration, handler) = &*shared;
+                let arguments = request
+                    .reading
+                    .decode(request.payload, Outcome::DidNotRun)
+                    .await?;
+                let items = Items {
+                    id: request.id,
+                    caller: request.caller.clone(),
+                    outbox: request.outbox,
+                    declaration: declaration.clone(),
+                    ending: Ok(None),
+                    item: PhantomData,
+                };
+                handler(request.caller, arguments, items).await.ending
             };
-            Ok(handler(request.caller, arguments, items)
-                .map(|it| it.ending)
-                .boxed())
+            running.boxed()
         };
         Ok(Self {
             declaration,
@@ -97,7 +105,7 @@ impl Handler {
     /// Runs a call to its end. An idempotent handler is dropped when its caller goes away.
     pub(super) async fn run(&self, request: Request) -> Ending {
         let (caller, signature) = (request.caller.clone(), &self.declaration.signature);
-        let mut running = self.caught(|| (self.start)(request))??;
+        let mut running = self.caught(|| (self.start)(request))?;
         let polled = poll_fn(|cx| {
             let polled = self.caught(|| running.poll_unpin(cx));
             polled.unwrap_or_else(|failure| Poll::Ready(Err(failure)))
@@ -178,8 +186,7 @@ impl<T: Message> Items<T> {
     async fn forward(&self, stream: impl Stream<Item = T>) -> Result<(), Failure> {
         let (mut stream, id, lane) = (pin!(stream), self.id, &self.outbox.bulk);
         while let Some(item) = stream.next().await {
-            let payload = self.declaration.encode(&item, Outcome::Ran)?;
-            drop(item);
+            let payload = self.declaration.encode(item, Outcome::Ran).await?;
             // The items of a dropped stream stay queued, so credit alone does not limit the lane.
             lane.until(|it| it.small_len() as u64 <= STREAM_WINDOW)
                 .await;
