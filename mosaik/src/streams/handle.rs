@@ -292,6 +292,15 @@ impl Inner {
         closed.find(|it| it.topic().id == *topic).cloned()
     }
 
+    pub(super) fn all_closed_with_jobs(&self, topic: &TopicId) -> Vec<Arc<TopicProducer>> {
+        let state = self.state();
+        let closed = state.closed_producers.with_jobs();
+        closed
+            .filter(|it| it.topic().id == *topic)
+            .cloned()
+            .collect()
+    }
+
     /// Closes a live producer because `by` has a greater fencing token.
     pub(super) fn fence(&self, topic: &Arc<Topic>, by: PeerId) {
         let mut state = self.state();

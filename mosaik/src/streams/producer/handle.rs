@@ -136,8 +136,8 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     /// # Errors
     /// [`SendError::Undelivered`] says how many datums no consumer received, or a share has abandoned. All
     /// producers of the topic on this node share a buffer, so their datums count too. Each datum is reported once:
-    /// the next `flush` of this producer or of a clone counts only later losses. Abandoned jobs of a dropped producer
-    /// count too, unless a `flush` has reported them.
+    /// the next `flush` of this producer or of a clone counts only later losses. The jobs of a dropped producer
+    /// count too, unless a `flush` has reported them as abandoned.
     ///
     /// [`SendError::Unacknowledged`] says how many jobs wait in a share without workers.
     ///
@@ -151,11 +151,15 @@ impl<T: Serialize + Send + 'static> Producer<T> {
         self.request_acks();
         let reported = self.reported.load(Ordering::Relaxed);
         let has_ended = || topic_producer.is_flushed(seq) || topic_producer.is_fenced();
-        tokio::select! {
+        let settled = async {
+            topic_producer.until(has_ended).await;
+            self.jobs_of_predecessors().await
+        };
+        let earlier_jobs = tokio::select! {
             biased;
-            () = topic_producer.until(has_ended) => {}
+            jobs = settled => jobs,
             () = self.guard.streams().tasks().cancelled() => return Err(SendError::Closed),
-        }
+        };
         let was_fenced = std::mem::take(&mut topic_producer.state().was_fenced_by_all);
         if was_fenced || topic_producer.is_fenced() {
             topic_producer.state().shares.take_unreported();
@@ -166,11 +170,33 @@ impl<T: Serialize + Send + 'static> Producer<T> {
             .fetch_max(report.undelivered, Ordering::Relaxed);
         // The jobs that this handle has seen abandoned are in both counts.
         let lost = (report.undelivered - reported).max(report.unreported_jobs);
-        match (lost, report.open_jobs) {
+        match (lost, report.open_jobs + earlier_jobs) {
             (0, 0) => Ok(()),
             (0, waiting) => Err(SendError::Unacknowledged(waiting)),
             (lost, waiting) => Err(SendError::Undelivered(lost + waiting)),
         }
+    }
+
+    /// Waits for the jobs that dropped producers with another type or other options have left in this producer's
+    /// shares. Returns the number of jobs that no worker takes.
+    async fn jobs_of_predecessors(&self) -> u64 {
+        let (own, mut jobs) = (self.topic_producer(), 0);
+        if own.state().shares.names().is_empty() || own.is_fenced() {
+            return 0;
+        }
+        for earlier in self.guard.streams().all_closed_with_jobs(&own.topic().id) {
+            let mut left = None;
+            let is_settled = || {
+                let names = own.state().shares.names();
+                left = earlier.state().shares.left_in(&names);
+                left.is_some()
+            };
+            if !Arc::ptr_eq(&earlier, own) {
+                earlier.until(is_settled).await;
+            }
+            jobs += left.unwrap_or(0);
+        }
+        jobs
     }
 
     /// Returns a stream of the jobs that shares have abandoned, for a dead-letter queue.

@@ -358,6 +358,19 @@ impl Shares {
         shares.flat_map(|one| one.share.open_before(seq)).count() as u64
     }
 
+    /// The open jobs in the named shares, or `None` while one of these shares has jobs and workers that take them.
+    pub(crate) fn left_in(&self, names: &[String]) -> Option<u64> {
+        let left = |one: &Attached| {
+            let open = one.share.open_before(u64::MAX).count() as u64;
+            (one.has_lapsed || open == 0).then_some(open)
+        };
+        names
+            .iter()
+            .filter_map(|name| self.shares.get(name))
+            .map(left)
+            .sum()
+    }
+
     /// The size of the jobs of the fullest share.
     pub(crate) fn bytes(&self) -> usize {
         let sizes = self.shares.values().map(|one| one.share.size().1);

@@ -185,7 +185,7 @@ fn successor_of_a_dropped_producer_keeps_its_shares() {
         drop(first);
         let second = topic(0).capacity(10).produce();
         second.send(2).await.unwrap();
-        assert_eq!(second.flush().await, Err(SendError::Unacknowledged(1)));
+        assert_eq!(second.flush().await, Err(SendError::Unacknowledged(2)));
         assert_eq!((in_hand.ack(), worker.recv().await.unwrap().ack()), (1, 2));
         second.flush().await.unwrap();
     });
@@ -316,6 +316,31 @@ fn next_producer_reports_unreported_abandoned_jobs_once() {
             second.flush().await.unwrap();
         });
     }
+}
+
+#[test]
+fn producer_with_other_options_flushes_the_jobs_of_its_predecessor() {
+    simulate(1, 2, async |fleet| {
+        let topic = |at: usize| jobs(&fleet.nodes[at]);
+        let (first, mut worker) = (
+            topic(0).produce(),
+            topic(1).consumer_builder().share("work").build(),
+        );
+        first.when().subscribed().await;
+        worker.drain().await;
+        first.when().unsubscribed().await;
+        first.send(1).await.unwrap();
+        drop(first);
+        let next = topic(0).capacity(4).produce();
+        assert_eq!(next.flush().await, Err(SendError::Unacknowledged(1)));
+
+        let mut worker = topic(1).consumer_builder().share("work").build();
+        let job = worker.recv().await.unwrap();
+        let early = tokio::time::timeout(Duration::from_secs(1), next.flush()).await;
+        assert!(early.is_err(), "{early:?}");
+        job.ack();
+        assert_eq!(next.flush().await, Ok(()));
+    });
 }
 
 #[test]
