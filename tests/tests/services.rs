@@ -1,6 +1,10 @@
 //! Services over QUIC and TCP on loopback, and within one node.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Condvar, Mutex},
+    thread::ThreadId,
+    time::Duration,
+};
 
 use futures::{Stream, StreamExt as _, future::join_all, stream};
 use mosaik::{
@@ -236,4 +240,55 @@ async fn invalid_declarations_are_refused_with_their_reason() {
         failure(client.stream(PING, ()).recv().await),
         (Outcome::DidNotRun, Cause::Misdeclared)
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn blocking_handlers_leave_the_runtime_its_workers() {
+    const CALLS: usize = 4;
+    let [a, b] = pair("blocking").await;
+    let arrived = Arc::new((Mutex::new(0), Condvar::new()));
+    // Each call blocks until all calls run, which two workers alone cannot achieve.
+    let _serving = a.services().serve("block", move |limit: Duration| {
+        let arrived = arrived.clone();
+        async move {
+            let mut count = arrived.0.lock().unwrap();
+            *count += 1;
+            arrived.1.notify_all();
+            *arrived
+                .1
+                .wait_timeout_while(count, limit, |it| *it <= CALLS)
+                .unwrap()
+                .0
+        }
+    });
+    let client = b.services().client::<Duration, usize>("block");
+    assert_eq!(client.call(Duration::from_millis(50)).await, Ok(1));
+    let counts = join_all([Duration::from_secs(5); CALLS].map(|it| client.call(it))).await;
+    assert!(counts.iter().all(|it| *it == Ok(CALLS + 1)), "{counts:?}");
+}
+
+#[tokio::test]
+async fn large_values_are_decoded_off_the_runtime() {
+    /// Remembers the thread that decoded it.
+    #[derive(Serialize, Deserialize)]
+    struct Text(
+        String,
+        #[serde(skip, default = "thread_id")] Option<ThreadId>,
+    );
+
+    fn thread_id() -> Option<ThreadId> {
+        Some(std::thread::current().id())
+    }
+
+    let node = node(&unique("aside"), &[]).await;
+    let _serving = node
+        .services()
+        .serve("text", async |text: Text| text.1 == thread_id());
+    let client = node.services().client::<Text, bool>("text");
+    for (len, is_inline) in [(100, true), (200_000, false)] {
+        assert_eq!(
+            client.call(Text("x".repeat(len), None)).await,
+            Ok(is_inline)
+        );
+    }
 }

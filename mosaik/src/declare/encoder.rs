@@ -219,9 +219,7 @@ mod tests {
             }
         }
 
-        fn check<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug + 'static>(
-            datum: T,
-        ) {
+        fn check<T: Serialize + DeserializeOwned + PartialEq + fmt::Debug + 'static>(datum: T) {
             Schema::check_stated::<T>().unwrap();
             let mut out = Vec::new();
             let writing = DatumEncoder::of::<T>(true).unwrap();

@@ -178,6 +178,15 @@ pub(crate) fn drop_aside(value: Box<dyn Send>) {
     }
 }
 
+/// Runs `work` on this thread, while another thread takes over its other tasks. A runtime with one thread just
+/// runs `work`. Call this only in a task of [`Tasks`].
+pub(crate) fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
+    match tokio::runtime::Handle::current().runtime_flavor() {
+        tokio::runtime::RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
+        _ => work(),
+    }
+}
+
 /// Runs a long computation on the blocking thread pool. In a simulation it takes no time.
 ///
 /// # Panics

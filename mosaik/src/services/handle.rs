@@ -25,7 +25,6 @@ use crate::{
 };
 
 const DEFAULT_GRACE: Duration = Duration::from_secs(5);
-const CLOSED: &str = "the server was closed";
 
 /// Serves and calls services without the attribute. Returned by [`Network::services`](crate::Network::services).
 ///
@@ -237,12 +236,19 @@ pub struct Serving {
 impl Serving {
     /// Withdraws the offer, and waits until the calls in flight are answered.
     ///
-    /// Later calls move to other servers. Open answer streams end with an error. After the
+    /// Queued and later calls move to other servers. Open answer streams end with an error. After the
     /// [grace period](ServerBuilder::grace), the remaining calls fail as "may have run". Their handlers continue
     /// until the network stops, unless they are idempotent.
     pub async fn close(&self) {
-        self.node.withdraw(&self.server, CLOSED);
-        self.server.drain(Duration::MAX).await;
+        self.begin_closing().await;
+    }
+
+    /// Refuses calls at once. The future waits for the calls in flight.
+    fn begin_closing(&self) -> impl Future<Output = ()> + use<> {
+        self.node.withdraw(&self.server);
+        self.server.refuse_calls("the server was closed");
+        let server = self.server.clone();
+        async move { server.drain(server.config.grace).await }
     }
 
     /// Whether the server is announced and takes calls.
@@ -268,8 +274,6 @@ impl Serving {
 
 impl Drop for Serving {
     fn drop(&mut self) {
-        self.node.withdraw(&self.server, CLOSED);
-        let server = self.server.clone();
-        (self.node.mesh.tasks).spawn(async move { server.drain(Duration::MAX).await });
+        self.node.mesh.tasks.spawn(self.begin_closing());
     }
 }

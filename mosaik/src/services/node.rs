@@ -2,14 +2,13 @@
 
 use std::{
     collections::BTreeMap,
-    future::pending,
     sync::{Arc, Mutex, Once, Weak},
     time::Duration,
 };
 
 use futures::future::join_all;
 use tokio::sync::{Semaphore, mpsc, oneshot};
-use tokio_util::task::task_tracker::TaskTrackerToken;
+use tokio_util::{sync::CancellationToken, task::task_tracker::TaskTrackerToken};
 use tracing::{debug, warn};
 
 use super::{
@@ -44,6 +43,8 @@ pub(super) struct Node {
     pub(super) mesh: Mesh,
     pub(super) tcp: TcpCarrier,
     state: Mutex<State>,
+    /// Cancelled when the network begins to shut down.
+    pub(super) closing: CancellationToken,
     watching: Once,
 }
 
@@ -54,7 +55,6 @@ struct State {
     /// All servers, including those that are closing or were refused.
     servers: Vec<Weak<Server>>,
     clients: Vec<Weak<dyn Explained>>,
-    is_closed: bool,
 }
 
 /// The sessions that one connection is opening or has opened.
@@ -75,6 +75,7 @@ impl Node {
             mesh,
             tcp,
             state: Mutex::default(),
+            closing: CancellationToken::new(),
             watching: Once::new(),
         });
         let serving = node.clone();
@@ -90,7 +91,7 @@ impl Node {
         state.servers.push(Arc::downgrade(server));
         let name = &server.config.name;
         let announced = checked.and_then(|()| match state.offered.len() {
-            _ if state.is_closed => Err(SHUT_DOWN.into()),
+            _ if self.is_closed() => Err(SHUT_DOWN.into()),
             _ if state.offered.contains_key(name) => {
                 Err("this node serves it already: close that server first".into())
             }
@@ -119,8 +120,8 @@ impl Node {
         state.clients.push(client);
     }
 
-    /// Withdraws the offer of a server, which then refuses calls.
-    pub(super) fn withdraw(&self, server: &Arc<Server>, reason: &str) {
+    /// Withdraws the offer of a server.
+    pub(super) fn withdraw(&self, server: &Arc<Server>) {
         let (mut state, name) = (lock(&self.state), &server.config.name);
         if state
             .offered
@@ -130,15 +131,37 @@ impl Node {
             state.offered.remove(name);
             self.mesh.discovery.withdraw_service(name);
         }
-        server.refuse_calls(reason);
     }
 
     /// Closes all servers for good. Each gets its grace period, but at most `limit`.
     pub(super) async fn close(&self, limit: Duration) {
-        lock(&self.state).is_closed = true;
-        let servers = self.servers();
-        servers.iter().for_each(|it| self.withdraw(it, SHUT_DOWN));
-        join_all(servers.iter().map(|it| it.drain(limit))).await;
+        self.closing.cancel();
+        let (servers, began) = (self.servers(), rt::now());
+        let left = |server: &Server| {
+            server
+                .config
+                .grace
+                .min(limit)
+                .saturating_sub(began.elapsed())
+        };
+        for server in &servers {
+            self.withdraw(server);
+            server.refuse_peers(SHUT_DOWN);
+        }
+        // A running handler may call another service of this node. If its time is over, `drain` warns.
+        join_all(
+            servers
+                .iter()
+                .map(|it| rt::timeout(left(it), it.early_calls.wait())),
+        )
+        .await;
+        servers.iter().for_each(|it| it.refuse_calls(SHUT_DOWN));
+        join_all(servers.iter().map(|it| it.drain(left(it)))).await;
+    }
+
+    /// Whether the network has begun to shut down.
+    pub(super) fn is_closed(&self) -> bool {
+        self.closing.is_cancelled()
     }
 
     pub(super) fn has_servers(&self) -> bool {
@@ -166,7 +189,7 @@ impl Node {
         let (server, _opening) = self.offered(hello)?;
         let bindings = Bindings::new(&server, hello);
         let (methods, [near, far]) = (bindings.signatures(), Pipe::local(&self.mesh.tasks));
-        session::spawn(&server, self.mesh.me, bindings, far, pending());
+        session::spawn(&server, self.mesh.me, bindings, far, None);
         Ok((near, methods))
     }
 
@@ -266,10 +289,16 @@ impl Node {
             &self.mesh.tasks,
         );
         let mesh = self.mesh.clone();
-        session::spawn(&server, connection.peer(), bindings, pipe, async move {
-            let _permit = permit;
-            mesh.lost(admission).await.1
-        });
+        session::spawn(
+            &server,
+            connection.peer(),
+            bindings,
+            pipe,
+            Some(Box::pin(async move {
+                let _permit = permit;
+                mesh.lost(admission).await.1
+            })),
+        );
         Ok(())
     }
 }

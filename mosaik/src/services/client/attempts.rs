@@ -194,12 +194,17 @@ impl Attempts<'_> {
     async fn wait_for_server(&self) -> Result<Arc<Session>, Failure> {
         let mut changes = None;
         loop {
+            let was_closed = changes.is_some() && self.routes.node.is_closed();
             match self.routes.choose(self.wish()) {
                 Choice::Session(session) => return Ok(session),
                 _ if self.routes.tasks.is_cancelled() => {
                     return Err(Failure::not_run(Cause::ShutDown, SHUT_DOWN));
                 }
                 Choice::None if self.request.fail_fast => return Err(self.no_server()),
+                // A handler that waits here would be dropped at the end of the shutdown, without seeing an error.
+                Choice::None if self.routes.node.is_closed() => {
+                    return Err(Failure::not_run(Cause::ShutDown, SHUT_DOWN));
+                }
                 Choice::None | Choice::Connecting => {}
             }
             // The first pass needs no subscription. The second pass covers a change before the subscription.
@@ -208,6 +213,7 @@ impl Attempts<'_> {
                 Some(changes) => tokio::select! {
                     biased;
                     Ok(()) = changes.changed() => {}
+                    () = self.routes.node.closing.cancelled(), if !was_closed => {}
                     () = self.routes.tasks.cancelled() => {}
                 },
             }
@@ -225,7 +231,7 @@ impl Attempts<'_> {
     }
 
     /// Handles a failed attempt. Returns the failure if the call ends with it.
-    async fn after(&mut self, failure: Failure, is_idempotent: bool) -> Result<(), Failure> {
+    async fn after(&mut self, mut failure: Failure, is_idempotent: bool) -> Result<(), Failure> {
         self.outcome = self.outcome.max(failure.outcome);
         let continues = match repeat::after(&failure, is_idempotent) {
             _ if !self.running.is_empty() => true,
@@ -237,6 +243,10 @@ impl Attempts<'_> {
                 if is_allowed {
                     self.last = Some(failure.clone());
                     rt::sleep(rt::jitter(REPEAT_DELAY)).await;
+                } else if self.counted < MAX_ATTEMPTS {
+                    failure
+                        .detail
+                        .push_str("; the client's budget for repeats is spent");
                 }
                 is_allowed
             }
@@ -291,7 +301,7 @@ impl Attempts<'_> {
         Failure::new(
             outcome,
             Cause::TimedOut,
-            format!("no answer has arrived within {timeout:.0?}"),
+            format!("no answer has arrived within {} ms", timeout.as_millis()),
         )
     }
 

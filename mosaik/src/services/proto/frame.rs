@@ -28,8 +28,6 @@ const WHOLE: u8 = 0x00;
 const MORE: u8 = 0x10;
 const LAST: u8 = 0x20;
 const RECALLED: u8 = 0x30;
-/// The first piece begins with the length of its message, so the receiver need not move a growing buffer.
-const FIRST: u8 = 0x40;
 
 /// The messages that wait to be written to one lane. Small messages keep their order, and no large message
 /// overtakes a small message.
@@ -49,7 +47,7 @@ pub(crate) struct FrameQueue {
 #[derive(Debug)]
 struct Large {
     id: u64,
-    /// The length of the message and its header. Empty after the first piece.
+    /// Empty after the first piece.
     header: Vec<u8>,
     payload: Bytes,
 }
@@ -60,8 +58,6 @@ impl FrameQueue {
         const ENCODABLE: &str = "postcard can encode every header";
         if payload.len() > LARGE {
             let header = wire::encode(header).expect(ENCODABLE);
-            let len = (header.len() + payload.len()) as u32;
-            let header = [&len.to_le_bytes(), &header[..]].concat();
             self.large_len += payload.len();
             return self.waiting.push_back(Large {
                 id,
@@ -122,16 +118,12 @@ impl FrameQueue {
             let header = mem::take(&mut large.header);
             let piece = large.payload.split_to(large.payload.len().min(PIECE));
             self.large_len -= piece.len();
-            let kind = match (header.is_empty(), large.payload.is_empty()) {
-                (false, _) => FIRST,
-                (true, false) => MORE,
-                (true, true) => LAST,
-            };
+            let kind = if large.payload.is_empty() { LAST } else { MORE };
             self.tail
                 .extend(prefix(header.len() + piece.len(), kind | slot as u8));
             self.tail.extend(header);
             self.append(piece);
-            self.slots[slot] = (kind != LAST).then_some(large);
+            self.slots[slot] = (kind == MORE).then_some(large);
         }
         self.cut_tail();
         out.append(&mut self.chunks);
@@ -208,14 +200,6 @@ impl FrameReader {
             .ok_or(Malformed)?;
         if slot.len() + body.len() > MAX_MESSAGE + MAX_HEADER {
             return Err(Malformed);
-        }
-        if kind & 0xf0 == FIRST {
-            let (len, piece) = body.split_first_chunk().ok_or(Malformed)?;
-            // A few bytes from a peer must not reserve much memory.
-            let most = piece.len().min(PIECE + MAX_HEADER) * (MAX_MESSAGE / PIECE + 1);
-            *slot = Vec::with_capacity(most.min(u32::from_le_bytes(*len) as usize));
-            slot.extend_from_slice(piece);
-            return Ok(None);
         }
         slot.extend_from_slice(&body);
         match kind & 0xf0 {
@@ -298,7 +282,6 @@ mod tests {
             prefix(MAX_MESSAGE, WHOLE),
             prefix(0, WHOLE),
             prefix(0, MORE | 8),
-            prefix(0, FIRST),
             prefix(0, 0x50),
         ];
         for bytes in frames.map(Vec::from).into_iter().chain([endless]) {

@@ -48,7 +48,7 @@ pub(crate) struct Gate<J> {
     callers: BTreeMap<PeerId, Usage>,
     /// The queue of each caller that has queued calls, in the order of their turns.
     queues: VecDeque<(PeerId, VecDeque<J>)>,
-    /// The moving average of the handlers' run time.
+    /// The moving average of the handlers' run time since the queue was last empty.
     run_time: Duration,
 }
 
@@ -135,6 +135,8 @@ impl<J> Gate<J> {
         }
         let Some((caller, mut queue)) = self.queues.pop_front() else {
             self.running -= 1;
+            // A slow call of the past must not refuse the next burst.
+            self.run_time = Duration::ZERO;
             return None;
         };
         self.update(caller, |usage| usage.queued -= 1);
@@ -143,6 +145,25 @@ impl<J> Gate<J> {
             self.queues.push_back((caller, queue));
         }
         next
+    }
+
+    /// Removes the queued jobs of a caller. `bytes` gives the size of a job's request.
+    pub(crate) fn take_queued(
+        &mut self,
+        caller: PeerId,
+        bytes: impl Fn(&J) -> usize,
+    ) -> VecDeque<J> {
+        let at = self.queues.iter().position(|it| it.0 == caller);
+        let jobs = at
+            .and_then(|at| self.queues.remove(at))
+            .map(|it| it.1)
+            .unwrap_or_default();
+        let bytes: usize = jobs.iter().map(bytes).sum();
+        self.update(caller, |usage| {
+            usage.queued -= jobs.len();
+            usage.bytes -= bytes;
+        });
+        jobs
     }
 
     /// The numbers of running calls, queued calls and open streams.
@@ -219,13 +240,20 @@ mod tests {
     }
 
     #[test]
-    fn call_that_would_miss_its_deadline_is_refused_unless_a_handler_is_free() {
+    fn call_that_would_miss_its_deadline_is_refused_only_while_queue_lasts() {
         let (mut gate, call, second) = (gate(), demand(1, 0, false), Duration::from_secs(1));
-        gate.admit(call, LONG, 0).unwrap();
-        gate.finish(call, Some(second));
-        assert_eq!(gate.admit(call, second / 2, 1), Ok(Some(1)));
+        assert_eq!(
+            [0, 1].map(|job| gate.admit(call, LONG, job)),
+            [Ok(Some(0)), Ok(None)]
+        );
+        assert_eq!(gate.finish(call, Some(second)), Some(1));
         assert_eq!(gate.admit(call, second * 5, 2), Ok(None));
         assert!(gate.admit(call, second * 5, 3).is_err());
-        assert_eq!(gate.admit(call, LONG, 4), Ok(None));
+        assert_eq!(gate.take_queued(call.caller, |_| 0), [2]);
+        assert_eq!(gate.finish(call, Some(second)), None);
+        assert_eq!(
+            [4, 5].map(|job| gate.admit(call, second / 10, job)),
+            [Ok(Some(4)), Ok(None)]
+        );
     }
 }

@@ -1,6 +1,18 @@
 //! Runs the application's handler for one call.
 
-use std::{any::Any, fmt, future::poll_fn, marker::PhantomData, pin::pin, sync::Arc, task::Poll};
+use std::{
+    any::Any,
+    fmt,
+    future::poll_fn,
+    marker::PhantomData,
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+    task::Poll,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::{FutureExt as _, Stream, StreamExt as _, future::BoxFuture};
@@ -19,6 +31,12 @@ use crate::{
     },
 };
 
+/// A longer poll counts as blocking. tokio reads its sockets after 61 polls at the latest, so shorter polls delay
+/// a keep-alive by well under a second.
+const BLOCKING: Duration = Duration::from_millis(10);
+/// The number of polls after a blocking poll that are expected to block too.
+const SUSPECT_POLLS: u32 = 64;
+
 /// The answer of a call, or `None` at the end of a stream.
 pub(super) type Ending = Result<Option<Bytes>, Failure>;
 
@@ -28,6 +46,8 @@ type Start = dyn Fn(Request) -> BoxFuture<'static, Ending> + Send + Sync;
 pub(crate) struct Handler {
     pub(crate) declaration: Arc<Declaration>,
     start: Box<Start>,
+    /// The number of coming polls that are expected to block.
+    suspect_polls: AtomicU32,
 }
 
 /// A call that is ready to start.
@@ -63,6 +83,7 @@ impl Handler {
         Ok(Self {
             declaration,
             start: Box::new(start),
+            suspect_polls: 0.into(),
         })
     }
 
@@ -99,6 +120,7 @@ impl Handler {
         Ok(Self {
             declaration,
             start: Box::new(start),
+            suspect_polls: 0.into(),
         })
     }
 
@@ -107,7 +129,7 @@ impl Handler {
         let (caller, signature) = (request.caller.clone(), &self.declaration.signature);
         let mut running = self.caught(|| (self.start)(request))?;
         let polled = poll_fn(|cx| {
-            let polled = self.caught(|| running.poll_unpin(cx));
+            let polled = self.timed(|| self.caught(|| running.poll_unpin(cx)));
             polled.unwrap_or_else(|failure| Poll::Ready(Err(failure)))
         });
         let ending = match caller.deadline() {
@@ -124,6 +146,27 @@ impl Handler {
             },
         };
         self.caught(|| drop(running)).and(ending)
+    }
+
+    /// Polls a handler. If recent polls have blocked, the worker's other tasks move to another thread first.
+    /// Otherwise a row of such handlers would starve the connections, and peers would take the node for dead.
+    fn timed<T>(&self, poll: impl FnOnce() -> T) -> T {
+        let measured = || {
+            let began = rt::now();
+            (poll(), began.elapsed())
+        };
+        let suspect = self.suspect_polls.load(Ordering::Relaxed);
+        let (polled, took) = if suspect > 0 {
+            rt::block_in_place(measured)
+        } else {
+            measured()
+        };
+        if took > BLOCKING {
+            self.suspect_polls.store(SUSPECT_POLLS, Ordering::Relaxed);
+        } else if suspect > 0 {
+            self.suspect_polls.store(suspect - 1, Ordering::Relaxed);
+        }
+        polled
     }
 
     fn caught<T>(&self, run: impl FnOnce() -> T) -> Result<T, Failure> {

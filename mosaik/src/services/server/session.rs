@@ -11,6 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use tracing::debug;
 
 use super::{
@@ -74,13 +75,14 @@ impl Bindings {
     }
 }
 
-/// Serves a session in a task of the server. If `expelled` yields a reason, the session closes.
+/// Serves a session in a task of the server. If `expelled` yields a reason, the session closes. A session within
+/// one node has no `expelled`.
 pub(crate) fn spawn(
     server: &Arc<Server>,
     peer: PeerId,
     bindings: Bindings,
     pipe: Pipe,
-    expelled: impl Future<Output = String> + Send + 'static,
+    expelled: Option<BoxFuture<'static, String>>,
 ) {
     server.status.send_modify(|it| it.peers += 1);
     let open = OpenSession(Arc::new(Session {
@@ -93,13 +95,16 @@ pub(crate) fn spawn(
     server.sessions.spawn(async move {
         let (session, server) = (&open.0, &open.0.server);
         let closed = async {
-            let mut status = server.status.subscribe();
-            let reason = tokio::select! {
-                biased;
-                _ = status.wait_for(|it| !it.is_online) => "the server is closing".into(),
-                reason = expelled => reason,
+            let (mut status, mut serves_own_node) = (server.status.subscribe(), server.serves_own_node.subscribe());
+            let reason = match expelled {
+                Some(expelled) => tokio::select! {
+                    biased;
+                    _ = status.wait_for(|it| !it.is_online) => None,
+                    reason = expelled => Some(reason),
+                },
+                None => serves_own_node.wait_for(|it| !it).await.ok().and(None),
             };
-            session.close(reason);
+            session.close(reason.unwrap_or_else(|| "the server is closing".into()));
             pending().await
         };
         tokio::select! {
@@ -165,6 +170,7 @@ impl Session {
             self.reply(id, method, Err(Failure::not_run(Cause::Closing, reason)));
             return Ok(());
         }
+        let early_calls = &self.server.early_calls;
         let job = Job {
             handler: binding.handler.clone(),
             demand: Demand {
@@ -180,6 +186,7 @@ impl Session {
                 outbox: self.outbox.clone(),
             },
             reply_to: self.clone(),
+            early: (!is_stream && !early_calls.is_closed()).then(|| early_calls.token()),
             method,
         };
         let submitted = self
@@ -209,13 +216,14 @@ impl Session {
         }
     }
 
-    /// Refuses further calls, and ends the open streams.
+    /// Refuses further and queued calls, and ends the open streams.
     fn close(&self, reason: String) {
         let mut calls = lock(&self.calls);
         calls.closing = Some(reason.clone());
         let streams = calls.open.values().filter(|it| it.deadline().is_none());
         streams.for_each(Caller::cancel);
         drop(calls);
+        self.server.refuse_queued(self.peer, &reason);
         (self.outbox.main).push(0, &ToClient::Closing { reason }, Bytes::new(), false);
     }
 }

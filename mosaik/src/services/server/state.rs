@@ -5,10 +5,12 @@ use std::{
     time::Duration,
 };
 
+use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 use tracing::warn;
 
 use super::handler::{Ending, Handler, Request};
 use crate::{
+    id::PeerId,
     rt::{self, Tasks, lock, watch},
     services::{
         condition::Status,
@@ -35,6 +37,10 @@ pub(crate) struct Config {
 pub(crate) struct Server {
     pub(crate) config: Config,
     pub(crate) status: watch::Sender<Status>,
+    /// Whether the node's own clients are still served. They are served for longer when the network shuts down.
+    pub(super) serves_own_node: watch::Sender<bool>,
+    /// Counts the calls that began while the server was online, without streams.
+    pub(crate) early_calls: TaskTracker,
     /// The sessions, which end with the grace period at the latest.
     pub(crate) sessions: Tasks,
     /// The handlers and the sessions. Only the network's end cancels the handlers.
@@ -52,6 +58,8 @@ pub(super) struct Job {
     pub(super) demand: Demand,
     pub(super) reply_to: Arc<dyn ReplyTo>,
     pub(super) method: usize,
+    /// Counts the job in the server's `early_calls`.
+    pub(super) early: Option<TaskTrackerToken>,
 }
 
 /// Takes the endings of calls. A server need not know its sessions otherwise.
@@ -69,6 +77,8 @@ impl Server {
                 is_online: true,
                 peers: 0,
             }),
+            serves_own_node: watch::Sender::new(true),
+            early_calls: TaskTracker::new(),
             sessions: work.child(),
             work,
             closed: Mutex::default(),
@@ -105,20 +115,37 @@ impl Server {
             // The place is free before the caller can send its next call.
             let next = lock(&server.gate).finish(job.demand, is_wanted.then(|| began.elapsed()));
             job.reply_to.reply(id, job.method, ending);
+            drop(job.early);
             next.into_iter().for_each(|job| server.start(job));
         });
     }
 
+    /// Refuses the queued calls of a peer, so that they move to another server.
+    pub(super) fn refuse_queued(&self, peer: PeerId, reason: &str) {
+        let queued = lock(&self.gate).take_queued(peer, |job| job.demand.bytes);
+        for job in queued {
+            let failure = Failure::not_run(Cause::Closing, reason);
+            job.reply_to.reply(job.request.id, job.method, Err(failure));
+        }
+    }
+
     /// Takes no further calls. Each session notifies its client. The first reason stays.
     pub(crate) fn refuse_calls(&self, reason: &str) {
+        self.refuse_peers(reason);
+        self.serves_own_node.send_replace(false);
+    }
+
+    /// Like `refuse_calls`, but the open sessions of this node's own clients continue.
+    pub(crate) fn refuse_peers(&self, reason: &str) {
+        self.early_calls.close();
         lock(&self.closed).get_or_insert_with(|| reason.into());
         self.status.send_modify(|it| it.is_online = false);
     }
 
-    /// Waits until all clients have their answers and all handlers have ended, for at most the grace period or
-    /// `limit`. Then ends all sessions.
+    /// Waits until all clients have their answers and all handlers have ended, for at most `limit`.
+    /// Then ends all sessions.
     pub(crate) async fn drain(&self, limit: Duration) {
-        let drained = rt::timeout(self.config.grace.min(limit), self.work.wait()).await;
+        let drained = rt::timeout(limit, self.work.wait()).await;
         let [running, queued, _] = lock(&self.gate).counts();
         if drained.is_err() && running + queued > 0 {
             warn!(

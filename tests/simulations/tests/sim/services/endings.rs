@@ -208,3 +208,55 @@ fn ordinary_method_that_returns_stream_runs_to_its_end() {
         assert_eq!(cluster.log.steps(1), [Step::Began, Step::Ended]);
     });
 }
+
+#[test]
+fn queued_calls_of_closing_server_move_to_another() {
+    simulate(async |world| {
+        let mut cluster = Cluster::empty(world, 2).await;
+        cluster
+            .serve_with(0, false, |it| it.max_concurrent(1))
+            .await;
+        let calls: Vec<_> = (0..8)
+            .map(|id| tokio::spawn(cluster.client.buy(id, 4000)))
+            .collect();
+        cluster.begun(0).await;
+        cluster.serve(1).await;
+        cluster.shut_down(0).await;
+        let servers: Vec<_> = join_all(calls)
+            .await
+            .into_iter()
+            .map(|it| it.unwrap().unwrap())
+            .collect();
+        assert_eq!(servers, [0, 1, 1, 1, 1, 1, 1, 1]);
+    });
+}
+
+#[test]
+fn handler_reaches_its_own_node_during_shutdown_and_waits_for_no_other() {
+    simulate(async |world| {
+        let mut cluster = Cluster::start(world, 1).await;
+        let network = &cluster.servers[0].as_ref().unwrap().0;
+        let (venue, absent) = (
+            Venue::client(network),
+            network.services().client::<(), ()>("absent"),
+        );
+        let _front = network.services().serve("front", move |()| {
+            let (debit, credit, absent) = (venue.buy(1, 300), venue.buy(2, 300), absent.call(()));
+            async {
+                (
+                    debit.await.is_ok(),
+                    credit.await.is_ok(),
+                    absent.await.unwrap_err().cause(),
+                )
+            }
+        });
+        let front = cluster
+            .node
+            .services()
+            .client::<(), (bool, bool, Cause)>("front");
+        let paid = tokio::spawn(front.call(()));
+        cluster.begun(1).await;
+        cluster.shut_down(0).await;
+        assert_eq!(paid.await.unwrap(), Ok((true, true, Cause::ShutDown)));
+    });
+}

@@ -145,9 +145,10 @@ fn new_client_asks_old_server_only_what_fits() {
 fn call_is_not_repeated_unless_its_server_declares_it_idempotent() {
     simulate(async |world| {
         let [a, b] = nodes(world).await;
+        let caller = simulated(world, &world.host("caller")).await;
         let (_servers, client) = (
             [old::Desk.serve(&a), new::Desk.serve(&b)],
-            new::Desk::client(&b),
+            new::Desk::client(&caller),
         );
         for node in [&a, &b] {
             let server = client.at(node.local().id());
