@@ -180,23 +180,32 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     /// Waits for the jobs that dropped producers with another type or other options have left in this producer's
     /// shares. Returns the number of jobs that no worker takes.
     async fn jobs_of_predecessors(&self) -> u64 {
-        let (own, mut jobs) = (self.topic_producer(), 0);
+        let own = self.topic_producer();
         if own.state().shares.names().is_empty() || own.is_fenced() {
             return 0;
         }
-        for earlier in self.guard.streams().all_closed_with_jobs(&own.topic().id) {
-            let mut left = None;
-            let is_settled = || {
-                let names = own.state().shares.names();
-                left = earlier.state().shares.left_in(&names);
-                left.is_some()
-            };
-            if !Arc::ptr_eq(&earlier, own) {
-                earlier.until(is_settled).await;
+        let left = |earlier: &TopicProducer| {
+            let names = own.state().shares.names();
+            earlier.state().shares.left_in(&names)
+        };
+        // A wait for one predecessor makes the counts of the others stale.
+        loop {
+            let predecessors = self.predecessors();
+            if let Some(jobs) = predecessors.iter().map(|it| left(it)).sum() {
+                return jobs;
             }
-            jobs += left.unwrap_or(0);
+            for earlier in &predecessors {
+                earlier.until(|| left(earlier).is_some()).await;
+            }
         }
-        jobs
+    }
+
+    /// The other producers of this topic on this node that are closed, and have open jobs.
+    fn predecessors(&self) -> Vec<Arc<TopicProducer>> {
+        let own = self.topic_producer();
+        let mut closed = self.guard.streams().all_closed_with_jobs(&own.topic().id);
+        closed.retain(|it| !Arc::ptr_eq(it, own));
+        closed
     }
 
     /// Returns a stream of the jobs that shares have abandoned, for a dead-letter queue.
@@ -215,20 +224,27 @@ impl<T: Serialize + Send + 'static> Producer<T> {
         self.topic_producer().state().shares.infos()
     }
 
-    /// Removes a share that has no workers, so that it collects no more jobs. Abandons its open jobs, and
-    /// returns their number. Until then, the node's next producer of the topic continues the share.
+    /// Removes a share that has no workers, so that it collects no more jobs. Abandons its open jobs, also those
+    /// of dropped producers, and returns their number. Until then, the node's next producer of the topic continues the share.
     ///
     /// # Errors
     /// Fails if the share does not exist, or has workers.
     pub fn remove_share(&self, name: &str) -> Result<u64, RemoveShareError> {
-        let removed = self.topic_producer().state().remove_share(name);
-        if removed.is_ok() {
-            self.guard
-                .streams()
-                .forget_share(self.topic_producer(), name);
+        let (own, predecessors) = (self.topic_producer(), self.predecessors());
+        let earlier_shares = predecessors.iter().flat_map(|it| it.state().shares.infos());
+        let workers = earlier_shares.filter_map(|it| (it.name == name).then_some(it.workers));
+        if let workers @ 1.. = workers.sum() {
+            return Err(RemoveShareError::HasWorkers(workers));
         }
-        self.topic_producer().wake_waiting();
-        removed
+        let mut abandoned = own.state().remove_share(name)?;
+        self.guard.streams().forget_share(own, name);
+        own.wake_waiting();
+        for earlier in predecessors {
+            // A predecessor may lack the share. If a worker has just come, it finishes the jobs.
+            abandoned += earlier.state().remove_share(name).unwrap_or(0);
+            earlier.wake_waiting();
+        }
+        Ok(abandoned)
     }
 
     /// Returns conditions to await, such as `when().online()`.

@@ -358,11 +358,14 @@ impl Shares {
         shares.flat_map(|one| one.share.open_before(seq)).count() as u64
     }
 
-    /// The open jobs in the named shares, or `None` while one of these shares has jobs and workers that take them.
+    /// The open jobs in the named shares, or `None` while one of these shares has jobs and has not lapsed.
     pub(crate) fn left_in(&self, names: &[String]) -> Option<u64> {
         let left = |one: &Attached| {
-            let open = one.share.open_before(u64::MAX).count() as u64;
-            (one.has_lapsed || open == 0).then_some(open)
+            let mut open = one.share.open_before(u64::MAX);
+            match one.has_lapsed {
+                true => Some(open.count() as u64),
+                false => open.next().is_none().then_some(0),
+            }
         };
         names
             .iter()

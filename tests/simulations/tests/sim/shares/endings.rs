@@ -355,9 +355,9 @@ fn removed_share_does_not_return() {
             producer.send(1).await.unwrap();
             producer
         };
-        // The first producer keeps its job, and a third one with its options could continue it.
+        // The second producer has other options, so the job stays with the first producer.
         drop(with_job(topic(0).produce()).await);
-        assert_eq!(topic(0).capacity(10).produce().remove_share("old"), Ok(0));
+        assert_eq!(topic(0).capacity(10).produce().remove_share("old"), Ok(1));
         assert_eq!(topic(0).produce().shares().len(), 0);
 
         let fenced = |at: usize, token| topic(at).producer_builder().fence(token).build();
