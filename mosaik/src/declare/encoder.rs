@@ -101,15 +101,21 @@ impl DatumEncoder {
 
     /// Encodes a datum of at most `limit` bytes. Returns `None`, after little work, for a longer datum or an error.
     pub(crate) fn write_short<T: Serialize>(&self, datum: &T, limit: usize) -> Option<Vec<u8>> {
-        let mut out = Capped(Vec::with_capacity(64), limit);
+        let mut out = Capped {
+            bytes: Vec::with_capacity(64),
+            limit,
+        };
         wire::write_to(datum, &self.rules, &mut out).ok()?;
-        let is_read_back = |read_back: ReadBack| read_back(&out.0, &self.rules).is_ok();
-        self.read_back.is_none_or(is_read_back).then_some(out.0)
+        let is_read_back = |read_back: ReadBack| read_back(&out.bytes, &self.rules).is_ok();
+        self.read_back.is_none_or(is_read_back).then_some(out.bytes)
     }
 }
 
 /// A buffer with a limit on its length.
-struct Capped(Vec<u8>, usize);
+struct Capped {
+    bytes: Vec<u8>,
+    limit: usize,
+}
 
 impl io::Write for Capped {
     #[inline]
@@ -119,10 +125,10 @@ impl io::Write for Capped {
 
     #[inline]
     fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        if self.0.len() + bytes.len() > self.1 {
+        if self.bytes.len() + bytes.len() > self.limit {
             return Err(io::ErrorKind::WriteZero.into());
         }
-        self.0.extend_from_slice(bytes);
+        self.bytes.extend_from_slice(bytes);
         Ok(())
     }
 

@@ -254,7 +254,7 @@ impl Drop for Inner {
             return;
         }
         // Use a blocking timeout, because the runtime's timers do not fire while it shuts down.
-        let wait = || stopped.recv_timeout(for_services + LINGER + GOODBYE_TIMEOUT);
+        let wait = || stopped.recv_timeout(for_services * 2 + LINGER + GOODBYE_TIMEOUT);
         let waited = match Handle::try_current() {
             // Inside a `LocalSet` tokio panics here; the node then stops in the background too.
             Ok(_) => std::panic::catch_unwind(AssertUnwindSafe(|| block_in_place(wait)))

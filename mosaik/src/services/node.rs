@@ -133,30 +133,32 @@ impl Node {
         }
     }
 
-    /// Closes all servers for good. Each gets its grace period, but at most `limit`.
+    /// Closes all servers for good, in two stages. Each stage gives a server its grace period, but at most `limit`.
+    ///
+    /// 1. Peers are refused, and the running handlers finish. They may still call the services of this node.
+    /// 2. The node's own clients are refused too, and their last calls finish.
     pub(super) async fn close(&self, limit: Duration) {
         self.closing.cancel();
-        let (servers, began) = (self.servers(), rt::now());
-        let left = |server: &Server| {
-            server
-                .config
-                .grace
-                .min(limit)
-                .saturating_sub(began.elapsed())
-        };
+        let servers = self.servers();
         for server in &servers {
             self.withdraw(server);
             server.refuse_peers(SHUT_DOWN);
         }
-        // A running handler may call another service of this node. If its time is over, `drain` warns.
+        let finish = async |server: &Arc<Server>| {
+            let grace = server.config.grace.min(limit);
+            let finished = rt::timeout(grace, server.calls_before_closing.wait()).await;
+            // A handler that has outlasted one grace period gets no second.
+            finished.map_or(Duration::ZERO, |()| grace)
+        };
+        let graces = join_all(servers.iter().map(finish)).await;
+        servers.iter().for_each(|it| it.refuse_calls(SHUT_DOWN));
         join_all(
             servers
                 .iter()
-                .map(|it| rt::timeout(left(it), it.early_calls.wait())),
+                .zip(graces)
+                .map(|(it, grace)| it.drain(grace)),
         )
         .await;
-        servers.iter().for_each(|it| it.refuse_calls(SHUT_DOWN));
-        join_all(servers.iter().map(|it| it.drain(left(it)))).await;
     }
 
     /// Whether the network has begun to shut down.

@@ -49,8 +49,34 @@ pub(super) struct Request {
     pub(super) method: usize,
     pub(super) payload: Bytes,
     pub(super) target: Target,
-    pub(super) timeout: Duration,
+    pub(super) deadline: Deadline,
     pub(super) fail_fast: bool,
+}
+
+/// The time of a call, from its first poll.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Deadline {
+    began: Instant,
+    pub(super) at: Instant,
+}
+
+impl Deadline {
+    /// Ends after `timeout`, or with the deadline of the enclosing idempotent handler.
+    pub(super) fn after(timeout: Duration) -> Self {
+        let began = rt::now();
+        let own = began + timeout.min(MAX_TIMEOUT);
+        let at = rt::inherited_deadline().map_or(own, |it| it.min(own));
+        Self { began, at }
+    }
+
+    pub(super) fn missed(self, outcome: Outcome) -> Failure {
+        let millis = self.at.saturating_duration_since(self.began).as_millis();
+        Failure::new(
+            outcome,
+            Cause::TimedOut,
+            format!("no answer has arrived within {millis} ms"),
+        )
+    }
 }
 
 /// The attempt that has answered.
@@ -84,9 +110,13 @@ impl Answered {
 
 impl Request {
     pub(super) async fn run(self) -> Result<Answered, CallError> {
-        let (routes, began) = (&*self.lease.0, rt::now());
-        let own = began + self.timeout.min(MAX_TIMEOUT);
-        let deadline = rt::inherited_deadline().map_or(own, |it| it.min(own));
+        let (
+            routes,
+            Deadline {
+                began,
+                at: deadline,
+            },
+        ) = (&*self.lease.0, self.deadline);
         routes.note_call();
         let mut attempts = Attempts {
             request: &self,
@@ -102,7 +132,7 @@ impl Request {
             true => rt::timeout_at(deadline, attempts.race()).await.ok(),
             false => None,
         };
-        let raced = raced.unwrap_or_else(|| Err(attempts.time_out(deadline - began)));
+        let raced = raced.unwrap_or_else(|| Err(attempts.time_out()));
         metrics::call_ended(began.elapsed());
         let (attempt, first) = raced.map_err(|mut failure| {
             failure.outcome = failure.outcome.max(attempts.outcome);
@@ -194,6 +224,7 @@ impl Attempts<'_> {
     async fn wait_for_server(&self) -> Result<Arc<Session>, Failure> {
         let mut changes = None;
         loop {
+            // A cancelled token is always ready, so it may wake this loop only once.
             let was_closed = changes.is_some() && self.routes.node.is_closed();
             match self.routes.choose(self.wish()) {
                 Choice::Session(session) => return Ok(session),
@@ -292,17 +323,12 @@ impl Attempts<'_> {
     }
 
     /// Cancels the running attempts, and returns the failure of the call.
-    fn time_out(&mut self, timeout: Duration) -> Failure {
+    fn time_out(&mut self) -> Failure {
         let outcome = self.running.drain(..).map(|it| it.cancel()).max();
-        if outcome.is_none() && !timeout.is_zero() {
+        if outcome.is_none() && self.deadline > self.request.deadline.began {
             return self.no_server();
         }
-        let outcome = outcome.unwrap_or(Outcome::DidNotRun);
-        Failure::new(
-            outcome,
-            Cause::TimedOut,
-            format!("no answer has arrived within {} ms", timeout.as_millis()),
-        )
+        (self.request.deadline).missed(outcome.unwrap_or(Outcome::DidNotRun))
     }
 
     /// The failure of a call that finds no server. After an attempt, the failure of that attempt says more.

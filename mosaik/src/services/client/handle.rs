@@ -5,13 +5,14 @@ use std::{any::TypeId, fmt, marker::PhantomData, sync::Arc, time::Duration};
 use tracing::warn;
 
 use super::{
-    attempts::{Lease, Request},
+    attempts::{Deadline, Lease, Request},
     connect,
     results::{Answers, Call, Replies},
     routes::{Config, Route, Routes, Target},
 };
 use crate::{
     id::PeerId,
+    rt,
     services::{
         condition::When,
         error::CallError,
@@ -184,14 +185,16 @@ impl Client {
         let found = self.find(name, TypeId::of::<(Req, Res)>(), is_stream);
         let (method, declaration) =
             found.map_err(|why| failed(Failure::not_run(Cause::Misdeclared, why)))?;
+        let timeout = self.timeout.or(declaration.options.timeout);
+        let deadline = Deadline::after(timeout.unwrap_or(config.timeout));
+        let encoded =
+            rt::timeout_at(deadline.at, declaration.encode(request, Outcome::DidNotRun)).await;
+        let encoded = encoded.unwrap_or_else(|_| Err(deadline.missed(Outcome::DidNotRun)));
         Ok(Request {
             method,
-            payload: declaration
-                .encode(request, Outcome::DidNotRun)
-                .await
-                .map_err(failed)?,
+            payload: encoded.map_err(failed)?,
             target: self.target,
-            timeout: (self.timeout.or(declaration.options.timeout)).unwrap_or(config.timeout),
+            deadline,
             fail_fast: config.fail_fast,
             lease: self.lease,
         })

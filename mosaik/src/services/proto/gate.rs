@@ -87,7 +87,7 @@ impl<J> Gate<J> {
             .copied()
             .unwrap_or_default();
         let (limits, total) = (self.limits, self.total);
-        if total.bytes + demand.bytes + own.bytes > limits.bytes {
+        if (total.bytes + demand.bytes) + (own.bytes + demand.bytes) > limits.bytes {
             return Err("the requests in the server have reached `max_bytes`");
         }
         if demand.is_stream && total.streams + own.streams >= limits.streams {

@@ -241,6 +241,10 @@ impl<T: Message> Items<T> {
                 lane.until(|it| !it.holds(id)).await;
             }
             tokio::task::consume_budget().await;
+            // In `block_in_place` the budget is unlimited, so `send_all` may get no turn.
+            if self.caller.is_cancelled() {
+                return Err(broken_stream());
+            }
         }
         Ok(())
     }

@@ -37,6 +37,8 @@ use crate::{
 /// The unwritten bytes of a bulk lane at which methods with large answers are busy.
 const MAX_BULK_BACKLOG: usize = 256 * 1024 * 1024;
 
+const CLOSING: &str = "the server is closing";
+
 /// The handlers for the methods of one client, in the client's order.
 #[derive(Debug)]
 pub(crate) struct Bindings(Vec<Result<Binding, String>>);
@@ -88,6 +90,7 @@ pub(crate) fn spawn(
     let open = OpenSession(Arc::new(Session {
         server: server.clone(),
         peer,
+        is_local: expelled.is_none(),
         bindings,
         outbox: pipe.outbox.clone(),
         calls: Mutex::default(),
@@ -102,9 +105,13 @@ pub(crate) fn spawn(
                     _ = status.wait_for(|it| !it.is_online) => None,
                     reason = expelled => Some(reason),
                 },
-                None => serves_own_node.wait_for(|it| !it).await.ok().and(None),
+                None => {
+// The sender lives as long as the server.
+drop(serves_own_node.wait_for(|it| !it).await);
+None
+}
             };
-            session.close(reason.unwrap_or_else(|| "the server is closing".into()));
+            session.close(reason.unwrap_or_else(|| CLOSING.into()));
             pending().await
         };
         tokio::select! {
@@ -133,6 +140,7 @@ impl Drop for OpenSession {
 struct Session {
     server: Arc<Server>,
     peer: PeerId,
+    is_local: bool,
     bindings: Bindings,
     outbox: Arc<Outbox>,
     calls: Mutex<Calls>,
@@ -166,11 +174,14 @@ impl Session {
         calls.open.insert(id, caller.clone());
         let closing = calls.closing.clone();
         drop(calls);
-        if let Some(reason) = closing {
+        // The token comes first, so a closing server either waits for a peer's call or refuses it.
+        let tracker = &self.server.calls_before_closing;
+        let before_closing = Some(tracker.token()).filter(|_| !tracker.is_closed());
+        let is_late = before_closing.is_none() && !self.is_local;
+        if let Some(reason) = closing.or_else(|| is_late.then(|| CLOSING.into())) {
             self.reply(id, method, Err(Failure::not_run(Cause::Closing, reason)));
             return Ok(());
         }
-        let early_calls = &self.server.early_calls;
         let job = Job {
             handler: binding.handler.clone(),
             demand: Demand {
@@ -186,7 +197,7 @@ impl Session {
                 outbox: self.outbox.clone(),
             },
             reply_to: self.clone(),
-            early: (!is_stream && !early_calls.is_closed()).then(|| early_calls.token()),
+            before_closing: before_closing.filter(|_| !is_stream),
             method,
         };
         let submitted = self

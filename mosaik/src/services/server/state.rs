@@ -40,7 +40,7 @@ pub(crate) struct Server {
     /// Whether the node's own clients are still served. They are served for longer when the network shuts down.
     pub(super) serves_own_node: watch::Sender<bool>,
     /// Counts the calls that began while the server was online, without streams.
-    pub(crate) early_calls: TaskTracker,
+    pub(crate) calls_before_closing: TaskTracker,
     /// The sessions, which end with the grace period at the latest.
     pub(crate) sessions: Tasks,
     /// The handlers and the sessions. Only the network's end cancels the handlers.
@@ -58,8 +58,8 @@ pub(super) struct Job {
     pub(super) demand: Demand,
     pub(super) reply_to: Arc<dyn ReplyTo>,
     pub(super) method: usize,
-    /// Counts the job in the server's `early_calls`.
-    pub(super) early: Option<TaskTrackerToken>,
+    /// Counts the job in the server's `calls_before_closing`.
+    pub(super) before_closing: Option<TaskTrackerToken>,
 }
 
 /// Takes the endings of calls. A server need not know its sessions otherwise.
@@ -78,7 +78,7 @@ impl Server {
                 peers: 0,
             }),
             serves_own_node: watch::Sender::new(true),
-            early_calls: TaskTracker::new(),
+            calls_before_closing: TaskTracker::new(),
             sessions: work.child(),
             work,
             closed: Mutex::default(),
@@ -115,7 +115,7 @@ impl Server {
             // The place is free before the caller can send its next call.
             let next = lock(&server.gate).finish(job.demand, is_wanted.then(|| began.elapsed()));
             job.reply_to.reply(id, job.method, ending);
-            drop(job.early);
+            drop(job.before_closing);
             next.into_iter().for_each(|job| server.start(job));
         });
     }
@@ -137,7 +137,7 @@ impl Server {
 
     /// Like `refuse_calls`, but the open sessions of this node's own clients continue.
     pub(crate) fn refuse_peers(&self, reason: &str) {
-        self.early_calls.close();
+        self.calls_before_closing.close();
         lock(&self.closed).get_or_insert_with(|| reason.into());
         self.status.send_modify(|it| it.is_online = false);
     }

@@ -260,3 +260,27 @@ fn handler_reaches_its_own_node_during_shutdown_and_waits_for_no_other() {
         assert_eq!(paid.await.unwrap(), Ok((true, true, Cause::ShutDown)));
     });
 }
+
+#[test]
+fn short_grace_counts_from_the_end_of_other_services_handlers() {
+    simulate(async |world| {
+        let mut cluster = Cluster::empty(world, 1).await;
+        cluster
+            .serve_with(0, false, |it| it.grace(SECOND * 60))
+            .await;
+        let services = cluster.servers[0].as_ref().unwrap().0.services().clone();
+        let _short = services.serve("short", |()| sleep(MS * 300));
+        let short = services.client::<(), ()>("short");
+        let looping = tokio::spawn(async move {
+            loop {
+                short.call(()).await?;
+            }
+        });
+        let bought = tokio::spawn(cluster.client.buy(1, 10_000));
+        cluster.begun(1).await;
+        cluster.shut_down(0).await;
+        assert_eq!(bought.await.unwrap(), Ok(0));
+        let ended: Result<(), CallError> = looping.await.unwrap();
+        assert_eq!(ended.unwrap_err().outcome(), Outcome::DidNotRun);
+    });
+}

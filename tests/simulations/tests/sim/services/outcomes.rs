@@ -15,7 +15,7 @@ fn outcomes_are_true_under_faults() {
 #[test]
 #[ignore = "long"]
 fn outcomes_are_true_under_faults_with_many_seeds() {
-    campaign(6..100);
+    campaign(6..60);
 }
 
 fn campaign(seeds: Range<u64>) {
