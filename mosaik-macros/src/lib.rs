@@ -265,7 +265,9 @@ pub fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
 /// #[mosaik::service(name = "pricing", timeout = "2s")]
 /// impl Venue {
 ///     #[call(idempotent)]
-///     pub async fn quote(&self, symbol: String) -> Result<Quote, UnknownSymbol> { … }
+///     pub async fn quote(&self, symbol: String) -> Result<Quote, UnknownSymbol> {
+///         self.book.best(&symbol)
+///     }
 /// }
 ///
 /// let serving = Venue::new().serve(&network);

@@ -53,6 +53,9 @@ pub(super) fn service(service: &Service, options: &Options) -> TokenStream {
             }
         }
     });
+    let allowed = quote! {
+        #[allow(dead_code, private_interfaces, clippy::too_many_arguments, clippy::used_underscore_binding)]
+    };
     quote! {
         #[doc = #client_doc]
         #[derive(::core::clone::Clone, ::core::fmt::Debug)]
@@ -67,14 +70,14 @@ pub(super) fn service(service: &Service, options: &Options) -> TokenStream {
             #(#declarations)*
             #entries
 
-            #[allow(dead_code, private_interfaces, clippy::too_many_arguments)]
+            #allowed
             impl #client {
                 #builders
                 #helpers
                 #(#on_one)*
             }
 
-            #[allow(dead_code, private_interfaces, clippy::too_many_arguments)]
+            #allowed
             impl #all {
                 #(#on_all)*
             }
@@ -141,7 +144,10 @@ fn serving(
         }
 
         /// Returns a builder with the methods and the options of this service.
-        #prefix fn server_builder(self: ::std::sync::Arc<Self>, network: &#root::Network) -> #root::services::ServerBuilder #bounds {
+        #prefix fn server_builder(
+            self: ::std::sync::Arc<Self>,
+            network: &#root::Network,
+        ) -> #root::services::ServerBuilder #bounds {
             #client::__server(self, network)
         }
     }
@@ -171,8 +177,8 @@ fn declaration(at: usize, call: &Call, options: &Options) -> TokenStream {
                 .flat_map(|list| list.tokens.clone());
             keys.any(|token| matches!(token, TokenTree::Ident(key) if key == "rename"))
         });
-        let rename =
-            (ident.unraw() != plain && !is_renamed).then(|| quote!(#[serde(rename = #plain)]));
+        let is_taken = call.arguments().any(|it| it.ident.unraw() == plain);
+        let rename = (!is_taken && !is_renamed).then(|| quote!(#[serde(rename = #plain)]));
         quote!(#(#serde)* #rename #ident: #ty)
     });
     let idempotent = call.options.is_idempotent.then(|| quote!(.idempotent()));
@@ -184,7 +190,8 @@ fn declaration(at: usize, call: &Call, options: &Options) -> TokenStream {
         struct #arguments { #(#fields),* }
 
         #(#cfgs)*
-        const #method: #root::services::Method<#arguments, #answer> = #root::services::Method::new(#name) #idempotent #settings;
+        const #method: #root::services::Method<#arguments, #answer> =
+            #root::services::Method::new(#name) #idempotent #settings;
     }
 }
 

@@ -45,8 +45,8 @@ const GRACEFUL_CLOSE: Duration = Duration::from_secs(4);
 ///
 /// Dropping the last handle stops the node. On a multi-thread runtime, the drop waits up to 250 ms
 /// for connected consumers to receive buffered datums. Notifying peers takes up to 750 ms more,
-/// usually much less. Running calls of services get 250 ms before that. On other runtimes the node stops in the background. Prefer
-/// [`shutdown`](Self::shutdown), which waits longer for consumers.
+/// usually much less. Running calls of services get 250 ms before that. On other runtimes the
+/// node stops in the background. Prefer [`shutdown`](Self::shutdown), which waits longer for consumers.
 #[derive(Clone, Debug)]
 pub struct Network {
     inner: Arc<Inner>,
@@ -161,7 +161,8 @@ impl Network {
 
     /// Stops the node gracefully.
     ///
-    /// First, the node's services [close](crate::services::Serving::close). Then its workers [drain](crate::streams::Worker::drain) for up to four seconds. The node
+    /// First, the node's services [close](crate::services::Serving::close). Then its workers
+    /// [drain](crate::streams::Worker::drain) for up to four seconds. The node
     /// hands over the groups that it leads and stops accepting datums. Connected consumers get the rest
     /// of five seconds to receive buffered datums. The node then notifies its peers and
     /// frees sockets, files and tasks. Afterwards all handles of the node, its producers and its

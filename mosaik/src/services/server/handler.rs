@@ -137,7 +137,7 @@ impl Handler {
             Some(deadline) => tokio::select! {
                 biased;
                 ending = rt::with_deadline(deadline, polled) => ending,
-                () = caller.cancelled() => Err(Failure::new(Outcome::MayHaveRun, Cause::TimedOut, "the handler did not answer in time")),
+                () = caller.cancelled() => Err(too_late()),
             },
             None => tokio::select! {
                 biased;
@@ -181,6 +181,14 @@ impl Handler {
             )
         })
     }
+}
+
+fn too_late() -> Failure {
+    Failure::new(
+        Outcome::MayHaveRun,
+        Cause::TimedOut,
+        "the handler did not answer in time",
+    )
 }
 
 /// Only the closing of its session cancels a stream whose caller still listens.

@@ -96,30 +96,33 @@ pub(crate) fn spawn(
         calls: Mutex::default(),
     }));
     server.sessions.spawn(async move {
-        let (session, server) = (&open.0, &open.0.server);
+        let session = &open.0;
         let closed = async {
-            let (mut status, mut serves_own_node) = (server.status.subscribe(), server.serves_own_node.subscribe());
-            let reason = match expelled {
-                Some(expelled) => tokio::select! {
-                    biased;
-                    _ = status.wait_for(|it| !it.is_online) => None,
-                    reason = expelled => Some(reason),
-                },
-                None => {
-// The sender lives as long as the server.
-drop(serves_own_node.wait_for(|it| !it).await);
-None
-}
-            };
-            session.close(reason.unwrap_or_else(|| CLOSING.into()));
+            session.close(closing(&session.server, expelled).await);
             pending().await
         };
-        tokio::select! {
+        let reason = tokio::select! {
             biased;
-            () = closed => {}
-            reason = pipe.run(session.clone()) => debug!(peer = %peer.short(), reason, "a session has ended"),
-        }
+            reason = closed => reason,
+            reason = pipe.run(session.clone()) => reason,
+        };
+        debug!(peer = %peer.short(), reason, "a session has ended");
     });
+}
+
+/// Waits until a session must close, and returns the reason. The server's channels never close before it.
+async fn closing(server: &Server, expelled: Option<BoxFuture<'static, String>>) -> String {
+    let Some(expelled) = expelled else {
+        let mut serves_own_node = server.serves_own_node.subscribe();
+        drop(serves_own_node.wait_for(|it| !it).await);
+        return CLOSING.into();
+    };
+    let mut status = server.status.subscribe();
+    tokio::select! {
+        biased;
+        _ = status.wait_for(|it| !it.is_online) => CLOSING.into(),
+        reason = expelled => reason,
+    }
 }
 
 /// Cancels the calls of a session when its task ends.
