@@ -21,19 +21,11 @@ pub(super) fn service(service: &Service, options: &Options) -> TokenStream {
         service.ident
     );
     let all_doc = format!("Calls every server of the service `{}`.", service.ident);
-    let declarations = service
-        .calls
-        .iter()
-        .enumerate()
-        .map(|(at, call)| declaration(at, call, options));
     let calls = service.calls.iter().enumerate();
+    let declarations = (calls.clone()).map(|(at, call)| declaration(at, call, options));
     let on_one = calls.clone().map(|(at, call)| {
-        client_method(
-            at,
-            call,
-            if call.is_stream { "stream" } else { "call" },
-            &root,
-        )
+        let kind = if call.is_stream { "stream" } else { "call" };
+        client_method(at, call, kind, &root)
     });
     let on_all = calls
         .filter(|(_, it)| !it.is_stream)
