@@ -58,6 +58,20 @@ mod book {
     mod founding {}
     #[doc = include_str!("../../book/src/operating.md")]
     mod operating {}
+    #[doc = include_str!("../../book/src/seeing.md")]
+    mod seeing {}
+    #[doc = include_str!("../../book/src/page.md")]
+    mod page {}
+    #[doc = include_str!("../../book/src/shell.md")]
+    mod shell {}
+    #[doc = include_str!("../../book/src/traces.md")]
+    mod traces {}
+    #[doc = include_str!("../../book/src/kubernetes.md")]
+    mod kubernetes {}
+    #[doc = include_str!("../../book/src/steering.md")]
+    mod steering {}
+    #[doc = include_str!("../../book/src/backup.md")]
+    mod backup {}
     #[doc = include_str!("../../book/src/discovery.md")]
     mod discovery {}
     #[doc = include_str!("../../book/src/command-line.md")]

@@ -83,6 +83,7 @@ mod explain;
 pub mod fuzz;
 pub mod groups;
 mod id;
+pub mod insight;
 mod mesh;
 mod metrics;
 mod network;
@@ -91,8 +92,10 @@ mod schema;
 pub mod services;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;
+mod status;
 pub mod streams;
 pub mod tickets;
+mod trace;
 mod transport;
 mod wire;
 

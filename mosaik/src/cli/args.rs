@@ -10,9 +10,11 @@ use clap_complete::Shell;
 use data_encoding::HEXLOWER_PERMISSIVE;
 
 use super::{
+    backup, data,
     encoding::Encoding,
     networks::{DEFAULT_NETWORK, Served},
     reach::Reach,
+    status, steer, ui,
 };
 use crate::{
     id::{ParseAddrError, PeerId, SecretKey, unquoted},
@@ -195,6 +197,16 @@ pub(super) enum Command {
     /// Print the types of a topic or a group, or compare two programs
     #[command(after_help = SCHEMA_EXAMPLES)]
     Schema(Schema),
+    #[command(flatten)]
+    Status(status::Command),
+    #[command(flatten)]
+    Ui(ui::Command),
+    #[command(flatten)]
+    Data(data::Command),
+    #[command(flatten)]
+    Steer(steer::Command),
+    #[command(flatten)]
+    Backup(backup::Command),
     /// Print the script that completes this command in a shell
     #[command(after_help = COMPLETIONS_EXAMPLES)]
     Completions(Completions),
@@ -232,6 +244,8 @@ pub(super) enum Group {
     /// Copy the state of one member to all other members, after their states have diverged
     #[command(after_help = GROUP_EXAMPLES)]
     Repair(Repair),
+    #[command(flatten)]
+    Steer(steer::GroupCommand),
 }
 
 #[derive(Debug, Args)]
@@ -714,6 +728,12 @@ impl Command {
             Self::Group(Group::Verify(args)) => args.node.verbose,
             Self::Group(Group::Repair(args)) => args.node.verbose,
             Self::Schema(args) => args.node.verbose,
+            Self::Status(command) => command.verbosity(),
+            Self::Ui(command) => command.verbosity(),
+            Self::Data(command) => command.verbosity(),
+            Self::Steer(command) => command.verbosity(),
+            Self::Backup(command) => command.verbosity(),
+            Self::Group(Group::Steer(command)) => command.verbosity(),
             Self::Completions(_) => 0,
         }
     }
@@ -780,7 +800,7 @@ fn parse_charter(text: &str) -> Result<String, String> {
     }
 }
 
-fn parse_count(text: &str) -> Result<usize, String> {
+pub(super) fn parse_count(text: &str) -> Result<usize, String> {
     match text.parse() {
         Ok(0) | Err(_) => Err("give a number, at least 1".into()),
         Ok(count) => Ok(count),
@@ -788,7 +808,7 @@ fn parse_count(text: &str) -> Result<usize, String> {
 }
 
 /// Reads `1.5s`, `250ms`, `2m`, or seconds without a unit.
-fn parse_duration(text: &str) -> Result<Duration, String> {
+pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let unit = match &text[digits.len()..] {
         "ms" => 0.001,

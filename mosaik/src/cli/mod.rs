@@ -14,9 +14,11 @@
 //! for a runtime failure, 2 for invalid arguments, 130 for an interruption.
 
 mod args;
+mod backup;
 mod beacon;
 mod charter;
 mod completions;
+mod data;
 mod delivery;
 #[cfg(feature = "dht")]
 mod dht;
@@ -37,8 +39,12 @@ mod run;
 mod schema;
 mod signal;
 mod state_file;
+mod status;
+mod steer;
 mod subscribe;
+mod ui;
 mod verify;
 mod wait;
+mod watcher;
 
 pub use run::main;

@@ -50,6 +50,12 @@ fn run(command: Command) -> anyhow::Result<End> {
             Command::Group(Group::Upgrade(args)) => {
                 Box::pin(schema::upgrade(args, &interrupt)).await
             }
+            Command::Status(command) => Box::pin(command.run(&interrupt)).await,
+            Command::Ui(command) => Box::pin(command.run(&interrupt)).await,
+            Command::Data(command) => Box::pin(command.run(&interrupt)).await,
+            Command::Steer(command) => Box::pin(command.run(&interrupt)).await,
+            Command::Backup(command) => Box::pin(command.run(&interrupt)).await,
+            Command::Group(Group::Steer(command)) => Box::pin(command.run(&interrupt)).await,
             Command::Completions(args) => completions::run(&args),
             Command::Group(Group::Show(args)) => Box::pin(groups::show(args, &interrupt)).await,
             Command::Group(Group::Wait(args)) => Box::pin(wait::run(args, &interrupt)).await,

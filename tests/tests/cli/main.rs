@@ -1,6 +1,8 @@
 //! The `mosaik` command, as its users run it: processes, pipes, signals and exit codes.
 
+mod backups;
 mod charters;
+mod data;
 mod dht;
 mod differences;
 mod encodings;
@@ -8,8 +10,11 @@ mod history;
 mod importing;
 mod names;
 mod operating;
+mod page;
 mod schemas;
 mod stalls;
+mod status;
+mod steering;
 mod terminal;
 mod tickets;
 mod waiting;

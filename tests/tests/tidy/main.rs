@@ -19,10 +19,12 @@ use scanner::{Target, code, functions, paths, shipped, tokens, use_tree};
 /// The modules of `mosaik/src` that each module may use. Higher layers may use lower layers:
 /// `id, wire ← rt ← transport ← discovery ← tickets, schema ← declare ← mesh ← {streams, groups, services}`,
 /// `groups ← collections`, and `network` on top. `id` uses `wire` to encode tickets.
-const DIRECTION: [(&str, &str); 19] = [
+const DIRECTION: [(&str, &str); 22] = [
     ("wire", ""),
     ("id", "wire"),
     ("metrics", ""),
+    ("status", "id"),
+    ("trace", ""),
     ("rt", "id wire metrics"),
     ("transport", "id wire rt metrics"),
     ("discovery", "id wire rt transport metrics"),
@@ -32,15 +34,15 @@ const DIRECTION: [(&str, &str); 19] = [
     ("mesh", "id wire rt transport discovery tickets declare"),
     (
         "streams",
-        "id wire rt transport discovery tickets schema declare mesh metrics",
+        "id wire rt transport discovery tickets schema declare mesh metrics status trace",
     ),
     (
         "groups",
-        "id wire rt transport discovery tickets schema declare mesh metrics",
+        "id wire rt transport discovery tickets schema declare mesh metrics status trace",
     ),
     (
         "services",
-        "id wire rt transport discovery tickets schema declare mesh metrics",
+        "id wire rt transport discovery tickets schema declare mesh metrics status trace",
     ),
     (
         "collections",
@@ -48,13 +50,17 @@ const DIRECTION: [(&str, &str); 19] = [
     ),
     ("explain", "id discovery streams groups services"),
     (
+        "insight",
+        "id wire rt transport discovery tickets mesh streams groups services explain status metrics",
+    ),
+    (
         "network",
-        "id wire rt transport discovery tickets schema declare mesh streams groups services collections explain metrics",
+        "id wire rt transport discovery tickets schema declare mesh streams groups services collections explain insight status metrics",
     ),
     ("sim", "id rt transport network"),
     (
         "cli",
-        "id wire rt transport discovery tickets schema declare streams groups collections explain network metrics",
+        "id wire rt transport discovery tickets schema declare streams groups services collections explain insight status network metrics",
     ),
     (
         "__private",

@@ -1,0 +1,29 @@
+//! `mosaik drain`, `mosaik group transfer` and `mosaik group remove`.
+
+use super::signal::{End, Interrupt};
+
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum Command {}
+
+impl Command {
+    pub(super) fn verbosity(&self) -> u8 {
+        match *self {}
+    }
+
+    pub(super) async fn run(self, _interrupt: &Interrupt) -> anyhow::Result<End> {
+        match self {}
+    }
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum GroupCommand {}
+
+impl GroupCommand {
+    pub(super) fn verbosity(&self) -> u8 {
+        match *self {}
+    }
+
+    pub(super) async fn run(self, _interrupt: &Interrupt) -> anyhow::Result<End> {
+        match self {}
+    }
+}

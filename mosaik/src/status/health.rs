@@ -1,0 +1,124 @@
+//! Readiness, and the problems of a node.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// Whether a node should get work, and what is wrong with it. Returned by [`Network::health`](crate::Network::health).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Health {
+    /// Whether the node's groups are online and caught up, the program's conditions hold, and the node is neither
+    /// draining nor stopping.
+    pub is_ready: bool,
+    /// The faults, followed by the risks. A ready node can have both.
+    pub problems: Vec<Problem>,
+}
+
+/// Something that does not work, or is at risk. The texts are for humans and may change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Problem {
+    /// How urgent the problem is.
+    pub severity: Severity,
+    /// The part that has the problem.
+    pub subject: Subject,
+    /// What is wrong.
+    pub cause: String,
+    /// What an operator can do.
+    pub remedy: String,
+    /// Whether the problem makes the node not ready.
+    pub blocks_readiness: bool,
+}
+
+/// How urgent a [`Problem`] is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Severity {
+    /// The subject does not work.
+    Fault,
+    /// The subject works, but is slow or could fail soon.
+    #[default]
+    #[serde(other)]
+    Risk,
+}
+
+/// The part of a network that has a [`Problem`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Subject {
+    /// What the name stands for.
+    pub kind: Kind,
+    /// The name of the group, topic, service or node.
+    pub name: String,
+}
+
+/// The kind of a [`Subject`].
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Kind {
+    /// A group, a store or a collection.
+    Group,
+    /// A topic, or one of its shares.
+    Topic,
+    /// A service.
+    Service,
+    /// A node as a whole.
+    #[default]
+    #[serde(other)]
+    Node,
+}
+
+impl fmt::Display for Health {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", if self.is_ready { "ready" } else { "not ready" })?;
+        (self.problems.iter()).try_for_each(|problem| writeln!(f, "{problem}"))
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let line = format!(
+            "{}: {}: {}; {}",
+            self.severity, self.subject, self.cause, self.remedy
+        );
+        // Names and causes can come from peers.
+        line.chars().try_for_each(|c| match c.is_control() {
+            true => write!(f, "{}", c.escape_debug()),
+            false => write!(f, "{c}"),
+        })
+    }
+}
+
+impl fmt::Display for Severity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Fault => "fault",
+            Self::Risk => "risk",
+        })
+    }
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} `{}`", self.kind, self.name)
+    }
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Group => "group",
+            Self::Topic => "topic",
+            Self::Service => "service",
+            Self::Node => "node",
+        })
+    }
+}

@@ -1,0 +1,16 @@
+//! The data that a node reports about itself. Each subsystem fills its own part, and `insight` publishes the types.
+//!
+//! A status travels as JSON. A new field needs a default, because nodes of other versions do not send it.
+
+mod health;
+mod latency;
+mod node;
+pub(crate) mod peer_text;
+
+pub use health::{Health, Kind, Problem, Severity, Subject};
+pub use latency::Latency;
+pub(crate) use latency::Stopwatch;
+pub use node::{
+    Calls, Channel, Client, Consumer, Disk, Group, Link, Missing, Obstacle, Producer, Role, Route,
+    Server, Share, Status, Voter,
+};

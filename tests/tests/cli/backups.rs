@@ -1,0 +1,1 @@
+//! Backups of all groups are written, checked and restored.

@@ -1,0 +1,1 @@
+//! The shell reads stores, calls methods and follows groups.

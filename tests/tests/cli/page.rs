@@ -1,0 +1,1 @@
+//! The page and the graph show a real network.

@@ -1,0 +1,1 @@
+//! Statuses, probes and metrics of real nodes.
