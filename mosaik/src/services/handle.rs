@@ -21,6 +21,8 @@ use super::{
 };
 use crate::{
     mesh::Mesh,
+    rt::lock,
+    status,
     transport::{Connection, tcp::TcpCarrier},
 };
 
@@ -93,6 +95,11 @@ impl Services {
 
     pub(crate) fn explain(&self) -> Vec<ServiceExplanation> {
         self.0.explain()
+    }
+
+    /// One item for each service that this node serves, and for each service that it calls.
+    pub(crate) fn status(&self) -> (Vec<status::Server>, Vec<status::Client>) {
+        (self.0.server_statuses(), self.0.client_statuses())
     }
 
     /// Closes all servers. Each gets its grace period, but at most `limit`.
@@ -198,11 +205,13 @@ impl ServerBuilder {
     /// If a type cannot be sent, or the node serves this name already, the server is refused. It then logs a
     /// warning and stays offline, and [`Serving::explain`] has the reason.
     pub fn serve(self) -> Serving {
-        let handlers: Result<Vec<_>, _> = self
-            .handlers
-            .into_iter()
-            .map(|it| it.map(Arc::new))
-            .collect();
+        let counted = |mut handler: Handler| {
+            let method = &handler.declaration.signature.name;
+            handler.tally = lock(&self.node.served).get(&self.name, method);
+            Arc::new(handler)
+        };
+        let handlers = self.handlers.into_iter().map(|it| it.map(counted));
+        let handlers: Result<Vec<_>, _> = handlers.collect();
         let checked = method::check_name(&self.name).and_then(|()| match &handlers {
             Ok(handlers) => {
                 method::check_methods(handlers.iter().map(|it| it.declaration.options.name))

@@ -49,6 +49,7 @@ mod pipe;
 mod proto;
 mod requirements;
 mod server;
+mod tallies;
 mod tests;
 
 pub use client::{Answers, Call, Client, ClientBuilder, Replies};

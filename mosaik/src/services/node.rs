@@ -20,10 +20,12 @@ use super::{
         session::{self, Bindings},
         state::Server,
     },
+    tallies::Tallies,
 };
 use crate::{
     mesh::Mesh,
     rt::{self, lock},
+    status,
     transport::{Acceptor, Connection, Halves, Link, LinkError, tcp::TcpCarrier, within},
     wire::MAX_FRAME,
 };
@@ -43,6 +45,8 @@ pub(super) struct Node {
     pub(super) mesh: Mesh,
     pub(super) tcp: TcpCarrier,
     state: Mutex<State>,
+    pub(super) served: Mutex<Tallies>,
+    pub(super) called: Mutex<Tallies>,
     /// Cancelled when the network begins to shut down.
     pub(super) closing: CancellationToken,
     watching: Once,
@@ -54,7 +58,13 @@ struct State {
     offered: BTreeMap<String, Arc<Server>>,
     /// All servers, including those that are closing or were refused.
     servers: Vec<Weak<Server>>,
-    clients: Vec<Weak<dyn Explained>>,
+    clients: Vec<Weak<dyn Calling>>,
+}
+
+/// A client, as its node sees it. The clients use the node, so the node cannot name their type.
+pub(super) trait Calling: Explained {
+    /// The client's status without its calls. `None` once all handles are dropped.
+    fn status(&self) -> Option<status::Client>;
 }
 
 /// The sessions that one connection is opening or has opened.
@@ -75,6 +85,8 @@ impl Node {
             mesh,
             tcp,
             state: Mutex::default(),
+            served: Mutex::default(),
+            called: Mutex::default(),
             closing: CancellationToken::new(),
             watching: Once::new(),
         });
@@ -108,7 +120,7 @@ impl Node {
         }
     }
 
-    pub(super) fn add_client(&self, client: Weak<dyn Explained>) {
+    pub(super) fn add_client(&self, client: Weak<dyn Calling>) {
         // Only a client could dial a dead incarnation, so other nodes save this task.
         (self.watching).call_once(|| {
             self.mesh
@@ -181,6 +193,49 @@ impl Node {
             .iter()
             .filter_map(|it| Some(it.upgrade()?.explain()));
         (self.servers().iter().map(|it| it.explain()).chain(clients)).collect()
+    }
+
+    /// One item for each service that is offered, or that still has calls while it closes.
+    pub(super) fn server_statuses(&self) -> Vec<status::Server> {
+        let mut loads = BTreeMap::<_, (usize, usize)>::new();
+        for server in self.servers() {
+            let [running, queued, _] = server.counts();
+            if server.status.borrow().is_online || running > 0 {
+                let load = loads.entry(server.config.name.clone()).or_default();
+                *load = (load.0 + running, load.1 + queued);
+            }
+        }
+        let mut calls = lock(&self.served).read();
+        let status = |(service, (running, queued))| status::Server {
+            methods: calls.remove(&service).unwrap_or_default(),
+            service,
+            running,
+            queued,
+        };
+        loads.into_iter().map(status).collect()
+    }
+
+    /// One item for each service that has a client or was called.
+    pub(super) fn client_statuses(&self) -> Vec<status::Client> {
+        let clients = lock(&self.state).clients.clone();
+        let mut merged = BTreeMap::<_, status::Client>::new();
+        for client in clients.iter().filter_map(|it| it.upgrade()?.status()) {
+            let all = merged.entry(client.service).or_default();
+            all.servers.extend(client.servers);
+            all.waits = all.waits.take().or(client.waits);
+        }
+        let calls = lock(&self.called).read();
+        for (service, methods) in calls {
+            if merged.contains_key(&service) || methods.iter().any(|it| it.latency.count() > 0) {
+                merged.entry(service).or_default().methods = methods;
+            }
+        }
+        let status = |(service, mut client): (_, status::Client)| {
+            client.servers.sort_unstable();
+            client.servers.dedup();
+            status::Client { service, ..client }
+        };
+        merged.into_iter().map(status).collect()
     }
 
     /// Opens a session with a server on this node. Returns the client's end, and the methods of a `Welcome`.
@@ -257,21 +312,22 @@ impl Node {
         let admitted = async {
             let permit = accepted.sessions.clone().try_acquire_owned();
             let permit = permit.map_err(|_| {
-                format!("this node has {MAX_SESSIONS} sessions there: clone clients")
+                Welcome::Refused(format!(
+                    "this node has {MAX_SESSIONS} sessions there: clone clients"
+                ))
             })?;
-            let (server, opening) = self.offered(&hello)?;
+            let (server, opening) = self.offered(&hello).map_err(Welcome::Refused)?;
             let admission = server
                 .config
                 .requirements
                 .admit(&self.mesh, connection)
-                .await?;
+                .await
+                .map_err(Welcome::Denied)?;
             Ok((permit, server, opening, admission))
         };
         let (permit, server, _opening, admission) = match admitted.await {
             Ok(admitted) => admitted,
-            Err(reason) => {
-                return within(OPEN_TIMEOUT, link.tx.reply(&Welcome::Refused(reason))).await;
-            }
+            Err(refusal) => return within(OPEN_TIMEOUT, link.tx.reply(&refusal)).await,
         };
         let (bindings, (sender, bulk)) = (Bindings::new(&server, &hello), oneshot::channel());
         lock(&accepted.halfway).insert(session, sender);

@@ -2,11 +2,13 @@
 //!
 //! A status travels as JSON. A new field needs a default, because nodes of other versions do not send it.
 
+mod calls;
 mod health;
 mod latency;
 mod node;
 pub(crate) mod peer_text;
 
+pub(crate) use calls::{Tally, Timing, Verdict};
 pub use health::{Health, Kind, Problem, Severity, Subject};
 pub use latency::Latency;
 pub(crate) use latency::Stopwatch;

@@ -22,16 +22,15 @@ use crate::{
             pending::Pending,
         },
         machine::{MAX_COMMANDS, StateMachine, lost_event, number},
-        message::client::{Answer, Unanswered},
+        message::client::Unanswered,
         proto::blob::Blob,
         remote::Connected,
     },
     metrics,
     rt::{self, Elapsed, Instant, PATIENCE},
+    status::{Tally, Timing, Verdict},
     wire::{self, Rules, Unwritable},
 };
-
-type QueryAnswer = Result<Result<Answer, Unanswered>, GroupError>;
 
 /// Sends the commands or the query of one call.
 #[derive(Clone)]
@@ -105,9 +104,8 @@ impl Caller {
             timeout,
             connected,
         } = self;
-        if let Some(error) = shared.fails_fast() {
-            return Err(error);
-        }
+        let began = rt::now();
+        let mut timing = begin(&shared, &shared.commands, began)?;
         let finish = move |outputs: &[u8]| match lost_event::find(outputs) {
             Some(why) => Err(GroupError::Encoding(format!(
                 "the command was applied, but {why}"
@@ -115,10 +113,10 @@ impl Caller {
             None => finish(outputs),
         };
         let mut pending_command = match count {
-            1 => PendingCommand::of_one(shared.clone(), commands)?,
-            _ => PendingCommand::new(shared.clone(), count, commands)?,
-        };
-        let began = rt::now();
+            1 => PendingCommand::of_one(shared.clone(), commands),
+            _ => PendingCommand::new(shared.clone(), count, commands),
+        }
+        .inspect_err(|_| _ = timing.end(Verdict::Failed))?;
         let executed = {
             // Both waits share one future, because dropping the future loses its position in the
             // queue.
@@ -131,9 +129,8 @@ impl Caller {
                 executed => executed,
             }
         };
-        metrics::command_ended(began.elapsed());
-        match executed {
-            Ok(outputs) => finish(&outputs?),
+        let result = match executed {
+            Ok(outputs) => outputs.and_then(|outputs| finish(&outputs)),
             Err(_) if pending_command.is_sent() => {
                 let executing = async move {
                     let _connected = connected;
@@ -144,19 +141,20 @@ impl Caller {
                 Err(GroupError::Timeout(pending.because(cause)))
             }
             Err(_) => Err(unsent(&shared, began, pending_command.waits_for_room())),
-        }
+        };
+        metrics::command_ended(timing.end(verdict(result.as_ref().err())));
+        result
     }
 
     /// Waits until the local replica can serve a linearizable read. Returns the number of entries that the
     /// state must hold for that read.
     pub(crate) async fn read(&self) -> Result<u64, GroupError> {
-        if let Some(error) = self.shared.fails_fast() {
-            return Err(error);
-        }
         let began = rt::now();
+        let mut timing = begin(&self.shared, &self.shared.queries, began)?;
         let ready = self.answered(ClientSession::catch_up(&self.shared)).await;
-        metrics::query_ended(began.elapsed());
-        ready.unwrap_or_else(|_| Err(unanswered(&self.shared, began)))
+        let result = ready.unwrap_or_else(|_| Err(unanswered(&self.shared, began)));
+        metrics::query_ended(timing.end(verdict(result.as_ref().err())));
+        result
     }
 
     /// Waits for an answer until the timeout. If the wait is long, logs the obstacle.
@@ -170,32 +168,31 @@ impl Caller {
         rt::timeout(self.timeout - PATIENCE, answer).await
     }
 
-    /// Sends a query to a member and waits until the timeout.
-    async fn ask(&self, query: &Bytes) -> Result<QueryAnswer, Elapsed> {
-        self.answered(ClientSession::query(&self.shared, query))
-            .await
-    }
-
     /// Asks a member for the answer to an encoded query.
     pub(crate) async fn query<T: DeserializeOwned>(&self, query: Bytes) -> Result<T, GroupError> {
-        if let Some(error) = self.shared.fails_fast() {
-            return Err(error);
-        }
+        decode_all(&self.answer(&query).await?)
+    }
+
+    async fn answer(&self, query: &Bytes) -> Result<Bytes, GroupError> {
         let began = rt::now();
-        let asked = self.ask(&query).await;
-        metrics::query_ended(began.elapsed());
-        match asked {
-            Ok(answered) => match answered? {
-                Ok(answer) => decode_all(&answer.bytes),
+        let mut timing = begin(&self.shared, &self.shared.queries, began)?;
+        let result = match self
+            .answered(ClientSession::query(&self.shared, query))
+            .await
+        {
+            Ok(answered) => answered.and_then(|answer| match answer {
+                Ok(answer) => Ok(answer.bytes),
                 Err(Unanswered::Unknown { query, peer }) => Err(match query {
                     Some(query) => self.shared.unsupported(query, peer),
                     None => GroupError::Refused(Refusal::Machine),
                 }),
                 Err(Unanswered::Panicked(message)) => Err(GroupError::QueryPanicked(message)),
                 Err(Unanswered::Encoding(why)) => Err(GroupError::Encoding(why)),
-            },
+            }),
             Err(_) => Err(unanswered(&self.shared, began)),
-        }
+        };
+        metrics::query_ended(timing.end(verdict(result.as_ref().err())));
+        result
     }
 }
 
@@ -204,6 +201,36 @@ impl fmt::Debug for Caller {
         f.debug_struct("Caller")
             .field("group", &self.shared.name())
             .finish_non_exhaustive()
+    }
+}
+
+/// Starts to time a call, or counts it and returns its error if the group rejects calls.
+fn begin<'a>(
+    shared: &GroupInner,
+    tally: &'a Tally,
+    began: Instant,
+) -> Result<Timing<'a>, GroupError> {
+    let Some(error) = shared.fails_fast() else {
+        return Ok(tally.begin(began));
+    };
+    tally.record(verdict(Some(&error)), Duration::ZERO);
+    Err(error)
+}
+
+/// The outcome under which a call is counted.
+fn verdict(error: Option<&GroupError>) -> Verdict {
+    match error {
+        None => Verdict::Ok,
+        Some(GroupError::Busy) => Verdict::Busy,
+        Some(GroupError::Timeout(_)) => Verdict::TimedOut,
+        Some(
+            GroupError::Unavailable(_)
+            | GroupError::Superseded
+            | GroupError::Stopped(_)
+            | GroupError::Closed,
+        ) => Verdict::Unavailable,
+        Some(GroupError::Panicked { .. } | GroupError::QueryPanicked(_)) => Verdict::Panicked,
+        Some(_) => Verdict::Failed,
     }
 }
 

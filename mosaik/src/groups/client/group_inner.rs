@@ -24,6 +24,7 @@ use crate::{
     },
     id::{GroupId, PeerId},
     rt::{self, Instant, Tasks, watch},
+    status::{Calls, Tally},
     transport::CONNECTION_IDLE,
 };
 
@@ -49,6 +50,8 @@ pub(crate) struct GroupInner {
     /// The time of the last warning about a wait, and whether that warning included a cause.
     reported: Mutex<Option<(Instant, bool)>>,
     charter_requests: CharterRequests,
+    pub(crate) commands: Tally,
+    pub(crate) queries: Tally,
 }
 
 /// Recovery requests from operators to the driver.
@@ -156,6 +159,8 @@ impl GroupInner {
             fail_fast: OnceLock::new(),
             reported: Mutex::default(),
             charter_requests: CharterRequests::default(),
+            commands: Tally::default(),
+            queries: Tally::default(),
         })
     }
 
@@ -257,6 +262,11 @@ impl GroupInner {
 
     pub(crate) fn client(&self) -> &ClientSession {
         &self.client
+    }
+
+    /// The commands and the queries that the handles have sent.
+    pub(crate) fn calls(&self) -> (Calls, Calls) {
+        (self.commands.read("command"), self.queries.read("query"))
     }
 
     pub(crate) fn reads(&self) -> &Reads {

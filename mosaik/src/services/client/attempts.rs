@@ -24,6 +24,7 @@ use crate::{
             message::{Cause, Failure, Outcome},
             repeat::{self, MAX_ATTEMPTS, Next},
         },
+        tallies::verdict,
     },
 };
 
@@ -56,7 +57,7 @@ pub(super) struct Request {
 /// The time of a call, from its first poll.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Deadline {
-    began: Instant,
+    pub(super) began: Instant,
     pub(super) at: Instant,
 }
 
@@ -118,6 +119,7 @@ impl Request {
             },
         ) = (&*self.lease.0, self.deadline);
         routes.note_call();
+        let mut timing = routes.tallies[self.method].begin(began);
         let mut attempts = Attempts {
             request: &self,
             routes,
@@ -133,7 +135,7 @@ impl Request {
             false => None,
         };
         let raced = raced.unwrap_or_else(|| Err(attempts.time_out()));
-        metrics::call_ended(began.elapsed());
+        metrics::call_ended(timing.end(verdict(&raced)));
         let (attempt, first) = raced.map_err(|mut failure| {
             failure.outcome = failure.outcome.max(attempts.outcome);
             error(
@@ -336,6 +338,7 @@ impl Attempts<'_> {
         let why = || {
             self.routes
                 .why_none(self.request.method, self.request.target)
+                .cause
         };
         (self.last.clone()).unwrap_or_else(|| Failure::not_run(Cause::NoServer, why()))
     }

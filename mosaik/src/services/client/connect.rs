@@ -22,6 +22,7 @@ use crate::{
 
 /// The delay before the next session with a server, unless its entry changes first.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
+const REFUSES: &str = "the server refuses this node";
 
 /// Lists the servers that are known now, and follows the catalog from then on.
 pub(super) fn start(routes: &Arc<Routes>) {
@@ -204,10 +205,9 @@ async fn open_remote(routes: &Routes, peer: PeerId, hello: Hello) -> Result<Open
     let (session, methods, main) = match greeted.await.map_err(failed)? {
         (Welcome::Accepted { session, methods }, main) => (session, methods, main),
         (Welcome::Refused(why), _) => {
-            return Err(Route::Unavailable(format!(
-                "the server refuses this node: {why}"
-            )));
+            return Err(Route::Unavailable(format!("{REFUSES}: {why}")));
         }
+        (Welcome::Denied(why), _) => return Err(Route::Denied(format!("{REFUSES}: {why}"))),
     };
     let bulk = within(OPEN_TIMEOUT, request(Opening::Bulk { session })).await;
     let lanes = [main, bulk.map_err(failed)?].map(Link::into_halves);

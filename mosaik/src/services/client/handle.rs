@@ -21,6 +21,7 @@ use crate::{
         node::Node,
         proto::message::{Cause, Failure, Outcome},
         requirements::{Requirements, requirement_setters},
+        tallies::verdict,
     },
 };
 
@@ -190,6 +191,9 @@ impl Client {
         let encoded =
             rt::timeout_at(deadline.at, declaration.encode(request, Outcome::DidNotRun)).await;
         let encoded = encoded.unwrap_or_else(|_| Err(deadline.missed(Outcome::DidNotRun)));
+        if encoded.is_err() {
+            self.lease.0.tallies[method].record(verdict(&encoded), deadline.began.elapsed());
+        }
         Ok(Request {
             method,
             payload: encoded.map_err(failed)?,

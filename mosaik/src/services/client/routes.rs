@@ -11,16 +11,18 @@ use std::{
 
 use super::session::Session;
 use crate::{
+    discovery::is_similar,
     id::PeerId,
     rt::{self, Instant, Tasks, lock, watch},
     services::{
         condition::Status,
         explanation::{Explained, ServiceExplanation},
         method::Declaration,
-        node::Node,
+        node::{Calling, Node, OPEN_TIMEOUT},
         proto::repeat::Budget,
         requirements::Requirements,
     },
+    status::{self, Missing, Obstacle, Tally},
     wire,
 };
 
@@ -43,8 +45,10 @@ pub(super) enum Route {
     /// The first session with this server is being opened.
     Connecting,
     Ready(Arc<Session>),
-    /// The server is closing, cannot be reached, or refuses this node.
+    /// The server is closing, cannot be reached, or has too many sessions.
     Unavailable(String),
+    /// This node does not meet the server's requirements.
+    Denied(String),
     /// The server does not meet the client's requirements.
     Excluded(String),
 }
@@ -85,6 +89,8 @@ pub(super) struct Routes {
     pub(super) tasks: Tasks,
     pub(super) by_peer: watch::Sender<BTreeMap<PeerId, Route>>,
     pub(super) status: watch::Sender<Status>,
+    /// One tally for each method.
+    pub(super) tallies: Vec<Arc<Tally>>,
     budget: Mutex<Budget>,
     began: Instant,
     /// The state of a random generator, because `rt` makes a system call for each number.
@@ -93,7 +99,9 @@ pub(super) struct Routes {
 
 impl Routes {
     pub(super) fn new(config: Config, node: Arc<Node>) -> Self {
+        let tally = |it: &Declaration| lock(&node.called).get(&config.name, &it.signature.name);
         Self {
+            tallies: config.methods.iter().flatten().map(tally).collect(),
             config,
             tasks: node.mesh.tasks.child(),
             node,
@@ -188,30 +196,99 @@ impl Routes {
     }
 
     /// Says why no server takes a method.
-    pub(super) fn why_none(&self, method: usize, target: Target) -> String {
-        let (name, discovery) = (&self.config.name, &self.node.mesh.discovery);
+    pub(super) fn why_none(&self, method: usize, target: Target) -> Missing {
         let routes = self.by_peer.borrow().clone();
         let is_wanted = |peer: &PeerId| !matches!(target, Target::Peer(wanted) if wanted != *peer);
         let mut wanted = routes.iter().filter(|(peer, _)| is_wanted(peer));
         let obstacle = wanted
             .clone()
             .find_map(|(peer, route)| Some((peer.short(), route.obstacle(method)?)));
-        match (obstacle, target) {
-            _ if self.tasks.is_cancelled() => SHUT_DOWN.into(),
-            (Some((peer, why)), _) => format!("{peer} is not asked: {why}"),
-            _ if wanted.next().is_some() => "no further server is ready".into(),
+        let (obstacle, cause) = match (obstacle, target) {
+            _ if self.tasks.is_cancelled() => (Obstacle::Other, SHUT_DOWN.into()),
+            (Some((peer, (obstacle, why))), _) => (obstacle, format!("{peer} is not asked: {why}")),
+            _ if wanted.next().is_some() => (Obstacle::Other, "no further server is ready".into()),
             (_, Target::Peer(peer)) if self.node.mesh.is_live(&peer) => {
-                format!("{} does not serve `{name}`", peer.short())
+                let (peer, name) = (peer.short(), &self.config.name);
+                (Obstacle::Absent, format!("{peer} does not serve `{name}`"))
             }
-            (_, Target::Peer(peer)) => format!("{} is not in the catalog", peer.short()),
-            _ => discovery.alone().unwrap_or_else(|| {
-                let other =
-                    discovery.find(|it| it.services().find(|it| it != name).map(String::from));
-                let hint =
-                    other.map(|(peer, other)| format!("; {} serves `{other}`", peer.short()));
-                format!("no node serves `{name}`{}", hint.unwrap_or_default())
-            }),
+            (_, Target::Peer(peer)) => (
+                Obstacle::Absent,
+                format!("{} is not in the catalog", peer.short()),
+            ),
+            _ => return self.why_not_offered(),
+        };
+        missing(obstacle, cause)
+    }
+
+    fn why_not_offered(&self) -> Missing {
+        let (name, discovery) = (&self.config.name, &self.node.mesh.discovery);
+        let other = |fits: &dyn Fn(&str) -> bool| {
+            discovery.find(|it| {
+                it.services()
+                    .find(|it| it != name && fits(it))
+                    .map(String::from)
+            })
+        };
+        let unserved = |other: Option<&(PeerId, String)>| {
+            let hint = other.map(|(peer, other)| format!("; {} serves `{other}`", peer.short()));
+            format!("no node serves `{name}`{}", hint.unwrap_or_default())
+        };
+        match other(&|it| is_similar(it, name)) {
+            Some(similar) => Missing {
+                obstacle: Obstacle::Name,
+                cause: unserved(Some(&similar)),
+                similar: Some(similar.1),
+            },
+            None => {
+                let cause = discovery.alone();
+                missing(
+                    Obstacle::Absent,
+                    cause.unwrap_or_else(|| unserved(other(&|_| true).as_ref())),
+                )
+            }
         }
+    }
+
+    /// Says why the client is not online.
+    fn waits(&self, routes: &BTreeMap<PeerId, Route>) -> Option<Missing> {
+        let name = &self.config.name;
+        if let Err(reason) = &self.config.methods {
+            return Some(missing(
+                Obstacle::Other,
+                format!("the client of `{name}` is refused: {reason}"),
+            ));
+        }
+        let mut methods = self.methods().iter().map(|it| it.options.name).enumerate();
+        let (at, method) =
+            methods.find(|(at, _)| routes.values().all(|it| it.obstacle(*at).is_some()))?;
+        let why = self.why_none(at, Target::Any);
+        let cause = format!("`{name}.{method}` has no server: {}", why.cause);
+        Some(Missing { cause, ..why })
+    }
+}
+
+fn missing(obstacle: Obstacle, cause: String) -> Missing {
+    Missing {
+        obstacle,
+        cause,
+        similar: None,
+    }
+}
+
+impl Calling for Routes {
+    fn status(&self) -> Option<status::Client> {
+        let routes = self.by_peer.borrow().clone();
+        // A program that creates a client for each call would otherwise always seem to wait.
+        let is_starting = self.began.elapsed() < OPEN_TIMEOUT
+            && routes.values().any(|it| matches!(it, Route::Connecting));
+        let ready = routes.iter().filter(|(_, it)| it.session().is_some());
+        let status = status::Client {
+            service: self.config.name.clone(),
+            servers: ready.map(|(peer, _)| *peer).collect(),
+            waits: self.waits(&routes).filter(|_| !is_starting),
+            methods: Vec::new(),
+        };
+        (!self.tasks.is_cancelled()).then_some(status)
     }
 }
 
@@ -219,23 +296,13 @@ impl Explained for Routes {
     fn explain(&self) -> ServiceExplanation {
         let (name, routes) = (&self.config.name, self.by_peer.borrow().clone());
         let methods = || self.methods().iter().map(|it| it.options.name).enumerate();
-        let unserved =
-            methods().find(|(at, _)| routes.values().all(|it| it.obstacle(*at).is_some()));
-        let cause = match &self.config.methods {
-            Ok(_) => unserved.map(|(at, method)| {
-                format!(
-                    "`{name}.{method}` has no server: {}",
-                    self.why_none(at, Target::Any)
-                )
-            }),
-            Err(reason) => Some(format!("the client of `{name}` is refused: {reason}")),
-        };
+        let cause = self.waits(&routes).map(|it| it.cause);
         let mut lines = Vec::new();
         for (peer, route) in &routes {
             let peer = peer.short();
             match route {
                 Route::Connecting => lines.push(format!("{peer}: connecting")),
-                Route::Unavailable(why) | Route::Excluded(why) => {
+                Route::Unavailable(why) | Route::Denied(why) | Route::Excluded(why) => {
                     lines.push(format!("{peer}: not asked: {why}"))
                 }
                 Route::Ready(_) => {
@@ -243,7 +310,7 @@ impl Explained for Routes {
                     let unfit = |(at, method)| {
                         Some(format!(
                             "{peer}: not asked for `{method}`: {}",
-                            route.obstacle(at)?
+                            route.obstacle(at)?.1
                         ))
                     };
                     lines.extend(methods().filter_map(unfit));
@@ -267,12 +334,13 @@ impl Route {
     }
 
     /// Why a method cannot be called on this route now.
-    fn obstacle(&self, method: usize) -> Option<&str> {
-        match self {
-            Self::Connecting => Some("the connection is not established yet"),
-            Self::Ready(session) => session.methods[method].as_ref().err().map(String::as_str),
-            Self::Unavailable(why) | Self::Excluded(why) => Some(why),
-        }
+    fn obstacle(&self, method: usize) -> Option<(Obstacle, &str)> {
+        Some(match self {
+            Self::Connecting => (Obstacle::Route, "the connection is not established yet"),
+            Self::Ready(session) => (Obstacle::Type, session.methods[method].as_ref().err()?),
+            Self::Unavailable(why) => (Obstacle::Route, why),
+            Self::Denied(why) | Self::Excluded(why) => (Obstacle::Ticket, why),
+        })
     }
 
     fn may_serve(&self, wish: Wish<'_>) -> bool {

@@ -51,6 +51,8 @@ pub(crate) enum Welcome {
         methods: Vec<Result<Signature, String>>,
     },
     Refused(String),
+    /// The client lacks a ticket, or fails a predicate of the server.
+    Denied(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

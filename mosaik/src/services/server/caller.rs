@@ -17,6 +17,9 @@ use crate::{
     services::proto::message::STREAM_WINDOW,
 };
 
+/// A caller cancels its call at the deadline, and that notice can arrive this much before the server's deadline.
+const JITTER: Duration = Duration::from_millis(20);
+
 /// The node that waits for the answer to a call. Clones share the call.
 #[derive(Clone, Debug)]
 pub struct Caller(Arc<State>);
@@ -75,6 +78,11 @@ impl Caller {
 
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.0.deadline
+    }
+
+    /// Whether the call was dropped before its deadline.
+    pub(super) fn has_left_early(&self) -> bool {
+        self.is_dropped() && self.time_left().is_none_or(|left| left > JITTER)
     }
 
     pub(super) fn cancel(&self) {

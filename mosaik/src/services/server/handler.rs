@@ -29,6 +29,7 @@ use crate::{
             message::{Cause, Failure, Outcome, STREAM_WINDOW, ToClient, item_cost},
         },
     },
+    status::Tally,
 };
 
 /// A longer poll counts as blocking. tokio reads its sockets after 61 polls at the latest, so shorter polls delay
@@ -45,6 +46,8 @@ type Start = dyn Fn(Request) -> BoxFuture<'static, Ending> + Send + Sync;
 /// The handler of one method, without its types.
 pub(crate) struct Handler {
     pub(crate) declaration: Arc<Declaration>,
+    /// The server replaces this tally with the tally that its node keeps for the method.
+    pub(crate) tally: Arc<Tally>,
     start: Box<Start>,
     /// The number of coming polls that are expected to block.
     suspect_polls: AtomicU32,
@@ -55,9 +58,21 @@ pub(crate) struct Handler {
 pub(super) struct Request {
     pub(super) id: u64,
     pub(super) caller: Caller,
-    pub(super) payload: Bytes,
-    pub(super) reading: Reading,
+    pub(super) payload: Payload,
     pub(super) outbox: Arc<Outbox>,
+}
+
+/// The encoded arguments of a call.
+#[derive(Debug)]
+pub(super) struct Payload {
+    pub(super) bytes: Bytes,
+    pub(super) reading: Reading,
+}
+
+impl Payload {
+    async fn decode<Req: Message>(self) -> Result<Req, Failure> {
+        self.reading.decode(self.bytes, Outcome::DidNotRun).await
+    }
 }
 
 impl Handler {
@@ -65,25 +80,10 @@ impl Handler {
         method: Method<Req, Res>,
         handler: impl Fn(Caller, Req) -> F + Send + Sync + 'static,
     ) -> Result<Self, String> {
-        let declaration = Arc::new(Declaration::new::<Res, Req>(method.options, false)?);
-        let shared = Arc::new((declaration.clone(), handler));
-        let start = move |request: Request| {
-            let shared = shared.clone();
-            let running = async move {
-                let (declaration, handler) = &*shared;
-                let arguments = request
-                    .reading
-                    .decode(request.payload, Outcome::DidNotRun)
-                    .await?;
-                let answer = handler(request.caller, arguments).await;
-                declaration.encode(answer, Outcome::Ran).await.map(Some)
-            };
-            running.boxed()
-        };
-        Ok(Self {
-            declaration,
-            start: Box::new(start),
-            suspect_polls: 0.into(),
+        Self::new(method, false, handler, async |shared, request| {
+            let (declaration, handler) = &*shared;
+            let answer = handler(request.caller, request.payload.decode().await?).await;
+            declaration.encode(answer, Outcome::Ran).await.map(Some)
         })
     }
 
@@ -95,38 +95,46 @@ impl Handler {
         method: Method<Req, Item>,
         handler: impl Fn(Caller, Req, Items<Item>) -> F + Send + Sync + 'static,
     ) -> Result<Self, String> {
-        let declaration = Arc::new(Declaration::new::<Item, Req>(method.options, true)?);
-        let shared = Arc::new((declaration.clone(), handler));
-        let start = move |request: Request| {
-            let shared = shared.clone();
-            let running = async move {
-                let (declaration, handler) = &*shared;
-                let arguments = request
-                    .reading
-                    .decode(request.payload, Outcome::DidNotRun)
-                    .await?;
-                let items = Items {
-                    id: request.id,
-                    caller: request.caller.clone(),
-                    outbox: request.outbox,
-                    declaration: declaration.clone(),
-                    ending: Ok(None),
-                    item: PhantomData,
-                };
-                handler(request.caller, arguments, items).await.ending
+        Self::new(method, true, handler, async |shared, request| {
+            let (declaration, handler) = &*shared;
+            let arguments = request.payload.decode().await?;
+            let items = Items {
+                id: request.id,
+                caller: request.caller.clone(),
+                outbox: request.outbox,
+                declaration: declaration.clone(),
+                ending: Ok(None),
+                item: PhantomData,
             };
-            running.boxed()
-        };
+            handler(request.caller, arguments, items).await.ending
+        })
+    }
+
+    /// Erases the types. `run` gets the declaration and the application's `handler` for each call.
+    fn new<
+        Req: Message,
+        Res: Message,
+        H: Send + Sync + 'static,
+        F: Future<Output = Ending> + Send + 'static,
+    >(
+        method: Method<Req, Res>,
+        is_stream: bool,
+        handler: H,
+        run: impl Fn(Arc<(Arc<Declaration>, H)>, Request) -> F + Send + Sync + 'static,
+    ) -> Result<Self, String> {
+        let declaration = Arc::new(Declaration::new::<Res, Req>(method.options, is_stream)?);
+        let shared = Arc::new((declaration.clone(), handler));
         Ok(Self {
             declaration,
-            start: Box::new(start),
+            tally: Arc::default(),
+            start: Box::new(move |request| run(shared.clone(), request).boxed()),
             suspect_polls: 0.into(),
         })
     }
 
     /// Runs a call to its end. An idempotent handler is dropped when its caller goes away.
-    pub(super) async fn run(&self, request: Request) -> Ending {
-        let (caller, signature) = (request.caller.clone(), &self.declaration.signature);
+    pub(super) async fn run(&self, request: Request, caller: &Caller) -> Ending {
+        let signature = &self.declaration.signature;
         let mut running = self.caught(|| (self.start)(request))?;
         let polled = poll_fn(|cx| {
             let polled = self.timed(|| self.caught(|| running.poll_unpin(cx)));

@@ -16,7 +16,7 @@ use tracing::debug;
 
 use super::{
     caller::Caller,
-    handler::{Ending, Handler, Request},
+    handler::{Ending, Handler, Payload, Request},
     state::{Job, ReplyTo, Server},
 };
 use crate::{
@@ -32,6 +32,7 @@ use crate::{
             message::{Cause, Failure, Hello, Malformed, Signature, ToClient, ToServer},
         },
     },
+    status::Verdict,
 };
 
 /// The unwritten bytes of a bulk lane at which methods with large answers are busy.
@@ -169,7 +170,8 @@ impl Session {
             return Err(Malformed);
         };
         let is_stream = binding.handler.declaration.signature.is_stream;
-        let caller = Caller::new(self.peer, (!is_stream).then(|| rt::now() + timeout));
+        let (arrived, tally) = (rt::now(), &binding.handler.tally);
+        let caller = Caller::new(self.peer, (!is_stream).then(|| arrived + timeout));
         let mut calls = lock(&self.calls);
         if calls.open.contains_key(&id) {
             return Err(Malformed);
@@ -182,6 +184,7 @@ impl Session {
         let before_closing = Some(tracker.token()).filter(|_| !tracker.is_closed());
         let is_late = before_closing.is_none() && !self.is_local;
         if let Some(reason) = closing.or_else(|| is_late.then(|| CLOSING.into())) {
+            tally.record(Verdict::Unavailable, Duration::ZERO);
             self.reply(id, method, Err(Failure::not_run(Cause::Closing, reason)));
             return Ok(());
         }
@@ -195,27 +198,25 @@ impl Session {
             request: Request {
                 id,
                 caller,
-                payload,
-                reading: binding.reading.clone(),
+                payload: Payload {
+                    bytes: payload,
+                    reading: binding.reading.clone(),
+                },
                 outbox: self.outbox.clone(),
             },
             reply_to: self.clone(),
             before_closing: before_closing.filter(|_| !is_stream),
             method,
+            arrived,
         };
         let submitted = self
             .check_backlog(binding)
             .and_then(|()| self.server.submit(job, timeout));
         if let Err(limit) = submitted {
             metrics::call_busy();
-            self.reply(
-                id,
-                method,
-                Err(Failure::not_run(
-                    Cause::Busy,
-                    format!("the server is busy: {limit}"),
-                )),
-            );
+            tally.record(Verdict::Busy, Duration::ZERO);
+            let failure = Failure::not_run(Cause::Busy, format!("the server is busy: {limit}"));
+            self.reply(id, method, Err(failure));
         }
         Ok(())
     }

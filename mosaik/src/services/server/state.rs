@@ -11,7 +11,7 @@ use tracing::warn;
 use super::handler::{Ending, Handler, Request};
 use crate::{
     id::PeerId,
-    rt::{self, Tasks, lock, watch},
+    rt::{self, Instant, Tasks, lock, watch},
     services::{
         condition::Status,
         explanation::{Explained, ServiceExplanation},
@@ -20,7 +20,9 @@ use crate::{
             message::{Cause, Failure},
         },
         requirements::Requirements,
+        tallies::verdict,
     },
+    status::Verdict,
 };
 
 /// The settings of a server.
@@ -58,6 +60,7 @@ pub(super) struct Job {
     pub(super) demand: Demand,
     pub(super) reply_to: Arc<dyn ReplyTo>,
     pub(super) method: usize,
+    pub(super) arrived: Instant,
     /// Counts the job in the server's `calls_before_closing`.
     pub(super) before_closing: Option<TaskTrackerToken>,
 }
@@ -102,28 +105,42 @@ impl Server {
     fn start(self: &Arc<Self>, job: Job) {
         let server = self.clone();
         self.work.spawn(async move {
-            let (id, began) = (job.request.id, rt::now());
-            let is_wanted = !job.request.caller.is_cancelled();
+            let (id, caller, began) = (job.request.id, job.request.caller.clone(), rt::now());
+            let is_wanted = !caller.is_cancelled();
             let ending = match (is_wanted, job.demand.is_stream) {
-                (true, _) => job.handler.run(job.request).await,
+                (true, _) => job.handler.run(job.request, &caller).await,
                 (false, true) => Err(Failure::not_run(Cause::Closing, "the server is closing")),
                 (false, false) => Err(Failure::not_run(
                     Cause::TimedOut,
                     "the deadline passed in the server's queue",
                 )),
             };
+            let verdict = match verdict(&ending) {
+                Verdict::TimedOut | Verdict::Unavailable if caller.has_left_early() => {
+                    Verdict::Cancelled
+                }
+                verdict => verdict,
+            };
+            let ended = rt::now();
+            job.handler.tally.record(verdict, ended - job.arrived);
             // The place is free before the caller can send its next call.
-            let next = lock(&server.gate).finish(job.demand, is_wanted.then(|| began.elapsed()));
+            let next = lock(&server.gate).finish(job.demand, is_wanted.then(|| ended - began));
             job.reply_to.reply(id, job.method, ending);
             drop(job.before_closing);
             next.into_iter().for_each(|job| server.start(job));
         });
     }
 
+    /// The numbers of running calls, queued calls and open streams.
+    pub(crate) fn counts(&self) -> [usize; 3] {
+        lock(&self.gate).counts()
+    }
+
     /// Refuses the queued calls of a peer, so that they move to another server.
     pub(super) fn refuse_queued(&self, peer: PeerId, reason: &str) {
         let queued = lock(&self.gate).take_queued(peer, |job| job.demand.bytes);
         for job in queued {
+            (job.handler.tally).record(Verdict::Unavailable, job.arrived.elapsed());
             let failure = Failure::not_run(Cause::Closing, reason);
             job.reply_to.reply(job.request.id, job.method, Err(failure));
         }
@@ -146,7 +163,7 @@ impl Server {
     /// Then ends all sessions.
     pub(crate) async fn drain(&self, limit: Duration) {
         let drained = rt::timeout(limit, self.work.wait()).await;
-        let [running, queued, _] = lock(&self.gate).counts();
+        let [running, queued, _] = self.counts();
         if drained.is_err() && running + queued > 0 {
             warn!(
                 service = self.config.name,
@@ -166,7 +183,7 @@ impl Server {
 impl Explained for Server {
     fn explain(&self) -> ServiceExplanation {
         let (name, clients) = (&self.config.name, self.status.borrow().peers);
-        let [running, queued, streams] = lock(&self.gate).counts();
+        let [running, queued, streams] = self.counts();
         let closed = lock(&self.closed).clone();
         ServiceExplanation {
             heading: format!("server of `{name}`"),

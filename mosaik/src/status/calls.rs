@@ -1,0 +1,97 @@
+//! Counts the calls of one method by their outcome.
+
+use std::{
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+use super::{latency::Stopwatch, node::Calls};
+
+/// How a call has ended. An error that the application's own code returns is an answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Ok,
+    Busy,
+    TimedOut,
+    /// No server or leader could be reached, or it went away.
+    Unavailable,
+    Panicked,
+    /// The caller dropped the call.
+    Cancelled,
+    /// Any other error, such as a value that cannot be decoded.
+    Failed,
+}
+
+impl Verdict {
+    /// The keys of [`Calls::outcomes`], in the order of the variants.
+    const NAMES: [&str; 7] = [
+        "ok",
+        "busy",
+        "timed_out",
+        "unavailable",
+        "panicked",
+        "cancelled",
+        "failed",
+    ];
+
+    pub(crate) fn name(self) -> &'static str {
+        Self::NAMES[self as usize]
+    }
+}
+
+/// Collects [`Calls`] from many threads, with three relaxed additions for each call.
+#[derive(Debug, Default)]
+pub(crate) struct Tally {
+    counts: [AtomicU64; Verdict::NAMES.len()],
+    latency: Stopwatch,
+}
+
+impl Tally {
+    pub(crate) fn record(&self, verdict: Verdict, took: Duration) {
+        self.counts[verdict as usize].fetch_add(1, Relaxed);
+        self.latency.record(took);
+    }
+
+    /// Times a call that its caller may drop.
+    pub(crate) fn begin(&self, began: Instant) -> Timing<'_> {
+        Timing {
+            tally: Some(self),
+            began,
+        }
+    }
+
+    pub(crate) fn read(&self, method: &str) -> Calls {
+        let counts = self.counts.iter().map(|count| count.load(Relaxed));
+        Calls {
+            method: method.into(),
+            outcomes: (Verdict::NAMES.map(String::from).into_iter().zip(counts)).collect(),
+            latency: self.latency.read(),
+        }
+    }
+}
+
+/// A call in flight. The call counts as cancelled if this value is dropped before [`end`](Self::end).
+#[derive(Debug)]
+pub(crate) struct Timing<'a> {
+    tally: Option<&'a Tally>,
+    began: Instant,
+}
+
+impl Timing<'_> {
+    /// Counts the call, and returns its duration.
+    pub(crate) fn end(&mut self, verdict: Verdict) -> Duration {
+        let took = self.began.elapsed();
+        self.tally.take().inspect(|it| it.record(verdict, took));
+        took
+    }
+}
+
+impl Drop for Timing<'_> {
+    fn drop(&mut self) {
+        if self.tally.is_some() {
+            self.end(Verdict::Cancelled);
+        }
+    }
+}
