@@ -101,6 +101,11 @@ impl Groups {
         &self.inner.peer_table
     }
 
+    /// Whether this node is being drained, or is drained.
+    pub(crate) fn is_draining(&self) -> bool {
+        self.peer_table().own_writers().is_draining()
+    }
+
     /// The types of every group that this node has joined or connected to.
     pub(crate) fn types(&self) -> BTreeMap<String, GroupTypes> {
         let mut all = self.inner.clients();
@@ -172,13 +177,13 @@ impl Groups {
             local: Arc::new(local.clone()),
         };
         state.joined.insert(id, joined.clone());
+        self.peer_table().own_writers().enter(&name, writer);
         drop(state);
         let hosting = shared.clone();
         let driving = MemberTask {
             node: self.inner.clone(),
             shared,
             resolved,
-            writer,
             hosted: Arc::new(hosted),
             separate: Arc::new(move || host::<M>(hosting.program()).1()),
             stop,

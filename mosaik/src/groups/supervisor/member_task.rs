@@ -24,7 +24,6 @@ pub(crate) struct MemberTask {
     pub(crate) node: Arc<Node>,
     pub(crate) shared: Arc<GroupInner>,
     pub(crate) resolved: ResolvedOptions,
-    pub(crate) writer: bool,
     pub(crate) hosted: MakeMachine,
     pub(crate) separate: MakeMachine,
     pub(crate) stop: watch::Sender<Stop>,
@@ -79,12 +78,21 @@ impl MemberTask {
                 CloseReason::Refused(why) => warn!(%why, "the group is refused"),
                 CloseReason::Superseded | CloseReason::Closed => {}
             }
+            if ended == CloseReason::Closed {
+                // A member that has failed keeps its vote, so a drain must still find its group.
+                self.node.peer_table.own_writers().remove(&self.shared.id());
+            }
             // Remove the group first: a caller that sees the status end may rejoin immediately, and
             // finds the old handle closed.
             lock(&self.node.state).joined.remove(&self.shared.id());
             self.shared.close(ended, text);
             return;
         }
+    }
+
+    /// Whether the member may vote. A writer loses that right when it retires.
+    fn is_writer(&self) -> bool {
+        self.node.peer_table.own_writers().has(&self.shared.id())
     }
 
     /// Waits for the tickets that the group requires, and then for its storage. The group's status names what is
@@ -127,7 +135,7 @@ impl MemberTask {
     fn set_sickness(&self, why: Option<String>, is_final: bool) {
         let sickness = why.map(|why| Sickness {
             name: self.shared.name().into(),
-            writer: self.writer,
+            writer: self.is_writer(),
             durable: self.resolved.durable,
             boot: self.shared.status().borrow().me.map(|me| me.boot),
             is_final,
@@ -152,7 +160,7 @@ impl MemberTask {
         let parts = DriverParts {
             shared: self.shared.clone(),
             resolved: self.resolved.clone(),
-            writer: self.writer,
+            writer: self.is_writer(),
             machine: self.hosted.clone(),
             separate_machine: self.separate.clone(),
             peer_table: node.peer_table.clone(),

@@ -19,6 +19,7 @@ mod serve;
 mod sickness;
 mod table;
 mod ticket_expiry;
+mod writers;
 
 pub(crate) use connection::PeerConnection;
 pub(crate) use node_heartbeat::{Awake, WatchGuard};

@@ -19,6 +19,7 @@ use super::{
     serve::{self, ServeOperator},
     sickness::{Sickness, Sicknesses},
     ticket_expiry,
+    writers::Writers,
 };
 use crate::{
     discovery::{Catalog, Discovery, EntryError, GroupInfo},
@@ -65,6 +66,7 @@ struct Inner {
     opened: watch::Sender<u64>,
     beats: NodeHeartbeats,
     clocks: Clocks,
+    writers: Writers,
     /// Notified when the local catalog entry needs an update.
     announces: Notify,
     /// Notified when a peer's tickets are accepted.
@@ -103,6 +105,7 @@ impl PeerTable {
             opened: watch::Sender::new(0),
             beats: NodeHeartbeats::default(),
             clocks: Clocks::default(),
+            writers: Writers::default(),
             announces: Notify::new(),
             admissions: Arc::default(),
         };
@@ -168,6 +171,11 @@ impl PeerTable {
 
     pub(crate) fn clocks(&self) -> &Clocks {
         &self.inner.clocks
+    }
+
+    /// The groups in which this node may vote.
+    pub(crate) fn own_writers(&self) -> &Writers {
+        &self.inner.writers
     }
 
     /// Counts the heartbeats of an awake group until the returned guard is dropped.
