@@ -57,12 +57,15 @@
 //! - [`service`] declares methods that other nodes call. [`services`] documents their guarantees.
 //! - [`discovery`] lists the live peers with their tags, topics and groups.
 //! - [`Network::explain`] reports which parts of a node are waiting, and why.
+//! - [`insight`] documents statuses, health and metrics.
 //!
 //! # Features
 //!
 //! - `cli`: the `mosaik` command.
 //! - `dht`, on by default: nodes that share nothing but a network id find each other on the internet.
+//! - `http`: `Builder::http` serves probes and metrics. `cli` turns it on.
 //! - `lan`, on by default: nodes that share nothing but a network id find each other on a local network.
+//! - `otel`: calls and commands carry their caller's OpenTelemetry trace context.
 //! - `portmap`, on by default: asks the router to forward a port, through UPnP, PCP or NAT-PMP.
 //! - `sim`: whole networks in one test, in virtual time, with faults: see `mosaik::sim`.
 //!

@@ -1,32 +1,60 @@
-//! The node of a command that only looks at a network.
+//! The node of a command that only looks at a network, and the names by which users call other nodes.
 
-use super::args::Node;
+use std::time::Duration;
+
+use anyhow::bail;
+
+use super::{args::Node, output::printable, peers::settled};
 use crate::{
     id::PeerId,
-    insight::Survey,
+    insight::{Survey, WATCHER},
     network::{Builder, Network},
 };
 
+/// How long a node may take to answer before it counts as silent.
+const ANSWER_TIME: Duration = Duration::from_secs(2);
+/// The shortest beginning of an id that stands for a node.
+const MIN_PREFIX: usize = 4;
+
 /// Configures a node that surveys leave out.
 pub(super) fn builder(network: &str, node: &Node) -> anyhow::Result<Builder> {
-    super::node::builder(network, node, 0)
+    Ok(super::node::builder(network, node, 0)?.tags([WATCHER]))
 }
 
 /// Asks all nodes for their status. Takes at most two seconds.
-pub(super) async fn survey(_network: &Network) -> Survey {
-    Survey::default()
+pub(super) async fn survey(network: &Network) -> Survey {
+    network.survey(ANSWER_TIME).await
 }
 
-/// Finds the node that has this name, id or beginning of an id.
+/// Finds the node that has this name, id or beginning of an id. A full id needs no live node.
 pub(super) async fn resolve(network: &Network, given: &str) -> anyhow::Result<PeerId> {
     if let Ok(peer) = given.parse() {
         return Ok(peer);
     }
-    super::peers::settled(network).await;
-    let catalog = network.discovery().catalog();
-    let found = catalog
-        .iter()
-        .map(|entry| entry.peer())
-        .find(|peer| peer.to_string().starts_with(given));
-    found.ok_or_else(|| anyhow::anyhow!("no node is called `{given}`"))
+    settled(network).await;
+    find(&survey(network).await, given)
+}
+
+/// Also finds the voters that are not live. Refuses a text that fits several nodes.
+pub(super) fn find(survey: &Survey, given: &str) -> anyhow::Result<PeerId> {
+    let named = survey.statuses().filter(|(node, status)| node.name == given || status.name == given);
+    let voters = survey.statuses().flat_map(|(_, status)| &status.groups).flat_map(|group| &group.voters);
+    let known = survey.nodes.iter().map(|node| node.peer).chain(voters.map(|voter| voter.peer));
+    let prefix = given.to_ascii_lowercase();
+    let by_id = known.filter(|peer| prefix.len() >= MIN_PREFIX && peer.to_string().starts_with(&prefix));
+    let mut found: Vec<_> = named.map(|(node, _)| node.peer).chain(by_id).collect();
+    found.sort_unstable();
+    found.dedup();
+    let given = printable(given);
+    match found[..] {
+        [peer] => Ok(peer),
+        [] => bail!(
+            "no node that answers is called `{given}`: give a name, or at least {MIN_PREFIX} digits of an id, as \
+             `mosaik status` prints them"
+        ),
+        _ => {
+            let ids: Vec<_> = found.iter().map(PeerId::short).collect();
+            bail!("`{given}` fits several nodes: give one of {}", ids.join(", "))
+        }
+    }
 }

@@ -1,9 +1,45 @@
-//! What a running network has made of itself.
+//! Statuses, health and metrics: what a running network has made of itself.
+//!
+//! Each node builds one [`Status`] on demand. Its probes and metrics, the `mosaik` command and the command's page all
+//! read that status, so they cannot disagree.
+//!
+//! - [`Network::status`](crate::Network::status) and [`Network::health`](crate::Network::health) describe this node.
+//! - [`Network::survey`](crate::Network::survey) fetches the statuses of all nodes. Any node of the network may ask.
+//! - [`Readiness`] lets the program decide with the node whether the node is ready.
+//! - With the feature `http`, `Builder::http` serves probes and metrics.
+//!
+//! ```no_run
+//! # async fn run(network: mosaik::Network) {
+//! for problem in network.health().problems {
+//!     eprintln!("{problem}");
+//! }
+//! # }
+//! ```
 
+mod disk;
+mod driver;
+mod exchange;
+mod facade;
+mod families;
+#[cfg(feature = "http")]
+pub(crate) mod http;
+mod node;
+mod problems;
+#[cfg(feature = "http")]
+mod prometheus;
+mod readiness;
 mod survey;
+#[cfg(test)]
+mod tests;
 
 pub use crate::status::{
-    Calls, Channel, Client, Consumer, Disk, Group, Health, Kind, Latency, Link, Missing, Obstacle,
-    Problem, Producer, Role, Route, Server, Severity, Share, Status, Subject, Voter,
+    Calls, Channel, Client, Consumer, Disk, Group, Health, Kind, Latency, Link, Missing, Obstacle, Problem, Producer,
+    Role, Route, Server, Severity, Share, Status, Subject, Voter,
 };
+pub(crate) use driver::start;
+pub(crate) use exchange::survey;
+#[cfg(feature = "cli")]
+pub(crate) use exchange::{WATCHER, explanation};
+pub(crate) use node::{Insight, Sources};
+pub use readiness::Readiness;
 pub use survey::{Finding, Node, Offers, Silence, Survey};

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::{
     id::PeerId,
-    status::{Group, Kind, Problem, Role, Severity, Status, Subject, peer_text},
+    status::{Group, Kind, Problem, Role, Status, Subject, peer_text},
 };
 
 /// The statuses of all live nodes, returned by [`Network::survey`](crate::Network::survey).
@@ -198,15 +198,7 @@ impl Node {
 
     fn silence_problem(&self) -> Option<Problem> {
         let silence = self.silence.as_ref().filter(|_| !self.is_alive())?;
-        Some(Problem {
-            severity: Severity::Fault,
-            subject: Subject {
-                kind: Kind::Node,
-                name: self.name.clone(),
-            },
-            cause: silence.to_string(),
-            remedy: "check its process, its load and its network".into(),
-            blocks_readiness: false,
-        })
+        let node = Subject::new(Kind::Node, &self.name);
+        Some(node.fault(silence.to_string(), "check its process, its load and its network"))
     }
 }

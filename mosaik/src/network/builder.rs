@@ -19,6 +19,7 @@ use crate::{
     discovery::{self, Discovery, EntryError},
     groups::{self, Groups},
     id::{NetworkId, ParseAddrError, PeerAddr, SecretKey},
+    insight::{self, Insight, Readiness, Sources},
     mesh::Mesh,
     rt::{self, Tasks},
     services::Services,
@@ -30,11 +31,17 @@ use crate::{
     },
 };
 
+/// The longest name of a node, in bytes.
+const MAX_NAME: usize = 256;
+
 /// Configures and starts a node. Created by [`Network::builder`].
 #[derive(Clone, Debug)]
 #[must_use = "call `build` to start the node"]
 pub struct Builder {
     network: NetworkId,
+    name: Option<String>,
+    conditions: Vec<String>,
+    http: Option<SocketAddr>,
     key: Option<SecretKey>,
     data_dir: Option<PathBuf>,
     bootstrap: Vec<Bootstrap>,
@@ -66,6 +73,9 @@ impl Builder {
     pub(super) fn new(network: NetworkId) -> Self {
         Self {
             network,
+            name: None,
+            conditions: Vec::new(),
+            http: None,
             key: None,
             data_dir: None,
             bootstrap: Vec::new(),
@@ -92,6 +102,30 @@ impl Builder {
             founders: 1,
             heal_damaged_logs: true,
         }
+    }
+
+    /// Sets the name by which statuses and the `mosaik` command call this node, of 1 to 256 bytes. Default: the program
+    /// and the host, as `gateway@host-3`.
+    pub fn name(mut self, name: impl Into<String>) -> Self {
+        self.name = Some(name.into());
+        self
+    }
+
+    /// Starts the node as not ready, until the program says that the named condition holds. See
+    /// [`Readiness`](crate::insight::Readiness).
+    pub fn ready_after(mut self, condition: impl Into<String>) -> Self {
+        self.conditions.push(condition.into());
+        self
+    }
+
+    /// Serves `/live`, `/ready`, `/metrics`, `/status` and `/explain` on this address. Default: no server.
+    ///
+    /// The server is read-only, and has neither encryption nor authentication. It shows names, addresses and counters,
+    /// but no datum, key or token. With port 0, [`Network::http_addr`] tells the port.
+    #[cfg(feature = "http")]
+    pub fn http(mut self, addr: SocketAddr) -> Self {
+        self.http = Some(addr);
+        self
     }
 
     /// Sets the secret key that identifies this peer. Default: the key in the data directory, or
@@ -348,7 +382,12 @@ impl Builder {
                 );
             }
         }
+        if self.name.as_ref().is_some_and(|name| name.is_empty() || name.len() > MAX_NAME) {
+            return Err(BuildError::Name);
+        }
         let reach = self.reach()?;
+        #[cfg(feature = "http")]
+        let listener = listen(self.http).await?;
         let data_dir = match &self.data_dir {
             Some(dir) => Some(DataDir::open(dir, self.network).await?),
             None => None,
@@ -368,7 +407,10 @@ impl Builder {
         let endpoint = bind(Arc::new(identity), carrier, data_dir.as_ref());
         let endpoint = tracing::Instrument::instrument(endpoint, entered).await?;
         let tasks = Tasks::new(span.clone());
-        span.in_scope(|| self.start(endpoint, bootstrap, data_dir, simulated, tasks))
+        let parts = span.in_scope(|| self.start(endpoint, bootstrap, data_dir, simulated, tasks))?;
+        #[cfg(feature = "http")]
+        let parts = parts.serving(listener);
+        Ok(span.in_scope(|| Network::start(parts)))
     }
 
     /// Starts all subsystems on a bound endpoint.
@@ -379,12 +421,13 @@ impl Builder {
         data_dir: Option<DataDir>,
         simulated: bool,
         tasks: Tasks,
-    ) -> Result<Network, BuildError> {
+    ) -> Result<NodeParts, BuildError> {
         let pool = |alpn| Pool::new(endpoint.clone(), alpn, tasks.clone());
         let (discovery_pool, discovery_connections) = pool(Alpn::Discovery);
         let (streams_pool, streams_connections) = pool(Alpn::Streams);
         let (groups_pool, groups_connections) = pool(Alpn::Groups);
         let (services_pool, services_connections) = pool(Alpn::Services);
+        let (status_pool, status_connections) = pool(Alpn::Status);
         let is_public = self.is_public() && !simulated;
         let groups_config = groups::Config {
             founders: self.founders,
@@ -393,25 +436,8 @@ impl Builder {
             bootstrap: bootstrap.iter().map(|addr| addr.peer).collect(),
             rendezvous: !simulated,
         };
-        #[cfg(feature = "dht")]
-        let dht = self.dht_config().filter(|_| !simulated);
-        #[cfg(feature = "lan")]
-        let lan = self.lan_keys().filter(|_| !simulated);
-        let config = discovery::Config {
-            bootstrap,
-            hosts: (!simulated).then(|| self.hosts()),
-            tags: self.tags,
-            tickets: self.access_tickets,
-            local_rendezvous: self.local_rendezvous && !simulated,
-            rendezvous_dir: self.rendezvous_dir,
-            #[cfg(feature = "dht")]
-            dht,
-            data_dir: data_dir.as_ref().map(|dir| dir.path().to_path_buf()),
-            #[cfg(feature = "lan")]
-            lan,
-        };
         let discovery = Discovery::start(
-            config,
+            self.discovery_config(bootstrap, data_dir.as_ref(), simulated),
             endpoint.clone(),
             (discovery_pool.clone(), discovery_connections),
             tasks.clone(),
@@ -421,18 +447,54 @@ impl Builder {
         let services = Services::start(mesh(&services_pool), services_connections, tcp.clone());
         let streams = Streams::start(mesh(&streams_pool), streams_connections, tcp);
         let groups = Groups::start(groups_config, mesh(&groups_pool), groups_connections);
-        Ok(Network::start(NodeParts {
-            id: self.network,
+        let readiness = Readiness::default();
+        self.conditions.iter().for_each(|it| readiness.set(it, false));
+        let mut pools = vec![discovery_pool, streams_pool, groups_pool, services_pool];
+        let insight = Insight::new(Sources {
+            network: self.network,
             is_public,
+            name: self.name,
+            is_probed: self.http.is_some(),
+            data_dir: data_dir.as_ref().map(|dir| dir.path().to_path_buf()),
+            readiness,
+            endpoint: endpoint.clone(),
+            pools: pools.clone(),
+            mesh: mesh(&status_pool),
+            streams: streams.clone(),
+            groups: groups.clone(),
+            services: services.clone(),
+        });
+        insight::start(&insight, status_connections, simulated);
+        pools.push(status_pool);
+        Ok(NodeParts {
             endpoint,
-            pools: [discovery_pool, streams_pool, groups_pool, services_pool],
+            pools: pools.into(),
             discovery,
             streams,
             groups,
             services,
+            insight,
+            #[cfg(feature = "http")]
+            http: None,
             tasks,
             data_dir,
-        }))
+        })
+    }
+
+    fn discovery_config(&self, bootstrap: Vec<PeerAddr>, data_dir: Option<&DataDir>, simulated: bool) -> discovery::Config {
+        discovery::Config {
+            bootstrap,
+            hosts: (!simulated).then(|| self.hosts()),
+            tags: self.tags.clone(),
+            tickets: self.access_tickets.clone(),
+            local_rendezvous: self.local_rendezvous && !simulated,
+            rendezvous_dir: self.rendezvous_dir.clone(),
+            #[cfg(feature = "dht")]
+            dht: self.dht_config().filter(|_| !simulated),
+            data_dir: data_dir.map(|dir| dir.path().to_path_buf()),
+            #[cfg(feature = "lan")]
+            lan: self.lan_keys().filter(|_| !simulated),
+        }
     }
 
     /// The bootstrap peers that were given with a peer id.
@@ -554,6 +616,17 @@ impl Builder {
     }
 }
 
+/// Binds the socket of the HTTP server, and returns it with its address.
+#[cfg(feature = "http")]
+async fn listen(addr: Option<SocketAddr>) -> Result<Option<(tokio::net::TcpListener, SocketAddr)>, BuildError> {
+    let Some(addr) = addr else {
+        return Ok(None);
+    };
+    let bound = tokio::net::TcpListener::bind(addr).await;
+    let bound = bound.and_then(|listener| listener.local_addr().map(|addr| Some((listener, addr))));
+    bound.map_err(|error| BuildError::Http { addr, reason: error.to_string() })
+}
+
 /// Binds an endpoint, preferring the ports of the node's previous run.
 async fn bind(
     identity: Arc<Identity>,
@@ -672,6 +745,17 @@ pub enum BuildError {
     /// This peer's catalog entry exceeds a limit, for example by having too many tags.
     #[error(transparent)]
     Entry(#[from] EntryError),
+    /// The node's name is empty or too long.
+    #[error("the node's name must have 1 to {MAX_NAME} bytes; give another, or leave `name` out")]
+    Name,
+    /// The address of the HTTP server cannot be bound.
+    #[error("cannot serve HTTP on {addr}: {reason}; give another address")]
+    Http {
+        /// The address.
+        addr: SocketAddr,
+        /// The operating system's error message.
+        reason: String,
+    },
 }
 
 #[cfg(test)]

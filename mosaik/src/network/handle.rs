@@ -1,5 +1,7 @@
 //! A running node.
 
+#[cfg(feature = "http")]
+use std::net::SocketAddr;
 use std::{
     panic::AssertUnwindSafe,
     sync::{
@@ -24,6 +26,7 @@ use crate::{
     explain::{Explanation, PUBLIC},
     groups::Groups,
     id::{NetworkId, PeerAddr, PeerId, Ticket},
+    insight::{self, Health, Insight, Readiness, Status, Survey},
     rt::{self, Tasks},
     services::Services,
     streams::Streams,
@@ -64,15 +67,16 @@ struct Inner {
 /// The subsystems and resources of a node.
 #[derive(Clone, Debug)]
 pub(super) struct NodeParts {
-    pub(super) id: NetworkId,
-    /// Whether guessing the network name is enough to find this node and join.
-    pub(super) is_public: bool,
     pub(super) endpoint: Endpoint,
-    pub(super) pools: [Pool; 4],
+    pub(super) pools: Arc<[Pool]>,
     pub(super) discovery: Discovery,
     pub(super) streams: Streams,
     pub(super) groups: Groups,
     pub(super) services: Services,
+    pub(super) insight: Insight,
+    /// The address of the HTTP server.
+    #[cfg(feature = "http")]
+    pub(super) http: Option<SocketAddr>,
     pub(super) tasks: Tasks,
     pub(super) data_dir: Option<DataDir>,
 }
@@ -92,7 +96,7 @@ impl Network {
     }
 
     pub(super) fn start(parts: NodeParts) -> Self {
-        if parts.is_public {
+        if parts.insight.sources.is_public {
             warn!("{PUBLIC}");
         }
         parts.tasks.spawn(accept(
@@ -113,7 +117,7 @@ impl Network {
 
     /// The network's id.
     pub fn id(&self) -> NetworkId {
-        self.inner.parts.id
+        self.insight().sources.network
     }
 
     /// Returns the identity and address of the local peer.
@@ -145,18 +149,56 @@ impl Network {
 
     /// Reports which parts of the node are online, which are waiting, and why.
     pub fn explain(&self) -> Explanation {
-        let parts = &self.inner.parts;
         Explanation {
-            network: parts.id,
-            is_public: parts.is_public,
-            local: self.local().addr(),
-            relay_faults: parts.endpoint.relay_faults(),
             stopped: self.inner.stopped.load(Ordering::Acquire),
-            discovery: parts.discovery.status(),
-            streams: parts.streams.status(),
-            groups: parts.groups.explain(),
-            services: parts.services.explain(),
+            ..self.insight().explain()
         }
+    }
+
+    /// The node's [name](Builder::name).
+    pub fn name(&self) -> &str {
+        self.insight().name()
+    }
+
+    /// Describes the node and each of its handles, with counters, lags and the cause of any wait.
+    pub fn status(&self) -> Status {
+        self.insight().status()
+    }
+
+    /// Tells whether the node is ready, and lists its problems.
+    pub fn health(&self) -> Health {
+        self.status().health
+    }
+
+    /// Returns the handle with which the program adds conditions to the node's readiness.
+    pub fn readiness(&self) -> &Readiness {
+        &self.insight().sources.readiness
+    }
+
+    /// Asks all live nodes for their status. A node that has not answered within `limit` is listed as silent.
+    pub async fn survey(&self, limit: Duration) -> Survey {
+        self.boxed_survey(limit).await
+    }
+
+    /// Boxed so that the future is not compiled in every crate that awaits it.
+    fn boxed_survey(&self, limit: Duration) -> BoxFuture<'_, Survey> {
+        Box::pin(insight::survey(self.insight(), limit))
+    }
+
+    /// The text of `/metrics`, for a program that has an HTTP server of its own.
+    #[cfg(feature = "http")]
+    pub fn metrics(&self) -> String {
+        self.insight().metrics()
+    }
+
+    /// The address of the server that [`Builder::http`] has started.
+    #[cfg(feature = "http")]
+    pub fn http_addr(&self) -> Option<SocketAddr> {
+        self.inner.parts.http
+    }
+
+    pub(crate) fn insight(&self) -> &Insight {
+        &self.inner.parts.insight
     }
 
     /// Stops the node gracefully.
@@ -191,9 +233,22 @@ impl AsRef<Groups> for Network {
 }
 
 impl NodeParts {
+    /// Starts the HTTP server, if there is a socket for it.
+    #[cfg(feature = "http")]
+    pub(super) fn serving(mut self, socket: Option<(tokio::net::TcpListener, SocketAddr)>) -> Self {
+        if let Some((listener, addr)) = socket {
+            let insight = self.insight.clone();
+            let answer = move |request: &_| insight::http::probe(&insight, request);
+            self.tasks.spawn(insight::http::serve(listener, answer));
+            self.http = Some(addr);
+        }
+        self
+    }
+
     /// Stops gracefully. Boxed so that the future is not compiled in every crate that awaits it.
     fn boxed_stop(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
+            self.insight.begin_stop();
             // A handler may need groups and producers, so the services finish first.
             self.services.close(Duration::MAX).await;
             self.stop(DRAIN, GRACEFUL_CLOSE).await;
@@ -230,6 +285,7 @@ impl Drop for Inner {
         if self.stopped.load(Ordering::Acquire) {
             return;
         }
+        self.parts.insight.begin_stop();
         let idle = self.parts.streams.is_drained();
         // Running handlers may need their producers, which `stop` closes afterwards.
         let for_services = match self.parts.services.has_servers() {
@@ -279,7 +335,7 @@ fn may_block() -> bool {
 }
 
 /// Admits connections until the endpoint closes.
-async fn accept(endpoint: Endpoint, pools: [Pool; 4], discovery: Discovery, tasks: Tasks) {
+async fn accept(endpoint: Endpoint, pools: Arc<[Pool]>, discovery: Discovery, tasks: Tasks) {
     let admissions = Arc::new(Semaphore::new(MAX_ADMISSIONS));
     while let Ok(permit) = admissions.clone().acquire_owned().await {
         let Some(incoming) = endpoint.accept().await else {

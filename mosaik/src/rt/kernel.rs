@@ -19,3 +19,13 @@ pub(crate) fn kernel_boot_id() -> [u8; 32] {
     }
     *ID
 }
+
+/// The name of the machine, if the system reveals it.
+pub(crate) fn host_name() -> Option<String> {
+    #[cfg(any(test, feature = "sim"))]
+    if let Some(machine) = super::Machine::current() {
+        return Some(machine.name().into());
+    }
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").or_else(|_| std::env::var("HOSTNAME"));
+    name.ok().map(|name| name.trim().to_owned()).filter(|name| !name.is_empty())
+}

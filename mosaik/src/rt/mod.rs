@@ -39,7 +39,7 @@ use rand::{Rng as _, RngExt as _, TryRng, rngs::SysRng};
 pub(crate) use awake::timeout_awake;
 pub(crate) use backoff::Backoff;
 pub(crate) use deadline::{inherited_deadline, with_deadline};
-pub(crate) use kernel::kernel_boot_id;
+pub(crate) use kernel::{host_name, kernel_boot_id};
 #[cfg(any(test, feature = "sim"))]
 use machine::Machine;
 pub(crate) use panics::caught;

@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::text::escaped;
+
 /// Whether a node should get work, and what is wrong with it. Returned by [`Network::health`](crate::Network::health).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -76,6 +78,33 @@ pub enum Kind {
     Node,
 }
 
+impl Subject {
+    pub(crate) fn new(kind: Kind, name: &str) -> Self {
+        Self { kind, name: name.into() }
+    }
+
+    pub(crate) fn fault(&self, cause: impl Into<String>, remedy: &str) -> Problem {
+        Problem { severity: Severity::Fault, ..self.risk(cause, remedy) }
+    }
+
+    pub(crate) fn risk(&self, cause: impl Into<String>, remedy: &str) -> Problem {
+        Problem {
+            severity: Severity::Risk,
+            subject: self.clone(),
+            cause: cause.into(),
+            remedy: remedy.into(),
+            blocks_readiness: false,
+        }
+    }
+}
+
+impl Problem {
+    /// Makes the node not ready.
+    pub(crate) fn blocking(self) -> Self {
+        Self { blocks_readiness: true, ..self }
+    }
+}
+
 impl fmt::Display for Health {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", if self.is_ready { "ready" } else { "not ready" })?;
@@ -89,11 +118,7 @@ impl fmt::Display for Problem {
             "{}: {}: {}; {}",
             self.severity, self.subject, self.cause, self.remedy
         );
-        // Names and causes can come from peers.
-        line.chars().try_for_each(|c| match c.is_control() {
-            true => write!(f, "{}", c.escape_debug()),
-            false => write!(f, "{c}"),
-        })
+        f.write_str(&escaped(&line))
     }
 }
 

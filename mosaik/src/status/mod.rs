@@ -7,6 +7,7 @@ mod health;
 mod latency;
 mod node;
 pub(crate) mod peer_text;
+pub(crate) mod text;
 
 pub(crate) use calls::{Tally, Timing, Verdict};
 pub use health::{Health, Kind, Problem, Severity, Subject};

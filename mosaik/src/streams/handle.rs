@@ -12,6 +12,8 @@ use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
 use super::{
+    info::Totals,
+    report::Report,
     DescribeError, Description,
     consumer::{receive_queue::ReceiveQueue, subscribe::LEAVE_TIMEOUT},
     describe, driver,
@@ -28,6 +30,7 @@ use super::{
     topic::{self, Topic},
 };
 use crate::{
+    status::Obstacle,
     discovery::{Discovery, Entry, Role},
     id::{PeerId, TopicId},
     mesh::Mesh,
@@ -70,6 +73,24 @@ impl Streams {
 
     pub(crate) fn status(&self) -> StreamsStatus {
         self.inner.status()
+    }
+
+    /// The producers and consumers as a node's status shows them.
+    pub(crate) fn report(&self) -> Report {
+        let state = self.inner.state();
+        let (producers, queues, refusals) = (state.all_producers(), state.live_queues(), state.refusals.clone());
+        drop(state);
+        let mut report = Report::default();
+        for producer in &producers {
+            report.add_producer(producer, self.inner.why_producer_waits(producer));
+        }
+        for queue in queues.iter().filter(|queue| !queue.is_closed()) {
+            report.add_consumer(queue, self.inner.why_consumer_waits(queue));
+        }
+        let is_own = |it: &Refused| it.peer == self.inner.peer() && it.obstacle == Obstacle::Other;
+        let own = refusals.into_iter().filter(is_own);
+        report.refused.extend(own.map(|it| (it.topic, it.reason)));
+        report
     }
 
     /// Requests the schema of a topic from a peer that produces it.
@@ -197,6 +218,8 @@ struct State {
     closed_producers: ClosedProducers,
     receive_queues: BTreeMap<u64, (Weak<ReceiveQueue>, Arc<Topic>, Tasks)>,
     former_shares: FormerShares,
+    /// The totals of the consumers of each topic and share.
+    totals: BTreeMap<(TopicId, Option<String>), Weak<Totals>>,
     /// The number of closed producers with open jobs at the last sweep.
     with_jobs: usize,
     refusals: Vec<Refused>,
@@ -226,6 +249,18 @@ impl State {
         let local = self.receive_queues.values().map(|it| &*it.1.name);
         let consumed: BTreeSet<&str> = remote.chain(local).collect();
         (self.former_shares).make_room(|topic| is_partial || consumed.contains(topic))
+    }
+
+    /// Gives a new consumer the totals of the other consumers of its topic and share.
+    fn share_totals(&mut self, queue: &mut ReceiveQueue) {
+        if self.totals.len() > 2 * self.receive_queues.len() {
+            self.totals.retain(|_, totals| totals.strong_count() > 0);
+        }
+        let known = self.totals.entry((queue.topic().id, queue.share().map(Into::into))).or_default();
+        match known.upgrade() {
+            Some(totals) => queue.totals = totals,
+            None => *known = Arc::downgrade(&queue.totals),
+        }
     }
 
     fn all_producers(&self) -> Vec<Arc<TopicProducer>> {
@@ -287,9 +322,7 @@ impl Inner {
 
     /// The oldest closed producer of a topic that has open jobs.
     pub(super) fn closed_with_jobs(&self, topic: &TopicId) -> Option<Arc<TopicProducer>> {
-        let state = self.state();
-        let mut closed = state.closed_producers.with_jobs();
-        closed.find(|it| it.topic().id == *topic).cloned()
+        self.all_closed_with_jobs(topic).into_iter().next()
     }
 
     pub(super) fn all_closed_with_jobs(&self, topic: &TopicId) -> Vec<Arc<TopicProducer>> {
@@ -415,12 +448,13 @@ impl Inner {
     }
 
     /// Records a refusal for diagnostics.
-    pub(super) fn note_refusal(&self, peer: PeerId, topic: &str, reason: &str) {
+    pub(super) fn note_refusal(&self, peer: PeerId, topic: &str, reason: &str, obstacle: Obstacle) {
         let mut state = self.state();
         let refused = Refused {
             peer,
             topic: topic.into(),
             reason: reason.into(),
+            obstacle,
         };
         state.refusals.retain(|known| *known != refused);
         if state.refusals.len() == MAX_REFUSALS {
@@ -479,10 +513,10 @@ impl Inner {
         };
         let producers = topic_producers
             .iter()
-            .filter_map(|topic_producer| self.why_producer_waits(topic_producer));
+            .filter_map(|topic_producer| Some(self.why_producer_waits(topic_producer)?.cause));
         let consumers = receive_queues
             .iter()
-            .filter_map(|receive_queue| self.why_consumer_waits(receive_queue));
+            .filter_map(|receive_queue| Some(self.why_consumer_waits(receive_queue)?.cause));
         let waits = producers.chain(consumers).collect();
         StreamsStatus::new(
             &topic_producers,
@@ -561,7 +595,7 @@ impl Inner {
 
     pub(super) fn refused_guard(&self, topic: Topic, reason: String) -> Arc<ProducerGuard> {
         warn!(topic = topic.name, reason, "producer refused");
-        self.note_refusal(self.0.mesh.me, &topic.name, &reason);
+        self.note_refusal(self.0.mesh.me, &topic.name, &reason, Obstacle::Other);
         self.unregistered(topic, Some(reason))
     }
 
@@ -573,7 +607,8 @@ impl Inner {
     }
 
     /// Registers a consumer and starts its supervisor task.
-    pub(super) fn subscribe(&self, receive_queue: ReceiveQueue) -> Subscription {
+    pub(super) fn subscribe(&self, mut receive_queue: ReceiveQueue) -> Subscription {
+        self.state().share_totals(&mut receive_queue);
         let receive_queue = Arc::new(receive_queue);
         let tasks = self.0.consumers.child();
         let closed = {
@@ -593,7 +628,7 @@ impl Inner {
                 topic = receive_queue.topic().name,
                 reason, "consumer refused"
             );
-            self.note_refusal(self.0.mesh.me, &receive_queue.topic().name, reason);
+            self.note_refusal(self.0.mesh.me, &receive_queue.topic().name, reason, Obstacle::Other);
             receive_queue.close();
         } else if closed {
             receive_queue.close();

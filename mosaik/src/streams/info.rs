@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use crate::id::PeerId;
+use crate::{id::PeerId, status::{Missing, Obstacle}, transport::CloseCode};
 
 /// A snapshot of one channel between a producer and a consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,6 +45,19 @@ pub enum ChannelState {
     Refused(String),
 }
 
+impl ChannelState {
+    /// Why no datums flow to or from `peer`. A refusal has the given kind.
+    pub(super) fn missing(&self, peer: PeerId, refusal: Obstacle) -> Option<Missing> {
+        let (obstacle, what) = match self {
+            Self::Connecting | Self::Connected => return None,
+            Self::Reconnecting => (Obstacle::Route, "is lost".into()),
+            Self::Cut => (Obstacle::Other, "was cut, because its consumer has stalled".into()),
+            Self::Refused(reason) => (refusal, format!("was refused: {reason}")),
+        };
+        Some(Missing::new(obstacle, format!("the subscription with {} {what}", peer.short())))
+    }
+}
+
 /// A snapshot of one share at one producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -61,6 +74,13 @@ pub struct ShareInfo {
     pub open: u64,
     /// The number of jobs that the share has abandoned since it began.
     pub abandoned: u64,
+}
+
+/// The totals that all consumers of one topic and share have in common. The totals do not fall when a handle is dropped.
+#[derive(Debug, Default)]
+pub(crate) struct Totals {
+    pub(crate) received: Counters,
+    pub(crate) missed: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -104,5 +124,15 @@ impl Counters {
             0 => None,
             nanos => Some(Duration::from_nanos(nanos)),
         }
+    }
+}
+
+/// Classifies the refusal of a subscription.
+pub(super) fn obstacle(code: CloseCode) -> Obstacle {
+    match code {
+        CloseCode::SchemaMismatch => Obstacle::Type,
+        CloseCode::NotAllowed | CloseCode::TicketExpired => Obstacle::Ticket,
+        CloseCode::NotFound | CloseCode::ShuttingDown => Obstacle::Absent,
+        _ => Obstacle::Other,
     }
 }

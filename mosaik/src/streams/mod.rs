@@ -56,6 +56,7 @@ mod position;
 mod producer;
 mod proto;
 mod reason;
+mod report;
 mod status;
 mod subscribers;
 #[cfg(test)]

@@ -21,6 +21,7 @@ use crate::{
     discovery::{Role, is_similar},
     id::PeerId,
     rt::Patience,
+    status::{Missing, Obstacle},
 };
 
 /// The producer or consumer that a condition watches.
@@ -48,15 +49,15 @@ impl Inner {
     }
 
     /// The reasons in the explanation of one handle. After a shutdown, no other reason matters.
-    fn waits(&self, why: Option<String>) -> Vec<String> {
+    fn waits(&self, why: Option<Missing>) -> Vec<String> {
         if self.tasks().is_cancelled() {
             return vec!["the network is shut down".into()];
         }
-        Vec::from_iter(why)
+        Vec::from_iter(why.map(|why| why.cause))
     }
 
     /// Why the producers of a topic wait for consumers; `None` if they do not.
-    pub(super) fn why_producer_waits(&self, topic_producer: &TopicProducer) -> Option<String> {
+    pub(super) fn why_producer_waits(&self, topic_producer: &TopicProducer) -> Option<Missing> {
         let name = &topic_producer.topic().name;
         // The producer publishes its status under its lock. Release the status borrow before taking
         // that lock.
@@ -65,92 +66,76 @@ impl Inner {
             return None;
         }
         if let Some(reason) = topic_producer.refused() {
-            return Some(reason.into());
+            return Some(Missing::new(Obstacle::Other, reason));
         }
         if let Some(reason) = self.unannounced() {
             return Some(unannounced(name, &reason));
         }
-        if let Some(refused) = self
-            .refusal_on(name)
-            .filter(|r| self.mesh().is_live(&r.peer))
-        {
+        if let Some(refused) = self.refusal_on(name).filter(|r| self.mesh().is_live(&r.peer)) {
             let (peer, reason) = (refused.peer.short(), refused.reason);
-            return Some(format!(
-                "the consumer of `{name}` on {peer} was refused: {reason}"
-            ));
+            let cause = format!("the consumer of `{name}` on {peer} was refused: {reason}");
+            return Some(Missing::new(refused.obstacle, cause));
         }
         let (have, need) = (
             topic_producer.status().borrow().subscribers.len(),
             topic_producer.topic().options.online_when,
         );
         if have > 0 {
-            return Some(format!(
-                "`{name}` has {have} of the {need} consumers that it needs"
-            ));
+            let cause = format!("`{name}` has {have} of the {need} consumers that it needs");
+            return Some(Missing::new(Obstacle::Absent, cause));
         }
-        let nobody = || format!("no live peer consumes `{name}`");
-        let known = self
-            .discovery()
-            .find(|entry| entry.consumes(topic_producer.topic().id).map(drop));
+        let known = self.discovery().find(|entry| entry.consumes(topic_producer.topic().id).map(drop));
         if known.is_some() {
-            return Some(format!("the consumers of `{name}` are not connected yet"));
+            let cause = format!("the consumers of `{name}` are not connected yet");
+            return Some(Missing::new(Obstacle::Route, cause));
         }
-        let similar = self.similar(name, Role::Consumer);
-        let similar =
-            similar.map(|(peer, other)| suggest_topic(&nobody(), peer, "consumes", &other));
-        Some(
-            similar
-                .or_else(|| self.discovery().alone())
-                .unwrap_or_else(nobody),
-        )
+        let nobody = format!("no live peer consumes `{name}`");
+        let other = self.similar(name, Role::Consumer, &nobody).or_else(|| self.alone());
+        other.or(Some(Missing::new(Obstacle::Absent, nobody)))
     }
 
     /// Why a consumer waits for producers; `None` if it does not.
-    pub(super) fn why_consumer_waits(&self, receive_queue: &ReceiveQueue) -> Option<String> {
+    pub(super) fn why_consumer_waits(&self, receive_queue: &ReceiveQueue) -> Option<Missing> {
         let name = &receive_queue.topic().name;
         if receive_queue.status().borrow().online {
             return None;
         }
         if let Some(reason) = receive_queue.refused() {
-            return Some(reason.into());
+            return Some(Missing::new(Obstacle::Other, reason));
         }
         let channels = receive_queue.channels();
-        let refused = channels
-            .iter()
-            .find_map(|ChannelInfo { peer, state, .. }| match state {
-                ChannelState::Refused(reason) => Some((peer.short(), reason)),
-                _ => None,
-            });
+        let refused = channels.iter().find_map(|ChannelInfo { peer, state, .. }| match state {
+            ChannelState::Refused(reason) => Some((peer, reason)),
+            _ => None,
+        });
         if let Some((peer, reason)) = refused {
-            return Some(format!(
-                "the subscription of `{name}` to {peer} was refused: {reason}"
-            ));
+            let cause = format!("the subscription of `{name}` to {} was refused: {reason}", peer.short());
+            return Some(Missing::new(receive_queue.obstacle(peer), cause));
         }
         if !channels.is_empty() {
-            return Some(format!("the producers of `{name}` are not connected yet"));
+            let cause = format!("the producers of `{name}` are not connected yet");
+            return Some(Missing::new(Obstacle::Route, cause));
         }
-        let nobody = || format!("no live peer produces `{name}`");
-        let similar = self.similar(name, Role::Producer);
-        let similar =
-            similar.map(|(peer, other)| suggest_topic(&nobody(), peer, "produces", &other));
-        let alone = || self.discovery().alone();
-        let unannounced = || Some(unannounced(name, &self.unannounced()?));
-        Some(
-            similar
-                .or_else(alone)
-                .or_else(unannounced)
-                .unwrap_or_else(nobody),
-        )
+        let nobody = format!("no live peer produces `{name}`");
+        let other = self.similar(name, Role::Producer, &nobody).or_else(|| self.alone());
+        let other = other.or_else(|| Some(unannounced(name, &self.unannounced()?)));
+        other.or(Some(Missing::new(Obstacle::Absent, nobody)))
     }
 
-    /// Finds a peer that has the `wanted` role for a similarly named topic.
-    fn similar(&self, name: &str, wanted: Role) -> Option<(PeerId, String)> {
-        self.discovery().find(|entry| {
+    /// Suggests a similarly named topic for which a peer has the `wanted` role.
+    fn similar(&self, name: &str, wanted: Role, nobody: &str) -> Option<Missing> {
+        let (peer, other) = self.discovery().find(|entry| {
             let mut topics = entry.topics();
-            let similar =
-                topics.find(|(role, topic)| *role == wanted && is_similar(name, &topic.name));
+            let similar = topics.find(|(role, topic)| *role == wanted && is_similar(name, &topic.name));
             similar.map(|(_, topic)| topic.name.clone())
-        })
+        })?;
+        let does = if wanted == Role::Consumer { "consumes" } else { "produces" };
+        let cause = suggest_topic(nobody, peer, does, &other);
+        Some(Missing { obstacle: Obstacle::Name, cause, similar: Some(other) })
+    }
+
+    fn alone(&self) -> Option<Missing> {
+        Some(Missing::new(Obstacle::Absent, self.discovery().alone()?))
     }
 
     /// Logs one warning for each long period without a producer. Runs until dropped.
@@ -160,7 +145,7 @@ impl Inner {
             let online = status.wait_for(|status| status.online);
             let late = || {
                 if let Some(why) = self.why_consumer_waits(receive_queue) {
-                    warn!(topic = receive_queue.topic().name, %why, "the consumer waits for a producer");
+                    warn!(topic = receive_queue.topic().name, why = %why.cause, "the consumer waits for a producer");
                 }
             };
             let found = Patience::new(self.tasks()).wait(online, late).await.is_ok();
@@ -185,7 +170,7 @@ impl Inner {
     /// Logs why a producer waits for consumers.
     pub(super) fn report_producer(&self, topic_producer: &TopicProducer) {
         if let Some(why) = self.why_producer_waits(topic_producer) {
-            warn!(topic = topic_producer.topic().name, %why, "the producer waits for consumers");
+            warn!(topic = topic_producer.topic().name, why = %why.cause, "the producer waits for consumers");
         }
     }
 }
@@ -225,8 +210,9 @@ impl WatchedHandle {
     }
 }
 
-fn unannounced(name: &str, reason: &str) -> String {
-    format!("`{name}` is possibly not announced, so peers may not find it: {reason}")
+fn unannounced(name: &str, reason: &str) -> Missing {
+    let cause = format!("`{name}` is possibly not announced, so peers may not find it: {reason}");
+    Missing::new(Obstacle::Other, cause)
 }
 
 /// Suggests the topic that the user probably meant.

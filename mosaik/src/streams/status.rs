@@ -7,7 +7,7 @@ use super::{
     info::{ChannelInfo, ChannelState, ShareInfo},
     producer::topic_producer::TopicProducer,
 };
-use crate::id::PeerId;
+use crate::{id::PeerId, status::Obstacle};
 
 /// A report on one producer, consumer or worker, returned by `explain()`.
 ///
@@ -66,6 +66,7 @@ pub(crate) struct Refused {
     pub(crate) peer: PeerId,
     pub(crate) topic: String,
     pub(crate) reason: String,
+    pub(crate) obstacle: Obstacle,
 }
 
 impl StreamsStatus {

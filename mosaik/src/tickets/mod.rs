@@ -38,12 +38,14 @@
 //! [`CloseCode::TicketExpired`]: crate::CloseCode::TicketExpired
 
 mod authorization;
+mod expiry;
 mod jwt;
 mod required;
 
 use std::time::SystemTime;
 
 pub(crate) use authorization::{Authorization, NotAdmitted};
+pub(crate) use expiry::expiring;
 pub use jwt::{Algorithm, Jwt, JwtError, JwtIssuer, JwtKeySet};
 pub use required::RequiredTickets;
 pub(crate) use required::{Denial, until};

@@ -131,6 +131,11 @@ impl Connection {
         carried!(&self.carrier, c => c.rtt())
     }
 
+    /// Whether the packets travel through a relay.
+    pub(crate) fn is_relayed(&self) -> bool {
+        matches!(&self.carrier, Carrier::Iroh(c) if c.is_relayed())
+    }
+
     /// Whether the peer knows only `mosaik/streams/1`, as the first release does.
     pub(crate) fn is_streams_v1(&self) -> bool {
         matches!(&self.carrier, Carrier::Iroh(c) if c.is_streams_v1())

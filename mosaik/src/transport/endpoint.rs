@@ -35,11 +35,13 @@ pub(crate) enum Alpn {
     Groups,
     /// Calls to services.
     Services,
+    /// Requests for a node's status.
+    Status,
 }
 
 impl Alpn {
-    pub(crate) const ALL: [Self; 4] =
-        [Self::Discovery, Self::Streams, Self::Groups, Self::Services];
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Discovery, Self::Streams, Self::Groups, Self::Services, Self::Status];
 
     /// The later identifiers of `Streams`, the preferred one first. Version 2 adds the frames of TCP and paced
     /// acknowledgements. Version 3 adds the messages of mosaik 0.1.2.
@@ -52,6 +54,7 @@ impl Alpn {
             Self::Streams => "mosaik/streams/1",
             Self::Groups => "mosaik/groups/1",
             Self::Services => "mosaik/services/1",
+            Self::Status => "mosaik/status/1",
         }
     }
 

@@ -346,6 +346,11 @@ impl Connection {
             .map(|path| path.rtt())
     }
 
+    pub(super) fn is_relayed(&self) -> bool {
+        let paths = self.0.paths();
+        paths.iter().any(|path| path.is_selected() && matches!(path.remote_addr(), TransportAddr::Relay(_)))
+    }
+
     pub(super) fn is_streams_v3(&self) -> bool {
         self.0.alpn() == Alpn::NEWER_STREAMS[0].as_bytes()
     }

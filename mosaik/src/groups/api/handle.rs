@@ -21,6 +21,7 @@ use crate::{
         storage::aside,
         supervisor::{
             member_task::MemberTask,
+            report::Report,
             node::{Config, JoinedGroup, Node},
         },
     },
@@ -137,6 +138,11 @@ impl Groups {
         let clients = clients.filter(|client| !client.status().borrow().online);
         let explained = joined.into_iter().chain(clients);
         explained.map(|shared| explanation(&shared)).collect()
+    }
+
+    /// The groups as the node's status shows them.
+    pub(crate) fn status(&self) -> Report {
+        Report::of(&self.inner)
     }
 
     /// Stops all groups gracefully.

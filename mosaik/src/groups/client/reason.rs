@@ -112,13 +112,18 @@ impl GroupInner {
         (!causes.is_empty()).then(|| causes.join("; "))
     }
 
-    /// Suggests a group with a similar name. Used when no other node takes part in this group.
-    fn similar(&self) -> Option<String> {
-        let (peer, name) = self.discovery()?.find(|entry| {
+    /// A node that takes part in a group with a similar name, and that name.
+    pub(crate) fn similar_group(&self) -> Option<(PeerId, String)> {
+        self.discovery()?.find(|entry| {
             let mut groups = entry.groups().iter();
             let similar = groups.find(|group| is_similar(self.name(), &group.name));
             similar.map(|group| group.name.clone())
-        })?;
+        })
+    }
+
+    /// Suggests a group with a similar name. Used when no other node takes part in this group.
+    fn similar(&self) -> Option<String> {
+        let (peer, name) = self.similar_group()?;
         Some(format!(
             "no other live peer takes part in `{}`, but {} takes part in `{name}`; if the two are one group, give both \
              the same name",

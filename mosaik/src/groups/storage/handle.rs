@@ -16,6 +16,7 @@ use crate::{
     groups::proto::log_size_index::LogSizeIndex,
     id::GroupId,
     rt::{self, watch},
+    status::Latency,
 };
 
 /// A shared handle to the logs of all groups of a node.
@@ -100,6 +101,11 @@ impl Storage {
     /// Watches for an engine failure. A failure is permanent.
     pub(crate) fn failure(&self) -> watch::Receiver<Option<Failure>> {
         self.writer.failure()
+    }
+
+    /// The time that each commit to disk took.
+    pub(crate) fn syncs(&self) -> Latency {
+        self.writer.counters().syncs.read()
     }
 
     #[cfg(test)]

@@ -18,7 +18,7 @@ use super::{
     error::{Failure, WriteError},
     state::GroupState,
 };
-use crate::rt::{self, Instant, watch};
+use crate::{rt::{self, Instant, watch}, status::Stopwatch};
 
 /// Maximum number of queued writes, across all groups.
 const QUEUE: usize = 1024;
@@ -74,6 +74,8 @@ pub(super) struct Counters {
     pub(super) commits: AtomicU64,
     /// Writes in all commits together.
     pub(super) writes: AtomicU64,
+    /// The time of each commit of the writer task.
+    pub(super) syncs: Stopwatch,
 }
 
 /// Reserved queue capacity for one write.
@@ -115,7 +117,6 @@ impl Writer {
         &self.engine
     }
 
-    #[cfg(test)]
     pub(super) fn counters(&self) -> &Counters {
         &self.counters
     }
@@ -274,7 +275,9 @@ impl WriterTask {
                 let (engine, counters) = (self.engine.clone(), self.counters.clone());
                 rt::blocking(move || {
                     let changes: Vec<_> = jobs.iter().map(|(job, _)| &job.change).collect();
+                    let began = rt::now();
                     let outcomes = commit(&*engine, &counters, &changes);
+                    counters.syncs.record(began.elapsed());
                     (jobs, outcomes)
                 })
                 .await

@@ -63,7 +63,7 @@ pub(crate) struct Node {
     pub(crate) tasks: Tasks,
     pub(crate) state: Mutex<State>,
     is_led: IsLed,
-    durable: watch::Sender<Disk>,
+    pub(super) durable: watch::Sender<Disk>,
     /// The marker that forbids founding durable groups, while it exists.
     pub(super) marker: watch::Sender<Option<PathBuf>>,
     pub(super) volatile: Storage,

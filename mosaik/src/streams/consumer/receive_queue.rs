@@ -27,7 +27,10 @@ use crate::{
     metrics,
     rt::{self, Tasks, watch},
     schema::Plan,
+    rt::Instant,
+    status::{self, Obstacle},
     streams::{
+        info::Totals,
         consumed::ConsumedBytes,
         info::{ChannelInfo, ChannelState, Counters},
         proto::{
@@ -70,6 +73,7 @@ pub(crate) struct ReceiveQueue {
     fence: AtomicU64,
     /// Whether a warning has said that a history lacked keys for this consumer.
     has_logged_history: AtomicBool,
+    pub(in crate::streams) totals: Arc<Totals>,
     state: Mutex<State>,
     waker: AtomicWaker,
     status: watch::Sender<Status>,
@@ -112,6 +116,10 @@ struct Source {
     received: u64,
     consumed_bytes: Arc<ConsumedBytes>,
     state: ChannelState,
+    /// The kind of the latest refusal.
+    obstacle: Obstacle,
+    /// When a batch last arrived with no earlier datum unread.
+    caught_up: Option<Instant>,
     counters: Arc<Counters>,
     /// Whether the source's session has ended.
     ended: bool,
@@ -210,6 +218,7 @@ impl ReceiveQueue {
             fenced: AtomicU64::new(0),
             fence: AtomicU64::new(0),
             has_logged_history: AtomicBool::new(false),
+            totals: Arc::default(),
             state: Mutex::default(),
             waker: AtomicWaker::new(),
             status: watch::Sender::default(),
@@ -519,8 +528,14 @@ impl ReceiveQueue {
 
             if let Item::Datums(records, _) = &item {
                 let records = records.as_slice();
+                if source.lag() == 0 {
+                    source.caught_up = Some(rt::now());
+                }
                 source.received += records.len() as u64;
                 source.counters.add(count, records.len());
+                self.totals.received.add(count, records.len());
+            } else if let Item::Lagged(missed) = item {
+                self.totals.missed.fetch_add(missed, Ordering::Relaxed);
             }
             state.enqueue(peer, count, item);
         }
@@ -653,6 +668,36 @@ impl ReceiveQueue {
         state.sources.iter().map(info).collect()
     }
 
+    /// Records why the peer's subscription was refused.
+    pub(crate) fn set_obstacle(&self, peer: PeerId, obstacle: Obstacle) {
+        self.state().source(peer).obstacle = obstacle;
+    }
+
+    /// The kind of the latest refusal of the peer's subscription.
+    pub(crate) fn obstacle(&self, peer: &PeerId) -> Obstacle {
+        let state = self.state();
+        state.sources.get(peer).map_or(Obstacle::Other, |source| source.obstacle)
+    }
+
+    /// The channels, as a node's status shows them.
+    pub(crate) fn report(&self) -> Vec<status::Channel> {
+        let channel = |(peer, source): (&PeerId, &Source)| {
+            let behind = source.caught_up.filter(|_| source.lag() > 0);
+            status::Channel {
+                peer: *peer,
+                is_connected: source.state == ChannelState::Connected,
+                missing: source.state.missing(*peer, source.obstacle),
+                datums: source.counters.datums(),
+                lag: source.lag(),
+                holds_back: false,
+                behind_ms: behind.map_or(0, |since| since.elapsed().as_millis() as u64),
+            }
+        };
+        let state = self.state();
+        let sources = state.sources.iter().filter(|(_, source)| !source.ended || source.lag() > 0);
+        sources.map(channel).collect()
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         rt::lock(&self.state)
     }
@@ -689,6 +734,8 @@ impl State {
             received: 0,
             consumed_bytes: Arc::default(),
             state: ChannelState::Connecting,
+            obstacle: Obstacle::Other,
+            caught_up: None,
             counters: Arc::default(),
             ended: false,
             is_retired: false,

@@ -18,6 +18,7 @@ use crate::{
     rt::{self, Tasks},
     schema::Lengths,
     streams::{
+        info::obstacle,
         describe::{self, DescribeError},
         handle::Inner,
         info::ChannelState,
@@ -119,6 +120,9 @@ impl Session {
             let mut ended = self.attempt(&mut negotiation).await;
             if let AttemptEnd::Refused(CloseCode::SchemaMismatch, refusal) = &mut ended {
                 negotiation.explain(refusal);
+            }
+            if let AttemptEnd::Refused(code, _) = &ended {
+                self.receive_queue.set_obstacle(self.peer, obstacle(*code));
             }
             let next = match &ended {
                 AttemptEnd::Refused(_, reason) => ChannelState::Refused(reason.clone()),

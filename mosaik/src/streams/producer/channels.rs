@@ -98,6 +98,8 @@ pub(crate) struct Channels {
     ended: VecDeque<ReceivedRange>,
     /// The number of writers waiting for room.
     pub(crate) waiting: usize,
+    /// The size of all datums so far, in bytes.
+    pub(crate) pushed_bytes: u64,
     /// The current or most recent period in which the ring was full.
     full: Option<Full>,
     pub(crate) closing: Option<(CloseCode, &'static str)>,
@@ -187,6 +189,7 @@ impl Channels {
             idle: Vec::new(),
             ended: VecDeque::new(),
             waiting: 0,
+            pushed_bytes: 0,
             full: None,
             closing: None,
         }
@@ -200,10 +203,11 @@ impl Channels {
         is_tombstone: bool,
         encode: impl FnOnce(&mut Vec<u8>) -> Result<(), EncodeError>,
     ) -> Result<(), PushError> {
-        let mut copy = None;
+        let (mut copy, mut bytes) = (None, 0);
         let seq = self.ring.push(|out| {
             let start = out.len();
             encode(out)?;
+            bytes = out.len() - start;
             copy = (self.history.is_enabled() || !self.shares.is_empty())
                 .then(|| record::of_payload(&out[start..]));
             Ok(())
@@ -221,6 +225,7 @@ impl Channels {
                 is_tombstone,
             });
         }
+        self.pushed_bytes += bytes as u64;
         self.full = None;
         if !self.idle.is_empty() {
             self.wake_idle();
@@ -531,6 +536,17 @@ impl Channels {
         };
         let awaited = self.channels.iter().filter(|(_, c)| !c.has_lapsed());
         awaited.map(info).collect()
+    }
+
+    /// The consumers that keep a writer waiting for room in the ring.
+    pub(crate) fn holding_back(&self) -> Vec<PeerId> {
+        let is_recent = |full: Full| full.last.elapsed() <= self.topic.options.stall / RETRY_DIVISOR;
+        if !self.full.is_some_and(|full| self.waiting > 0 || is_recent(full)) {
+            return Vec::new();
+        }
+        let slowest = self.ring.slowest().into_iter();
+        let behind = slowest.filter(|cursor| self.ring.lag(*cursor) > 0);
+        behind.filter_map(|cursor| Some(self.channels.get(&cursor)?.consumer.peer)).collect()
     }
 
     #[cfg(any(feature = "cli", test))]

@@ -181,7 +181,7 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     /// shares. Returns the number of jobs that no worker takes.
     async fn jobs_of_predecessors(&self) -> u64 {
         let own = self.topic_producer();
-        if own.state().shares.names().is_empty() || own.is_fenced() {
+        if own.state().shares.is_empty() || own.is_fenced() {
             return 0;
         }
         let left = |earlier: &TopicProducer| {

@@ -26,6 +26,7 @@ use crate::{
     metrics, rt,
     schema::{Lengths, Schema},
     streams::{
+        info::obstacle,
         handle::Inner,
         proto::{
             credit::Sending,
@@ -207,10 +208,10 @@ async fn admit(
         }
         Err(difference) => Err((CloseCode::SchemaMismatch, difference)),
     };
-    admitted.inspect_err(|(_, reason)| {
+    admitted.inspect_err(|(code, reason)| {
         warn!(peer = %peer.short(), topic = topic.name, reason, "consumer refused");
         metrics::subscription_refused();
-        streams.note_refusal(peer, &topic.name, reason);
+        streams.note_refusal(peer, &topic.name, reason, obstacle(*code));
     })
 }
 

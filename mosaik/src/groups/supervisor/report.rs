@@ -1,0 +1,217 @@
+//! The part of a node's status that describes its groups, and their problems.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{disk::Disk, node::Node};
+use crate::{
+    groups::{
+        client::group_inner::{CloseReason, GroupInner},
+        common::{
+            error::{Refusal, Unavailable},
+            status::{GroupStatus, PeerRefusal, Phase},
+        },
+        member::replica::Replica,
+        proto::membership::Membership,
+    },
+    id::{MemberId, PeerId},
+    rt::lock,
+    status::{Group, Kind, Latency, Missing, Obstacle, Problem, Role, Subject, Voter},
+};
+
+/// The groups of a node.
+#[derive(Debug, Default)]
+pub(crate) struct Report {
+    pub(crate) groups: BTreeMap<String, Group>,
+    pub(crate) problems: Vec<Problem>,
+    /// The time that each commit to disk took, since the storage was last opened.
+    pub(crate) syncs: Latency,
+}
+
+impl Report {
+    pub(crate) fn of(node: &Node) -> Self {
+        let joined: Vec<_> = lock(&node.state).joined.values().map(|it| it.shared.clone()).collect();
+        let mut report = Self::default();
+        for shared in joined {
+            let member = node.peer_table.local_member(&shared.id());
+            let replica = member.and_then(|member| member.serving().borrow().clone());
+            report.add(&shared, replica.as_deref(), false);
+        }
+        for shared in node.clients() {
+            report.add(&shared, None, true);
+        }
+        if let Disk::Open(storage) = &*node.durable.borrow() {
+            report.syncs = storage.syncs();
+        }
+        report
+    }
+
+    /// Adds a member or a client. Of several handles of one group, the first gives the role.
+    fn add(&mut self, shared: &GroupInner, replica: Option<&Replica>, is_client: bool) {
+        let closed = shared.routes().borrow().as_ref().err().cloned();
+        if closed == Some(CloseReason::Closed) {
+            return;
+        }
+        let status = shared.status().borrow().clone();
+        let group = describe(shared, &status, replica, is_client, closed.as_ref());
+        let subject = Subject::new(Kind::Group, &group.name);
+        if let Some(waits) = &group.waits {
+            let fault = subject.fault(&waits.cause, remedy(&status, waits.obstacle));
+            self.problems.push(fault.blocking());
+        }
+        self.problems.extend(risks(&subject, &status, &group));
+        match self.groups.get_mut(&group.name) {
+            Some(known) => {
+                known.commands.add(&group.commands);
+                known.queries.add(&group.queries);
+            }
+            None => drop(self.groups.insert(group.name.clone(), group)),
+        }
+    }
+}
+
+fn describe(
+    shared: &GroupInner,
+    status: &GroupStatus,
+    replica: Option<&Replica>,
+    is_client: bool,
+    closed: Option<&CloseReason>,
+) -> Group {
+    let raft = replica.and_then(Replica::node).map(|node| node.status().borrow().clone());
+    let applied = shared.progress().get().filter(|_| !is_client);
+    let committed = raft.as_ref().and_then(|raft| Some(raft.committed?.index));
+    // Raft's positions may be some milliseconds old.
+    let committed = committed.or(applied.map(|index| index + status.behind)).max(applied);
+    let lag = |held: Option<u64>| committed.map_or(0, |index| index + 1).saturating_sub(held.map_or(0, |index| index + 1));
+    let role = role(status, is_client);
+    let voter = |member: &MemberId| {
+        let matched = raft.as_ref().filter(|_| role == Role::Leader);
+        let missing = status.missing.iter().find(|(peer, _)| *peer == member.peer);
+        Voter {
+            peer: member.peer,
+            missing: missing.map(|(_, why)| why.clone()),
+            behind: matched.and_then(|raft| Some(lag(*raft.replication.get(member)?))),
+        }
+    };
+    let membership = status.membership.as_ref().filter(|_| raft.is_some());
+    let voters: BTreeSet<_> = membership.iter().flat_map(|it| it.configs().flatten()).collect();
+    let (commands, queries) = shared.calls();
+    let is_online = status.online && closed.is_none();
+    Group {
+        name: shared.name().into(),
+        role,
+        is_online,
+        waits: (!is_online).then(|| waits(shared, status, closed)),
+        is_durable: status.durable,
+        leader: status.leader.map(|leader| leader.peer),
+        term: status.term,
+        applied,
+        committed,
+        behind: lag(applied),
+        is_catching_up: status.joining || status.behind > 0,
+        voters: voters.into_iter().map(voter).collect(),
+        spare: membership.filter(|_| is_online).and_then(|it| spare(it, &status.missing)),
+        log_bytes: replica.map_or(0, |it| it.log().sizes(|sizes| sizes.bytes(sizes.first()..sizes.next()))),
+        snapshot_bytes: replica.map_or(0, |replica| replica.store().bytes_on_disk()),
+        commands,
+        queries,
+    }
+}
+
+fn role(status: &GroupStatus, is_client: bool) -> Role {
+    match status.phase {
+        Phase::Ended(_) | Phase::Superseded => Role::Ended,
+        _ if is_client => Role::Client,
+        Phase::Voter if status.leader.is_some() && status.leader == status.me => Role::Leader,
+        Phase::Voter => Role::Voter,
+        Phase::Learner => Role::Learner,
+        Phase::Following { .. } => Role::Observer,
+        Phase::Opening | Phase::Founding(_) | Phase::RolledBack | Phase::Connecting | Phase::Client(_) => Role::Joining,
+    }
+}
+
+/// The number of further failures that every set of voters survives.
+fn spare(membership: &Membership, missing: &[(PeerId, String)]) -> Option<usize> {
+    let works = |voter: &&MemberId| missing.iter().all(|(peer, _)| *peer != voter.peer);
+    let of = |voters: &BTreeSet<MemberId>| voters.iter().filter(works).count().checked_sub(voters.len() / 2 + 1);
+    membership.configs().map(of).min()?
+}
+
+/// Why a group is not online.
+fn waits(shared: &GroupInner, status: &GroupStatus, closed: Option<&CloseReason>) -> Missing {
+    match closed {
+        Some(CloseReason::Refused(why)) => return Missing::new(refusal(why), why.to_string()),
+        Some(_) => return Missing::new(Obstacle::Other, shared.gone().to_string()),
+        None => {}
+    }
+    let Some(found) = shared.obstacle() else {
+        return Missing::new(Obstacle::Other, "the node is catching up");
+    };
+    let mut missing = Missing::new(Obstacle::Other, status.describe(&found.reason));
+    missing.cause.extend(found.cause.map(|cause| format!(": {cause}")));
+    missing.obstacle = match (&found.reason, status.refusals.first()) {
+        (Unavailable::Ticket { .. } | Unavailable::NotAdmitted(_), _) => Obstacle::Ticket,
+        (Unavailable::NoQuorum { .. } | Unavailable::NoLeader, _) => Obstacle::Route,
+        (_, Some((_, PeerRefusal::Sent(why) | PeerRefusal::Received(why)))) => refusal(why),
+        (Unavailable::NotFounded | Unavailable::NoMember, None) => {
+            let similar = shared.similar_group().map(|(_, name)| name);
+            missing.similar = similar.filter(|name| missing.cause.contains(&format!("`{name}`")));
+            missing.similar.as_ref().map_or(Obstacle::Absent, |_| Obstacle::Name)
+        }
+        _ => Obstacle::Other,
+    };
+    missing
+}
+
+fn refusal(why: &Refusal) -> Obstacle {
+    match why {
+        Refusal::Machine | Refusal::Signature { .. } | Refusal::StoredTypes { .. } => Obstacle::Type,
+        Refusal::Key | Refusal::Ticket { .. } => Obstacle::Ticket,
+        _ => Obstacle::Other,
+    }
+}
+
+fn remedy(status: &GroupStatus, obstacle: Obstacle) -> &'static str {
+    match (&status.unavailable, obstacle) {
+        (Some(Unavailable::Storage { .. }), _) => "free or replace the disk, and the node rejoins by itself",
+        (Some(Unavailable::NoQuorum { .. }), _) => "bring the missing voters back, or see `mosaik group recover` if they are lost",
+        (_, Obstacle::Absent) => "start the other members",
+        (_, Obstacle::Name) => "correct the name",
+        (_, Obstacle::Type) => "deploy a program whose types fit",
+        (_, Obstacle::Ticket) => "give the node the group's key and a valid ticket",
+        _ => "if this lasts, ask the members with `mosaik group show`",
+    }
+}
+
+/// The problems that do not take the group offline. All members use the same words, so that a survey lists each once.
+fn risks(subject: &Subject, status: &GroupStatus, group: &Group) -> Vec<Problem> {
+    const SHOW: &str = "`mosaik group show` has the details";
+    let mut found = Vec::new();
+    let missing = group.voters.iter().filter(|voter| voter.missing.is_some());
+    let missing: Vec<_> = missing.map(|voter| voter.peer.short()).collect();
+    let spare = match group.spare {
+        Some(0) => "no voter is left to spare".into(),
+        Some(spare) => format!("{spare} more may fail"),
+        None => String::new(),
+    };
+    if group.spare.is_some() && !missing.is_empty() {
+        let cause = format!("voter {} is missing, and {spare}", missing.join(" and voter "));
+        found.push(subject.risk(cause, "bring it back, or retire it with `mosaik group remove`"));
+    } else if group.spare == Some(0) && !status.development {
+        found.push(subject.risk(spare, "start further members, until three vote"));
+    }
+    if let (1.., latest) = &status.differences {
+        let remedy = "make the commands deterministic, and compare the members with `mosaik group verify`";
+        found.push(subject.risk(format!("replicas have differed: {latest}"), remedy));
+    }
+    if let (1.., latest) = &status.lost_commands {
+        found.push(subject.risk(latest, "check the application's data, then restart the node"));
+    }
+    if !status.unfenced.is_empty() {
+        let cause = "a recovery could not fence all former voters, which may still acknowledge commands";
+        found.push(subject.risk(cause, "keep those nodes stopped"));
+    }
+    found.extend(status.clock.iter().map(|note| subject.risk(note, "correct the machine's clock")));
+    found.extend(status.full.iter().map(|note| subject.risk(note, "free some space on the disk")));
+    found.extend(status.conflicts.iter().map(|other| subject.fault(other.to_string(), SHOW)));
+    found
+}

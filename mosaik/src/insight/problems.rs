@@ -1,0 +1,83 @@
+//! Finds the problems of topics, services and disks in a status.
+
+use crate::status::{Channel, Consumer, Disk, Kind, Missing, Obstacle, Problem, Producer, Status, Subject};
+
+/// A consumer lags once it has not caught up for this many milliseconds.
+const LAGGING_MS: u64 = 5_000;
+/// A disk is nearly full if less than this part of it is free, in per cent, and also less than `AMPLE_BYTES`.
+const LOW_PERCENT: u64 = 10;
+const AMPLE_BYTES: u64 = 10 << 30;
+
+const FASTER: &str = "make the consumer faster, or share its work";
+
+pub(super) fn of_handles(status: &Status) -> Vec<Problem> {
+    let mut found = Vec::new();
+    for producer in &status.producers {
+        of_producer(producer, &mut found);
+    }
+    for consumer in &status.consumers {
+        of_consumer(consumer, &mut found);
+    }
+    for client in &status.clients {
+        let service = Subject::new(Kind::Service, &client.service);
+        found.extend(client.waits.iter().map(|waits| service.fault(&waits.cause, remedy(waits))));
+    }
+    found
+}
+
+fn of_producer(producer: &Producer, found: &mut Vec<Problem>) {
+    let topic = Subject::new(Kind::Topic, &producer.topic);
+    of_connections(&topic, producer.waits.as_ref(), &producer.channels, found);
+    for channel in producer.channels.iter().filter(|it| it.holds_back && it.is_connected) {
+        let cause = format!("the consumer on {} lags, and holds the producer back", channel.peer.short());
+        found.push(topic.risk(cause, FASTER));
+    }
+    for share in &producer.shares {
+        let name = &share.name;
+        if share.is_unattended || (share.workers == 0 && share.open > 0) {
+            let cause = format!("no worker takes the jobs of share `{name}`");
+            found.push(topic.fault(cause, "start a worker, or remove the share"));
+        } else if share.failing_workers > 0 {
+            let cause = format!("{} worker(s) of share `{name}` fail most jobs", share.failing_workers);
+            found.push(topic.risk(cause, "see the logs of the workers"));
+        }
+    }
+}
+
+fn of_consumer(consumer: &Consumer, found: &mut Vec<Problem>) {
+    let topic = Subject::new(Kind::Topic, &consumer.topic);
+    of_connections(&topic, consumer.waits.as_ref(), &consumer.channels, found);
+    // A busy worker always holds some jobs.
+    if consumer.share.is_none() && consumer.channels.iter().any(|it| it.behind_ms >= LAGGING_MS) {
+        let cause = format!("the consumer lags: it has not caught up for over {} s", LAGGING_MS / 1000);
+        found.push(topic.risk(cause, FASTER));
+    }
+}
+
+/// Reports why a handle waits, or else why some of its channels carry nothing.
+fn of_connections(topic: &Subject, waits: Option<&Missing>, channels: &[Channel], found: &mut Vec<Problem>) {
+    let broken = channels.iter().filter_map(|channel| channel.missing.as_ref());
+    let broken = broken.filter(|missing| waits.is_none() && missing.obstacle != Obstacle::Absent);
+    found.extend(waits.into_iter().chain(broken).map(|missing| match missing.obstacle {
+        // The other side may be starting or stopping.
+        Obstacle::Absent | Obstacle::Route => topic.risk(&missing.cause, remedy(missing)),
+        _ => topic.fault(&missing.cause, remedy(missing)),
+    }));
+}
+
+fn remedy(missing: &Missing) -> &'static str {
+    match missing.obstacle {
+        Obstacle::Absent => "start the other side",
+        Obstacle::Name => "correct the name",
+        Obstacle::Type => "deploy a program whose types fit",
+        Obstacle::Ticket => "give the node the ticket or tag that it lacks",
+        Obstacle::Route => "if this lasts, check the other node and the network",
+        Obstacle::Other => "`mosaik explain` has the details",
+    }
+}
+
+pub(super) fn of_disk(node: &Subject, disk: &Disk) -> Option<Problem> {
+    let is_low = disk.free_bytes < (disk.total_bytes / 100 * LOW_PERCENT).min(AMPLE_BYTES);
+    let cause = format!("the disk is nearly full: less than {LOW_PERCENT} % are free");
+    is_low.then(|| node.risk(cause, "free some space, or enlarge the disk"))
+}

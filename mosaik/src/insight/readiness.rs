@@ -1,0 +1,60 @@
+//! The program's part in deciding whether its node is ready.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+};
+
+use crate::{
+    rt::lock,
+    status::{Kind, Problem, Subject},
+};
+
+/// Adds conditions to a node's readiness, and leaves groups out of it. Returned by
+/// [`Network::readiness`](crate::Network::readiness).
+///
+/// ```no_run
+/// # async fn run() -> Result<(), mosaik::BuildError> {
+/// let network = mosaik::Network::builder("my-app").ready_after("cache is warm").build().await?;
+/// // …
+/// network.readiness().set("cache is warm", true);
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug, Default)]
+pub struct Readiness(Arc<Mutex<Rules>>);
+
+#[derive(Debug, Default)]
+struct Rules {
+    unmet: BTreeSet<String>,
+    ignored: BTreeSet<String>,
+}
+
+impl Readiness {
+    /// Records whether a named condition holds. The node is not ready while any condition does not hold.
+    pub fn set(&self, condition: &str, holds: bool) {
+        let unmet = &mut lock(&self.0).unmet;
+        match holds {
+            true => unmet.remove(condition),
+            false => unmet.insert(condition.into()),
+        };
+    }
+
+    /// Lets the node be ready while the named group or store is not online. Its problems are still listed.
+    pub fn ignore_group(&self, name: &str) {
+        lock(&self.0).ignored.insert(name.into());
+    }
+
+    /// Applies the rules to the problems of a node.
+    pub(super) fn apply(&self, node: &Subject, problems: &mut Vec<Problem>) {
+        let rules = lock(&self.0);
+        for problem in problems.iter_mut().filter(|it| it.subject.kind == Kind::Group) {
+            problem.blocks_readiness &= !rules.ignored.contains(&problem.subject.name);
+        }
+        let unmet = |condition| {
+            let cause = format!("the program's condition `{condition}` does not hold");
+            node.fault(cause, "see the program's log").blocking()
+        };
+        problems.extend(rules.unmet.iter().map(unmet));
+    }
+}

@@ -1,0 +1,19 @@
+//! Makes text from peers safe for a terminal.
+
+/// Escapes control characters and the marks that reverse the direction of text. Quotes stay as they are.
+pub(crate) fn escaped(text: &str) -> String {
+    let mut safe = String::with_capacity(text.len());
+    for c in text.chars() {
+        match c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
+            true => safe.extend(c.escape_default()),
+            false => safe.push(c),
+        }
+    }
+    safe
+}
+
+/// Like [`escaped`], but keeps the lines.
+#[cfg(feature = "http")]
+pub(crate) fn escaped_lines(text: &str) -> String {
+    text.lines().map(|line| escaped(line) + "\n").collect()
+}
