@@ -19,7 +19,9 @@ use super::dht;
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
     let cli = Cli::parse();
-    log(cli.command.verbosity());
+    if !matches!(&cli.command, Command::Status(command) if command.owns_terminal()) {
+        log(cli.command.verbosity());
+    }
     match run(cli.command) {
         Ok(End::Done) => ExitCode::SUCCESS,
         Ok(End::Interrupted) => ExitCode::from(INTERRUPTED),

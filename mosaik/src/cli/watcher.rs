@@ -1,24 +1,81 @@
 //! The node of a command that only looks at a network, and the names by which users call other nodes.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
+use futures::FutureExt as _;
 
-use super::{args::Node, output::printable, peers::settled};
+use super::{
+    args::Node,
+    output::printable,
+    peers::settled,
+    signal::{End, Interrupt},
+};
 use crate::{
     id::PeerId,
     insight::{Survey, WATCHER},
     network::{Builder, Network},
+    rt,
 };
 
 /// How long a node may take to answer before it counts as silent.
 const ANSWER_TIME: Duration = Duration::from_secs(2);
+/// The time from the first known peer to the first survey, in which the catalog usually arrives.
+const GATHERING: Duration = Duration::from_millis(300);
 /// The shortest beginning of an id that stands for a node.
 const MIN_PREFIX: usize = 4;
 
 /// Configures a node that surveys leave out.
 pub(super) fn builder(network: &str, node: &Node) -> anyhow::Result<Builder> {
     Ok(super::node::builder(network, node, 0)?.tags([WATCHER]))
+}
+
+/// Starts a node and does the work. The node holds no data, so it does not wait for silent peers when it stops.
+pub(super) async fn with(
+    builder: Builder,
+    interrupt: &Interrupt,
+    work: impl AsyncFnOnce(&Network) -> anyhow::Result<End>,
+) -> anyhow::Result<End> {
+    let network = builder.build().await.context("cannot start a node")?;
+    tokio::select! {
+        biased;
+        () = interrupt.raised() => Ok(End::Interrupted),
+        end = work(&network) => end,
+    }
+}
+
+/// Waits for discovery, and surveys the nodes meanwhile. Only if further nodes were found, all are asked again.
+pub(super) async fn first_survey(network: &Network, limit: Duration) -> Survey {
+    let early = async {
+        let mut catalogs = network.discovery().watch();
+        while catalogs
+            .next()
+            .await
+            .is_some_and(|catalog| catalog.is_empty())
+        {}
+        rt::sleep(GATHERING).await;
+        network.survey(limit).await
+    };
+    let mut early = pin!(early.fuse());
+    let (mut found, mut settling) = (None, pin!(settled(network)));
+    loop {
+        tokio::select! {
+            biased;
+            survey = &mut early => found = Some(survey),
+            () = &mut settling => break,
+        }
+    }
+    let catalog = network.discovery().catalog();
+    let survey = match found {
+        Some(survey) => survey,
+        None if catalog.is_empty() => return Survey::default(),
+        None => early.await,
+    };
+    let mut live = catalog.iter().filter(|entry| !entry.has_tag(WATCHER));
+    match live.all(|entry| survey.nodes.iter().any(|node| node.peer == entry.peer())) {
+        true => survey,
+        false => network.survey(limit).await,
+    }
 }
 
 /// Asks all nodes for their status. Takes at most two seconds.
@@ -31,17 +88,26 @@ pub(super) async fn resolve(network: &Network, given: &str) -> anyhow::Result<Pe
     if let Ok(peer) = given.parse() {
         return Ok(peer);
     }
-    settled(network).await;
-    find(&survey(network).await, given)
+    find(&first_survey(network, ANSWER_TIME).await, given)
 }
 
 /// Also finds the voters that are not live. Refuses a text that fits several nodes.
 pub(super) fn find(survey: &Survey, given: &str) -> anyhow::Result<PeerId> {
-    let named = survey.statuses().filter(|(node, status)| node.name == given || status.name == given);
-    let voters = survey.statuses().flat_map(|(_, status)| &status.groups).flat_map(|group| &group.voters);
-    let known = survey.nodes.iter().map(|node| node.peer).chain(voters.map(|voter| voter.peer));
+    let named = survey
+        .statuses()
+        .filter(|(node, status)| node.name == given || status.name == given);
+    let voters = survey
+        .statuses()
+        .flat_map(|(_, status)| &status.groups)
+        .flat_map(|group| &group.voters);
+    let known = survey
+        .nodes
+        .iter()
+        .map(|node| node.peer)
+        .chain(voters.map(|voter| voter.peer));
     let prefix = given.to_ascii_lowercase();
-    let by_id = known.filter(|peer| prefix.len() >= MIN_PREFIX && peer.to_string().starts_with(&prefix));
+    let by_id =
+        known.filter(|peer| prefix.len() >= MIN_PREFIX && peer.to_string().starts_with(&prefix));
     let mut found: Vec<_> = named.map(|(node, _)| node.peer).chain(by_id).collect();
     found.sort_unstable();
     found.dedup();
@@ -54,7 +120,10 @@ pub(super) fn find(survey: &Survey, given: &str) -> anyhow::Result<PeerId> {
         ),
         _ => {
             let ids: Vec<_> = found.iter().map(PeerId::short).collect();
-            bail!("`{given}` fits several nodes: give one of {}", ids.join(", "))
+            bail!(
+                "`{given}` fits several nodes: give one of {}",
+                ids.join(", ")
+            )
         }
     }
 }

@@ -9,7 +9,12 @@ const MAX_DEPTH: usize = 4;
 
 pub(super) fn measure(dir: &Path) -> io::Result<Disk> {
     let (free_bytes, total_bytes) = space(dir)?;
-    Ok(Disk { used_bytes: used(dir, MAX_DEPTH), free_bytes, total_bytes, ..Disk::default() })
+    Ok(Disk {
+        used_bytes: used(dir, MAX_DEPTH),
+        free_bytes,
+        total_bytes,
+        ..Disk::default()
+    })
 }
 
 /// Skips the files that vanish meanwhile, and folders such as `lost+found` that the process may not read.
@@ -19,13 +24,21 @@ fn used(dir: &Path, depth: usize) -> u64 {
         Ok(found) if found.is_file() => found.len(),
         _ => 0,
     };
-    fs::read_dir(dir).into_iter().flatten().flatten().map(size).sum()
+    fs::read_dir(dir)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(size)
+        .sum()
 }
 
 #[cfg(any(target_os = "linux", target_os = "android"))]
 fn space(dir: &Path) -> io::Result<(u64, u64)> {
     let found = rustix::fs::statvfs(dir)?;
-    Ok((found.f_bavail.saturating_mul(found.f_frsize), found.f_blocks.saturating_mul(found.f_frsize)))
+    Ok((
+        found.f_bavail.saturating_mul(found.f_frsize),
+        found.f_blocks.saturating_mul(found.f_frsize),
+    ))
 }
 
 #[cfg(not(any(target_os = "linux", target_os = "android")))]

@@ -11,9 +11,15 @@ use crate::{rt, transport::Connection};
 const REFRESH: Duration = Duration::from_secs(5);
 
 /// Serves the peers that ask for a status. A simulated node has neither a real disk nor a recorder of its own.
-pub(crate) fn start(insight: &Insight, connections: mpsc::Receiver<Connection>, is_simulated: bool) {
+pub(crate) fn start(
+    insight: &Insight,
+    connections: mpsc::Receiver<Connection>,
+    is_simulated: bool,
+) {
     let (mesh, served) = (&insight.sources.mesh, insight.clone());
-    mesh.serve(connections, move |connection| exchange::serve(served.clone(), connection));
+    mesh.serve(connections, move |connection| {
+        exchange::serve(served.clone(), connection)
+    });
     if is_simulated {
         return;
     }

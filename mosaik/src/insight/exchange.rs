@@ -61,12 +61,17 @@ pub(super) async fn serve(insight: Insight, connection: Connection) {
 async fn answer(insight: &Insight, halves: Halves) -> Result<(), LinkError> {
     let mut link = Link::<(), Question>::resume(halves, MAX_QUESTION);
     let text = match link.rx.answer().await? {
-        Question::Status => serde_json::to_string(&insight.status()).map_err(|error| error.to_string()),
+        Question::Status => {
+            serde_json::to_string(&insight.status()).map_err(|error| error.to_string())
+        }
         Question::Explanation => Ok(insight.explain().to_string()),
     };
     let text = text.and_then(|text| match text.len() < MAX_FRAME - MAX_QUESTION {
         true => Ok(text),
-        false => Err(format!("the answer has {} bytes, which is too large to send", text.len())),
+        false => Err(format!(
+            "the answer has {} bytes, which is too large to send",
+            text.len()
+        )),
     });
     link.cast::<Answer, ()>(MAX_FRAME).tx.reply(&text).await
 }
@@ -87,8 +92,15 @@ fn failed(error: impl ToString) -> Silence {
 
 /// Fetches the text of a peer's `explain()`.
 #[cfg(feature = "cli")]
-pub(crate) async fn explanation(insight: &Insight, entry: &Entry, limit: Duration) -> Result<String, Silence> {
-    let asked = rt::timeout(limit, ask(&insight.sources.mesh, entry, Question::Explanation));
+pub(crate) async fn explanation(
+    insight: &Insight,
+    entry: &Entry,
+    limit: Duration,
+) -> Result<String, Silence> {
+    let asked = rt::timeout(
+        limit,
+        ask(&insight.sources.mesh, entry, Question::Explanation),
+    );
     asked.await.unwrap_or(Err(Silence::TimedOut))
 }
 
@@ -105,15 +117,23 @@ pub(crate) async fn survey(insight: &Insight, limit: Duration) -> Survey {
         let _turn = turns.acquire().await;
         let text = ask(mesh, entry, Question::Status).await?;
         let status: Status = serde_json::from_str(&text).map_err(failed)?;
-        Some(status).filter(|it| it.peer == entry.peer()).ok_or_else(|| failed("it reports another id"))
+        Some(status)
+            .filter(|it| it.peer == entry.peer())
+            .ok_or_else(|| failed("it reports another id"))
     };
     let mut asking = Vec::new();
     for entry in &entries {
         asking.push(rt::timeout(limit, status(entry)));
     }
     let answers = join_all(asking).await;
-    let answers = answers.into_iter().map(|answer| answer.unwrap_or(Err(Silence::TimedOut)));
-    let mut nodes: Vec<_> = entries.iter().zip(answers).map(|(entry, answer)| node(entry, answer)).collect();
+    let answers = answers
+        .into_iter()
+        .map(|answer| answer.unwrap_or(Err(Silence::TimedOut)));
+    let mut nodes: Vec<_> = entries
+        .iter()
+        .zip(answers)
+        .map(|(entry, answer)| node(entry, answer))
+        .collect();
     // A node that has left in the meantime is not silent.
     nodes.retain(|node| node.status.is_some() || mesh.is_live(&node.peer));
     nodes.sort_by(|a, b| (&a.name, a.peer).cmp(&(&b.name, b.peer)));
@@ -128,13 +148,19 @@ fn node(entry: &Entry, answer: Result<Status, Silence>) -> Node {
     };
     Node {
         peer: entry.peer(),
-        name: answer.as_ref().map_or_else(|_| entry.peer().short(), |status| status.name.clone()),
+        name: answer
+            .as_ref()
+            .map_or_else(|_| entry.peer().short(), |status| status.name.clone()),
         software: entry.software().into(),
         offers: Offers {
             produces: topics(Role::Producer),
             consumes: topics(Role::Consumer),
             services: entry.services().map(Into::into).collect(),
-            groups: entry.groups().iter().map(|group| group.name.clone()).collect(),
+            groups: entry
+                .groups()
+                .iter()
+                .map(|group| group.name.clone())
+                .collect(),
         },
         silence: answer.as_ref().err().cloned(),
         status: answer.ok(),

@@ -26,12 +26,21 @@ impl Facade {
                 let series = |suffix| (format!("{name}{suffix}"), labels.clone());
                 match value {
                     Value::Counter(total) => self.count(series(""), help, *total, &before),
-                    Value::Sum(now) | Value::Least(now) | Value::Greatest(now) => self.set(series(""), help, *now as f64),
+                    Value::Sum(now) | Value::Least(now) | Value::Greatest(now) => {
+                        self.set(series(""), help, *now as f64)
+                    }
                     // The facade's histograms take single samples, so the buckets go as the series that Prometheus makes of them.
                     Value::Histogram(latency) => {
                         for (bound, total) in cumulative(latency) {
                             let mut bucket = series("_bucket");
-                            bucket.1.push(("le", if bound.is_finite() { bound.to_string() } else { "+Inf".into() }));
+                            bucket.1.push((
+                                "le",
+                                if bound.is_finite() {
+                                    bound.to_string()
+                                } else {
+                                    "+Inf".into()
+                                },
+                            ));
                             self.count(bucket, help, total, &before);
                         }
                         self.count(series("_count"), help, latency.count(), &before);
@@ -49,7 +58,9 @@ impl Facade {
             metrics::describe_counter!(series.0.clone(), help);
         }
         // A smaller total belongs to a new handle.
-        let more = known.and_then(|known| total.checked_sub(*known)).unwrap_or(total);
+        let more = known
+            .and_then(|known| total.checked_sub(*known))
+            .unwrap_or(total);
         metrics::counter!(series.0.clone(), &series.1).increment(more);
         self.counters.insert(series, total);
     }

@@ -39,7 +39,8 @@ pub(super) struct Names(BTreeMap<&'static str, BTreeSet<String>>);
 
 impl Names {
     fn update<'a>(&mut self, label: &'static str, present: impl Iterator<Item = &'a String>) {
-        let (present, own): (BTreeSet<_>, _) = (present.collect(), self.0.entry(label).or_default());
+        let (present, own): (BTreeSet<_>, _) =
+            (present.collect(), self.0.entry(label).or_default());
         own.retain(|name| present.contains(name));
         for name in present {
             if own.len() < MAX_NAMES {
@@ -51,13 +52,32 @@ impl Names {
 
 pub(super) fn of(status: &Status, names: &mut Names) -> Vec<Family> {
     let (producers, consumers) = (status.producers.iter(), status.consumers.iter());
-    let shares = producers.clone().flat_map(|it| &it.shares).map(|it| &it.name);
-    names.update("share", shares.chain(consumers.clone().filter_map(|it| it.share.as_ref())));
-    names.update("topic", producers.map(|it| &it.topic).chain(consumers.map(|it| &it.topic)));
+    let shares = producers
+        .clone()
+        .flat_map(|it| &it.shares)
+        .map(|it| &it.name);
+    names.update(
+        "share",
+        shares.chain(consumers.clone().filter_map(|it| it.share.as_ref())),
+    );
+    names.update(
+        "topic",
+        producers
+            .map(|it| &it.topic)
+            .chain(consumers.map(|it| &it.topic)),
+    );
     let served = status.servers.iter().map(|it| &it.service);
-    names.update("service", served.chain(status.clients.iter().map(|it| &it.service)));
+    names.update(
+        "service",
+        served.chain(status.clients.iter().map(|it| &it.service)),
+    );
     names.update("group", status.groups.iter().map(|it| &it.name));
-    let mut all = Families { network: &status.network, names, families: BTreeMap::new(), labels: Vec::new() };
+    let mut all = Families {
+        network: &status.network,
+        names,
+        families: BTreeMap::new(),
+        labels: Vec::new(),
+    };
     all.node(status);
     all.producers(status);
     all.consumers(status);
@@ -76,48 +96,137 @@ struct Families<'a> {
 
 impl Families<'_> {
     fn node(&mut self, status: &Status) {
-        self.at(&[("name", &status.name), ("program", &status.program), ("version", &status.version)]);
-        self.add("mosaik_build_info", "Always 1. The labels describe the node.", Sum(1));
+        self.at(&[
+            ("name", &status.name),
+            ("program", &status.program),
+            ("version", &status.version),
+        ]);
+        self.add(
+            "mosaik_build_info",
+            "Always 1. The labels describe the node.",
+            Sum(1),
+        );
         self.at(&[]);
-        self.add("mosaik_node_ready", "1 if the node is ready.", Sum(status.health.is_ready.into()));
-        self.add("mosaik_node_uptime_seconds", "Time since the node started.", Sum(status.uptime_ms / 1000));
-        self.add("mosaik_node_peers", "Other live peers in the catalog.", Sum(status.peers as u64));
+        self.add(
+            "mosaik_node_ready",
+            "1 if the node is ready.",
+            Sum(status.health.is_ready.into()),
+        );
+        self.add(
+            "mosaik_node_uptime_seconds",
+            "Time since the node started.",
+            Sum(status.uptime_ms / 1000),
+        );
+        self.add(
+            "mosaik_node_peers",
+            "Other live peers in the catalog.",
+            Sum(status.peers as u64),
+        );
         if let Some(disk) = &status.disk {
-            self.add("mosaik_disk_used_bytes", "Size of the files in the data directory.", Sum(disk.used_bytes));
-            self.add("mosaik_disk_free_bytes", "Free space of the data directory's file system.", Sum(disk.free_bytes));
-            self.add("mosaik_disk_size_bytes", "Size of the data directory's file system.", Sum(disk.total_bytes));
-            self.add("mosaik_disk_sync_seconds", "Duration of a commit to disk.", Histogram(disk.syncs.clone()));
+            self.add(
+                "mosaik_disk_used_bytes",
+                "Size of the files in the data directory.",
+                Sum(disk.used_bytes),
+            );
+            self.add(
+                "mosaik_disk_free_bytes",
+                "Free space of the data directory's file system.",
+                Sum(disk.free_bytes),
+            );
+            self.add(
+                "mosaik_disk_size_bytes",
+                "Size of the data directory's file system.",
+                Sum(disk.total_bytes),
+            );
+            self.add(
+                "mosaik_disk_sync_seconds",
+                "Duration of a commit to disk.",
+                Histogram(disk.syncs.clone()),
+            );
         }
-        for (route, name) in [(Route::Direct, "direct"), (Route::Tcp, "tcp"), (Route::Relayed, "relayed")] {
+        for (route, name) in [
+            (Route::Direct, "direct"),
+            (Route::Tcp, "tcp"),
+            (Route::Relayed, "relayed"),
+        ] {
             let links = status.links.iter().filter(|link| link.route == route);
             self.at(&[("route", name)]);
-            self.add("mosaik_node_links", "Connected peers.", Sum(links.count() as u64));
+            self.add(
+                "mosaik_node_links",
+                "Connected peers.",
+                Sum(links.count() as u64),
+            );
         }
         for kind in [Kind::Node, Kind::Group, Kind::Topic, Kind::Service] {
             for severity in [Severity::Fault, Severity::Risk] {
                 let problems = status.health.problems.iter();
-                let problems = problems.filter(|it| (it.subject.kind, it.severity) == (kind, severity));
-                self.at(&[("kind", &kind.to_string()), ("severity", &severity.to_string())]);
-                self.add("mosaik_node_problems", "Problems that the node's health lists.", Sum(problems.count() as u64));
+                let problems =
+                    problems.filter(|it| (it.subject.kind, it.severity) == (kind, severity));
+                self.at(&[
+                    ("kind", &kind.to_string()),
+                    ("severity", &severity.to_string()),
+                ]);
+                self.add(
+                    "mosaik_node_problems",
+                    "Problems that the node's health lists.",
+                    Sum(problems.count() as u64),
+                );
             }
         }
     }
 
     fn producers(&mut self, status: &Status) {
         for it in &status.producers {
-            let lag = it.channels.iter().map(|channel| channel.lag).max().unwrap_or(0);
+            let lag = it
+                .channels
+                .iter()
+                .map(|channel| channel.lag)
+                .max()
+                .unwrap_or(0);
             let is_held = it.channels.iter().any(|channel| channel.holds_back);
             self.at(&[("topic", &it.topic)]);
-            self.add("mosaik_producer_datums_total", "Datums that the program has sent.", Counter(it.datums));
-            self.add("mosaik_producer_bytes_total", "Size of the datums that the program has sent.", Counter(it.bytes));
-            self.add("mosaik_producer_consumers", "Connected consumers.", Least(connected(&it.channels)));
-            self.add("mosaik_producer_lag_datums", "Datums that the slowest consumer has not acknowledged.", Greatest(lag));
-            self.add("mosaik_producer_held_back", "1 if a consumer keeps the producer waiting.", Greatest(is_held.into()));
+            self.add(
+                "mosaik_producer_datums_total",
+                "Datums that the program has sent.",
+                Counter(it.datums),
+            );
+            self.add(
+                "mosaik_producer_bytes_total",
+                "Size of the datums that the program has sent.",
+                Counter(it.bytes),
+            );
+            self.add(
+                "mosaik_producer_consumers",
+                "Connected consumers.",
+                Least(connected(&it.channels)),
+            );
+            self.add(
+                "mosaik_producer_lag_datums",
+                "Datums that the slowest consumer has not acknowledged.",
+                Greatest(lag),
+            );
+            self.add(
+                "mosaik_producer_held_back",
+                "1 if a consumer keeps the producer waiting.",
+                Greatest(is_held.into()),
+            );
             for share in &it.shares {
                 self.at(&[("topic", &it.topic), ("share", &share.name)]);
-                self.add("mosaik_share_workers", "Connected workers.", Least(share.workers as u64));
-                self.add("mosaik_share_open_jobs", "Jobs that are neither acknowledged nor abandoned.", Sum(share.open));
-                self.add("mosaik_share_abandoned_jobs_total", "Jobs that were abandoned.", Counter(share.abandoned));
+                self.add(
+                    "mosaik_share_workers",
+                    "Connected workers.",
+                    Least(share.workers as u64),
+                );
+                self.add(
+                    "mosaik_share_open_jobs",
+                    "Jobs that are neither acknowledged nor abandoned.",
+                    Sum(share.open),
+                );
+                self.add(
+                    "mosaik_share_abandoned_jobs_total",
+                    "Jobs that were abandoned.",
+                    Counter(share.abandoned),
+                );
             }
         }
     }
@@ -125,62 +234,178 @@ impl Families<'_> {
     fn consumers(&mut self, status: &Status) {
         for it in &status.consumers {
             let unread = it.channels.iter().map(|channel| channel.lag).sum();
-            let behind = it.channels.iter().map(|channel| channel.behind_ms / 1000).max().unwrap_or(0);
-            self.at(&[("topic", &it.topic), ("share", it.share.as_deref().unwrap_or(""))]);
-            self.add("mosaik_consumer_datums_total", "Datums received.", Counter(it.datums));
-            self.add("mosaik_consumer_bytes_total", "Size of the datums received, with framing.", Counter(it.bytes));
-            self.add("mosaik_consumer_missed_datums_total", "Datums that producers have skipped.", Counter(it.missed));
-            self.add("mosaik_consumer_producers", "Connected producers.", Least(connected(&it.channels)));
-            self.add("mosaik_consumer_lag_bytes", "Size of the datums that the program has not read.", Sum(unread));
-            self.add("mosaik_consumer_lag_seconds", "Time since the program last had read all datums.", Greatest(behind));
+            let behind = it
+                .channels
+                .iter()
+                .map(|channel| channel.behind_ms / 1000)
+                .max()
+                .unwrap_or(0);
+            self.at(&[
+                ("topic", &it.topic),
+                ("share", it.share.as_deref().unwrap_or("")),
+            ]);
+            self.add(
+                "mosaik_consumer_datums_total",
+                "Datums received.",
+                Counter(it.datums),
+            );
+            self.add(
+                "mosaik_consumer_bytes_total",
+                "Size of the datums received, with framing.",
+                Counter(it.bytes),
+            );
+            self.add(
+                "mosaik_consumer_missed_datums_total",
+                "Datums that producers have skipped.",
+                Counter(it.missed),
+            );
+            self.add(
+                "mosaik_consumer_producers",
+                "Connected producers.",
+                Least(connected(&it.channels)),
+            );
+            self.add(
+                "mosaik_consumer_lag_bytes",
+                "Size of the datums that the program has not read.",
+                Sum(unread),
+            );
+            self.add(
+                "mosaik_consumer_lag_seconds",
+                "Time since the program last had read all datums.",
+                Greatest(behind),
+            );
         }
     }
 
     fn services(&mut self, status: &Status) {
         for it in &status.servers {
             self.at(&[("service", &it.service)]);
-            self.add("mosaik_server_running_calls", "Calls whose handlers run.", Sum(it.running as u64));
-            self.add("mosaik_server_queued_calls", "Calls that wait for a handler.", Sum(it.queued as u64));
+            self.add(
+                "mosaik_server_running_calls",
+                "Calls whose handlers run.",
+                Sum(it.running as u64),
+            );
+            self.add(
+                "mosaik_server_queued_calls",
+                "Calls that wait for a handler.",
+                Sum(it.queued as u64),
+            );
             for calls in &it.methods {
-                self.calls(("service", &it.service), calls, ["mosaik_server_calls_total", "mosaik_server_call_seconds"]);
+                self.calls(
+                    ("service", &it.service),
+                    calls,
+                    ["mosaik_server_calls_total", "mosaik_server_call_seconds"],
+                );
             }
         }
         for it in &status.clients {
             self.at(&[("service", &it.service)]);
-            self.add("mosaik_client_servers", "Connected servers.", Least(it.servers.len() as u64));
+            self.add(
+                "mosaik_client_servers",
+                "Connected servers.",
+                Least(it.servers.len() as u64),
+            );
             for calls in &it.methods {
-                self.calls(("service", &it.service), calls, ["mosaik_client_calls_total", "mosaik_client_call_seconds"]);
+                self.calls(
+                    ("service", &it.service),
+                    calls,
+                    ["mosaik_client_calls_total", "mosaik_client_call_seconds"],
+                );
             }
         }
     }
 
     fn group(&mut self, it: &Group) {
         self.at(&[("group", &it.name)]);
-        self.add("mosaik_group_is_online", "1 if the group accepts commands from this node.", Least(it.is_online.into()));
+        self.add(
+            "mosaik_group_is_online",
+            "1 if the group accepts commands from this node.",
+            Least(it.is_online.into()),
+        );
         if it.role != Role::Client {
-            self.add("mosaik_group_is_leader", "1 if this node leads the group.", Sum((it.role == Role::Leader).into()));
-            self.add("mosaik_group_term", "The Raft term, which rises with each election.", Sum(it.term.unwrap_or(0)));
-            self.add("mosaik_group_applied_index", "Index of the last applied entry.", Sum(it.applied.unwrap_or(0)));
-            self.add("mosaik_group_committed_index", "Index of the last committed entry.", Sum(it.committed.unwrap_or(0)));
-            self.add("mosaik_group_log_bytes", "Size of the entries in the log.", Sum(it.log_bytes));
-            self.add("mosaik_group_snapshot_bytes", "Size of the snapshot on disk.", Sum(it.snapshot_bytes));
+            self.add(
+                "mosaik_group_is_leader",
+                "1 if this node leads the group.",
+                Sum((it.role == Role::Leader).into()),
+            );
+            self.add(
+                "mosaik_group_term",
+                "The Raft term, which rises with each election.",
+                Sum(it.term.unwrap_or(0)),
+            );
+            self.add(
+                "mosaik_group_applied_index",
+                "Index of the last applied entry.",
+                Sum(it.applied.unwrap_or(0)),
+            );
+            self.add(
+                "mosaik_group_committed_index",
+                "Index of the last committed entry.",
+                Sum(it.committed.unwrap_or(0)),
+            );
+            self.add(
+                "mosaik_group_log_bytes",
+                "Size of the entries in the log.",
+                Sum(it.log_bytes),
+            );
+            self.add(
+                "mosaik_group_snapshot_bytes",
+                "Size of the snapshot on disk.",
+                Sum(it.snapshot_bytes),
+            );
         }
         // Observers and clients do not know the voters, and a zero would raise their alarm.
         if !matches!(it.role, Role::Client | Role::Observer) {
-            let reachable = it.voters.iter().filter(|voter| voter.missing.is_none()).count();
-            self.add("mosaik_group_voters", "Voters in the membership.", Least(it.voters.len() as u64));
-            self.add("mosaik_group_reachable_voters", "Voters that are connected and work.", Least(reachable as u64));
-            self.add("mosaik_group_spare_voters", "Further failures that the quorum survives.", Least(it.spare.unwrap_or(0) as u64));
+            let reachable = it
+                .voters
+                .iter()
+                .filter(|voter| voter.missing.is_none())
+                .count();
+            self.add(
+                "mosaik_group_voters",
+                "Voters in the membership.",
+                Least(it.voters.len() as u64),
+            );
+            self.add(
+                "mosaik_group_reachable_voters",
+                "Voters that are connected and work.",
+                Least(reachable as u64),
+            );
+            self.add(
+                "mosaik_group_spare_voters",
+                "Further failures that the quorum survives.",
+                Least(it.spare.unwrap_or(0) as u64),
+            );
         }
         for calls in [&it.commands, &it.queries] {
-            self.calls(("group", &it.name), calls, ["mosaik_group_calls_total", "mosaik_group_call_seconds"]);
+            self.calls(
+                ("group", &it.name),
+                calls,
+                ["mosaik_group_calls_total", "mosaik_group_call_seconds"],
+            );
         }
     }
 
-    fn calls(&mut self, owner: (&'static str, &str), calls: &Calls, [total, seconds]: [&'static str; 2]) {
-        let method = ("method", if self.value(owner) == owner.1 { &*calls.method } else { OTHER });
+    fn calls(
+        &mut self,
+        owner: (&'static str, &str),
+        calls: &Calls,
+        [total, seconds]: [&'static str; 2],
+    ) {
+        let method = (
+            "method",
+            if self.value(owner) == owner.1 {
+                &*calls.method
+            } else {
+                OTHER
+            },
+        );
         self.at(&[owner, method]);
-        self.add(seconds, "Duration of a call, whatever its outcome.", Histogram(calls.latency.clone()));
+        self.add(
+            seconds,
+            "Duration of a call, whatever its outcome.",
+            Histogram(calls.latency.clone()),
+        );
         for (outcome, count) in &calls.outcomes {
             self.at(&[owner, method, ("outcome", outcome)]);
             self.add(total, "Finished calls.", Counter(*count));
@@ -189,21 +414,39 @@ impl Families<'_> {
 
     /// Sets the labels of the next values.
     fn at(&mut self, labels: &[(&'static str, &str)]) {
-        let labels = labels.iter().map(|label| (label.0, self.value(*label).to_owned()));
-        self.labels = [("network", self.network.to_owned())].into_iter().chain(labels).collect();
+        let labels = labels
+            .iter()
+            .map(|label| (label.0, self.value(*label).to_owned()));
+        self.labels = [("network", self.network.to_owned())]
+            .into_iter()
+            .chain(labels)
+            .collect();
     }
 
     /// The value that stands for a name.
     fn value<'v>(&self, (label, name): (&str, &'v str)) -> &'v str {
-        let is_folded = self.names.0.get(label).is_some_and(|own| !own.contains(name));
-        if is_folded && !name.is_empty() { OTHER } else { name }
+        let is_folded = self
+            .names
+            .0
+            .get(label)
+            .is_some_and(|own| !own.contains(name));
+        if is_folded && !name.is_empty() {
+            OTHER
+        } else {
+            name
+        }
     }
 
     fn add(&mut self, name: &'static str, help: &'static str, value: Value) {
         let series = BTreeMap::new();
-        let family = self.families.entry(name).or_insert(Family { name, help, series });
+        let family = self
+            .families
+            .entry(name)
+            .or_insert(Family { name, help, series });
         match (family.series.get_mut(&self.labels), value) {
-            (Some(Counter(known) | Sum(known)), Counter(more) | Sum(more)) => *known = known.saturating_add(more),
+            (Some(Counter(known) | Sum(known)), Counter(more) | Sum(more)) => {
+                *known = known.saturating_add(more)
+            }
             (Some(Least(known)), Least(other)) => *known = other.min(*known),
             (Some(Greatest(known)), Greatest(other)) => *known = other.max(*known),
             (Some(Histogram(known)), Histogram(more)) => known.add(&more),
@@ -213,12 +456,18 @@ impl Families<'_> {
 }
 
 fn connected(channels: &[Channel]) -> u64 {
-    channels.iter().filter(|channel| channel.is_connected).count() as u64
+    channels
+        .iter()
+        .filter(|channel| channel.is_connected)
+        .count() as u64
 }
 
 /// The upper bound of each bucket in seconds, with the number of durations up to it. The last bound is infinite.
 pub(super) fn cumulative(latency: &Latency) -> impl Iterator<Item = (f64, u64)> {
-    let bounds = Latency::BOUNDS.into_iter().map(seconds).chain([f64::INFINITY]);
+    let bounds = Latency::BOUNDS
+        .into_iter()
+        .map(seconds)
+        .chain([f64::INFINITY]);
     bounds.zip(latency.counts).scan(0, |sum, (bound, count)| {
         *sum += count;
         Some((bound, *sum))

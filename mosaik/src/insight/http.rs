@@ -41,31 +41,57 @@ pub(crate) fn probe(insight: &Insight, request: &Parts) -> Response<Bytes> {
         "/live" => response(StatusCode::OK, TEXT, "live\n"),
         "/ready" => {
             let health = insight.status().health;
-            let code = if health.is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+            let code = if health.is_ready {
+                StatusCode::OK
+            } else {
+                StatusCode::SERVICE_UNAVAILABLE
+            };
             response(code, TEXT, health.to_string())
         }
-        "/metrics" => response(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", insight.metrics()),
+        "/metrics" => response(
+            StatusCode::OK,
+            "text/plain; version=0.0.4; charset=utf-8",
+            insight.metrics(),
+        ),
         "/status" => match serde_json::to_string(&insight.status()) {
             Ok(json) => response(StatusCode::OK, "application/json", json + "\n"),
             Err(error) => response(StatusCode::INTERNAL_SERVER_ERROR, TEXT, error.to_string()),
         },
-        "/explain" => response(StatusCode::OK, TEXT, escaped_lines(&insight.explain().to_string())),
-        _ => response(StatusCode::NOT_FOUND, TEXT, "the paths are /live, /ready, /metrics, /status and /explain\n"),
+        "/explain" => response(
+            StatusCode::OK,
+            TEXT,
+            escaped_lines(&insight.explain().to_string()),
+        ),
+        _ => response(
+            StatusCode::NOT_FOUND,
+            TEXT,
+            "the paths are /live, /ready, /metrics, /status and /explain\n",
+        ),
     }
 }
 
-pub(crate) fn response(code: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Response<Bytes> {
+pub(crate) fn response(
+    code: StatusCode,
+    content_type: &'static str,
+    body: impl Into<Bytes>,
+) -> Response<Bytes> {
     let mut response = Response::new(body.into());
     *response.status_mut() = code;
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
-    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    headers.insert(
+        header::X_CONTENT_TYPE_OPTIONS,
+        HeaderValue::from_static("nosniff"),
+    );
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }
 
 /// Answers one `GET` or `HEAD` request on each connection, until the future is dropped.
-pub(crate) async fn serve(listener: TcpListener, answer: impl Fn(&Parts) -> Response<Bytes> + Send + Sync + 'static) {
+pub(crate) async fn serve(
+    listener: TcpListener,
+    answer: impl Fn(&Parts) -> Response<Bytes> + Send + Sync + 'static,
+) {
     let mut connections = FuturesUnordered::new();
     let mut open: BTreeMap<u64, AbortHandle> = BTreeMap::new();
     let mut is_failing = false;
@@ -105,16 +131,30 @@ async fn serve_connection(stream: TcpStream, answer: &(dyn Fn(&Parts) -> Respons
         let response = match request.method {
             Method::GET | Method::HEAD => answer(&request),
             _ => {
-                let mut refusal = response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "this server is read-only\n");
-                refusal.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
+                let mut refusal = response(
+                    StatusCode::METHOD_NOT_ALLOWED,
+                    TEXT,
+                    "this server is read-only\n",
+                );
+                refusal
+                    .headers_mut()
+                    .insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
                 refusal
             }
         };
         ready(Ok::<_, Infallible>(response.map(Full::new)))
     });
     let mut server = http1::Builder::new();
-    server.keep_alive(false).half_close(true).max_buf_size(MAX_REQUEST);
-    match rt::timeout(TIMEOUT, server.serve_connection(TokioIo::new(stream), service)).await {
+    server
+        .keep_alive(false)
+        .half_close(true)
+        .max_buf_size(MAX_REQUEST);
+    match rt::timeout(
+        TIMEOUT,
+        server.serve_connection(TokioIo::new(stream), service),
+    )
+    .await
+    {
         Ok(Ok(())) => {}
         Ok(Err(error)) => debug!(%error, "an HTTP request has failed"),
         Err(_) => debug!("an HTTP client was too slow"),

@@ -28,13 +28,14 @@ mod problems;
 #[cfg(feature = "http")]
 mod prometheus;
 mod readiness;
+pub(crate) mod samples;
 mod survey;
 #[cfg(test)]
 mod tests;
 
 pub use crate::status::{
-    Calls, Channel, Client, Consumer, Disk, Group, Health, Kind, Latency, Link, Missing, Obstacle, Problem, Producer,
-    Role, Route, Server, Severity, Share, Status, Subject, Voter,
+    Calls, Channel, Client, Consumer, Disk, Group, Health, Kind, Latency, Link, Missing, Obstacle,
+    Problem, Producer, Role, Route, Server, Severity, Share, Status, Subject, Voter,
 };
 pub(crate) use driver::start;
 pub(crate) use exchange::survey;

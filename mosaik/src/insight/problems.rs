@@ -1,6 +1,8 @@
 //! Finds the problems of topics, services and disks in a status.
 
-use crate::status::{Channel, Consumer, Disk, Kind, Missing, Obstacle, Problem, Producer, Status, Subject};
+use crate::status::{
+    Channel, Consumer, Disk, Kind, Missing, Obstacle, Problem, Producer, Status, Subject,
+};
 
 /// A consumer lags once it has not caught up for this many milliseconds.
 const LAGGING_MS: u64 = 5_000;
@@ -20,7 +22,12 @@ pub(super) fn of_handles(status: &Status) -> Vec<Problem> {
     }
     for client in &status.clients {
         let service = Subject::new(Kind::Service, &client.service);
-        found.extend(client.waits.iter().map(|waits| service.fault(&waits.cause, remedy(waits))));
+        found.extend(
+            client
+                .waits
+                .iter()
+                .map(|waits| service.fault(&waits.cause, remedy(waits))),
+        );
     }
     found
 }
@@ -28,8 +35,15 @@ pub(super) fn of_handles(status: &Status) -> Vec<Problem> {
 fn of_producer(producer: &Producer, found: &mut Vec<Problem>) {
     let topic = Subject::new(Kind::Topic, &producer.topic);
     of_connections(&topic, producer.waits.as_ref(), &producer.channels, found);
-    for channel in producer.channels.iter().filter(|it| it.holds_back && it.is_connected) {
-        let cause = format!("the consumer on {} lags, and holds the producer back", channel.peer.short());
+    for channel in producer
+        .channels
+        .iter()
+        .filter(|it| it.holds_back && it.is_connected)
+    {
+        let cause = format!(
+            "the consumer on {} lags, and holds the producer back",
+            channel.peer.short()
+        );
         found.push(topic.risk(cause, FASTER));
     }
     for share in &producer.shares {
@@ -38,7 +52,10 @@ fn of_producer(producer: &Producer, found: &mut Vec<Problem>) {
             let cause = format!("no worker takes the jobs of share `{name}`");
             found.push(topic.fault(cause, "start a worker, or remove the share"));
         } else if share.failing_workers > 0 {
-            let cause = format!("{} worker(s) of share `{name}` fail most jobs", share.failing_workers);
+            let cause = format!(
+                "{} worker(s) of share `{name}` fail most jobs",
+                share.failing_workers
+            );
             found.push(topic.risk(cause, "see the logs of the workers"));
         }
     }
@@ -48,21 +65,41 @@ fn of_consumer(consumer: &Consumer, found: &mut Vec<Problem>) {
     let topic = Subject::new(Kind::Topic, &consumer.topic);
     of_connections(&topic, consumer.waits.as_ref(), &consumer.channels, found);
     // A busy worker always holds some jobs.
-    if consumer.share.is_none() && consumer.channels.iter().any(|it| it.behind_ms >= LAGGING_MS) {
-        let cause = format!("the consumer lags: it has not caught up for over {} s", LAGGING_MS / 1000);
+    if consumer.share.is_none()
+        && consumer
+            .channels
+            .iter()
+            .any(|it| it.behind_ms >= LAGGING_MS)
+    {
+        let cause = format!(
+            "the consumer lags: it has not caught up for over {} s",
+            LAGGING_MS / 1000
+        );
         found.push(topic.risk(cause, FASTER));
     }
 }
 
 /// Reports why a handle waits, or else why some of its channels carry nothing.
-fn of_connections(topic: &Subject, waits: Option<&Missing>, channels: &[Channel], found: &mut Vec<Problem>) {
-    let broken = channels.iter().filter_map(|channel| channel.missing.as_ref());
+fn of_connections(
+    topic: &Subject,
+    waits: Option<&Missing>,
+    channels: &[Channel],
+    found: &mut Vec<Problem>,
+) {
+    let broken = channels
+        .iter()
+        .filter_map(|channel| channel.missing.as_ref());
     let broken = broken.filter(|missing| waits.is_none() && missing.obstacle != Obstacle::Absent);
-    found.extend(waits.into_iter().chain(broken).map(|missing| match missing.obstacle {
-        // The other side may be starting or stopping.
-        Obstacle::Absent | Obstacle::Route => topic.risk(&missing.cause, remedy(missing)),
-        _ => topic.fault(&missing.cause, remedy(missing)),
-    }));
+    found.extend(
+        waits
+            .into_iter()
+            .chain(broken)
+            .map(|missing| match missing.obstacle {
+                // The other side may be starting or stopping.
+                Obstacle::Absent | Obstacle::Route => topic.risk(&missing.cause, remedy(missing)),
+                _ => topic.fault(&missing.cause, remedy(missing)),
+            }),
+    );
 }
 
 fn remedy(missing: &Missing) -> &'static str {

@@ -61,7 +61,12 @@ fn histogram(latency: &Latency) -> Histogram {
     };
     let mut histogram = Histogram::default();
     // The encoder adds the infinite bucket.
-    histogram.set_bucket(cumulative(latency).take(Latency::BOUNDS.len()).map(bucket).collect());
+    histogram.set_bucket(
+        cumulative(latency)
+            .take(Latency::BOUNDS.len())
+            .map(bucket)
+            .collect(),
+    );
     histogram.set_sample_count(latency.count());
     histogram.set_sample_sum(seconds(latency.micros));
     histogram

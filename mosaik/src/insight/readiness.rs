@@ -48,7 +48,10 @@ impl Readiness {
     /// Applies the rules to the problems of a node.
     pub(super) fn apply(&self, node: &Subject, problems: &mut Vec<Problem>) {
         let rules = lock(&self.0);
-        for problem in problems.iter_mut().filter(|it| it.subject.kind == Kind::Group) {
+        for problem in problems
+            .iter_mut()
+            .filter(|it| it.subject.kind == Kind::Group)
+        {
             problem.blocks_readiness &= !rules.ignored.contains(&problem.subject.name);
         }
         let unmet = |condition| {

@@ -199,6 +199,9 @@ impl Node {
     fn silence_problem(&self) -> Option<Problem> {
         let silence = self.silence.as_ref().filter(|_| !self.is_alive())?;
         let node = Subject::new(Kind::Node, &self.name);
-        Some(node.fault(silence.to_string(), "check its process, its load and its network"))
+        Some(node.fault(
+            silence.to_string(),
+            "check its process, its load and its network",
+        ))
     }
 }

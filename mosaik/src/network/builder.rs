@@ -382,7 +382,11 @@ impl Builder {
                 );
             }
         }
-        if self.name.as_ref().is_some_and(|name| name.is_empty() || name.len() > MAX_NAME) {
+        if self
+            .name
+            .as_ref()
+            .is_some_and(|name| name.is_empty() || name.len() > MAX_NAME)
+        {
             return Err(BuildError::Name);
         }
         let reach = self.reach()?;
@@ -407,7 +411,8 @@ impl Builder {
         let endpoint = bind(Arc::new(identity), carrier, data_dir.as_ref());
         let endpoint = tracing::Instrument::instrument(endpoint, entered).await?;
         let tasks = Tasks::new(span.clone());
-        let parts = span.in_scope(|| self.start(endpoint, bootstrap, data_dir, simulated, tasks))?;
+        let parts =
+            span.in_scope(|| self.start(endpoint, bootstrap, data_dir, simulated, tasks))?;
         #[cfg(feature = "http")]
         let parts = parts.serving(listener);
         Ok(span.in_scope(|| Network::start(parts)))
@@ -448,7 +453,9 @@ impl Builder {
         let streams = Streams::start(mesh(&streams_pool), streams_connections, tcp);
         let groups = Groups::start(groups_config, mesh(&groups_pool), groups_connections);
         let readiness = Readiness::default();
-        self.conditions.iter().for_each(|it| readiness.set(it, false));
+        self.conditions
+            .iter()
+            .for_each(|it| readiness.set(it, false));
         let mut pools = vec![discovery_pool, streams_pool, groups_pool, services_pool];
         let insight = Insight::new(Sources {
             network: self.network,
@@ -481,7 +488,12 @@ impl Builder {
         })
     }
 
-    fn discovery_config(&self, bootstrap: Vec<PeerAddr>, data_dir: Option<&DataDir>, simulated: bool) -> discovery::Config {
+    fn discovery_config(
+        &self,
+        bootstrap: Vec<PeerAddr>,
+        data_dir: Option<&DataDir>,
+        simulated: bool,
+    ) -> discovery::Config {
         discovery::Config {
             bootstrap,
             hosts: (!simulated).then(|| self.hosts()),
@@ -618,13 +630,18 @@ impl Builder {
 
 /// Binds the socket of the HTTP server, and returns it with its address.
 #[cfg(feature = "http")]
-async fn listen(addr: Option<SocketAddr>) -> Result<Option<(tokio::net::TcpListener, SocketAddr)>, BuildError> {
+async fn listen(
+    addr: Option<SocketAddr>,
+) -> Result<Option<(tokio::net::TcpListener, SocketAddr)>, BuildError> {
     let Some(addr) = addr else {
         return Ok(None);
     };
     let bound = tokio::net::TcpListener::bind(addr).await;
     let bound = bound.and_then(|listener| listener.local_addr().map(|addr| Some((listener, addr))));
-    bound.map_err(|error| BuildError::Http { addr, reason: error.to_string() })
+    bound.map_err(|error| BuildError::Http {
+        addr,
+        reason: error.to_string(),
+    })
 }
 
 /// Binds an endpoint, preferring the ports of the node's previous run.

@@ -26,6 +26,9 @@ pub(crate) fn host_name() -> Option<String> {
     if let Some(machine) = super::Machine::current() {
         return Some(machine.name().into());
     }
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").or_else(|_| std::env::var("HOSTNAME"));
-    name.ok().map(|name| name.trim().to_owned()).filter(|name| !name.is_empty())
+    let name =
+        std::fs::read_to_string("/proc/sys/kernel/hostname").or_else(|_| std::env::var("HOSTNAME"));
+    name.ok()
+        .map(|name| name.trim().to_owned())
+        .filter(|name| !name.is_empty())
 }

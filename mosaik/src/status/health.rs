@@ -80,11 +80,17 @@ pub enum Kind {
 
 impl Subject {
     pub(crate) fn new(kind: Kind, name: &str) -> Self {
-        Self { kind, name: name.into() }
+        Self {
+            kind,
+            name: name.into(),
+        }
     }
 
     pub(crate) fn fault(&self, cause: impl Into<String>, remedy: &str) -> Problem {
-        Problem { severity: Severity::Fault, ..self.risk(cause, remedy) }
+        Problem {
+            severity: Severity::Fault,
+            ..self.risk(cause, remedy)
+        }
     }
 
     pub(crate) fn risk(&self, cause: impl Into<String>, remedy: &str) -> Problem {
@@ -101,7 +107,10 @@ impl Subject {
 impl Problem {
     /// Makes the node not ready.
     pub(crate) fn blocking(self) -> Self {
-        Self { blocks_readiness: true, ..self }
+        Self {
+            blocks_readiness: true,
+            ..self
+        }
     }
 }
 

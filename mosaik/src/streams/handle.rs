@@ -12,11 +12,10 @@ use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
 use super::{
-    info::Totals,
-    report::Report,
     DescribeError, Description,
     consumer::{receive_queue::ReceiveQueue, subscribe::LEAVE_TIMEOUT},
     describe, driver,
+    info::Totals,
     producer::{
         closed_producers::{ClosedProducers, ProducerLookup},
         former_shares::FormerShares,
@@ -26,16 +25,17 @@ use super::{
         share::AbandonReason,
         subscription::{Filter, Position},
     },
+    report::Report,
     status::{Refused, StreamsStatus},
     topic::{self, Topic},
 };
 use crate::{
-    status::Obstacle,
     discovery::{Discovery, Entry, Role},
     id::{PeerId, TopicId},
     mesh::Mesh,
     rt::{self, Tasks, watch},
     schema::{Fingerprint, Schema},
+    status::Obstacle,
     transport::{CloseCode, Connection, tcp::TcpCarrier},
 };
 
@@ -78,7 +78,11 @@ impl Streams {
     /// The producers and consumers as a node's status shows them.
     pub(crate) fn report(&self) -> Report {
         let state = self.inner.state();
-        let (producers, queues, refusals) = (state.all_producers(), state.live_queues(), state.refusals.clone());
+        let (producers, queues, refusals) = (
+            state.all_producers(),
+            state.live_queues(),
+            state.refusals.clone(),
+        );
         drop(state);
         let mut report = Report::default();
         for producer in &producers {
@@ -256,7 +260,10 @@ impl State {
         if self.totals.len() > 2 * self.receive_queues.len() {
             self.totals.retain(|_, totals| totals.strong_count() > 0);
         }
-        let known = self.totals.entry((queue.topic().id, queue.share().map(Into::into))).or_default();
+        let known = self
+            .totals
+            .entry((queue.topic().id, queue.share().map(Into::into)))
+            .or_default();
         match known.upgrade() {
             Some(totals) => queue.totals = totals,
             None => *known = Arc::downgrade(&queue.totals),
@@ -628,7 +635,12 @@ impl Inner {
                 topic = receive_queue.topic().name,
                 reason, "consumer refused"
             );
-            self.note_refusal(self.0.mesh.me, &receive_queue.topic().name, reason, Obstacle::Other);
+            self.note_refusal(
+                self.0.mesh.me,
+                &receive_queue.topic().name,
+                reason,
+                Obstacle::Other,
+            );
             receive_queue.close();
         } else if closed {
             receive_queue.close();

@@ -5,7 +5,11 @@ use std::{
     time::Duration,
 };
 
-use crate::{id::PeerId, status::{Missing, Obstacle}, transport::CloseCode};
+use crate::{
+    id::PeerId,
+    status::{Missing, Obstacle},
+    transport::CloseCode,
+};
 
 /// A snapshot of one channel between a producer and a consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,10 +55,16 @@ impl ChannelState {
         let (obstacle, what) = match self {
             Self::Connecting | Self::Connected => return None,
             Self::Reconnecting => (Obstacle::Route, "is lost".into()),
-            Self::Cut => (Obstacle::Other, "was cut, because its consumer has stalled".into()),
+            Self::Cut => (
+                Obstacle::Other,
+                "was cut, because its consumer has stalled".into(),
+            ),
             Self::Refused(reason) => (refusal, format!("was refused: {reason}")),
         };
-        Some(Missing::new(obstacle, format!("the subscription with {} {what}", peer.short())))
+        Some(Missing::new(
+            obstacle,
+            format!("the subscription with {} {what}", peer.short()),
+        ))
     }
 }
 

@@ -71,7 +71,10 @@ impl Inner {
         if let Some(reason) = self.unannounced() {
             return Some(unannounced(name, &reason));
         }
-        if let Some(refused) = self.refusal_on(name).filter(|r| self.mesh().is_live(&r.peer)) {
+        if let Some(refused) = self
+            .refusal_on(name)
+            .filter(|r| self.mesh().is_live(&r.peer))
+        {
             let (peer, reason) = (refused.peer.short(), refused.reason);
             let cause = format!("the consumer of `{name}` on {peer} was refused: {reason}");
             return Some(Missing::new(refused.obstacle, cause));
@@ -84,13 +87,17 @@ impl Inner {
             let cause = format!("`{name}` has {have} of the {need} consumers that it needs");
             return Some(Missing::new(Obstacle::Absent, cause));
         }
-        let known = self.discovery().find(|entry| entry.consumes(topic_producer.topic().id).map(drop));
+        let known = self
+            .discovery()
+            .find(|entry| entry.consumes(topic_producer.topic().id).map(drop));
         if known.is_some() {
             let cause = format!("the consumers of `{name}` are not connected yet");
             return Some(Missing::new(Obstacle::Route, cause));
         }
         let nobody = format!("no live peer consumes `{name}`");
-        let other = self.similar(name, Role::Consumer, &nobody).or_else(|| self.alone());
+        let other = self
+            .similar(name, Role::Consumer, &nobody)
+            .or_else(|| self.alone());
         other.or(Some(Missing::new(Obstacle::Absent, nobody)))
     }
 
@@ -104,12 +111,17 @@ impl Inner {
             return Some(Missing::new(Obstacle::Other, reason));
         }
         let channels = receive_queue.channels();
-        let refused = channels.iter().find_map(|ChannelInfo { peer, state, .. }| match state {
-            ChannelState::Refused(reason) => Some((peer, reason)),
-            _ => None,
-        });
+        let refused = channels
+            .iter()
+            .find_map(|ChannelInfo { peer, state, .. }| match state {
+                ChannelState::Refused(reason) => Some((peer, reason)),
+                _ => None,
+            });
         if let Some((peer, reason)) = refused {
-            let cause = format!("the subscription of `{name}` to {} was refused: {reason}", peer.short());
+            let cause = format!(
+                "the subscription of `{name}` to {} was refused: {reason}",
+                peer.short()
+            );
             return Some(Missing::new(receive_queue.obstacle(peer), cause));
         }
         if !channels.is_empty() {
@@ -117,7 +129,9 @@ impl Inner {
             return Some(Missing::new(Obstacle::Route, cause));
         }
         let nobody = format!("no live peer produces `{name}`");
-        let other = self.similar(name, Role::Producer, &nobody).or_else(|| self.alone());
+        let other = self
+            .similar(name, Role::Producer, &nobody)
+            .or_else(|| self.alone());
         let other = other.or_else(|| Some(unannounced(name, &self.unannounced()?)));
         other.or(Some(Missing::new(Obstacle::Absent, nobody)))
     }
@@ -126,12 +140,21 @@ impl Inner {
     fn similar(&self, name: &str, wanted: Role, nobody: &str) -> Option<Missing> {
         let (peer, other) = self.discovery().find(|entry| {
             let mut topics = entry.topics();
-            let similar = topics.find(|(role, topic)| *role == wanted && is_similar(name, &topic.name));
+            let similar =
+                topics.find(|(role, topic)| *role == wanted && is_similar(name, &topic.name));
             similar.map(|(_, topic)| topic.name.clone())
         })?;
-        let does = if wanted == Role::Consumer { "consumes" } else { "produces" };
+        let does = if wanted == Role::Consumer {
+            "consumes"
+        } else {
+            "produces"
+        };
         let cause = suggest_topic(nobody, peer, does, &other);
-        Some(Missing { obstacle: Obstacle::Name, cause, similar: Some(other) })
+        Some(Missing {
+            obstacle: Obstacle::Name,
+            cause,
+            similar: Some(other),
+        })
     }
 
     fn alone(&self) -> Option<Missing> {

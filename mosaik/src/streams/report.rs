@@ -41,13 +41,16 @@ impl Report {
             holds_back: holding_back.contains(&info.peer),
             behind_ms: 0,
         };
-        let all = self.producers.entry(topic.clone()).or_insert_with(|| Producer {
-            topic: topic.clone(),
-            datums: state.ring.next(),
-            bytes: state.pushed_bytes,
-            waits,
-            ..Producer::default()
-        });
+        let all = self
+            .producers
+            .entry(topic.clone())
+            .or_insert_with(|| Producer {
+                topic: topic.clone(),
+                datums: state.ring.next(),
+                bytes: state.pushed_bytes,
+                waits,
+                ..Producer::default()
+            });
         all.channels.extend(infos.into_iter().map(channel));
         for info in state.shares.infos() {
             match all.shares.iter_mut().find(|share| share.name == info.name) {
@@ -60,14 +63,17 @@ impl Report {
     pub(super) fn add_consumer(&mut self, queue: &ReceiveQueue, waits: Option<Missing>) {
         self.note_tcp(&queue.channels());
         let (topic, share) = (queue.topic().name.clone(), queue.share().map(str::to_owned));
-        let all = self.consumers.entry((topic.clone(), share.clone())).or_insert_with(|| Consumer {
-            topic,
-            share,
-            datums: queue.totals.received.datums(),
-            bytes: queue.totals.received.bytes(),
-            missed: queue.totals.missed.load(Ordering::Relaxed),
-            ..Consumer::default()
-        });
+        let all = self
+            .consumers
+            .entry((topic.clone(), share.clone()))
+            .or_insert_with(|| Consumer {
+                topic,
+                share,
+                datums: queue.totals.received.datums(),
+                bytes: queue.totals.received.bytes(),
+                missed: queue.totals.missed.load(Ordering::Relaxed),
+                ..Consumer::default()
+            });
         all.waits = all.waits.take().or(waits);
         all.channels.extend(queue.report());
     }

@@ -22,16 +22,25 @@ struct Times {
 pub(crate) fn expiring(tickets: &[AccessTicket], now: f64) -> Vec<(&str, bool)> {
     let mut last: BTreeMap<&str, Times> = BTreeMap::new();
     for ticket in tickets {
-        let times = times(&ticket.data).unwrap_or(Times { iat: None, exp: f64::INFINITY });
-        if last.get(&*ticket.class).is_none_or(|known| known.exp < times.exp) {
+        let times = times(&ticket.data).unwrap_or(Times {
+            iat: None,
+            exp: f64::INFINITY,
+        });
+        if last
+            .get(&*ticket.class)
+            .is_none_or(|known| known.exp < times.exp)
+        {
             last.insert(&ticket.class, times);
         }
     }
     let soon = last.into_iter().filter(|(_, Times { iat, exp })| {
-        let warning = iat.map_or(DEFAULT_WARNING, |iat| ((exp - iat) / 10.0).clamp(0.0, LONGEST_WARNING));
+        let warning = iat.map_or(DEFAULT_WARNING, |iat| {
+            ((exp - iat) / 10.0).clamp(0.0, LONGEST_WARNING)
+        });
         exp - warning <= now
     });
-    soon.map(|(class, times)| (class, times.exp <= now)).collect()
+    soon.map(|(class, times)| (class, times.exp <= now))
+        .collect()
 }
 
 fn times(token: &[u8]) -> Option<Times> {
@@ -45,9 +54,15 @@ mod tests {
 
     #[track_caller]
     fn check(claims: &[&str], now: f64, expected: Option<bool>) {
-        let ticket = |claims| AccessTicket { class: "jwt".into(), data: format!("e30.{}.c2ln", BASE64.encode(claims)).into() };
+        let ticket = |claims| AccessTicket {
+            class: "jwt".into(),
+            data: format!("e30.{}.c2ln", BASE64.encode(claims)).into(),
+        };
         let tickets: Vec<_> = claims.iter().map(ticket).collect();
-        assert_eq!(expiring(&tickets, now), Vec::from_iter(expected.map(|has_expired| ("jwt", has_expired))));
+        assert_eq!(
+            expiring(&tickets, now),
+            Vec::from_iter(expected.map(|has_expired| ("jwt", has_expired)))
+        );
     }
 
     #[test]

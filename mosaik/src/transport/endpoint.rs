@@ -40,8 +40,13 @@ pub(crate) enum Alpn {
 }
 
 impl Alpn {
-    pub(crate) const ALL: [Self; 5] =
-        [Self::Discovery, Self::Streams, Self::Groups, Self::Services, Self::Status];
+    pub(crate) const ALL: [Self; 5] = [
+        Self::Discovery,
+        Self::Streams,
+        Self::Groups,
+        Self::Services,
+        Self::Status,
+    ];
 
     /// The later identifiers of `Streams`, the preferred one first. Version 2 adds the frames of TCP and paced
     /// acknowledgements. Version 3 adds the messages of mosaik 0.1.2.

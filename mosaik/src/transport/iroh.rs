@@ -348,7 +348,9 @@ impl Connection {
 
     pub(super) fn is_relayed(&self) -> bool {
         let paths = self.0.paths();
-        paths.iter().any(|path| path.is_selected() && matches!(path.remote_addr(), TransportAddr::Relay(_)))
+        paths
+            .iter()
+            .any(|path| path.is_selected() && matches!(path.remote_addr(), TransportAddr::Relay(_)))
     }
 
     pub(super) fn is_streams_v3(&self) -> bool {

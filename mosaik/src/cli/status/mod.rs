@@ -1,16 +1,10 @@
-//! `mosaik status`, `top` and `explain`.
+//! `mosaik status`, `mosaik top` and `mosaik explain`: views of the statuses of all nodes.
 
-use super::signal::{End, Interrupt};
+mod command;
+mod once;
+mod tables;
+#[cfg(test)]
+mod tests;
+mod top;
 
-#[derive(Debug, clap::Subcommand)]
-pub(super) enum Command {}
-
-impl Command {
-    pub(super) fn verbosity(&self) -> u8 {
-        match *self {}
-    }
-
-    pub(super) async fn run(self, _interrupt: &Interrupt) -> anyhow::Result<End> {
-        match self {}
-    }
-}
+pub(super) use command::Command;

@@ -21,8 +21,8 @@ use crate::{
         storage::aside,
         supervisor::{
             member_task::MemberTask,
-            report::Report,
             node::{Config, JoinedGroup, Node},
+            report::Report,
         },
     },
     id::GroupId,

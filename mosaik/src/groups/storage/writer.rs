@@ -18,7 +18,10 @@ use super::{
     error::{Failure, WriteError},
     state::GroupState,
 };
-use crate::{rt::{self, Instant, watch}, status::Stopwatch};
+use crate::{
+    rt::{self, Instant, watch},
+    status::Stopwatch,
+};
 
 /// Maximum number of queued writes, across all groups.
 const QUEUE: usize = 1024;

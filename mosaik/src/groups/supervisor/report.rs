@@ -29,7 +29,11 @@ pub(crate) struct Report {
 
 impl Report {
     pub(crate) fn of(node: &Node) -> Self {
-        let joined: Vec<_> = lock(&node.state).joined.values().map(|it| it.shared.clone()).collect();
+        let joined: Vec<_> = lock(&node.state)
+            .joined
+            .values()
+            .map(|it| it.shared.clone())
+            .collect();
         let mut report = Self::default();
         for shared in joined {
             let member = node.peer_table.local_member(&shared.id());
@@ -76,12 +80,20 @@ fn describe(
     is_client: bool,
     closed: Option<&CloseReason>,
 ) -> Group {
-    let raft = replica.and_then(Replica::node).map(|node| node.status().borrow().clone());
+    let raft = replica
+        .and_then(Replica::node)
+        .map(|node| node.status().borrow().clone());
     let applied = shared.progress().get().filter(|_| !is_client);
     let committed = raft.as_ref().and_then(|raft| Some(raft.committed?.index));
     // Raft's positions may be some milliseconds old.
-    let committed = committed.or(applied.map(|index| index + status.behind)).max(applied);
-    let lag = |held: Option<u64>| committed.map_or(0, |index| index + 1).saturating_sub(held.map_or(0, |index| index + 1));
+    let committed = committed
+        .or(applied.map(|index| index + status.behind))
+        .max(applied);
+    let lag = |held: Option<u64>| {
+        committed
+            .map_or(0, |index| index + 1)
+            .saturating_sub(held.map_or(0, |index| index + 1))
+    };
     let role = role(status, is_client);
     let voter = |member: &MemberId| {
         let matched = raft.as_ref().filter(|_| role == Role::Leader);
@@ -93,7 +105,10 @@ fn describe(
         }
     };
     let membership = status.membership.as_ref().filter(|_| raft.is_some());
-    let voters: BTreeSet<_> = membership.iter().flat_map(|it| it.configs().flatten()).collect();
+    let voters: BTreeSet<_> = membership
+        .iter()
+        .flat_map(|it| it.configs().flatten())
+        .collect();
     let (commands, queries) = shared.calls();
     let is_online = status.online && closed.is_none();
     Group {
@@ -109,8 +124,13 @@ fn describe(
         behind: lag(applied),
         is_catching_up: status.joining || status.behind > 0,
         voters: voters.into_iter().map(voter).collect(),
-        spare: membership.filter(|_| is_online).and_then(|it| spare(it, &status.missing)),
-        log_bytes: replica.map_or(0, |it| it.log().sizes(|sizes| sizes.bytes(sizes.first()..sizes.next()))),
+        spare: membership
+            .filter(|_| is_online)
+            .and_then(|it| spare(it, &status.missing)),
+        log_bytes: replica.map_or(0, |it| {
+            it.log()
+                .sizes(|sizes| sizes.bytes(sizes.first()..sizes.next()))
+        }),
         snapshot_bytes: replica.map_or(0, |replica| replica.store().bytes_on_disk()),
         commands,
         queries,
@@ -125,14 +145,24 @@ fn role(status: &GroupStatus, is_client: bool) -> Role {
         Phase::Voter => Role::Voter,
         Phase::Learner => Role::Learner,
         Phase::Following { .. } => Role::Observer,
-        Phase::Opening | Phase::Founding(_) | Phase::RolledBack | Phase::Connecting | Phase::Client(_) => Role::Joining,
+        Phase::Opening
+        | Phase::Founding(_)
+        | Phase::RolledBack
+        | Phase::Connecting
+        | Phase::Client(_) => Role::Joining,
     }
 }
 
 /// The number of further failures that every set of voters survives.
 fn spare(membership: &Membership, missing: &[(PeerId, String)]) -> Option<usize> {
     let works = |voter: &&MemberId| missing.iter().all(|(peer, _)| *peer != voter.peer);
-    let of = |voters: &BTreeSet<MemberId>| voters.iter().filter(works).count().checked_sub(voters.len() / 2 + 1);
+    let of = |voters: &BTreeSet<MemberId>| {
+        voters
+            .iter()
+            .filter(works)
+            .count()
+            .checked_sub(voters.len() / 2 + 1)
+    };
     membership.configs().map(of).min()?
 }
 
@@ -147,7 +177,9 @@ fn waits(shared: &GroupInner, status: &GroupStatus, closed: Option<&CloseReason>
         return Missing::new(Obstacle::Other, "the node is catching up");
     };
     let mut missing = Missing::new(Obstacle::Other, status.describe(&found.reason));
-    missing.cause.extend(found.cause.map(|cause| format!(": {cause}")));
+    missing
+        .cause
+        .extend(found.cause.map(|cause| format!(": {cause}")));
     missing.obstacle = match (&found.reason, status.refusals.first()) {
         (Unavailable::Ticket { .. } | Unavailable::NotAdmitted(_), _) => Obstacle::Ticket,
         (Unavailable::NoQuorum { .. } | Unavailable::NoLeader, _) => Obstacle::Route,
@@ -155,7 +187,10 @@ fn waits(shared: &GroupInner, status: &GroupStatus, closed: Option<&CloseReason>
         (Unavailable::NotFounded | Unavailable::NoMember, None) => {
             let similar = shared.similar_group().map(|(_, name)| name);
             missing.similar = similar.filter(|name| missing.cause.contains(&format!("`{name}`")));
-            missing.similar.as_ref().map_or(Obstacle::Absent, |_| Obstacle::Name)
+            missing
+                .similar
+                .as_ref()
+                .map_or(Obstacle::Absent, |_| Obstacle::Name)
         }
         _ => Obstacle::Other,
     };
@@ -164,7 +199,9 @@ fn waits(shared: &GroupInner, status: &GroupStatus, closed: Option<&CloseReason>
 
 fn refusal(why: &Refusal) -> Obstacle {
     match why {
-        Refusal::Machine | Refusal::Signature { .. } | Refusal::StoredTypes { .. } => Obstacle::Type,
+        Refusal::Machine | Refusal::Signature { .. } | Refusal::StoredTypes { .. } => {
+            Obstacle::Type
+        }
         Refusal::Key | Refusal::Ticket { .. } => Obstacle::Ticket,
         _ => Obstacle::Other,
     }
@@ -172,8 +209,12 @@ fn refusal(why: &Refusal) -> Obstacle {
 
 fn remedy(status: &GroupStatus, obstacle: Obstacle) -> &'static str {
     match (&status.unavailable, obstacle) {
-        (Some(Unavailable::Storage { .. }), _) => "free or replace the disk, and the node rejoins by itself",
-        (Some(Unavailable::NoQuorum { .. }), _) => "bring the missing voters back, or see `mosaik group recover` if they are lost",
+        (Some(Unavailable::Storage { .. }), _) => {
+            "free or replace the disk, and the node rejoins by itself"
+        }
+        (Some(Unavailable::NoQuorum { .. }), _) => {
+            "bring the missing voters back, or see `mosaik group recover` if they are lost"
+        }
         (_, Obstacle::Absent) => "start the other members",
         (_, Obstacle::Name) => "correct the name",
         (_, Obstacle::Type) => "deploy a program whose types fit",
@@ -194,24 +235,50 @@ fn risks(subject: &Subject, status: &GroupStatus, group: &Group) -> Vec<Problem>
         None => String::new(),
     };
     if group.spare.is_some() && !missing.is_empty() {
-        let cause = format!("voter {} is missing, and {spare}", missing.join(" and voter "));
-        found.push(subject.risk(cause, "bring it back, or retire it with `mosaik group remove`"));
+        let cause = format!(
+            "voter {} is missing, and {spare}",
+            missing.join(" and voter ")
+        );
+        found.push(subject.risk(
+            cause,
+            "bring it back, or retire it with `mosaik group remove`",
+        ));
     } else if group.spare == Some(0) && !status.development {
         found.push(subject.risk(spare, "start further members, until three vote"));
     }
     if let (1.., latest) = &status.differences {
-        let remedy = "make the commands deterministic, and compare the members with `mosaik group verify`";
+        let remedy =
+            "make the commands deterministic, and compare the members with `mosaik group verify`";
         found.push(subject.risk(format!("replicas have differed: {latest}"), remedy));
     }
     if let (1.., latest) = &status.lost_commands {
-        found.push(subject.risk(latest, "check the application's data, then restart the node"));
+        found.push(subject.risk(
+            latest,
+            "check the application's data, then restart the node",
+        ));
     }
     if !status.unfenced.is_empty() {
-        let cause = "a recovery could not fence all former voters, which may still acknowledge commands";
+        let cause =
+            "a recovery could not fence all former voters, which may still acknowledge commands";
         found.push(subject.risk(cause, "keep those nodes stopped"));
     }
-    found.extend(status.clock.iter().map(|note| subject.risk(note, "correct the machine's clock")));
-    found.extend(status.full.iter().map(|note| subject.risk(note, "free some space on the disk")));
-    found.extend(status.conflicts.iter().map(|other| subject.fault(other.to_string(), SHOW)));
+    found.extend(
+        status
+            .clock
+            .iter()
+            .map(|note| subject.risk(note, "correct the machine's clock")),
+    );
+    found.extend(
+        status
+            .full
+            .iter()
+            .map(|note| subject.risk(note, "free some space on the disk")),
+    );
+    found.extend(
+        status
+            .conflicts
+            .iter()
+            .map(|other| subject.fault(other.to_string(), SHOW)),
+    );
     found
 }

@@ -25,13 +25,13 @@ use crate::{
     discovery::{Entry, TopicInfo},
     id::PeerId,
     metrics,
+    rt::Instant,
     rt::{self, Tasks, watch},
     schema::Plan,
-    rt::Instant,
     status::{self, Obstacle},
     streams::{
-        info::Totals,
         consumed::ConsumedBytes,
+        info::Totals,
         info::{ChannelInfo, ChannelState, Counters},
         proto::{
             receipt::Outcome,
@@ -676,7 +676,10 @@ impl ReceiveQueue {
     /// The kind of the latest refusal of the peer's subscription.
     pub(crate) fn obstacle(&self, peer: &PeerId) -> Obstacle {
         let state = self.state();
-        state.sources.get(peer).map_or(Obstacle::Other, |source| source.obstacle)
+        state
+            .sources
+            .get(peer)
+            .map_or(Obstacle::Other, |source| source.obstacle)
     }
 
     /// The channels, as a node's status shows them.
@@ -694,7 +697,10 @@ impl ReceiveQueue {
             }
         };
         let state = self.state();
-        let sources = state.sources.iter().filter(|(_, source)| !source.ended || source.lag() > 0);
+        let sources = state
+            .sources
+            .iter()
+            .filter(|(_, source)| !source.ended || source.lag() > 0);
         sources.map(channel).collect()
     }
 

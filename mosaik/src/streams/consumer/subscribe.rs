@@ -18,10 +18,10 @@ use crate::{
     rt::{self, Tasks},
     schema::Lengths,
     streams::{
-        info::obstacle,
         describe::{self, DescribeError},
         handle::Inner,
         info::ChannelState,
+        info::obstacle,
         producer::{
             channels::{Identity, SubscribeOptions},
             closed_producers::ProducerLookup,

@@ -540,13 +540,19 @@ impl Channels {
 
     /// The consumers that keep a writer waiting for room in the ring.
     pub(crate) fn holding_back(&self) -> Vec<PeerId> {
-        let is_recent = |full: Full| full.last.elapsed() <= self.topic.options.stall / RETRY_DIVISOR;
-        if !self.full.is_some_and(|full| self.waiting > 0 || is_recent(full)) {
+        let is_recent =
+            |full: Full| full.last.elapsed() <= self.topic.options.stall / RETRY_DIVISOR;
+        if !self
+            .full
+            .is_some_and(|full| self.waiting > 0 || is_recent(full))
+        {
             return Vec::new();
         }
         let slowest = self.ring.slowest().into_iter();
         let behind = slowest.filter(|cursor| self.ring.lag(*cursor) > 0);
-        behind.filter_map(|cursor| Some(self.channels.get(&cursor)?.consumer.peer)).collect()
+        behind
+            .filter_map(|cursor| Some(self.channels.get(&cursor)?.consumer.peer))
+            .collect()
     }
 
     #[cfg(any(feature = "cli", test))]

@@ -26,8 +26,8 @@ use crate::{
     metrics, rt,
     schema::{Lengths, Schema},
     streams::{
-        info::obstacle,
         handle::Inner,
+        info::obstacle,
         proto::{
             credit::Sending,
             record::{Control, Piece},

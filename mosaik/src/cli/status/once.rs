@@ -1,0 +1,143 @@
+//! Prints statuses and explanations as text or JSON.
+
+use std::{fmt::Write as _, time::Duration};
+
+use anyhow::{Context as _, bail};
+use serde_json::{Value, json};
+
+use super::tables::{self, Order, Table};
+use crate::{
+    cli::{
+        output::{Output, Reader},
+        signal::End,
+        watcher,
+    },
+    insight::{self, Survey},
+    network::Network,
+    rt,
+    status::text::{escaped, escaped_lines},
+};
+
+/// The rows of each table, and the problems, that `status` prints without `--all`.
+const MAX_ROWS: usize = 15;
+/// The time that a node has for its explanation.
+const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause between two surveys of a live view.
+pub(super) const INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) async fn status(
+    network: &Network,
+    limit: Duration,
+    all: bool,
+    json: bool,
+) -> anyhow::Result<End> {
+    let survey = watcher::first_survey(network, limit).await;
+    if survey.nodes.is_empty() {
+        bail!(
+            "no node was found\n{}",
+            escaped_lines(&network.explain().to_string()).trim_end()
+        );
+    }
+    let rows = if all { usize::MAX } else { MAX_ROWS };
+    let text = if json {
+        as_json(&survey).to_string()
+    } else {
+        as_text(&survey, rows)
+    };
+    // A closed pipe is not an error.
+    let _ = print(&text)?;
+    match survey.problems().len() {
+        0 => Ok(End::Done),
+        count => bail!("the network has {count} problem(s)"),
+    }
+}
+
+/// Prints a survey as JSON at each interval.
+pub(super) async fn repeat(network: &Network) -> anyhow::Result<End> {
+    loop {
+        rt::sleep(INTERVAL).await;
+        if print(&as_json(&watcher::survey(network).await).to_string())? == Reader::Gone {
+            return Ok(End::Done);
+        }
+    }
+}
+
+pub(super) async fn explain(network: &Network, asked: &str, json: bool) -> anyhow::Result<End> {
+    let peer = watcher::resolve(network, asked).await?;
+    let failed = || format!("`{}` gives no explanation", escaped(asked));
+    if !network.discovery().catalog().contains(&peer) {
+        crate::cli::peers::settled(network).await;
+    }
+    let entry = network.discovery().catalog().get(&peer);
+    let entry = entry
+        .context("it is not among the live nodes")
+        .with_context(failed)?;
+    let text = insight::explanation(network.insight(), &entry, EXPLAIN_TIMEOUT).await;
+    let text = text
+        .map_err(|silence| anyhow::anyhow!(escaped(&silence.to_string())))
+        .with_context(failed)?;
+    let _ = print(&match json {
+        true => json!({ "peer": peer.to_string(), "explanation": text }).to_string(),
+        false => escaped_lines(&text),
+    })?;
+    Ok(End::Done)
+}
+
+fn print(text: &str) -> anyhow::Result<Reader> {
+    let mut out = Output::new();
+    match out.line(text.trim_end().as_bytes())? {
+        Reader::There => out.flush(),
+        Reader::Gone => Ok(Reader::Gone),
+    }
+}
+
+fn as_json(survey: &Survey) -> Value {
+    let mut json = json!({ "problems": survey.problems(), "nodes": survey.nodes });
+    for (index, node) in survey.nodes.iter().enumerate() {
+        json["nodes"][index]["needed_for"] = survey.needed_for(node.peer).into();
+    }
+    json
+}
+
+pub(super) fn as_text(survey: &Survey, max_rows: usize) -> String {
+    let mut text = tables::headline(survey) + "\n";
+    let problems = survey.problems();
+    for finding in problems.iter().take(max_rows) {
+        let [first, second] = tables::problem_lines(survey, finding);
+        let _ = writeln!(text, "\n{first}\n{second}");
+    }
+    text += &more(problems.len(), max_rows);
+    for mut table in tables::all(survey, None)
+        .into_iter()
+        .filter(|table| !table.rows.is_empty())
+    {
+        table.sort(Order::Urgency);
+        let count = table.rows.len();
+        table.rows.truncate(max_rows);
+        let _ = write!(text, "\n{}{}", columns(&table), more(count, max_rows));
+    }
+    text
+}
+
+fn more(count: usize, shown: usize) -> String {
+    match count.saturating_sub(shown) {
+        0 => String::new(),
+        hidden => format!("… and {hidden} more; `--all` prints them\n"),
+    }
+}
+
+fn columns(table: &Table) -> String {
+    let (widths, mut text) = (table.widths(), String::new());
+    for cells in [&table.headers]
+        .into_iter()
+        .chain(table.rows.iter().map(|row| &row.cells))
+    {
+        let padded = cells
+            .iter()
+            .zip(&widths)
+            .map(|(cell, width)| format!("{cell}{}  ", " ".repeat(width - tables::width(cell))));
+        text += padded.collect::<String>().trim_end();
+        text.push('\n');
+    }
+    text
+}

@@ -1,0 +1,472 @@
+//! The tables of nodes, topics, services and groups that `status` prints and `top` draws. All cells are escaped.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use indicatif::HumanBytes;
+use ratatui::text::Span;
+
+use crate::{
+    id::PeerId,
+    insight::{Calls, Finding, Kind, Node, Offers, Role, Severity, Silence, Status, Survey},
+    status::text::escaped,
+};
+
+/// The number of nodes that a problem names.
+const MAX_NAMED: usize = 3;
+
+#[derive(Debug)]
+pub(super) struct Table {
+    pub(super) title: &'static str,
+    pub(super) headers: Vec<String>,
+    pub(super) rows: Vec<Row>,
+}
+
+#[derive(Debug)]
+pub(super) struct Row {
+    pub(super) cells: Vec<String>,
+    /// The most urgent problem of the row's subject.
+    pub(super) worst: Option<Severity>,
+    rate: f64,
+    lag: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Order {
+    /// Faults, then risks, then by name.
+    #[default]
+    Urgency,
+    Rate,
+    Lag,
+}
+
+impl Table {
+    pub(super) fn sort(&mut self, order: Order) {
+        self.rows.sort_by(|a, b| match order {
+            Order::Urgency => (a.worst.is_none(), a.worst).cmp(&(b.worst.is_none(), b.worst)),
+            Order::Rate => b.rate.total_cmp(&a.rate),
+            Order::Lag => b.lag.cmp(&a.lag),
+        });
+    }
+
+    /// The width of each column in the terminal.
+    pub(super) fn widths(&self) -> Vec<usize> {
+        let widest = |(index, header): (usize, &String)| {
+            self.rows
+                .iter()
+                .map(|row| width(&row.cells[index]))
+                .fold(width(header), usize::max)
+        };
+        self.headers.iter().enumerate().map(widest).collect()
+    }
+}
+
+pub(super) fn width(text: &str) -> usize {
+    Span::raw(text).width()
+}
+
+pub(super) fn headline(survey: &Survey) -> String {
+    let ready = survey
+        .statuses()
+        .filter(|(_, it)| it.health.is_ready)
+        .count();
+    let problems = match survey.problems().len() {
+        0 => "no problems".into(),
+        1 => "1 problem".into(),
+        count => format!("{count} problems"),
+    };
+    format!("{} node(s), {ready} ready, {problems}", survey.nodes.len())
+}
+
+/// The cause of a problem, and its nodes with the remedy.
+pub(super) fn problem_lines(
+    survey: &Survey,
+    Finding { problem, nodes, .. }: &Finding,
+) -> [String; 2] {
+    let mut names: Vec<_> = nodes
+        .iter()
+        .take(MAX_NAMED)
+        .map(|peer| survey.name_of(*peer))
+        .collect();
+    names.extend((nodes.len() > MAX_NAMED).then(|| format!("{} more", nodes.len() - MAX_NAMED)));
+    [
+        escaped(&format!(
+            "{:5}  {}: {}",
+            problem.severity, problem.subject, problem.cause
+        )),
+        escaped(&format!(
+            "       on {}: {}",
+            names.join(", "),
+            problem.remedy
+        )),
+    ]
+}
+
+/// With an earlier survey the tables show rates, and without one totals.
+pub(super) fn all(now: &Survey, before: Option<&Survey>) -> [Table; 4] {
+    let before = before.map(|it| {
+        it.statuses()
+            .map(|(node, status)| (node.peer, status))
+            .collect()
+    });
+    let view = View {
+        now,
+        before,
+        problems: now.problems(),
+    };
+    [view.nodes(), view.topics(), view.services(), view.groups()]
+}
+
+struct View<'a> {
+    now: &'a Survey,
+    before: Option<BTreeMap<PeerId, &'a Status>>,
+    problems: Vec<Finding>,
+}
+
+impl View<'_> {
+    fn nodes(&self) -> Table {
+        let row = |node: &Node| {
+            let state = match (&node.status, &node.silence) {
+                (Some(status), _) if status.health.is_ready => "ready",
+                (Some(_), _) => "not ready",
+                (None, Some(Silence::OldVersion)) => "old version",
+                (None, _) => "silent",
+            };
+            let status = node.status.as_ref();
+            let groups = status.iter().flat_map(|it| &it.groups);
+            let rate = status.map_or(0.0, |status| self.count(status, &work));
+            let cells = [
+                node.name.clone(),
+                node.peer.short(),
+                state.into(),
+                node.software.trim_start_matches("mosaik/").into(),
+                known(status.map(|it| uptime(it.uptime_ms / 1000))),
+                groups
+                    .clone()
+                    .filter(|it| it.role == Role::Leader)
+                    .count()
+                    .to_string(),
+                number(rate),
+                if self.now.needed_for(node.peer).is_empty() {
+                    "yes"
+                } else {
+                    "no"
+                }
+                .into(),
+            ];
+            let own = self
+                .problems
+                .iter()
+                .find(|it| it.nodes.contains(&node.peer));
+            let lag = groups.map(|group| group.behind).max().unwrap_or(0);
+            Row {
+                cells: cells.map(|cell| escaped(&cell)).into(),
+                worst: own.map(|it| it.problem.severity),
+                rate,
+                lag,
+            }
+        };
+        let headers = [
+            "NODE",
+            "ID",
+            "STATE",
+            "VERSION",
+            "UP",
+            "LEADS",
+            "MESSAGES*",
+            "MAY STOP",
+        ];
+        self.table("Nodes", &headers, self.now.nodes.iter().map(row).collect())
+    }
+
+    fn topics(&self) -> Table {
+        let row = |name: &str| {
+            let producers = || self.each(|it| &it.producers).filter(|it| it.topic == name);
+            let consumers = self.each(|it| &it.consumers).filter(|it| it.topic == name);
+            let sent = |it: &Status| {
+                sum(it
+                    .producers
+                    .iter()
+                    .filter(|it| it.topic == name)
+                    .map(|it| it.datums))
+            };
+            let lag = producers()
+                .flat_map(|it| &it.channels)
+                .map(|it| it.lag)
+                .max()
+                .unwrap_or(0);
+            let unread = consumers
+                .flat_map(|it| &it.channels)
+                .map(|it| it.lag)
+                .max()
+                .unwrap_or(0);
+            let jobs = sum(producers().flat_map(|it| &it.shares).map(|it| it.open));
+            let rate = self.total(&sent);
+            let cells = [
+                self.offering(name, |it| &it.produces),
+                self.offering(name, |it| &it.consumes),
+                number(rate),
+                lag.to_string(),
+                HumanBytes(unread).to_string(),
+                jobs.to_string(),
+            ];
+            self.row(Kind::Topic, name, cells, (rate, sum([lag, unread, jobs])))
+        };
+        let names = self
+            .offered(|it| &it.produces)
+            .chain(self.offered(|it| &it.consumes));
+        let headers = [
+            "TOPIC",
+            "STATE",
+            "PRODUCERS",
+            "CONSUMERS",
+            "DATUMS*",
+            "IN FLIGHT",
+            "UNREAD",
+            "OPEN JOBS",
+        ];
+        self.table(
+            "Topics",
+            &headers,
+            BTreeSet::from_iter(names).into_iter().map(row).collect(),
+        )
+    }
+
+    fn services(&self) -> Table {
+        let row = |name: &str| {
+            let count = |status: &Status, counts: fn(&Calls) -> u64| {
+                let servers = status.servers.iter().filter(|it| it.service == name);
+                sum(servers.flat_map(|it| &it.methods).map(counts))
+            };
+            let rate = self.total(&|status| count(status, |calls| calls.latency.count()));
+            let failed = self.total(&|status| count(status, failures));
+            let servers = self.each(|it| &it.servers).filter(|it| it.service == name);
+            let queued = sum(servers.map(|it| it.queued as u64));
+            let clients = self
+                .each(|it| &it.clients)
+                .filter(|it| it.service == name)
+                .count();
+            let cells = [
+                self.offering(name, |it| &it.services),
+                clients.to_string(),
+                number(rate),
+                number(failed),
+                queued.to_string(),
+            ];
+            self.row(Kind::Service, name, cells, (rate, queued))
+        };
+        let names = self
+            .offered(|it| &it.services)
+            .chain(self.each(|it| &it.clients).map(|it| &*it.service));
+        let headers = [
+            "SERVICE", "STATE", "SERVERS", "CLIENTS", "CALLS*", "FAILED*", "QUEUED",
+        ];
+        self.table(
+            "Services",
+            &headers,
+            BTreeSet::from_iter(names).into_iter().map(row).collect(),
+        )
+    }
+
+    fn groups(&self) -> Table {
+        let best = self.now.groups();
+        let row = |name: &str| {
+            let sent = |it: &Status| {
+                sum(it
+                    .groups
+                    .iter()
+                    .filter(|it| it.name == name)
+                    .map(|it| it.commands.latency.count()))
+            };
+            let (rate, best) = (self.total(&sent), best.get(name));
+            let own = self
+                .each(|it| &it.groups)
+                .filter(|it| it.name == name)
+                .map(|it| it.behind);
+            let voters = best.iter().flat_map(|it| &it.voters);
+            let lag = own
+                .chain(voters.clone().filter_map(|voter| voter.behind))
+                .max()
+                .unwrap_or(0);
+            let reachable = voters
+                .clone()
+                .filter(|voter| voter.missing.is_none())
+                .count();
+            let cells = [
+                known(best.and_then(|it| Some(self.now.name_of(it.leader?)))),
+                known(
+                    Some(voters.count())
+                        .filter(|all| *all > 0)
+                        .map(|all| format!("{reachable} of {all}")),
+                ),
+                known(best.and_then(|it| it.spare)),
+                known(best.and_then(|it| it.applied)),
+                number(rate),
+                lag.to_string(),
+            ];
+            self.row(Kind::Group, name, cells, (rate, lag))
+        };
+        let names = self.offered(|it| &it.groups).chain(best.keys().copied());
+        let headers = [
+            "GROUP",
+            "STATE",
+            "LEADER",
+            "VOTERS",
+            "SPARE",
+            "APPLIED",
+            "COMMANDS*",
+            "BEHIND",
+        ];
+        self.table(
+            "Groups",
+            &headers,
+            BTreeSet::from_iter(names).into_iter().map(row).collect(),
+        )
+    }
+
+    /// A star in a header marks a counter, which a live view shows as a rate.
+    fn table(&self, title: &'static str, headers: &[&str], rows: Vec<Row>) -> Table {
+        let unit = if self.before.is_some() { "/S" } else { "" };
+        Table {
+            title,
+            headers: headers.iter().map(|it| it.replace('*', unit)).collect(),
+            rows,
+        }
+    }
+
+    /// Begins a row with its name and its state. Without any status, the state is unknown.
+    fn row<const N: usize>(
+        &self,
+        kind: Kind,
+        name: &str,
+        cells: [String; N],
+        (rate, lag): (f64, u64),
+    ) -> Row {
+        let mut problems = self.problems.iter().map(|it| &it.problem);
+        let worst = problems
+            .find(|it| it.subject.kind == kind && it.subject.name == name)
+            .map(|it| it.severity);
+        let is_reported = self.now.statuses().any(|(node, _)| {
+            let Offers {
+                produces,
+                consumes,
+                services,
+                groups,
+            } = &node.offers;
+            [produces, consumes, services, groups]
+                .into_iter()
+                .flatten()
+                .any(|it| it == name)
+        });
+        let state = worst.map_or_else(
+            || if is_reported { "ok" } else { "unknown" }.into(),
+            |it| it.to_string(),
+        );
+        let cells = [name.to_owned(), state].into_iter().chain(cells);
+        Row {
+            cells: cells.map(|cell| escaped(&cell)).collect(),
+            worst,
+            rate,
+            lag,
+        }
+    }
+
+    fn each<'s, T: 's>(&'s self, list: fn(&Status) -> &Vec<T>) -> impl Iterator<Item = &'s T> {
+        self.now
+            .statuses()
+            .flat_map(move |(_, status)| list(status))
+    }
+
+    fn offered(&self, list: fn(&Offers) -> &Vec<String>) -> impl Iterator<Item = &str> {
+        self.now
+            .nodes
+            .iter()
+            .flat_map(move |node| list(&node.offers))
+            .map(String::as_str)
+    }
+
+    /// The number of nodes that offer a name.
+    fn offering(&self, name: &str, list: fn(&Offers) -> &Vec<String>) -> String {
+        self.offered(list)
+            .filter(|it| *it == name)
+            .count()
+            .to_string()
+    }
+
+    fn total(&self, counter: &dyn Fn(&Status) -> u64) -> f64 {
+        self.now
+            .statuses()
+            .map(|(_, status)| self.count(status, counter))
+            .sum()
+    }
+
+    /// The counter's growth a second, by the node's own clock, or its total if there is no earlier survey.
+    fn count(&self, now: &Status, counter: &dyn Fn(&Status) -> u64) -> f64 {
+        let Some(before) = &self.before else {
+            return counter(now) as f64;
+        };
+        let before = before
+            .get(&now.peer)
+            .filter(|before| before.uptime_ms < now.uptime_ms);
+        before.map_or(0.0, |before| {
+            counter(now).saturating_sub(counter(before)) as f64 * 1e3
+                / (now.uptime_ms - before.uptime_ms) as f64
+        })
+    }
+}
+
+/// The datums, calls and commands that a node has sent or served.
+fn work(status: &Status) -> u64 {
+    let datums = status
+        .producers
+        .iter()
+        .map(|it| it.datums)
+        .chain(status.consumers.iter().map(|it| it.datums));
+    let served = status.servers.iter().flat_map(|it| &it.methods);
+    let called = status.clients.iter().flat_map(|it| &it.methods);
+    let asked = status
+        .groups
+        .iter()
+        .flat_map(|it| [&it.commands, &it.queries]);
+    sum(datums.chain(
+        served
+            .chain(called)
+            .chain(asked)
+            .map(|calls| calls.latency.count()),
+    ))
+}
+
+fn failures(calls: &Calls) -> u64 {
+    sum(calls
+        .outcomes
+        .iter()
+        .filter(|(outcome, _)| *outcome != "ok")
+        .map(|(_, count)| *count))
+}
+
+/// Saturates, because the numbers come from peers.
+fn sum(numbers: impl IntoIterator<Item = u64>) -> u64 {
+    numbers.into_iter().fold(0, u64::saturating_add)
+}
+
+fn known(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".into(), |value| value.to_string())
+}
+
+fn number(value: f64) -> String {
+    match value {
+        1e9.. => format!("{:.1}G", value / 1e9),
+        1e6.. => format!("{:.1}M", value / 1e6),
+        1e4.. => format!("{:.1}k", value / 1e3),
+        // An empty sum is a negative zero.
+        _ => format!("{:.0}", value.abs()),
+    }
+}
+
+fn uptime(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds}s"),
+        120..7200 => format!("{}m", seconds / 60),
+        7200..172_800 => format!("{}h", seconds / 3600),
+        _ => format!("{}d", seconds / 86_400),
+    }
+}

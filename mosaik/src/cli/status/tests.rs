@@ -1,0 +1,107 @@
+//! The text of `status`, and the screen of `top` on a test back end.
+
+use ratatui::{
+    Terminal,
+    backend::TestBackend,
+    crossterm::event::{KeyCode, KeyEvent},
+};
+
+use super::{once::as_text, top::Screen};
+use crate::{
+    cli::signal::End,
+    insight::{
+        Kind, Silence, Subject, Survey,
+        samples::{bank, node, producer},
+    },
+};
+
+const HOSTILE: &str = "a\u{1b}[2J\n\"b\"";
+
+/// A network after `seconds`, in which `fast` has the greater rate and `slow` the greater lag.
+fn survey(seconds: u64) -> Survey {
+    let first = node(1, |it| {
+        it.uptime_ms = seconds * 1000;
+        it.producers = vec![
+            producer("fast", seconds * 500, 1),
+            producer("slow", seconds * 20, 900),
+            producer(HOSTILE, 0, 0),
+        ];
+        it.groups.push(bank(1));
+        it.health
+            .problems
+            .push(Subject::new(Kind::Topic, HOSTILE).fault("nobody reads", "start a consumer"));
+    });
+    let mut nodes = vec![
+        first,
+        node(2, |it| it.groups.push(bank(2))),
+        node(3, |it| it.groups.push(bank(3))),
+    ];
+    (nodes[2].status, nodes[2].silence) = (None, Some(Silence::OldVersion));
+    Survey { nodes }
+}
+
+/// The lines of the screen, with single spaces.
+fn draw(screen: &mut Screen, (width, height): (u16, u16)) -> Vec<String> {
+    let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
+    terminal.draw(|frame| screen.draw(frame)).unwrap();
+    let rows = terminal.backend().buffer().content().chunks(width.into());
+    rows.map(|row| words(&row.iter().map(|cell| cell.symbol()).collect::<String>()))
+        .collect()
+}
+
+fn words(line: &str) -> String {
+    line.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn top_sorts_by_urgency_rate_and_lag() {
+    let mut screen = Screen::default();
+    assert_eq!(draw(&mut screen, (100, 20))[0], "looking for nodes");
+    screen.update(survey(1));
+    screen.update(survey(3));
+    let lines = draw(&mut screen, (100, 20));
+    assert_eq!(lines[0], "3 node(s), 2 ready, 1 problem");
+    assert_eq!(lines[1], r#"fault topic `a\u{1b}[2J\n"b"`: nobody reads"#);
+    assert_eq!(lines[4], "Nodes 3 │ Topics 3 │ Services 0 │ Groups 1");
+    assert!(lines[6].ends_with("ready 0.1.2 3s 1 520 yes"), "{lines:#?}");
+    for (key, first) in [
+        (KeyCode::Tab, r#"a\u{1b}[2J\n"b" fault 1 0 0 0 0 B 0"#),
+        (KeyCode::Char('s'), "fast ok 1 0 500 1 0 B 0"),
+        (KeyCode::Char('s'), "slow ok 1 0 20 900 0 B 0"),
+    ] {
+        assert_eq!(screen.press(KeyEvent::from(key)), None);
+        assert_eq!(draw(&mut screen, (100, 20))[6], first);
+    }
+    assert_eq!(
+        screen.press(KeyEvent::from(KeyCode::Char('q'))),
+        Some(End::Done)
+    );
+}
+
+#[test]
+fn top_scrolls_to_the_last_node_on_any_screen() {
+    let mut screen = Screen::default();
+    screen.update(Survey {
+        nodes: (0..100).map(|number| node(number, |_| ())).collect(),
+    });
+    for _ in 0..12 {
+        screen.press(KeyEvent::from(KeyCode::PageDown));
+    }
+    assert!(draw(&mut screen, (80, 24))[22].starts_with("node-99 "));
+    assert_eq!(draw(&mut screen, (1, 1)).len(), 1);
+}
+
+#[test]
+fn status_prints_problems_first_and_no_control_character() {
+    let text = as_text(&survey(1), 2);
+    assert!(!text.contains(|c: char| c.is_control() && c != '\n'));
+    let lines: Vec<_> = text.lines().map(words).collect();
+    assert!(lines[2].starts_with("fault topic"), "{text}");
+    assert_eq!(lines[3], "on node-1: start a consumer");
+    assert!(
+        lines.contains(&"… and 1 more; `--all` prints them".into()),
+        "{text}"
+    );
+    assert_eq!(lines.last().unwrap(), "bank ok node-1 3 of 3 1 - 0 0");
+    assert!(as_text(&survey(1), 3).contains("old version"));
+}
