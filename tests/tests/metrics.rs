@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use metrics::{
@@ -72,13 +73,37 @@ impl Recorder for Recorded {
 /// Runs a scenario, and returns its metrics.
 fn record(scenario: impl Future<Output = ()>) -> Recorded {
     let recorded = Recorded::default();
+    record_into(&recorded, scenario);
+    recorded
+}
+
+fn record_into(recorded: &Recorded, scenario: impl Future<Output = ()>) {
     // The recorder is thread-local, so all tasks must run on this thread.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .expect("a runtime");
-    metrics::with_local_recorder(&recorded, || runtime.block_on(scenario));
-    recorded
+    metrics::with_local_recorder(recorded, || runtime.block_on(scenario));
+}
+
+#[test]
+fn labelled_metrics_reach_the_recorder() {
+    const SENT: &str = "mosaik_producer_datums_total";
+    let recorded = Recorded::default();
+    record_into(&recorded, async {
+        let network = node(&unique("metrics"), &[]).await;
+        let topic = network.streams().topic::<u64>("numbers");
+        let (producer, _consumer) = (topic.produce(), topic.consume());
+        for number in 0..3 {
+            within(producer.send(number)).await.unwrap();
+        }
+        within(async {
+            while recorded.of(SENT).iter().sum::<f64>() != 3.0 {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        })
+        .await;
+    });
 }
 
 #[test]
