@@ -79,6 +79,7 @@ pub(super) fn of(status: &Status, names: &mut Names) -> Vec<Family> {
         labels: Vec::new(),
     };
     all.node(status);
+    all.problems(status);
     all.producers(status);
     all.consumers(status);
     all.services(status);
@@ -157,6 +158,9 @@ impl Families<'_> {
                 Sum(links.count() as u64),
             );
         }
+    }
+
+    fn problems(&mut self, status: &Status) {
         for kind in [Kind::Node, Kind::Group, Kind::Topic, Kind::Service] {
             for severity in [Severity::Fault, Severity::Risk] {
                 let problems = status.health.problems.iter();

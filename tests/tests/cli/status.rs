@@ -1,12 +1,17 @@
 //! Statuses, probes and metrics of real nodes.
 
-use std::{io::Write as _, net::SocketAddr, process::{Command, Stdio}, time::Duration};
+use std::{
+    io::Write as _,
+    net::SocketAddr,
+    process::{Command, Stdio},
+    time::{Duration, Instant},
+};
 
 use mosaik::{
     insight::{Obstacle, Role, Status},
     *,
 };
-use mosaik_tests::{loopback, machines::Counter, within};
+use mosaik_tests::{DEADLINE, loopback, machines::Counter, within};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
@@ -20,7 +25,10 @@ const ALERTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../book/src/alerts.ym
 /// Starts a durable node that serves HTTP.
 async fn probed(world: &World, name: &str, peers: &[&Network]) -> Network {
     let dir = world.runtime.path().join(mosaik_tests::unique("node"));
-    let builder = loopback(&world.network).name(name).data_dir(dir).http(([127, 0, 0, 1], 0).into());
+    let builder = loopback(&world.network)
+        .name(name)
+        .data_dir(dir)
+        .http(([127, 0, 0, 1], 0).into());
     let builder = builder.bootstrap(peers.iter().map(|peer| peer.local().addr()));
     builder.build().await.expect("a node on loopback")
 }
@@ -41,50 +49,81 @@ async fn exchange(node: &Network, request: &[u8]) -> String {
 }
 
 async fn get(node: &Network, path: &str) -> (u16, String) {
-    let response = exchange(node, format!("GET {path} HTTP/1.1\r\nHost: pod\r\n\r\n").as_bytes()).await;
+    let response = exchange(
+        node,
+        format!("GET {path} HTTP/1.1\r\nHost: pod\r\n\r\n").as_bytes(),
+    )
+    .await;
     let (head, body) = response.split_once("\r\n\r\n").expect("a response");
     (head[9..12].parse().expect("a status code"), body.into())
 }
 
 /// Polls the node's status until it meets a condition.
 async fn until(node: &Network, holds: impl Fn(&Status) -> bool) -> Status {
-    within(async {
-        loop {
-            match node.status() {
-                status if holds(&status) => return status,
-                _ => tokio::time::sleep(Duration::from_millis(20)).await,
-            }
+    let began = Instant::now();
+    loop {
+        let status = node.status();
+        if holds(&status) {
+            return status;
         }
-    })
-    .await
+        assert!(began.elapsed() < DEADLINE, "{status:#?}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
 }
 
 fn says(status: &Status, text: &str) -> bool {
-    status.health.problems.iter().any(|problem| problem.cause.contains(text))
+    status
+        .health
+        .problems
+        .iter()
+        .any(|problem| problem.cause.contains(text))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn readiness_follows_the_quorum_and_liveness_does_not() {
     let world = World::new("probes");
     let first = probed(&world, "first", &[]).await;
-    let (second, third) = (probed(&world, "second", &[&first]).await, probed(&world, "third", &[&first]).await);
-    let join = |node: &Network| node.groups().builder::<Counter>("counts").founders(3).join();
+    let (second, third) = (
+        probed(&world, "second", &[&first]).await,
+        probed(&world, "third", &[&first]).await,
+    );
+    let join = |node: &Network| {
+        node.groups()
+            .builder::<Counter>("counts")
+            .founders(3)
+            .join()
+    };
     let group = join(&first);
     let (code, text) = get(&first, "/ready").await;
     assert!(code == 503 && text.contains("group `counts`"), "{text}");
     let _others = [join(&second), join(&third)];
     within(group.execute(1)).await.unwrap();
     let status = until(&first, |it| it.health.problems.is_empty()).await;
-    assert_eq!((status.groups[0].spare, status.groups[0].commands.outcomes["ok"]), (Some(1), 1));
-    assert!(matches!(status.groups[0].role, Role::Leader | Role::Voter) && status.groups[0].log_bytes > 0);
+    assert_eq!(
+        (
+            status.groups[0].spare,
+            status.groups[0].commands.outcomes["ok"]
+        ),
+        (Some(1), 1)
+    );
+    assert!(
+        matches!(status.groups[0].role, Role::Leader | Role::Voter)
+            && status.groups[0].log_bytes > 0
+    );
     assert_eq!(get(&first, "/ready").await, (200, "ready\n".into()));
 
     third.shutdown().await;
     assert!(!third.health().is_ready);
-    until(&first, |it| it.health.is_ready && says(it, "no voter is left to spare")).await;
+    until(&first, |it| {
+        it.health.is_ready && says(it, "no voter is left to spare")
+    })
+    .await;
     second.shutdown().await;
     until(&first, |it| !it.health.is_ready && says(it, "quorum")).await;
-    assert_eq!((get(&first, "/ready").await.0, get(&first, "/live").await.0), (503, 200));
+    assert_eq!(
+        (get(&first, "/ready").await.0, get(&first, "/live").await.0),
+        (503, 200)
+    );
 
     first.readiness().ignore_group("counts");
     assert_eq!(get(&first, "/ready").await.0, 200);
@@ -97,7 +136,10 @@ async fn node_is_ready_once_its_program_has_begun() {
     let builder = loopback(&world.network).http(([127, 0, 0, 1], 0).into());
     let node = builder.clone().ready_after("warm").build().await.unwrap();
     let starting = node.status();
-    assert!(says(&starting, "`warm`") && says(&starting, "no handle yet"), "{starting:?}");
+    assert!(
+        says(&starting, "`warm`") && says(&starting, "no handle yet"),
+        "{starting:?}"
+    );
     let _handle = node.streams().topic::<u64>("numbers").consume();
     assert!(!node.health().is_ready);
     node.readiness().set("warm", true);
@@ -105,7 +147,10 @@ async fn node_is_ready_once_its_program_has_begun() {
 
     let taken = builder.clone().http(addr(&node)).build().await.unwrap_err();
     assert!(matches!(taken, BuildError::Http { .. }), "{taken}");
-    assert!(matches!(builder.name("").build().await, Err(BuildError::Name)));
+    assert!(matches!(
+        builder.name("").build().await,
+        Err(BuildError::Name)
+    ));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -117,7 +162,11 @@ async fn slow_or_oversized_requests_are_cut_off() {
     }
     assert_eq!(get(&node, "/live").await.0, 200);
     assert_eq!(get(&node, "/other").await.0, 404);
-    assert!(exchange(&node, b"POST /live HTTP/1.1\r\n\r\n").await.contains(" 405 "));
+    assert!(
+        exchange(&node, b"POST /live HTTP/1.1\r\n\r\n")
+            .await
+            .contains(" 405 ")
+    );
     let large = format!("GET /live HTTP/1.1\r\nX: {}\r\n\r\n", "x".repeat(1 << 20));
     assert!(!exchange(&node, large.as_bytes()).await.contains(" 200 "));
     assert_eq!(exchange(&node, b"GET /live HTTP/1.1\r\nHost:").await, "");
@@ -130,10 +179,22 @@ async fn stream_problems_name_their_cause() {
     let second = probed(&world, "second", &[&first]).await;
     let producer = first.streams().topic::<u64>("prices").produce();
     for (obstacle, _handle) in [
-        (Obstacle::Name, Box::new(second.streams().topic::<u64>("prises").consume()) as Box<dyn Send>),
-        (Obstacle::Type, Box::new(second.streams().topic::<String>("prices").consume())),
+        (
+            Obstacle::Name,
+            Box::new(second.streams().topic::<u64>("prises").consume()) as Box<dyn Send>,
+        ),
+        (
+            Obstacle::Type,
+            Box::new(second.streams().topic::<String>("prices").consume()),
+        ),
     ] {
-        until(&second, |it| it.consumers.iter().flat_map(|it| &it.waits).any(|it| it.obstacle == obstacle)).await;
+        until(&second, |it| {
+            it.consumers
+                .iter()
+                .flat_map(|it| &it.waits)
+                .any(|it| it.obstacle == obstacle)
+        })
+        .await;
     }
     let topic = || second.streams().topic::<u64>("prices");
     let (mut slow, mut other) = (topic().consume(), topic().consume());
@@ -144,7 +205,10 @@ async fn stream_problems_name_their_cause() {
     until(&second, |it| says(it, "the consumer lags")).await;
     assert_eq!(within(slow.next()).await, Some(7));
     let status = until(&second, |it| it.health.problems.is_empty()).await;
-    assert_eq!(status.consumers[0].datums, 2, "a dropped consumer still counts");
+    assert_eq!(
+        status.consumers[0].datums, 2,
+        "a dropped consumer still counts"
+    );
 
     tokio::spawn(async move { while producer.send(u64::MAX).await.is_ok() {} });
     until(&first, |it| says(it, "holds the producer back")).await;
@@ -157,32 +221,70 @@ async fn status_lists_problems_and_silent_nodes() {
     let second = probed(&world, HOSTILE, &[&first]).await;
     let ticket = first.local().ticket().to_string();
     let command = |args: &[&str]| world.start(&[args, &["--bootstrap", &ticket]].concat());
-    let _handles = (first.streams().topic::<u64>("prices").produce(), second.streams().topic::<u64>("prices").consume());
+    let _handles = (
+        first.streams().topic::<u64>("prices").produce(),
+        second.streams().topic::<u64>("prices").consume(),
+    );
     for node in [&first, &second] {
         until(node, |it| it.health.problems.is_empty()).await;
     }
     let (lines, code, notes) = run(command(&["status", "--timeout", "20s"])).await;
-    assert_eq!((&*lines[0], code), ("2 node(s), 2 ready, no problems", 0), "{lines:#?} {notes:#?}");
-    assert!(lines.iter().any(|line| line.starts_with(r#"<b>"a\b"\n\u{1b}[2J\r"#)), "{lines:#?}");
+    assert_eq!(
+        (&*lines[0], code),
+        ("2 node(s), 2 ready, no problems", 0),
+        "{lines:#?} {notes:#?}"
+    );
+    assert!(
+        lines
+            .iter()
+            .any(|line| line.starts_with(r#"<b>"a\b"\n\u{1b}[2J\r"#)),
+        "{lines:#?}"
+    );
 
     let _mistyped = first.streams().topic::<u64>("prises").consume();
     for node in ["first", &first.local().id().short()] {
         let (lines, code, notes) = run(command(&["explain", node])).await;
-        assert!(code == 0 && lines[0].starts_with("no live peer produces `prises`"), "{lines:#?} {notes:#?}");
+        assert!(
+            code == 0 && lines[0].starts_with("no live peer produces `prises`"),
+            "{lines:#?} {notes:#?}"
+        );
     }
     let (_, code, notes) = run(command(&["explain", "nobody"])).await;
     assert!(code == 1 && notes[0].contains("`nobody`"), "{notes:#?}");
 
     let frozen = command(&["beacon"]);
-    until(&first, |_| first.discovery().catalog().iter().filter(|it| it.tags().count() == 0).count() == 2).await;
+    until(&first, |_| {
+        first
+            .discovery()
+            .catalog()
+            .iter()
+            .filter(|it| it.tags().count() == 0)
+            .count()
+            == 2
+    })
+    .await;
     frozen.signal("-STOP");
     let (lines, code, _) = run(command(&["status", "--json", "--timeout", "3s"])).await;
     let json = value(&lines[0]);
-    let causes = json["problems"].as_array().unwrap().iter().map(|it| it["cause"].as_str().unwrap());
+    let causes = json["problems"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|it| it["cause"].as_str().unwrap());
     let causes: Vec<_> = causes.collect();
-    assert!(code == 1 && causes.iter().any(|it| it.contains("but first produces `prices`")), "{json}");
+    assert!(
+        code == 1
+            && causes
+                .iter()
+                .any(|it| it.contains("but first produces `prices`")),
+        "{json}"
+    );
     // A loaded machine can take so long that the others have already found the frozen node dead.
-    assert_eq!(causes.contains(&"it does not answer in time"), json["nodes"].as_array().unwrap().len() == 3, "{json}");
+    assert_eq!(
+        causes.contains(&"it does not answer in time"),
+        json["nodes"].as_array().unwrap().len() == 3,
+        "{json}"
+    );
 }
 
 struct Clock;
@@ -201,7 +303,10 @@ async fn promtool_accepts_metrics_and_alerts() {
     let world = World::new("promtool");
     let node = probed(&world, HOSTILE, &[]).await;
     let topic = || node.streams().topic::<u64>("<b>\"a\\b\"");
-    let (producer, _worker) = (topic().produce(), topic().consumer_builder().share("work").build());
+    let (producer, _worker) = (
+        topic().produce(),
+        topic().consumer_builder().share("work").build(),
+    );
     within(producer.send(1)).await.unwrap();
     let group = node.groups().join::<Counter>("counts");
     within(group.execute(1)).await.unwrap();
@@ -211,14 +316,28 @@ async fn promtool_accepts_metrics_and_alerts() {
 
     let (_, metrics) = get(&node, "/metrics").await;
     let promtool = |args: &[&str], input: &str| {
-        let started = Command::new("promtool").args(args).stdin(Stdio::piped()).spawn();
+        let started = Command::new("promtool")
+            .args(args)
+            .stdin(Stdio::piped())
+            .spawn();
         let mut child = started.expect("promtool, from the package `prometheus`");
-        child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
-        assert!(child.wait().unwrap().success(), "promtool {args:?}\n{input}");
+        child
+            .stdin
+            .take()
+            .unwrap()
+            .write_all(input.as_bytes())
+            .unwrap();
+        assert!(
+            child.wait().unwrap().success(),
+            "promtool {args:?}\n{input}"
+        );
     };
     promtool(&["check", "metrics"], &metrics);
     promtool(&["check", "rules", ALERTS], "");
-    assert!(metrics.contains(r#"service="status.clock",method="tick",outcome="ok"} 1"#), "{metrics}");
+    assert!(
+        metrics.contains(r#"service="status.clock",method="tick",outcome="ok"} 1"#),
+        "{metrics}"
+    );
 
     // The rules use only metrics that exist, and the book lists all that exist.
     let alerts = std::fs::read_to_string(ALERTS).unwrap();
@@ -227,7 +346,10 @@ async fn promtool_accepts_metrics_and_alerts() {
         assert!(metrics.contains(&format!("\n{name}{{")), "no metric {name}");
     }
     let book = include_str!("../../../book/src/metrics.md");
-    for line in metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")) {
+    for line in metrics
+        .lines()
+        .filter_map(|line| line.strip_prefix("# TYPE "))
+    {
         let name = line.split(' ').next().unwrap();
         assert!(book.contains(&format!("`{name}`")), "the book lacks {name}");
     }
