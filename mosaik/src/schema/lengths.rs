@@ -29,6 +29,12 @@ fn length(ty: &Type) -> Option<&str> {
     ty.name().filter(|name| name.ends_with(SUFFIX))
 }
 
+/// The number of bytes, if the type stands for a value of a fixed length.
+#[cfg(feature = "cli")]
+pub(super) fn fixed_len(ty: &Type) -> Option<usize> {
+    length(ty)?.strip_suffix(SUFFIX)?.parse().ok()
+}
+
 /// The types of a schema, of which at least one has a fixed length.
 #[derive(Clone, Debug)]
 pub(crate) struct Lengths(Table);
@@ -38,6 +44,11 @@ impl Lengths {
     pub(super) fn new(table: Table) -> Option<Self> {
         let is_useful = table.iter().any(|ty| length(ty).is_some());
         Self::decode(&is_useful.then(|| Self(table).encode())?).ok()
+    }
+
+    #[cfg(feature = "cli")]
+    pub(super) fn table(&self) -> &Table {
+        &self.0
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {

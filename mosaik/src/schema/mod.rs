@@ -6,10 +6,14 @@
 //! one schema as another.
 
 mod difference;
+#[cfg(feature = "cli")]
+mod from_json;
 #[cfg(any(feature = "cli", fuzzing))]
 mod json;
 mod lengths;
 mod model;
+#[cfg(feature = "cli")]
+mod parts;
 mod render;
 mod resolve;
 #[cfg(test)]

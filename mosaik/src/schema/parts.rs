@@ -1,0 +1,51 @@
+//! Looks into a schema whose type is not compiled into this program.
+
+use super::{
+    Kind, Lengths, Schema, Type,
+    model::{Ref, Table},
+    render,
+};
+
+impl Schema {
+    /// The schema of a nested type. Each step selects an item of a tuple, or with 0 the item of a
+    /// sequence or an option.
+    pub(crate) fn part(&self, path: &[usize]) -> Option<Self> {
+        let Kind::Traced(table) = &self.kind else {
+            return None;
+        };
+        let lengths = self.lengths().and_then(|it| part(it.table(), path));
+        let schema = Self::of_kind(Kind::Traced(part(table, path)?));
+        Some(schema.with_lengths(lengths.and_then(Lengths::new)))
+    }
+
+    /// The name of the struct or the enum.
+    pub(crate) fn name(&self) -> Option<&str> {
+        self.root()?.name()
+    }
+
+    /// Renders the type without the definitions of its structs and enums.
+    pub(crate) fn expression(&self) -> String {
+        match &self.kind {
+            Kind::Traced(table) => render::expression(table, Table::ROOT),
+            stated @ Kind::Stated { .. } => stated.to_string(),
+        }
+    }
+
+    pub(super) fn root(&self) -> Option<&Type> {
+        match &self.kind {
+            Kind::Traced(table) => Some(table.get(Table::ROOT)),
+            Kind::Stated { .. } => None,
+        }
+    }
+}
+
+fn part(table: &Table, path: &[usize]) -> Option<Table> {
+    let step = |at: Ref, step: &usize| match table.get(at) {
+        Type::Tuple(items) => items.get(*step).copied(),
+        Type::Option(item) | Type::Seq(item) if *step == 0 => Some(*item),
+        _ => None,
+    };
+    let root = path.iter().try_fold(Table::ROOT, step)?;
+    let types: Vec<_> = table.iter().cloned().collect();
+    Some(Table::canonical(&types, root))
+}
