@@ -84,3 +84,6 @@ pub(crate) use supervisor::node::Config;
 pub(crate) use member::comparison::OTHER_STATE;
 pub(crate) use proto::cursor::TermStarts;
 pub(crate) use schema::{Cursor as ConversionCursor, GroupTypes, Role};
+#[cfg(feature = "cli")]
+pub(crate) use {api::group_client::dynamic::DynamicClient, schema::methods::Method};
+pub(crate) use {machine::Program, schema::GroupSchema};

@@ -24,6 +24,11 @@ use crate::{
     rt,
 };
 
+#[cfg(feature = "cli")]
+use crate::groups::{
+    member::schema_status::RunningTypes, message::peer::Header, schema::GroupSchema,
+};
+
 /// The schema that a group writes, and the state of the switch to the next schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -133,6 +138,30 @@ impl Groups {
                 _ => Vec::new(),
             },
         })
+    }
+
+    /// Asks a member for the schema in which it writes its state.
+    #[cfg(feature = "cli")]
+    pub(crate) async fn written_types(
+        &self,
+        group: GroupId,
+        peer: PeerId,
+    ) -> Result<std::sync::Arc<GroupSchema>, Unanswered> {
+        let schemas = self.schema_status(group, peer, true).await?.schemas;
+        let schemas = schemas.ok_or_else(Unanswered::unexpected)?;
+        Ok(schemas.state.over(&schemas.base))
+    }
+
+    /// Asks a member on another node for the types of its queries and events.
+    #[cfg(feature = "cli")]
+    pub(crate) async fn running_types(
+        &self,
+        group: GroupId,
+        peer: PeerId,
+    ) -> Result<RunningTypes, Unanswered> {
+        let steps =
+            async |conn: PeerConnection| Header::Interface { group }.ask(&conn.connection).await;
+        ask::ask(self.peer_table(), peer, ask::TIMEOUT, steps).await
     }
 
     /// Lists the early values of the members that answer. If a new count takes too long, uses the last count.

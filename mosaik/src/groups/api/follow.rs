@@ -176,18 +176,7 @@ impl<E> Follower<E> {
 
 impl<E: DeserializeOwned + Send + 'static> Follower<E> {
     fn new(caller: Caller, dialer: Option<Arc<Dialer>>, cursor: Cursor) -> Self {
-        let reading = Reading {
-            discards: discards(&caller),
-            caller,
-            dialer,
-            detour: None,
-            from: cursor,
-            number: FOLLOW_FROM,
-            entries: VecDeque::new(),
-            schema: Bytes::new(),
-            plan: None,
-            resolve: Schema::resolve::<E>,
-        };
+        let reading = Reading::new(caller, dialer, cursor, Some(Schema::resolve::<E>));
         let steps = stream::try_unfold(reading, |mut reading| async move {
             let step = match reading.next().await? {
                 Some((index, events)) => Followed::Events {
@@ -247,25 +236,48 @@ fn discards(caller: &Caller) -> Option<u64> {
 }
 
 /// The state of a follower, without its type.
-struct Reading {
+pub(super) struct Reading {
     caller: Caller,
     dialer: Option<Arc<Dialer>>,
     detour: Option<Detour>,
     /// The discards of the local journal, at the start or at the last reset.
     discards: Option<u64>,
-    from: Cursor,
+    pub(super) from: Cursor,
     /// The query for pages, which is `FOLLOW` while an older member serves the client.
     number: u64,
     entries: VecDeque<Emitted>,
     /// The encoded schema of `entries`, and a plan if this program has another type.
-    schema: Bytes,
+    pub(super) schema: Bytes,
     plan: Option<Plan>,
-    resolve: fn(&Schema, &Schema) -> Result<Plan, String>,
+    /// `None` if the events are read by the schema that they were written in.
+    resolve: Option<Resolve>,
 }
 
+type Resolve = fn(&Schema, &Schema) -> Result<Plan, String>;
+
 impl Reading {
+    pub(super) fn new(
+        caller: Caller,
+        dialer: Option<Arc<Dialer>>,
+        from: Cursor,
+        resolve: Option<Resolve>,
+    ) -> Self {
+        Self {
+            discards: discards(&caller),
+            caller,
+            dialer,
+            detour: None,
+            from,
+            number: FOLLOW_FROM,
+            entries: VecDeque::new(),
+            schema: Bytes::new(),
+            plan: None,
+            resolve,
+        }
+    }
+
     /// Returns the next entry, or `None` for a reset.
-    fn next(&mut self) -> BoxFuture<'_, Result<Option<Emitted>, GroupError>> {
+    pub(super) fn next(&mut self) -> BoxFuture<'_, Result<Option<Emitted>, GroupError>> {
         async move {
             tokio::task::consume_budget().await;
             while self.entries.is_empty() {
@@ -375,7 +387,8 @@ impl Reading {
         let own = self.caller.shared.program().events().map(|(_, own)| own);
         let decode = |bytes| Schema::decode(bytes).map_err(|error| error.to_string());
         own.filter(|own| *own != written)
-            .map(|own| (self.resolve)(&decode(own)?, &decode(written)?))
+            .zip(self.resolve)
+            .map(|(own, resolve)| resolve(&decode(own)?, &decode(written)?))
             .transpose()
     }
 

@@ -1,5 +1,8 @@
 //! A handle of a group for nodes without a replica.
 
+#[cfg(feature = "cli")]
+pub(crate) mod dynamic;
+
 use std::{fmt, marker::PhantomData};
 
 use bytes::Bytes;

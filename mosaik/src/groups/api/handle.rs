@@ -230,6 +230,24 @@ impl Groups {
         }
     }
 
+    /// Connects a client whose program is made at run time.
+    #[cfg(feature = "cli")]
+    pub(super) fn client_of(
+        &self,
+        name: &str,
+        program: Program,
+        options: Options,
+    ) -> Result<Caller, Refusal> {
+        let timeout = options.command_timeout;
+        let resolved = options.resolve(self.inner.config.founders, false, [0; 32])?;
+        let (shared, connected) = self.inner.connect(name, program, resolved);
+        Ok(Caller {
+            shared,
+            timeout,
+            connected: Some(connected),
+        })
+    }
+
     /// Creates a client on which every call fails with the refusal.
     fn refused_client(&self, name: &str, timeout: Duration, why: Refusal) -> Caller {
         warn!(group = name, %why, "the client is refused");

@@ -2,6 +2,7 @@
 
 use std::{
     any::{TypeId, type_name},
+    borrow::Cow,
     collections::BTreeMap,
     sync::Arc,
 };
@@ -166,7 +167,7 @@ impl Interface {
         interface
     }
 
-    fn empty() -> Self {
+    pub(super) fn empty() -> Self {
         Self {
             layout: Vec::new(),
             commands: BTreeMap::new(),
@@ -383,10 +384,10 @@ impl Interface {
     }
 
     /// Maps method numbers to names.
-    pub(crate) fn names(&self) -> BTreeMap<u64, &'static str> {
+    pub(crate) fn names(&self) -> BTreeMap<u64, Cow<'static, str>> {
         let methods = self.commands.iter().chain(&self.queries);
         methods
-            .map(|(number, method)| (*number, method.name))
+            .map(|(number, method)| (*number, method.name.into()))
             .collect()
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{
     any::TypeId,
+    borrow::Cow,
     collections::BTreeMap,
     sync::{Arc, LazyLock, Mutex},
 };
@@ -21,8 +22,9 @@ use crate::{
             journal::Journal,
             versions::{Announced, MAX_METHODS},
         },
-        schema::{ProgramSchema, Selector},
+        schema::{GroupSchema, ProgramSchema, Selector},
     },
+    rt::lock,
     wire::Rules,
 };
 
@@ -33,7 +35,7 @@ pub(crate) struct Program {
     /// commands.
     named: bool,
     announced: Arc<Announced>,
-    names: BTreeMap<u64, &'static str>,
+    names: BTreeMap<u64, Cow<'static, str>>,
     rules: Arc<Rules>,
     previous_rules: Arc<Rules>,
     schemas: Arc<Selector>,
@@ -41,6 +43,8 @@ pub(crate) struct Program {
     hazards: Vec<String>,
     /// The emitters of the current type and of the `previous` type, which share a journal.
     pub(super) emitters: [Option<Arc<Emitter>>; 2],
+    /// For a program that fetches its types: the schema that a member has served last.
+    served: Option<Mutex<Option<Arc<GroupSchema>>>>,
 }
 
 /// An interface and its schemas, which all groups of one type share.
@@ -93,8 +97,48 @@ impl Program {
             rules: interface.rules().clone(),
             previous_rules: previous.unwrap_or(current).0.rules().clone(),
             schemas: Arc::new(Selector::new(schema, old)),
+            served: None,
         };
         Ok((program, interface.fingerprint()?))
+    }
+
+    /// Returns the program of a client that has fetched its types. The schema may be empty.
+    #[cfg(feature = "cli")]
+    pub(crate) fn dynamic(schema: Arc<GroupSchema>) -> Self {
+        // An event follower needs a journal, although it reads each event by the writer's schema.
+        let mut interface = Interface::empty();
+        interface.event::<()>();
+        let journal = Arc::default();
+        let names = schema.methods();
+        let names = names.filter_map(|it| Some((it.number?, it.name.to_owned().into())));
+        Self {
+            named: schema.is_named,
+            names: names.collect(),
+            emitters: [
+                interface.event.map(|of| Arc::new(Emitter { of, journal })),
+                None,
+            ],
+            schemas: Arc::new(Selector::new(ProgramSchema::fetched(schema).into(), None)),
+            served: Some(Mutex::default()),
+            ..Self::default()
+        }
+    }
+
+    /// Whether this program fetches its types. Such a program announces no methods.
+    pub(crate) fn is_dynamic(&self) -> bool {
+        self.served.is_some()
+    }
+
+    /// Records the schema that a member serves, if this program fetches its types.
+    pub(crate) fn learn(&self, schema: &GroupSchema) {
+        if let Some(served) = &self.served {
+            *lock(served) = Some(Arc::new(schema.clone()));
+        }
+    }
+
+    #[cfg(feature = "cli")]
+    pub(crate) fn served(&self) -> Option<Arc<GroupSchema>> {
+        lock(self.served.as_ref()?).clone()
     }
 
     pub(crate) fn rules(&self) -> &Arc<Rules> {
@@ -147,7 +191,7 @@ impl Program {
     /// Returns the name of a method, or its number in hex if the method is unknown.
     pub(crate) fn name(&self, number: u64) -> String {
         match self.names.get(&number) {
-            Some(name) => (*name).into(),
+            Some(name) => name.to_string(),
             None if number == super::number("mosaik::with_cursor") => "with_cursor".into(),
             None if number == 0 => "the call".into(),
             None => format!("{number:016x}"),

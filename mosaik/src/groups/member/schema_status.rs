@@ -12,6 +12,7 @@ use crate::{
         schema::{GroupSchema, SchemaId, SchemaState},
     },
     id::GroupId,
+    schema::FullSchema,
     transport::{Connection, Halves, Link, LinkError, within},
     wire,
 };
@@ -44,6 +45,9 @@ pub(crate) struct StoredSchemas {
     pub(crate) state: SchemaState,
 }
 
+/// The schema of the type that runs on a member, with its queries, and the schema of its events.
+pub(crate) type RunningTypes = (Arc<GroupSchema>, Option<Arc<FullSchema>>);
+
 impl SchemaStatus {
     /// Asks a peer. The first release does not answer.
     pub(crate) async fn fetch(
@@ -71,6 +75,14 @@ impl LocalMember {
                 state: now.state.clone(),
             }),
         }
+    }
+
+    /// Answers any node that was admitted to the network.
+    pub(crate) async fn serve_interface(&self, halves: Halves) -> Result<(), LinkError> {
+        let running = self.shared().program().schemas().get().running.clone();
+        let types = (running.schema.clone(), running.events.clone());
+        let link = Link::<RunningTypes, ()>::resume(halves, wire::MAX_FRAME);
+        within(TIMEOUT, link.tx.reply(&types)).await
     }
 
     /// Answers any node that was admitted to the network.

@@ -49,6 +49,8 @@ pub(crate) enum Header {
     /// A request for the last count of early values. With `after`, the member first applies the entry
     /// at that index, and counts again.
     EarlyValues { group: GroupId, after: Option<u64> },
+    /// A request for the queries and the event of a member's program. mosaik 0.1.1 drops this stream.
+    Interface { group: GroupId },
 }
 
 impl Header {

@@ -397,7 +397,9 @@ impl Connector {
         (tag, schema): &ServedSchema,
         refusal: Refusal,
     ) -> Result<Arc<Translation>, Unserved> {
-        let schemas = self.shared.program().schemas();
+        let program = self.shared.program();
+        program.learn(schema);
+        let schemas = program.schemas();
         let translation = Translation::new(schemas.current(), schema, *tag);
         // After a refusal the client offers its digests, which would hide another length.
         let is_related = tag.number > 0
@@ -409,7 +411,8 @@ impl Connector {
             .unusable_methods()
             .next()
             .filter(|_| !is_related);
-        if why.is_some() || schema.is_named != self.dialer.version.named {
+        let is_other_kind = schema.is_named != self.dialer.version.named && !program.is_dynamic();
+        if why.is_some() || is_other_kind {
             info!(why, "the types of a member do not fit this client");
             return Err(Unserved::Refused(refusal));
         }
@@ -469,6 +472,9 @@ impl Connector {
     /// Offers the client's own types first, which is all that the first release understands. A client with
     /// aliases or fixed lengths asks for the member's schema before that.
     async fn connect_peer(&self, peer: PeerId) -> Result<Served, Unserved> {
+        if self.shared.program().is_dynamic() {
+            return self.greet(peer, Some(Refusal::Machine)).await;
+        }
         if self.needs_schema() {
             match self.greet(peer, Some(Refusal::Machine)).await {
                 Err(Unserved::Refused(_)) => {}

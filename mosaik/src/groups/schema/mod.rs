@@ -14,6 +14,8 @@
 mod deployment;
 mod early;
 mod fit;
+#[cfg(feature = "cli")]
+pub(crate) mod methods;
 mod model;
 mod program;
 mod selector;

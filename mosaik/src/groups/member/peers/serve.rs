@@ -103,6 +103,9 @@ async fn stream(
         Header::Schema { group, is_full } if let Some(member) = member(group) => {
             member.serve_schema(is_full, halves).await
         }
+        Header::Interface { group } if let Some(member) = member(group) => {
+            member.serve_interface(halves).await
+        }
         Header::EarlyValues { group, after } if let Some(member) = member(group) => {
             member.serve_early_values(after, halves).await
         }

@@ -1,0 +1,178 @@
+//! A client of a group whose types are not compiled into this program.
+//!
+//! A first client has no types, and learns the schema from the handshake of a translating client.
+//! A second client takes that schema as its own. Sessions, retries and conversions to other
+//! versions then work as for any client.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+
+use crate::{
+    groups::{
+        Groups,
+        api::{caller::Caller, follow::Reading},
+        client::session::{ClientSession, or_unavailable},
+        common::{
+            error::{GroupError, Refusal, Unavailable},
+            options::Options,
+            status::{GroupStatus, Phase},
+        },
+        machine::Program,
+        message::client::Unanswered,
+        proto::{cursor::Cursor, founding::charter::CharterId, journal::each_event},
+        schema::GroupSchema,
+    },
+    rt::{self, Instant},
+    schema::Schema,
+};
+
+/// How long a client waits to be served by the leader itself.
+const SETTLE: Duration = Duration::from_secs(1);
+
+/// Sends encoded calls, and returns encoded results.
+#[derive(Debug)]
+pub(crate) struct DynamicClient {
+    groups: Groups,
+    options: Options,
+    caller: Caller,
+}
+
+impl DynamicClient {
+    /// Connects without types. Returns the schema in which the group serves its clients.
+    pub(crate) async fn connect(
+        groups: Groups,
+        name: &str,
+        key: Option<String>,
+        command_timeout: Duration,
+    ) -> Result<(Self, Arc<GroupSchema>), GroupError> {
+        let options = Options {
+            key,
+            command_timeout,
+            ..Options::default()
+        };
+        let client = Self::start(groups, name, options, Arc::default())?;
+        let (shared, began) = (&client.caller.shared, rt::now());
+        let mut routes = shared.routes();
+        let routed = routes.wait_for(|it| !matches!(it, Ok(None))).map(drop);
+        let routed = rt::timeout(command_timeout, or_unavailable(shared, routed)).await;
+        routed.map_err(|_| client.unavailable(began))??;
+        let schema = shared.program().served().ok_or_else(|| shared.gone())?;
+        Ok((client, schema))
+    }
+
+    /// Returns a client that can call the methods of `schema`.
+    pub(crate) fn with_types(self, schema: Arc<GroupSchema>) -> Result<Self, GroupError> {
+        Self::start(self.groups, self.caller.shared.name(), self.options, schema)
+    }
+
+    fn start(
+        groups: Groups,
+        name: &str,
+        options: Options,
+        schema: Arc<GroupSchema>,
+    ) -> Result<Self, GroupError> {
+        let caller = groups.client_of(name, Program::dynamic(schema), options.clone());
+        Ok(Self {
+            caller: caller.map_err(GroupError::Refused)?,
+            groups,
+            options,
+        })
+    }
+
+    /// Gives the client a moment to move to the leader, after which it stays with one member.
+    pub(crate) async fn settle(&self) {
+        let mut status = self.caller.shared.status().subscribe();
+        let is_settled = |it: &GroupStatus| matches!(it.phase, Phase::Client(member) if it.leader == Some(member));
+        // A client that cannot reach the leader stays with its member too.
+        drop(rt::timeout(SETTLE, status.wait_for(is_settled).map(drop)).await);
+    }
+
+    pub(crate) async fn command(
+        &self,
+        number: Option<u64>,
+        arguments: &[u8],
+    ) -> Result<Bytes, GroupError> {
+        let output = |bytes: &[u8]| Ok(Bytes::copy_from_slice(bytes));
+        let command = numbered(number, arguments);
+        self.caller.clone().run(1, command, output).await
+    }
+
+    pub(crate) async fn query(
+        &self,
+        number: Option<u64>,
+        arguments: &[u8],
+    ) -> Result<Bytes, GroupError> {
+        let (shared, began) = (&self.caller.shared, rt::now());
+        let query = numbered(number, arguments);
+        let asked = rt::timeout(self.caller.timeout, ClientSession::query(shared, &query)).await;
+        match asked.map_err(|_| self.unavailable(began))?? {
+            Ok(answer) => Ok(answer.bytes),
+            Err(Unanswered::Unknown { query, peer }) => Err(match query {
+                Some(query) => shared.unsupported(query, peer),
+                None => GroupError::Refused(Refusal::Machine),
+            }),
+            Err(Unanswered::Panicked(message)) => Err(GroupError::QueryPanicked(message)),
+            Err(Unanswered::Encoding(why)) => Err(GroupError::Encoding(why)),
+        }
+    }
+
+    /// Follows the events after a version of a charter.
+    pub(crate) fn follow(&self, charter: Option<[u8; 16]>, after: u64) -> DynamicFollower {
+        let cursor = Cursor {
+            charter: charter.map(CharterId::from_bytes),
+            ..Cursor::bare(after)
+        };
+        let dialer = self.caller.connected.as_ref().map(|it| it.dialer.clone());
+        DynamicFollower {
+            reading: Reading::new(self.caller.clone(), dialer, cursor, None),
+            schema: None,
+        }
+    }
+
+    fn unavailable(&self, began: Instant) -> GroupError {
+        let why = self.caller.shared.why_unavailable(began);
+        GroupError::Unavailable(why.unwrap_or(Unavailable::NoLeader))
+    }
+}
+
+fn numbered(number: Option<u64>, arguments: &[u8]) -> Bytes {
+    let number = number.into_iter().flat_map(u64::to_le_bytes);
+    number.chain(arguments.iter().copied()).collect()
+}
+
+/// Reads events as JSON, each by the schema that it was written in.
+pub(crate) struct DynamicFollower {
+    reading: Reading,
+    /// The last schema, with its encoding.
+    schema: Option<(Bytes, Schema)>,
+}
+
+impl DynamicFollower {
+    /// Returns a version and its events. `None` means that the events up to that version are lost.
+    pub(crate) async fn next(
+        &mut self,
+    ) -> Result<(u64, Option<Vec<serde_json::Value>>), GroupError> {
+        let Some((version, events)) = self.reading.next().await? else {
+            return Ok((self.reading.from.after, None));
+        };
+        let events = self.decode(&events).map_err(GroupError::Encoding)?;
+        Ok((version, Some(events)))
+    }
+
+    fn decode(&mut self, events: &[u8]) -> Result<Vec<serde_json::Value>, String> {
+        let encoded = &self.reading.schema;
+        let schema = match self.schema.take().filter(|(known, _)| known == encoded) {
+            Some((_, schema)) => schema,
+            None => Schema::decode(encoded).map_err(|error| error.to_string())?,
+        };
+        let (_, schema) = self.schema.insert((encoded.clone(), schema));
+        each_event(events)
+            .map(|event| {
+                let event = event.map_err(|error| error.to_string())?;
+                schema.to_json(event).map_err(|error| error.to_string())
+            })
+            .collect()
+    }
+}

@@ -1,0 +1,56 @@
+//! Finds the methods in the schema of a group whose types this program lacks.
+
+use std::sync::Arc;
+
+use super::{
+    model::{GroupSchema, Role},
+    program::{ProgramSchema, Skip},
+};
+use crate::schema::Schema;
+
+/// A command or a query. A hand-written state machine has the methods `command` and `query`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Method<'a> {
+    pub(crate) name: &'a str,
+    /// `None` if the group's methods have no numbers. The method then takes one value, and no tuple.
+    pub(crate) number: Option<u64>,
+    pub(crate) is_command: bool,
+    pub(crate) takes: &'a Schema,
+    pub(crate) returns: &'a Schema,
+}
+
+impl GroupSchema {
+    pub(crate) fn methods(&self) -> impl Iterator<Item = Method<'_>> {
+        self.parts.iter().filter_map(|(&(role, number), part)| {
+            let (result, unnamed) = match role {
+                Role::Arguments => (Role::Output, "command"),
+                Role::Query => (Role::Answer, "query"),
+                _ => return None,
+            };
+            Some(Method {
+                name: part.what.split('`').nth(1).unwrap_or(unnamed),
+                number: self.is_named.then_some(number),
+                is_command: role == Role::Arguments,
+                takes: &part.full.schema,
+                returns: &self.parts.get(&(result, number))?.full.schema,
+            })
+        })
+    }
+
+    /// The kinds and keys of a store's collections.
+    pub(crate) fn keys(&self) -> Option<&Schema> {
+        Some(&self.parts.get(&(Role::Keys, 0))?.full.schema)
+    }
+}
+
+impl ProgramSchema {
+    /// The schema of a program that has fetched its types, and sends one call at a time.
+    pub(crate) fn fetched(schema: Arc<GroupSchema>) -> Self {
+        let to_the_end: Skip = |_| Ok(&[]);
+        Self {
+            skips: schema.parts.keys().map(|key| (*key, to_the_end)).collect(),
+            schema,
+            ..Self::default()
+        }
+    }
+}
