@@ -22,6 +22,7 @@ use futures::{
 
 use super::{
     handle::Handle,
+    reading::{Source, Step},
     state::{State, changes::Changes},
     store::Store,
     store_layout::Stored,
@@ -172,6 +173,23 @@ impl<S, C> Feed<S, C> {
         }
         last.ring.add(at.after, made);
         (last.state, last.at) = (state, at);
+    }
+}
+
+impl<S: State> Feed<S, S::Change> {
+    /// Yields the published state and, if the reader `watches`, the later changes.
+    pub(super) fn source(&self, watches: bool) -> Source {
+        if !watches {
+            let mut state = Some(lock(&self.0.last).state.clone());
+            return Box::new(move |_| Some(Step::Reset(state.take()?)));
+        }
+        let (feed, mut cursor) = (self.clone(), FeedCursor::open(self, None, false));
+        Box::new(move |rules| {
+            Some(match cursor.next(&feed, false)?.2 {
+                Next::Change(change) => Step::Change(S::change_row(&change, rules)),
+                Next::Reset(state) => Step::Reset(state),
+            })
+        })
     }
 }
 

@@ -36,8 +36,11 @@ mod handle;
 mod lock;
 mod map;
 mod once;
+#[cfg(feature = "cli")]
+pub(crate) mod outline;
 mod published;
 mod queue;
+pub(crate) mod reading;
 mod replica;
 mod set;
 mod state;
@@ -71,6 +74,8 @@ pub use queue::{
     PriorityQueueWriter,
 };
 pub use set::{Set, SetChange, SetReader, SetView, SetWriter};
+#[cfg(feature = "cli")]
+pub(crate) use state::rows::{Row, Verb};
 pub use store::Store;
 #[doc(hidden)]
 pub use store_layout::Stored;

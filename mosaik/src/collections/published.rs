@@ -13,6 +13,7 @@ use std::{
 use arc_swap::ArcSwap;
 
 use super::{
+    reading::Readings,
     state::{
         State,
         stamp::{Moment, Origin, Stamps},
@@ -103,6 +104,7 @@ pub(crate) struct Published {
     expiry: watch::Sender<NextExpiry>,
     /// Whether the TTL task was started.
     has_ttl_task: AtomicBool,
+    pub(super) readings: Readings,
 }
 
 impl Published {
@@ -120,6 +122,7 @@ impl Published {
             updates: watch::Sender::new(()),
             expiry: watch::Sender::default(),
             has_ttl_task: AtomicBool::new(false),
+            readings: Readings::default(),
         }
     }
 
@@ -144,6 +147,7 @@ impl Published {
         };
         self.expiry.send_if_modified(is_other);
         drop(before);
+        self.readings.expire();
         states.reconcile();
     }
 

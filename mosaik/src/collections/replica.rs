@@ -9,6 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::{
     published::Published,
+    reading::{READ, Request, Response},
     state::{
         State,
         stamp::{Moment, Origin, Stamps},
@@ -18,8 +19,8 @@ use super::{
 use crate::{
     declare::SchemaSource,
     groups::{
-        Application, AskError, ConversionCursor, Ctx, Cursor, Here, Interface, Rebase, Reply, Role,
-        Unencodable, Unknown, number,
+        Application, AskError, ConversionCursor, Ctx, Cursor, Here, Interface, Program, Rebase,
+        Reply, Role, Unencodable, Unknown, number,
     },
     schema::Schema,
 };
@@ -138,6 +139,31 @@ impl<L: Layout> Replica<L> {
         self.states.expire(&mut self.stamps)
     }
 
+    /// Answers a client that lacks the store's types.
+    fn read(here: &Here<'_, Self>, request: Request) -> Result<Response, AskError> {
+        let published = here.look(|replica| replica.published.clone())?;
+        let opening = match request {
+            Request::Next { reading, page } => return Ok(published.readings.next(reading, page)),
+            Request::Open(opening) => Some(opening),
+            Request::Describe => None,
+        };
+        let program = match Program::of::<Self>() {
+            Ok((program, _)) => program,
+            Err(error) => return Ok(Response::Failed(error.to_string())),
+        };
+        let schema = program.schemas().current().schema.clone();
+        let Some(opening) = opening else {
+            return Ok(Response::Described(schema));
+        };
+        let source = here.look(|replica| replica.states.source(opening.index, opening.watches))?;
+        Ok(match source.filter(|_| opening.schema == schema.id()) {
+            Some(source) => published
+                .readings
+                .open(opening, source, program.rules().clone()),
+            None => Response::Lost,
+        })
+    }
+
     /// The new origin must be published even if nothing is written. Otherwise transactions would
     /// keep retrying with the old origin.
     fn set_origin(&mut self, origin: Origin) {
@@ -248,9 +274,11 @@ impl<L: Layout> Application for Replica<L> {
         }
     }
 
-    fn ask(_: &Here<'_, Self>, query: &[u8], _: &mut Reply) -> Result<(), AskError> {
-        let (number, _) = Unknown::number(query)?;
-        Err(Unknown::method(number).into())
+    fn ask(here: &Here<'_, Self>, query: &[u8], reply: &mut Reply) -> Result<(), AskError> {
+        match Unknown::number(query)? {
+            (READ, request) => Ok(reply.put(&Self::read(here, Unknown::all_arguments(request)?)?)?),
+            (number, _) => Err(Unknown::method(number).into()),
+        }
     }
 
     fn image(&self) -> Self::Image {

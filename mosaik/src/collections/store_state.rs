@@ -11,6 +11,7 @@ use super::{
     double_buffer::DoubleBuffer,
     feed::Feed,
     published::AnyState,
+    reading::Source,
     state::{
         State,
         changes::{Changes, Edit},
@@ -90,6 +91,9 @@ pub trait States: Clone + Default + Serialize + DeserializeOwned + Send + Sync +
 
     /// Passes the changes that were just published at the cursor to the feeds.
     fn notify_feeds(&mut self, at: Cursor);
+
+    /// Opens the collection at `index` for a reader that lacks its types.
+    fn source(&self, index: usize, watches: bool) -> Option<Source>;
 
     /// Lets the old copy of each state catch up after a publication.
     fn reconcile(&mut self);
@@ -229,6 +233,10 @@ impl States for () {
 
     fn notify_feeds(&mut self, _: Cursor) {}
 
+    fn source(&self, _: usize, _: bool) -> Option<Source> {
+        None
+    }
+
     fn reconcile(&mut self) {}
 
     fn fit(&self, _: &Stamps) -> bool {
@@ -350,6 +358,13 @@ impl<S: State, R: States> States for (Slot<S>, R) {
             self.0.feed.add(at, state, &mut self.0.changes);
         }
         self.1.notify_feeds(at);
+    }
+
+    fn source(&self, index: usize, watches: bool) -> Option<Source> {
+        match index.checked_sub(1) {
+            None => Some(self.0.feed.source(watches)),
+            Some(index) => self.1.source(index, watches),
+        }
     }
 
     fn reconcile(&mut self) {

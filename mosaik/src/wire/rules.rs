@@ -46,7 +46,7 @@ fn tuple_bucket((name, variant, _): &Tuple) -> usize {
 /// Corrections and checks for encoding a set of types. The default makes no corrections, like plain
 /// postcard.
 #[derive(Clone, Debug)]
-pub(crate) struct Rules {
+pub struct Rules {
     /// For each [`bucket`] of enum names, the variant index below which `Serialize` and readers
     /// agree.
     plain: [u32; BUCKETS],

@@ -2,13 +2,17 @@
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::collections::state::{
-    State, Value,
-    changes::{Changes, Edit},
-    codec::Newest,
-    exchange::{self, Exchanged},
-    shared::Stamped,
-    stamp::{Mark, Stamp},
+use crate::{
+    collections::state::{
+        State, Value,
+        changes::{Changes, Edit},
+        codec::Newest,
+        exchange::{self, Exchanged},
+        rows::{Row, Rows, Verb, Written},
+        shared::Stamped,
+        stamp::{Mark, Stamp},
+    },
+    wire::Rules,
 };
 
 /// The replicated state of a cell: an optional value.
@@ -134,6 +138,21 @@ impl<T: Value> State for CellState<T> {
             }
             CellWrite::Clear => CellWrote::Old(self.clear(edit.changes)),
         }
+    }
+
+    fn rows<'a>(&'a self, rules: &'a Rules) -> Rows<'a> {
+        Box::new(
+            self.value
+                .iter()
+                .map(|value| Row::new(Verb::Set, &(), value, rules)),
+        )
+    }
+
+    fn change_row(change: &Self::Change, rules: &Rules) -> Option<Written> {
+        Some(match change {
+            CellChange::Set { new, .. } => Row::new(Verb::Set, &(), new, rules),
+            CellChange::Cleared { .. } => Ok(Row::bare(Verb::Cleared)),
+        })
     }
 
     fn reads_still_valid(&self, read: &Self::Read) -> bool {

@@ -2,7 +2,16 @@
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::collections::state::{State, changes::Edit, codec::InvalidSnapshot, stamp::Stamp};
+use crate::{
+    collections::state::{
+        State,
+        changes::Edit,
+        codec::InvalidSnapshot,
+        rows::{Row, Rows, Verb, Written},
+        stamp::Stamp,
+    },
+    wire::Rules,
+};
 
 /// The replicated state of a counter, initially zero.
 #[derive(Clone, Copy, Debug, Default)]
@@ -72,6 +81,19 @@ impl State for CounterState {
             edit.changes.record(|| CounterChange { old, new });
         }
         CounterWrote(answer)
+    }
+
+    fn rows<'a>(&'a self, rules: &'a Rules) -> Rows<'a> {
+        Box::new(std::iter::once(Row::new(
+            Verb::Set,
+            &(),
+            &self.value,
+            rules,
+        )))
+    }
+
+    fn change_row(change: &Self::Change, rules: &Rules) -> Option<Written> {
+        Some(Row::new(Verb::Set, &(), &change.new, rules))
     }
 
     fn reads_still_valid(&self, CounterRead(seen): &CounterRead) -> bool {

@@ -7,10 +7,12 @@ use crate::{
         State,
         changes::Edit,
         codec::InvalidSnapshot,
+        rows::{Row, Rows, Verb, Written},
         stamp::{Stamp, Stamps},
         ttl::Expiry,
     },
     id::PeerId,
+    wire::Rules,
 };
 
 /// The replicated state of a lock: its holder and the end of the lease.
@@ -31,6 +33,12 @@ pub struct Holder {
     pub(crate) token: u64,
     /// The end of the lease, in milliseconds of group uptime.
     pub(crate) until: u64,
+}
+
+impl Holder {
+    fn row(&self, rules: &Rules) -> Written {
+        Row::new(Verb::Set, &(), &(self.peer, self.token), rules)
+    }
 }
 
 /// A write command for a lock.
@@ -198,6 +206,19 @@ impl State for LockState {
             if let Some(holder) = &mut self.holder {
                 holder.token = self.last;
             }
+        }
+    }
+
+    fn rows<'a>(&'a self, rules: &'a Rules) -> Rows<'a> {
+        Box::new(self.holder.iter().map(|holder| holder.row(rules)))
+    }
+
+    fn change_row(change: &Self::Change, rules: &Rules) -> Option<Written> {
+        match change {
+            LockChange::Acquired(holder) => Some(holder.row(rules)),
+            LockChange::Renewed(_) => None,
+            LockChange::Released(_) => Some(Ok(Row::bare(Verb::Cleared))),
+            LockChange::Expired(_) => Some(Ok(Row::bare(Verb::Expired))),
         }
     }
 

@@ -4,17 +4,21 @@ use std::marker::PhantomData;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::collections::state::{
-    Key, State, Value,
-    changes::Edit,
-    codec::{self, Ascending, Each, Gather, Gathered, InvalidSnapshot, Newest},
-    exchange::{self, Exchanged},
-    journal::Journaled,
-    read_set::Seen,
-    shared::Stamped,
-    stamp::{Mark, Stamp, Stamps},
-    table::{self, HashTrie, Sorted, Span, Table},
-    ttl::{Deadlines, Expiry},
+use crate::{
+    collections::state::{
+        Key, State, Value,
+        changes::Edit,
+        codec::{self, Ascending, Each, Gather, Gathered, InvalidSnapshot, Newest},
+        exchange::{self, Exchanged},
+        journal::Journaled,
+        read_set::Seen,
+        rows::{self, Found, Row, Rows, Verb, Written},
+        shared::Stamped,
+        stamp::{Mark, Stamp, Stamps},
+        table::{self, HashTrie, Sorted, Span, Table},
+        ttl::{Deadlines, Expiry},
+    },
+    wire::Rules,
 };
 
 /// The replicated state of a map, in a hashed or sorted [table](Table).
@@ -345,6 +349,32 @@ impl<K: Key, V: Value, B: Table<K, Stamped<V>>> State for MapState<K, V, B> {
 
     fn item_count(&self) -> usize {
         self.len()
+    }
+
+    fn rows<'a>(&'a self, rules: &'a Rules) -> Rows<'a> {
+        Box::new(
+            self.entries
+                .iter()
+                .map(|(key, value)| Row::new(Verb::Set, key, value, rules)),
+        )
+    }
+
+    fn row(&self, key: &[u8], rules: &Rules) -> Found {
+        rows::look_up(key, rules, |key| {
+            Some(Row::new(Verb::Set, key, self.get(key)?, rules))
+        })
+    }
+
+    fn change_row(change: &Self::Change, rules: &Rules) -> Option<Written> {
+        Some(match change {
+            MapChange::Inserted { key, value }
+            | MapChange::Updated {
+                key, new: value, ..
+            } => Row::new(Verb::Set, key, value, rules),
+            MapChange::Removed { key, .. } => Row::new(Verb::Removed, key, &(), rules),
+            MapChange::Expired { key, .. } => Row::new(Verb::Expired, key, &(), rules),
+            MapChange::Cleared => Ok(Row::bare(Verb::Cleared)),
+        })
     }
 
     fn reads_still_valid(&self, read: &Self::Read) -> bool {

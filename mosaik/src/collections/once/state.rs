@@ -2,9 +2,18 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::collections::{
-    cell::state::{CellRead, CellState},
-    state::{State, Value, changes::Edit, shared::Stamped, stamp::Stamp},
+use crate::{
+    collections::{
+        cell::state::{CellRead, CellState},
+        state::{
+            State, Value,
+            changes::Edit,
+            rows::{Row, Rows, Verb, Written},
+            shared::Stamped,
+            stamp::Stamp,
+        },
+    },
+    wire::Rules,
 };
 
 /// The replicated state of a `Once`: a value that never changes after it is set.
@@ -59,6 +68,14 @@ impl<T: Value> State for OnceState<T> {
         edit.changes.record(|| OnceChange(value.clone()));
         self.0.value = Some(value);
         OnceWrote(Ok(()))
+    }
+
+    fn rows<'a>(&'a self, rules: &'a Rules) -> Rows<'a> {
+        self.0.rows(rules)
+    }
+
+    fn change_row(change: &Self::Change, rules: &Rules) -> Option<Written> {
+        Some(Row::new(Verb::Set, &(), &change.0, rules))
     }
 
     fn reads_still_valid(&self, read: &Self::Read) -> bool {

@@ -4,15 +4,19 @@ use std::{fmt, ops::Bound, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use crate::collections::state::{
-    Key, State, Value,
-    changes::Edit,
-    codec,
-    journal::{JournaledHashTrie, JournaledSorted},
-    read_set::Seen,
-    shared::Stamped,
-    stamp::Stamp,
-    table::{self, Span},
+use crate::{
+    collections::state::{
+        Key, State, Value,
+        changes::Edit,
+        codec,
+        journal::{JournaledHashTrie, JournaledSorted},
+        read_set::Seen,
+        rows::{self, Found, Row, Rows, Verb, Written},
+        shared::Stamped,
+        stamp::Stamp,
+        table::{self, Span},
+    },
+    wire::Rules,
 };
 
 mod apply;
@@ -167,6 +171,12 @@ impl<P, K, V> Queued<P, K, V> {
     /// The stamp of the last change to the item's position or value.
     pub(crate) fn stamp(&self) -> Stamp {
         self.order.max(self.value.stamp())
+    }
+}
+
+impl<P: Key, K: Key, V: Value> Queued<P, K, V> {
+    fn row(&self, rules: &Rules) -> Written {
+        Row::new(Verb::Set, &self.key, &self.value, rules)?.with_priority(&self.priority, rules)
     }
 }
 
@@ -411,6 +421,24 @@ impl<P: Key, K: Key, V: Value> State for QueueState<P, K, V> {
 
     fn item_count(&self) -> usize {
         self.len()
+    }
+
+    fn rows<'a>(&'a self, rules: &'a Rules) -> Rows<'a> {
+        Box::new(self.ascending().map(|item| item.row(rules)))
+    }
+
+    fn row(&self, key: &[u8], rules: &Rules) -> Found {
+        rows::look_up(key, rules, |key| Some(self.get(key)?.row(rules)))
+    }
+
+    fn change_row(change: &Self::Change, rules: &Rules) -> Option<Written> {
+        Some(match change {
+            QueueChange::Inserted(item) | QueueChange::Updated { new: item, .. } => item.row(rules),
+            QueueChange::Removed(item) => Row::new(Verb::Removed, &item.key, &(), rules),
+            QueueChange::Evicted(item) => Row::new(Verb::Evicted, &item.key, &(), rules),
+            QueueChange::Cleared => Ok(Row::bare(Verb::Cleared)),
+            QueueChange::Limited(_) => return None,
+        })
     }
 
     fn reads_still_valid(&self, read: &Self::Read) -> bool {

@@ -2,14 +2,18 @@
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::collections::state::{
-    Key, State,
-    changes::Edit,
-    codec::{self, Ascending, Each, Gather, Gathered, InvalidSnapshot},
-    journal::JournaledHashTrie,
-    read_set::Seen,
-    stamp::Stamp,
-    table::{Span, Table as _},
+use crate::{
+    collections::state::{
+        Key, State,
+        changes::Edit,
+        codec::{self, Ascending, Each, Gather, Gathered, InvalidSnapshot},
+        journal::JournaledHashTrie,
+        read_set::Seen,
+        rows::{self, Found, Row, Rows, Verb, Written},
+        stamp::Stamp,
+        table::{Span, Table as _},
+    },
+    wire::Rules,
 };
 
 /// The replicated state of a set. Elements have no version stamps, so an element that is removed
@@ -196,6 +200,25 @@ impl<T: Key> State for SetState<T> {
 
     fn item_count(&self) -> usize {
         self.len()
+    }
+
+    fn rows<'a>(&'a self, rules: &'a Rules) -> Rows<'a> {
+        Box::new(self.iter().map(|key| Row::new(Verb::Set, key, &(), rules)))
+    }
+
+    fn row(&self, key: &[u8], rules: &Rules) -> Found {
+        rows::look_up(key, rules, |key| {
+            self.contains(key)
+                .then(|| Row::new(Verb::Set, key, &(), rules))
+        })
+    }
+
+    fn change_row(change: &Self::Change, rules: &Rules) -> Option<Written> {
+        Some(match change {
+            SetChange::Inserted(key) => Row::new(Verb::Set, key, &(), rules),
+            SetChange::Removed(key) => Row::new(Verb::Removed, key, &(), rules),
+            SetChange::Cleared => Ok(Row::bare(Verb::Cleared)),
+        })
     }
 
     fn reads_still_valid(&self, read: &Self::Read) -> bool {

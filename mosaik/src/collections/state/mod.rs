@@ -16,7 +16,9 @@ use std::hash::Hash;
 
 use serde::{Serialize, de::DeserializeOwned};
 
+use crate::wire::Rules;
 use changes::Edit;
+use rows::{Found, Rows, Written};
 use stamp::{Stamp, Stamps};
 use ttl::Expiry;
 
@@ -26,6 +28,7 @@ pub(crate) mod exchange;
 mod hash_trie;
 pub(crate) mod journal;
 pub(crate) mod read_set;
+pub(crate) mod rows;
 pub(crate) mod shared;
 pub(crate) mod stamp;
 pub(crate) mod table;
@@ -103,6 +106,17 @@ pub trait State: Clone + Default + Send + Sync + Serialize + DeserializeOwned + 
     fn catch_up(&mut self, newer: &Self) {
         self.clone_from(newer);
     }
+
+    /// Lists the items, without sorting a hashed table.
+    fn rows<'a>(&'a self, rules: &'a Rules) -> Rows<'a>;
+
+    /// Finds the item with an encoded key.
+    fn row(&self, _key: &[u8], _rules: &Rules) -> Found {
+        Err("the collection has no keys".into())
+    }
+
+    /// Describes a change, unless it leaves all rows as they are.
+    fn change_row(change: &Self::Change, rules: &Rules) -> Option<Written>;
 
     /// Whether every read in the read set would return the same result now.
     fn reads_still_valid(&self, read: &Self::Read) -> bool;

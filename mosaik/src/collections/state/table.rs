@@ -39,7 +39,7 @@ pub trait Table<K, T>: Clone + Default + Send + Sync + 'static {
     /// Number of keys.
     fn len(&self) -> usize;
     /// All entries, in the table's own order.
-    fn iter<'a>(&'a self) -> impl Iterator<Item = (&'a K, &'a T)>
+    fn iter<'a>(&'a self) -> impl Iterator<Item = (&'a K, &'a T)> + Send
     where
         K: 'a,
         T: 'a;
@@ -81,7 +81,7 @@ where
         HashTrie::len(self)
     }
 
-    fn iter<'a>(&'a self) -> impl Iterator<Item = (&'a K, &'a T)>
+    fn iter<'a>(&'a self) -> impl Iterator<Item = (&'a K, &'a T)> + Send
     where
         K: 'a,
         T: 'a,
@@ -134,7 +134,7 @@ where
         Sorted::len(self)
     }
 
-    fn iter<'a>(&'a self) -> impl Iterator<Item = (&'a K, &'a T)>
+    fn iter<'a>(&'a self) -> impl Iterator<Item = (&'a K, &'a T)> + Send
     where
         K: 'a,
         T: 'a,

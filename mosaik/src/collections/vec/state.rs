@@ -3,13 +3,17 @@
 use imbl::Vector;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::collections::state::{
-    State, Value,
-    changes::Edit,
-    codec::{self, Each, Gather, Gathered, InvalidSnapshot, Newest},
-    read_set::Seen,
-    shared::Stamped,
-    stamp::{Stamp, Stamps},
+use crate::{
+    collections::state::{
+        State, Value,
+        changes::Edit,
+        codec::{self, Each, Gather, Gathered, InvalidSnapshot, Newest},
+        read_set::Seen,
+        rows::{self, Found, Row, Rows, Verb, Written},
+        shared::Stamped,
+        stamp::{Stamp, Stamps},
+    },
+    wire::Rules,
 };
 
 /// The replicated state of a vector, which can grow and shrink at both ends.
@@ -340,6 +344,29 @@ impl<T: Value> State for VecState<T> {
 
     fn item_count(&self) -> usize {
         self.elements.len()
+    }
+
+    fn rows<'a>(&'a self, rules: &'a Rules) -> Rows<'a> {
+        Box::new(
+            (0..self.len())
+                .filter_map(|index| Some(Row::new(Verb::Set, &index, self.get(index)?, rules))),
+        )
+    }
+
+    fn row(&self, key: &[u8], rules: &Rules) -> Found {
+        rows::look_up(key, rules, |index: &u64| {
+            Some(Row::new(Verb::Set, index, self.get(*index)?, rules))
+        })
+    }
+
+    fn change_row(change: &Self::Change, rules: &Rules) -> Option<Written> {
+        Some(match change {
+            VecChange::Inserted { index, value } => Row::new(Verb::Inserted, index, value, rules),
+            VecChange::Updated { index, new, .. } => Row::new(Verb::Set, index, new, rules),
+            VecChange::Removed { index, .. } => Row::new(Verb::Removed, index, &(), rules),
+            VecChange::Swapped(one, other) => Row::new(Verb::Swapped, one, other, rules),
+            VecChange::Truncated(len) => Row::new(Verb::Truncated, len, &(), rules),
+        })
     }
 
     fn reads_still_valid(&self, read: &Self::Read) -> bool {

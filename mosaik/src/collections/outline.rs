@@ -1,0 +1,105 @@
+//! Recovers the names, kinds and types of a store's collections from its schema.
+
+use std::fmt;
+
+use crate::{groups::GroupSchema, schema::Schema};
+
+/// One collection of a store whose types this program lacks.
+#[derive(Debug)]
+pub(crate) struct Outline {
+    /// The name of the field, or empty for a collection that stands alone.
+    pub(crate) name: String,
+    /// `None` if the store's schema is stated by hand, or the kind is newer than this program.
+    pub(crate) kind: Option<Kind>,
+    /// The type of the keys, or of the elements of a set.
+    pub(crate) key: Option<Schema>,
+    pub(crate) value: Option<Schema>,
+    pub(crate) priority: Option<Schema>,
+}
+
+/// The names of the variants are the names of the collections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Map,
+    SortedMap,
+    Set,
+    Vec,
+    Cell,
+    Once,
+    PriorityQueue,
+    Counter,
+    Lock,
+}
+
+impl Outline {
+    /// Lists the collections in the store's order. A group that is no store has none.
+    pub(crate) fn of(store: &GroupSchema) -> Vec<Self> {
+        let commands = store.collections.iter().enumerate();
+        commands
+            .map(|(index, command)| Self::new(store, index, command))
+            .collect()
+    }
+
+    fn new(store: &GroupSchema, index: usize, command: &str) -> Self {
+        // Both types are lists of the form `(first, rest)`. The stamps precede the snapshots.
+        let nth = |skipped| [vec![1; skipped], vec![0]].concat();
+        let keys = store.keys().and_then(|keys| keys.part(&nth(index)));
+        let snapshot = store.state().and_then(|it| it.schema.part(&nth(index + 1)));
+        let marker = keys.map(|keys| keys.part(&[0]).unwrap_or(keys));
+        let kind = marker.and_then(|marker| Kind::marked(marker.name()?));
+        let kind = kind.filter(|_| snapshot.is_some());
+        let part = |path: &[usize]| snapshot.as_ref()?.part(path);
+        // The paths lead into `State::Snapshot`.
+        let (key, value, priority) = match kind {
+            Some(Kind::Map | Kind::SortedMap) => (part(&[1, 0, 0]), part(&[1, 0, 2]), None),
+            Some(Kind::Set) => (part(&[1, 0]), None, None),
+            Some(Kind::Vec) => (None, part(&[1, 0, 1]), None),
+            Some(Kind::Cell | Kind::Once) => (None, part(&[0, 1]), None),
+            Some(Kind::PriorityQueue) => (part(&[2, 0, 2]), part(&[2, 0, 3]), part(&[2, 0, 0])),
+            Some(Kind::Counter | Kind::Lock) | None => (None, None, None),
+        };
+        Self {
+            name: command.strip_suffix(".write").unwrap_or_default().into(),
+            kind,
+            key,
+            value,
+            priority,
+        }
+    }
+}
+
+impl Kind {
+    /// The kind whose `State::Keys` begin with a type of this name.
+    fn marked(marker: &str) -> Option<Self> {
+        Some(match marker {
+            "ByHash" => Self::Map,
+            "ByOrder" => Self::SortedMap,
+            "EachOnce" => Self::Set,
+            "InARow" => Self::Vec,
+            "SetAgain" => Self::Cell,
+            "SetOnce" => Self::Once,
+            "ByPriority" => Self::PriorityQueue,
+            "Counter" => Self::Counter,
+            "Lock" => Self::Lock,
+            _ => return None,
+        })
+    }
+}
+
+/// Shows the declaration, as in `prices: Map<str, Price>`.
+impl fmt::Display for Outline {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.name.is_empty() {
+            write!(f, "{}: ", self.name)?;
+        }
+        let Some(kind) = self.kind else {
+            return f.write_str("a collection that the schema does not describe");
+        };
+        let types = [&self.priority, &self.key, &self.value].into_iter();
+        let types: Vec<_> = types.flatten().map(Schema::expression).collect();
+        match types.is_empty() {
+            true => write!(f, "{kind:?}"),
+            false => write!(f, "{kind:?}<{}>", types.join(", ")),
+        }
+    }
+}

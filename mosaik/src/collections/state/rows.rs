@@ -1,0 +1,92 @@
+//! The contents and changes of any collection, in one form for a reader that lacks its types.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use crate::wire::{self, Rules};
+
+/// An item of a collection, or a change. A part that the row does not have is empty.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Row {
+    pub(crate) verb: Verb,
+    /// The encoded key, element of a set, or index.
+    pub(crate) key: Bytes,
+    pub(crate) value: Bytes,
+    pub(crate) priority: Bytes,
+}
+
+/// The meaning of a row. New variants go last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Verb {
+    /// The items of the whole collection follow, and replace all earlier items.
+    Reset,
+    /// The last item after a reset has been sent.
+    Listed,
+    Set,
+    Removed,
+    Expired,
+    Evicted,
+    Cleared,
+    /// Later elements of a vector have moved up.
+    Inserted,
+    /// The value is the other index.
+    Swapped,
+    /// The elements from the index on were removed.
+    Truncated,
+}
+
+/// A row, or the reason why it cannot be encoded.
+pub(crate) type Written = Result<Row, String>;
+pub(crate) type Rows<'a> = Box<dyn Iterator<Item = Written> + Send + 'a>;
+
+impl Row {
+    pub(crate) fn bare(verb: Verb) -> Self {
+        Self {
+            verb,
+            key: Bytes::new(),
+            value: Bytes::new(),
+            priority: Bytes::new(),
+        }
+    }
+
+    pub(crate) fn new(
+        verb: Verb,
+        key: &impl Serialize,
+        value: &impl Serialize,
+        rules: &Rules,
+    ) -> Written {
+        Ok(Self {
+            key: encode(key, rules)?,
+            value: encode(value, rules)?,
+            ..Self::bare(verb)
+        })
+    }
+
+    pub(crate) fn with_priority(self, priority: &impl Serialize, rules: &Rules) -> Written {
+        let priority = encode(priority, rules)?;
+        Ok(Self { priority, ..self })
+    }
+
+    /// The encoded size without overhead, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        self.key.len() + self.value.len() + self.priority.len()
+    }
+}
+
+/// Decodes a key, and finds its row. Also returns the key in the encoding that rows have.
+pub(crate) fn look_up<K: Serialize + DeserializeOwned>(
+    key: &[u8],
+    rules: &Rules,
+    find: impl FnOnce(&K) -> Option<Written>,
+) -> Found {
+    let key = wire::decode(key).map_err(|error| format!("the key is invalid: {error}"))?;
+    Ok((encode(&key, rules)?, find(&key).transpose()?))
+}
+
+pub(crate) type Found = Result<(Bytes, Option<Row>), String>;
+
+fn encode(value: &impl Serialize, rules: &Rules) -> Result<Bytes, String> {
+    let mut bytes = Vec::new();
+    wire::write(value, rules, &mut bytes).map_err(|error| error.to_string())?;
+    Ok(bytes.into())
+}
