@@ -102,6 +102,16 @@ impl Services {
         (self.0.server_statuses(), self.0.client_statuses())
     }
 
+    /// Asks a server on another node for the methods of a service.
+    #[cfg(feature = "cli")]
+    pub(crate) async fn methods(
+        &self,
+        name: &str,
+        server: crate::id::PeerId,
+    ) -> Result<Vec<super::DynamicMethod>, String> {
+        super::DynamicMethod::list(self.0.clone(), name, server).await
+    }
+
     /// Closes all servers. Each gets its grace period, but at most `limit`.
     pub(crate) async fn close(&self, limit: Duration) {
         self.0.close(limit).await;

@@ -164,6 +164,42 @@ impl Declaration {
         })
     }
 
+    /// Declares a client with the types that a server has described. Its values stay encoded.
+    #[cfg(feature = "cli")]
+    pub(super) fn fetched(signature: Signature, reads: Schema) -> Result<Self, String> {
+        // The command declares one method in its life.
+        let method = Method::<(), ()>::new(signature.name.clone().leak());
+        let unit = Self::new::<(), ()>(method.options, signature.is_stream)?;
+        Ok(Self {
+            signature,
+            reads,
+            resolve: |_, _| Err("its type differs from the type that was fetched".into()),
+            ..unit
+        })
+    }
+
+    /// The signature of a peer with the same types, and the signature of this side.
+    pub(super) fn both_sides(&self) -> (Signature, Signature) {
+        let other = Signature {
+            schema: self.reads.with_aliases().encode(),
+            lengths: self.reads.lengths().map(Lengths::encode),
+            ..self.signature.clone()
+        };
+        (other, self.signature.clone())
+    }
+
+    /// Decodes the schema in a peer's signature.
+    pub(super) fn written(signature: &Signature) -> Result<Schema, String> {
+        let lengths = signature
+            .lengths
+            .as_deref()
+            .map(Lengths::decode)
+            .transpose();
+        let written =
+            Schema::decode(&signature.schema).and_then(|it| Ok(it.with_lengths(lengths?)));
+        written.map_err(|error| error.to_string())
+    }
+
     /// Plans how to read the values of the other side.
     ///
     /// # Errors
@@ -172,9 +208,7 @@ impl Declaration {
         if other.is_stream != self.signature.is_stream {
             return Err("only one side declares an answer stream".into());
         }
-        let lengths = other.lengths.as_deref().map(Lengths::decode).transpose();
-        let written = Schema::decode(&other.schema).and_then(|it| Ok(it.with_lengths(lengths?)));
-        let written = written.map_err(|error| error.to_string())?;
+        let written = Self::written(other)?;
         match self.reads.with_aliases().difference(&written) {
             None => Ok(Reading(None)),
             Some(difference) if self.reads.is_stated() || written.is_stated() => Err(difference),

@@ -52,6 +52,8 @@ mod server;
 mod tallies;
 mod tests;
 
+#[cfg(feature = "cli")]
+pub(crate) use client::DynamicMethod;
 pub use client::{Answers, Call, Client, ClientBuilder, Replies};
 pub use condition::{Condition, When};
 pub use error::CallError;

@@ -15,7 +15,7 @@ use super::{
     explanation::{Explained, ServiceExplanation},
     method,
     pipe::Pipe,
-    proto::message::{Hello, Opening, Signature, Welcome},
+    proto::message::{Description, Hello, Opening, Signature, Welcome},
     server::{
         session::{self, Bindings},
         state::Server,
@@ -289,6 +289,7 @@ impl Node {
                         let passed = waiting.and_then(|it| it.send(link.into_halves()).ok());
                         passed.ok_or(LinkError::TIMED_OUT)
                     }
+                    Ok(Opening::Describe { service }) => node.describe(&accepted.connection, &service, link.into_halves()).await,
                     Err(error) => Err(error),
                 };
                 lock(&accepted.halfway).remove(&number);
@@ -298,6 +299,25 @@ impl Node {
             });
         }
         self.mesh.sweep();
+    }
+
+    /// Sends the methods of a service to a peer that may call them.
+    async fn describe(
+        &self,
+        connection: &Connection,
+        service: &str,
+        halves: Halves,
+    ) -> Result<(), LinkError> {
+        let server = lock(&self.state).offered.get(service).cloned();
+        let described = async {
+            let server = server.ok_or("the server has closed")?;
+            let requirements = &server.config.requirements;
+            requirements.admit(&self.mesh, connection).await?;
+            let handlers = server.config.handlers.iter();
+            Ok(handlers.map(|it| it.declaration.both_sides()).collect())
+        };
+        let link = Link::<Description, ()>::resume(halves, MAX_FRAME);
+        within(OPEN_TIMEOUT, link.tx.reply(&described.await)).await
     }
 
     /// Answers a peer's `hello`, awaits its bulk lane, and starts the session.

@@ -7,10 +7,14 @@
 
 mod attempts;
 mod connect;
+#[cfg(feature = "cli")]
+mod dynamic;
 mod handle;
 mod results;
 mod routes;
 mod session;
 
+#[cfg(feature = "cli")]
+pub(crate) use dynamic::DynamicMethod;
 pub use handle::{Client, ClientBuilder};
 pub use results::{Answers, Call, Replies};

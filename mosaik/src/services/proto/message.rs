@@ -22,8 +22,17 @@ pub(crate) fn item_cost(len: usize) -> u64 {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Opening {
     Session(Hello),
-    Bulk { session: u64 },
+    Bulk {
+        session: u64,
+    },
+    /// Asks for a [`Description`], and opens no session.
+    Describe {
+        service: String,
+    },
 }
+
+/// The declarations of a client and of the server for each method, or the reason for a refusal.
+pub(crate) type Description = Result<Vec<(Signature, Signature)>, String>;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Hello {

@@ -1,0 +1,120 @@
+//! Calls a service whose types are not compiled into this program.
+//!
+//! The client asks one server for its methods, and declares the server's types as its own. The call
+//! then takes the way of any other call, to any server that answers with the same type.
+
+use std::{future::poll_fn, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+
+use super::{
+    attempts::{Answered, Deadline, Lease, Request},
+    connect,
+    routes::{Config, Routes, Target},
+};
+use crate::{
+    id::PeerId,
+    schema::Schema,
+    services::{
+        error::CallError,
+        method::Declaration,
+        node::{Node, OPEN_TIMEOUT},
+        proto::message::{Description, Opening, Signature},
+        requirements::Requirements,
+    },
+    transport::{Link, within},
+    wire::MAX_FRAME,
+};
+
+/// A method as a server describes it.
+#[derive(Debug)]
+pub(crate) struct DynamicMethod {
+    node: Arc<Node>,
+    service: String,
+    /// The declaration of a client.
+    pub(crate) signature: Signature,
+    pub(crate) takes: Schema,
+    pub(crate) returns: Schema,
+}
+
+impl DynamicMethod {
+    /// Asks a server for the methods of a service.
+    pub(in crate::services) async fn list(
+        node: Arc<Node>,
+        service: &str,
+        server: PeerId,
+    ) -> Result<Vec<Self>, String> {
+        let connection = node.mesh.connect(&server).await;
+        let connection = connection.map_err(|error| format!("it cannot be reached: {error}"))?;
+        let opening = Opening::Describe {
+            service: service.into(),
+        };
+        let asked = within(OPEN_TIMEOUT, async {
+            let link = Link::<Opening, Description>::request(&connection, MAX_FRAME, &opening);
+            link.await?.rx.answer().await
+        });
+        let methods = asked.await.map_err(|error| error.to_string())??;
+        let method = |(signature, answer): (Signature, Signature)| {
+            Ok(Self {
+                node: node.clone(),
+                service: service.into(),
+                takes: Declaration::written(&signature)?,
+                returns: Declaration::written(&answer)?,
+                signature,
+            })
+        };
+        methods.into_iter().map(method).collect()
+    }
+
+    /// Sends an encoded request, to `server` or else to any server. Waits for the answer or the first item.
+    pub(crate) async fn call(
+        &self,
+        payload: Bytes,
+        server: Option<PeerId>,
+        timeout: Duration,
+    ) -> Result<DynamicAnswers, CallError> {
+        let declaration = Declaration::fetched(self.signature.clone(), self.returns.clone());
+        let config = Config {
+            name: self.service.clone(),
+            methods: declaration.map(|it| vec![it]),
+            timeout,
+            fail_fast: false,
+            requirements: Requirements::NONE,
+        };
+        let routes = Arc::new(Routes::new(config, self.node.clone()));
+        connect::start(&routes);
+        let request = Request {
+            lease: Arc::new(Lease(routes)),
+            method: 0,
+            payload,
+            target: server.map_or(Target::Any, Target::Peer),
+            deadline: Deadline::after(timeout),
+            fail_fast: false,
+        };
+        let answered = request.run().await?;
+        Ok(DynamicAnswers {
+            continues: self.signature.is_stream && answered.first.is_some(),
+            answered,
+        })
+    }
+}
+
+/// The encoded answer of a call, or the items of its stream.
+#[derive(Debug)]
+pub(crate) struct DynamicAnswers {
+    answered: Answered,
+    /// Whether items may follow the first item.
+    continues: bool,
+}
+
+impl DynamicAnswers {
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, CallError> {
+        match self.answered.first.take() {
+            None if self.continues => {
+                let item = poll_fn(|cx| self.answered.attempt.poll_next(cx)).await;
+                item.map_err(|failure| self.answered.error(failure))
+            }
+            first => Ok(first),
+        }
+    }
+}
