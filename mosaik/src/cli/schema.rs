@@ -6,15 +6,18 @@ use anyhow::{Context as _, ensure};
 
 use super::{
     args::{self, SchemaAction},
+    data::{methods_of, servers_of},
     node,
     output::{Output, Reader, note, printable},
     peers::settled,
     signal::{End, Interrupt},
 };
 use crate::{
-    groups::{Upgrade, UpgradeError},
+    collections::outline::Outline,
+    groups::{GroupReport, Upgrade, UpgradeError},
     id::TopicId,
     network::{Network, ProgramSchemas},
+    schema::Schema,
 };
 
 pub(super) async fn run(args: args::Schema, interrupt: &Interrupt) -> anyhow::Result<End> {
@@ -31,19 +34,81 @@ pub(super) async fn run(args: args::Schema, interrupt: &Interrupt) -> anyhow::Re
     node::with(builder, interrupt, |network| async move {
         settled(&network).await;
         let mut texts = of_topic(&network, &name).await;
-        match network.groups().schema(&name).await {
-            Ok(schema) => texts.push(format!("// group `{name}`, {schema}\n\n{}", schema.types)),
-            Err(UpgradeError::Report(_)) => {}
-            Err(error) => return Err(error.into()),
+        if let Ok(report) = network.groups().report(&name).await {
+            texts.extend(of_group(&network, &report).await?);
+        }
+        match of_service(&network, &name).await {
+            Ok(methods) => texts.extend(methods),
+            Err(error) if texts.is_empty() => return Err(error),
+            Err(error) => note(error),
         }
         ensure!(
             !texts.is_empty(),
-            "no live peer describes a topic or a group `{name}`"
+            "no live peer describes a topic or a group `{name}`, or serves a service of that name"
         );
         print(&texts.join("\n\n"))?;
         Ok(End::Done)
     })
     .await
+}
+
+/// Describes the state and the commands of a group, and then its collections or its queries and event.
+async fn of_group(network: &Network, report: &GroupReport) -> anyhow::Result<Vec<String>> {
+    let (groups, name) = (network.groups(), &report.name);
+    let schema = groups.schema_of(report).await?;
+    let mut texts = vec![format!("// group `{name}`, {schema}\n\n{}", schema.types)];
+    let member = report.best().ok_or(UpgradeError::NoLeader)?.peer;
+    let written = groups.written_types(report.id, member).await?;
+    if written.is_store() {
+        let lines: Vec<_> = Outline::of(&written)
+            .iter()
+            .map(Outline::to_string)
+            .collect();
+        texts.push(format!("// the collections\n{}", lines.join("\n")));
+        return Ok(texts);
+    }
+    match groups.running_types(report.id, member).await {
+        Ok((running, event)) => {
+            let queries = running.methods().filter(|it| !it.is_command);
+            let mut queries: Vec<_> = queries
+                .map(|it| method("query", it.name, it.takes, it.returns))
+                .collect();
+            queries.sort();
+            texts.extend(queries);
+            texts.extend(event.map(|event| format!("// the event\n{}", event.schema)));
+        }
+        Err(why) => note(format_args!(
+            "{} does not describe the queries and the event: {}",
+            member.short(),
+            printable(&why.to_string())
+        )),
+    }
+    Ok(texts)
+}
+
+/// Describes the methods of a service. Fails only if the name has servers, and none of them answers.
+async fn of_service(network: &Network, name: &str) -> anyhow::Result<Vec<String>> {
+    let servers = servers_of(network, name);
+    if servers.is_empty() {
+        return Ok(Vec::new());
+    }
+    let (server, methods) = methods_of(network, name, &servers, None).await?;
+    let head = format!("// service `{name}`, as {} serves it", server.short());
+    let methods = methods.iter().map(|it| {
+        let kind = if it.signature.is_stream {
+            "streaming method"
+        } else {
+            "method"
+        };
+        method(kind, &it.signature.name, &it.takes, &it.returns)
+    });
+    Ok(std::iter::once(head).chain(methods).collect())
+}
+
+fn method(kind: &str, name: &str, takes: &Schema, returns: &Schema) -> String {
+    format!(
+        "// what the {kind} `{name}` takes\n{takes}\n\n// what the {kind} `{name}` returns\n{returns}"
+    )
 }
 
 /// Describes each version of a topic's type, with its producers.

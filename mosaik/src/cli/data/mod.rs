@@ -1,16 +1,38 @@
-//! `mosaik get`, `call` and `follow`.
+//! `mosaik get`, `call` and `follow`: reads and calls programs by the schemas that they serve.
 
-use super::signal::{End, Interrupt};
+mod args;
+mod call;
+mod follow;
+mod get;
+mod printer;
+mod reach;
 
-#[derive(Debug, clap::Subcommand)]
-pub(super) enum Command {}
+pub(super) use args::Command;
+pub(super) use reach::{methods_of, servers_of};
+
+use anyhow::anyhow;
+
+use super::{
+    output::printable,
+    signal::{End, Interrupt},
+};
 
 impl Command {
     pub(super) fn verbosity(&self) -> u8 {
-        match *self {}
+        match self {
+            Self::Get(args) => args.common.node.verbose,
+            Self::Call(args) => args.common.node.verbose,
+            Self::Follow(args) => args.common.node.verbose,
+        }
     }
 
-    pub(super) async fn run(self, _interrupt: &Interrupt) -> anyhow::Result<End> {
-        match self {}
+    pub(super) async fn run(self, interrupt: &Interrupt) -> anyhow::Result<End> {
+        let end = match self {
+            Self::Get(args) => Box::pin(get::run(&args, interrupt)).await,
+            Self::Call(args) => Box::pin(call::run(&args, interrupt)).await,
+            Self::Follow(args) => Box::pin(follow::run(&args, interrupt)).await,
+        };
+        // Errors quote names and messages of peers.
+        end.map_err(|error| anyhow!("{}", printable(&format!("{error:#}"))))
     }
 }

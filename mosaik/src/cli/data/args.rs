@@ -1,0 +1,126 @@
+//! The arguments and help texts of `mosaik get`, `call` and `follow`.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+
+use crate::cli::args::{GroupKey, NetworkName, Node, parse_duration};
+
+const GET_EXAMPLES: &str = "\
+Examples:
+  mosaik get prices                          all items of a collection, one on each line
+  mosaik get prices ETH                      the value of one key
+  mosaik get shop.stock --watch              a field of a store, and then its changes
+  mosaik get shop.nightly                    the holder of a lock
+
+Exit codes:
+  0    success, or the reader closed standard output
+  1    failed at run time, or the collection lacks the key
+  2    invalid arguments
+  130  interrupted by Ctrl-C or SIGTERM";
+
+const CALL_EXAMPLES: &str = "\
+Examples:
+  mosaik schema pricing                      list the methods and their types
+  mosaik call pricing quote '\"ETH\"' 3        call a service
+  mosaik call bank balance '\"ada\"'           ask a group
+  mosaik call --write bank deposit '\"ada\"' 5 send a command
+
+Exit codes:
+  0    success, or the reader closed standard output
+  1    the JSON does not fit, the method returned `Err`, the call failed, or its outcome is unknown
+  2    invalid arguments
+  130  interrupted by Ctrl-C or SIGTERM";
+
+const FOLLOW_EXAMPLES: &str = "\
+Examples:
+  mosaik follow bank                         print events as they come
+  mosaik follow bank --state                 print the state, and then the events after it
+  mosaik follow bank --after 1200 --count 10 ten events after a version
+
+Exit codes:
+  0    the count was reached, or the reader closed standard output
+  1    failed at run time
+  2    invalid arguments
+  130  interrupted by Ctrl-C or SIGTERM";
+
+#[derive(Debug, Subcommand)]
+pub(in crate::cli) enum Command {
+    /// Print a collection as JSON
+    #[command(after_help = GET_EXAMPLES)]
+    Get(Get),
+    /// Call a method of a service, or a query or command of a group
+    #[command(after_help = CALL_EXAMPLES)]
+    Call(Call),
+    /// Print the events of a group as JSON
+    #[command(after_help = FOLLOW_EXAMPLES)]
+    Follow(Follow),
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Get {
+    /// Name of a collection or a store, or of a store's field after a dot
+    #[arg(value_name = "STORE[.FIELD]")]
+    pub(super) store: String,
+    /// Key or index as JSON; a string needs no quotes
+    #[arg(value_name = "KEY", allow_negative_numbers = true)]
+    pub(super) item: Option<String>,
+    /// Print the contents as changes, and then each further change
+    #[arg(long)]
+    pub(super) watch: bool,
+    #[command(flatten)]
+    pub(super) common: Common,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Call {
+    /// Name of the service or the group
+    #[arg(value_name = "NAME")]
+    pub(super) subject: String,
+    /// Name of the method; a hand-written state machine has `query` and `command`
+    pub(super) method: String,
+    /// One JSON value for each argument
+    #[arg(value_name = "JSON", allow_negative_numbers = true)]
+    pub(super) arguments: Vec<String>,
+    /// Send a command, which changes the group's state
+    #[arg(long)]
+    pub(super) write: bool,
+    /// Name, id or id prefix of the node that must serve a service's call
+    #[arg(long, value_name = "NODE", conflicts_with = "write")]
+    pub(super) at: Option<String>,
+    #[command(flatten)]
+    pub(super) common: Common,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Follow {
+    /// Name of the group
+    pub(super) group: String,
+    /// Print the state first, and again after each gap
+    #[arg(long)]
+    pub(super) state: bool,
+    /// Begin after this version; by default after the current version
+    #[arg(long, value_name = "VERSION", conflicts_with = "state")]
+    pub(super) after: Option<u64>,
+    /// Stop after this number of events
+    #[arg(long, value_name = "N")]
+    pub(super) count: Option<u64>,
+    #[command(flatten)]
+    pub(super) common: Common,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Common {
+    /// Print each value on one line, also on a terminal
+    #[arg(long)]
+    pub(super) json: bool,
+    /// Time to wait for a connection, and for each answer
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_duration)]
+    pub(super) timeout: Duration,
+    #[command(flatten)]
+    pub(super) key: GroupKey,
+    #[command(flatten)]
+    pub(super) network: NetworkName,
+    #[command(flatten)]
+    pub(super) node: Node,
+}

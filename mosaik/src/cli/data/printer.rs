@@ -1,0 +1,50 @@
+//! Prints JSON values that are safe for a terminal.
+
+use std::io::{self, IsTerminal as _};
+
+use serde_json::Value;
+
+use crate::cli::output::{Output, Reader};
+
+pub(super) struct Printer {
+    out: Output,
+    indents: bool,
+    reader: Reader,
+}
+
+impl Printer {
+    /// Values are indented only on a terminal, and only without `--json`.
+    pub(super) fn new(is_json: bool) -> Self {
+        Self {
+            out: Output::new(),
+            indents: !is_json && io::stdout().is_terminal(),
+            reader: Reader::There,
+        }
+    }
+
+    pub(super) fn print(&mut self, value: &Value) -> anyhow::Result<()> {
+        let text = match self.indents {
+            true => format!("{value:#}"),
+            false => value.to_string(),
+        };
+        if self.reader == Reader::There {
+            self.reader = self.out.line(escaped(text).as_bytes())?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn flush(&mut self) -> anyhow::Result<Reader> {
+        if self.reader == Reader::There {
+            self.reader = self.out.flush()?;
+        }
+        Ok(self.reader)
+    }
+}
+
+/// Escapes the control characters that JSON allows in strings. Terminals obey some of them.
+fn escaped(mut json: String) -> String {
+    while let Some(control) = json.chars().find(|it| it.is_control() && *it != '\n') {
+        json = json.replace(control, &format!("\\u{:04x}", u32::from(control)));
+    }
+    json
+}
