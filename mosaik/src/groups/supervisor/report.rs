@@ -177,9 +177,10 @@ fn waits(shared: &GroupInner, status: &GroupStatus, closed: Option<&CloseReason>
         return Missing::new(Obstacle::Other, "the node is catching up");
     };
     let mut missing = Missing::new(Obstacle::Other, status.describe(&found.reason));
-    missing
-        .cause
-        .extend(found.cause.map(|cause| format!(": {cause}")));
+    if matches!(found.reason, Unavailable::NoQuorum { .. }) {
+        missing.cause.insert_str(0, "no quorum: ");
+    }
+    missing.cause.extend(found.cause.map(|cause| format!(": {cause}")));
     missing.obstacle = match (&found.reason, status.refusals.first()) {
         (Unavailable::Ticket { .. } | Unavailable::NotAdmitted(_), _) => Obstacle::Ticket,
         (Unavailable::NoQuorum { .. } | Unavailable::NoLeader, _) => Obstacle::Route,

@@ -5,6 +5,7 @@
 
 mod churn;
 mod growth;
+mod watching;
 
 use std::{env, time::Duration};
 
@@ -25,7 +26,7 @@ pub(crate) const SUBJECT: &str = "discovery";
 /// How long catalogs may take to change before the run fails.
 const LIMIT: Duration = Duration::from_secs(60);
 
-const SECTIONS: [Section; 2] = [
+const SECTIONS: [Section; 3] = [
     Section {
         name: "growth",
         run: |plan| each_size(plan).boxed(),
@@ -33,6 +34,10 @@ const SECTIONS: [Section; 2] = [
     Section {
         name: "churn",
         run: |plan| churn::run(plan).boxed(),
+    },
+    Section {
+        name: "watching",
+        run: |plan| watching::run(plan).boxed(),
     },
 ];
 
