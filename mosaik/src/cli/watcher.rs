@@ -1,9 +1,8 @@
 //! The node of a command that only looks at a network, and the names by which users call other nodes.
 
-use std::{pin::pin, time::Duration};
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use futures::FutureExt as _;
 
 use super::{
     args::Node,
@@ -13,15 +12,12 @@ use super::{
 };
 use crate::{
     id::PeerId,
-    insight::{Survey, WATCHER},
+    insight::{self, Survey, WATCHER},
     network::{Builder, Network},
-    rt,
 };
 
 /// How long a node may take to answer before it counts as silent.
 const ANSWER_TIME: Duration = Duration::from_secs(2);
-/// The time from the first known peer to the first survey, in which the catalog usually arrives.
-const GATHERING: Duration = Duration::from_millis(300);
 /// The shortest beginning of an id that stands for a node.
 const MIN_PREFIX: usize = 4;
 
@@ -44,38 +40,9 @@ pub(super) async fn with(
     }
 }
 
-/// Waits for discovery, and surveys the nodes meanwhile. Only if further nodes were found, all are asked again.
+/// Waits for discovery, and asks each node for its status as soon as the node is found.
 pub(super) async fn first_survey(network: &Network, limit: Duration) -> Survey {
-    let early = async {
-        let mut catalogs = network.discovery().watch();
-        while catalogs
-            .next()
-            .await
-            .is_some_and(|catalog| catalog.is_empty())
-        {}
-        rt::sleep(GATHERING).await;
-        network.survey(limit).await
-    };
-    let mut early = pin!(early.fuse());
-    let (mut found, mut settling) = (None, pin!(settled(network)));
-    loop {
-        tokio::select! {
-            biased;
-            survey = &mut early => found = Some(survey),
-            () = &mut settling => break,
-        }
-    }
-    let catalog = network.discovery().catalog();
-    let survey = match found {
-        Some(survey) => survey,
-        None if catalog.is_empty() => return Survey::default(),
-        None => early.await,
-    };
-    let mut live = catalog.iter().filter(|entry| !entry.has_tag(WATCHER));
-    match live.all(|entry| survey.nodes.iter().any(|node| node.peer == entry.peer())) {
-        true => survey,
-        false => network.survey(limit).await,
-    }
+    insight::survey(network.insight(), limit, Box::pin(settled(network))).await
 }
 
 /// Asks all nodes for their status. Takes at most two seconds.

@@ -7,10 +7,11 @@ use crate::status::Disk;
 /// Folders below this depth are not counted.
 const MAX_DEPTH: usize = 4;
 
-pub(super) fn measure(dir: &Path) -> io::Result<Disk> {
+/// Adds up the files only if their size is not `known`.
+pub(super) fn measure(dir: &Path, known: Option<u64>) -> io::Result<Disk> {
     let (free_bytes, total_bytes) = space(dir)?;
     Ok(Disk {
-        used_bytes: used(dir, MAX_DEPTH),
+        used_bytes: known.unwrap_or_else(|| used(dir, MAX_DEPTH)),
         free_bytes,
         total_bytes,
         ..Disk::default()

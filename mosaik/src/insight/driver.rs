@@ -9,6 +9,8 @@ use crate::{rt, transport::Connection};
 
 /// The interval at which the disk is measured and the `metrics` facade is updated.
 const REFRESH: Duration = Duration::from_secs(5);
+/// The files of the data directory are added up once a minute.
+const ROUNDS_PER_WALK: u64 = 12;
 
 /// Serves the peers that ask for a status. A simulated node has neither a real disk nor a recorder of its own.
 pub(crate) fn start(
@@ -27,9 +29,12 @@ pub(crate) fn start(
         let insight = insight.clone();
         // A disk that hangs must not stop the metrics, so it has a task of its own.
         mesh.tasks.spawn(async move {
-            loop {
-                let dir = dir.clone();
-                insight.set_disk(rt::blocking(move || disk::measure(&dir)).await);
+            let mut used = None;
+            for round in 0_u64.. {
+                let (dir, known) = (dir.clone(), used.filter(|_| round % ROUNDS_PER_WALK != 0));
+                let measured = rt::blocking(move || disk::measure(&dir, known)).await;
+                used = measured.as_ref().ok().map(|disk| disk.used_bytes);
+                insight.set_disk(measured);
                 rt::sleep(REFRESH).await;
             }
         });

@@ -1,8 +1,15 @@
 //! Asks peers for their status, and answers them. Each question has its own stream.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use futures::future::join_all;
+use futures::{
+    FutureExt as _, StreamExt as _,
+    future::{BoxFuture, FusedFuture as _},
+    stream::FuturesUnordered,
+};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tracing::debug;
@@ -76,14 +83,24 @@ async fn answer(insight: &Insight, halves: Halves) -> Result<(), LinkError> {
     link.cast::<Answer, ()>(MAX_FRAME).tx.reply(&text).await
 }
 
-async fn ask(mesh: &Mesh, entry: &Entry, question: Question) -> Result<String, Silence> {
+async fn ask(
+    mesh: &Mesh,
+    entry: &Entry,
+    question: Question,
+    limit: Duration,
+) -> Result<String, Silence> {
     if entry.is_before_0_1_2() {
         return Err(Silence::OldVersion);
     }
-    let connection = mesh.connect(&entry.peer()).await.map_err(failed)?;
-    let link = Link::<Question, Answer>::request(&connection, MAX_FRAME, &question);
-    let answer = link.await.map_err(failed)?.rx.answer().await;
-    answer.map_err(failed)?.map_err(Silence::Failed)
+    let asking = async {
+        let connection = mesh.connect(&entry.peer()).await.map_err(failed)?;
+        let link = Link::<Question, Answer>::request(&connection, MAX_FRAME, &question);
+        let answer = link.await.map_err(failed)?.rx.answer().await;
+        answer.map_err(failed)?.map_err(Silence::Failed)
+    };
+    rt::timeout(limit, asking)
+        .await
+        .unwrap_or(Err(Silence::TimedOut))
 }
 
 fn failed(error: impl ToString) -> Silence {
@@ -97,54 +114,70 @@ pub(crate) async fn explanation(
     entry: &Entry,
     limit: Duration,
 ) -> Result<String, Silence> {
-    let asked = rt::timeout(
-        limit,
-        ask(&insight.sources.mesh, entry, Question::Explanation),
-    );
-    asked.await.unwrap_or(Err(Silence::TimedOut))
+    ask(&insight.sources.mesh, entry, Question::Explanation, limit).await
 }
 
-/// Asks all live nodes for their status, and waits at most `limit`.
-pub(crate) async fn survey(insight: &Insight, limit: Duration) -> Survey {
+/// Asks all live nodes for their status, and each node that is found until `search` completes. A node has `limit` to answer.
+pub(crate) async fn survey(
+    insight: &Insight,
+    limit: Duration,
+    search: BoxFuture<'_, ()>,
+) -> Survey {
     let mesh = &insight.sources.mesh;
-    let (catalog, turns) = (mesh.discovery.catalog(), Semaphore::new(MAX_ASKING));
-    let entries = catalog.iter().chain([mesh.discovery.me()]);
-    let entries: Vec<_> = entries.filter(|entry| !entry.has_tag(WATCHER)).collect();
-    let status = async |entry: &Entry| {
-        if entry.peer() == mesh.me {
-            return Ok(insight.status());
+    let (mut catalogs, turns) = (mesh.discovery.snapshots(), Semaphore::new(MAX_ASKING));
+    let (mut search, mut asked, mut asking) =
+        (search.fuse(), BTreeSet::new(), FuturesUnordered::new());
+    let mut nodes = Vec::new();
+    catalogs.mark_changed();
+    loop {
+        tokio::select! {
+            biased;
+            Ok(()) = catalogs.changed(), if !search.is_terminated() => {
+                let catalog = catalogs.borrow_and_update().clone();
+                let entries = catalog.iter().chain([mesh.discovery.me()]);
+                let new = entries.filter(|entry| !entry.has_tag(WATCHER) && asked.insert(entry.peer()));
+                asking.extend(new.map(|entry| visit(insight, entry, limit, &turns)));
+            }
+            () = &mut search, if !search.is_terminated() => {}
+            Some(node) = asking.next() => nodes.push(node),
+            else => break,
         }
-        let _turn = turns.acquire().await;
-        let text = ask(mesh, entry, Question::Status).await?;
-        let status: Status = serde_json::from_str(&text).map_err(failed)?;
-        Some(status)
-            .filter(|it| it.peer == entry.peer())
-            .ok_or_else(|| failed("it reports another id"))
-    };
-    let mut asking = Vec::new();
-    for entry in &entries {
-        asking.push(rt::timeout(limit, status(entry)));
     }
-    let answers = join_all(asking).await;
-    let answers = answers
-        .into_iter()
-        .map(|answer| answer.unwrap_or(Err(Silence::TimedOut)));
-    let mut nodes: Vec<_> = entries
-        .iter()
-        .zip(answers)
-        .map(|(entry, answer)| node(entry, answer))
-        .collect();
     // A node that has left in the meantime is not silent.
-    nodes.retain(|node| node.status.is_some() || mesh.is_live(&node.peer));
+    nodes.retain(|node: &Node| node.status.is_some() || mesh.is_live(&node.peer));
     nodes.sort_by(|a, b| (&a.name, a.peer).cmp(&(&b.name, b.peer)));
     make_names_unique(&mut nodes);
     Survey { nodes }
 }
 
+async fn visit(insight: &Insight, entry: Entry, limit: Duration, turns: &Semaphore) -> Node {
+    let mesh = &insight.sources.mesh;
+    if entry.peer() == mesh.me {
+        return node(&entry, Ok(insight.status()));
+    }
+    let _turn = turns.acquire().await;
+    let text = ask(mesh, &entry, Question::Status, limit).await;
+    let status = text.and_then(|text| serde_json::from_str::<Status>(&text).map_err(failed));
+    node(
+        &entry,
+        status.and_then(|status| match status.peer == entry.peer() {
+            true => Ok(status),
+            false => Err(failed("it reports another id")),
+        }),
+    )
+}
+
+fn sorted<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
+    BTreeSet::from_iter(names)
+        .into_iter()
+        .map(Into::into)
+        .collect()
+}
+
 fn node(entry: &Entry, answer: Result<Status, Silence>) -> Node {
     let topics = |wanted| {
         let topics = entry.topics().filter(|(role, _)| *role == wanted);
-        topics.map(|(_, topic)| topic.name.clone()).collect()
+        sorted(topics.map(|(_, topic)| &*topic.name))
     };
     Node {
         peer: entry.peer(),
@@ -155,12 +188,8 @@ fn node(entry: &Entry, answer: Result<Status, Silence>) -> Node {
         offers: Offers {
             produces: topics(Role::Producer),
             consumes: topics(Role::Consumer),
-            services: entry.services().map(Into::into).collect(),
-            groups: entry
-                .groups()
-                .iter()
-                .map(|group| group.name.clone())
-                .collect(),
+            services: sorted(entry.services()),
+            groups: sorted(entry.groups().iter().map(|group| &*group.name)),
         },
         silence: answer.as_ref().err().cloned(),
         status: answer.ok(),

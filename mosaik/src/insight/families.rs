@@ -187,7 +187,8 @@ impl Families<'_> {
                 .map(|channel| channel.lag)
                 .max()
                 .unwrap_or(0);
-            let is_held = it.channels.iter().any(|channel| channel.holds_back);
+            let is_held = it.channels.iter().any(|channel| channel.holds_back)
+                || it.shares.iter().any(|share| share.holds_back);
             self.at(&[("topic", &it.topic)]);
             self.add(
                 "mosaik_producer_datums_total",
@@ -211,7 +212,7 @@ impl Families<'_> {
             );
             self.add(
                 "mosaik_producer_held_back",
-                "1 if a consumer keeps the producer waiting.",
+                "1 if a consumer or a share keeps the producer waiting.",
                 Greatest(is_held.into()),
             );
             for share in &it.shares {

@@ -34,7 +34,13 @@ pub(super) fn of_handles(status: &Status) -> Vec<Problem> {
 
 fn of_producer(producer: &Producer, found: &mut Vec<Problem>) {
     let topic = Subject::new(Kind::Topic, &producer.topic);
-    of_connections(&topic, producer.waits.as_ref(), &producer.channels, found);
+    match &producer.waits {
+        // Two topics can have similar names on purpose. If the name is a mistake, the consumer reports a fault.
+        Some(waits) if waits.obstacle == Obstacle::Name => {
+            found.push(topic.risk(&waits.cause, remedy(waits)))
+        }
+        waits => of_connections(&topic, waits.as_ref(), &producer.channels, found),
+    }
     for channel in producer
         .channels
         .iter()
@@ -57,6 +63,9 @@ fn of_producer(producer: &Producer, found: &mut Vec<Problem>) {
                 share.failing_workers
             );
             found.push(topic.risk(cause, "see the logs of the workers"));
+        } else if share.holds_back {
+            let cause = format!("the workers of share `{name}` lag, and hold the producer back");
+            found.push(topic.risk(cause, "start further workers"));
         }
     }
 }
@@ -105,7 +114,7 @@ fn of_connections(
 fn remedy(missing: &Missing) -> &'static str {
     match missing.obstacle {
         Obstacle::Absent => "start the other side",
-        Obstacle::Name => "correct the name",
+        Obstacle::Name => "correct the name, or start the other side",
         Obstacle::Type => "deploy a program whose types fit",
         Obstacle::Ticket => "give the node the ticket or tag that it lacks",
         Obstacle::Route => "if this lasts, check the other node and the network",

@@ -1,12 +1,12 @@
 //! The statuses of all nodes of a network, and what follows from them together.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
 use crate::{
     id::PeerId,
-    status::{Group, Kind, Problem, Role, Status, Subject, peer_text},
+    status::{Group, Kind, Problem, Role, Status, Subject, Voter, peer_text},
 };
 
 /// The statuses of all live nodes, returned by [`Network::survey`](crate::Network::survey).
@@ -36,7 +36,7 @@ pub struct Node {
     pub silence: Option<Silence>,
 }
 
-/// The names that a node announces in the catalog.
+/// The names that a node announces in the catalog. Each list is sorted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Offers {
@@ -137,47 +137,74 @@ impl Survey {
 
     /// What would fail if the node stopped now. An empty list means that the node may stop.
     pub fn needed_for(&self, peer: PeerId) -> Vec<String> {
-        let Some(node) = self.nodes.iter().find(|node| node.peer == peer) else {
-            return Vec::new();
-        };
-        let groups = self.groups();
-        let mut reasons = Vec::new();
-        for name in &node.offers.groups {
-            match groups
-                .get(name.as_str())
-                .filter(|group| !group.voters.is_empty())
-            {
-                Some(group) if self.keeps_quorum(group, peer) => {}
-                Some(_) => reasons.push(format!("group `{name}` needs this node for its quorum")),
-                None => reasons.push(format!("the voters of group `{name}` are unknown")),
-            }
-        }
-        for name in &node.offers.services {
-            let mut others = self
-                .nodes
-                .iter()
-                .filter(|it| it.peer != peer && it.is_alive());
-            if !others.any(|other| other.offers.services.contains(name)) {
-                reasons.push(format!("service `{name}` has no other server"));
-            }
-        }
-        reasons
+        self.needs(|node| node.peer == peer)
+            .remove(&peer)
+            .unwrap_or_default()
     }
 
-    /// Whether the group has a majority of working voters without the peer, or the peer does not vote.
-    fn keeps_quorum(&self, group: &Group, peer: PeerId) -> bool {
-        // A leader notices a dead voter only after a while, so the voter must have answered too.
-        let works = |peer| {
-            self.nodes
+    /// Like [`needed_for`](Self::needed_for), for many nodes at once.
+    pub(crate) fn needs(&self, is_wanted: impl Fn(&Node) -> bool) -> BTreeMap<PeerId, Vec<String>> {
+        let best = self.groups();
+        let nodes: BTreeMap<_, _> = self.nodes.iter().map(|node| (node.peer, node)).collect();
+        let reasons = |node: &Node| {
+            let own = node.status.iter().flat_map(|status| &status.groups);
+            let own = own.filter(|group| !matches!(group.role, Role::Client | Role::Ended));
+            let names: BTreeSet<_> = node
+                .offers
+                .groups
                 .iter()
-                .any(|it| it.peer == peer && it.works_in(&group.name))
+                .chain(own.map(|it| &it.name))
+                .collect();
+            let groups = names.into_iter().filter_map(|name| {
+                // The node's own view counts too, because the node may hold another charter than the best view.
+                let views = best
+                    .get(name.as_str())
+                    .copied()
+                    .into_iter()
+                    .chain(node.group(name));
+                let mut views = views.filter(|view| !view.voters.is_empty()).peekable();
+                if views.peek().is_none() {
+                    return Some(format!("the voters of group `{name}` are unknown"));
+                }
+                let is_needed = views.any(|view| !keeps_quorum(view, node.peer, &nodes));
+                is_needed.then(|| format!("group `{name}` needs this node for its quorum"))
+            });
+            let services = node.offers.services.iter().filter(|name| {
+                let mut others = self
+                    .nodes
+                    .iter()
+                    .filter(|it| it.peer != node.peer && it.is_alive());
+                !others.any(|other| other.offers.services.contains(name))
+            });
+            groups
+                .chain(services.map(|name| format!("service `{name}` has no other server")))
+                .collect()
         };
-        let others = group.voters.iter().filter(|voter| voter.peer != peer);
-        let working = others
-            .clone()
-            .filter(|it| it.missing.is_none() && works(it.peer));
-        others.count() == group.voters.len() || working.count() > group.voters.len() / 2
+        let wanted = self.nodes.iter().filter(|node| is_wanted(node));
+        wanted.map(|node| (node.peer, reasons(node))).collect()
     }
+}
+
+/// Whether the group has a majority of working voters without the peer, or the peer does not vote.
+fn keeps_quorum(group: &Group, peer: PeerId, nodes: &BTreeMap<PeerId, &Node>) -> bool {
+    let Some(own) = group.voters.iter().find(|voter| voter.peer == peer) else {
+        return true;
+    };
+    // A leader notices a dead voter only after a while, so the voter must have answered too.
+    let works = |voter: &&Voter| {
+        voter.missing.is_none()
+            && nodes
+                .get(&voter.peer)
+                .is_some_and(|it| it.works_in(&group.name))
+    };
+    let others = group
+        .voters
+        .iter()
+        .filter(|voter| voter.peer != peer)
+        .filter(works);
+    // While the voters change, only `spare` covers both the old and the new majority.
+    let is_last = own.missing.is_none() && group.spare == Some(0);
+    !is_last && others.count() > group.voters.len() / 2
 }
 
 impl Node {
@@ -186,12 +213,19 @@ impl Node {
         matches!(self.silence, None | Some(Silence::OldVersion))
     }
 
+    /// The node's own view of a group.
+    pub(crate) fn group(&self, name: &str) -> Option<&Group> {
+        let groups = &self.status.as_ref()?.groups;
+        groups.get(
+            groups
+                .binary_search_by(|it| it.name.as_str().cmp(name))
+                .ok()?,
+        )
+    }
+
     fn works_in(&self, group: &str) -> bool {
-        match &self.status {
-            Some(status) => status
-                .groups
-                .iter()
-                .any(|it| it.name == group && it.is_online),
+        match self.status {
+            Some(_) => self.group(group).is_some_and(|it| it.is_online),
             None => self.is_alive(),
         }
     }

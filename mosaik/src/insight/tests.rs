@@ -113,3 +113,17 @@ fn disk_is_nearly_full_by_share_and_by_size() {
     assert!(is_low(0, 1) && is_low(9, 100) && is_low(9, 10_000));
     assert!(!is_low(1, 2) && !is_low(500, 10_000) && !is_low(0, 0));
 }
+
+#[test]
+fn voter_of_another_charter_or_of_a_bare_majority_is_needed() {
+    let mut survey = members();
+    survey.nodes.push(node(4, |it| {
+        let mut own = bank(4);
+        own.voters.truncate(1);
+        own.voters[0].peer = peer(4);
+        it.groups.push(own);
+    }));
+    assert!(survey.needed_for(peer(2)).is_empty() && !survey.needed_for(peer(4)).is_empty());
+    survey.nodes[0].status.as_mut().unwrap().groups[0].spare = Some(0);
+    assert!(!survey.needed_for(peer(2)).is_empty());
+}

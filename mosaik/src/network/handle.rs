@@ -175,14 +175,15 @@ impl Network {
         &self.insight().sources.readiness
     }
 
-    /// Asks all live nodes for their status. A node that has not answered within `limit` is listed as silent.
+    /// Asks all live nodes for their status. A node that has not answered within `limit` is listed as silent. Up to 512
+    /// nodes are asked at a time.
     pub async fn survey(&self, limit: Duration) -> Survey {
         self.boxed_survey(limit).await
     }
 
     /// Boxed so that the future is not compiled in every crate that awaits it.
     fn boxed_survey(&self, limit: Duration) -> BoxFuture<'_, Survey> {
-        Box::pin(insight::survey(self.insight(), limit))
+        Box::pin(insight::survey(self.insight(), limit, Box::pin(async {})))
     }
 
     /// The text of `/metrics`, for a program that has an HTTP server of its own.

@@ -1,6 +1,7 @@
 //! The public handle for creating producers and consumers.
 
 use std::{
+    any::Any,
     collections::{BTreeMap, BTreeSet, btree_map},
     sync::{Arc, Mutex, MutexGuard, Weak},
     time::Duration,
@@ -78,11 +79,14 @@ impl Streams {
     /// The producers and consumers as a node's status shows them.
     pub(crate) fn report(&self) -> Report {
         let state = self.inner.state();
-        let (producers, queues, refusals) = (
-            state.all_producers(),
-            state.live_queues(),
-            state.refusals.clone(),
-        );
+        let (producers, queues) = (state.all_producers(), state.live_queues());
+        let refused = state
+            .refused_handles
+            .iter()
+            .filter(|it| it.0.strong_count() > 0);
+        let refused = refused
+            .map(|(_, topic, reason)| (topic.clone(), reason.clone()))
+            .collect();
         drop(state);
         let mut report = Report::default();
         for producer in &producers {
@@ -91,9 +95,7 @@ impl Streams {
         for queue in queues.iter().filter(|queue| !queue.is_closed()) {
             report.add_consumer(queue, self.inner.why_consumer_waits(queue));
         }
-        let is_own = |it: &Refused| it.peer == self.inner.peer() && it.obstacle == Obstacle::Other;
-        let own = refusals.into_iter().filter(is_own);
-        report.refused.extend(own.map(|it| (it.topic, it.reason)));
+        report.refused = refused;
         report
     }
 
@@ -227,6 +229,8 @@ struct State {
     /// The number of closed producers with open jobs at the last sweep.
     with_jobs: usize,
     refusals: Vec<Refused>,
+    /// The handles of this node that were refused, each with its topic and the reason.
+    refused_handles: Vec<(Weak<dyn Any + Send + Sync>, String, String)>,
     /// Why the latest topics are not announced.
     unannounced: Option<String>,
     closed: bool,
@@ -602,8 +606,20 @@ impl Inner {
 
     pub(super) fn refused_guard(&self, topic: Topic, reason: String) -> Arc<ProducerGuard> {
         warn!(topic = topic.name, reason, "producer refused");
-        self.note_refusal(self.0.mesh.me, &topic.name, &reason, Obstacle::Other);
-        self.unregistered(topic, Some(reason))
+        let name = topic.name.clone();
+        let guard = self.unregistered(topic, Some(reason.clone()));
+        self.note_refused_handle(guard.topic_producer.clone(), &name, &reason);
+        guard
+    }
+
+    /// Records a refusal of one of this node's own handles. The refusal is a problem for as long as the handle exists.
+    fn note_refused_handle(&self, handle: Arc<dyn Any + Send + Sync>, topic: &str, reason: &str) {
+        self.note_refusal(self.0.mesh.me, topic, reason, Obstacle::Other);
+        let handles = &mut self.state().refused_handles;
+        handles.retain(|it| it.0.strong_count() > 0);
+        if handles.len() < MAX_REFUSALS {
+            handles.push((Arc::downgrade(&handle), topic.into(), reason.into()));
+        }
     }
 
     fn unregistered(&self, topic: Topic, refused: Option<String>) -> Arc<ProducerGuard> {
@@ -635,12 +651,7 @@ impl Inner {
                 topic = receive_queue.topic().name,
                 reason, "consumer refused"
             );
-            self.note_refusal(
-                self.0.mesh.me,
-                &receive_queue.topic().name,
-                reason,
-                Obstacle::Other,
-            );
+            self.note_refused_handle(receive_queue.clone(), &receive_queue.topic().name, reason);
             receive_queue.close();
         } else if closed {
             receive_queue.close();

@@ -8,7 +8,7 @@ use std::{
 use super::{
     consumer::receive_queue::ReceiveQueue,
     info::{ChannelInfo, ChannelState, ShareInfo},
-    producer::topic_producer::TopicProducer,
+    producer::{channels::Blocker, topic_producer::TopicProducer},
 };
 use crate::{
     id::PeerId,
@@ -30,7 +30,7 @@ impl Report {
     /// Adds a producer. Of several producers of one topic, the first gives the counters.
     pub(super) fn add_producer(&mut self, producer: &TopicProducer, waits: Option<Missing>) {
         let (topic, state) = (&producer.topic().name, producer.state());
-        let (infos, holding_back) = (state.infos(), state.holding_back());
+        let (infos, blocker, slowest) = (state.infos(), state.held_back_by(), state.slowest());
         self.note_tcp(&infos);
         let channel = |info: ChannelInfo| Channel {
             peer: info.peer,
@@ -38,7 +38,7 @@ impl Report {
             missing: info.state.missing(info.peer, Obstacle::Other),
             datums: info.datums,
             lag: info.lag,
-            holds_back: holding_back.contains(&info.peer),
+            holds_back: blocker == Some(Blocker::Ring) && slowest.contains(&info.peer),
             behind_ms: 0,
         };
         let all = self
@@ -57,6 +57,9 @@ impl Report {
                 Some(known) => known.open += info.open,
                 None => all.shares.push(share(info)),
             }
+        }
+        if let Some(fullest) = all.shares.iter_mut().max_by_key(|share| share.open) {
+            fullest.holds_back |= blocker == Some(Blocker::Share);
         }
     }
 
@@ -92,5 +95,6 @@ fn share(info: ShareInfo) -> Share {
         is_unattended: info.is_unattended,
         open: info.open,
         abandoned: info.abandoned,
+        holds_back: false,
     }
 }

@@ -11,7 +11,11 @@ use mosaik::{
     insight::{Obstacle, Role, Status},
     *,
 };
-use mosaik_tests::{DEADLINE, loopback, machines::Counter, within};
+use mosaik_tests::{
+    DEADLINE, loopback,
+    machines::{Counter, Ledger},
+    within,
+};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
@@ -154,6 +158,42 @@ async fn node_is_ready_once_its_program_has_begun() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn refused_group_keeps_its_node_unready() {
+    let world = World::new("refused");
+    let start = async || {
+        let builder = loopback(&world.network).data_dir(world.runtime.path());
+        builder.build().await.unwrap()
+    };
+    let node = start().await;
+    within(node.groups().join::<Counter>("counts").execute(1))
+        .await
+        .unwrap();
+    node.shutdown().await;
+
+    let node = start().await;
+    drop(node.groups().join::<Ledger>("counts"));
+    let status = until(&node, |it| {
+        it.groups.iter().any(|group| group.role == Role::Ended)
+    })
+    .await;
+    assert!(!status.health.is_ready, "{status:#?}");
+    let _group = node.groups().join::<Counter>("counts");
+    until(&node, |it| it.health.problems.is_empty()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_workers_hold_the_producer_back() {
+    let node = probed(&World::new("workers"), "node", &[]).await;
+    let topic = || node.streams().topic::<u64>("jobs").stall(DEADLINE);
+    let (producer, _worker) = (
+        topic().produce(),
+        topic().consumer_builder().share("work").build(),
+    );
+    tokio::spawn(async move { while producer.send(1).await.is_ok() {} });
+    until(&node, |it| says(it, "share `work` lag")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn slow_or_oversized_requests_are_cut_off() {
     let node = probed(&World::new("requests"), "node", &[]).await;
     let mut idle = Vec::new();
@@ -177,7 +217,11 @@ async fn stream_problems_name_their_cause() {
     let world = World::new("streams");
     let first = probed(&world, "first", &[]).await;
     let second = probed(&world, "second", &[&first]).await;
-    let producer = first.streams().topic::<u64>("prices").produce();
+    let producer = first
+        .streams()
+        .topic::<u64>("prices")
+        .stall(DEADLINE)
+        .produce();
     for (obstacle, _handle) in [
         (
             Obstacle::Name,

@@ -93,8 +93,9 @@ fn print(text: &str) -> anyhow::Result<Reader> {
 
 fn as_json(survey: &Survey) -> Value {
     let mut json = json!({ "problems": survey.problems(), "nodes": survey.nodes });
+    let mut needs = survey.needs(|_| true);
     for (index, node) in survey.nodes.iter().enumerate() {
-        json["nodes"][index]["needed_for"] = survey.needed_for(node.peer).into();
+        json["nodes"][index]["needed_for"] = needs.remove(&node.peer).into();
     }
     json
 }

@@ -42,7 +42,9 @@ pub(super) enum Order {
 impl Table {
     pub(super) fn sort(&mut self, order: Order) {
         self.rows.sort_by(|a, b| match order {
-            Order::Urgency => (a.worst.is_none(), a.worst).cmp(&(b.worst.is_none(), b.worst)),
+            Order::Urgency => {
+                (a.worst.is_none(), a.worst, &a.cells).cmp(&(b.worst.is_none(), b.worst, &b.cells))
+            }
             Order::Rate => b.rate.total_cmp(&a.rate),
             Order::Lag => b.lag.cmp(&a.lag),
         });
@@ -124,6 +126,7 @@ struct View<'a> {
 
 impl View<'_> {
     fn nodes(&self) -> Table {
+        let needs = self.now.needs(|_| true);
         let row = |node: &Node| {
             let state = match (&node.status, &node.silence) {
                 (Some(status), _) if status.health.is_ready => "ready",
@@ -146,7 +149,7 @@ impl View<'_> {
                     .count()
                     .to_string(),
                 number(rate),
-                if self.now.needed_for(node.peer).is_empty() {
+                if needs[&node.peer].is_empty() {
                     "yes"
                 } else {
                     "no"
@@ -180,15 +183,15 @@ impl View<'_> {
 
     fn topics(&self) -> Table {
         let row = |name: &str| {
-            let producers = || self.each(|it| &it.producers).filter(|it| it.topic == name);
-            let consumers = self.each(|it| &it.consumers).filter(|it| it.topic == name);
-            let sent = |it: &Status| {
-                sum(it
-                    .producers
-                    .iter()
-                    .filter(|it| it.topic == name)
-                    .map(|it| it.datums))
+            let producers = || {
+                self.statuses()
+                    .flat_map(|it| named(&it.producers, |it| &it.topic, name))
             };
+            let consumers = self
+                .statuses()
+                .flat_map(|it| named(&it.consumers, |it| &it.topic, name));
+            let sent =
+                |it: &Status| sum(named(&it.producers, |it| &it.topic, name).map(|it| it.datums));
             let lag = producers()
                 .flat_map(|it| &it.channels)
                 .map(|it| it.lag)
@@ -271,16 +274,14 @@ impl View<'_> {
         let best = self.now.groups();
         let row = |name: &str| {
             let sent = |it: &Status| {
-                sum(it
-                    .groups
-                    .iter()
-                    .filter(|it| it.name == name)
-                    .map(|it| it.commands.latency.count()))
+                sum(named(&it.groups, |it| &it.name, name).map(|it| it.commands.latency.count()))
             };
             let (rate, best) = (self.total(&sent), best.get(name));
             let own = self
-                .each(|it| &it.groups)
-                .filter(|it| it.name == name)
+                .now
+                .nodes
+                .iter()
+                .filter_map(|node| node.group(name))
                 .map(|it| it.behind);
             let voters = best.iter().flat_map(|it| &it.voters);
             let lag = own
@@ -354,8 +355,7 @@ impl View<'_> {
             } = &node.offers;
             [produces, consumes, services, groups]
                 .into_iter()
-                .flatten()
-                .any(|it| it == name)
+                .any(|list| has(list, name))
         });
         let state = worst.map_or_else(
             || if is_reported { "ok" } else { "unknown" }.into(),
@@ -368,6 +368,10 @@ impl View<'_> {
             rate,
             lag,
         }
+    }
+
+    fn statuses(&self) -> impl Iterator<Item = &Status> {
+        self.now.statuses().map(|(_, status)| status)
     }
 
     fn each<'s, T: 's>(&'s self, list: fn(&Status) -> &Vec<T>) -> impl Iterator<Item = &'s T> {
@@ -386,8 +390,9 @@ impl View<'_> {
 
     /// The number of nodes that offer a name.
     fn offering(&self, name: &str, list: fn(&Offers) -> &Vec<String>) -> String {
-        self.offered(list)
-            .filter(|it| *it == name)
+        let nodes = self.now.nodes.iter();
+        nodes
+            .filter(|node| has(list(&node.offers), name))
             .count()
             .to_string()
     }
@@ -433,6 +438,16 @@ fn work(status: &Status) -> u64 {
             .chain(asked)
             .map(|calls| calls.latency.count()),
     ))
+}
+
+fn has(sorted: &[String], name: &str) -> bool {
+    sorted.binary_search_by(|it| it.as_str().cmp(name)).is_ok()
+}
+
+/// The items with this name, in a list that is sorted by name.
+fn named<'a, T>(sorted: &'a [T], key: fn(&T) -> &String, name: &str) -> std::slice::Iter<'a, T> {
+    let rest = &sorted[sorted.partition_point(|it| key(it).as_str() < name)..];
+    rest[..rest.iter().take_while(|it| key(it) == name).count()].iter()
 }
 
 fn failures(calls: &Calls) -> u64 {

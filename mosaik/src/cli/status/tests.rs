@@ -22,9 +22,9 @@ fn survey(seconds: u64) -> Survey {
     let first = node(1, |it| {
         it.uptime_ms = seconds * 1000;
         it.producers = vec![
+            producer(HOSTILE, 0, 0),
             producer("fast", seconds * 500, 1),
             producer("slow", seconds * 20, 900),
-            producer(HOSTILE, 0, 0),
         ];
         it.groups.push(bank(1));
         it.health

@@ -11,7 +11,7 @@ use futures::{StreamExt as _, stream};
 use ratatui::{
     Frame,
     crossterm::event::{self, Event, KeyCode, KeyEvent, KeyEventKind, KeyModifiers},
-    layout::{Constraint, Layout, Rect},
+    layout::{Constraint, Layout},
     style::{Style, Stylize as _},
     text::Line,
     widgets::{self, Paragraph, TableState, Tabs},
@@ -80,7 +80,8 @@ impl Drop for Restore {
 #[derive(Debug, Default)]
 pub(super) struct Screen {
     now: Survey,
-    before: Survey,
+    /// Empty until the first survey.
+    tables: Vec<Table>,
     /// The index of the table that is shown.
     tab: usize,
     order: Order,
@@ -89,7 +90,8 @@ pub(super) struct Screen {
 
 impl Screen {
     pub(super) fn update(&mut self, survey: Survey) {
-        self.before = std::mem::replace(&mut self.now, survey);
+        self.tables = tables::all(&survey, Some(&self.now)).into();
+        self.now = survey;
     }
 
     /// Returns how the command ends, if the key ends it.
@@ -145,13 +147,16 @@ impl Screen {
         ];
         let [top, tabs, body, foot] = Layout::vertical(heights).areas(frame.area());
         frame.render_widget(Paragraph::new(lines), top);
-        let mut all = tables::all(&self.now, Some(&self.before));
-        let titles = all
+
+        let titles = self
+            .tables
             .iter()
             .map(|table| format!("{} {}", table.title, table.rows.len()));
         frame.render_widget(Tabs::new(titles).select(self.tab), tabs);
-        all[self.tab].sort(self.order);
-        self.draw_table(frame, &all[self.tab], body);
+        if let Some(table) = self.tables.get_mut(self.tab) {
+            table.sort(self.order);
+            frame.render_stateful_widget(widget(table), body, &mut self.rows);
+        }
         let order = format!("{:?}", self.order).to_lowercase();
         frame.render_widget(
             Line::from(format!(
@@ -161,22 +166,21 @@ impl Screen {
             foot,
         );
     }
+}
 
-    fn draw_table(&mut self, frame: &mut Frame<'_>, table: &Table, area: Rect) {
-        let rows = table
-            .rows
-            .iter()
-            .map(|row| widgets::Row::new(row.cells.clone()).style(style(row.worst)));
-        let widths = table
-            .widths()
-            .into_iter()
-            .map(|width| width.min(MAX_COLUMN) as u16);
-        let widget = widgets::Table::new(rows, widths)
-            .header(widgets::Row::new(table.headers.clone()).bold())
-            .column_spacing(2)
-            .row_highlight_style(Style::new().reversed());
-        frame.render_stateful_widget(widget, area, &mut self.rows);
-    }
+fn widget(table: &Table) -> widgets::Table<'static> {
+    let rows = table
+        .rows
+        .iter()
+        .map(|row| widgets::Row::new(row.cells.clone()).style(style(row.worst)));
+    let widths = table
+        .widths()
+        .into_iter()
+        .map(|width| width.min(MAX_COLUMN) as u16);
+    widgets::Table::new(rows, widths)
+        .header(widgets::Row::new(table.headers.clone()).bold())
+        .column_spacing(2)
+        .row_highlight_style(Style::new().reversed())
 }
 
 fn style(severity: Option<Severity>) -> Style {

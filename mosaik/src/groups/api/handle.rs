@@ -21,7 +21,7 @@ use crate::{
         storage::aside,
         supervisor::{
             member_task::MemberTask,
-            node::{Config, JoinedGroup, Node},
+            node::{Config, JoinedGroup, Node, Side},
             report::Report,
         },
     },
@@ -253,6 +253,7 @@ impl Groups {
         warn!(group = name, %why, "the client is refused");
         let shared = GroupInner::new(name, self.inner.peer, Vec::new(), &self.inner.tasks);
         shared.refuse(why);
+        self.inner.note_failed(&shared, Side::Client);
         Caller {
             shared,
             timeout,
@@ -264,6 +265,10 @@ impl Groups {
     fn refused<M: Application>(&self, name: &str, options: Options, why: Refusal) -> Group<M> {
         warn!(group = name, %why, "the group is refused");
         let shared = GroupInner::new(name, self.inner.peer, Vec::new(), &self.inner.tasks);
+        // With `Declared`, the node has a member of this group already.
+        if why != Refusal::Declared {
+            self.inner.note_failed(&shared, Side::Member);
+        }
         shared.refuse(why);
         let local = ErasedMachine::<M>::new().local();
         let joined = JoinedGroup {

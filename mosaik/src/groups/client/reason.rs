@@ -112,9 +112,17 @@ impl GroupInner {
         (!causes.is_empty()).then(|| causes.join("; "))
     }
 
-    /// A node that takes part in a group with a similar name, and that name.
+    /// If no other node takes part in this group, a node that takes part in a group with a similar name, and that name.
     pub(crate) fn similar_group(&self) -> Option<(PeerId, String)> {
-        self.discovery()?.find(|entry| {
+        let discovery = self.discovery()?;
+        if discovery
+            .catalog()
+            .iter()
+            .any(|entry| entry.group(self.id()).is_some())
+        {
+            return None;
+        }
+        discovery.find(|entry| {
             let mut groups = entry.groups().iter();
             let similar = groups.find(|group| is_similar(self.name(), &group.name));
             similar.map(|group| group.name.clone())

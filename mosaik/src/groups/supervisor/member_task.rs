@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use tracing::{Instrument as _, info_span, warn};
 
-use super::{disk::REOPEN, node::Node};
+use super::{
+    disk::REOPEN,
+    node::{Node, Side},
+};
 use crate::{
     groups::{
         client::group_inner::{CloseReason, GroupInner},
@@ -81,6 +84,9 @@ impl MemberTask {
             if ended == CloseReason::Closed {
                 // A member that has failed keeps its vote, so a drain must still find its group.
                 self.node.peer_table.own_writers().remove(&self.shared.id());
+            }
+            if ended != CloseReason::Closed {
+                self.node.note_failed(&self.shared, Side::Member);
             }
             // Remove the group first: a caller that sees the status end may rejoin immediately, and
             // finds the old handle closed.

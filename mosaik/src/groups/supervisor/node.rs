@@ -62,6 +62,8 @@ pub(crate) struct Node {
     pub(crate) peer: PeerId,
     pub(crate) tasks: Tasks,
     pub(crate) state: Mutex<State>,
+    /// The members and clients that were refused or have stopped for good, until the program makes another.
+    pub(super) failed: Mutex<BTreeMap<(GroupId, Side), Arc<GroupInner>>>,
     is_led: IsLed,
     pub(super) durable: watch::Sender<Disk>,
     /// The marker that forbids founding durable groups, while it exists.
@@ -70,6 +72,13 @@ pub(crate) struct Node {
     /// Each outgoing snapshot transfer holds a slot.
     pub(super) slots: Slots,
     pub(super) turns: Turns,
+}
+
+/// Whether a handle holds a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Side {
+    Member,
+    Client,
 }
 
 #[derive(Debug, Default)]
@@ -107,6 +116,7 @@ impl Node {
             volatile: Storage::volatile(&tasks),
             tasks,
             state: Mutex::default(),
+            failed: Mutex::default(),
             is_led,
             durable: watch::Sender::new(Disk::Opening),
             marker: watch::Sender::new(None),
@@ -142,7 +152,13 @@ impl Node {
             .send_modify(|it| it.durable = resolved.durable);
         // The member before this one may have stopped.
         self.peer_table.set_sickness(shared.id(), None);
+        lock(&self.failed).remove(&(shared.id(), Side::Member));
         shared
+    }
+
+    /// Keeps a handle that has failed in the node's status, so that the node is not ready without its group.
+    pub(crate) fn note_failed(&self, shared: &Arc<GroupInner>, side: Side) {
+        lock(&self.failed).insert((shared.id(), side), shared.clone());
     }
 
     pub(crate) fn dialer(&self, program: &Program, resolved: &ResolvedOptions) -> Arc<Dialer> {
@@ -165,6 +181,7 @@ impl Node {
         let dialer = self.dialer(&program, &resolved);
         let shared = GroupInner::hosting(name, self.peer, program, Vec::new(), &tasks);
         shared.explained_by(self.peer_table.discovery(), resolved.options.fail_fast);
+        lock(&self.failed).remove(&(shared.id(), Side::Client));
         let stopping = {
             let mut state = lock(&self.state);
             state.clients.retain(|client| client.strong_count() > 0);

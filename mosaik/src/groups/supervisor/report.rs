@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{disk::Disk, node::Node};
+use super::{
+    disk::Disk,
+    node::{Node, Side},
+};
 use crate::{
     groups::{
         client::group_inner::{CloseReason, GroupInner},
@@ -11,7 +14,7 @@ use crate::{
             status::{GroupStatus, PeerRefusal, Phase},
         },
         member::replica::Replica,
-        proto::membership::Membership,
+        proto::{membership::Membership, upgrade::Wait},
     },
     id::{MemberId, PeerId},
     rt::lock,
@@ -23,6 +26,8 @@ use crate::{
 pub(crate) struct Report {
     pub(crate) groups: BTreeMap<String, Group>,
     pub(crate) problems: Vec<Problem>,
+    /// The problems that describe past events, and would otherwise never end.
+    pub(crate) incidents: Vec<Problem>,
     /// The time that each commit to disk took, since the storage was last opened.
     pub(crate) syncs: Latency,
 }
@@ -39,6 +44,10 @@ impl Report {
             let member = node.peer_table.local_member(&shared.id());
             let replica = member.and_then(|member| member.serving().borrow().clone());
             report.add(&shared, replica.as_deref(), false);
+        }
+        let failed = lock(&node.failed).clone();
+        for ((_, side), shared) in failed {
+            report.add(&shared, None, side == Side::Client);
         }
         for shared in node.clients() {
             report.add(&shared, None, true);
@@ -63,6 +72,18 @@ impl Report {
             self.problems.push(fault.blocking());
         }
         self.problems.extend(risks(&subject, &status, &group));
+        self.incidents.extend(incidents(&subject, &status));
+        if replica.is_some()
+            && matches!(
+                shared.program().schemas().upgrade().wait,
+                Some(Wait::Failed(_))
+            )
+        {
+            // The failure's own text can hold the application's data.
+            let cause = "the switch to the new types has failed";
+            self.problems
+                .push(subject.risk(cause, "`mosaik group show` tells why"));
+        }
         match self.groups.get_mut(&group.name) {
             Some(known) => {
                 known.commands.add(&group.commands);
@@ -180,7 +201,9 @@ fn waits(shared: &GroupInner, status: &GroupStatus, closed: Option<&CloseReason>
     if matches!(found.reason, Unavailable::NoQuorum { .. }) {
         missing.cause.insert_str(0, "no quorum: ");
     }
-    missing.cause.extend(found.cause.map(|cause| format!(": {cause}")));
+    missing
+        .cause
+        .extend(found.cause.map(|cause| format!(": {cause}")));
     missing.obstacle = match (&found.reason, status.refusals.first()) {
         (Unavailable::Ticket { .. } | Unavailable::NotAdmitted(_), _) => Obstacle::Ticket,
         (Unavailable::NoQuorum { .. } | Unavailable::NoLeader, _) => Obstacle::Route,
@@ -247,22 +270,6 @@ fn risks(subject: &Subject, status: &GroupStatus, group: &Group) -> Vec<Problem>
     } else if group.spare == Some(0) && !status.development {
         found.push(subject.risk(spare, "start further members, until three vote"));
     }
-    if let (1.., latest) = &status.differences {
-        let remedy =
-            "make the commands deterministic, and compare the members with `mosaik group verify`";
-        found.push(subject.risk(format!("replicas have differed: {latest}"), remedy));
-    }
-    if let (1.., latest) = &status.lost_commands {
-        found.push(subject.risk(
-            latest,
-            "check the application's data, then restart the node",
-        ));
-    }
-    if !status.unfenced.is_empty() {
-        let cause =
-            "a recovery could not fence all former voters, which may still acknowledge commands";
-        found.push(subject.risk(cause, "keep those nodes stopped"));
-    }
     found.extend(
         status
             .clock
@@ -281,5 +288,30 @@ fn risks(subject: &Subject, status: &GroupStatus, group: &Group) -> Vec<Problem>
             .iter()
             .map(|other| subject.fault(other.to_string(), SHOW)),
     );
+    found
+}
+
+/// A cause counts its events, so that a further event is a further problem.
+fn incidents(subject: &Subject, status: &GroupStatus) -> Vec<Problem> {
+    let mut found = Vec::new();
+    if let (count @ 1.., latest) = &status.differences {
+        let remedy =
+            "make the commands deterministic, and compare the members with `mosaik group verify`";
+        found.push(subject.risk(
+            format!("replicas have differed {count} time(s): {latest}"),
+            remedy,
+        ));
+    }
+    if let (count @ 1.., latest) = &status.lost_commands {
+        let cause = format!("commands were lost {count} time(s): {latest}");
+        found.push(subject.risk(cause, "check the application's data"));
+    }
+    if !status.unfenced.is_empty() {
+        let cause = format!(
+            "recovery {} could not fence all former voters, which may still acknowledge commands",
+            status.refounded
+        );
+        found.push(subject.risk(cause, "keep those nodes stopped"));
+    }
     found
 }

@@ -42,6 +42,9 @@ const MAX_ENDED: usize = 64;
 /// A rejected writer counts as waiting for `stall / RETRY_DIVISOR`. A writer that keeps retrying
 /// therefore keeps the stall timer running, while a writer that gave up does not.
 const RETRY_DIVISOR: u32 = 8;
+/// Writers are held back once they have lacked room for `HELD_BACK`, with no pause longer than `BLOCKED_PAUSE`.
+const HELD_BACK: Duration = Duration::from_secs(2);
+const BLOCKED_PAUSE: Duration = Duration::from_millis(500);
 
 /// The part of the sequence that one consumer has received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,7 +105,16 @@ pub(crate) struct Channels {
     pub(crate) pushed_bytes: u64,
     /// The current or most recent period in which the ring was full.
     full: Option<Full>,
+    /// Like `full`, but the period outlasts single writes, and covers the shares.
+    blocked: Option<(Blocker, Full)>,
     pub(crate) closing: Option<(CloseCode, &'static str)>,
+}
+
+/// What has no room for a further datum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Blocker {
+    Ring,
+    Share,
 }
 
 /// A period in which a full ring blocked writers.
@@ -191,6 +203,7 @@ impl Channels {
             waiting: 0,
             pushed_bytes: 0,
             full: None,
+            blocked: None,
             closing: None,
         }
     }
@@ -538,16 +551,27 @@ impl Channels {
         awaited.map(info).collect()
     }
 
-    /// The consumers that keep a writer waiting for room in the ring.
-    pub(crate) fn holding_back(&self) -> Vec<PeerId> {
-        let is_recent =
-            |full: Full| full.last.elapsed() <= self.topic.options.stall / RETRY_DIVISOR;
-        if !self
-            .full
-            .is_some_and(|full| self.waiting > 0 || is_recent(full))
-        {
-            return Vec::new();
-        }
+    /// Records that a writer has found no room.
+    pub(super) fn note_blocked(&mut self, by: Blocker) {
+        let now = rt::now();
+        let since = self.blocked_since().unwrap_or(now);
+        self.blocked = Some((by, Full { since, last: now }));
+    }
+
+    /// The start of the current period in which writers have lacked room again and again.
+    fn blocked_since(&self) -> Option<Instant> {
+        let (_, Full { since, last }) = self.blocked?;
+        (self.waiting > 0 || last.elapsed() <= BLOCKED_PAUSE).then_some(since)
+    }
+
+    /// What has kept the writers waiting for a while.
+    pub(crate) fn held_back_by(&self) -> Option<Blocker> {
+        let is_lasting = self.blocked_since()?.elapsed() >= HELD_BACK;
+        self.blocked.filter(|_| is_lasting).map(|(by, _)| by)
+    }
+
+    /// The consumers that are furthest behind.
+    pub(crate) fn slowest(&self) -> Vec<PeerId> {
         let slowest = self.ring.slowest().into_iter();
         let behind = slowest.filter(|cursor| self.ring.lag(*cursor) > 0);
         behind
@@ -812,7 +836,11 @@ impl Channels {
     /// Records that a writer stopped waiting.
     pub(crate) fn waited(&mut self) {
         self.waiting -= 1;
-        if let Some(full) = &mut self.full {
+        for full in self
+            .full
+            .iter_mut()
+            .chain(self.blocked.iter_mut().map(|(_, full)| full))
+        {
             full.last = rt::now();
         }
     }

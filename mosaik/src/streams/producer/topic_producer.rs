@@ -13,7 +13,7 @@ use serde::Serialize;
 use tokio::sync::Notify;
 
 use super::{
-    channels::{Channels, Identity, SubscribeOptions},
+    channels::{Blocker, Channels, Identity, SubscribeOptions},
     subscriber_slot::SubscriberSlot,
 };
 use crate::{
@@ -207,6 +207,7 @@ impl TopicProducer {
             }
             let has_shares = !state.shares.is_empty();
             if has_shares && state.shares.is_full() {
+                state.note_blocked(Blocker::Share);
                 let deadline = rt::now() + self.topic.options.stall.max(MIN_WAIT);
                 return Err(Refusal::Full { deadline });
             }
@@ -233,6 +234,7 @@ impl TopicProducer {
             return Ok(());
         }
         if let Some(deadline) = state.cut_stalled(self.topic.options.stall) {
+            state.note_blocked(Blocker::Ring);
             return Err(Refusal::Full { deadline });
         }
         drop(state);

@@ -23,6 +23,8 @@ use crate::{
 
 /// The subject's name on the command line.
 pub(crate) const SUBJECT: &str = "discovery";
+/// The variable that makes this program act as the `mosaik` command.
+pub(crate) const AS_COMMAND: &str = "BENCH_AS_COMMAND";
 /// How long catalogs may take to change before the run fails.
 const LIMIT: Duration = Duration::from_secs(60);
 

@@ -35,6 +35,11 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
+    if std::env::var_os(discovery::AS_COMMAND).is_some() {
+        // The command starts a runtime of its own. Its output tells how it went.
+        let _code = tokio::task::spawn_blocking(mosaik::cli::main).await?;
+        return Ok(());
+    }
     let args: Vec<String> = std::env::args().skip(1).collect();
     if let [first, args @ ..] = args.as_slice()
         && first == child::CHILD

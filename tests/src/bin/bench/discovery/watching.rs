@@ -13,7 +13,7 @@ use mosaik::Network;
 use mosaik_tests::{loopback, machines::Counter, unique};
 use tokio::process::Command;
 
-use super::until;
+use super::{AS_COMMAND, until};
 use crate::{
     nodes::online,
     plan::Plan,
@@ -26,13 +26,22 @@ pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     let (name, span) = (unique("bench"), Duration::from_secs(span));
     let mut nodes = vec![loopback(&name).build().await?];
     while nodes.len() < size {
-        nodes.push(loopback(&name).bootstrap([nodes[0].local().addr()]).build().await?);
+        nodes.push(
+            loopback(&name)
+                .bootstrap([nodes[0].local().addr()])
+                .build()
+                .await?,
+        );
     }
     until(&nodes, |catalog| catalog.len() == size - 1).await?;
     let handles = nodes.iter().enumerate().map(|(n, node)| {
         let topic = |n: usize| node.streams().topic::<u64>(format!("topic {}", n % size));
         let group = node.groups().builder::<Counter>(format!("group {}", n / 3));
-        (topic(n).produce(), topic(n + 1).consume(), group.founders(3).join())
+        (
+            topic(n).produce(),
+            topic(n + 1).consume(),
+            group.founders(3).join(),
+        )
     });
     let handles: Vec<_> = handles.collect();
     for (_, _, group) in &handles {
@@ -46,17 +55,30 @@ pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     let status = command("status", &name, &nodes[0])?.output().await?;
     let took = Figure::Time(began.elapsed());
     let survey: serde_json::Value = serde_json::from_slice(&status.stdout)?;
-    let answers = survey["nodes"].as_array().context("no list of nodes")?.iter();
+    let answers = survey["nodes"]
+        .as_array()
+        .context("no list of nodes")?
+        .iter();
     let answers = answers.filter(|node| node["status"].is_object()).count();
     ensure!(answers == size, "{answers} of {size} nodes have answered");
-    print(&format!("{size} nodes: `mosaik status`"), took, Figure::Time(Duration::from_secs(3)));
+    print(
+        &format!("{size} nodes: `mosaik status`"),
+        took,
+        Figure::Time(Duration::from_secs(3)),
+    );
 
-    let mut watcher = command("top", &name, &nodes[0])?.stdout(Stdio::null()).spawn()?;
+    let mut watcher = command("top", &name, &nodes[0])?
+        .stdout(Stdio::null())
+        .spawn()?;
     cores(span / 4).await?;
     let cost = (cores(span).await? - alone).max(0.0) / size as f64;
     ensure!(watcher.try_wait()?.is_none(), "the watcher has ended");
     watcher.kill().await?;
-    print("  processor time of a node for a watcher", Figure::Cores(cost), Figure::Cores(0.01));
+    print(
+        "  processor time of a node for a watcher",
+        Figure::Cores(cost),
+        Figure::Cores(0.01),
+    );
     join_all(nodes.iter().map(Network::shutdown)).await;
     Ok(())
 }
@@ -69,15 +91,28 @@ async fn cores(span: Duration) -> anyhow::Result<f64> {
 }
 
 fn command(subcommand: &str, network: &str, peer: &Network) -> anyhow::Result<Command> {
-    let program = std::env::current_exe()?.with_file_name("command");
-    ensure!(program.exists(), "build the program `command` of this package too");
-    let mut command = Command::new(program);
-    command.args([subcommand, "--json", "--offline", "--bind", "127.0.0.1:0", "--network", network]);
+    let mut command = Command::new(std::env::current_exe()?);
+    command.env(AS_COMMAND, "1");
+    command.args([
+        subcommand,
+        "--json",
+        "--offline",
+        "--bind",
+        "127.0.0.1:0",
+        "--network",
+        network,
+    ]);
     command.args(["--bootstrap", &peer.local().ticket().to_string()]);
     command.kill_on_drop(true);
     Ok(command)
 }
 
 fn print(case: &str, ours: Figure, limit: Figure) {
-    Row { case, reference: None, ours, target: Some(Target::AtMost(limit)) }.print();
+    Row {
+        case,
+        reference: None,
+        ours,
+        target: Some(Target::AtMost(limit)),
+    }
+    .print();
 }
