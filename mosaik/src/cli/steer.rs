@@ -1,29 +1,279 @@
 //! `mosaik drain`, `mosaik group transfer` and `mosaik group remove`.
 
-use super::signal::{End, Interrupt};
+use anyhow::{Context as _, bail};
+use clap::Args;
+use serde_json::json;
+
+use super::{
+    args::{GroupKey, NetworkName, Node},
+    node,
+    output::{Output, note, printable},
+    peers::settled,
+    signal::{End, Interrupt},
+    watcher,
+};
+use crate::{groups::Steered, id::PeerId, network::Network};
+
+/// Minimum number of digits that name a member that is gone. Fewer could be the name of another node that is gone.
+const MIN_PREFIX: usize = 4;
+
+const DRAIN_EXAMPLES: &str = "\
+The node keeps running as an observer of its groups, and is no longer ready. Stop it afterwards. Do not drain a node
+that only restarts.
+
+Examples:
+  mosaik drain orders-4                      take all leads and votes off the node with this name
+  mosaik drain 5c3f --key A --also-key B     a node whose groups have different keys
+
+Exit codes:
+  0    every group has committed the change
+  1    a group refuses, for example because it would lose its quorum, or has not confirmed the change
+  2    invalid arguments
+  130  interrupted by Ctrl-C or SIGTERM; the node may still retire from its groups";
+
+const TRANSFER_EXAMPLES: &str = "\
+Examples:
+  mosaik group transfer orders               move the lead to the best other voter
+  mosaik group transfer orders --to 5c3f     move the lead to this voter
+
+Exit codes:
+  0    the new leader has committed an entry
+  1    the group refuses, or has not confirmed the change
+  2    invalid arguments
+  130  interrupted by Ctrl-C or SIGTERM; the lead may still move";
+
+const REMOVE_EXAMPLES: &str = "\
+A node that runs continues as an observer. After a restart, the node joins as a new member.
+
+Examples:
+  mosaik group remove orders 5c3f            a node that is gone, by the id that `mosaik group show` prints
+  mosaik group remove orders orders-4        a node that runs, by its name
+
+Exit codes:
+  0    the group has committed the change
+  1    the group refuses, for example because it would lose its quorum, or has not confirmed the change
+  2    invalid arguments
+  130  interrupted by Ctrl-C or SIGTERM; the node may still be removed";
 
 #[derive(Debug, clap::Subcommand)]
-pub(super) enum Command {}
-
-impl Command {
-    pub(super) fn verbosity(&self) -> u8 {
-        match *self {}
-    }
-
-    pub(super) async fn run(self, _interrupt: &Interrupt) -> anyhow::Result<End> {
-        match self {}
-    }
+pub(super) enum Command {
+    /// Take all leads and votes off a node, before it stops for good
+    #[command(after_help = DRAIN_EXAMPLES)]
+    Drain(Drain),
 }
 
 #[derive(Debug, clap::Subcommand)]
-pub(super) enum GroupCommand {}
+pub(super) enum GroupCommand {
+    /// Move the lead of a group to another voter
+    #[command(after_help = TRANSFER_EXAMPLES)]
+    Transfer(Transfer),
+    /// Retire a voter or learner of a group, whether its node runs or is gone
+    #[command(after_help = REMOVE_EXAMPLES)]
+    Remove(Remove),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Drain {
+    /// Name of the node, its id, or the beginning of its id
+    #[arg(value_name = "NODE", value_parser = parse_node)]
+    target: String,
+    /// Key of another group of the node; may be repeated
+    #[arg(long, value_name = "KEY")]
+    also_key: Vec<String>,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Transfer {
+    /// Name of the group or store
+    group: String,
+    /// Name of the next leader, its id, or the beginning of its id; the best other voter unless given
+    #[arg(long, value_name = "NODE", value_parser = parse_node)]
+    to: Option<String>,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Remove {
+    /// Name of the group or store
+    group: String,
+    /// Name of the node, its id, or the beginning of its id; a node that is gone has only an id
+    #[arg(value_name = "NODE", value_parser = parse_node)]
+    target: String,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Debug, Args)]
+struct Common {
+    /// Print one JSON object for each group
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    key: GroupKey,
+    #[command(flatten)]
+    network: NetworkName,
+    #[command(flatten)]
+    node: Node,
+}
+
+/// An empty text, as from an unset variable, would be the beginning of every id.
+fn parse_node(given: &str) -> Result<String, &'static str> {
+    match given.is_empty() {
+        true => Err("give the name or the id of a node"),
+        false => Ok(given.into()),
+    }
+}
+
+impl Command {
+    pub(super) fn verbosity(&self) -> u8 {
+        let Self::Drain(args) = self;
+        args.common.node.verbose
+    }
+
+    pub(super) async fn run(self, interrupt: &Interrupt) -> anyhow::Result<End> {
+        let Self::Drain(args) = &self;
+        (args.common.run(interrupt, |network| args.run(network))).await
+    }
+}
 
 impl GroupCommand {
     pub(super) fn verbosity(&self) -> u8 {
-        match *self {}
+        match self {
+            Self::Transfer(args) => args.common.node.verbose,
+            Self::Remove(args) => args.common.node.verbose,
+        }
     }
 
-    pub(super) async fn run(self, _interrupt: &Interrupt) -> anyhow::Result<End> {
-        match self {}
+    pub(super) async fn run(self, interrupt: &Interrupt) -> anyhow::Result<End> {
+        match &self {
+            Self::Transfer(args) => args.common.run(interrupt, |it| args.run(it)).await,
+            Self::Remove(args) => args.common.run(interrupt, |it| args.run(it)).await,
+        }
+    }
+}
+
+impl Drain {
+    async fn run(&self, network: Network) -> anyhow::Result<Vec<Steered>> {
+        let peer = watcher::resolve(&network, &self.target).await?;
+        let keys = self.also_key.iter().map(String::as_str);
+        let keys: Vec<_> = self.common.key().into_iter().chain(keys).collect();
+        let drained = network.groups().drain_at(peer, &keys).await;
+        let drained = drained.with_context(|| format!("{} is not drained", peer.short()))?;
+        match drained.is_empty() {
+            true => note(format_args!(
+                "{} is in no group, and may be stopped",
+                peer.short()
+            )),
+            false => note(format_args!(
+                "{} is drained, and may be stopped",
+                peer.short()
+            )),
+        }
+        warn_of_few_voters(&drained);
+        Ok(drained)
+    }
+}
+
+impl Transfer {
+    async fn run(&self, network: Network) -> anyhow::Result<Vec<Steered>> {
+        let to = match &self.to {
+            Some(given) => Some(member(&network, &self.group, given).await?),
+            None => None,
+        };
+        let moved = network
+            .groups()
+            .transfer(&self.group, to, self.common.key());
+        Ok(vec![moved.await?])
+    }
+}
+
+impl Remove {
+    async fn run(&self, network: Network) -> anyhow::Result<Vec<Steered>> {
+        let peer = member(&network, &self.group, &self.target).await?;
+        let removed = network
+            .groups()
+            .remove(&self.group, peer, self.common.key());
+        let removed = vec![removed.await?];
+        note(format_args!("{} is removed", peer.short()));
+        warn_of_few_voters(&removed);
+        Ok(removed)
+    }
+}
+
+impl Common {
+    fn key(&self) -> Option<&str> {
+        self.key.key.as_deref()
+    }
+
+    /// Runs an order on a new node, and prints each group afterwards.
+    async fn run<F>(
+        &self,
+        interrupt: &Interrupt,
+        order: impl FnOnce(Network) -> F,
+    ) -> anyhow::Result<End>
+    where
+        F: Future<Output = anyhow::Result<Vec<Steered>>>,
+    {
+        let builder = watcher::builder(&self.network.name, &self.node)?;
+        node::with(builder, interrupt, |network| async move {
+            settled(&network).await;
+            let groups = order(network).await?;
+            let mut out = Output::new();
+            for group in &groups {
+                let _ = out.line(self.line(group).as_bytes())?;
+            }
+            let _ = out.flush()?;
+            Ok(End::Done)
+        })
+        .await
+    }
+
+    fn line(&self, steered: &Steered) -> String {
+        let Steered {
+            group,
+            leader,
+            voters,
+        } = steered;
+        if self.json {
+            let leader = leader.map(|it| it.to_string());
+            return json!({ "group": group, "leader": leader, "voters": voters }).to_string();
+        }
+        let leader = leader.map_or("none".into(), |it| it.short());
+        format!("{}  leader {leader}, voters {voters}", printable(group))
+    }
+}
+
+/// Finds a node, which may also be a member that is gone. The catalog no longer lists such a member.
+async fn member(network: &Network, group: &str, given: &str) -> anyhow::Result<PeerId> {
+    if let Ok(peer) = given.parse() {
+        return Ok(peer);
+    }
+    let report = network.groups().report(group).await?;
+    let places = report.best().into_iter().flat_map(|it| &it.members);
+    let mut found: Vec<_> = places.map(|it| it.peer).collect();
+    found.retain(|peer| given.len() >= MIN_PREFIX && peer.to_string().starts_with(given));
+    match watcher::resolve(network, given).await {
+        Ok(peer) => found.push(peer),
+        Err(error) if found.is_empty() => return Err(error),
+        Err(_) => {}
+    }
+    match found.split_first() {
+        Some((peer, others)) if others.iter().all(|it| it == peer) => Ok(*peer),
+        _ => bail!(
+            "`{}` fits several nodes; give the full id",
+            printable(given)
+        ),
+    }
+}
+
+fn warn_of_few_voters(groups: &[Steered]) {
+    for steered in groups.iter().filter(|it| matches!(it.voters, 1 | 2)) {
+        note(format_args!(
+            "warning: `{}` has fewer than three voters, and stops if one fails",
+            printable(&steered.group)
+        ));
     }
 }

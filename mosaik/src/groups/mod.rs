@@ -46,7 +46,8 @@ mod supervisor;
 pub use admin::{
     CharterOrderError, ExportError, ExportRefused, Exporting, GroupReport, ImportError,
     ImportRefused, ImportStep, Importing, MemberReport, MemberRole, Part, Place, RecoverAtError,
-    RepairError, ReportError, SchemaReport, Unanswered, Upgrade, UpgradeError, Verification,
+    RepairError, ReportError, SchemaReport, SteerError, Steered, Unanswered, Upgrade, UpgradeError,
+    Verification,
 };
 #[doc(hidden)]
 pub use api::call::{Batch, BatchOfAtMostTwelve};

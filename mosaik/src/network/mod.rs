@@ -5,6 +5,7 @@
 mod bootstrap;
 mod builder;
 mod datadir;
+mod drain;
 mod handle;
 mod keyfile;
 mod schemas;

@@ -115,7 +115,7 @@ impl Groups {
         let key = options::derived(key);
         match self.own_member(group, peer) {
             Some(member) if *member.key() != key => Ok(AdminResponse::Refused(Refusal::Key)),
-            Some(member) => Ok(serve::execute(&member, what).await),
+            Some(member) => Ok(serve::execute(self.peer_table(), &member, what).await),
             None => {
                 let (_conn, mut link) = order(self.peer_table(), peer, what, &key, group).await?;
                 answer(&mut link, time_limit).await
@@ -130,7 +130,10 @@ pub(in crate::groups) fn is_led(peer_table: &PeerTable, name: String) -> BoxFutu
     Box::pin(report.map(|it| it.is_ok_and(|report| report.has_leader_with_quorum())))
 }
 
-async fn report(peer_table: &PeerTable, name: String) -> Result<GroupReport, ReportError> {
+pub(super) async fn report(
+    peer_table: &PeerTable,
+    name: String,
+) -> Result<GroupReport, ReportError> {
     let id = GroupId::from_name(&name);
     let catalog = peer_table.catalog();
     let mut found: Vec<_> = catalog
@@ -171,11 +174,15 @@ async fn report(peer_table: &PeerTable, name: String) -> Result<GroupReport, Rep
     Ok(GroupReport { name, id, parts })
 }
 
-async fn report_of(
+pub(super) async fn report_of(
     peer_table: &PeerTable,
     peer: PeerId,
     group: GroupId,
 ) -> Result<MemberReport, Unanswered> {
+    if peer == peer_table.mesh().me {
+        let (_, report) = serve::own_report(peer_table, &group).ok_or(Unanswered::NoPart)?;
+        return Ok(report.printable());
+    }
     let asked = ask(peer_table, peer, TIMEOUT, async |conn| {
         let halves = Header::Report { group }.open(&conn.connection).await?;
         let mut link = Link::<(), ReportResponse>::resume(halves, MAX_REPORT);

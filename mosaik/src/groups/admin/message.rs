@@ -8,6 +8,7 @@ use super::{
     export::ExportRefused,
     import::{ImportOffer, ImportRefused},
     report::MemberReport,
+    steer,
     upgrade_order::Upgrade,
 };
 use crate::{
@@ -84,13 +85,15 @@ pub(super) enum AdminAction {
     Repair(PeerId),
     /// Like `Export`, for an operator that knows [`AdminResponse::Floor`].
     ExportWithFloor,
+    /// Move the lead, or take a member out.
+    Steer(steer::Order),
 }
 
 impl AdminAction {
     /// The role for which the operator must prove the key.
     pub(super) fn end(self) -> End {
         match self {
-            Self::Recover | Self::Repair(_) => End::Recovery,
+            Self::Recover | Self::Repair(_) | Self::Steer(_) => End::Recovery,
             Self::Export | Self::ExportWithFloor | Self::Verify => End::Export,
             Self::Import => End::Import,
             Self::EndCharter(_) | Self::ResumeCharter(_) => End::Charter,
@@ -135,6 +138,7 @@ pub(super) enum AdminResponse {
     Repaired(Result<(), String>),
     /// The floor of the header in the `Exporting` that follows, if it has one.
     Floor(u64),
+    Steered(steer::Answer),
 }
 
 /// The frames that an operator sends during an import: the offer, the chunks, then the end marker.

@@ -7,6 +7,7 @@
 //! - `report` defines the reports of members, and [`ask`] collects them.
 //! - [`recover`] asks a member to recover from a lost quorum.
 //! - [`export`] and [`import`] transfer a state.
+//! - [`steer`] moves a lead, retires a member, and drains a node.
 //! - [`serve`] is the member's side of all these requests.
 
 mod ask;
@@ -21,6 +22,7 @@ mod recover;
 mod report;
 mod schema;
 mod serve;
+mod steer;
 mod upgrade_order;
 mod verify;
 
@@ -31,6 +33,7 @@ pub use import::{ImportError, ImportRefused, ImportStep, Importing};
 pub use recover::RecoverAtError;
 pub use report::{GroupReport, MemberReport, MemberRole, Part, Place, ReportError};
 pub use schema::{SchemaReport, UpgradeError};
+pub use steer::{SteerError, Steered};
 pub use upgrade_order::Upgrade;
 pub use verify::{RepairError, Verification};
 

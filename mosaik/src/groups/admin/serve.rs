@@ -13,7 +13,7 @@ use super::{
         ReportResponse,
     },
     report::{MemberReport, MemberRole, Place},
-    verify,
+    steer, verify,
 };
 use crate::{
     groups::{
@@ -91,7 +91,7 @@ pub(in crate::groups) fn serve<'a>(
             (Header::Order { group }, Some(conn))
                 if let Some(member) = peer_table.local_member(&group) =>
             {
-                serve_request(&member, conn, halves).await
+                serve_request(peer_table, &member, conn, halves).await
             }
             (Header::Order { group }, Some(conn))
                 if let Some(stopped) = peer_table.stopped(&group) =>
@@ -105,6 +105,7 @@ pub(in crate::groups) fn serve<'a>(
 
 /// Executes an admin request if the operator proves that it knows the group's key.
 async fn serve_request(
+    peer_table: &PeerTable,
     local_member: &Arc<LocalMember>,
     conn: &PeerConnection,
     halves: Halves,
@@ -126,7 +127,7 @@ async fn serve_request(
             AdminAction::Import => {
                 return import::receive(local_member, conn, Operator::resume(halves)).await;
             }
-            what => execute(local_member, what).await,
+            what => execute(peer_table, local_member, what).await,
         }
     } else {
         AdminResponse::Busy
@@ -135,7 +136,11 @@ async fn serve_request(
 }
 
 /// Executes a request that has one response.
-pub(super) async fn execute(local_member: &LocalMember, what: AdminAction) -> AdminResponse {
+pub(super) async fn execute(
+    peer_table: &PeerTable,
+    local_member: &LocalMember,
+    what: AdminAction,
+) -> AdminResponse {
     let requests = local_member.shared().charter_requests();
     let decide = |request, charter| requests.give(request, CharterId::from_bytes(charter));
     match what {
@@ -147,6 +152,9 @@ pub(super) async fn execute(local_member: &LocalMember, what: AdminAction) -> Ad
             AdminResponse::Charter(decide(CharterRequest::Resume, id).await)
         }
         AdminAction::Upgrade(order) => AdminResponse::Upgraded(order.execute(local_member).await),
+        AdminAction::Steer(order) => {
+            AdminResponse::Steered(steer::execute(peer_table, local_member, order).await)
+        }
         AdminAction::Verify | AdminAction::Repair(_) => {
             Box::pin(verify::execute(local_member, what)).await
         }

@@ -279,8 +279,8 @@ pub(crate) async fn run(
     mut machine: RaftMachine,
     reported: watch::Sender<FollowStatus>,
 ) {
-    // A repaired observer starts from the snapshot of a peer.
-    if replica.store().current().is_some() {
+    // A repaired observer starts from the snapshot of a peer, and a retired member from its own log.
+    if replica.store().current().is_some() || replica.log().committed().is_some() {
         let end = LogId::behind(replica.log().committed());
         if let Err(error) = Box::pin(machine.replay(end)).await {
             // The machine status or the storage holds the reason.

@@ -6,6 +6,7 @@
 mod attendance;
 mod charters;
 mod receive;
+mod steering;
 mod ticket_admission;
 
 use std::{
@@ -16,6 +17,7 @@ use std::{
 
 use attendance::Attendances;
 use charters::Claimed;
+pub(crate) use steering::{GoalOrder, Progress};
 use ticket_admission::JoinRequest;
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tracing::debug;
@@ -79,7 +81,6 @@ const MAX_REMEMBERED: usize = 1024;
 pub(crate) struct LocalMember {
     shared: Arc<GroupInner>,
     resolved: ResolvedOptions,
-    writer: bool,
     core: Mutex<MemberState>,
     news: Notify,
     /// The running replica, which serves incoming streams.
@@ -91,6 +92,10 @@ pub(crate) struct LocalMember {
 #[derive(Debug)]
 struct MemberState {
     me: MemberId,
+    /// Whether this member may vote. A writer that retires becomes an observer.
+    writer: bool,
+    /// The number of retirements in flight.
+    retirements: usize,
     /// `None` for observers, which never found a charter.
     founding: Option<Founding>,
     /// False after the node has lost its logs to damage.
@@ -132,6 +137,8 @@ struct MemberState {
     doubted: BTreeMap<PeerId, (Connection, bool)>,
     /// The operators that wait for a switch. The admin permits limit their number.
     switch_orders: Vec<SwitchOrder>,
+    /// The goals that wait for the driver. The admin permits and this node's own calls limit their number.
+    goal_orders: VecDeque<GoalOrder>,
     attendances: Attendances,
 }
 
@@ -201,6 +208,12 @@ pub(crate) enum Notice {
         from: MemberId,
         message: quiesce::Message,
     },
+    /// This member should become an observer.
+    Retire {
+        /// Whether a leader has confirmed that the member has no place. Otherwise only a member without a
+        /// charter retires.
+        is_released: bool,
+    },
     /// A member's node heartbeats timed out while the group was quiesced.
     Silent,
 }
@@ -217,6 +230,8 @@ impl LocalMember {
     ) -> Arc<Self> {
         let core = MemberState {
             me,
+            writer,
+            retirements: 0,
             founding: None,
             may_found: true,
             outputs: VecDeque::new(),
@@ -239,12 +254,12 @@ impl LocalMember {
             strangers: BTreeMap::new(),
             doubted: BTreeMap::new(),
             switch_orders: Vec::new(),
+            goal_orders: VecDeque::new(),
             attendances: Attendances::default(),
         };
         let local_member = Self {
             shared,
             resolved,
-            writer,
             core: Mutex::new(core),
             news: Notify::new(),
             serving: watch::Sender::new(None),
@@ -274,7 +289,7 @@ impl LocalMember {
             founding_timeout: FOUNDING_TIMEOUT,
             resend: RESEND,
         };
-        if self.writer {
+        if core.writer {
             let mut out = Vec::new();
             let awaited = self.shared.awaited();
             let founding = match record {
@@ -293,7 +308,7 @@ impl LocalMember {
             .map(|peer_session| peer_session.member)
             .collect();
         for member in connected {
-            core.connected(member, self.writer, self.resolved.durable);
+            core.connected(member, self.resolved.durable);
         }
         core.replay_announcement(&self.resolved, kept);
         drop(core);
@@ -320,7 +335,7 @@ impl LocalMember {
 
     /// Whether this member may vote.
     pub(crate) fn writer(&self) -> bool {
-        self.writer
+        self.core().writer
     }
 
     pub(crate) fn me(&self) -> MemberId {
@@ -404,8 +419,12 @@ impl LocalMember {
         Presence {
             group: self.group(),
             boot: core.me.boot,
-            writer: self.writer,
-            preference: self.resolved.preference(),
+            writer: core.writer,
+            // Otherwise the next leader could return the lead to a member that has just handed it over.
+            preference: match core.retirements {
+                0 => self.resolved.preference(),
+                _ => Preference::Avoid,
+            },
             terms: self.terms(),
             announced: self.shared.program().schemas().get().announced.clone(),
             found: core.found,
@@ -418,7 +437,7 @@ impl LocalMember {
     pub(crate) fn wants(&self, entry: &Entry) -> bool {
         entry.group(self.group()).is_some_and(|info| {
             // Observers only dial peers that hold the state, which avoids a full mesh.
-            info.charter.is_some() || (self.writer && info.writer)
+            info.charter.is_some() || (self.writer() && info.writer)
         })
     }
 
@@ -555,7 +574,7 @@ impl LocalMember {
         };
         for peer_session in peer_sessions {
             match core.claim {
-                Some(_) => core.connected(peer_session.member, self.writer, self.resolved.durable),
+                Some(_) => core.connected(peer_session.member, self.resolved.durable),
                 None => peer_session.conn.send(withdrawn.clone()),
             }
         }
@@ -827,11 +846,11 @@ impl MemberState {
 
     /// Adds a connected member to the founding protocol if both members are writers with the same
     /// durability. Any other member only receives the announcement of the established charter.
-    fn connected(&mut self, member: MemberId, writer: bool, durable: bool) {
+    fn connected(&mut self, member: MemberId, durable: bool) {
         let Some(peer_session) = self.peer_sessions.get(&member.peer) else {
             return;
         };
-        if peer_session.writer && writer && peer_session.durable == durable {
+        if peer_session.writer && self.writer && peer_session.durable == durable {
             self.send(Input::PeerConnected(member));
         } else {
             self.announce(peer_session);

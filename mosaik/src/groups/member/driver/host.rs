@@ -431,6 +431,23 @@ impl Host {
         Ok(())
     }
 
+    /// Cuts the log of a retired member back to its committed entries, from which an observer can continue.
+    ///
+    /// Without the founding record, a restart erases the log. This incarnation thus never runs Raft again.
+    pub(super) async fn keep_committed_log(
+        &mut self,
+        snapshot: Option<LogId>,
+    ) -> Result<(), DriverExit> {
+        self.write(vec![Op::SetMetadata(log_metadata::FOUNDING_KEY, None)])
+            .await?;
+        let committed = self.log.committed().max(self.log.ends().0).max(snapshot);
+        if self.log.ends().1 > committed {
+            self.write(vec![Op::Truncate(committed)]).await?;
+        }
+        self.announce(None);
+        Ok(())
+    }
+
     /// Erases the log but keeps the incarnation.
     pub(super) async fn erase_keeping_boot(&mut self) -> Result<(), DriverExit> {
         let boot = self.member.me().boot;

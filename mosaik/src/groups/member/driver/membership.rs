@@ -10,6 +10,7 @@ use std::{
 use tracing::{debug, info};
 
 use super::{
+    goals::Goals,
     health::Checkup,
     host::Host,
     parts::Stop,
@@ -41,6 +42,7 @@ pub(super) struct MembershipChanges {
     change: Option<Change>,
     /// The members that `change` promotes to voters.
     promoted: BTreeSet<MemberId>,
+    goals: Goals,
     content: bool,
     /// Explanations of the current membership, for the status.
     reasons: Vec<membership::Reason>,
@@ -148,10 +150,10 @@ impl MembershipChanges {
         };
         let (replica, timing) = (running.replica(), running.charter().timing);
         let gap = timing.election_max.max(timing.heartbeat * 4);
-        if !self.lead(&status, host.me(), gap) || self.change.is_some() {
-            return;
+        if !self.lead(&status, host.me(), gap) {
+            return self.goals.abandon(host);
         }
-        let Some(membership) = status.membership.clone() else {
+        let Some(membership) = status.membership.clone().filter(|_| !self.is_busy()) else {
             return;
         };
         if let (Some(commit), true) = (status.committed, host.resolved().durable) {
@@ -160,12 +162,15 @@ impl MembershipChanges {
                 .acknowledged(leads, commit, &status.replication);
         }
         let programs = versions.programs(host, &membership);
-        let view = self.view(host, health, repair, &status, membership, &programs);
+        let mut view = self.view(host, health, repair, &status, membership, &programs);
         evict(host, &view);
+        let based_on = view.membership.log_id;
+        let ordered = self.goals.next_step(host, &mut view);
+        let ordered = ordered.map(|step| membership::Change { based_on, step });
         let (change, reasons) = membership::decide(&view);
         self.reasons = reasons;
-        let Some(change) = change else {
-            self.content = view.confirmed;
+        let Some(change) = ordered.or(change) else {
+            self.content = view.confirmed && self.goals.is_idle();
             return;
         };
         info!(step = ?change.step, "changing the membership");

@@ -13,6 +13,7 @@ mod catch_up;
 mod data_loss;
 mod describe;
 mod founding;
+mod goals;
 mod health;
 mod host;
 mod leave;

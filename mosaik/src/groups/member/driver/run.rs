@@ -30,7 +30,7 @@
 //! | 12 | Recover from a lost quorum, and adapt the timing. | These are the last steps that wait or restart the replica, so all later steps see one replica. |
 //! | 13 | Judge the clock, and end the charter in favour of a rival. | After steps 9 to 11. |
 //! | 14 | Call the roll. | Steps 15 and 17 read which voters are not reached. |
-//! | 15 | Plan a membership change, unless the group is quiesced. | The group may quiesce only if the plan has found nothing to do. The plan reads the health of the last turn. |
+//! | 15 | Plan a membership change or serve an operator's goal, unless the group is quiesced. | The group may quiesce only if the plan has found nothing to do. The plan reads the health of the last turn. |
 //! | 16 | Quiesce or wake. | Step 17 skips a quiesced group, and must not count its rest as silence. |
 //! | 17 | Judge the health. | The judgement decides whether step 18 reports the member as online. |
 //! | 18 | Publish the status. | The status describes all earlier steps. |
@@ -405,7 +405,8 @@ impl Driver {
                 }
             }
             Notice::RaftCalled(charter_id) => {
-                let is_ours = self.host.charter_id() == Some(charter_id);
+                let is_ours =
+                    self.host.charter_id() == Some(charter_id) && self.host.member().writer();
                 if let Some(running) = self.host.running().filter(|it| is_ours && !it.has_raft()) {
                     info!(%charter_id, "becoming a member");
                     self.start_raft(running.charter().clone(), None).await?;
@@ -420,12 +421,51 @@ impl Driver {
             // Ignore notices for an earlier incarnation.
             Notice::Removed { boot } | Notice::RolledBack { boot, .. }
                 if boot != self.host.me().boot => {}
-            Notice::Removed { .. } => {
-                info!("removed from the membership, rejoining");
-                self.replace_boot(self.host.log_charter()).await?;
-            }
+            Notice::Removed { .. } => self.on_removal().await?,
+            Notice::Retire { is_released } => self.retire(is_released).await?,
             Notice::RolledBack { from, rollback, .. } => self.on_rollback(from, rollback).await,
         }
+        Ok(())
+    }
+
+    async fn on_removal(&mut self) -> Result<(), DriverExit> {
+        let member = self.host.member();
+        if member.writer() && member.is_retiring() {
+            self.retire(true).await?;
+        } else if member.writer() || self.data_loss.is_excluded() {
+            info!("removed from the membership, rejoining");
+            self.replace_boot(self.host.log_charter()).await?;
+        }
+        Ok(())
+    }
+
+    /// Turns this writer into an observer. A sound replica keeps its log, so that calls wait for no copy.
+    async fn retire(&mut self, is_released: bool) -> Result<(), DriverExit> {
+        let member = self.host.member().clone();
+        let is_free = self.host.log_charter().is_none() && !member.record().is_bound();
+        if !member.writer() || !(is_released || is_free) {
+            return Ok(());
+        }
+        let running = self.host.running().filter(|_| !self.repair.is_needed());
+        let running = running.map(|it| (it.charter().clone(), it.replica().clone()));
+        match running {
+            Some((_, replica)) if replica.node().is_none() => member.stop_writing(),
+            Some((charter, replica)) => {
+                self.host.secure_snapshot().await;
+                self.stop_replica().await;
+                member.stop_writing();
+                let snapshot = replica.store().current().map(|it| it.header().last);
+                self.host.keep_committed_log(snapshot).await?;
+                self.follow(charter).await?;
+            }
+            None => {
+                self.stop_replica().await;
+                member.stop_writing();
+                self.replace_boot(self.host.kept()).await?;
+            }
+        }
+        self.host.peer_table().present_again(&member);
+        self.host.peer_table().announce();
         Ok(())
     }
 

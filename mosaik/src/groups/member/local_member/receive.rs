@@ -171,7 +171,7 @@ impl LocalMember {
         if core.latest.len() < MAX_REMEMBERED || core.latest.contains_key(&member.peer) {
             core.latest.insert(member.peer, member.boot);
         }
-        core.connected(member, self.writer, self.resolved.durable);
+        core.connected(member, self.resolved.durable);
         core.notices.push_back(Notice::PeerConnected(member));
     }
 
@@ -310,7 +310,7 @@ impl LocalMember {
             (&message, core.peer_sessions.get_mut(&peer))
         {
             peer_session.claim = Some(Claimed::new(claim));
-            if !self.writer {
+            if !core.writer {
                 let charter = claim.charter.clone();
                 core.notices.push_back(Notice::Announced(charter));
             }

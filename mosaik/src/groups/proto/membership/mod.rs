@@ -4,6 +4,7 @@
 //!   reasons why no further change is made. Both are pure functions.
 //! - [`FailureDetector`] measures how long each member has been silent. Time counts only while a
 //!   majority confirms the leader, so an isolated leader suspects no member.
+//! - [`steer()`] returns the next step towards the [`Goal`] of an operator, which goes before the plan.
 //! - [`quorum()`] reports which voters a quorum lacks. [`refound`] decides how to recover once the
 //!   quorum is lost for good.
 //!
@@ -14,14 +15,15 @@
 //!
 //! Removing a merely slow member is cheap, because it returns as a learner. Losing the live
 //! majority of voters loses the group. So no planned change reduces the number of further failures
-//! that the voters tolerate. There are two exceptions: an operator lowers `voters`, or one voter
-//! grows to two to gain a second copy.
+//! that the voters tolerate. There are two exceptions: an operator lowers `voters` or removes a voter,
+//! or one voter grows to two to gain a second copy.
 
 mod failure_detector;
 mod plan;
 mod quorum;
 mod reason;
 mod recover;
+mod steer;
 mod view;
 
 pub(crate) use failure_detector::{FailureDetector, Input};
@@ -29,6 +31,7 @@ pub(crate) use plan::{Change, Step, decide};
 pub(crate) use quorum::{Death, quorum};
 pub(crate) use reason::Reason;
 pub(crate) use recover::{Loss, RecoveryBlocked, Replica, refound};
+pub(crate) use steer::{Course, Goal, Objection, steer};
 pub(crate) use view::{Facts, Membership, Options, Preference, Program, Reach, Role, View};
 #[cfg(test)]
 use {

@@ -123,7 +123,7 @@ fn step(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
 }
 
 /// Whether the leader is about to be removed or to shut down.
-fn leader_is_leaving(view: &View) -> bool {
+pub(super) fn leader_is_leaving(view: &View) -> bool {
     view.facts.get(&view.leader).is_some_and(|facts| {
         let leaves = facts.departed || view.health(&view.leader) != MemberHealth::Live;
         leaves || !view.membership.votes(&view.leader)
@@ -271,6 +271,12 @@ fn without_quorum(view: &View, draft: &Draft) -> Option<Quorum> {
 }
 
 /// Learners that could vote at once, best first.
+pub(super) fn promotable(view: &View) -> Vec<MemberId> {
+    let mut reasons = Vec::new();
+    ready(view, &RemovableVoters::of(view, &mut reasons), &mut reasons)
+}
+
+/// Like [`promotable`], and adds the reasons why the other learners cannot vote.
 fn ready(view: &View, removable: &RemovableVoters, reasons: &mut Vec<Reason>) -> Vec<MemberId> {
     let dead = removable.superseded.iter().chain(&removable.left);
     let dead = dead.copied().collect::<BTreeSet<_>>();

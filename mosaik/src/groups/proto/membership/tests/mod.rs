@@ -4,6 +4,7 @@ mod failure_detector;
 mod model;
 mod properties;
 mod recovery;
+mod steer;
 mod table;
 
 use std::{collections::BTreeSet, time::Duration};

@@ -1,0 +1,48 @@
+//! The orders that steer a group, and their answers.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    groups::{common::error::Refusal, proto::membership::Goal},
+    id::PeerId,
+};
+
+/// A released version cannot decode an order, and ends the stream without an answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::groups::admin) enum Order {
+    /// For the leader: make one attempt. A trial changes nothing.
+    Attempt { goal: Goal, is_trial: bool },
+    /// For any member: give up the place in this group, and observe.
+    Retire { is_trial: bool },
+    /// Mark the node as drained, if it has retired from all groups.
+    Seal,
+}
+
+pub(in crate::groups::admin) type Answer = Result<Outcome, Failure>;
+
+/// The group after an order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::groups::admin) struct Outcome {
+    pub(super) leader: Option<PeerId>,
+    pub(super) voters: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::groups::admin) enum Failure {
+    /// Another attempt may succeed.
+    NotYet(String),
+    /// Another attempt would fail too.
+    Impossible(String),
+    /// The key or a ticket is wrong.
+    Refused(Refusal),
+    /// This peer runs a version without these orders.
+    Outdated(PeerId),
+    /// The answer to [`Order::Seal`] of a node that may still vote in the named group.
+    StillWrites(String),
+}
+
+impl Failure {
+    pub(super) fn not_yet(why: impl Into<String>) -> Self {
+        Self::NotYet(why.into())
+    }
+}

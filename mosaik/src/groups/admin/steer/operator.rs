@@ -1,0 +1,324 @@
+//! The operator's methods that move a lead, remove a member and drain a node.
+
+use std::collections::BTreeMap;
+
+use futures::{StreamExt as _, future::BoxFuture, stream};
+
+use super::{
+    message::{Answer, Failure, Order, Outcome},
+    pursue::{LONGEST, Pursuit},
+    retire::retire,
+};
+use crate::{
+    groups::{
+        Groups,
+        admin::{
+            ask::{TIMEOUT, Unanswered},
+            report::{GroupReport, ReportError},
+        },
+        common::{error::Refusal, options},
+        proto::membership::Goal,
+    },
+    id::{GroupId, PeerId},
+};
+
+/// Maximum number of groups that one drain works on at a time.
+const MAX_CONCURRENT: usize = 16;
+
+/// A group after a transfer, a removal or a drain.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Steered {
+    /// The group's name.
+    pub group: String,
+    /// The leader. `None` if the group is not founded, or if a node that only observed knows no leader.
+    pub leader: Option<PeerId>,
+    /// The number of voters.
+    pub voters: usize,
+}
+
+/// Why a transfer, a removal or a drain has failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum SteerError {
+    /// No member is known. Check the group's name.
+    #[error(transparent)]
+    Report(#[from] ReportError),
+    /// The node to drain is not in the catalog. If it is gone, remove it from each of its groups.
+    #[error("{}: {}", .0.short(), Unanswered::Unknown)]
+    UnknownNode(PeerId),
+    /// The node to remove is not in the group. Check its id.
+    #[error("{} is not a member of `{}`", .peer.short(), .group.escape_debug())]
+    NotMember {
+        /// The group's name.
+        group: String,
+        /// The node that was named.
+        peer: PeerId,
+    },
+    /// Pass the key and the tickets that the members use.
+    #[error("`{}` refuses: {why}", .group.escape_debug())]
+    Refused {
+        /// The group's name.
+        group: String,
+        /// The reason for the refusal.
+        why: Refusal,
+    },
+    /// The change would cost the quorum, or would not last. The group keeps its voters.
+    #[error("`{}` refuses: {}", .group.escape_debug(), .why.replace(char::is_control, " "))]
+    Impossible {
+        /// The group's name.
+        group: String,
+        /// The cause and the remedy.
+        why: String,
+    },
+    /// A node runs a version that does not know these orders. Update that node.
+    #[error(
+        "{} runs a version that cannot be steered; update it, or stop it and remove it from `{}`",
+        .peer.short(),
+        .group.escape_debug()
+    )]
+    Outdated {
+        /// The group's name.
+        group: String,
+        /// The leader, or the node that should retire.
+        peer: PeerId,
+    },
+    /// No attempt has succeeded within 30 seconds. The change may still take effect, and is safe to repeat.
+    #[error(
+        "`{}` has not confirmed the change, which is safe to repeat: {}",
+        .group.escape_debug(),
+        .why.replace(char::is_control, " ")
+    )]
+    Unconfirmed {
+        /// The group's name.
+        group: String,
+        /// Why the last attempt has failed.
+        why: String,
+    },
+}
+
+/// The groups of a node, with their derived keys.
+type Keys = BTreeMap<String, [u8; 32]>;
+
+impl Groups {
+    /// Moves the lead of the named group to the voter `to`, or else to the best other voter. Returns once the
+    /// new leader has committed an entry.
+    ///
+    /// This node need not take part in the group.
+    ///
+    /// # Errors
+    /// If the target is not a live voter, or if a higher [`Preference`](crate::groups::Preference) would take the
+    /// lead from the target at once. See [`SteerError`].
+    pub async fn transfer(
+        &self,
+        name: impl Into<String>,
+        to: Option<PeerId>,
+        key: Option<&str>,
+    ) -> Result<Steered, SteerError> {
+        let report = self.report(name).await?;
+        let leader = leader(&report)?;
+        let pursuit = Pursuit::new(self.peer_table(), &report.name, leader);
+        let goal = to.map_or(Goal::Yield(leader), Goal::Lead);
+        let answer = Box::pin(pursuit.run(&options::derived(key), goal)).await;
+        conclude(&report.name, answer)
+    }
+
+    /// Takes the node `peer` out of the named group's voters and learners. Returns once that change is committed.
+    ///
+    /// A learner takes the vote if one is ready. A node that runs continues as an observer. After a restart, the
+    /// node joins as a new member.
+    ///
+    /// # Errors
+    /// If the live voters that remain would be no quorum. See [`SteerError`].
+    pub async fn remove(
+        &self,
+        name: impl Into<String>,
+        peer: PeerId,
+        key: Option<&str>,
+    ) -> Result<Steered, SteerError> {
+        let (report, key) = (self.report(name).await?, options::derived(key));
+        let (group, leader) = (report.name.clone(), leader(&report)?);
+        let mut places = report.best().into_iter().flat_map(|it| &it.members);
+        let answer = if report
+            .answers()
+            .any(|it| it.peer == peer && it.sickness().is_none())
+        {
+            self.retire_at(peer, &group, key, false).await
+        } else if places.any(|it| it.peer == peer) {
+            let pursuit = Pursuit::new(self.peer_table(), &group, leader);
+            Box::pin(pursuit.run(&key, Goal::Remove(peer))).await
+        } else {
+            return Err(SteerError::NotMember { group, peer });
+        };
+        conclude(&group, answer)
+    }
+
+    /// Runs [`Network::drain`](crate::Network::drain) on the node `at`. `keys` must hold the key of each of its
+    /// groups that has a key.
+    ///
+    /// Returns the node's groups. A node without groups stays as it is.
+    ///
+    /// # Errors
+    /// See [`SteerError`].
+    pub async fn drain_at(&self, at: PeerId, keys: &[&str]) -> Result<Vec<Steered>, SteerError> {
+        if at == self.peer_table().mesh().me {
+            return self.drain().await;
+        }
+        let entry = self.peer_table().mesh().entry(&at);
+        let entry = entry.ok_or(SteerError::UnknownNode(at))?;
+        let mut names: Vec<_> = entry.groups().iter().map(|it| it.name.clone()).collect();
+        let keys = keys.iter().copied().map(Some).chain([None]);
+        let keys: Vec<_> = keys.map(options::derived).collect();
+        let mut drained: Vec<Steered> = Vec::new();
+        loop {
+            let trials = names.into_iter().map(|name| self.find_key(at, name, &keys));
+            let found: Keys = all(trials.collect()).await?;
+            let retirements = (found.iter())
+                .map(|(name, key)| concluded(name, self.retire_at(at, name, *key, false)));
+            drained.extend(all::<_, Vec<_>>(retirements.collect()).await?);
+            let Some((name, key)) = found.first_key_value() else {
+                return Ok(drained);
+            };
+            match self.order_at(at, name, *key, Order::Seal).await {
+                // The node has joined this group in the meantime.
+                Err(Failure::StillWrites(name)) if drained.iter().all(|it| it.group != name) => {
+                    names = vec![name];
+                }
+                sealed => return conclude(name, sealed).map(|_| drained),
+            }
+        }
+    }
+
+    /// Retires from all groups, and marks this node as drained. Boxed so that user crates do not compile the future.
+    pub(crate) fn drain(&self) -> BoxFuture<'_, Result<Vec<Steered>, SteerError>> {
+        Box::pin(async {
+            let writers = self.peer_table().own_writers();
+            let _draining = writers.begin_drain();
+            let mut drained = Vec::new();
+            loop {
+                let names = writers.seal();
+                if names.is_empty() {
+                    return Ok(drained);
+                }
+                self.retire_from(&names, true).await?;
+                drained.extend(self.retire_from(&names, false).await?);
+            }
+        })
+    }
+
+    /// Tries the retirement from a group with each key, and returns the key that fits.
+    fn find_key<'a>(
+        &'a self,
+        at: PeerId,
+        name: String,
+        keys: &'a [[u8; 32]],
+    ) -> BoxFuture<'a, Result<(String, [u8; 32]), SteerError>> {
+        Box::pin(async move {
+            for key in keys {
+                match self.retire_at(at, &name, *key, true).await {
+                    Err(Failure::Refused(Refusal::Key)) => {}
+                    answer => return conclude(&name, answer).map(|it| (it.group, *key)),
+                }
+            }
+            let (group, why) = (name, Refusal::Key);
+            Err(SteerError::Refused { group, why })
+        })
+    }
+
+    async fn retire_from(
+        &self,
+        names: &[String],
+        is_trial: bool,
+    ) -> Result<Vec<Steered>, SteerError> {
+        let retirements =
+            (names.iter()).map(|name| concluded(name, retire(self.peer_table(), name, is_trial)));
+        all(retirements.collect()).await
+    }
+
+    fn retire_at<'a>(
+        &'a self,
+        at: PeerId,
+        name: &'a str,
+        key: [u8; 32],
+        is_trial: bool,
+    ) -> BoxFuture<'a, Answer> {
+        Box::pin(async move {
+            if at != self.peer_table().mesh().me {
+                return self
+                    .order_at(at, name, key, Order::Retire { is_trial })
+                    .await;
+            }
+            match self.own_member(GroupId::from_name(name), at) {
+                Some(member) if *member.key() != key => Err(Failure::Refused(Refusal::Key)),
+                _ => retire(self.peer_table(), name, is_trial).await,
+            }
+        })
+    }
+
+    /// Repeats an order while another node is busy or not reached.
+    async fn order_at(&self, at: PeerId, name: &str, key: [u8; 32], order: Order) -> Answer {
+        let pursuit = Pursuit::new(self.peer_table(), name, at);
+        loop {
+            let answer = pursuit.send(&key, at, order, LONGEST + TIMEOUT).await;
+            if !pursuit.repeats(&answer).await {
+                return answer;
+            }
+        }
+    }
+}
+
+/// Runs the work of each group. After a failure, the other groups still finish, so that none is left midway.
+async fn all<T, C: FromIterator<T>>(
+    work: Vec<BoxFuture<'_, Result<T, SteerError>>>,
+) -> Result<C, SteerError> {
+    let results = stream::iter(work)
+        .buffered(MAX_CONCURRENT)
+        .collect::<Vec<_>>();
+    results.await.into_iter().collect()
+}
+
+/// The leader that a report names, or else any member that has answered.
+fn leader(report: &GroupReport) -> Result<PeerId, SteerError> {
+    let impossible = |why: &str| SteerError::Impossible {
+        group: report.name.clone(),
+        why: why.into(),
+    };
+    let best = report
+        .best()
+        .ok_or_else(|| impossible("no member answers"))?;
+    if report
+        .answers()
+        .any(|it| it.leads() && it.online && it.charter != best.charter)
+    {
+        return Err(impossible(
+            "it has several charters with a leader; `mosaik group end` ends one",
+        ));
+    }
+    Ok(best.leader.unwrap_or(best.peer))
+}
+
+fn concluded<'a>(
+    name: &'a str,
+    answer: impl Future<Output = Answer> + Send + 'a,
+) -> BoxFuture<'a, Result<Steered, SteerError>> {
+    Box::pin(async move { conclude(name, answer.await) })
+}
+
+fn conclude(name: &str, answer: Answer) -> Result<Steered, SteerError> {
+    let group = name.to_owned();
+    match answer {
+        Ok(Outcome { leader, voters }) => Ok(Steered {
+            group,
+            leader,
+            voters,
+        }),
+        Err(Failure::NotYet(why)) => Err(SteerError::Unconfirmed { group, why }),
+        Err(Failure::Impossible(why)) => Err(SteerError::Impossible { group, why }),
+        Err(Failure::Refused(why)) => Err(SteerError::Refused { group, why }),
+        Err(Failure::Outdated(peer)) => Err(SteerError::Outdated { group, peer }),
+        Err(Failure::StillWrites(group)) => {
+            let why = "the node has joined the group again".into();
+            Err(SteerError::Unconfirmed { group, why })
+        }
+    }
+}

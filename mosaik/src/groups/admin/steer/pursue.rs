@@ -1,0 +1,162 @@
+//! Sends orders, and follows the lead from node to node.
+
+use std::time::Duration;
+
+use super::{
+    lead::{self, ATTEMPT},
+    message::{Answer, Failure, Order, Outcome},
+};
+use crate::{
+    groups::{
+        admin::{
+            ask::{self, TIMEOUT, Unanswered},
+            message::{AdminAction, AdminResponse},
+            report::MemberReport,
+        },
+        common::error::Refusal,
+        member::peers::PeerTable,
+        proto::membership::Goal,
+    },
+    id::{GroupId, PeerId},
+    rt::{self, Instant},
+};
+
+/// How long attempts are repeated.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// Mean delay between two attempts.
+const RETRY: Duration = Duration::from_millis(50);
+/// The longest time for a pursuit, whose last attempt may begin late and meet silent nodes.
+pub(super) const LONGEST: Duration = PATIENCE.saturating_mul(2);
+
+/// The attempts for one goal in one group.
+pub(super) struct Pursuit<'a> {
+    peer_table: &'a PeerTable,
+    name: &'a str,
+    /// A member that probably knows the leader. A report of all members would wait for the dead ones.
+    informant: Option<PeerId>,
+    deadline: Instant,
+}
+
+impl<'a> Pursuit<'a> {
+    pub(super) fn new(peer_table: &'a PeerTable, name: &'a str, informant: PeerId) -> Self {
+        Self {
+            peer_table,
+            name,
+            informant: Some(informant),
+            deadline: rt::now() + PATIENCE,
+        }
+    }
+
+    /// Repeats the goal until a leader has met or refused it, or the time is over.
+    pub(super) async fn run(mut self, key: &[u8; 32], goal: Goal) -> Answer {
+        loop {
+            let answer = self.attempt(key, goal, false).await;
+            if !self.repeats(&answer).await {
+                return answer;
+            }
+        }
+    }
+
+    /// Whether another attempt follows this answer. If so, waits for that attempt.
+    pub(super) async fn repeats(&self, answer: &Answer) -> bool {
+        let repeats = matches!(answer, Err(Failure::NotYet(_))) && rt::now() < self.deadline;
+        if repeats {
+            rt::sleep(rt::jitter(RETRY)).await;
+        }
+        repeats
+    }
+
+    pub(super) async fn attempt(&mut self, key: &[u8; 32], goal: Goal, is_trial: bool) -> Answer {
+        let why = "the group has no leader; `mosaik group show` lists the voters that answer";
+        let leader = self.leader().await.ok_or_else(|| Failure::not_yet(why))?;
+        let own = self.peer_table.local_member(&self.group());
+        if let Some(member) = own.filter(|it| it.me().peer == leader) {
+            if member.key() != key {
+                return Err(Failure::Refused(Refusal::Key));
+            }
+            return lead::attempt(&member, goal, is_trial).await;
+        }
+        let order = Order::Attempt { goal, is_trial };
+        match self.send(key, leader, order, ATTEMPT + TIMEOUT).await {
+            // A leader of a released version cannot confirm a transfer, but its report can.
+            Err(Failure::Outdated(_))
+                if goal == Goal::Lead(leader)
+                    || matches!(goal, Goal::Yield(from) if from != leader) =>
+            {
+                let report = self.report_of(leader).await;
+                let report = report.filter(|it| it.leads() && it.online);
+                let report =
+                    report.ok_or_else(|| Failure::not_yet("the new leader is not online"))?;
+                Ok(Outcome {
+                    leader: Some(leader),
+                    voters: report.members.iter().filter(|it| it.voter).count(),
+                })
+            }
+            answer => answer,
+        }
+    }
+
+    /// Sends an order to another node.
+    pub(super) async fn send(
+        &self,
+        key: &[u8; 32],
+        peer: PeerId,
+        order: Order,
+        time_limit: Duration,
+    ) -> Answer {
+        let (what, group) = (AdminAction::Steer(order), self.group());
+        let answer = async {
+            let (_conn, mut link) = ask::order(self.peer_table, peer, what, key, group).await?;
+            ask::answer(&mut link, time_limit).await
+        };
+        let not_yet =
+            |why: &dyn std::fmt::Display| Failure::NotYet(format!("{}: {why}", peer.short()));
+        match answer.await {
+            Ok(AdminResponse::Steered(answer)) => answer,
+            Ok(AdminResponse::Refused(why)) => Err(Failure::Refused(why)),
+            Ok(AdminResponse::Busy) => Err(not_yet(&"it is busy with other operator requests")),
+            Ok(_) => Err(not_yet(&Unanswered::unexpected())),
+            Err(Unanswered::NoPart) => Err(match self.report_of(peer).await {
+                Some(report) => match report.sickness() {
+                    Some(why) => does_not_run(peer, why),
+                    None => Failure::Outdated(peer),
+                },
+                None => not_yet(&Unanswered::NoPart),
+            }),
+            Err(why) => Err(not_yet(&why)),
+        }
+    }
+
+    async fn leader(&mut self) -> Option<PeerId> {
+        let named = match self.informant {
+            Some(peer) => self.report_of(peer).await.and_then(|it| it.leader),
+            None => None,
+        };
+        self.informant = match named {
+            Some(leader) => Some(leader),
+            None => {
+                let report = ask::report(self.peer_table, self.name.into()).await.ok()?;
+                report.best().filter(|it| it.leads()).map(|it| it.peer)
+            }
+        };
+        self.informant
+    }
+
+    async fn report_of(&self, peer: PeerId) -> Option<MemberReport> {
+        ask::report_of(self.peer_table, peer, self.group())
+            .await
+            .ok()
+    }
+
+    fn group(&self) -> GroupId {
+        GroupId::from_name(self.name)
+    }
+}
+
+/// The failure for a member that cannot retire, because it is sick.
+pub(super) fn does_not_run(peer: PeerId, why: &str) -> Failure {
+    Failure::Impossible(format!(
+        "the replica of {} does not run ({why}); stop that node, and run `mosaik group remove`",
+        peer.short()
+    ))
+}

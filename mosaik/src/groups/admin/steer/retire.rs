@@ -1,0 +1,163 @@
+//! A member's retirement: the leader removes the member, which then observes the group.
+//!
+//! The member keeps its vote until the removal is committed, so a refusal leaves everything as it was.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use tracing::info;
+
+use super::{
+    lead,
+    message::{Answer, Failure, Order, Outcome},
+    pursue::{Pursuit, does_not_run},
+};
+use crate::{
+    groups::{
+        common::{
+            error::Unavailable,
+            status::{GroupStatus, Phase},
+        },
+        member::{
+            local_member::{LocalMember, Notice},
+            peers::PeerTable,
+        },
+        proto::membership::Goal,
+    },
+    id::GroupId,
+};
+
+/// Executes the order of an operator that has proved the key of the member's group.
+pub(in crate::groups::admin) fn execute<'a>(
+    peer_table: &'a PeerTable,
+    member: &'a LocalMember,
+    order: Order,
+) -> BoxFuture<'a, Answer> {
+    Box::pin(async move {
+        match order {
+            Order::Attempt { goal, is_trial } => lead::attempt(member, goal, is_trial).await,
+            Order::Retire { is_trial } => {
+                retire(peer_table, member.shared().name(), is_trial).await
+            }
+            Order::Seal => match peer_table.own_writers().seal().pop() {
+                Some(name) => Err(Failure::StillWrites(name)),
+                None => Ok(outcome(&member.shared().status().borrow())),
+            },
+        }
+    })
+}
+
+/// Makes this node an observer of the group. A trial only asks whether the leader would agree.
+pub(super) async fn retire(peer_table: &PeerTable, name: &str, is_trial: bool) -> Answer {
+    let mut retirement = Retirement {
+        peer_table,
+        group: GroupId::from_name(name),
+        pursuit: Pursuit::new(peer_table, name, peer_table.mesh().me),
+        is_trial,
+        member: None,
+    };
+    loop {
+        let answer = retirement.attempt().await;
+        if answer.is_ok() && !is_trial {
+            info!(group = name, "retired: this node only observes the group");
+        }
+        if !retirement.pursuit.repeats(&answer).await {
+            return answer;
+        }
+    }
+}
+
+struct Retirement<'a> {
+    peer_table: &'a PeerTable,
+    group: GroupId,
+    pursuit: Pursuit<'a>,
+    is_trial: bool,
+    /// The member that counts this retirement. A failure of the storage replaces the member.
+    member: Option<Arc<LocalMember>>,
+}
+
+impl Retirement<'_> {
+    async fn attempt(&mut self) -> Answer {
+        let (peer_table, me) = (self.peer_table, self.peer_table.mesh().me);
+        let member = peer_table.local_member(&self.group);
+        let status = member
+            .as_ref()
+            .map(|it| it.shared().status().borrow().clone());
+        let status = status.unwrap_or_default();
+        if !peer_table.own_writers().has(&self.group) {
+            return Ok(outcome(&status));
+        }
+        let member = member.ok_or_else(|| match peer_table.sickness(&self.group) {
+            Some(sickness) => does_not_run(me, sickness.reason()),
+            None => {
+                Failure::not_yet("the member has not started; `explain()` says what it waits for")
+            }
+        })?;
+        if let Some(why @ Unavailable::NoQuorum { .. }) = &status.unavailable {
+            return Err(Failure::Impossible(format!(
+                "the group has no quorum: {why}"
+            )));
+        }
+        let (was_observer, is_released) = (
+            !member.writer(),
+            !matches!(status.phase, Phase::Founding(_)),
+        );
+        if !self.is_trial && !was_observer {
+            self.count_at(Some(member.clone()));
+        }
+        let outcome = match is_released {
+            true => {
+                self.pursuit
+                    .attempt(member.key(), Goal::Release(me), self.is_trial)
+                    .await?
+            }
+            // Without a charter, there is no leader to ask.
+            false => outcome(&status),
+        };
+        if self.is_trial {
+            return Ok(outcome);
+        }
+        // Only an observer is safe from a promotion, so the leader must confirm the removal once more.
+        let current = peer_table.local_member(&self.group);
+        if was_observer && current.is_some_and(|it| Arc::ptr_eq(&it, &member)) {
+            peer_table.own_writers().remove(&self.group);
+            return Ok(outcome);
+        }
+        member.notify(Notice::Retire { is_released });
+        Err(Failure::not_yet("the member is not an observer yet"))
+    }
+
+    /// Moves this retirement to another member. The peers learn that the member avoids the lead, or no longer does.
+    fn count_at(&mut self, member: Option<Arc<LocalMember>>) {
+        if self.member.as_ref().map(Arc::as_ptr) == member.as_ref().map(Arc::as_ptr) {
+            return;
+        }
+        let before = std::mem::replace(&mut self.member, member.clone());
+        for (member, begins) in [(before, false), (member, true)] {
+            let Some(member) = member else { continue };
+            member.count_retirement(begins);
+            let current = self.peer_table.local_member(&self.group);
+            if member.writer() && current.is_some_and(|it| Arc::ptr_eq(&it, &member)) {
+                self.peer_table.present_again(&member);
+                // A new presence makes the peers forget the member's claim and health.
+                for session in member.peer_sessions() {
+                    member.announce(&session.member);
+                }
+                member.notify(Notice::PeersChanged);
+            }
+        }
+    }
+}
+
+impl Drop for Retirement<'_> {
+    fn drop(&mut self) {
+        self.count_at(None);
+    }
+}
+
+fn outcome(status: &GroupStatus) -> Outcome {
+    Outcome {
+        leader: status.leader.map(|it| it.peer),
+        voters: status.membership.as_ref().map_or(0, |it| it.voters.len()),
+    }
+}

@@ -1,0 +1,89 @@
+//! Pursues the [goals](crate::groups::proto::membership::Goal) of operators on the leader, one at a time.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use super::host::Host;
+use crate::{
+    groups::{
+        member::local_member::{GoalOrder, Progress},
+        proto::membership::{Course, Goal, Role, Step, View, steer},
+    },
+    id::PeerId,
+    rt::{self, Instant},
+};
+
+/// How long a released member may take to become an observer, before the planner admits it again.
+const RELEASED_FOR: Duration = Duration::from_secs(10);
+
+/// The leader's state for the orders of operators.
+#[derive(Default)]
+pub(super) struct Goals {
+    /// The order whose change is in flight, or that waits for the planner.
+    order: Option<GoalOrder>,
+    /// The peers that have asked for their removal and still present themselves as writers.
+    released: BTreeMap<PeerId, Instant>,
+}
+
+impl Goals {
+    /// Drops all orders, because this member does not lead. Their operators ask the next leader.
+    pub(super) fn abandon(&mut self, host: &Host) {
+        *self = Self::default();
+        while host.member().next_goal_order().is_some() {}
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.order.is_none() && self.released.is_empty()
+    }
+
+    /// Returns the next step for an operator. Also hides the released peers from the planner, which would
+    /// promote them again at once.
+    pub(super) fn next_step(&mut self, host: &Host, view: &mut View) -> Option<Step> {
+        self.released.retain(|peer, since| {
+            let mut facts = view.facts.iter();
+            since.elapsed() < RELEASED_FOR
+                && facts.any(|(it, facts)| it.peer == *peer && facts.role == Role::Writer)
+        });
+        let step = self.serve(host, view);
+        if !self.released.is_empty() {
+            let members = view.membership.members();
+            (view.facts)
+                .retain(|it, _| members.contains(it) || !self.released.contains_key(&it.peer));
+        }
+        step
+    }
+
+    fn serve(&mut self, host: &Host, view: &View) -> Option<Step> {
+        loop {
+            let order = self.order.take().filter(|it| !it.answer.is_closed());
+            let order = order.or_else(|| host.member().next_goal_order())?;
+            let course = steer(view, order.goal, &order.fresh);
+            if let (Goal::Release(peer), false) = (order.goal, order.is_trial)
+                && peer != view.leader.peer
+                && matches!(course, Ok(Course::Met | Course::Take(_)))
+            {
+                self.released.insert(peer, rt::now());
+            }
+            let (answer, step) = match course {
+                Err(objection) => (Some(Err(objection)), None),
+                Ok(Course::Wait) => (None, None),
+                Ok(Course::Met) => (Some(Ok(Progress::Met)), None),
+                Ok(Course::Take(_)) if order.is_trial => (Some(Ok(Progress::Met)), None),
+                // The next leader would not know the released peers.
+                Ok(Course::Take(Step::HandOver(_))) if !self.released.is_empty() => (None, None),
+                Ok(Course::Take(step @ Step::HandOver(_))) => {
+                    (Some(Ok(Progress::HandsOver)), Some(step))
+                }
+                Ok(Course::Take(step)) => (None, Some(step)),
+            };
+            let Some(answer) = answer else {
+                self.order = Some(order);
+                return step;
+            };
+            // An operator that no longer waits asks again.
+            drop(order.answer.send(answer));
+            if step.is_some() {
+                return step;
+            }
+        }
+    }
+}

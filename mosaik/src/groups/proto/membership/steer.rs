@@ -1,0 +1,163 @@
+//! The steps towards an operator's goal: another leader, or one member fewer.
+//!
+//! The failure detector takes seconds to notice a crash. A removal that counted on a crashed voter would
+//! never commit, and would stop the group. So only members that have just stored an entry count here.
+
+use std::{cmp::Reverse, collections::BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    plan::{Step, leader_is_leaving, promotable},
+    quorum::{Quorum, quorum},
+    view::{MemberHealth, Reach, View},
+};
+use crate::id::{MemberId, PeerId};
+
+/// A state of the group that an operator wants. A repeated request for a goal does no harm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Goal {
+    /// This peer leads.
+    Lead(PeerId),
+    /// Any other peer leads.
+    Yield(PeerId),
+    /// This peer, which is gone, is neither a voter nor a learner.
+    Remove(PeerId),
+    /// Like `Remove`, at the request of the peer itself.
+    Release(PeerId),
+}
+
+/// What the leader does next for a goal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Course {
+    /// The committed membership and the leader meet the goal.
+    Met,
+    /// The planner must first finish its own work.
+    Wait,
+    Take(Step),
+}
+
+/// Why a goal is refused.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Objection {
+    #[error("{} is not a voter; `mosaik group show` lists the voters", .0.short())]
+    NotVoter(PeerId),
+    #[error("{} cannot take over: it is absent or behind, or lacks a link to a voter", .0.short())]
+    NotReady(PeerId),
+    #[error("the lead would move on to {}, which has a higher `preference`", .0.short())]
+    Preferred(PeerId),
+    #[error("no other voter is live and caught up")]
+    NoSuccessor,
+    #[error("{} is the only voter, and no learner can take its place; start another member first", .0.short())]
+    OnlyVoter(PeerId),
+    #[error(
+        "the other voters would have no quorum: {0}. Bring the missing voters back, or remove them first"
+    )]
+    NoQuorum(Quorum),
+    #[error("{} still answers the leader, and would join again; stop it, or ask from a node that reaches it", .0.short())]
+    Alive(PeerId),
+}
+
+impl Objection {
+    /// Whether the answer of one more member could end the objection.
+    pub(crate) fn is_about_absence(&self) -> bool {
+        !matches!(
+            self,
+            Self::NotVoter(_) | Self::Preferred(_) | Self::Alive(_)
+        )
+    }
+}
+
+/// Chooses the next step. `fresh` are the other members that have stored an entry since the request arrived.
+pub(crate) fn steer(
+    view: &View,
+    goal: Goal,
+    fresh: &BTreeSet<MemberId>,
+) -> Result<Course, Objection> {
+    let is_settled = view.membership.committed && view.membership.leaving.is_none();
+    if !view.confirmed || !is_settled || leader_is_leaving(view) {
+        return Ok(Course::Wait);
+    }
+    let stays = |it: &&MemberId| view.health(it) < MemberHealth::Left;
+    let live: BTreeSet<_> = (fresh.iter().filter(stays).copied())
+        .chain([view.leader])
+        .collect();
+    match goal {
+        Goal::Lead(peer) if peer == view.leader.peer => Ok(Course::Met),
+        Goal::Yield(peer) if peer != view.leader.peer => Ok(Course::Met),
+        Goal::Lead(peer) => {
+            let voter = view.membership.voters.iter().find(|it| it.peer == peer);
+            let voter = *voter.ok_or(Objection::NotVoter(peer))?;
+            match can_lead(view, &live, &voter) {
+                true => hand_over(view, &live, voter),
+                false => Err(Objection::NotReady(peer)),
+            }
+        }
+        Goal::Yield(_) => hand_over(view, &live, successor(view, &live)?),
+        Goal::Remove(peer) if live.iter().any(|it| it.peer == peer) => Err(Objection::Alive(peer)),
+        Goal::Remove(peer) | Goal::Release(peer) => remove(view, &live, peer),
+    }
+}
+
+fn can_lead(view: &View, live: &BTreeSet<MemberId>, voter: &MemberId) -> bool {
+    live.contains(voter) && view.fitness(voter).0 != Reach::Worse
+}
+
+fn successor(view: &View, live: &BTreeSet<MemberId>) -> Result<MemberId, Objection> {
+    let voters = view.membership.voters.iter().copied();
+    voters
+        .filter(|it| *it != view.leader && can_lead(view, live, it))
+        .min_by_key(|it| (Reverse(view.fitness(it)), *it))
+        .ok_or(Objection::NoSuccessor)
+}
+
+/// Refuses a transfer that the next leader's planner would undo at once.
+fn hand_over(view: &View, live: &BTreeSet<MemberId>, to: MemberId) -> Result<Course, Objection> {
+    let mut voters = view.membership.voters.iter();
+    let is_better =
+        |it: &&MemberId| can_lead(view, live, it) && view.preference(it) > view.preference(&to);
+    match voters.find(is_better) {
+        Some(better) => Err(Objection::Preferred(better.peer)),
+        None => Ok(Course::Take(Step::HandOver(to))),
+    }
+}
+
+/// Removes every incarnation of a peer. A learner takes the vote if one is ready.
+fn remove(view: &View, live: &BTreeSet<MemberId>, peer: PeerId) -> Result<Course, Objection> {
+    let membership = &view.membership;
+    let of_peer = |set: &BTreeSet<MemberId>| -> BTreeSet<MemberId> {
+        set.iter().copied().filter(|it| it.peer == peer).collect()
+    };
+    let (remove, learners) = (of_peer(&membership.voters), of_peer(&membership.learners));
+    if remove.is_empty() {
+        return Ok(match learners.is_empty() {
+            true => Course::Met,
+            false => Course::Take(Step::DropLearners(learners)),
+        });
+    }
+    let mut after = membership.clone();
+    after.voters = &membership.voters - &remove;
+    let is_new = |it: &MemberId| membership.voters.iter().all(|voter| voter.peer != it.peer);
+    let mut spares = promotable(view).into_iter();
+    let spare = spares.find(|it| live.contains(it) && is_new(it));
+    let spare = spare.filter(|_| after.voters.len() < view.options.target());
+    after.voters.extend(spare);
+    if after.voters.is_empty() {
+        return Err(Objection::OnlyVoter(peer));
+    }
+    let left = quorum(&after, live);
+    if !left.reached() {
+        return Err(Objection::NoQuorum(left));
+    }
+    let remove = match peer == view.leader.peer {
+        // A sole voter first needs a second voter, to which it can hand over.
+        true if membership.has_single_voter() => BTreeSet::new(),
+        true => return Ok(Course::Take(Step::HandOver(successor(view, live)?))),
+        false => remove,
+    };
+    Ok(Course::Take(Step::Voters {
+        promote: spare.into_iter().collect(),
+        remove,
+        evicted: BTreeSet::new(),
+    }))
+}

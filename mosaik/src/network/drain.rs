@@ -1,0 +1,30 @@
+//! Prepares a node for its final stop.
+
+use super::Network;
+use crate::groups::{SteerError, Steered};
+
+impl Network {
+    /// Takes all leads and votes off this node, before it stops for good. Returns the groups that the node has
+    /// retired from, once each of them has committed the change.
+    ///
+    /// The node then observes its groups, also those that it joins later. Its handles keep working, and it is no
+    /// longer ready. After a restart, the node joins as a new member.
+    ///
+    /// Do not drain before a restart: [`shutdown`](Self::shutdown) alone hands over the leads, and keeps the votes.
+    ///
+    /// ```no_run
+    /// # async fn run(network: mosaik::Network) -> anyhow::Result<()> {
+    /// network.drain().await?;
+    /// network.shutdown().await;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// If the live voters that remain in a group would be no quorum, or this node is its only voter. All groups are
+    /// asked before the first one changes. If a group fails later, the node stays retired from the other groups,
+    /// and the call is safe to repeat.
+    pub async fn drain(&self) -> Result<Vec<Steered>, SteerError> {
+        self.groups().drain().await
+    }
+}
