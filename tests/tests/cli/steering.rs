@@ -1,1 +1,393 @@
-//! Leads and votes move on request.
+//! `mosaik drain`, `mosaik group transfer` and `mosaik group remove`, and their methods under simulated faults.
+
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use futures::future::{join, join_all};
+use mosaik::{
+    Group, Network, PeerId,
+    groups::{GroupBuilder, Preference, SteerError, Steered},
+    sim::{self, Conditions, Host},
+};
+use mosaik_tests::{groups::rests, loopback, machines::Counter, within};
+use tokio::task::JoinHandle;
+
+use crate::{operating::run, terminal::World, value};
+
+const KEY: &str = "sesame";
+
+/// A durable member of the group `counts`.
+struct Member {
+    network: Network,
+    group: Group<Counter>,
+}
+
+impl Member {
+    fn id(&self) -> PeerId {
+        self.network.local().id()
+    }
+
+    fn voters(&self) -> BTreeSet<PeerId> {
+        let voters = self.group.members().into_iter().filter(|it| it.voter);
+        voters.map(|it| it.peer).collect()
+    }
+}
+
+fn counts(network: &Network) -> GroupBuilder<Counter> {
+    network.groups().builder("counts").founders(3).key(KEY)
+}
+
+fn ids<'a>(members: impl IntoIterator<Item = &'a Member>) -> BTreeSet<PeerId> {
+    members.into_iter().map(Member::id).collect()
+}
+
+async fn start(world: &World, count: usize) -> Vec<Member> {
+    let mut members: Vec<Member> = Vec::new();
+    for at in 0..count {
+        let peers = members.iter().map(|it| it.network.local().addr());
+        let dir = world.runtime.path().join(format!("data-{at}"));
+        let built = loopback(&world.network).bootstrap(peers).data_dir(dir);
+        let network = built.build().await.expect("a node on loopback");
+        let group = counts(&network).join();
+        members.push(Member { network, group });
+    }
+    for member in &members {
+        within(member.group.when().voters(count).online()).await;
+    }
+    members
+}
+
+/// Runs a command, checks its exit code, and returns both of its outputs.
+async fn check(world: &World, via: &Member, args: &[&str], expected: i32) -> (Vec<String>, String) {
+    let ticket = via.network.local().ticket().to_string();
+    let (out, code, notes) = run(world.start(&[args, &["--bootstrap", &ticket]].concat())).await;
+    assert_eq!(code, expected, "{args:?}: {out:#?} {notes:#?}");
+    (out, notes.join("\n"))
+}
+
+async fn until(holds: impl Fn() -> bool) {
+    within(async {
+        while !holds() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+}
+
+/// Sends commands and queries through one handle. A failed call or a stale answer is a panic.
+struct Load {
+    is_over: Arc<AtomicBool>,
+    task: JoinHandle<u64>,
+}
+
+impl Load {
+    fn start(group: &Group<Counter>) -> Self {
+        let (group, is_over) = (group.clone(), Arc::new(AtomicBool::new(false)));
+        let ends = is_over.clone();
+        let task = tokio::spawn(async move {
+            let mut sent = 0;
+            loop {
+                // The last calls begin after the request to finish.
+                let is_last = ends.load(Relaxed);
+                let count = group.execute(1).await.expect("a command");
+                assert!(group.query(()).await.expect("a query") >= count);
+                sent += 1;
+                if is_last {
+                    return sent;
+                }
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        });
+        Self { is_over, task }
+    }
+
+    /// Returns the number of commands.
+    async fn finish(self) -> u64 {
+        self.is_over.store(true, Relaxed);
+        within(self.task).await.expect("no failed call")
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn five_members_scale_to_three_without_failed_call() {
+    let world = World::new("scale down");
+    let mut members = start(&world, 5).await;
+    members.sort_by_key(|it| it.group.is_leader());
+    let mut loads: Vec<_> = members.iter().map(|it| Load::start(&it.group)).collect();
+    let mut sent = 0;
+    // The leader goes first.
+    for voters in [4, 3] {
+        let leaving = members.pop().unwrap();
+        let args = ["drain", &leaving.id().to_string(), "--key", KEY, "--json"];
+        let (out, _) = check(&world, &members[0], &args, 0).await;
+        let [line] = &out[..] else { panic!("{out:?}") };
+        let line = value(line);
+        assert_eq!(
+            (&line["group"], &line["voters"]),
+            (&"counts".into(), &voters.into())
+        );
+        sent += loads.pop().unwrap().finish().await;
+        within(leaving.network.shutdown()).await;
+        until(|| members.iter().all(|it| it.voters() == ids(&members))).await;
+    }
+    // Three of five voters would not survive this.
+    let lost = members.pop().unwrap();
+    sent += loads.pop().unwrap().finish().await;
+    within(lost.network.shutdown()).await;
+    for load in loads {
+        sent += load.finish().await;
+    }
+    assert_eq!(within(members[0].group.query(())).await.unwrap(), sent);
+    assert_eq!(members[0].voters().len(), 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_transfer_remove_and_refuse() {
+    let world = World::new("steering");
+    let mut members = start(&world, 3).await;
+    members.sort_by_key(|it| it.group.is_leader());
+    let [first, second, _] = &members[..] else {
+        unreachable!()
+    };
+    let [a, b, c] = [0, 1, 2].map(|at| members[at].id().to_string());
+    let refused = async |args: &[&str], why: &str| {
+        let (out, notes) = check(&world, first, args, 1).await;
+        assert!(out.is_empty() && notes.contains(why), "{args:?}: {notes}");
+    };
+    let transfer = [
+        "group",
+        "transfer",
+        "counts",
+        "--to",
+        &a[..8],
+        "--key",
+        KEY,
+        "--json",
+    ];
+    let stranger = mosaik::SecretKey::generate().peer().to_string();
+    let ((out, _), ..) = tokio::join!(
+        check(&world, first, &transfer, 0),
+        async { refused(&["drain", &b, "--key", "wrong"], "key").await },
+        async { refused(&["group", "remove", "counts", &b], "key").await },
+        async {
+            refused(
+                &["group", "remove", "counts", &stranger, "--key", KEY],
+                "not a member",
+            )
+            .await
+        },
+    );
+    assert_eq!(value(&out[0])["leader"], a);
+    assert_eq!(first.voters(), ids(&members));
+    // A durable voter keeps its vote after a shutdown.
+    within(members[2].network.shutdown()).await;
+    tokio::join!(
+        async { refused(&["drain", &b, "--key", KEY], "would have no quorum").await },
+        async {
+            refused(
+                &["group", "transfer", "counts", "--to", &c, "--key", KEY],
+                "cannot take over",
+            )
+            .await
+        },
+    );
+    assert_eq!(first.voters(), ids(&members));
+    let (_, notes) = check(
+        &world,
+        first,
+        &["group", "remove", "counts", &c[..8], "--key", KEY],
+        0,
+    )
+    .await;
+    assert!(notes.contains("fewer than three voters"), "{notes}");
+    let (out, _) = check(
+        &world,
+        first,
+        &["group", "remove", "counts", &a, "--key", KEY],
+        0,
+    )
+    .await;
+    assert_eq!(
+        out,
+        [format!("counts  leader {}, voters 1", second.id().short())]
+    );
+    assert_eq!(within(first.group.execute(7)).await.unwrap(), 7);
+    refused(&["drain", &b, "--key", KEY], "is the only voter").await;
+}
+
+/// Durable members on simulated hosts. The first member leads.
+struct Simulated {
+    world: sim::World,
+    hosts: Vec<Host>,
+    members: Vec<Member>,
+}
+
+type Options = fn(usize, GroupBuilder<Counter>) -> GroupBuilder<Counter>;
+
+impl Simulated {
+    async fn start(world: &sim::World, count: usize, voters: usize, options: Options) -> Self {
+        world.set_conditions(Conditions {
+            latency: Duration::from_millis(1) + world.random_duration(Duration::from_millis(8)),
+            ..Conditions::default()
+        });
+        let mut all = Vec::new();
+        for (at, host) in world.make_hosts(count).into_iter().enumerate() {
+            let network = Self::node(world, &host).await;
+            let group = options(at, counts(&network)).join();
+            all.push((host, Member { network, group }));
+        }
+        for (_, member) in &all {
+            member.group.when().online().await;
+        }
+        world.sleep(Duration::from_secs(3)).await;
+        all.sort_by_key(|(_, it)| !it.group.is_leader());
+        let (hosts, members): (_, Vec<_>) = all.into_iter().unzip();
+        assert_eq!(members[0].voters().len(), voters);
+        let world = world.clone();
+        Self {
+            world,
+            hosts,
+            members,
+        }
+    }
+
+    async fn node(world: &sim::World, host: &Host) -> Network {
+        let built = host.builder("steering", &world.hosts()).data_dir("/data");
+        host.run(built.build()).await.unwrap().unwrap()
+    }
+
+    async fn drain(&self, at: usize) -> Result<Vec<Steered>, SteerError> {
+        let network = self.members[at].network.clone();
+        let drained = self.hosts[at].run(async move { network.drain().await });
+        drained.await.expect("a host that does not crash")
+    }
+
+    /// Checks that exactly these members vote, also after the planner has had time, and that each has its calls served.
+    async fn check_voters(&self, voters: &[usize]) {
+        self.world.sleep(Duration::from_secs(12)).await;
+        let expected = ids(voters.iter().map(|at| &self.members[*at]));
+        assert_eq!(self.members[voters[0]].voters(), expected);
+        for (host, member) in self.hosts.iter().zip(&self.members) {
+            if host.is_up() {
+                member.group.execute(1).await.unwrap();
+            }
+        }
+    }
+}
+
+/// Runs a scenario with one seed, or with as many as `STEERING_SEEDS` says.
+fn simulate(scenario: impl AsyncFn(&sim::World)) {
+    let seeds = std::env::var("STEERING_SEEDS").map_or(1, |it| it.parse().unwrap());
+    for seed in 0..seeds {
+        let world = sim::World::new(seed);
+        world.run(scenario(&world));
+    }
+}
+
+#[test]
+fn drains_of_all_nodes_at_once_leave_one_voter() {
+    simulate(async |world| {
+        let group = Simulated::start(world, 5, 5, |_, it| it).await;
+        let drained = join_all((0..5).map(|at| group.drain(at))).await;
+        let refused: Vec<_> = (0..5).filter(|at| drained[*at].is_err()).collect();
+        assert_eq!(refused.len(), 1, "{drained:#?}");
+        let why = drained[refused[0]].clone().unwrap_err().to_string();
+        assert!(why.contains("is the only voter"), "{why}");
+        group.check_voters(&refused).await;
+    });
+}
+
+#[test]
+fn drain_just_after_crash_is_refused_and_changes_nothing() {
+    simulate(async |world| {
+        let group = Simulated::start(world, 3, 3, |_, it| it).await;
+        group.hosts[2].crash().await;
+        for at in [1, 0] {
+            let refused = group.drain(at).await.unwrap_err();
+            assert!(
+                matches!(refused, SteerError::Impossible { .. }),
+                "{refused}"
+            );
+        }
+        group.check_voters(&[0, 1, 2]).await;
+    });
+}
+
+#[test]
+fn drain_outlasts_crash_of_leader() {
+    simulate(async |world| {
+        let group = Simulated::start(world, 5, 5, |_, it| it).await;
+        let crash = async {
+            world
+                .sleep(world.random_duration(Duration::from_millis(200)))
+                .await;
+            group.hosts[0].crash().await;
+        };
+        join(group.drain(4), crash).await.0.unwrap();
+        group.check_voters(&[1, 0, 2, 3]).await;
+    });
+}
+
+#[test]
+fn drained_node_observes_until_it_restarts() {
+    simulate(async |world| {
+        let prefers: Options = |at, it| match at {
+            0 => it.preference(Preference::Prefer),
+            _ => it,
+        };
+        let mut group = Simulated::start(world, 3, 3, prefers).await;
+        let moved = group.members[1]
+            .network
+            .groups()
+            .transfer("counts", None, Some(KEY));
+        assert!(
+            moved
+                .await
+                .unwrap_err()
+                .to_string()
+                .contains("higher `preference`")
+        );
+        while !rests(&group.members[0].group) {
+            world.sleep(Duration::from_secs(1)).await;
+        }
+        assert_eq!(group.drain(0).await.unwrap()[0].voters, 2);
+        assert_eq!(group.drain(0).await.unwrap(), []);
+        let join_later = |it: &Member| {
+            it.network
+                .groups()
+                .builder::<Counter>("later")
+                .founders(2)
+                .join()
+        };
+        let later: Vec<_> = group.members.iter().map(join_later).collect();
+        group.check_voters(&[1, 2]).await;
+        assert_eq!(
+            (later[0].execute(1).await.unwrap(), later[1].members().len()),
+            (1, 2)
+        );
+        group.hosts[0].crash().await;
+        group.hosts[0].restart().await;
+        let network = Simulated::node(world, &group.hosts[0]).await;
+        group.members[0] = Member {
+            group: counts(&network).join(),
+            network,
+        };
+        group.check_voters(&[0, 1, 2]).await;
+        assert_eq!(group.members[0].group.query(()).await.unwrap(), 6);
+    });
+}
+
+#[test]
+fn sole_voter_passes_its_vote_to_learner() {
+    simulate(async |world| {
+        let group = Simulated::start(world, 2, 1, |_, it| it.founders(1).voters(1)).await;
+        group.drain(0).await.unwrap();
+        group.check_voters(&[1]).await;
+    });
+}
