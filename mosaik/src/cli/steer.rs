@@ -1,6 +1,6 @@
 //! `mosaik drain`, `mosaik group transfer` and `mosaik group remove`.
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use clap::Args;
 use serde_json::json;
 
@@ -12,10 +12,7 @@ use super::{
     signal::{End, Interrupt},
     watcher,
 };
-use crate::{groups::Steered, id::PeerId, network::Network};
-
-/// Minimum number of digits that name a member that is gone. Fewer could be the name of another node that is gone.
-const MIN_PREFIX: usize = 4;
+use crate::{groups::Steered, network::Network};
 
 const DRAIN_EXAMPLES: &str = "\
 The node keeps running as an observer of its groups, and is no longer ready. Stop it afterwards. Do not drain a node
@@ -75,7 +72,7 @@ pub(super) enum GroupCommand {
 #[derive(Debug, Args)]
 pub(super) struct Drain {
     /// Name of the node, its id, or the beginning of its id
-    #[arg(value_name = "NODE", value_parser = parse_node)]
+    #[arg(value_name = "NODE")]
     target: String,
     /// Key of another group of the node; may be repeated
     #[arg(long, value_name = "KEY")]
@@ -89,7 +86,7 @@ pub(super) struct Transfer {
     /// Name of the group or store
     group: String,
     /// Name of the next leader, its id, or the beginning of its id; the best other voter unless given
-    #[arg(long, value_name = "NODE", value_parser = parse_node)]
+    #[arg(long, value_name = "NODE")]
     to: Option<String>,
     #[command(flatten)]
     common: Common,
@@ -100,7 +97,7 @@ pub(super) struct Remove {
     /// Name of the group or store
     group: String,
     /// Name of the node, its id, or the beginning of its id; a node that is gone has only an id
-    #[arg(value_name = "NODE", value_parser = parse_node)]
+    #[arg(value_name = "NODE")]
     target: String,
     #[command(flatten)]
     common: Common,
@@ -117,14 +114,6 @@ struct Common {
     network: NetworkName,
     #[command(flatten)]
     node: Node,
-}
-
-/// An empty text, as from an unset variable, would be the beginning of every id.
-fn parse_node(given: &str) -> Result<String, &'static str> {
-    match given.is_empty() {
-        true => Err("give the name or the id of a node"),
-        false => Ok(given.into()),
-    }
 }
 
 impl Command {
@@ -180,7 +169,7 @@ impl Drain {
 impl Transfer {
     async fn run(&self, network: Network) -> anyhow::Result<Vec<Steered>> {
         let to = match &self.to {
-            Some(given) => Some(member(&network, &self.group, given).await?),
+            Some(given) => Some(watcher::resolve(&network, given).await?),
             None => None,
         };
         let moved = network
@@ -192,7 +181,7 @@ impl Transfer {
 
 impl Remove {
     async fn run(&self, network: Network) -> anyhow::Result<Vec<Steered>> {
-        let peer = member(&network, &self.group, &self.target).await?;
+        let peer = watcher::resolve(&network, &self.target).await?;
         let removed = network
             .groups()
             .remove(&self.group, peer, self.common.key());
@@ -243,29 +232,6 @@ impl Common {
         }
         let leader = leader.map_or("none".into(), |it| it.short());
         format!("{}  leader {leader}, voters {voters}", printable(group))
-    }
-}
-
-/// Finds a node, which may also be a member that is gone. The catalog no longer lists such a member.
-async fn member(network: &Network, group: &str, given: &str) -> anyhow::Result<PeerId> {
-    if let Ok(peer) = given.parse() {
-        return Ok(peer);
-    }
-    let report = network.groups().report(group).await?;
-    let places = report.best().into_iter().flat_map(|it| &it.members);
-    let mut found: Vec<_> = places.map(|it| it.peer).collect();
-    found.retain(|peer| given.len() >= MIN_PREFIX && peer.to_string().starts_with(given));
-    match watcher::resolve(network, given).await {
-        Ok(peer) => found.push(peer),
-        Err(error) if found.is_empty() => return Err(error),
-        Err(_) => {}
-    }
-    match found.split_first() {
-        Some((peer, others)) if others.iter().all(|it| it == peer) => Ok(*peer),
-        _ => bail!(
-            "`{}` fits several nodes; give the full id",
-            printable(given)
-        ),
     }
 }
 

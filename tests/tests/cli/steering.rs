@@ -12,7 +12,7 @@ use std::{
 use futures::future::{join, join_all};
 use mosaik::{
     Group, Network, PeerId,
-    groups::{GroupBuilder, Preference, SteerError, Steered},
+    groups::{Durability, GroupBuilder, Preference, SteerError, Steered},
     sim::{self, Conditions, Host},
 };
 use mosaik_tests::{groups::rests, loopback, machines::Counter, within};
@@ -120,19 +120,35 @@ async fn five_members_scale_to_three_without_failed_call() {
     let mut members = start(&world, 5).await;
     members.sort_by_key(|it| it.group.is_leader());
     let mut loads: Vec<_> = members.iter().map(|it| Load::start(&it.group)).collect();
+    let mut others = Vec::new();
+    for member in &members {
+        let other = member
+            .network
+            .groups()
+            .builder::<Counter>("other")
+            .founders(3);
+        others.push(other.key("second").durable(Durability::Volatile).join());
+    }
+    for other in &others {
+        within(other.when().voters(5).online()).await;
+    }
+    // One missing key keeps all groups as they are.
+    let args = ["drain", &members[4].id().to_string(), "--key", KEY];
+    let (_, notes) = check(&world, &members[0], &args, 1).await;
+    assert!(notes.contains("`other` refuses"), "{notes}");
+    assert_eq!(members[4].voters(), ids(&members));
     let mut sent = 0;
     // The leader goes first.
     for voters in [4, 3] {
-        let leaving = members.pop().unwrap();
-        let args = ["drain", &leaving.id().to_string(), "--key", KEY, "--json"];
+        let (leaving, other) = (members.pop().unwrap(), others.pop().unwrap());
+        let (id, other) = (leaving.id().to_string(), Load::start(&other));
+        let args = ["drain", &id, "--key", KEY, "--also-key", "second", "--json"];
         let (out, _) = check(&world, &members[0], &args, 0).await;
-        let [line] = &out[..] else { panic!("{out:?}") };
-        let line = value(line);
-        assert_eq!(
-            (&line["group"], &line["voters"]),
-            (&"counts".into(), &voters.into())
-        );
+        let left: Vec<_> = out.iter().map(|it| value(it)["voters"].clone()).collect();
+        assert_eq!(left, [voters; 2]);
+        other.finish().await;
         sent += loads.pop().unwrap().finish().await;
+        assert!(!leaving.network.health().is_ready);
         within(leaving.network.shutdown()).await;
         until(|| members.iter().all(|it| it.voters() == ids(&members))).await;
     }
