@@ -8,6 +8,8 @@
 //! carries the same bytes, and each answer is checked. The systems take turns, and the table shows medians.
 
 mod child;
+#[path = "../common/endpoint.rs"]
+mod endpoint;
 mod load;
 mod round;
 mod setup;

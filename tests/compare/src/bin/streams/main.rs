@@ -11,6 +11,8 @@
 mod child;
 mod cpu;
 mod datum;
+#[path = "../common/endpoint.rs"]
+mod endpoint;
 mod links;
 mod round;
 mod row;

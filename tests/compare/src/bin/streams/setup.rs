@@ -1,14 +1,13 @@
 //! The settings that a child process receives from its parent.
 
 use std::{
-    fs,
-    net::{SocketAddr, TcpListener},
+    net::SocketAddr,
     path::{Path, PathBuf},
 };
 
 use serde::{Deserialize, Serialize};
 
-use crate::system::System;
+use crate::{endpoint, system::System};
 
 /// The role of a process, and the way to reach its peers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -25,26 +24,21 @@ pub(crate) struct Setup {
 impl Setup {
     /// Picks a free port, writes a self-signed certificate, and returns the sender's settings.
     pub(crate) fn create(system: System, receivers: usize, dir: &Path) -> anyhow::Result<Self> {
-        let addr = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
-        let setup = Self {
+        Ok(Self {
             system,
             is_sender: true,
             receivers,
-            addr,
+            addr: endpoint::prepare(dir)?,
             dir: dir.into(),
-        };
-        let identity = rcgen::generate_simple_self_signed([addr.ip().to_string()])?;
-        fs::write(setup.certificate(), identity.cert.pem())?;
-        fs::write(setup.key(), identity.signing_key.serialize_pem())?;
-        Ok(setup)
+        })
     }
 
     pub(crate) fn certificate(&self) -> PathBuf {
-        self.dir.join("certificate.pem")
+        self.dir.join(endpoint::CERTIFICATE)
     }
 
     pub(crate) fn key(&self) -> PathBuf {
-        self.dir.join("key.pem")
+        self.dir.join(endpoint::KEY)
     }
 
     /// The outgoing and the incoming topic of this process.

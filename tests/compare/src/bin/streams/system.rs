@@ -89,7 +89,9 @@ impl System {
             Self::BareQuic => locked("iroh"),
             Self::BareTls => locked("rustls"),
             Self::Nats => {
-                let output = Command::new("nats-server").arg("--version").output();
+                let output = Command::new(crate::endpoint::NATS)
+                    .arg("--version")
+                    .output();
                 let server = String::from_utf8(output.context("install nats-server")?.stdout)?;
                 Ok(format!("{}, {}", server.trim(), locked("async-nats")?))
             }

@@ -1,27 +1,22 @@
 //! Requests of core NATS: a broker, and two clients that connect to it with TLS. The limit on payloads is raised.
 
-use std::{fs, process::Stdio, time::Duration};
-
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use async_nats::{Client, ConnectOptions};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use serde_json::json;
-use tokio::{
-    net::TcpStream,
-    process::{Child, Command},
-};
+use tokio::process::Child;
 
 use crate::{
+    endpoint,
     load::{self, Ask, LARGE},
     setup::Setup,
 };
 
-const PROGRAM: &str = "nats-server";
 const SUBJECT: &str = "echo";
 
 pub(crate) fn is_installed() -> bool {
-    std::process::Command::new(PROGRAM)
+    std::process::Command::new(endpoint::NATS)
         .arg("--version")
         .status()
         .is_ok()
@@ -29,22 +24,8 @@ pub(crate) fn is_installed() -> bool {
 
 /// Returns when the broker accepts connections.
 pub(crate) async fn start_broker(setup: &Setup) -> anyhow::Result<Child> {
-    let tls = json!({ "cert_file": setup.certificate(), "key_file": setup.key() });
-    let config = json!({ "listen": setup.addr, "max_payload": LARGE, "tls": tls });
-    let path = setup.dir.join("nats.conf");
-    fs::write(&path, serde_json::to_string_pretty(&config)?)?;
-    let mut command = Command::new(PROGRAM);
-    let mut broker = command
-        .arg("--config")
-        .arg(path)
-        .stderr(Stdio::null())
-        .kill_on_drop(true)
-        .spawn()?;
-    while TcpStream::connect(setup.addr).await.is_err() {
-        ensure!(broker.try_wait()?.is_none(), "{PROGRAM} exited");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    Ok(broker)
+    let config = json!({ "max_payload": LARGE });
+    endpoint::start_nats(setup.addr, &setup.dir, config).await
 }
 
 pub(crate) async fn serve(setup: &Setup, stopped: impl Future<Output = ()>) -> anyhow::Result<()> {

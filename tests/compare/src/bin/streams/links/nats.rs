@@ -3,19 +3,14 @@
 //! Core NATS has no flow control from end to end. If a subscriber is slow, its client drops
 //! messages or the server disconnects it. Both limits are raised here to hold a whole load.
 
-use std::{fs, process::Stdio, time::Duration};
-
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use async_nats::{Client, ConnectOptions, Subject, Subscriber};
 use futures::StreamExt as _;
 use serde_json::json;
-use tokio::{
-    net::TcpStream,
-    process::{Child, Command},
-};
+use tokio::process::Child;
 
 use super::Link;
-use crate::{datum::Datum, setup::Setup};
+use crate::{datum::Datum, endpoint, setup::Setup};
 
 /// Bytes that the server buffers per client. The default is 64 MiB.
 const MAX_PENDING: usize = 1 << 30;
@@ -24,24 +19,8 @@ const SUBSCRIPTION_CAPACITY: usize = 1 << 24;
 
 /// Returns when the server accepts connections.
 pub(crate) async fn start_server(setup: &Setup) -> anyhow::Result<Child> {
-    let config = json!({
-        "listen": setup.addr,
-        "max_pending": MAX_PENDING,
-        "tls": { "cert_file": setup.certificate(), "key_file": setup.key() },
-    });
-    let path = setup.dir.join("nats.conf");
-    fs::write(&path, serde_json::to_string_pretty(&config)?)?;
-    let mut server = Command::new("nats-server")
-        .arg("--config")
-        .arg(path)
-        .stderr(Stdio::null())
-        .kill_on_drop(true)
-        .spawn()?;
-    while TcpStream::connect(setup.addr).await.is_err() {
-        ensure!(server.try_wait()?.is_none(), "nats-server exited");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    Ok(server)
+    let config = json!({ "max_pending": MAX_PENDING });
+    endpoint::start_nats(setup.addr, &setup.dir, config).await
 }
 
 pub(crate) async fn open(setup: &Setup) -> anyhow::Result<impl Link> {
