@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn call_that_would_miss_its_deadline_is_refused_only_while_queue_lasts() {
+    fn hopeless_call_is_refused_while_queue_lasts() {
         let (mut gate, call, second) = (gate(), demand(1, 0, false), Duration::from_secs(1));
         assert_eq!(
             [0, 1].map(|job| gate.admit(call, LONG, job)),

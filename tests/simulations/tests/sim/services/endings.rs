@@ -136,7 +136,7 @@ fn no_call_outlives_its_own_network() {
 }
 
 #[test]
-fn peers_are_asked_and_served_only_while_they_meet_requirements() {
+fn unmet_requirement_excludes_peer() {
     simulate(async |world| {
         let mut cluster = Cluster::empty(world, 2).await;
         cluster
@@ -232,7 +232,7 @@ fn queued_calls_of_closing_server_move_to_another() {
 }
 
 #[test]
-fn handler_reaches_its_own_node_during_shutdown_and_waits_for_no_other() {
+fn handler_in_shutdown_waits_only_for_own_node() {
     simulate(async |world| {
         let mut cluster = Cluster::start(world, 1).await;
         let network = &cluster.servers[0].as_ref().unwrap().0;
@@ -262,7 +262,7 @@ fn handler_reaches_its_own_node_during_shutdown_and_waits_for_no_other() {
 }
 
 #[test]
-fn short_grace_counts_from_the_end_of_other_services_handlers() {
+fn short_grace_starts_after_other_handlers() {
     simulate(async |world| {
         let mut cluster = Cluster::empty(world, 1).await;
         cluster

@@ -41,7 +41,7 @@ fn rolling_restart_under_load_fails_no_call() {
 }
 
 #[test]
-fn lost_server_fails_ordinary_call_and_idempotent_call_moves() {
+fn lost_server_moves_only_idempotent_call() {
     for fault in ["killed", "paused", "deaf", "mute"] {
         simulate(async |world| {
             let cluster = Cluster::start(world, 2).await;
