@@ -64,8 +64,6 @@ mod book {
     mod page {}
     #[doc = include_str!("../../book/src/shell.md")]
     mod shell {}
-    #[doc = include_str!("../../book/src/traces.md")]
-    mod traces {}
     #[doc = include_str!("../../book/src/kubernetes.md")]
     mod kubernetes {}
     #[doc = include_str!("../../book/src/steering.md")]

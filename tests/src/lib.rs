@@ -9,11 +9,13 @@ pub mod transfers;
 pub mod upgrade;
 pub mod values;
 
-/// The page of the book whose examples need the feature `sim`.
+/// The pages of the book whose examples need the features `sim` and `otel`.
 #[cfg(doctest)]
 mod book {
     #[doc = include_str!("../../book/src/simulation.md")]
     mod simulation {}
+    #[doc = include_str!("../../book/src/traces.md")]
+    mod traces {}
 }
 
 use std::{

@@ -17,6 +17,7 @@ mod status;
 mod steering;
 mod terminal;
 mod tickets;
+mod traces;
 mod waiting;
 
 use std::{io::Write as _, sync::mpsc, thread};

@@ -33,6 +33,7 @@ use crate::{
         common::error::GroupError,
         leader::batch_loop::{BatchFuture, BatchSource, run_batches},
         machine::{MAX_CALLS_OUTPUT, Outputs},
+        message::traces::{MAX_TRACES, Traces},
         proto::blob::Blob,
     },
     rt::{self, lock},
@@ -45,6 +46,7 @@ const MIN_CALLS: usize = 16;
 const MAX_LEN: usize = 4096;
 /// Maximum number of calls in a batch.
 const MAX_CALLS: usize = 1024;
+const _: () = assert!(MAX_CALLS <= MAX_TRACES);
 /// Initial back-off: the number of calls that bypass batching after a batch was partly applied or
 /// had large outputs.
 const FIRST_PENALTY: usize = 1024;
@@ -85,6 +87,7 @@ struct Queue {
 struct QueuedCall {
     number: u64,
     command: Bytes,
+    traces: Traces,
     reply: oneshot::Sender<BatchResult>,
 }
 
@@ -129,7 +132,12 @@ impl CallBatcher {
     }
 
     /// Queues a command for the next batch. Returns `None` if the command should be sent alone.
-    pub(crate) fn join(&self, shared: &Arc<GroupInner>, command: &Bytes) -> Option<BatchedCall> {
+    pub(crate) fn join(
+        &self,
+        shared: &Arc<GroupInner>,
+        command: &Bytes,
+        traces: &Traces,
+    ) -> Option<BatchedCall> {
         if self.in_flight.load(Ordering::Relaxed) < MIN_CALLS || command.len() > MAX_LEN {
             return None;
         }
@@ -147,6 +155,7 @@ impl CallBatcher {
         queue.calls.push(QueuedCall {
             number,
             command: command.clone(),
+            traces: traces.clone(),
             reply,
         });
         let enough = queue.calls.len() >= queue.target;
@@ -300,6 +309,7 @@ async fn send(shared: Arc<GroupInner>, mut calls: Vec<QueuedCall>) -> usize {
         commands.extend_from_slice(&std::mem::take(&mut call.command));
     }
     let called = calls.len();
+    let traces = Traces::of_batch(calls.iter().map(|call| &call.traces));
     let all_gave_up = async {
         for call in &mut calls {
             call.reply.closed().await;
@@ -307,7 +317,7 @@ async fn send(shared: Arc<GroupInner>, mut calls: Vec<QueuedCall>) -> usize {
     };
     let applied = async {
         let count = u32::try_from(called).unwrap_or(u32::MAX);
-        let mut pending = PendingCommand::of_calls(shared.clone(), count, commands.into())?;
+        let mut pending = PendingCommand::of_calls(shared.clone(), count, commands.into(), traces)?;
         pending.outcome().await
     };
     let outcome = tokio::select! {
@@ -383,7 +393,10 @@ mod tests {
     /// Tries to queue a call of `len` bytes.
     fn join(shared: &Arc<GroupInner>, len: usize) -> Option<BatchedCall> {
         let command = Bytes::from(vec![7; len]);
-        shared.client().batcher().join(shared, &command)
+        shared
+            .client()
+            .batcher()
+            .join(shared, &command, &Traces::NONE)
     }
 
     /// A group with enough calls in flight to enable batching.
@@ -460,6 +473,7 @@ mod tests {
             let call = QueuedCall {
                 number,
                 command,
+                traces: Traces::NONE,
                 reply,
             };
             (call, results)

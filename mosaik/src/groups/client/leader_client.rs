@@ -17,11 +17,13 @@ use tracing::debug;
 
 use crate::{
     groups::{
+        leader::proposer::MAX_ITEM,
         machine::Item,
         message::{
             client::{Answered, GroupStatusUpdate},
             request::{Request, Response},
             result::{ReadIndexResult, ResultReceiver, SubmitError, SubmitResult},
+            traces::Traces,
         },
     },
     mesh::{Requests, requests::Table},
@@ -39,8 +41,16 @@ const BACKLOG: usize = 1024;
 #[derive(Clone, Debug)]
 pub(crate) struct LeaderClient {
     requests: Requests<Request, Waiter>,
+    member: Arc<FarEnd>,
+}
+
+/// The facts about the member at the other end of the stream.
+#[derive(Debug)]
+struct FarEnd {
     /// Whether the member has closed the stream with [`DISOWNED`].
-    is_disowned: Arc<AtomicBool>,
+    is_disowned: AtomicBool,
+    /// Whether the member is of version 0.1.2 or later. An earlier version cannot decode trace contexts.
+    has_greeted: Arc<AtomicBool>,
 }
 
 /// The reply channel of a request.
@@ -57,14 +67,18 @@ impl LeaderClient {
     pub(crate) fn start(
         halves: Halves,
         status_updates: watch::Sender<Option<GroupStatusUpdate>>,
+        has_greeted: Arc<AtomicBool>,
         tasks: &Tasks,
     ) -> Self {
         let (requests, mut outbox) = Requests::new(BACKLOG);
         let client = Self {
             requests,
-            is_disowned: Arc::default(),
+            member: Arc::new(FarEnd {
+                is_disowned: false.into(),
+                has_greeted,
+            }),
         };
-        let (table, is_disowned) = (client.requests.table().clone(), client.is_disowned.clone());
+        let (table, member) = (client.requests.table().clone(), client.member.clone());
         let Link { tx, rx } = Link::<Request, Response>::resume(halves, wire::MAX_FRAME);
         tasks.spawn(async move {
             let mut half = tx.into_half();
@@ -77,7 +91,7 @@ impl LeaderClient {
                 result = outbox.write(&mut half, awaits_item) => result,
             };
             debug!(?result, "stream to the leader closed");
-            is_disowned.store(
+            member.is_disowned.store(
                 result == Err(LinkError::Stream(DISOWNED)),
                 Ordering::Release,
             );
@@ -91,19 +105,38 @@ impl LeaderClient {
 
     /// Whether the member has ended the stream because its state will be replaced.
     pub(crate) fn is_disowned(&self) -> bool {
-        self.is_disowned.load(Ordering::Acquire)
+        self.member.is_disowned.load(Ordering::Acquire)
     }
 
     /// Asks the leader to apply an item.
-    pub(crate) async fn submit(&self, item: Item) -> SubmitResult {
-        let receiver = self.send(item).await?;
+    pub(crate) async fn submit(&self, item: Item, traces: &Traces) -> SubmitResult {
+        let receiver = self.send(item, traces).await?;
         receiver.await.unwrap_or(Err(SubmitError::Unknown))
     }
 
     /// Queues an item and returns the receiver for its result. If the future is dropped before it
     /// completes, the item is not sent.
-    pub(crate) async fn send(&self, item: Item) -> Result<ResultReceiver, SubmitError> {
-        (self.ask(Waiter::Submit, |id| Request::Submit { id, item })).await
+    pub(crate) async fn send(
+        &self,
+        item: Item,
+        traces: &Traces,
+    ) -> Result<ResultReceiver, SubmitError> {
+        let request = |id| match self.can_send(traces, &item) {
+            true => Request::SubmitTraced {
+                id,
+                item,
+                traces: traces.clone(),
+            },
+            false => Request::Submit { id, item },
+        };
+        self.ask(Waiter::Submit, request).await
+    }
+
+    /// Whether there are contexts, the member can decode them, and they fit in the item's frame.
+    fn can_send(&self, traces: &Traces, item: &Item) -> bool {
+        !traces.is_empty()
+            && self.member.has_greeted.load(Ordering::Relaxed)
+            && item.size() + traces.size() <= MAX_ITEM
     }
 
     /// Asks the leader for the read index.

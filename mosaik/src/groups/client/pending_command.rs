@@ -23,7 +23,10 @@ use crate::{
         common::error::{GroupError, Refusal, Unavailable},
         leader::proposer::{InFlight, MAX_ITEM},
         machine::{Batch, Item, ItemReply},
-        message::result::{SubmitError, SubmitResult},
+        message::{
+            result::{SubmitError, SubmitResult},
+            traces::Traces,
+        },
         proto::{blob::Blob, founding::charter::CharterId, log_id::LogId},
         schema::Role,
     },
@@ -41,6 +44,7 @@ pub(crate) struct PendingCommand {
     commands: Bytes,
     /// The commands as they are sent, if the group's schema requires another form.
     encoded: Option<Box<Encoded>>,
+    traces: Traces,
     /// Whether the commands come from several calls and are independent of each other.
     independent: bool,
     /// Whether the in-flight permits have been acquired.
@@ -73,13 +77,14 @@ impl PendingCommand {
         count: u32,
         commands: Bytes,
     ) -> Result<Self, GroupError> {
-        Self::begin(shared, count, commands, false)
+        Self::begin(shared, count, commands, Traces::current(), false)
     }
 
     fn begin(
         shared: Arc<GroupInner>,
         count: u32,
         commands: Bytes,
+        traces: Traces,
         independent: bool,
     ) -> Result<Self, GroupError> {
         check_len(&commands)?;
@@ -90,6 +95,7 @@ impl PendingCommand {
             shared,
             count,
             commands,
+            traces,
             independent,
             encoded: None,
             has_permits: false,
@@ -106,7 +112,10 @@ impl PendingCommand {
         let mut pending = Self::new(shared, 1, command)?;
         let (shared, command) = (&pending.shared, &pending.commands);
         if shared.is_led()
-            && let Some(wait) = shared.client().batcher().join(shared, command)
+            && let Some(wait) = shared
+                .client()
+                .batcher()
+                .join(shared, command, &pending.traces)
         {
             pending.stage = Stage::Batched(wait);
         }
@@ -118,8 +127,9 @@ impl PendingCommand {
         shared: Arc<GroupInner>,
         count: u32,
         commands: Bytes,
+        traces: Traces,
     ) -> Result<Self, GroupError> {
-        Self::begin(shared, count, commands, true)
+        Self::begin(shared, count, commands, traces, true)
     }
 
     /// Whether the commands may have been applied, or may still be. A command that is still queued
@@ -219,7 +229,7 @@ impl PendingCommand {
         let sent = match route.opened().await {
             Ok(opened) => {
                 self.queues = true;
-                let sent = opened.send(item).await;
+                let sent = opened.send(item, &self.traces).await;
                 self.queues = false;
                 sent
             }

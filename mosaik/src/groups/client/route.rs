@@ -16,6 +16,7 @@ use crate::{
             client::Answered,
             peer::{GroupHeader, Kind},
             result::{ReadIndexResult, SubmitError, SubmitResult},
+            traces::Traces,
         },
         proto::{founding::charter::CharterId, session::Request},
         schema::{Selector, Translation},
@@ -129,7 +130,12 @@ impl LeaderRoute {
 
     /// Asks the leader to apply an item.
     pub(crate) async fn submit(&self, item: Item) -> SubmitResult {
-        self.opened().await?.send(item).await?.await
+        self.submit_traced(item, &Traces::NONE).await
+    }
+
+    /// Like `submit`, for the item of a client that may have traced calls.
+    pub(crate) async fn submit_traced(&self, item: Item, traces: &Traces) -> SubmitResult {
+        self.opened().await?.send(item, traces).await?.await
     }
 
     /// Opens the route's stream if needed.
@@ -165,18 +171,18 @@ impl LeaderRoute {
 impl OpenRoute<'_> {
     /// Waits for room, then hands an item over. If the future is dropped while it waits, the item
     /// is not sent.
-    pub(crate) async fn send(&self, item: Item) -> Result<InFlight, SubmitError> {
+    pub(crate) async fn send(&self, item: Item, traces: &Traces) -> Result<InFlight, SubmitError> {
         match self {
-            Self::Local(replica) => replica.send(item).await,
+            Self::Local(replica) => replica.send(item, traces).await,
             Self::Peer(peer_route, client) => {
                 let expected = item.request().map(|request| peer_route.expect(request));
-                let receiver = client.send(item).await?;
+                let receiver = client.send(item, traces).await?;
                 Ok(match expected {
                     Some(expected) => InFlight::Forwarded(receiver, expected),
                     None => InFlight::Proposed(receiver),
                 })
             }
-            Self::ViaMember(remote) => Ok(InFlight::Passed(remote.submit(item))),
+            Self::ViaMember(remote) => Ok(InFlight::Passed(remote.submit(item, traces.clone()))),
         }
     }
 }
@@ -226,10 +232,17 @@ impl PeerRoute {
             to: self.leader,
             kind: Kind::Forward,
         };
+        let session = self.local_member.peer_session(&self.leader);
+        let has_greeted = session.ok_or(LinkError::Truncated)?.conn.has_greeted;
         let halves = self.local_member.open(header).await?;
         // Members do not get status updates on this stream.
         let (status_updates, _) = watch::channel(None);
-        Ok(LeaderClient::start(halves, status_updates, &self.tasks))
+        Ok(LeaderClient::start(
+            halves,
+            status_updates,
+            has_greeted,
+            &self.tasks,
+        ))
     }
 }
 

@@ -10,7 +10,7 @@ use crate::{
         client::leader_client::LeaderClient,
         machine::{Item, applied_index::AppliedIndex},
         member::client_server::Gateway,
-        message::{client::Answered, result::SubmitResult},
+        message::{client::Answered, result::SubmitResult, traces::Traces},
         proto::founding::charter::CharterId,
         schema::Translation,
     },
@@ -50,12 +50,16 @@ impl ViaMember {
     }
 
     /// Submits an item, and advances the client's applied index to the item's log index.
-    pub(crate) fn submit(self: &Arc<Self>, item: Item) -> BoxFuture<'static, SubmitResult> {
+    pub(crate) fn submit(
+        self: &Arc<Self>,
+        item: Item,
+        traces: Traces,
+    ) -> BoxFuture<'static, SubmitResult> {
         let remote = self.clone();
         async move {
             let result = match &remote.route {
-                MemberRoute::Local(gateway) => gateway.submit(item).await,
-                MemberRoute::Peer(forwarding) => forwarding.submit(item).await,
+                MemberRoute::Local(gateway) => gateway.submit(item, traces).await,
+                MemberRoute::Peer(forwarding) => forwarding.submit(item, &traces).await,
             };
             if let Ok((at, _)) = &result {
                 remote.progress.advance(at.index);

@@ -9,5 +9,6 @@ pub(crate) mod peer_clocks;
 pub(crate) mod proposer;
 pub(crate) mod reads;
 pub(crate) mod request_server;
+mod spans;
 pub(crate) mod status_updates;
 pub(crate) mod supported_commands;

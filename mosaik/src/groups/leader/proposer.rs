@@ -27,12 +27,16 @@ use super::{
     batch_loop::{BatchFuture, BatchSource, run_batches},
     clock::Clock,
     request_server::{Responder, Work},
+    spans::CommandSpans,
     supported_commands::{Admitted, SupportedCommands},
 };
 use crate::{
     groups::{
         machine::{ENTRY_FORMAT, Entry, Item, ItemReply, local_results::ResultFuture},
-        message::result::{ResultReceiver, SubmitError, SubmitResult},
+        message::{
+            result::{ResultReceiver, SubmitError, SubmitResult},
+            traces::Traces,
+        },
         proto::log_id::LogId,
         raft::{Applied, Node, Proposal, ProposeError, Role},
     },
@@ -97,14 +101,29 @@ pub(crate) enum ReplyTo {
     Local(oneshot::Sender<SubmitResult>),
     /// A remote caller, through its request stream.
     Stream(Responder<(LogId, ItemReply)>),
+    /// Another destination, and the spans that end with the result.
+    Traced(Box<(Self, CommandSpans)>),
 }
 
 impl ReplyTo {
+    /// Starts a span for each traced call of `item`.
+    pub(crate) fn traced(self, group: &str, item: &Item, traces: &Traces) -> Self {
+        match traces.is_empty() {
+            true => self,
+            false => Self::Traced(Box::new((self, CommandSpans::start(group, item, traces)))),
+        }
+    }
+
     pub(crate) fn respond(self, result: SubmitResult) {
         match self {
             // The caller may have stopped waiting.
             Self::Local(reply) => drop(reply.send(result)),
             Self::Stream(responder) => responder.respond(result),
+            Self::Traced(traced) => {
+                let (reply_to, spans) = *traced;
+                spans.end(&result);
+                reply_to.respond(result);
+            }
         }
     }
 }
@@ -155,11 +174,6 @@ impl Proposer {
         };
         tasks.spawn(run_batches(proposing));
         Self { queue }
-    }
-
-    /// Queues an item, and waits for room if needed.
-    pub(crate) async fn submit(&self, admitted: Admitted) -> ResultReceiver {
-        ask(|reply_to| self.hand_over(admitted, reply_to)).await
     }
 
     /// Queues an item. If the queue is full, returns a future that waits for room and then queues
@@ -521,7 +535,10 @@ mod tests {
     async fn cancelled_submit_queues_nothing() {
         let (queue, mut submissions) = mpsc::channel(1);
         let proposer = Proposer { queue };
-        let handed_over = |sequence| proposer.submit(submission(sequence, 8).admitted);
+        let handed_over = |sequence| {
+            let (proposer, admitted) = (&proposer, submission(sequence, 8).admitted);
+            ask(move |reply_to| proposer.hand_over(admitted, reply_to))
+        };
         let mut first = handed_over(0).now_or_never().unwrap();
         let mut second = Box::pin(handed_over(1));
         assert!((&mut second).now_or_never().is_none());

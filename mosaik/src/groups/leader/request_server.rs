@@ -19,6 +19,7 @@ use crate::{
             client::{Answer, GroupStatusUpdate, Unanswered},
             request::{Request, Response},
             result::SubmitError,
+            traces::Traces,
         },
         proto::log_id::LogId,
     },
@@ -49,6 +50,7 @@ pub(crate) trait RequestHandler: Send + Sync + 'static {
     fn answer_submit(
         self: &Arc<Self>,
         item: Item,
+        traces: Traces,
         responder: Responder<(LogId, ItemReply)>,
     ) -> Work;
 
@@ -162,7 +164,12 @@ impl Requests {
         self.count += 1;
         self.held += size;
         let work = match request {
-            Request::Submit { id, item } => service.answer_submit(item, self.responder(id, size)),
+            Request::Submit { id, item } => {
+                service.answer_submit(item, Traces::NONE, self.responder(id, size))
+            }
+            Request::SubmitTraced { id, item, traces } => {
+                service.answer_submit(item, traces, self.responder(id, size))
+            }
             Request::Read { id } => service.answer_read(self.responder(id, size)),
             Request::Query { id, query } => service.answer_query(query, self.responder(id, size)),
         };
@@ -326,6 +333,7 @@ mod tests {
         fn answer_submit(
             self: &Arc<Self>,
             _: Item,
+            _: Traces,
             responder: Responder<(LogId, ItemReply)>,
         ) -> Work {
             lock(&self.responders).push(responder);

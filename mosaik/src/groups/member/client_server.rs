@@ -31,6 +31,7 @@ use crate::{
             client::{Answer, Answered, End, Hello, ServedSchema, Unanswered, Version, Welcome},
             request::Request,
             result::{SubmitError, SubmitResult},
+            traces::Traces,
         },
         proto::{cursor::Cursor, journal::Bookmark, log_id::LogId},
         schema::{Selection, Selector},
@@ -140,15 +141,17 @@ impl Gateway {
     }
 
     /// Submits an item to the current leader and waits for the result.
-    pub(crate) async fn submit(&self, item: Item) -> SubmitResult {
-        InFlight::from(ask(|reply_to| self.hand_over(item, reply_to)).await).await
+    pub(crate) async fn submit(&self, item: Item, traces: Traces) -> SubmitResult {
+        InFlight::from(ask(|reply_to| self.hand_over(item, traces, reply_to)).await).await
     }
 
-    fn hand_over(&self, item: Item, reply_to: ReplyTo) -> Work {
+    fn hand_over(&self, item: Item, traces: Traces, reply_to: ReplyTo) -> Work {
         match self.route_for(&item) {
             // The leader validates the item.
-            Ok(LeaderRoute::Local(replica)) => replica.submit_for(item, reply_to),
-            Ok(route) => Some(async move { reply_to.respond(route.submit(item).await) }.boxed()),
+            Ok(LeaderRoute::Local(replica)) => replica.submit_for(item, &traces, reply_to),
+            Ok(route) => Some(
+                async move { reply_to.respond(route.submit_traced(item, &traces).await) }.boxed(),
+            ),
             Err(failed) => {
                 reply_to.respond(Err(failed));
                 None
@@ -289,9 +292,10 @@ impl RequestHandler for Gateway {
     fn answer_submit(
         self: &Arc<Self>,
         item: Item,
+        traces: Traces,
         responder: Responder<(LogId, ItemReply)>,
     ) -> Work {
-        self.hand_over(item, ReplyTo::Stream(responder))
+        self.hand_over(item, traces, ReplyTo::Stream(responder))
     }
 
     fn answer_query(

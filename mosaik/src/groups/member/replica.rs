@@ -10,7 +10,7 @@ use crate::{
         leader::{
             clock::Clock,
             peer_clocks::Clocks,
-            proposer::{InFlight, Proposer, ReplyTo, refused},
+            proposer::{InFlight, Proposer, ReplyTo, ask, refused},
             reads::Reads,
             request_server::{RequestHandler, Responder, Work},
             supported_commands::{Admitted, SupportedCommands},
@@ -19,7 +19,10 @@ use crate::{
             Item, ItemReply, Machine, QueryError, RestoreError, UsedCommands,
             applied_index::AppliedIndex,
         },
-        message::result::{ReadIndexResult, SubmitError, SubmitResult},
+        message::{
+            result::{ReadIndexResult, SubmitError, SubmitResult},
+            traces::Traces,
+        },
         proto::{fencing, founding::charter::CharterId, log_id::LogId, session::SessionId},
         raft::{Applied, ChangeError, MachineStatus, Node, ReadError},
         schema::{Count, Switch},
@@ -37,6 +40,8 @@ const FENCE: Item = Item::Close {
 
 /// The handle through which a running replica serves requests.
 pub(crate) struct Replica {
+    /// The group's name.
+    name: String,
     charter_id: CharterId,
     /// The [epoch](fencing) of the charter.
     epoch: u64,
@@ -53,6 +58,7 @@ pub(crate) struct Replica {
 }
 
 pub(crate) struct ReplicaParts {
+    pub(crate) name: String,
     pub(crate) charter_id: CharterId,
     pub(crate) epoch: u64,
     pub(crate) me: MemberId,
@@ -97,6 +103,7 @@ impl Replica {
             }
         });
         let ReplicaParts {
+            name,
             charter_id,
             epoch,
             me,
@@ -109,6 +116,7 @@ impl Replica {
             ..
         } = parts;
         Arc::new(Self {
+            name,
             charter_id,
             epoch,
             me,
@@ -215,17 +223,22 @@ impl Replica {
 
     /// Proposes an item of this member, if it leads and all voters know the commands.
     pub(crate) async fn submit(&self, item: Item) -> SubmitResult {
-        self.send(item).await?.await
+        self.send(item, &Traces::NONE).await?.await
     }
 
     /// Like `submit`, but returns as soon as the proposer has accepted the item.
-    pub(crate) async fn send(&self, item: Item) -> Result<InFlight, SubmitError> {
+    pub(crate) async fn send(&self, item: Item, traces: &Traces) -> Result<InFlight, SubmitError> {
         let (raft, item) = self.admit(item, SupportedCommands::admit_known)?;
-        Ok(raft.proposer.submit(item).await.into())
+        let hand_over = |reply_to: ReplyTo| {
+            let reply_to = reply_to.traced(&self.name, &item.item, traces);
+            raft.proposer.hand_over(item, reply_to)
+        };
+        Ok(ask(hand_over).await.into())
     }
 
     /// Validates and proposes an item from another member or a client.
-    pub(crate) fn submit_for(&self, item: Item, reply_to: ReplyTo) -> Work {
+    pub(crate) fn submit_for(&self, item: Item, traces: &Traces, reply_to: ReplyTo) -> Work {
+        let reply_to = reply_to.traced(&self.name, &item, traces);
         let admitted = match &item {
             Item::Verdict { .. }
             | Item::End { .. }
@@ -346,9 +359,10 @@ impl RequestHandler for Replica {
     fn answer_submit(
         self: &Arc<Self>,
         item: Item,
+        traces: Traces,
         responder: Responder<(LogId, ItemReply)>,
     ) -> Work {
-        self.submit_for(item, ReplyTo::Stream(responder))
+        self.submit_for(item, &traces, ReplyTo::Stream(responder))
     }
 
     fn answer_read(self: &Arc<Self>, responder: Responder<Option<u64>>) -> Work {

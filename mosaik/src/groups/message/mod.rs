@@ -6,3 +6,4 @@ pub(crate) mod client;
 pub(crate) mod peer;
 pub(crate) mod request;
 pub(crate) mod result;
+pub(crate) mod traces;

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     client::{Answered, GroupStatusUpdate},
     result::{ReadIndexResult, SubmitResult},
+    traces::Traces,
 };
 use crate::groups::machine::{Batch, Item};
 
@@ -18,6 +19,9 @@ pub(crate) enum Request {
     Read { id: u64 },
     /// Runs a query. Only clients send this.
     Query { id: u64, query: Bytes },
+    /// Like `Submit`, for an item with traced calls. Needs a receiver that has sent
+    /// [`Control::GREETING`](super::peer::Control::GREETING).
+    SubmitTraced { id: u64, item: Item, traces: Traces },
 }
 
 impl Request {
@@ -35,6 +39,7 @@ impl Request {
                 item: Item::Import(step),
                 ..
             } => step.len(),
+            Self::SubmitTraced { item, traces, .. } => item.size() + traces.size(),
             Self::Query { query, .. } => query.len(),
             Self::Submit { .. } | Self::Read { .. } => 0,
         }

@@ -557,7 +557,8 @@ impl Connector {
         let (halves, translation) = self.receive_schema(link.into_halves(), refusal).await?;
         let tasks = self.tasks.child();
         let (status_tx, status_rx) = watch::channel(None);
-        let forwarding = LeaderClient::start(halves, status_tx, &tasks);
+        let has_greeted = peer_connection.has_greeted.clone();
+        let forwarding = LeaderClient::start(halves, status_tx, has_greeted, &tasks);
         tasks.spawn(detect_silence(
             forwarding.clone(),
             peer_connection,

@@ -26,6 +26,7 @@ use crate::{
         },
         tallies::verdict,
     },
+    trace::TraceContext,
 };
 
 /// The mean delay before a repeat.
@@ -52,6 +53,7 @@ pub(super) struct Request {
     pub(super) target: Target,
     pub(super) deadline: Deadline,
     pub(super) fail_fast: bool,
+    pub(super) trace: Option<TraceContext>,
 }
 
 /// The time of a call, from its first poll.
@@ -258,6 +260,7 @@ impl Attempts<'_> {
             self.request.method,
             self.request.payload.clone(),
             self.deadline,
+            self.request.trace.clone(),
         );
         self.tried.push(session);
         sent.map(|attempt| self.running.push(attempt))

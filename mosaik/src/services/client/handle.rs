@@ -23,6 +23,7 @@ use crate::{
         requirements::{Requirements, requirement_setters},
         tallies::verdict,
     },
+    trace::TraceContext,
 };
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -200,6 +201,7 @@ impl Client {
             target: self.target,
             deadline,
             fail_fast: config.fail_fast,
+            trace: TraceContext::current(),
             lease: self.lease,
         })
     }

@@ -24,6 +24,7 @@ use crate::{
             },
         },
     },
+    trace::TraceContext,
 };
 
 /// The cost of read items at which the server gets new credit.
@@ -113,6 +114,7 @@ impl Session {
         method: usize,
         payload: Bytes,
         deadline: Instant,
+        trace: Option<TraceContext>,
     ) -> Result<Attempt, Failure> {
         let agreed = self.methods[method].clone();
         let agreed = agreed.map_err(|why| Failure::not_run(Cause::NoServer, why))?;
@@ -144,10 +146,19 @@ impl Session {
         state.inboxes.insert(id, inbox);
         state.load.sent(sent_at);
         let timeout_micros = deadline.saturating_duration_since(now).as_micros() as u64;
-        let call = ToServer::Call {
-            id,
-            method: method as u32,
-            timeout_micros,
+        let method = method as u32;
+        let call = match trace {
+            None => ToServer::Call {
+                id,
+                method,
+                timeout_micros,
+            },
+            Some(trace) => ToServer::TracedCall {
+                id,
+                method,
+                timeout_micros,
+                trace,
+            },
         };
         lane.push(id, &call, payload, is_large || state.open > 1);
         Ok(Attempt {

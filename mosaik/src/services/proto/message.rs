@@ -8,6 +8,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::trace::TraceContext;
+
 /// The largest encoded request, answer or item of a stream, in bytes: 16 MiB.
 pub const MAX_MESSAGE: usize = 16 * 1024 * 1024;
 /// A server sends the next item of a stream while the caller has less than this cost to read.
@@ -80,6 +82,13 @@ pub(crate) enum ToServer {
     Credit {
         id: u64,
         cost: u64,
+    },
+    /// A `Call` whose caller is in a sampled span.
+    TracedCall {
+        id: u64,
+        method: u32,
+        timeout_micros: u64,
+        trace: TraceContext,
     },
 }
 

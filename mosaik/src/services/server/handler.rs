@@ -29,7 +29,8 @@ use crate::{
             message::{Cause, Failure, Outcome, STREAM_WINDOW, ToClient, item_cost},
         },
     },
-    status::Tally,
+    status::{Tally, Verdict},
+    trace::ServerSpan,
 };
 
 /// A longer poll counts as blocking. tokio reads its sockets after 61 polls at the latest, so shorter polls delay
@@ -133,11 +134,11 @@ impl Handler {
     }
 
     /// Runs a call to its end. An idempotent handler is dropped when its caller goes away.
-    pub(super) async fn run(&self, request: Request, caller: &Caller) -> Ending {
+    pub(super) async fn run(&self, request: Request, caller: &Caller, span: &ServerSpan) -> Ending {
         let signature = &self.declaration.signature;
         let mut running = self.caught(|| (self.start)(request))?;
         let polled = poll_fn(|cx| {
-            let polled = self.timed(|| self.caught(|| running.poll_unpin(cx)));
+            let polled = self.timed(|| span.in_scope(|| self.caught(|| running.poll_unpin(cx))));
             polled.unwrap_or_else(|failure| Poll::Ready(Err(failure)))
         });
         let ending = match caller.deadline() {
@@ -154,6 +155,15 @@ impl Handler {
             },
         };
         self.caught(|| drop(running)).and(ending)
+    }
+
+    /// Counts a call that has ended or was refused, and notes the outcome in its span.
+    pub(super) fn record(&self, verdict: Verdict, took: Duration, span: &ServerSpan) {
+        self.tally.record(verdict, took);
+        span.set_outcome(
+            verdict.name(),
+            !matches!(verdict, Verdict::Ok | Verdict::Cancelled),
+        );
     }
 
     /// Polls a handler. If recent polls have blocked, the worker's other tasks move to another thread first.

@@ -33,6 +33,7 @@ use crate::{
         },
     },
     status::Verdict,
+    trace::{ServerSpan, TraceContext},
 };
 
 /// The unwritten bytes of a bulk lane at which methods with large answers are busy.
@@ -162,30 +163,30 @@ impl Session {
     fn call(
         self: &Arc<Self>,
         id: u64,
-        method: usize,
-        timeout: Duration,
+        method: u32,
+        timeout_micros: u64,
+        trace: Option<TraceContext>,
         payload: Bytes,
     ) -> Result<(), Malformed> {
+        let (method, timeout) = (method as usize, Duration::from_micros(timeout_micros));
         let Some(Ok(binding)) = self.bindings.0.get(method) else {
             return Err(Malformed);
         };
         let is_stream = binding.handler.declaration.signature.is_stream;
-        let (arrived, tally) = (rt::now(), &binding.handler.tally);
+        let arrived = rt::now();
         let caller = Caller::new(self.peer, (!is_stream).then(|| arrived + timeout));
-        let mut calls = lock(&self.calls);
-        if calls.open.contains_key(&id) {
-            return Err(Malformed);
-        }
-        calls.open.insert(id, caller.clone());
-        let closing = calls.closing.clone();
-        drop(calls);
+        let closing = self.open(id, &caller)?;
         // The token comes first, so a closing server either waits for a peer's call or refuses it.
         let tracker = &self.server.calls_before_closing;
         let before_closing = Some(tracker.token()).filter(|_| !tracker.is_closed());
         let is_late = before_closing.is_none() && !self.is_local;
+        let span = trace.map(|it| self.span(&it, binding)).unwrap_or_default();
+        let refuse = |verdict, cause, reason: String| {
+            binding.handler.record(verdict, Duration::ZERO, &span);
+            self.reply(id, method, Err(Failure::not_run(cause, reason)));
+        };
         if let Some(reason) = closing.or_else(|| is_late.then(|| CLOSING.into())) {
-            tally.record(Verdict::Unavailable, Duration::ZERO);
-            self.reply(id, method, Err(Failure::not_run(Cause::Closing, reason)));
+            refuse(Verdict::Unavailable, Cause::Closing, reason);
             return Ok(());
         }
         let job = Job {
@@ -208,17 +209,42 @@ impl Session {
             before_closing: before_closing.filter(|_| !is_stream),
             method,
             arrived,
+            span: span.clone(),
         };
         let submitted = self
             .check_backlog(binding)
             .and_then(|()| self.server.submit(job, timeout));
         if let Err(limit) = submitted {
             metrics::call_busy();
-            tally.record(Verdict::Busy, Duration::ZERO);
-            let failure = Failure::not_run(Cause::Busy, format!("the server is busy: {limit}"));
-            self.reply(id, method, Err(failure));
+            refuse(
+                Verdict::Busy,
+                Cause::Busy,
+                format!("the server is busy: {limit}"),
+            );
         }
         Ok(())
+    }
+
+    /// Registers a call. Returns the reason if the session is closing.
+    fn open(&self, id: u64, caller: &Caller) -> Result<Option<String>, Malformed> {
+        let mut calls = lock(&self.calls);
+        if calls.open.contains_key(&id) {
+            return Err(Malformed);
+        }
+        calls.open.insert(id, caller.clone());
+        Ok(calls.closing.clone())
+    }
+
+    fn span(&self, parent: &TraceContext, binding: &Binding) -> ServerSpan {
+        let (service, method) = (
+            &self.server.config.name,
+            &binding.handler.declaration.signature.name,
+        );
+        let span = ServerSpan::new(parent, format_args!("{service}/{method}"));
+        span.set("mosaik.service", service);
+        span.set("mosaik.method", method);
+        span.set("mosaik.caller", self.peer.short());
+        span
     }
 
     fn check_backlog(&self, binding: &Binding) -> Result<(), &'static str> {
@@ -252,14 +278,13 @@ impl Recipient for Session {
                 id,
                 method,
                 timeout_micros,
-            } => {
-                self.call(
-                    id,
-                    method as usize,
-                    Duration::from_micros(timeout_micros),
-                    payload,
-                )?;
-            }
+            } => self.call(id, method, timeout_micros, None, payload)?,
+            ToServer::TracedCall {
+                id,
+                method,
+                timeout_micros,
+                trace,
+            } => self.call(id, method, timeout_micros, Some(trace), payload)?,
             ToServer::Cancel { id } => {
                 lock(&self.calls).open.remove(&id).inspect(Caller::cancel);
                 self.outbox.bulk.recall(id);

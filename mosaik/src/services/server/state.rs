@@ -23,6 +23,7 @@ use crate::{
         tallies::verdict,
     },
     status::Verdict,
+    trace::ServerSpan,
 };
 
 /// The settings of a server.
@@ -61,6 +62,7 @@ pub(super) struct Job {
     pub(super) reply_to: Arc<dyn ReplyTo>,
     pub(super) method: usize,
     pub(super) arrived: Instant,
+    pub(super) span: ServerSpan,
     /// Counts the job in the server's `calls_before_closing`.
     pub(super) before_closing: Option<TaskTrackerToken>,
 }
@@ -108,7 +110,7 @@ impl Server {
             let (id, caller, began) = (job.request.id, job.request.caller.clone(), rt::now());
             let is_wanted = !caller.is_cancelled();
             let ending = match (is_wanted, job.demand.is_stream) {
-                (true, _) => job.handler.run(job.request, &caller).await,
+                (true, _) => job.handler.run(job.request, &caller, &job.span).await,
                 (false, true) => Err(Failure::not_run(Cause::Closing, "the server is closing")),
                 (false, false) => Err(Failure::not_run(
                     Cause::TimedOut,
@@ -122,7 +124,7 @@ impl Server {
                 verdict => verdict,
             };
             let ended = rt::now();
-            job.handler.tally.record(verdict, ended - job.arrived);
+            job.handler.record(verdict, ended - job.arrived, &job.span);
             // The place is free before the caller can send its next call.
             let next = lock(&server.gate).finish(job.demand, is_wanted.then(|| ended - began));
             job.reply_to.reply(id, job.method, ending);
@@ -140,7 +142,8 @@ impl Server {
     pub(super) fn refuse_queued(&self, peer: PeerId, reason: &str) {
         let queued = lock(&self.gate).take_queued(peer, |job| job.demand.bytes);
         for job in queued {
-            (job.handler.tally).record(Verdict::Unavailable, job.arrived.elapsed());
+            job.handler
+                .record(Verdict::Unavailable, job.arrived.elapsed(), &job.span);
             let failure = Failure::not_run(Cause::Closing, reason);
             job.reply_to.reply(job.request.id, job.method, Err(failure));
         }

@@ -114,6 +114,7 @@ fn open_machine(
     let first = store.current().map_or(0, |it| it.header().last.index + 1);
     let review = Review::new(review, charter, first);
     let parts = ReplicaParts {
+        name: host.shared().name().into(),
         charter_id,
         epoch: fencing::epoch(charter),
         me: host.me(),
