@@ -1,6 +1,7 @@
 //! The `mosaik` command, as its users run it: processes, pipes, signals and exit codes.
 
 mod backups;
+mod calls;
 mod charters;
 mod data;
 mod dht;

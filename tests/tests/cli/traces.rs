@@ -3,6 +3,7 @@
 //! Each test runs all its nodes on its own thread, which has the test's subscriber.
 
 use std::{
+    collections::HashSet,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -234,7 +235,9 @@ async fn leader_records_each_command_on_each_route() {
         assert!(is_batched, "route {route}");
     }
     let is_applied = |it: &&SpanData| attribute(it, "mosaik.outcome") == "ok";
-    assert_eq!(ended.0.borrow().iter().filter(is_applied).count(), 5 * 30);
+    let spans = ended.0.borrow().clone();
+    let parents = spans.iter().filter(is_applied).map(|it| it.parent_span_id);
+    assert_eq!(parents.collect::<HashSet<_>>().len(), 5 * 30);
 
     let (request, counted) = within(traced(follower.count())).await;
     let command = ended.child(&request, "ok").await;
