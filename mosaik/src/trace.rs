@@ -1,46 +1,12 @@
-//! The W3C trace context that calls and commands carry, and the spans of their receivers.
+//! Reads a caller's trace context, and records the spans of calls and commands.
 //!
-//! The context exists in all builds, so nodes with and without the feature `otel` decode the same messages. Without
-//! the feature, a node has no current context and records no span.
+//! Without the feature `otel`, a node has no current context and records no span.
 
-use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
-
+pub(crate) use crate::wire::trace_context::TraceContext;
 #[cfg(not(feature = "otel"))]
 pub(crate) use disabled::ServerSpan;
 #[cfg(feature = "otel")]
 pub(crate) use otel::ServerSpan;
-
-/// The longest `tracestate`, in bytes. The W3C recommendation asks to propagate at least 512.
-const MAX_STATE: usize = 512;
-
-/// The sampled span of a caller. It is boxed, because most calls have none.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct TraceContext(Box<Headers>);
-
-/// The parts of `traceparent`, and `tracestate`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Headers {
-    trace_id: [u8; 16],
-    span_id: [u8; 8],
-    flags: u8,
-    #[serde(deserialize_with = "short_state")]
-    state: String,
-}
-
-impl TraceContext {
-    /// The approximate size, in bytes.
-    pub(crate) fn size(&self) -> usize {
-        size_of::<Headers>() + self.0.state.len()
-    }
-}
-
-fn short_state<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    let state = String::deserialize(deserializer)?;
-    match state.len() {
-        ..=MAX_STATE => Ok(state),
-        _ => Err(D::Error::custom("the trace state is too long")),
-    }
-}
 
 #[cfg(feature = "otel")]
 mod otel {
@@ -53,7 +19,7 @@ mod otel {
     use tracing::{Span, info_span};
     use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
-    use super::{Headers, MAX_STATE, TraceContext};
+    use crate::wire::trace_context::{Headers, MAX_STATE, TraceContext};
 
     /// The target of the spans of calls and commands.
     const TARGET: &str = "mosaik::trace";
@@ -169,20 +135,6 @@ mod disabled {
 
         pub(crate) fn in_scope<T>(&self, run: impl FnOnce() -> T) -> T {
             run()
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn long_state_from_peer_is_malformed() {
-        for (len, is_valid) in [(MAX_STATE, true), (MAX_STATE + 1, false)] {
-            let bytes = postcard::to_stdvec(&([1u8; 16], [2u8; 8], 1u8, "x".repeat(len))).unwrap();
-            let decoded = postcard::from_bytes::<TraceContext>(&bytes);
-            assert_eq!(decoded.is_ok(), is_valid);
         }
     }
 }

@@ -14,6 +14,7 @@ mod digest;
 mod encoder;
 mod read_back;
 mod rules;
+pub(crate) mod trace_context;
 
 use serde::{Deserialize, Serialize};
 

@@ -24,7 +24,7 @@ const DIRECTION: [(&str, &str); 22] = [
     ("id", "wire"),
     ("metrics", ""),
     ("status", "id"),
-    ("trace", ""),
+    ("trace", "wire"),
     ("rt", "id wire metrics"),
     ("transport", "id wire rt metrics"),
     ("discovery", "id wire rt transport metrics"),

@@ -90,6 +90,7 @@ impl DynamicMethod {
             target: server.map_or(Target::Any, Target::Peer),
             deadline: Deadline::after(timeout),
             fail_fast: false,
+            trace: None,
         };
         let answered = request.run().await?;
         Ok(DynamicAnswers {

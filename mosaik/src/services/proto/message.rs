@@ -8,7 +8,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::trace::TraceContext;
+use crate::wire::trace_context::TraceContext;
 
 /// The largest encoded request, answer or item of a stream, in bytes: 16 MiB.
 pub const MAX_MESSAGE: usize = 16 * 1024 * 1024;
