@@ -1,4 +1,8 @@
 //! Streams a member's state to an operator.
+//!
+//! An online member first catches up with the leader, as for a linearizable query. If that succeeds, the
+//! member says so with `AdminResponse::Replicated` before the header. Otherwise it exports the state that
+//! it has, because an export must work without a quorum too.
 
 use std::{fmt, io, time::Duration};
 
@@ -33,6 +37,8 @@ use crate::{
 
 /// Time limit for a member to prepare its state for export.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(600);
+/// Time limit for a member to catch up with the leader before an export.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for receiving the next chunk.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit for the members to agree on which nodes hold the state. Some members may have just
@@ -98,6 +104,7 @@ impl Groups {
     ///
     /// The export contains everything that the member has applied so far, even if its charter was
     /// superseded. If the group has a key, both sides prove that they know it.
+    /// [`Exporting::is_current`] says whether the state holds all acknowledged commands.
     ///
     /// A member that a fatal error has stopped can be named too, as long as its node runs. It restores
     /// its state from its files, up to the entry that it could not apply.
@@ -139,7 +146,7 @@ impl Groups {
             let replica = local_member.serving().borrow().clone();
             let replica = replica.ok_or(ExportRefused::NoState)?;
             let (header, chunks) = Box::pin(Chunks::take(&local_member, &replica)).await?;
-            return Ok(Exporting::new(at, header, ExportSource::Local(chunks)));
+            return Ok(Exporting::local(at, header, chunks));
         }
         if let Some(stopped) = peer_table
             .stopped(&group)
@@ -150,7 +157,7 @@ impl Groups {
             }
             let _exporting = stopped.try_begin_export().ok_or(ExportError::Busy)?;
             let (header, chunks) = Box::pin(Chunks::of_stopped(&stopped)).await?;
-            return Ok(Exporting::new(at, header, ExportSource::Local(chunks)));
+            return Ok(Exporting::local(at, header, chunks));
         }
         Box::pin(self.export_remote(name, at, &key)).await
     }
@@ -171,7 +178,8 @@ impl Groups {
             (peer_connection, link) = order(AdminAction::Export).await?;
             answer = first_answer(&mut link).await;
         }
-        match answer? {
+        let (answer, is_current) = answer?;
+        match answer {
             AdminResponse::Exporting { header, proof } => {
                 if proof != peer_connection.proof_as(key, End::Exporter, group) {
                     return Err(ExportError::Refused(Refusal::Key));
@@ -187,6 +195,7 @@ impl Groups {
                         _connection: peer_connection,
                         link,
                     })),
+                    is_current,
                 ))
             }
             AdminResponse::NoExport(why) => Err(why.into()),
@@ -221,17 +230,24 @@ impl Groups {
     }
 }
 
-/// Receives the answer to an export request, and puts any floor into its header.
-async fn first_answer(link: &mut Link<(), AdminResponse>) -> Result<AdminResponse, Unanswered> {
-    let answer = ask::answer(link, IMAGE_TIMEOUT + ask::TIMEOUT).await?;
+/// Receives the answer to an export request, and puts any floor into its header. Also returns whether
+/// the member has caught up with the leader.
+async fn first_answer(
+    link: &mut Link<(), AdminResponse>,
+) -> Result<(AdminResponse, bool), Unanswered> {
+    let mut answer = ask::answer(link, CATCH_UP_TIMEOUT + IMAGE_TIMEOUT + ask::TIMEOUT).await?;
+    let is_current = matches!(answer, AdminResponse::Replicated(_));
+    if is_current {
+        answer = ask::answer(link, STALL_TIMEOUT).await?;
+    }
     let AdminResponse::Floor(floor) = answer else {
-        return Ok(answer);
+        return Ok((answer, is_current));
     };
     let mut answer = ask::answer(link, STALL_TIMEOUT).await?;
     if let AdminResponse::Exporting { header, .. } = &mut answer {
         header.floor = Some(floor);
     }
-    Ok(answer)
+    Ok((answer, is_current))
 }
 
 /// An export in progress, returned by [`Groups::export`].
@@ -241,6 +257,7 @@ pub struct Exporting {
     source: ExportSource,
     /// Bytes not yet received.
     left: u64,
+    is_current: bool,
 }
 
 enum ExportSource {
@@ -255,14 +272,26 @@ struct RemoteExport {
 }
 
 impl Exporting {
-    fn new(at: PeerId, header: ExportHeader, source: ExportSource) -> Self {
+    fn new(at: PeerId, header: ExportHeader, source: ExportSource, is_current: bool) -> Self {
         let left = header.length;
         Self {
             at,
             header,
             source,
             left,
+            is_current,
         }
+    }
+
+    fn local(at: PeerId, header: ExportHeader, chunks: Chunks) -> Self {
+        let is_current = chunks.is_current;
+        Self::new(at, header, ExportSource::Local(chunks), is_current)
+    }
+
+    /// Whether a quorum has confirmed that the state holds every command that was acknowledged before the
+    /// export began. A member that is cut off, or runs a version before 0.1.2, cannot confirm that.
+    pub fn is_current(&self) -> bool {
+        self.is_current
     }
 
     /// The member that the state comes from.
@@ -393,6 +422,12 @@ async fn send_chunks(
     (header, mut chunks): (ExportHeader, Chunks),
     with_floor: bool,
 ) -> Result<(), LinkError> {
+    // An operator that knows floors knows this response too.
+    if chunks.is_current && with_floor {
+        operator
+            .respond(&AdminResponse::Replicated(header.length))
+            .await?;
+    }
     if let Some(floor) = header.floor.filter(|_| with_floor) {
         operator.respond(&AdminResponse::Floor(floor)).await?;
     }
@@ -412,12 +447,36 @@ async fn send_chunks(
     }
 }
 
+/// Waits until the replica has applied all commands that are acknowledged by now. Returns `false` if no
+/// leader with a quorum confirms that in time.
+async fn catch_up(local_member: &LocalMember, replica: &Replica) -> bool {
+    let shared = local_member.shared();
+    let route = shared.routes().borrow().clone();
+    let is_online = shared.status().borrow().online;
+    let route = route.ok().flatten();
+    let Some(route) = route.filter(|route| is_online && route.charter_id() == replica.charter_id())
+    else {
+        return false;
+    };
+    let caught_up = async {
+        match route.read_index().await {
+            Ok(Some(index)) => replica.has_applied(index).await,
+            Ok(None) | Err(_) => false,
+        }
+    };
+    rt::timeout(CATCH_UP_TIMEOUT, caught_up)
+        .await
+        .unwrap_or(false)
+}
+
 /// The state of a member, chunk by chunk.
 #[derive(Debug)]
 struct Chunks {
     parts: ImageReader,
     /// The unsent remainder of the last part that was read.
     rest: Bytes,
+    /// See [`Exporting::is_current`].
+    is_current: bool,
 }
 
 impl Chunks {
@@ -428,6 +487,7 @@ impl Chunks {
     ) -> Result<(ExportHeader, Self), ExportRefused> {
         let node = replica.node().ok_or(ExportRefused::Follower)?;
         let failed = |error: &dyn fmt::Display| ExportRefused::Image(error.to_string());
+        let is_current = Box::pin(catch_up(local_member, replica)).await;
         let layout = local_member.fingerprint().0;
         let taken = async {
             let image = node.image().await.map_err(|error| failed(&error))?;
@@ -451,7 +511,14 @@ impl Chunks {
             floor: fencing::unimplied(replica.charter_id(), replica.epoch()),
         };
         let rest = Bytes::new();
-        Ok((header, Self { parts, rest }))
+        Ok((
+            header,
+            Self {
+                parts,
+                rest,
+                is_current,
+            },
+        ))
     }
 
     /// Restores the state from the files of a stopped member.
@@ -470,8 +537,15 @@ impl Chunks {
             length: parts.len(),
             floor: fencing::unimplied(stopped.charter_id, floor),
         };
-        let rest = Bytes::new();
-        Ok((header, Self { parts, rest }))
+        let (rest, is_current) = (Bytes::new(), false);
+        Ok((
+            header,
+            Self {
+                parts,
+                rest,
+                is_current,
+            },
+        ))
     }
 
     async fn next(&mut self) -> io::Result<Option<Bytes>> {
