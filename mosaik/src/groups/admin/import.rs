@@ -4,6 +4,9 @@
 //! checks that its state machine can decode it. The member then submits the
 //! [steps](crate::groups::machine::Step) that replicate the state.
 
+#[cfg(feature = "cli")]
+mod restore;
+
 use std::{collections::VecDeque, fmt, sync::Arc, time::Duration};
 
 use bytes::Bytes;
@@ -28,7 +31,7 @@ use crate::{
             format::CHUNK,
         },
     },
-    id::{GroupId, PeerId},
+    id::{GroupId, MemberId, PeerId},
     rt::{self, watch},
     transport::{CloseCode, Link, LinkError, within},
 };
@@ -39,11 +42,16 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time limit for the member to validate the state.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(600);
+/// The slowest expected decoding, in bytes per second. The time limits of a large state grow by it.
+const DECODING_RATE: u64 = 2 << 20;
+/// Interval at which a member renews an import that has no chunks for the log yet.
+const RENEWAL: Duration = Duration::from_secs(60);
 /// Delay before a step is retried, with ±50% jitter.
 const RETRY: Duration = Duration::from_millis(20);
 /// Time limit for finding an online member.
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const MALFORMED: LinkError = LinkError::Stream(CloseCode::Malformed);
 
 /// Why a group did not accept an imported state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
@@ -64,8 +72,9 @@ pub enum ImportRefused {
         "the file was exported from another state machine, or from a debug build for a release build or the reverse"
     )]
     Layout,
-    /// The state is larger than 1 GiB. Load it into the group with commands instead.
-    #[error("a state of {length} bytes is over the limit of {MAX_IMPORT} for an import")]
+    /// The state is larger than 32 GiB. Or it is larger than 1 GiB, and a node of the group is not
+    /// connected or runs a version before 0.1.2.
+    #[error("a state of {length} bytes is over the limit {}", limit_text(*length))]
     TooLarge {
         /// The size of the state, in bytes.
         length: u64,
@@ -101,6 +110,16 @@ pub enum ImportRefused {
     /// The member no longer takes part in the group.
     #[error("the member no longer takes part in the group")]
     Closed,
+    /// An earlier `mosaik restore` has given the group this state. Only that command gets this answer.
+    #[error("the group was already restored from this file")]
+    AlreadyRestored,
+}
+
+fn limit_text(length: u64) -> String {
+    match length > MAX_IMPORT {
+        true => format!("of {} GiB for an import", MAX_IMPORT >> 30),
+        false => "of 1 GiB; a larger import needs all members connected, and mosaik 0.1.2 on all nodes of the group".into(),
+    }
 }
 
 /// Why a state was not imported.
@@ -156,16 +175,41 @@ pub(super) struct ImportOffer {
     header: ExportHeader,
     /// The BLAKE3 digest of the state.
     digest: [u8; 32],
-    replace: bool,
+    mode: Mode,
+}
+
+/// What an import does with a group that has applied commands. Versions before 0.1.2 read a `bool`
+/// here, which has the encoding of the first two variants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Mode {
+    Refuse,
+    Replace,
+    /// Like `Refuse`, but the group recognizes the same state when it is offered again.
+    Restore,
 }
 
 impl ImportOffer {
-    fn of(export: &Export, replace: bool) -> Self {
+    fn of(export: &Export, mode: Mode) -> Self {
         Self {
             header: export.header.clone(),
             digest: *blake3::hash(&export.state).as_bytes(),
-            replace,
+            mode,
         }
+    }
+
+    /// Bytes that are the same for each offer of one export.
+    fn identity(&self) -> [u8; 16] {
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(&self.digest).update(&self.header.charter);
+        hasher.update(&self.header.version.to_le_bytes());
+        let mut identity = [0; 16];
+        hasher.finalize_xof().fill(&mut identity);
+        identity
+    }
+
+    /// The time that a member may need to decode the state.
+    fn decoding_time(&self) -> Duration {
+        Duration::from_secs(self.header.length.min(MAX_IMPORT) / DECODING_RATE)
     }
 }
 
@@ -194,22 +238,31 @@ impl Groups {
         key: Option<&str>,
         replace: bool,
     ) -> Result<Importing, ImportError> {
-        let name = export.header.group.clone();
         let at = match at {
             Some(at) => at,
-            None => self.importer(&name).await?,
+            None => self.importer(&export.header.group).await?,
         };
-        let group = GroupId::from_name(&name);
-        let announced = ImportOffer::of(&export, replace);
-        let state = Bytes::from(export.state);
+        let mode = if replace { Mode::Replace } else { Mode::Refuse };
+        let route = self.offer(ImportOffer::of(&export, mode), at, key).await?;
+        Importing::start(at, route, export.state.into()).await
+    }
+
+    /// Asks the member `at` whether its group accepts a state. Dropping the route abandons the import.
+    async fn offer(
+        &self,
+        announced: ImportOffer,
+        at: PeerId,
+        key: Option<&str>,
+    ) -> Result<ImportRoute, ImportError> {
+        let group = GroupId::from_name(&announced.header.group);
+        let decoding_time = announced.decoding_time();
         let (peer_table, key) = (self.peer_table(), options::derived(key));
         if let Some(local_member) = self.own_member(group, at) {
             if *local_member.key() != key {
                 return Err(ImportError::Refused(Refusal::Key));
             }
-            let mut steps = ImportReplicator::begin(&local_member, &announced).await?;
-            steps.check(state).await?;
-            return Ok(Importing::new(at, ImportRoute::Local(Box::new(steps))));
+            let steps = ImportReplicator::begin(&local_member, &announced).await?;
+            return Ok(ImportRoute::Local(Box::new(steps)));
         }
         let ordered = ask::order(peer_table, at, AdminAction::Import, &key, group);
         let (peer_connection, link) = ordered.await?;
@@ -236,11 +289,12 @@ impl Groups {
         let transfer = RemoteImport {
             _connection: peer_connection,
             link,
-            left: state,
+            left: Bytes::new(),
             sent: 0,
             end_sent: false,
+            decoding_time,
         };
-        Ok(Importing::new(at, ImportRoute::Peer(Box::new(transfer))))
+        Ok(ImportRoute::Peer(Box::new(transfer)))
     }
 
     /// Waits for an online member to send the state to.
@@ -295,16 +349,25 @@ struct RemoteImport {
     sent: u64,
     /// Whether `ImportFrame::End` was sent.
     end_sent: bool,
+    decoding_time: Duration,
 }
 
 impl Importing {
-    fn new(at: PeerId, import_route: ImportRoute) -> Self {
-        let ended = false;
-        Self {
+    /// Hands the state to a route whose offer was accepted.
+    async fn start(
+        at: PeerId,
+        mut import_route: ImportRoute,
+        state: Bytes,
+    ) -> Result<Self, ImportError> {
+        match &mut import_route {
+            ImportRoute::Local(steps) => steps.check(state).await?,
+            ImportRoute::Peer(transfer) => transfer.left = state,
+        }
+        Ok(Self {
             at,
             import_route,
-            ended,
-        }
+            ended: false,
+        })
     }
 
     /// The member that receives the state for the group.
@@ -348,7 +411,7 @@ impl RemoteImport {
             self.sent += len as u64;
             return Ok(ImportStep::Sent(self.sent));
         }
-        let mut time_limit = LEADER_TIMEOUT + STALL_TIMEOUT;
+        let mut time_limit = LEADER_TIMEOUT + STALL_TIMEOUT + self.decoding_time;
         if !std::mem::replace(&mut self.end_sent, true) {
             self.send(&ImportFrame::End).await?;
             time_limit += CHECK_TIMEOUT;
@@ -416,13 +479,12 @@ async fn take(
     local_member: &Arc<LocalMember>,
     operator: &mut Operator<ImportFrame>,
 ) -> Result<Result<u64, ImportRefused>, LinkError> {
-    let malformed = || LinkError::Stream(CloseCode::Malformed);
     let (floor, frame) = match operator.next_frame(STALL_TIMEOUT).await? {
         ImportFrame::Floor(floor) => (Some(floor), operator.next_frame(STALL_TIMEOUT).await?),
         frame => (None, frame),
     };
     let ImportFrame::Announced(mut announced) = frame else {
-        return Err(malformed());
+        return Err(MALFORMED);
     };
     announced.header.floor = floor;
     let mut steps = match ImportReplicator::begin(local_member, &announced).await {
@@ -430,20 +492,11 @@ async fn take(
         Err(why) => return Ok(Err(why)),
     };
     operator.respond(&AdminResponse::Replicated(0)).await?;
-    let mut state = Vec::new();
-    loop {
-        match operator.next_frame(STALL_TIMEOUT).await? {
-            ImportFrame::Chunk(chunk) => {
-                state.extend_from_slice(&chunk);
-                if state.len() as u64 > announced.header.length {
-                    return Ok(Err(ImportRefused::Damaged));
-                }
-            }
-            ImportFrame::End => break,
-            ImportFrame::Announced(_) | ImportFrame::Floor(_) => return Err(malformed()),
-        }
-    }
-    if let Err(why) = steps.check(state.into()).await {
+    let receiving = receive_state(operator, announced.header.length);
+    let Some(state) = steps.renewing(receiving).await? else {
+        return Ok(Err(ImportRefused::Damaged));
+    };
+    if let Err(why) = steps.check(state).await {
         return Ok(Err(why));
     }
     loop {
@@ -455,6 +508,22 @@ async fn take(
             Err(why) => return Ok(Err(why)),
         }
     }
+}
+
+/// Receives all chunks of a state. Returns `None` if they exceed `length`.
+async fn receive_state(
+    operator: &mut Operator<ImportFrame>,
+    length: u64,
+) -> Result<Option<Bytes>, LinkError> {
+    let mut state = Vec::new();
+    while state.len() as u64 <= length {
+        match operator.next_frame(STALL_TIMEOUT).await? {
+            ImportFrame::Chunk(chunk) => state.extend_from_slice(&chunk),
+            ImportFrame::End => return Ok(Some(state.into())),
+            ImportFrame::Announced(_) | ImportFrame::Floor(_) => return Err(MALFORMED),
+        }
+    }
+    Ok(None)
 }
 
 /// Replicates a state step by step. Dropping it before the end abandons the import.
@@ -493,24 +562,86 @@ impl ImportReplicator {
             replicated: 0,
             ended: false,
         };
-        steps.announce().await?;
-        Ok(steps)
+        match steps.announce().await {
+            Err(ImportRefused::HasCommands) if steps.is_restored().await? => {
+                Err(ImportRefused::AlreadyRestored)
+            }
+            announced => announced.map(|()| steps),
+        }
+    }
+
+    /// The id under which a restore of the offered state is replicated. The group remembers the id of
+    /// its last import. A restore succeeds at most once in a charter, so the id need not be random.
+    fn restore_id(&self) -> Option<ImportId> {
+        let is_restore = self.announced.mode == Mode::Restore;
+        is_restore.then(|| fencing::import_id(self.floor(), self.announced.identity()))
+    }
+
+    /// Whether the group's last import was a restore of the offered state.
+    async fn is_restored(&self) -> Result<bool, ImportRefused> {
+        let Some(id) = self.restore_id() else {
+            return Ok(false);
+        };
+        // Each step of the last import is answered with `Imported`, and this step changes no state.
+        let asked = rt::timeout(
+            LEADER_TIMEOUT,
+            submit(&self.local_member, &Step::Abandon { id }),
+        )
+        .await;
+        let (_, reply) = asked.unwrap_or(Err(ImportRefused::NoLeader))?;
+        Ok(reply == ImportReply::Imported)
     }
 
     /// Announces the state to the group, which discards any unfinished import.
     async fn announce(&mut self) -> Result<(), ImportRefused> {
-        let begin = Step::Begin {
-            id: self.id,
-            length: self.announced.header.length,
-            digest: self.announced.digest,
-            replace: self.announced.replace,
-        };
+        let (length, replace) = (
+            self.announced.header.length,
+            self.announced.mode == Mode::Replace,
+        );
+        let begin = Step::begin(self.id, length, self.announced.digest, replace);
+        if length > MAX_IMPORT
+            || (matches!(begin, Step::BeginLarge { .. }) && !self.all_know_large_imports())
+        {
+            return Err(ImportRefused::TooLarge { length });
+        }
         // A later switch drops the import. An earlier switch may not have been applied here yet.
         self.apply(begin).await?;
         if self.announced.header.layout != self.local_member.fingerprint().0 {
             return Err(ImportRefused::Layout);
         }
         Ok(())
+    }
+
+    /// Whether all members are connected, and they and all observers can decode [`Step::BeginLarge`].
+    fn all_know_large_imports(&self) -> bool {
+        let member = &self.local_member;
+        let sessions = member.peer_sessions();
+        let membership = member.shared().status().borrow().membership.clone();
+        let is_connected =
+            |id: &MemberId| *id == member.me() || sessions.iter().any(|it| it.member == *id);
+        // The messages about health came with the same version.
+        sessions.iter().all(|session| session.conn.knows_health())
+            && membership.is_some_and(|membership| membership.members().iter().all(is_connected))
+    }
+
+    /// Runs `work`, and keeps the announced import from expiring meanwhile.
+    async fn renewing<T>(&self, work: impl Future<Output = T>) -> T {
+        let (id, bytes) = (self.id, Bytes::new());
+        let renewal = Step::Chunk { id, at: 0, bytes };
+        let renew = async {
+            loop {
+                rt::sleep(RENEWAL).await;
+                // If the import is lost, its next step fails.
+                let renewed =
+                    rt::timeout(LEADER_TIMEOUT, submit(&self.local_member, &renewal)).await;
+                tracing::debug!(?renewed, "import renewed");
+            }
+        };
+        tokio::select! {
+            biased;
+            output = work => output,
+            never = renew => never,
+        }
     }
 
     /// Submits a step, and waits until this member has applied it.
@@ -537,7 +668,7 @@ impl ImportReplicator {
             read.map_err(|error| ImportRefused::Unreadable(error.to_string()))?;
             Ok(state)
         });
-        let state = state.await?;
+        let state = self.renewing(state).await?;
         // The uptime advances only with an entry. The step also fails if another import has begun.
         let (id, bytes) = (self.id, Bytes::new());
         self.apply(Step::Chunk { id, at: 0, bytes }).await?;
@@ -546,9 +677,13 @@ impl ImportReplicator {
             let state = replica.rebase(&state)?.map_or(state, Bytes::from);
             Ok((*blake3::hash(&state).as_bytes(), state))
         });
-        let (digest, mut state) = rebased.await.map_err(ImportRefused::Unreadable)?;
+        let (digest, mut state) = self
+            .renewing(rebased)
+            .await
+            .map_err(ImportRefused::Unreadable)?;
+        let random_id = || fencing::import_id(self.floor(), rt::random_bytes());
+        self.id = self.restore_id().unwrap_or_else(random_id);
         (self.announced.digest, self.announced.header.length) = (digest, state.len() as u64);
-        self.id = fencing::import_id(self.floor(), rt::random_bytes());
         self.announce().await?;
         while !state.is_empty() {
             let len = state.len().min(CHUNK);
@@ -597,11 +732,12 @@ impl ImportReplicator {
 
     /// Submits a step, and retries until it is answered or times out.
     async fn step(&mut self, step: Step) -> Result<(u64, ImportReply), ImportRefused> {
-        let taken = rt::timeout(LEADER_TIMEOUT, submit(&self.local_member, &step)).await;
-        let late = match step {
-            Step::Finish { .. } => ImportRefused::Outcome,
-            _ => ImportRefused::NoLeader,
+        let (decoding_time, late) = match step {
+            Step::Finish { .. } => (self.announced.decoding_time(), ImportRefused::Outcome),
+            _ => (Duration::ZERO, ImportRefused::NoLeader),
         };
+        let time_limit = LEADER_TIMEOUT + decoding_time;
+        let taken = rt::timeout(time_limit, submit(&self.local_member, &step)).await;
         let (index, taken) = taken.unwrap_or(Err(late))?;
         let length = self.announced.header.length;
         let refused = match taken {

@@ -4,12 +4,20 @@
 //! replicas act at the same entry, and a majority holds every acknowledged step. Steps are
 //! idempotent, so the importer can retry them without a session. A partial import is replicated and
 //! included in snapshots. It is dropped after [`EXPIRY`] without a new chunk.
+//!
+//! The size limit decides the result of a step, so it must be the same on all replicas. Versions before
+//! 0.1.2 refuse a [`Step::Begin`] above 1 GiB, and so that step keeps this limit forever. A larger import
+//! starts with [`Step::BeginLarge`]. An older replica cannot decode that step, and refuses a snapshot
+//! with the partial import. It therefore stops, and never continues with another state.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Maximum size of an imported state: 1 GiB. Every replica buffers the encoded chunks.
-pub(crate) const MAX_IMPORT: u64 = 1 << 30;
+/// Maximum size of an imported state: 32 GiB. That is half the limit of a snapshot, which holds the
+/// partial import beside the current state.
+pub(crate) const MAX_IMPORT: u64 = 32 << 30;
+/// Maximum size of an imported state that replicas of all versions accept: 1 GiB.
+const MAX_SMALL_IMPORT: u64 = 1 << 30;
 /// How long a stalled import is kept, in milliseconds of group uptime.
 const EXPIRY: u64 = 10 * 60 * 1000;
 
@@ -39,14 +47,42 @@ pub(crate) enum Step {
     Finish { id: ImportId },
     /// Discards the chunks received so far.
     Abandon { id: ImportId },
+    /// Like `Begin`, with the limit [`MAX_IMPORT`]. Needs version 0.1.2 on all replicas.
+    BeginLarge {
+        id: ImportId,
+        length: u64,
+        digest: [u8; 32],
+        replace: bool,
+    },
 }
 
 impl Step {
+    /// Creates the first step of an import, in the form that all versions know if the length allows.
+    pub(crate) fn begin(id: ImportId, length: u64, digest: [u8; 32], replace: bool) -> Self {
+        match length <= MAX_SMALL_IMPORT {
+            true => Self::Begin {
+                id,
+                length,
+                digest,
+                replace,
+            },
+            false => Self::BeginLarge {
+                id,
+                length,
+                digest,
+                replace,
+            },
+        }
+    }
+
     /// The payload size in bytes.
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::Chunk { bytes, .. } => bytes.len(),
-            Self::Begin { .. } | Self::Finish { .. } | Self::Abandon { .. } => 0,
+            Self::Begin { .. }
+            | Self::BeginLarge { .. }
+            | Self::Finish { .. }
+            | Self::Abandon { .. } => 0,
         }
     }
 }
@@ -62,7 +98,7 @@ pub(crate) enum ImportReply {
     Unknown,
     /// Commands have written the current state, and `replace` is not set.
     HasCommands,
-    /// The state exceeds `MAX_IMPORT`.
+    /// The state exceeds the limit of the step that began the import.
     TooLarge,
     /// The bytes do not match the announced length or digest.
     Damaged,
@@ -130,6 +166,7 @@ impl Imports {
         restore: impl FnOnce(&[u8]) -> bool,
     ) -> ImportReply {
         let (Step::Begin { id, .. }
+        | Step::BeginLarge { id, .. }
         | Step::Chunk { id, .. }
         | Step::Finish { id }
         | Step::Abandon { id }) = step;
@@ -139,11 +176,23 @@ impl Imports {
         if context.superseded {
             return ImportReply::Superseded;
         }
+        let limit = match step {
+            Step::BeginLarge { .. } => MAX_IMPORT,
+            _ => MAX_SMALL_IMPORT,
+        };
         let known = self.incoming.as_deref_mut().filter(|known| known.id == id);
         match (step, known) {
-            (Step::Begin { .. }, Some(known)) => ImportReply::Upto(known.received),
+            (Step::Begin { .. } | Step::BeginLarge { .. }, Some(known)) => {
+                ImportReply::Upto(known.received)
+            }
             (
                 Step::Begin {
+                    length,
+                    digest,
+                    replace,
+                    ..
+                }
+                | Step::BeginLarge {
                     length,
                     digest,
                     replace,
@@ -151,13 +200,7 @@ impl Imports {
                 },
                 None,
             ) => {
-                if context.commands && !replace {
-                    return ImportReply::HasCommands;
-                }
-                if length > MAX_IMPORT {
-                    return ImportReply::TooLarge;
-                }
-                self.incoming = Some(Box::new(Incoming {
+                let incoming = Incoming {
                     id,
                     length,
                     digest,
@@ -165,8 +208,8 @@ impl Imports {
                     chunks: Vec::new(),
                     received: 0,
                     touched: context.uptime,
-                }));
-                ImportReply::Upto(0)
+                };
+                self.begin(incoming, context, limit)
             }
             (Step::Chunk { at, bytes, .. }, Some(known)) => {
                 let taken = known.add(at, bytes, context.uptime);
@@ -185,6 +228,17 @@ impl Imports {
             }
             (_, None) => ImportReply::Unknown,
         }
+    }
+
+    fn begin(&mut self, incoming: Incoming, context: ImportContext, limit: u64) -> ImportReply {
+        if context.commands && !incoming.replace {
+            return ImportReply::HasCommands;
+        }
+        if incoming.length > limit {
+            return ImportReply::TooLarge;
+        }
+        self.incoming = Some(Box::new(incoming));
+        ImportReply::Upto(0)
     }
 
     fn finish(
@@ -338,7 +392,7 @@ mod tests {
         let begun = || (begin(1, false), FRESH, ImportReply::Upto(0));
         let large = Step::Begin {
             id: [1; 16],
-            length: MAX_IMPORT + 1,
+            length: MAX_SMALL_IMPORT + 1,
             digest: [0; 32],
             replace: false,
         };
@@ -383,6 +437,21 @@ mod tests {
         let taken = imports.take(finish(1), FRESH, |_| false);
         assert_eq!(taken, ImportReply::Unreadable);
         assert_eq!(imports, Imports::default());
+    }
+
+    #[test]
+    fn only_import_above_old_limit_needs_new_step() {
+        // Older versions know the variants 0 to 3.
+        for (length, variant, expected) in [
+            (1 << 30, 0, ImportReply::Upto(0)),
+            ((1 << 30) + 1, 4, ImportReply::Upto(0)),
+            (MAX_IMPORT, 4, ImportReply::Upto(0)),
+            (MAX_IMPORT + 1, 4, ImportReply::TooLarge),
+        ] {
+            let step = Step::begin([1; 16], length, [0; 32], false);
+            assert_eq!(crate::wire::encode(&step).unwrap()[0], variant);
+            check(&mut Imports::default(), vec![(step, FRESH, expected)]);
+        }
     }
 
     #[test]
