@@ -18,7 +18,7 @@ use super::{
     signal::{End, Interrupt},
 };
 use crate::{
-    groups::{ExportError, ExportHeader},
+    groups::{ExportError, ExportHeader, Exporting},
     network::Network,
     rt::{
         self,
@@ -49,7 +49,13 @@ async fn export(network: &Network, args: &Export) -> anyhow::Result<()> {
         // If no node takes part in the group, the advice to name a member would be wrong.
         groups.report(&args.group).await.with_context(failed)?;
     }
-    let mut exporting = exporting.with_context(failed)?;
+    save(exporting.with_context(failed)?, &args.file).await?;
+    note(format_args!("{} is written", args.file.display()));
+    Ok(())
+}
+
+/// Writes an export to a file, which exists only once it is complete on disk. Returns the file's digest.
+pub(super) async fn save(mut exporting: Exporting, path: &Path) -> anyhow::Result<[u8; 32]> {
     let header = exporting.header().clone();
     note(format_args!(
         "exporting `{}` at version {} of charter {} from {}, {}",
@@ -59,17 +65,17 @@ async fn export(network: &Network, args: &Export) -> anyhow::Result<()> {
         exporting.at(),
         HumanBytes(header.length)
     ));
-    let cannot_write = || format!("cannot write {}", args.file.display());
-    let mut draft = Draft::create(&args.file, header).with_context(cannot_write)?;
+    let failed = || format!("cannot export `{}`", printable(&header.group));
+    let cannot_write = || format!("cannot write {}", path.display());
+    let mut draft = Draft::create(path, header.clone()).with_context(cannot_write)?;
     let bar = bar(&draft.header)?;
     while let Some(chunk) = exporting.next().await.with_context(failed)? {
         draft.push(&chunk).with_context(cannot_write)?;
         bar.inc(chunk.len() as u64);
     }
-    draft.finish().with_context(cannot_write)?;
+    let digest = draft.finish().with_context(cannot_write)?;
     bar.finish_and_clear();
-    note(format_args!("{} is written", args.file.display()));
-    Ok(())
+    Ok(digest)
 }
 
 /// Creates a progress bar, which is visible only if standard error is a terminal.
@@ -115,7 +121,7 @@ impl Draft {
     }
 
     /// Writes the header with the content digest, then renames the file to its destination.
-    fn finish(mut self) -> io::Result<()> {
+    fn finish(mut self) -> io::Result<[u8; 32]> {
         let digest = self.hasher.finalize();
         let header = self.header.encode(*digest.as_bytes())?;
         self.file.write_at(0, &header)?;
@@ -123,7 +129,8 @@ impl Draft {
         fs::rename(&self.partial, &self.path)?;
         self.finished = true;
         let dir = self.path.parent().filter(|dir| !dir.as_os_str().is_empty());
-        fs::sync_dir(dir.unwrap_or(Path::new(".")))
+        fs::sync_dir(dir.unwrap_or(Path::new(".")))?;
+        Ok(digest.into())
     }
 }
 

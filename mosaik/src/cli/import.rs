@@ -15,7 +15,7 @@ use super::{
     signal::{End, Interrupt},
 };
 use crate::{
-    groups::{Export, ExportHeader, ImportStep},
+    groups::{Export, ExportHeader, ImportStep, Importing},
     network::Network,
     rt,
 };
@@ -60,27 +60,7 @@ async fn import(network: &Network, args: &Import, export: Export) -> anyhow::Res
     let groups = network.groups();
     let importing = groups.import(export, args.at, key, args.replace);
     let mut importing = importing.await.with_context(failed)?;
-    note(format_args!(
-        "importing `{}` as it was at version {} of charter {} through {}, {}",
-        printable(&header.group),
-        header.version,
-        HEXLOWER.encode(&header.charter),
-        importing.at(),
-        HumanBytes(header.length)
-    ));
-    let bar = bar(&header)?;
-    let mut version = None;
-    while let Some(step) = importing.next().await.with_context(failed)? {
-        match step {
-            ImportStep::Sent(bytes) => show_progress(&bar, "sent", bytes),
-            ImportStep::Replicated(bytes) => show_progress(&bar, "replicated", bytes),
-            ImportStep::Imported(at) => version = Some(at),
-        }
-    }
-    bar.finish_and_clear();
-    let Some(version) = version else {
-        bail!("{}: the transfer ended without a result", failed());
-    };
+    let version = transfer(&mut importing, &header).await?;
     if args.json {
         let imported = json!({
             "group": header.group,
@@ -102,6 +82,33 @@ async fn import(network: &Network, args: &Import, export: Export) -> anyhow::Res
         args.file.display()
     ));
     Ok(())
+}
+
+/// Drives an import to its end. Returns the version from which the group has the state.
+pub(super) async fn transfer(
+    importing: &mut Importing,
+    header: &ExportHeader,
+) -> anyhow::Result<u64> {
+    let failed = || format!("cannot import `{}`", printable(&header.group));
+    note(format_args!(
+        "importing `{}` as it was at version {} of charter {} through {}, {}",
+        printable(&header.group),
+        header.version,
+        HEXLOWER.encode(&header.charter),
+        importing.at(),
+        HumanBytes(header.length)
+    ));
+    let bar = bar(header)?;
+    let mut version = None;
+    while let Some(step) = importing.next().await.with_context(failed)? {
+        match step {
+            ImportStep::Sent(bytes) => show_progress(&bar, "sent", bytes),
+            ImportStep::Replicated(bytes) => show_progress(&bar, "replicated", bytes),
+            ImportStep::Imported(at) => version = Some(at),
+        }
+    }
+    bar.finish_and_clear();
+    version.with_context(|| format!("{}: the transfer ended without a result", failed()))
 }
 
 /// Creates a progress bar, which is visible only if standard error is a terminal.

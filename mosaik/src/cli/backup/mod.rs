@@ -1,16 +1,16 @@
 //! `mosaik backup`, `restore` and `verify`.
+//!
+//! A backup is a directory with one export for each group, and a `manifest`. The manifest is written last
+//! (`directory`), so a backup without it is partial. `create`, `restore` and `verify` are the commands.
+//! `access` finds the members and the key of each group.
 
-use super::signal::{End, Interrupt};
+mod access;
+mod args;
+mod command;
+mod create;
+mod directory;
+mod manifest;
+mod restore;
+mod verify;
 
-#[derive(Debug, clap::Subcommand)]
-pub(super) enum Command {}
-
-impl Command {
-    pub(super) fn verbosity(&self) -> u8 {
-        match *self {}
-    }
-
-    pub(super) async fn run(self, _interrupt: &Interrupt) -> anyhow::Result<End> {
-        match self {}
-    }
-}
+pub(super) use command::Command;

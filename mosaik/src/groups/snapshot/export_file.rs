@@ -126,8 +126,19 @@ impl Export {
     /// # Errors
     /// If reading fails, or the data is damaged or not an export.
     pub fn read(mut from: impl io::Read) -> Result<Self, ExportFileError> {
+        // The length in the header is untrusted, so the buffer grows only as data arrives.
+        let mut state = Vec::new();
+        let (header, _) = Self::scan(&mut from, &mut state)?;
+        Ok(Self { header, state })
+    }
+
+    /// Copies the state of an export to `state`, and verifies it. Returns the header and the file's digest.
+    pub(crate) fn scan(
+        from: &mut dyn io::Read,
+        state: &mut dyn io::Write,
+    ) -> Result<(ExportHeader, [u8; 32]), ExportFileError> {
         let mut start = [0; MAGIC.len() + 4];
-        exact(&mut from, &mut start)?;
+        exact(from, &mut start)?;
         let (magic, len) = start.split_at(MAGIC.len());
         if magic != MAGIC {
             return Err(ExportFileError::Foreign);
@@ -137,7 +148,7 @@ impl Export {
             return Err(ExportFileError::Damaged("its header is too long"));
         }
         let mut header = vec![0; len];
-        exact(&mut from, &mut header)?;
+        exact(from, &mut header)?;
         let unsound = |_| ExportFileError::Damaged("its header cannot be read");
         // The format number comes first in every version.
         let (found, _) = wire::decode_first::<u16>(&header).map_err(unsound)?;
@@ -150,19 +161,20 @@ impl Export {
         };
         let (FileHeader { header, digest, .. }, floor) = decoded.map_err(unsound)?;
         let header = ExportHeader { floor, ..header };
-        // The length in the header is untrusted, so the buffer grows only as data arrives.
-        let mut state = Vec::new();
+        let mut hashing = Hashing {
+            hasher: header.hasher()?,
+            state,
+        };
         let limit = header.length.saturating_add(1);
-        from.take(limit).read_to_end(&mut state)?;
-        if state.len() as u64 != header.length {
+        if io::copy(&mut from.take(limit), &mut hashing)? != header.length {
             return Err(ExportFileError::Damaged(
                 "it is not as long as its header says",
             ));
         }
-        if header.hasher()?.update(&state).finalize() != blake3::Hash::from_bytes(digest) {
+        if hashing.hasher.finalize() != blake3::Hash::from_bytes(digest) {
             return Err(ExportFileError::Damaged("its digest does not match"));
         }
-        Ok(Self { header, state })
+        Ok((header, digest))
     }
 
     /// Decodes the state. `T` is the snapshot type of the state machine, or the struct marked with
@@ -175,7 +187,24 @@ impl Export {
     }
 }
 
-fn exact(from: &mut impl io::Read, out: &mut [u8]) -> Result<(), ExportFileError> {
+/// Adds all bytes to a digest on their way to `state`.
+struct Hashing<'a> {
+    hasher: blake3::Hasher,
+    state: &'a mut dyn io::Write,
+}
+
+impl io::Write for Hashing<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.hasher.update(bytes);
+        self.state.write_all(bytes).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.state.flush()
+    }
+}
+
+fn exact(from: &mut dyn io::Read, out: &mut [u8]) -> Result<(), ExportFileError> {
     from.read_exact(out).map_err(|error| match error.kind() {
         io::ErrorKind::UnexpectedEof => ExportFileError::Foreign,
         _ => ExportFileError::Io(error),

@@ -1,0 +1,108 @@
+//! Finds the key and an online member of each group.
+
+use std::{collections::BTreeMap, fs, path::Path, time::Duration};
+
+use anyhow::{Context as _, anyhow};
+
+use super::{args::Target, manifest::without_bom};
+use crate::{
+    cli::output::{note, printable},
+    id::PeerId,
+    network::Network,
+    rt,
+};
+
+/// The pause between two attempts on a group.
+const RETRY: Duration = Duration::from_millis(250);
+
+/// The keys of the groups, and the time to wait for each group.
+pub(super) struct Access {
+    keys: BTreeMap<String, Option<String>>,
+    default_key: Option<String>,
+    timeout: Duration,
+}
+
+/// Why an attempt on a member failed.
+pub(super) enum Failure {
+    /// Another member or a later attempt may succeed.
+    Passing(anyhow::Error),
+    Lasting(anyhow::Error),
+}
+
+impl From<Failure> for anyhow::Error {
+    fn from(failure: Failure) -> Self {
+        let (Failure::Passing(error) | Failure::Lasting(error)) = failure;
+        // A member may have written a part of the text.
+        anyhow!("{}", printable(&format!("{error:#}")))
+    }
+}
+
+impl Access {
+    pub(super) fn new(target: &Target) -> anyhow::Result<Self> {
+        let keys = target.keys.as_deref().map(read_keys).transpose()?;
+        Ok(Self {
+            keys: keys.unwrap_or_default(),
+            default_key: target.key.key.clone(),
+            timeout: target.timeout,
+        })
+    }
+
+    pub(super) fn key(&self, group: &str) -> Option<&str> {
+        self.keys.get(group).unwrap_or(&self.default_key).as_deref()
+    }
+
+    /// Runs `attempt` on the online members of a group in turn, until one succeeds or the time is over.
+    pub(super) async fn on_member<T>(
+        &self,
+        network: &Network,
+        group: &str,
+        attempt: impl AsyncFn(PeerId) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let began = rt::now();
+        let mut has_waited = false;
+        loop {
+            let why = match round(network, group, &attempt).await {
+                Err(Failure::Passing(why)) if rt::now() - began < self.timeout => why,
+                result => return result,
+            };
+            if !std::mem::replace(&mut has_waited, true) {
+                let text = format!("waiting for `{group}`: {why:#}");
+                note(printable(&text));
+            }
+            rt::sleep(RETRY).await;
+        }
+    }
+}
+
+async fn round<T>(
+    network: &Network,
+    group: &str,
+    attempt: &impl AsyncFn(PeerId) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let report = network.groups().report(group).await;
+    let report = report.map_err(|error| Failure::Passing(error.into()))?;
+    if report.charters().len() > 1 {
+        let why = anyhow!("its members hold different charters; `mosaik group end` ends one");
+        return Err(Failure::Passing(why));
+    }
+    let mut why = anyhow!("it is not online; `mosaik group show` says why");
+    for member in report.online_members() {
+        match attempt(member).await {
+            Err(Failure::Passing(error)) => why = error,
+            result => return result,
+        }
+    }
+    Err(Failure::Passing(why))
+}
+
+fn read_keys(path: &Path) -> anyhow::Result<BTreeMap<String, Option<String>>> {
+    let bytes = fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+    // The parser's own message may quote a key.
+    serde_json::from_slice(without_bom(&bytes)).map_err(|error| {
+        anyhow!(
+            "{}, line {}: expected a JSON object in UTF-8, with a string or null for each group",
+            path.display(),
+            error.line()
+        )
+    })
+}

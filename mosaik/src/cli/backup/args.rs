@@ -1,0 +1,67 @@
+//! The arguments of the commands about backups.
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::Args;
+
+use crate::cli::args::{GroupKey, NetworkName, Node, parse_duration};
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Backup {
+    /// Directory to write; must be new or empty
+    pub(super) dir: PathBuf,
+    /// Groups and stores to save; by default all that are found
+    #[arg(value_name = "GROUP")]
+    pub(super) groups: Vec<String>,
+    /// After the timeout, accept a state that no quorum confirms, which may lack acknowledged writes
+    #[arg(long)]
+    pub(super) allow_stale: bool,
+    /// Print the manifest as a JSON object
+    #[arg(long)]
+    pub(super) json: bool,
+    #[command(flatten)]
+    pub(super) target: Target,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Restore {
+    /// Directory that `mosaik backup` wrote
+    pub(super) dir: PathBuf,
+    /// Groups and stores to restore; by default all of the backup
+    #[arg(value_name = "GROUP")]
+    pub(super) groups: Vec<String>,
+    /// Restore also groups that have already accepted commands; their current states are lost
+    #[arg(long)]
+    pub(super) replace: bool,
+    /// Print a JSON object
+    #[arg(long)]
+    pub(super) json: bool,
+    #[command(flatten)]
+    pub(super) target: Target,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Verify {
+    /// Directory that `mosaik backup` wrote
+    pub(super) dir: PathBuf,
+    /// Print the manifest as a JSON object
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+/// How a command reaches the groups.
+#[derive(Debug, Args)]
+pub(super) struct Target {
+    /// How long to wait for a group that is not found, not online or busy
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_duration)]
+    pub(super) timeout: Duration,
+    /// JSON file with the keys of groups, such as `{"orders": "sesame", "book": null}`; other groups use `--key`
+    #[arg(long, value_name = "FILE")]
+    pub(super) keys: Option<PathBuf>,
+    #[command(flatten)]
+    pub(super) key: GroupKey,
+    #[command(flatten)]
+    pub(super) network: NetworkName,
+    #[command(flatten)]
+    pub(super) node: Node,
+}

@@ -1,0 +1,169 @@
+//! The manifest, which lists the files of a backup with their digests.
+//!
+//! The checksum covers the values and not the text. So a manifest survives other line ends, a byte-order
+//! mark or a formatter, but no edit. The checksum detects accidents, and is no signature.
+
+use std::{fs, io, path::Path};
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use data_encoding::HEXLOWER;
+use indicatif::HumanBytes;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    cli::output::{Output, printable},
+    groups::ExportHeader,
+};
+
+pub(super) const MANIFEST: &str = "manifest.json";
+/// The format that this version writes and reads.
+const FORMAT: u32 = 1;
+/// The characters of a group's name that its file name keeps.
+const MAX_STEM: usize = 48;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Manifest {
+    format: u32,
+    network: String,
+    /// When the backup began, in milliseconds since 1970.
+    began_ms: u64,
+    pub(super) groups: Vec<Saved>,
+    /// The BLAKE3 digest of the compact JSON of this manifest with an empty checksum.
+    checksum: String,
+}
+
+/// One group of a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Saved {
+    pub(super) group: String,
+    pub(super) file: String,
+    charter: String,
+    version: u64,
+    /// The size of the state.
+    pub(super) bytes: u64,
+    /// The digest that the file carries in its header.
+    digest: String,
+    /// Whether a quorum has confirmed that the state holds all writes from before the backup.
+    pub(super) current: bool,
+}
+
+impl Manifest {
+    pub(super) fn new(network: &str, began_ms: u64, groups: Vec<Saved>) -> anyhow::Result<Self> {
+        let manifest = Self {
+            format: FORMAT,
+            network: network.into(),
+            began_ms,
+            groups,
+            checksum: String::new(),
+        };
+        manifest.sealed()
+    }
+
+    fn sealed(mut self) -> anyhow::Result<Self> {
+        self.checksum.clear();
+        self.checksum = blake3::hash(&serde_json::to_vec(&self)?).to_string();
+        Ok(self)
+    }
+
+    pub(super) fn read(dir: &Path) -> anyhow::Result<Self> {
+        let path = dir.join(MANIFEST);
+        let bytes = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && dir.is_dir() => {
+                bail!(
+                    "{} holds no complete backup: {MANIFEST} is missing",
+                    dir.display()
+                )
+            }
+            read => read.with_context(|| format!("cannot read {}", path.display()))?,
+        };
+        Self::parse(without_bom(&bytes)).map_err(|why| {
+            let why = why.to_string();
+            anyhow!("{} cannot be used: {}", path.display(), printable(&why))
+        })
+    }
+
+    fn parse(bytes: &[u8]) -> anyhow::Result<Self> {
+        /// The field that all formats have.
+        #[derive(Deserialize)]
+        struct Format {
+            format: u32,
+        }
+        let Format { format } = serde_json::from_slice(bytes)?;
+        ensure!(
+            format == FORMAT,
+            "it has format {format}, and this version knows {FORMAT}"
+        );
+        let manifest: Self = serde_json::from_slice(bytes)?;
+        ensure!(
+            manifest.clone().sealed()? == manifest,
+            "it was edited or damaged, as its checksum does not match"
+        );
+        for saved in &manifest.groups {
+            ensure!(
+                saved.file == file_name(&saved.group),
+                "`{}` is not the file of `{}`",
+                saved.file,
+                saved.group
+            );
+        }
+        Ok(manifest)
+    }
+
+    /// Prints the manifest as JSON, or one line for each group.
+    pub(super) fn print(&self, json: bool) -> anyhow::Result<()> {
+        match json {
+            true => print([serde_json::to_string(self)?]),
+            false => print(self.groups.iter().map(Saved::line)),
+        }
+    }
+}
+
+impl Saved {
+    pub(super) fn new(header: &ExportHeader, digest: [u8; 32], current: bool) -> Self {
+        Self {
+            group: header.group.clone(),
+            file: file_name(&header.group),
+            charter: HEXLOWER.encode(&header.charter),
+            version: header.version,
+            bytes: header.length,
+            digest: HEXLOWER.encode(&digest),
+            current,
+        }
+    }
+
+    fn line(&self) -> String {
+        let (group, bytes) = (printable(&self.group), HumanBytes(self.bytes));
+        let stale = if self.current { "" } else { ", may be stale" };
+        format!("{group}: version {}, {bytes}{stale}", self.version)
+    }
+}
+
+/// A name that every file system accepts. The digest separates groups that differ only in case or in
+/// replaced characters.
+pub(super) fn file_name(group: &str) -> String {
+    let plain = |c: char| match c.is_ascii_alphanumeric() {
+        true => c.to_ascii_lowercase(),
+        false => '_',
+    };
+    let stem: String = group.chars().take(MAX_STEM).map(plain).collect();
+    format!(
+        "{stem}-{}.export",
+        &blake3::hash(group.as_bytes()).to_hex()[..16]
+    )
+}
+
+/// Removes the byte-order mark that some editors add.
+pub(super) fn without_bom(bytes: &[u8]) -> &[u8] {
+    bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)
+}
+
+/// Prints the result of a command. A closed pipe is not an error.
+pub(super) fn print(lines: impl IntoIterator<Item = String>) -> anyhow::Result<()> {
+    let mut out = Output::new();
+    for line in lines {
+        let _ = out.line(line.as_bytes())?;
+    }
+    out.flush().map(drop)
+}

@@ -1,0 +1,104 @@
+//! `mosaik verify`: checks the files of a backup against its manifest.
+
+use std::{
+    fs::File,
+    io::{BufReader, Write},
+    path::Path,
+};
+
+use anyhow::{Context as _, ensure};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+
+use super::{
+    args::Verify,
+    manifest::{Manifest, Saved},
+};
+use crate::{
+    cli::{
+        output::{note, printable},
+        signal::{End, Interrupt},
+    },
+    groups::{Export, ExportHeader},
+    rt,
+};
+
+/// The size of the read buffer, in bytes.
+const BUFFER: usize = 256 * 1024;
+const BAR: &str = "checking {bytes} of {total_bytes} {wide_bar} {eta} left";
+
+/// The header of an intact export, and the BLAKE3 digest of its state.
+pub(super) type Checked = (ExportHeader, [u8; 32]);
+
+pub(super) async fn run(args: Verify, interrupt: &Interrupt) -> anyhow::Result<End> {
+    let manifest = Manifest::read(&args.dir)?;
+    if check(&args.dir, &manifest.groups, interrupt)
+        .await?
+        .is_none()
+    {
+        return Ok(End::Interrupted);
+    }
+    manifest.print(args.json)?;
+    note(format_args!(
+        "the backup in {} is intact",
+        args.dir.display()
+    ));
+    Ok(End::Done)
+}
+
+/// Checks the files of these groups, and names each bad file. Returns `None` if a signal arrives.
+pub(super) async fn check(
+    dir: &Path,
+    groups: &[Saved],
+    interrupt: &Interrupt,
+) -> anyhow::Result<Option<Vec<Checked>>> {
+    let (dir, groups) = (dir.to_owned(), groups.to_vec());
+    tokio::select! {
+        biased;
+        () = interrupt.raised() => Ok(None),
+        checked = rt::blocking(move || check_all(&dir, &groups)) => checked.map(Some),
+    }
+}
+
+fn check_all(dir: &Path, groups: &[Saved]) -> anyhow::Result<Vec<Checked>> {
+    let total = groups
+        .iter()
+        .map(|saved| saved.bytes)
+        .fold(0, u64::saturating_add);
+    let bar = ProgressBar::new(total).with_style(ProgressStyle::with_template(BAR)?);
+    let bar = bar.with_finish(ProgressFinish::AndClear);
+    let mut checked = Vec::new();
+    for saved in groups {
+        let mut hasher = blake3::Hasher::new();
+        let header = read(dir, saved, &mut bar.wrap_write(&mut hasher));
+        match header {
+            Ok(header) => checked.push((header, hasher.finalize().into())),
+            Err(error) => bar.suspend(|| note(format_args!("{error:#}"))),
+        }
+    }
+    let bad = groups.len() - checked.len();
+    ensure!(
+        bad == 0,
+        "the backup in {} is damaged: {bad} of {} files cannot be used",
+        dir.display(),
+        groups.len()
+    );
+    Ok(checked)
+}
+
+/// Copies a group's state to `state`. Fails unless the file is the one that the manifest describes.
+pub(super) fn read(
+    dir: &Path,
+    saved: &Saved,
+    state: &mut dyn Write,
+) -> anyhow::Result<ExportHeader> {
+    let path = dir.join(&saved.file);
+    let subject = || format!("group `{}`, {}", printable(&saved.group), path.display());
+    let mut file = BufReader::with_capacity(BUFFER, File::open(&path).with_context(subject)?);
+    let (header, digest) = Export::scan(&mut file, state).with_context(subject)?;
+    ensure!(
+        Saved::new(&header, digest, saved.current) == *saved,
+        "{}: this export does not belong to the backup",
+        subject()
+    );
+    Ok(header)
+}
