@@ -66,6 +66,11 @@ impl Site {
                 network,
             });
         }
+        for node in &nodes {
+            within(node.counts.when().online()).await;
+            within(node.prices.when().online()).await;
+            within(node.lock.when().online()).await;
+        }
         let keys = json!({ PRICES: null, LOCK: "latch" });
         let site = Self { world, nodes };
         fs::write(site.path("keys"), format!("\u{feff}{keys}\r\n")).unwrap();
