@@ -60,10 +60,7 @@ async fn of_group(network: &Network, report: &GroupReport) -> anyhow::Result<Vec
     let member = report.best().ok_or(UpgradeError::NoLeader)?.peer;
     let written = groups.written_types(report.id, member).await?;
     if written.is_store() {
-        let lines: Vec<_> = Outline::of(&written)
-            .iter()
-            .map(Outline::to_string)
-            .collect();
+        let lines: Vec<_> = Outline::of(&written).iter().map(one_line).collect();
         texts.push(format!("// the collections\n{}", lines.join("\n")));
         return Ok(texts);
     }
@@ -75,7 +72,7 @@ async fn of_group(network: &Network, report: &GroupReport) -> anyhow::Result<Vec
                 .collect();
             queries.sort();
             texts.extend(queries);
-            texts.extend(event.map(|event| format!("// the event\n{}", event.schema)));
+            texts.extend(event.map(|event| format!("// the event\n{}", one_line(&event.schema))));
         }
         Err(why) => note(format_args!(
             "{} does not describe the queries and the event: {}",
@@ -106,9 +103,15 @@ async fn of_service(network: &Network, name: &str) -> anyhow::Result<Vec<String>
 }
 
 fn method(kind: &str, name: &str, takes: &Schema, returns: &Schema) -> String {
+    let (name, takes, returns) = (printable(name), one_line(takes), one_line(returns));
     format!(
         "// what the {kind} `{name}` takes\n{takes}\n\n// what the {kind} `{name}` returns\n{returns}"
     )
+}
+
+/// Escapes a text with a peer's names, which could otherwise forge lines.
+fn one_line(text: &impl ToString) -> String {
+    printable(&text.to_string()).into_owned()
 }
 
 /// Describes each version of a topic's type, with its producers.
@@ -180,4 +183,19 @@ fn print(text: &str) -> anyhow::Result<()> {
     }
     // A closed pipe is not an error.
     out.flush().map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_with_line_ends_add_no_lines() {
+        #[derive(serde::Deserialize)]
+        #[serde(rename = "a\nb")]
+        struct Forged;
+        let schema = Schema::trace::<Forged>().unwrap();
+        let text = method("query", "c\nd", &schema, &schema);
+        assert_eq!(text.lines().count(), 5, "{text}");
+    }
 }

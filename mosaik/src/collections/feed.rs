@@ -3,7 +3,8 @@
 //! Once the first feed is opened, the node keeps the latest changes of the collection in a ring. A
 //! feed is a position in that ring. If a feed needs changes that the ring does not hold, it
 //! receives a reset with the whole collection. One lock guards both the ring and the state, so the
-//! changes after a reset have no gap or overlap.
+//! changes after a reset have no gap or overlap. A watcher on another node keeps the ring only
+//! while its reading is open.
 
 use std::{
     collections::VecDeque,
@@ -83,6 +84,13 @@ impl<C> Ring<C> {
         }
     }
 
+    /// Empties the ring, and returns the changes that it held.
+    fn forget(&mut self) -> VecDeque<(u64, C)> {
+        self.first += self.held.len() as u64;
+        self.since = self.version;
+        std::mem::take(&mut self.held)
+    }
+
     /// Returns the position after the last change, and the latest version.
     fn end(&self) -> (u64, u64) {
         (self.first + self.held.len() as u64, self.version)
@@ -121,7 +129,7 @@ pub(super) struct Feed<S, C>(Arc<FeedInner<S, C>>);
 
 struct FeedInner<S, C> {
     last: Mutex<FeedState<S, C>>,
-    /// Whether a feed was ever opened. Until then, changes are not recorded.
+    /// Whether changes are recorded. Written only under the lock.
     wanted: AtomicBool,
 }
 
@@ -133,6 +141,10 @@ struct FeedState<S, C> {
     at: Cursor,
     /// The terms of the versions in the ring.
     terms: TermStarts,
+    /// Whether this node has ever opened a feed. Such a feed may resume, so recording never stops.
+    is_wanted_here: bool,
+    /// The number of [`Watcher`]s.
+    watchers: usize,
 }
 
 impl<S, C> FeedState<S, C> {
@@ -156,15 +168,20 @@ impl<S, C> Feed<S, C> {
         self.0.wanted.load(Ordering::Acquire)
     }
 
-    /// Turns on the recording of changes.
+    /// Turns on the recording of changes for good.
     fn want(&self) {
+        let mut last = lock(&self.0.last);
+        last.is_wanted_here = true;
         self.0.wanted.store(true, Ordering::Release);
     }
 
     /// Stores `state` at the cursor, along with the changes that produced it if they were recorded.
     pub(super) fn add(&self, at: Cursor, state: Arc<S>, changes: &mut Changes<C>) {
-        let made = changes.is_recording().then(|| changes.take());
         let mut last = lock(&self.0.last);
+        if !self.is_wanted() {
+            *changes = Changes::ignored();
+        }
+        let made = changes.is_recording().then(|| changes.take());
         if made.is_none() {
             last.terms.clear();
         }
@@ -183,13 +200,44 @@ impl<S: State> Feed<S, S::Change> {
             let mut state = Some(lock(&self.0.last).state.clone());
             return Box::new(move |_| Some(Step::Reset(state.take()?)));
         }
-        let (feed, mut cursor) = (self.clone(), FeedCursor::open(self, None, false));
+        let (watcher, mut cursor) = (Watcher::new(self), FeedCursor::new(self, None, false));
         Box::new(move |rules| {
-            Some(match cursor.next(&feed, false)?.2 {
+            Some(match cursor.next(watcher.feed(), false)?.2 {
                 Next::Change(change) => Step::Change(S::change_row(&change, rules)),
                 Next::Reset(state) => Step::Reset(state),
             })
         })
+    }
+}
+
+/// Keeps the recording of changes on, for a reader on another node.
+struct Watcher<S, C>(Feed<S, C>);
+
+impl<S, C> Watcher<S, C> {
+    fn new(feed: &Feed<S, C>) -> Self {
+        let mut last = lock(&feed.0.last);
+        last.watchers += 1;
+        feed.0.wanted.store(true, Ordering::Release);
+        Self(feed.clone())
+    }
+
+    fn feed(&self) -> &Feed<S, C> {
+        &self.0
+    }
+}
+
+impl<S, C> Drop for Watcher<S, C> {
+    fn drop(&mut self) {
+        let feed = &self.feed().0;
+        let mut last = lock(&feed.last);
+        last.watchers -= 1;
+        if last.watchers == 0 && !last.is_wanted_here {
+            feed.wanted.store(false, Ordering::Release);
+            let held = last.ring.forget();
+            // Writers must not wait while the changes are freed.
+            drop(last);
+            drop(held);
+        }
     }
 }
 
@@ -206,6 +254,8 @@ impl<S: Default, C> Default for Feed<S, C> {
             state: Arc::default(),
             at: Cursor::START,
             terms: TermStarts::default(),
+            is_wanted_here: false,
+            watchers: 0,
         };
         Self(Arc::new(FeedInner {
             last: Mutex::new(last),
@@ -297,9 +347,13 @@ enum Next<S: State> {
 }
 
 impl FeedCursor {
-    /// If `is_exact`, the consumer must not get a change twice.
+    /// Opens a feed for this node. If `is_exact`, the consumer must not get a change twice.
     fn open<S, C>(feed: &Feed<S, C>, from: Option<Cursor>, is_exact: bool) -> Self {
         feed.want();
+        Self::new(feed, from, is_exact)
+    }
+
+    fn new<S, C>(feed: &Feed<S, C>, from: Option<Cursor>, is_exact: bool) -> Self {
         let last = lock(&feed.0.last);
         Self {
             position: from.and_then(|from| last.ring.position_after(from.after)),
@@ -397,6 +451,35 @@ mod tests {
         );
         assert_eq!(ring.position_after(10), None);
         assert_eq!(ring.position_after(11), Some(ring.end().0));
+    }
+
+    #[test]
+    fn last_watcher_ends_recording_unless_this_node_has_a_feed() {
+        for is_wanted_here in [false, true] {
+            let (feed, mut changes) = (Feed::<(), u64>::default(), Changes::recording());
+            let mut write = |after| {
+                changes.record(|| after);
+                let at = Cursor {
+                    after,
+                    ..Cursor::START
+                };
+                feed.add(at, Arc::default(), &mut changes);
+                changes.is_recording()
+            };
+            let held = || lock(&feed.0.last).ring.held.len();
+            let [first, second] = [(); 2].map(|()| Watcher::new(&feed));
+            if is_wanted_here {
+                feed.want();
+            }
+            drop(first);
+            assert_eq!((write(1), held()), (true, 1));
+            drop(second);
+            let kept = usize::from(is_wanted_here);
+            assert_eq!((feed.is_wanted(), held()), (is_wanted_here, kept));
+            let resumes = lock(&feed.0.last).ring.position_after(0).is_some();
+            assert_eq!(resumes, is_wanted_here);
+            assert_eq!((write(2), held()), (is_wanted_here, 2 * kept));
+        }
     }
 
     #[test]

@@ -7,7 +7,7 @@
 use std::{
     collections::BTreeMap,
     fmt, iter,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, Weak},
     time::Duration,
 };
 
@@ -21,20 +21,20 @@ use super::state::{
 };
 use crate::{
     groups::{GroupSchema, number},
-    rt::{self, Instant, lock},
+    rt::{self, Instant, Tasks, lock},
     wire::Rules,
 };
 
 /// The number of the query. No method can have this name. mosaik 0.1.1 lacks this query.
 pub(crate) const READ: u64 = number("mosaik::read");
 
-/// A page ends with the row that reaches this size: 256 KiB.
+/// A page ends with the row that reaches this size: 256 KiB. Skipped rows count too.
 const PAGE_BYTES: usize = 256 * 1024;
-/// The most rows of a page.
+/// The most rows of a page, including skipped rows.
 const PAGE_ROWS: usize = 2048;
-/// The most open readings of a replica. A further reading replaces the one that was idle longest.
+/// The most open readings of a replica. A further reading is refused, unless it ends with its first page.
 const MAX_READINGS: usize = 64;
-/// A reading that is idle for this time ends with the next write or request.
+/// A reading that is idle for this time ends.
 const MAX_IDLE: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -65,6 +65,8 @@ pub(crate) enum Response {
         rows: Vec<Row>,
         /// The id for further pages, or `None` after the last page.
         reading: Option<u64>,
+        /// Whether the page has ended at a limit. Otherwise the reader has caught up.
+        is_full: bool,
     },
     /// This member does not have the reading, or has other types than the client expects.
     Lost,
@@ -108,7 +110,14 @@ impl fmt::Debug for Step {
 
 /// The open readings of a replica.
 #[derive(Default)]
-pub(super) struct Readings(Mutex<BTreeMap<u64, Reading>>);
+pub(super) struct Readings(Arc<Mutex<Table>>);
+
+#[derive(Default)]
+struct Table {
+    open: BTreeMap<u64, Reading>,
+    /// Alive while a task ends idle readings.
+    sweeper: Weak<()>,
+}
 
 struct Reading {
     source: Source,
@@ -137,7 +146,7 @@ impl Readings {
     }
 
     pub(super) fn next(&self, id: u64, page: u64) -> Response {
-        let reading = lock(&self.0).remove(&id);
+        let reading = lock(&self.0).open.remove(&id);
         // A repeated request must not skip the page whose response was lost.
         match reading.filter(|it| it.page == page) {
             Some(reading) => self.serve(id, reading),
@@ -145,70 +154,109 @@ impl Readings {
         }
     }
 
-    /// Ends the readings of clients that have left, because each may pin an old state.
     pub(super) fn expire(&self) {
-        let mut open = lock(&self.0);
-        let idle = open.extract_if(.., |_, it| it.used.elapsed() >= MAX_IDLE);
-        idle.for_each(|reading| rt::drop_aside(Box::new(reading)));
+        lock(&self.0).expire();
     }
 
     /// Encodes a page without holding the lock, which the publication of each write takes.
     fn serve(&self, id: u64, mut reading: Reading) -> Response {
-        let rows = match reading.page() {
-            Ok(rows) => rows,
+        let is_new = reading.page == 0;
+        let (rows, is_full) = match reading.page() {
+            Ok(page) => page,
             Err(why) => return Response::Failed(why),
         };
         let is_listed = rows.last().is_some_and(|row| row.verb == Verb::Listed);
         let id = Some(id).filter(|_| reading.watches || !is_listed);
-        self.expire();
-        let mut open = lock(&self.0);
-        open.extend(id.map(|id| (id, reading)));
-        if open.len() > MAX_READINGS
-            && let Some((&oldest, _)) = open.iter().min_by_key(|(_, it)| it.used)
-        {
-            rt::drop_aside(Box::new(open.remove(&oldest)));
+        if let Some(id) = id {
+            let mut table = lock(&self.0);
+            table.expire();
+            if is_new && table.open.len() >= MAX_READINGS {
+                return Response::Failed(format!(
+                    "{MAX_READINGS} readings are open, which is the limit; an abandoned reading ends after a minute"
+                ));
+            }
+            table.open.insert(id, reading);
+            if table.sweeper.strong_count() == 0
+                && let Some(tasks) = Tasks::current()
+            {
+                let alive = Arc::new(());
+                table.sweeper = Arc::downgrade(&alive);
+                tasks.spawn(sweep(Arc::downgrade(&self.0), alive));
+            }
         }
-        Response::Page { rows, reading: id }
+        Response::Page {
+            rows,
+            reading: id,
+            is_full,
+        }
+    }
+}
+
+/// Ends idle readings until none is open, because no further write or request may come.
+async fn sweep(table: Weak<Mutex<Table>>, _alive: Arc<()>) {
+    while let Some(due) = table.upgrade().and_then(|it| lock(&it).sweep()) {
+        rt::sleep_until(due).await;
+    }
+}
+
+impl Table {
+    /// Ends the readings of clients that have left, because each may pin an old state.
+    fn expire(&mut self) {
+        let idle = self
+            .open
+            .extract_if(.., |_, it| it.used.elapsed() >= MAX_IDLE);
+        idle.for_each(|reading| rt::drop_aside(Box::new(reading)));
+    }
+
+    /// Ends idle readings, and returns the time of the next sweep. `None` ends the sweeping task.
+    fn sweep(&mut self) -> Option<Instant> {
+        self.expire();
+        if self.open.is_empty() {
+            self.sweeper = Weak::new();
+        }
+        self.open.values().map(|it| it.used + MAX_IDLE).min()
     }
 }
 
 impl Reading {
-    fn page(&mut self) -> Result<Vec<Row>, String> {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
-        while rows.len() < PAGE_ROWS
-            && bytes < PAGE_BYTES
-            && let Some(row) = self.next_row()?
-        {
-            bytes += row.size();
-            rows.push(row);
-        }
+    /// Returns the rows of the next page, and whether the page has ended at a limit.
+    fn page(&mut self) -> Result<(Vec<Row>, bool), String> {
+        let (mut rows, mut steps, mut bytes) = (Vec::new(), 0, 0);
+        let is_full = loop {
+            if steps == PAGE_ROWS || bytes >= PAGE_BYTES {
+                break true;
+            }
+            let listed = self.listed.next();
+            let is_listed = listed.is_some();
+            let row = match listed {
+                Some(row) => Some(row?),
+                None => match (self.source)(&self.rules) {
+                    Some(step) => self.row_of(step)?,
+                    None => break false,
+                },
+            };
+            steps += 1;
+            bytes += row.as_ref().map_or(0, Row::size);
+            rows.extend(row.filter(|row| is_listed || self.wants(row)));
+        };
         (self.page, self.used) = (self.page + 1, rt::now());
-        Ok(rows)
+        Ok((rows, is_full))
     }
 
-    fn next_row(&mut self) -> Result<Option<Row>, String> {
-        if let Some(row) = self.listed.next() {
-            return row.map(Some);
-        }
-        while let Some(step) = (self.source)(&self.rules) {
-            match step {
-                Step::Reset(state) => {
-                    let listed = iter::once(Ok(Row::bare(Verb::Listed)));
-                    self.listed = Box::new(self.rows_of(state)?.chain(listed));
-                    return Ok(Some(Row::bare(Verb::Reset)));
-                }
-                Step::Change(row) => {
-                    if let Some(row) = row.transpose()?.filter(|row| self.wants(row)) {
-                        return Ok(Some(row));
-                    }
-                }
+    fn row_of(&mut self, step: Step) -> Result<Option<Row>, String> {
+        match step {
+            Step::Reset(state) => {
+                let listed = iter::once(Ok(Row::bare(Verb::Listed)));
+                self.listed = Box::new(self.rows_of(state)?.chain(listed));
+                Ok(Some(Row::bare(Verb::Reset)))
             }
+            Step::Change(row) => row.transpose(),
         }
-        Ok(None)
     }
 
     fn wants(&self, row: &Row) -> bool {
-        row.verb == Verb::Cleared || self.key.as_ref().is_none_or(|key| *key == row.key)
+        matches!(row.verb, Verb::Reset | Verb::Cleared)
+            || self.key.as_ref().is_none_or(|key| *key == row.key)
     }
 
     fn rows_of(&mut self, state: Arc<dyn Listing>) -> Result<Rows<'static>, String> {
@@ -237,4 +285,71 @@ fn owned_rows(state: Arc<dyn Listing>, rules: Arc<Rules>) -> Rows<'static> {
         (&mut producer).now_or_never();
         receiver.next().now_or_never().flatten()
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Opens a watch of one key. The source yields `count` changes of another key.
+    fn watch(readings: &Readings, count: usize, size: usize) -> Response {
+        let row = Row {
+            value: vec![0; size].into(),
+            ..Row::bare(Verb::Set)
+        };
+        let mut rows = iter::repeat_n(row, count);
+        let source: Source = Box::new(move |_| Some(Step::Change(Some(Ok(rows.next()?)))));
+        let key = Some(Bytes::from_static(b"key"));
+        let opening = Opening {
+            schema: [0; 16],
+            index: 0,
+            key,
+            watches: true,
+        };
+        readings.open(opening, source, Arc::default())
+    }
+
+    /// The id of a page without rows, and whether the page is full.
+    fn empty_page(response: Response) -> (u64, bool) {
+        match response {
+            Response::Page {
+                rows,
+                reading: Some(id),
+                is_full,
+            } if rows.is_empty() => (id, is_full),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn skipped_changes_fill_a_page() {
+        rt::simulated(1, async |_| {
+            let readings = Readings::default();
+            for (count, size) in [(PAGE_ROWS + 1, 0), (3, PAGE_BYTES / 2)] {
+                let (id, is_full) = empty_page(watch(&readings, count, size));
+                assert!(is_full);
+                assert_eq!(empty_page(readings.next(id, 1)), (id, false));
+            }
+        });
+    }
+
+    #[test]
+    fn full_table_refuses_until_idle_readings_end_by_themselves() {
+        rt::simulated(1, async |_| {
+            let (readings, tasks) = (Readings::default(), Tasks::new(tracing::Span::none()));
+            // The second round needs a new sweeping task.
+            for _ in 0..2 {
+                let open =
+                    async { [(); MAX_READINGS].map(|()| empty_page(watch(&readings, 0, 0)).0) };
+                let ids = tasks.scope(open).await;
+                assert!(matches!(watch(&readings, 0, 0), Response::Failed(_)));
+                rt::sleep(MAX_IDLE / 2).await;
+                for id in ids {
+                    assert_eq!(empty_page(readings.next(id, 1)), (id, false));
+                }
+                rt::sleep(MAX_IDLE + Duration::from_secs(1)).await;
+                assert!(lock(&readings.0).open.is_empty());
+            }
+        });
+    }
 }

@@ -155,8 +155,11 @@ impl<L: Layout> Replica<L> {
         let Some(opening) = opening else {
             return Ok(Response::Described(schema));
         };
+        if opening.schema != schema.id() {
+            return Ok(Response::Lost);
+        }
         let source = here.look(|replica| replica.states.source(opening.index, opening.watches))?;
-        Ok(match source.filter(|_| opening.schema == schema.id()) {
+        Ok(match source {
             Some(source) => published
                 .readings
                 .open(opening, source, program.rules().clone()),

@@ -3,7 +3,11 @@
 //! The conversion works on the JSON text, because a parsed value has already rounded large integers
 //! and dropped repeated fields. Each error names the path of the value that does not fit.
 
-use std::{collections::BTreeSet, fmt, str::FromStr};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    fmt,
+    str::FromStr,
+};
 
 use serde::{Serialize, de::IgnoredAny};
 
@@ -65,14 +69,20 @@ impl Schema {
         let Kind::Traced(table) = &self.kind else {
             return Err(SchemaError::Opaque.to_string());
         };
-        let run = |table| {
-            let (out, depth) = (Vec::new(), 0);
-            let mut writer = Writer { table, out, depth };
-            steps(&mut writer).map(|()| writer.out)
+        let mut writer = Writer {
+            table,
+            out: Vec::new(),
+            depth: 0,
+            checks_lengths: false,
+            quoted_keys: VecDeque::new(),
         };
-        let bytes = run(table)?;
+        steps(&mut writer)?;
+        let bytes = std::mem::take(&mut writer.out);
         // Only the second table knows the fixed lengths.
-        self.lengths().map(|it| run(it.table())).transpose()?;
+        if let Some(lengths) = self.lengths() {
+            (writer.table, writer.checks_lengths) = (lengths.table(), true);
+            steps(&mut writer)?;
+        }
         Ok(bytes)
     }
 }
@@ -84,6 +94,10 @@ struct Writer<'a> {
     table: &'a Table,
     out: Vec<u8>,
     depth: usize,
+    /// Whether this is the second pass, whose output lacks the values of a fixed length.
+    checks_lengths: bool,
+    /// For each map key, whether the first pass took the key as a string.
+    quoted_keys: VecDeque<bool>,
 }
 
 impl Writer<'_> {
@@ -153,8 +167,8 @@ impl Writer<'_> {
             Type::U32 => self.put(&integer(0, u32::MAX, path, json)?),
             Type::U64 => self.put(&integer(0, u64::MAX, path, json)?),
             Type::U128 => self.put(&integer(0, u128::MAX, path, json)?),
-            Type::F32 => self.put(&float(f32::is_finite, path, json)?),
-            Type::F64 => self.put(&float(f64::is_finite, path, json)?),
+            Type::F32 => self.put(&float::<f32>(path, json)?),
+            Type::F64 => self.put(&float::<f64>(path, json)?),
             Type::Char => self.put(&parsed::<char>("one character in quotes", path, json)?),
             Type::Str => self.put(&parsed::<String>("a string", path, json)?),
             Type::Bytes => self.put(&parsed::<Vec<u8>>("an array of bytes", path, json)?),
@@ -244,18 +258,29 @@ impl Writer<'_> {
         self.put(&entries.len())?;
         for (key, value) in entries {
             let (path, start) = (member(path, &key), self.out.len());
-            let quoted = serde_json::Value::from(&*key).to_string();
-            if let Err(error) = self.value(key_type, &path, &quoted) {
-                self.out.truncate(start);
-                self.value(key_type, &path, checked(&path, &key).or(Err(error))?)?;
-            }
-            // A key of a fixed length writes no bytes while its length is checked.
-            if self.out.len() > start && !seen.insert(self.out[start..].to_vec()) {
+            self.key(key_type, &path, &key)?;
+            if !self.checks_lengths && !seen.insert(self.out[start..].to_vec()) {
                 return Err(format!("`{path}` is given twice"));
             }
             self.value(value_type, &path, value)?;
         }
         Ok(())
+    }
+
+    fn key(&mut self, ty: Ref, path: &str, key: &str) -> Written {
+        let (quoted, start) = (serde_json::Value::from(key).to_string(), self.out.len());
+        if self.checks_lengths {
+            return match self.quoted_keys.pop_front() {
+                Some(false) => self.value(ty, path, checked(path, key)?),
+                _ => self.value(ty, path, &quoted),
+            };
+        }
+        let as_text = self.value(ty, path, &quoted);
+        self.quoted_keys.push_back(as_text.is_ok());
+        as_text.or_else(|error| {
+            self.out.truncate(start);
+            self.value(ty, path, checked(path, key).or(Err(error))?)
+        })
     }
 
     fn put(&mut self, value: &impl Serialize) -> Written {
@@ -291,8 +316,16 @@ fn integer<T: FromStr + fmt::Display>(min: T, max: T, path: &str, json: &str) ->
     digits.parse().map_err(wrong)
 }
 
-fn float<T: FromStr + Copy>(is_finite: fn(T) -> bool, path: &str, json: &str) -> Result<T, String> {
-    let number = json.parse().ok().filter(|it| is_finite(*it));
+/// A fraction is rounded, but not to zero or infinity. An integer is never rounded.
+fn float<T: FromStr + Copy + Into<f64>>(path: &str, json: &str) -> Result<T, String> {
+    let is_integer = !json.contains(['.', 'e', 'E']);
+    let mut mantissa = json.chars().take_while(|it| !matches!(it, 'e' | 'E'));
+    let is_zero = !mantissa.any(|it| matches!(it, '1'..='9'));
+    let fits = |number: f64| match is_integer {
+        true => format!("{number:.0}") == json,
+        false => number.is_finite() && (is_zero || number != 0.0),
+    };
+    let number = json.parse::<T>().ok().filter(|it| fits((*it).into()));
     let bits = 8 * size_of::<T>();
     number.ok_or_else(|| misfit(format_args!("a number that fits f{bits}"), path, json))
 }

@@ -14,6 +14,14 @@ use super::{
 /// Memory that one datum may take as JSON, in bytes, roughly: 64 MiB.
 const MAX_JSON: usize = 64 * 1024 * 1024;
 
+/// The further memory that a large datum may take for each of its bytes.
+#[cfg(feature = "cli")]
+const JSON_PER_BYTE: usize = 256;
+
+/// Memory that a large datum may take as JSON, in bytes, roughly: 2 GiB.
+#[cfg(feature = "cli")]
+const MAX_LARGE_JSON: usize = 2 * 1024 * 1024 * 1024;
+
 /// How deep values may nest.
 const MAX_DEPTH: usize = 128;
 
@@ -22,10 +30,22 @@ const VALUE_COST: usize = 32;
 
 /// Decodes the datum that fills `bytes`.
 pub(super) fn to_json(table: &Table, bytes: &[u8]) -> Result<Value, SchemaError> {
+    decode(table, bytes, MAX_JSON)
+}
+
+/// Like [`to_json`], with a budget that grows with the datum.
+#[cfg(feature = "cli")]
+pub(super) fn to_large_json(table: &Table, bytes: &[u8]) -> Result<Value, SchemaError> {
+    let limit = MAX_JSON.saturating_add(bytes.len().saturating_mul(JSON_PER_BYTE));
+    decode(table, bytes, limit.min(MAX_LARGE_JSON))
+}
+
+fn decode(table: &Table, bytes: &[u8], limit: usize) -> Result<Value, SchemaError> {
     let mut reader = Reader {
         table,
         rest: bytes,
-        budget: MAX_JSON,
+        limit,
+        budget: limit,
     };
     let value = reader.value(Table::ROOT, 0)?;
     match reader.rest.len() {
@@ -37,6 +57,8 @@ pub(super) fn to_json(table: &Table, bytes: &[u8]) -> Result<Value, SchemaError>
 struct Reader<'a> {
     table: &'a Table,
     rest: &'a [u8],
+    limit: usize,
+    /// The unspent part of `limit`.
     budget: usize,
 }
 
@@ -173,7 +195,7 @@ impl<'a> Reader<'a> {
 
     fn spend(&mut self, bytes: usize) -> Result<(), SchemaError> {
         self.budget = self.budget.checked_sub(bytes).ok_or_else(|| {
-            SchemaError::Datum(format!("it takes more than {MAX_JSON} bytes as JSON"))
+            SchemaError::Datum(format!("it takes more than {} bytes as JSON", self.limit))
         })?;
         Ok(())
     }

@@ -315,6 +315,15 @@ impl Schema {
             Kind::Stated { .. } => Err(SchemaError::Opaque),
         }
     }
+
+    /// Like [`Self::to_json`], with a size limit that grows with the datum.
+    #[cfg(feature = "cli")]
+    pub(crate) fn to_large_json(&self, bytes: &[u8]) -> Result<serde_json::Value, SchemaError> {
+        match &self.kind {
+            Kind::Traced(table) => json::to_large_json(table, bytes),
+            Kind::Stated { .. } => Err(SchemaError::Opaque),
+        }
+    }
 }
 
 impl fmt::Display for Schema {

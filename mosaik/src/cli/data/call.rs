@@ -16,7 +16,6 @@ use crate::{
         watcher,
     },
     groups::{GroupError, GroupSchema, Method, Refusal},
-    id::PeerId,
     network::Network,
     schema::{Schema, SchemaError},
     services::{DynamicMethod, Outcome},
@@ -64,7 +63,7 @@ impl Calling<'_> {
         }
         let (_, methods) = methods_of(network, name, &servers, Some(wanted)).await?;
         match methods.iter().find(|it| it.signature.name == wanted) {
-            Some(method) => self.call_service(method, at).await,
+            Some(method) => self.call_service(method).await,
             None if has_group => self.call_group(network).await,
             None => {
                 let known = listed(methods.iter().map(|it| &*it.signature.name));
@@ -73,12 +72,12 @@ impl Calling<'_> {
         }
     }
 
-    async fn call_service(&self, method: &DynamicMethod, at: Option<PeerId>) -> anyhow::Result<()> {
+    async fn call_service(&self, method: &DynamicMethod) -> anyhow::Result<()> {
         // The attribute puts the arguments into a struct with the name of the method.
         let is_list = method.takes.name() == Some(&method.signature.name);
         let request = self.encode(&method.takes, is_list, &method.returns)?;
         self.is_in_flight.set(!method.signature.is_idempotent);
-        let answers = method.call(request.into(), at, self.args.common.timeout);
+        let answers = method.call(request.into(), self.args.common.timeout);
         let answers = answers.await;
         self.is_in_flight.set(false);
         let mut answers = answers.map_err(|error| match error.outcome() {
@@ -167,7 +166,7 @@ impl Calling<'_> {
 
 /// Prints a result, and returns whether it is an `Err`.
 fn print(out: &mut Printer, schema: &Schema, result: &[u8]) -> anyhow::Result<bool> {
-    let value = schema.to_json(result);
+    let value = schema.to_large_json(result);
     let value = value.context("the method ran, but its result cannot be shown")?;
     out.print(&value)?;
     Ok(schema.name() == Some("Result") && value.get("Err").is_some())

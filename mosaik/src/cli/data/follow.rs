@@ -18,7 +18,7 @@ use crate::{
     network::Network,
 };
 
-/// The largest encoded state that is fetched, in bytes: 64 MiB. No larger state fits the limit on JSON.
+/// The largest encoded state that is fetched, in bytes: 64 MiB.
 const MAX_STATE: u64 = 64 * 1024 * 1024;
 
 /// A charter, if it is known, and a version.
@@ -102,7 +102,10 @@ async fn print_state(network: &Network, args: &Follow, out: &mut Printer) -> any
         "the group has just switched to new types; try again"
     );
     let state = schema.state().with_context(failed)?;
-    let state = state.schema.to_json(&export.state).with_context(failed)?;
+    let state = state
+        .schema
+        .to_large_json(&export.state)
+        .with_context(failed)?;
     out.print(&json!({ "state": state, "version": export.header.version }))?;
     Ok((Some(export.header.charter), export.header.version))
 }

@@ -31,6 +31,10 @@ use crate::{
 
 /// The pause after a page without changes, or after a failed request.
 const POLL: Duration = Duration::from_millis(100);
+/// A watcher fails when it falls behind this number of times without catching up.
+const MAX_RESETS: u32 = 5;
+/// The pause after the second reset in a row. Each further reset doubles the pause.
+const RESET_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(args: &Get, interrupt: &Interrupt) -> anyhow::Result<End> {
     let work = async |network: &Network| get(network, args).await;
@@ -50,6 +54,7 @@ async fn get(network: &Network, args: &Get) -> anyhow::Result<()> {
         client,
         out: Printer::new(args.common.json),
         has_printed: false,
+        resets: 0,
     };
     // A reading lives on one member. If the client moves to another member, the reading starts again.
     while getting.read_store(store, field).await? == Ended::Lost {
@@ -82,6 +87,8 @@ struct Getting<'a> {
     client: DynamicClient,
     out: Printer,
     has_printed: bool,
+    /// The number of times that the watcher has fallen behind since it last caught up.
+    resets: u32,
 }
 
 impl Getting<'_> {
@@ -127,10 +134,26 @@ impl Getting<'_> {
     async fn read(&mut self, shape: &Shape<'_>, opening: Opening) -> anyhow::Result<Ended> {
         let (mut request, mut is_empty) = (Request::Open(opening), true);
         for page in 1.. {
-            let Response::Page { rows, reading } = self.ask(&request).await? else {
+            let Response::Page {
+                rows,
+                reading,
+                is_full,
+            } = self.ask(&request).await?
+            else {
                 return Ok(Ended::Lost);
             };
             for row in &rows {
+                if row.verb == Verb::Reset && !is_empty {
+                    self.resets += 1;
+                    if let Some(pause) = pause_after(self.resets)? {
+                        if self.out.flush()? == Reader::Gone {
+                            return Ok(Ended::Complete);
+                        }
+                        // The listing would be stale after the pause, so a new reading follows.
+                        rt::sleep(pause).await;
+                        return Ok(Ended::Lost);
+                    }
+                }
                 let line = match row.verb {
                     _ if self.args.watch => Some(shape.change(row)?),
                     Verb::Set => Some(shape.item(row, self.args.item.is_some())?),
@@ -146,8 +169,11 @@ impl Getting<'_> {
                 break;
             };
             request = Request::Next { reading, page };
-            if rows.is_empty() {
-                rt::sleep(POLL).await;
+            if !is_full {
+                self.resets = 0;
+                if rows.is_empty() {
+                    rt::sleep(POLL).await;
+                }
             }
         }
         Ok(Ended::Complete)
@@ -176,6 +202,15 @@ impl Getting<'_> {
             }
         }
     }
+}
+
+/// The pause after a number of resets in a row. One reset is normal, and needs no pause.
+fn pause_after(resets: u32) -> anyhow::Result<Option<Duration>> {
+    ensure!(
+        resets < MAX_RESETS,
+        "the collection changes faster than it is read, and the watcher fell behind {MAX_RESETS} times in a row; watch one key, or leave out `--watch`"
+    );
+    Ok(resets.checked_sub(2).map(|n| RESET_PAUSE * (1 << n)))
 }
 
 /// Converts the rows of one collection to JSON.
@@ -241,7 +276,7 @@ impl Shape<'_> {
         }
         let index = |bytes| wire::decode::<u64>(bytes).map(Value::from);
         if let Some(key) = &self.outline.key {
-            parts.insert("key".into(), key.to_json(&row.key)?);
+            parts.insert("key".into(), key.to_large_json(&row.key)?);
         } else if self.kind == Kind::Vec {
             parts.insert("index".into(), index(&row.key)?);
         }
@@ -251,7 +286,7 @@ impl Shape<'_> {
         if matches!(row.verb, Verb::Set | Verb::Inserted) {
             parts.extend(self.value(&row.value)?.map(|it| ("value".into(), it)));
             if let Some(priority) = &self.outline.priority {
-                parts.insert("priority".into(), priority.to_json(&row.priority)?);
+                parts.insert("priority".into(), priority.to_large_json(&row.priority)?);
             }
         }
         Ok(parts)
@@ -259,13 +294,25 @@ impl Shape<'_> {
 
     fn value(&self, bytes: &[u8]) -> anyhow::Result<Option<Value>> {
         Ok(match (&self.outline.value, self.kind) {
-            (Some(schema), _) => Some(schema.to_json(bytes)?),
-            (None, Kind::Counter) => Some(Schema::trace::<i128>()?.to_json(bytes)?),
+            (Some(schema), _) => Some(schema.to_large_json(bytes)?),
+            (None, Kind::Counter) => Some(Schema::trace::<i128>()?.to_large_json(bytes)?),
             (None, Kind::Lock) => {
                 let (holder, token): (PeerId, u64) = wire::decode(bytes)?;
                 Some(json!({ "holder": holder.to_string(), "token": token }))
             }
             (None, _) => None,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_resets_pause_longer_and_then_fail() {
+        let pauses = [1, 2, 3, 4].map(|n| pause_after(n).unwrap().map(|it| it.as_secs()));
+        assert_eq!(pauses, [None, Some(1), Some(2), Some(4)]);
+        assert!(pause_after(5).is_err());
     }
 }

@@ -2,9 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::{schema::Schema, wire};
+use crate::{
+    schema::{Lengths, Schema, Type, lengths, model::Table},
+    wire,
+};
 
 #[derive(Serialize, Deserialize)]
 enum Shape {
@@ -50,4 +54,59 @@ fn misfit_is_named() {
     refused::<u8>(r#""1""#, "must be an integer");
     refused::<u8>("1 2", "is not JSON");
     refused::<BTreeMap<u8, u8>>(r#"{"1":1," 1":2}"#, "is given twice");
+}
+
+#[test]
+fn float_takes_no_rounded_integer_and_no_lost_number() {
+    for json in ["16777217", "1e-46", "-0.1e-60", "1e39"] {
+        refused::<f32>(json, "a number that fits f32");
+    }
+    for json in ["9007199254740993", "1e-400"] {
+        refused::<f64>(json, "a number that fits f64");
+    }
+    let schema = Schema::trace::<f32>().unwrap();
+    for json in ["16777216", "-3", "0", "-0", "0.0e5", "0.1", "1e-45"] {
+        let bytes = wire::encode(&json.parse::<f32>().unwrap()).unwrap();
+        assert_eq!(schema.encode_json("it", json), Ok(bytes), "{json}");
+    }
+}
+
+/// Encodes JSON for a type in which all `Bytes` have five bytes.
+fn with_five_bytes<T: DeserializeOwned>(json: &str) -> Result<Vec<u8>, String> {
+    let schema = Schema::trace::<T>().unwrap();
+    let super::Kind::Traced(table) = &schema.kind else {
+        panic!("the schema is not traced");
+    };
+    let fix = |ty: &Type| match ty {
+        Type::Bytes => lengths::fixed(5),
+        other => other.clone(),
+    };
+    let types: Vec<_> = table.iter().map(fix).collect();
+    let lengths = Lengths::new(Table::canonical(&types, Table::ROOT));
+    schema.with_lengths(lengths).encode_json("it", json)
+}
+
+#[test]
+fn keys_of_fixed_length_are_checked_by_their_bytes() {
+    let pairs = with_five_bytes::<BTreeMap<(Bytes, u64), u8>>;
+    pairs(r#"{"[[1,1,1,1,1],7]":1,"[[2,2,2,2,2],7]":2}"#).unwrap();
+    let twice = pairs(r#"{"[[1,1,1,1,1],7]":1,"[[1,1,1,1,1], 7]":2}"#);
+    assert!(twice.unwrap_err().contains("is given twice"));
+    let plain = with_five_bytes::<BTreeMap<Bytes, u8>>;
+    plain(r#"{"[1,2,3,4,5]":1}"#).unwrap();
+    let short = plain(r#"{"[1,2]":1}"#).unwrap_err();
+    assert!(short.contains("must have 5 bytes, and has 2"), "{short}");
+}
+
+#[test]
+fn json_budget_grows_only_with_the_datum() {
+    let bytes = wire::encode(&vec![0_u8; 2 << 20]).unwrap();
+    let schema = Schema::trace::<Vec<u8>>().unwrap();
+    assert!(schema.to_large_json(&bytes).is_ok());
+    let (units, count) = (
+        Schema::trace::<Vec<()>>().unwrap(),
+        wire::encode(&u32::MAX).unwrap(),
+    );
+    let error = units.to_large_json(&count).unwrap_err();
+    assert!(error.to_string().contains("bytes as JSON"), "{error}");
 }

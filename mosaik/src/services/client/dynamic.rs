@@ -1,7 +1,8 @@
 //! Calls a service whose types are not compiled into this program.
 //!
 //! The client asks one server for its methods, and declares the server's types as its own. The call
-//! then takes the way of any other call, to any server that answers with the same type.
+//! then takes the way of any other call, but only to that server. A server with other types could
+//! ignore a field of the request.
 
 use std::{future::poll_fn, sync::Arc, time::Duration};
 
@@ -31,6 +32,7 @@ use crate::{
 pub(crate) struct DynamicMethod {
     node: Arc<Node>,
     service: String,
+    server: PeerId,
     /// The declaration of a client.
     pub(crate) signature: Signature,
     pub(crate) takes: Schema,
@@ -58,6 +60,7 @@ impl DynamicMethod {
             Ok(Self {
                 node: node.clone(),
                 service: service.into(),
+                server,
                 takes: Declaration::written(&signature)?,
                 returns: Declaration::written(&answer)?,
                 signature,
@@ -66,11 +69,10 @@ impl DynamicMethod {
         methods.into_iter().map(method).collect()
     }
 
-    /// Sends an encoded request, to `server` or else to any server. Waits for the answer or the first item.
+    /// Sends an encoded request to the server that described the method. Waits for the answer or the first item.
     pub(crate) async fn call(
         &self,
         payload: Bytes,
-        server: Option<PeerId>,
         timeout: Duration,
     ) -> Result<DynamicAnswers, CallError> {
         let declaration = Declaration::fetched(self.signature.clone(), self.returns.clone());
@@ -87,7 +89,7 @@ impl DynamicMethod {
             lease: Arc::new(Lease(routes)),
             method: 0,
             payload,
-            target: server.map_or(Target::Any, Target::Peer),
+            target: Target::Peer(self.server),
             deadline: Deadline::after(timeout),
             fail_fast: false,
             trace: None,

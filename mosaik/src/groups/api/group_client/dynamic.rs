@@ -171,7 +171,9 @@ impl DynamicFollower {
         each_event(events)
             .map(|event| {
                 let event = event.map_err(|error| error.to_string())?;
-                schema.to_json(event).map_err(|error| error.to_string())
+                schema
+                    .to_large_json(event)
+                    .map_err(|error| error.to_string())
             })
             .collect()
     }
