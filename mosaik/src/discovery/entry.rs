@@ -154,6 +154,12 @@ impl Entry {
         self.software() == "mosaik/0.1.0"
     }
 
+    /// Whether a page of the entry has not arrived yet, so that its lists may be incomplete.
+    #[cfg(feature = "cli")]
+    pub(crate) fn lacks_pages(&self) -> bool {
+        !self.record.missing().is_empty()
+    }
+
     /// The smoothed round-trip time to the peer, or `None` if no connection has measured it.
     pub fn rtt(&self) -> Option<Duration> {
         self.rtt

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The pause between two attempts on a group.
-const RETRY: Duration = Duration::from_millis(250);
+pub(super) const RETRY: Duration = Duration::from_millis(250);
 
 /// The keys of the groups, and the time to wait for each group.
 pub(super) struct Access {
@@ -52,6 +52,9 @@ impl Access {
     }
 
     /// Runs `attempt` on the online members of a group in turn, until one succeeds or the time is over.
+    ///
+    /// A member before 0.1.2 neither confirms an export nor recognizes a repeated restore. It gets an attempt
+    /// only if no newer member is online.
     pub(super) async fn on_member<T>(
         &self,
         network: &Network,
@@ -86,7 +89,10 @@ async fn round<T>(
         return Err(Failure::Passing(why));
     }
     let mut why = anyhow!("it is not online; `mosaik group show` says why");
-    for member in report.online_members() {
+    let members = report.online_members().into_iter();
+    let (older, newer): (Vec<_>, Vec<_>) =
+        members.partition(|member| network.groups().is_before_0_1_2(*member));
+    for member in if newer.is_empty() { older } else { newer } {
         match attempt(member).await {
             Err(Failure::Passing(error)) => why = error,
             result => return result,

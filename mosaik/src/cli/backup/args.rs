@@ -13,7 +13,7 @@ pub(in crate::cli) struct Backup {
     /// Groups and stores to save; by default all that are found
     #[arg(value_name = "GROUP")]
     pub(super) groups: Vec<String>,
-    /// After the timeout, accept a state that no quorum confirms, which may lack acknowledged writes
+    /// If no quorum confirms a state, accept one that may lack acknowledged writes
     #[arg(long)]
     pub(super) allow_stale: bool,
     /// Print the manifest as a JSON object

@@ -1,11 +1,14 @@
 //! `mosaik backup`: exports each group into a directory.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use anyhow::{Context as _, anyhow, ensure};
 
 use super::{
-    access::{Access, Failure},
+    access::{Access, Failure, RETRY},
     args::Backup,
     directory::Directory,
     manifest::{MANIFEST, Manifest, Saved, file_name},
@@ -19,8 +22,10 @@ use crate::{
         watcher,
     },
     groups::{ExportError, Exporting, MemberRole},
+    id::{GroupId, PeerId},
     network::Network,
     rt,
+    status::Role,
 };
 
 pub(super) async fn run(args: Backup, interrupt: &Interrupt) -> anyhow::Result<End> {
@@ -47,13 +52,14 @@ pub(super) async fn run(args: Backup, interrupt: &Interrupt) -> anyhow::Result<E
 
 async fn save_all(network: &Network, args: &Backup, access: &Access) -> anyhow::Result<Vec<Saved>> {
     let mut wanted: BTreeSet<String> = args.groups.iter().cloned().collect();
-    let mut saved = BTreeMap::new();
+    if args.groups.is_empty() {
+        wanted = reported_groups(network).await;
+    }
+    let (mut saved, mut fully_read) = (BTreeMap::new(), BTreeSet::new());
     loop {
         // Discovery may find a group late. A group that has left the catalog stays wanted.
         if args.groups.is_empty() {
-            for entry in network.discovery().catalog().iter() {
-                wanted.extend(entry.groups().iter().map(|info| info.name.clone()));
-            }
+            wanted.extend(announced_groups(network, &mut fully_read, args.target.timeout).await?);
         }
         let Some(group) = wanted.iter().find(|group| !saved.contains_key(*group)) else {
             break;
@@ -67,6 +73,12 @@ async fn save_all(network: &Network, args: &Backup, access: &Access) -> anyhow::
         let exporting =
             exporting.with_context(|| format!("cannot export `{}`", printable(group)))?;
         let (header, is_current) = (exporting.header().clone(), exporting.is_current());
+        if !is_current {
+            note(format_args!(
+                "warning: the state of `{}` may lack acknowledged writes",
+                printable(group)
+            ));
+        }
         let digest = export::save(exporting, &args.dir.join(file_name(group))).await?;
         saved.insert(group.clone(), Saved::new(&header, digest, is_current));
     }
@@ -78,6 +90,50 @@ async fn save_all(network: &Network, args: &Backup, access: &Access) -> anyhow::
     Ok(saved.into_values().collect())
 }
 
+/// The groups in the statuses of the nodes. A member that waits for a ticket is not in the catalog.
+async fn reported_groups(network: &Network) -> BTreeSet<String> {
+    let survey = watcher::survey(network).await;
+    for node in survey.nodes.iter().filter(|node| !node.is_alive()) {
+        note(format_args!(
+            "warning: node {} gives no status; only the groups that it announces are found",
+            printable(&node.name)
+        ));
+    }
+    let groups = survey.statuses().flat_map(|(_, status)| &status.groups);
+    let held = groups.filter(|group| !matches!(group.role, Role::Client | Role::Ended));
+    held.map(|group| group.name.clone()).collect()
+}
+
+/// The groups in the catalog. Waits until the entry of each node has had all its pages once, and records
+/// those nodes in `fully_read`.
+async fn announced_groups(
+    network: &Network,
+    fully_read: &mut BTreeSet<PeerId>,
+    timeout: Duration,
+) -> anyhow::Result<BTreeSet<String>> {
+    let (began, mut groups) = (rt::now(), BTreeSet::new());
+    loop {
+        let mut incomplete = None;
+        for entry in network.discovery().catalog().iter() {
+            groups.extend(entry.groups().iter().map(|info| info.name.clone()));
+            if !entry.lacks_pages() {
+                fully_read.insert(entry.peer());
+            } else if !fully_read.contains(&entry.peer()) {
+                incomplete = Some(entry.peer());
+            }
+        }
+        let Some(peer) = incomplete else {
+            return Ok(groups);
+        };
+        ensure!(
+            rt::now() - began < timeout,
+            "the list of groups of node {} has not arrived in full; try again, or name the groups",
+            peer.short()
+        );
+        rt::sleep(RETRY).await;
+    }
+}
+
 /// Starts an export that holds all acknowledged writes of the group.
 async fn open(
     network: &Network,
@@ -86,14 +142,28 @@ async fn open(
     allow_stale: bool,
 ) -> anyhow::Result<Exporting> {
     let (groups, key) = (network.groups(), access.key(group));
-    let attempt = async |member| match groups.export(group, Some(member), key).await {
-        Ok(exporting) if exporting.is_current() => Ok(exporting),
-        Ok(_) => Err(Failure::Passing(anyhow!(
-            "no quorum confirms that its state is current, or its members run a version before 0.1.2; \
-             `--allow-stale` accepts the state"
-        ))),
-        Err(error @ ExportError::Refused(_)) => Err(Failure::Lasting(error.into())),
-        Err(error) => Err(Failure::Passing(error.into())),
+    let attempt = async |member| {
+        // An export delays the member's commands, so a state that would be discarded is not requested.
+        let is_old = groups.is_before_0_1_2(member);
+        if is_old {
+            let why = anyhow!(
+                "its online members run a version before 0.1.2, and cannot confirm that the state is \
+                 current; `--allow-stale` accepts the state"
+            );
+            if has_newer_member(network, group) {
+                return Err(Failure::Passing(why));
+            } else if !allow_stale {
+                return Err(Failure::Lasting(why));
+            }
+        }
+        match groups.export(group, Some(member), key).await {
+            Ok(exporting) if exporting.is_current() || is_old => Ok(exporting),
+            Ok(_) => Err(Failure::Passing(anyhow!(
+                "no quorum confirms that its state is current; `--allow-stale` accepts the state"
+            ))),
+            Err(error @ ExportError::Refused(_)) => Err(Failure::Lasting(error.into())),
+            Err(error) => Err(Failure::Passing(error.into())),
+        }
     };
     match access.on_member(network, group, attempt).await {
         Err(Failure::Passing(_)) if allow_stale => Ok(open_stale(network, group, key)
@@ -101,6 +171,13 @@ async fn open(
             .map_err(Failure::Lasting)?),
         opened => Ok(opened?),
     }
+}
+
+/// Whether the catalog lists a member of the group with version 0.1.2 or later.
+fn has_newer_member(network: &Network, group: &str) -> bool {
+    let (catalog, id) = (network.discovery().catalog(), GroupId::from_name(group));
+    let mut newer = catalog.iter().filter(|entry| !entry.is_before_0_1_2());
+    newer.any(|entry| entry.group(id).is_some_and(|info| info.writer))
 }
 
 /// Starts an export from the member that has applied the most.
@@ -119,15 +196,8 @@ async fn open_stale(
         .filter(|it| matches!(it.role, MemberRole::Voter | MemberRole::Learner));
     let member = members.max_by_key(|member| member.version);
     let member = member.context("no member with a state answers")?;
-    let exporting = network
+    Ok(network
         .groups()
         .export(group, Some(member.peer), key)
-        .await?;
-    if !exporting.is_current() {
-        note(format_args!(
-            "warning: the state of `{}` may lack acknowledged writes",
-            printable(group)
-        ));
-    }
-    Ok(exporting)
+        .await?)
 }

@@ -115,11 +115,8 @@ impl Restorer {
         let (groups, group) = (self.network.groups(), &checked.0.group);
         let (key, replace) = (self.access.key(group), self.args.replace);
         let attempt = async |at| {
-            accepted(
-                groups
-                    .check_restore(checked.clone(), at, key, replace)
-                    .await,
-            )
+            let answer = groups.check_restore(checked.clone(), at, key, replace);
+            accepted(answer.await, groups.is_before_0_1_2(at))
         };
         Ok(self
             .access
@@ -156,7 +153,8 @@ impl Restorer {
         let attempt = async |at| {
             let export = self.load(saved).await.map_err(Failure::Lasting)?;
             let header = export.header.clone();
-            let importing = accepted(groups.restore(export, at, key, replace).await)?;
+            let answer = groups.restore(export, at, key, replace).await;
+            let importing = accepted(answer, groups.is_before_0_1_2(at))?;
             Ok(importing.map(|importing| (importing, header)))
         };
         let started = self.access.on_member(&self.network, group, attempt).await;
@@ -184,12 +182,17 @@ impl Restorer {
 }
 
 /// Judges a member's answer to an offer. Returns `None` if the group is already restored.
-fn accepted<T>(answer: Result<T, ImportError>) -> Result<Option<T>, Failure> {
+fn accepted<T>(answer: Result<T, ImportError>, is_old_member: bool) -> Result<Option<T>, Failure> {
     use ImportError::{Busy, NoImport, Unanswered};
     use ImportRefused::{AlreadyRestored, Closed, HasCommands, NoLeader, NotFounded, Superseded};
     match answer {
         Ok(accepted) => Ok(Some(accepted)),
         Err(NoImport(AlreadyRestored)) => Ok(None),
+        Err(NoImport(HasCommands)) if is_old_member => Err(Failure::Lasting(anyhow::anyhow!(
+            "it is not empty, and members before version 0.1.2 cannot tell whether an earlier run has \
+             restored it; if so, name only the other groups"
+        ))),
+        Err(NoImport(why)) if why.is_too_large_for_now() => Err(Failure::Passing(why.into())),
         Err(NoImport(HasCommands)) => Err(Failure::Lasting(anyhow::anyhow!(
             "it is not empty; `--replace` discards its state"
         ))),

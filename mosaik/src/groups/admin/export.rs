@@ -39,8 +39,10 @@ use crate::{
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Time limit for a member to catch up with the leader before an export.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time limit for receiving the next chunk.
+/// Time limit for receiving the next chunk, without the time to encode the state.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// The slowest expected encoding, in bytes per second.
+const ENCODING_RATE: u64 = 2 << 20;
 /// Time limit for the members to agree on which nodes hold the state. Some members may have just
 /// started.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -315,13 +317,17 @@ impl Exporting {
     /// Returns the next chunk of the state (at most 256 KiB), or `None` at the end.
     ///
     /// # Errors
-    /// If the member disconnects or sends nothing for 30 s.
+    /// If the member disconnects or sends nothing for 30 s. A large state gets one more second
+    /// for each 2 MiB, up to ten more minutes.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ExportError> {
         let broken = |error: &dyn fmt::Display| ExportError::Broken(error.to_string());
         let chunk = match &mut self.source {
             ExportSource::Local(chunks) => chunks.next().await.map_err(|error| broken(&error))?,
             ExportSource::Peer(transfer) => {
-                let received = rt::timeout(STALL_TIMEOUT, transfer.link.rx.recv()).await;
+                // The member encodes the state from its start for each part. Its first pass met `IMAGE_TIMEOUT`.
+                let encoding = Duration::from_secs(self.header.length / ENCODING_RATE);
+                let time_limit = STALL_TIMEOUT + encoding.min(IMAGE_TIMEOUT);
+                let received = rt::timeout(time_limit, transfer.link.rx.recv()).await;
                 let received = received.map_err(|_| broken(&"the member stopped sending"))?;
                 match received.map_err(|error| broken(&error))? {
                     Some(AdminResponse::Chunk(chunk)) => Some(chunk),

@@ -563,7 +563,9 @@ impl ImportReplicator {
             ended: false,
         };
         match steps.announce().await {
-            Err(ImportRefused::HasCommands) if steps.is_restored().await? => {
+            Err(ImportRefused::HasCommands | ImportRefused::TooLarge { .. })
+                if steps.is_restored().await? =>
+            {
                 Err(ImportRefused::AlreadyRestored)
             }
             announced => announced.map(|()| steps),
@@ -705,8 +707,12 @@ impl ImportReplicator {
     async fn next(&mut self) -> Result<ImportStep, ImportRefused> {
         let id = self.id;
         let Some(bytes) = self.left.pop_front() else {
-            let (index, _) = self.step(Step::Finish { id }).await?;
+            let (index, reply) = self.step(Step::Finish { id }).await?;
             self.ended = true;
+            // Two restores of one state share their id, so the other restore may have begun again.
+            if reply != ImportReply::Imported {
+                return Err(ImportRefused::Replaced);
+            }
             // An acknowledged import must be visible on this member.
             self.local_member.shared().progress().wait_for(index).await;
             // The status has the new floor. If the replica has stopped, the import still counts.

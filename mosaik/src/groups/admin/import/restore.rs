@@ -1,10 +1,11 @@
 //! The imports of `mosaik restore`, which can be checked beforehand and repeated afterwards.
 
-use super::{ImportError, ImportOffer, ImportRoute, Importing, Mode};
+use super::{ImportError, ImportOffer, ImportRefused, Importing, Mode};
 use crate::{
     groups::{
         Groups,
-        admin::{ask::Unanswered, report::GroupReport},
+        admin::report::GroupReport,
+        machine::MAX_IMPORT,
         snapshot::export_file::{Export, ExportHeader},
     },
     id::PeerId,
@@ -16,6 +17,13 @@ impl GroupReport {
         let mut members: Vec<_> = self.agreed().filter(|member| member.online).collect();
         members.sort_by_key(|member| std::cmp::Reverse(member.version));
         members.iter().map(|member| member.peer).collect()
+    }
+}
+
+impl ImportRefused {
+    /// Whether the state is too large only while a member is disconnected or runs an older version.
+    pub(crate) fn is_too_large_for_now(&self) -> bool {
+        matches!(self, Self::TooLarge { length } if *length <= MAX_IMPORT)
     }
 }
 
@@ -31,12 +39,13 @@ impl Groups {
         let offer = ImportOffer {
             header,
             digest,
-            mode: mode(replace),
+            mode: self.restore_mode(at, replace),
         };
-        self.offer_restore(offer, at, key).await.map(drop)
+        self.offer(offer, at, key).await.map(drop)
     }
 
-    /// Like [`import`](Self::import). Without `replace`, a repetition fails as already restored.
+    /// Like [`import`](Self::import). Without `replace`, a repetition fails as already restored,
+    /// unless a member before 0.1.2 has received either offer.
     pub(crate) async fn restore(
         &self,
         export: Export,
@@ -44,33 +53,26 @@ impl Groups {
         key: Option<&str>,
         replace: bool,
     ) -> Result<Importing, ImportError> {
-        let offer = ImportOffer::of(&export, mode(replace));
-        let route = self.offer_restore(offer, at, key).await?;
+        let offer = ImportOffer::of(&export, self.restore_mode(at, replace));
+        let route = self.offer(offer, at, key).await?;
         Importing::start(at, route, export.state.into()).await
     }
 
-    async fn offer_restore(
-        &self,
-        offer: ImportOffer,
-        at: PeerId,
-        key: Option<&str>,
-    ) -> Result<ImportRoute, ImportError> {
-        match self.offer(offer.clone(), at, key).await {
-            // An older member ends the stream at an offer that it cannot decode.
-            Err(ImportError::Unanswered(Unanswered::NoPart)) if offer.mode == Mode::Restore => {
-                let mode = Mode::Refuse;
-                self.offer(ImportOffer { mode, ..offer }, at, key).await
-            }
-            offered => offered,
-        }
+    /// Whether the catalog lists the peer with a version before 0.1.2.
+    pub(crate) fn is_before_0_1_2(&self, peer: PeerId) -> bool {
+        let entry = self.peer_table().mesh().entry(&peer);
+        entry.is_some_and(|entry| entry.is_before_0_1_2())
     }
-}
 
-fn mode(replace: bool) -> Mode {
-    if replace {
-        Mode::Replace
-    } else {
-        Mode::Restore
+    fn restore_mode(&self, at: PeerId, replace: bool) -> Mode {
+        if replace {
+            Mode::Replace
+        } else if self.is_before_0_1_2(at) {
+            // An older member cannot decode `Restore`.
+            Mode::Refuse
+        } else {
+            Mode::Restore
+        }
     }
 }
 
