@@ -407,3 +407,57 @@ fn sole_voter_passes_its_vote_to_learner() {
         group.check_voters(&[1]).await;
     });
 }
+
+#[test]
+fn node_without_groups_is_drained_only_once_it_has_no_vote() {
+    simulate(async |world| {
+        let group = Simulated::start(world, 3, 3, |_, it| it).await;
+        group.hosts[2].crash().await;
+        group.hosts[2].restart().await;
+        let idle = Simulated::node(world, &group.hosts[2]).await;
+        world.sleep(Duration::from_secs(5)).await;
+        let (groups, id) = (group.members[0].network.groups(), idle.local().id());
+        for refused in [groups.drain_at(id, &[KEY]).await, idle.drain().await] {
+            let why = refused.unwrap_err().to_string();
+            assert!(why.contains("is still a voter"), "{why}");
+        }
+        groups.remove("counts", id, Some(KEY)).await.unwrap();
+        assert!(!is_draining(&idle));
+        assert_eq!(groups.drain_at(id, &[]).await.unwrap(), []);
+        assert!(is_draining(&idle));
+    });
+}
+
+#[test]
+fn drain_after_shutdown_fails() {
+    simulate(async |world| {
+        let group = Simulated::start(world, 3, 3, |_, it| it).await;
+        let network = group.members[2].network.clone();
+        let stopped = group.hosts[2].run(async move { network.shutdown().await });
+        stopped.await.unwrap();
+        let why = group.drain(2).await.unwrap_err().to_string();
+        assert!(why.contains("has shut down"), "{why}");
+    });
+}
+
+#[test]
+fn node_is_draining_before_it_loses_its_vote() {
+    simulate(async |world| {
+        let group = Simulated::start(world, 3, 3, |_, it| it).await;
+        let (leader, leaving) = (&group.members[0], &group.members[2]);
+        let watch = async {
+            while leader.voters().len() == 3 {
+                world.sleep(Duration::from_millis(1)).await;
+            }
+            assert!(is_draining(&leaving.network));
+        };
+        let groups = leader.network.groups();
+        let drain = async { groups.drain_at(leaving.id(), &[KEY]).await.unwrap() };
+        join(drain, watch).await;
+    });
+}
+
+fn is_draining(network: &Network) -> bool {
+    let health = network.health();
+    !health.is_ready && format!("{health:?}").contains("the node is draining")
+}

@@ -98,6 +98,9 @@ pub(in crate::groups) fn serve<'a>(
             {
                 serve_stopped(&stopped, conn, halves).await
             }
+            (Header::Order { group }, Some(_)) if group == GroupId::from_name(steer::NO_GROUP) => {
+                serve_without_group(peer_table, halves).await
+            }
             _ => refuse(halves, CloseCode::NotFound),
         }
     })
@@ -189,6 +192,16 @@ async fn serve_stopped(
     } else {
         AdminResponse::Busy
     };
+    reply(halves, &answer).await
+}
+
+/// Serves the end of a drain on a node that runs no member, and therefore has no key to ask for.
+async fn serve_without_group(peer_table: &PeerTable, halves: Halves) -> Result<(), LinkError> {
+    let (order, halves) = receive(halves).await?;
+    if order.what != AdminAction::Steer(steer::Order::Seal) {
+        return refuse(halves, CloseCode::NotFound);
+    }
+    let answer = AdminResponse::Steered(steer::seal_without_key(peer_table));
     reply(halves, &answer).await
 }
 

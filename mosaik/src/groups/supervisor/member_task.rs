@@ -81,12 +81,15 @@ impl MemberTask {
                 CloseReason::Refused(why) => warn!(%why, "the group is refused"),
                 CloseReason::Superseded | CloseReason::Closed => {}
             }
-            if ended == CloseReason::Closed {
-                // A member that has failed keeps its vote, so a drain must still find its group.
-                self.node.peer_table.own_writers().remove(&self.shared.id());
-            }
+            // A member that fails or shuts down keeps its vote, so a drain must still find its group. After a
+            // `leave` that the leader has not confirmed, the drain finds the vote in the leader's report.
+            let writers = self.node.peer_table.own_writers();
             if ended != CloseReason::Closed {
                 self.node.note_failed(&self.shared, Side::Member);
+            } else if *stop.borrow() == Stop::Leave {
+                writers.remove(&self.shared.id());
+            } else {
+                writers.note_shutdown();
             }
             // Remove the group first: a caller that sees the status end may rejoin immediately, and
             // finds the old handle closed.

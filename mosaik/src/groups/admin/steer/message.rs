@@ -7,6 +7,9 @@ use crate::{
     id::PeerId,
 };
 
+/// The group to which an operator addresses [`Order::Seal`] for a node that announces no group.
+pub(in crate::groups::admin) const NO_GROUP: &str = "";
+
 /// A released version cannot decode an order, and ends the stream without an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::groups::admin) enum Order {
@@ -16,6 +19,8 @@ pub(in crate::groups::admin) enum Order {
     Retire { is_trial: bool },
     /// Mark the node as drained, if it has retired from all groups.
     Seal,
+    /// Like `Retire`, as a part of a drain. The node is not ready meanwhile.
+    Drain,
 }
 
 pub(in crate::groups::admin) type Answer = Result<Outcome, Failure>;

@@ -15,5 +15,5 @@ mod retire;
 
 pub use operator::{SteerError, Steered};
 
-pub(super) use message::{Answer, Order};
-pub(super) use retire::execute;
+pub(super) use message::{Answer, NO_GROUP, Order};
+pub(super) use retire::{execute, seal_without_key};

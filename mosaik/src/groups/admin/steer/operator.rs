@@ -1,11 +1,11 @@
 //! The operator's methods that move a lead, remove a member and drain a node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, future::BoxFuture, stream};
 
 use super::{
-    message::{Answer, Failure, Order, Outcome},
+    message::{Answer, Failure, NO_GROUP, Order, Outcome},
     pursue::{LONGEST, Pursuit},
     retire::retire,
 };
@@ -95,6 +95,14 @@ pub enum SteerError {
         /// Why the last attempt has failed.
         why: String,
     },
+    /// A node that announces no group has not confirmed its drain, and may still become a voter.
+    #[error("{} has not confirmed the drain: {}", .peer.short(), .why.replace(char::is_control, " "))]
+    Undrained {
+        /// The node that was named.
+        peer: PeerId,
+        /// Why the last attempt has failed.
+        why: String,
+    },
 }
 
 /// The groups of a node, with their derived keys.
@@ -137,26 +145,29 @@ impl Groups {
         key: Option<&str>,
     ) -> Result<Steered, SteerError> {
         let (report, key) = (self.report(name).await?, options::derived(key));
-        let (group, leader) = (report.name.clone(), leader(&report)?);
+        let (group, mut leader) = (report.name.clone(), leader(&report)?);
         let mut places = report.best().into_iter().flat_map(|it| &it.members);
-        let answer = if report
-            .answers()
-            .any(|it| it.peer == peer && it.sickness().is_none())
-        {
-            self.retire_at(peer, &group, key, false).await
-        } else if places.any(|it| it.peer == peer) {
-            let pursuit = Pursuit::new(self.peer_table(), &group, leader);
-            Box::pin(pursuit.run(&key, Goal::Remove(peer))).await
-        } else {
+        let is_listed = places.any(|it| it.peer == peer);
+        let runs = (report.answers()).any(|it| it.peer == peer && it.sickness().is_none());
+        if runs {
+            let retired = conclude(&group, self.retire_at(peer, &group, key, false).await)?;
+            if !is_listed {
+                return Ok(retired);
+            }
+            leader = retired.leader.unwrap_or(leader);
+        } else if !is_listed {
             return Err(SteerError::NotMember { group, peer });
-        };
+        }
+        // A node that runs may not know of the place of its earlier incarnation, so the leader has the last word.
+        let pursuit = Pursuit::new(self.peer_table(), &group, leader);
+        let answer = Box::pin(pursuit.run(&key, Goal::Remove(peer))).await;
         conclude(&group, answer)
     }
 
     /// Runs [`Network::drain`](crate::Network::drain) on the node `at`. `keys` must hold the key of each of its
     /// groups that has a key.
     ///
-    /// Returns the node's groups. A node without groups stays as it is.
+    /// Returns the node's groups. A node without groups needs no key.
     ///
     /// # Errors
     /// See [`SteerError`].
@@ -174,18 +185,25 @@ impl Groups {
             let trials = names.into_iter().map(|name| self.find_key(at, name, &keys));
             let found: Keys = all(trials.collect()).await?;
             let retirements = (found.iter())
-                .map(|(name, key)| concluded(name, self.retire_at(at, name, *key, false)));
+                .map(|(name, key)| concluded(name, self.order_at(at, name, *key, Order::Drain)));
             drained.extend(all::<_, Vec<_>>(retirements.collect()).await?);
-            let Some((name, key)) = found.first_key_value() else {
-                return Ok(drained);
-            };
-            match self.order_at(at, name, *key, Order::Seal).await {
-                // The node has joined this group in the meantime.
+            self.check_no_vote(at).await?;
+            let first = found.first_key_value();
+            let (name, key) =
+                first.map_or((NO_GROUP, keys[0]), |(name, key)| (name.as_str(), *key));
+            let why = match self.order_at(at, name, key, Order::Seal).await {
+                // The node has not announced this group, or has joined it in the meantime.
                 Err(Failure::StillWrites(name)) if drained.iter().all(|it| it.group != name) => {
                     names = vec![name];
+                    continue;
+                }
+                Err(Failure::NotYet(why)) if found.is_empty() => why,
+                Err(Failure::Outdated(_)) if found.is_empty() => {
+                    "it runs a version that cannot be steered, and announces no group".into()
                 }
                 sealed => return conclude(name, sealed).map(|_| drained),
-            }
+            };
+            return Err(SteerError::Undrained { peer: at, why });
         }
     }
 
@@ -196,12 +214,59 @@ impl Groups {
             let _draining = writers.begin_drain();
             let mut drained = Vec::new();
             loop {
-                let names = writers.seal();
-                if names.is_empty() {
-                    return Ok(drained);
-                }
+                let names = writers.names();
                 self.retire_from(&names, true).await?;
                 drained.extend(self.retire_from(&names, false).await?);
+                self.check_no_vote(self.peer_table().mesh().me).await?;
+                if writers.seal().is_empty() {
+                    return Ok(drained);
+                }
+            }
+        })
+    }
+
+    /// Fails if any group in the catalog reports `peer` as a voter. A node does not know its vote in a group that it
+    /// has not joined since its start.
+    async fn check_no_vote(&self, peer: PeerId) -> Result<(), SteerError> {
+        let catalog = self.peer_table().catalog();
+        let mut names = BTreeSet::<String>::new();
+        for entry in catalog.iter() {
+            names.extend(entry.groups().iter().map(|it| it.name.clone()));
+        }
+        let checks = names.iter().map(|name| self.check_no_vote_in(name, peer));
+        all(checks.collect()).await
+    }
+
+    fn check_no_vote_in<'a>(
+        &'a self,
+        name: &'a str,
+        peer: PeerId,
+    ) -> BoxFuture<'a, Result<(), SteerError>> {
+        Box::pin(async move {
+            let pursuit = Pursuit::new(self.peer_table(), name, peer);
+            loop {
+                let report = match self.report(name).await {
+                    Ok(report) => report,
+                    Err(ReportError::NotFound { .. }) => return Ok(()),
+                };
+                let best = report.best();
+                let Some(best) =
+                    best.filter(|it| it.members.iter().any(|it| it.voter && it.peer == peer))
+                else {
+                    return Ok(());
+                };
+                let why = format!(
+                    "{} is still a voter; repeat the drain once the node has joined the group, or run `mosaik group remove`",
+                    peer.short()
+                );
+                // Only a leader's list is current.
+                let answer = Err(match best.leads() {
+                    true => Failure::Impossible(why),
+                    false => Failure::NotYet(why),
+                });
+                if !pursuit.repeats(&answer).await {
+                    return conclude(name, answer).map(drop);
+                }
             }
         })
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     lead::{self, ATTEMPT},
-    message::{Answer, Failure, Order, Outcome},
+    message::{Answer, Failure, NO_GROUP, Order, Outcome},
 };
 use crate::{
     groups::{
@@ -116,6 +116,7 @@ impl<'a> Pursuit<'a> {
             Ok(AdminResponse::Refused(why)) => Err(Failure::Refused(why)),
             Ok(AdminResponse::Busy) => Err(not_yet(&"it is busy with other operator requests")),
             Ok(_) => Err(not_yet(&Unanswered::unexpected())),
+            Err(Unanswered::NoPart) if self.name == NO_GROUP => Err(Failure::Outdated(peer)),
             Err(Unanswered::NoPart) => Err(match self.report_of(peer).await {
                 Some(report) => match report.sickness() {
                     Some(why) => does_not_run(peer, why),

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     groups::{
+        admin::ask,
         common::{
             error::Unavailable,
             status::{GroupStatus, Phase},
@@ -39,12 +40,30 @@ pub(in crate::groups::admin) fn execute<'a>(
             Order::Retire { is_trial } => {
                 retire(peer_table, member.shared().name(), is_trial).await
             }
-            Order::Seal => match peer_table.own_writers().seal().pop() {
-                Some(name) => Err(Failure::StillWrites(name)),
-                None => Ok(outcome(&member.shared().status().borrow())),
-            },
+            Order::Drain => {
+                let _draining = peer_table.own_writers().begin_drain();
+                let outcome = retire(peer_table, member.shared().name(), false).await?;
+                peer_table.own_writers().await_order();
+                Ok(outcome)
+            }
+            Order::Seal => seal(peer_table),
         }
     })
+}
+
+/// Executes [`Order::Seal`] for an operator that has proved no key. A node with a member names that member's group.
+pub(in crate::groups::admin) fn seal_without_key(peer_table: &PeerTable) -> Answer {
+    match peer_table.local_members().pop() {
+        Some(member) => Err(Failure::StillWrites(member.shared().name().into())),
+        None => seal(peer_table),
+    }
+}
+
+fn seal(peer_table: &PeerTable) -> Answer {
+    match peer_table.own_writers().seal().pop() {
+        Some(name) => Err(Failure::StillWrites(name)),
+        None => Ok(outcome(&GroupStatus::default())),
+    }
 }
 
 /// Makes this node an observer of the group. A trial only asks whether the leader would agree.
@@ -54,6 +73,7 @@ pub(super) async fn retire(peer_table: &PeerTable, name: &str, is_trial: bool) -
         group: GroupId::from_name(name),
         pursuit: Pursuit::new(peer_table, name, peer_table.mesh().me),
         is_trial,
+        has_charter: false,
         member: None,
     };
     loop {
@@ -72,6 +92,8 @@ struct Retirement<'a> {
     group: GroupId,
     pursuit: Pursuit<'a>,
     is_trial: bool,
+    /// Whether any attempt has seen a charter. A member that erases its log forgets the charter.
+    has_charter: bool,
     /// The member that counts this retirement. A failure of the storage replaces the member.
     member: Option<Arc<LocalMember>>,
 }
@@ -87,6 +109,10 @@ impl Retirement<'_> {
         if !peer_table.own_writers().has(&self.group) {
             return Ok(outcome(&status));
         }
+        if peer_table.own_writers().is_shut_down() {
+            let why = "the node has shut down before its removal was confirmed; run `mosaik group remove`";
+            return Err(Failure::Impossible(why.into()));
+        }
         let member = member.ok_or_else(|| match peer_table.sickness(&self.group) {
             Some(sickness) => does_not_run(me, sickness.reason()),
             None => {
@@ -98,10 +124,10 @@ impl Retirement<'_> {
                 "the group has no quorum: {why}"
             )));
         }
-        let (was_observer, is_released) = (
-            !member.writer(),
-            !matches!(status.phase, Phase::Founding(_)),
-        );
+        self.has_charter = self.has_charter
+            || !matches!(status.phase, Phase::Founding(_))
+            || is_founded(peer_table, member.shared().name()).await;
+        let (was_observer, is_released) = (!member.writer(), self.has_charter);
         if !self.is_trial && !was_observer {
             self.count_at(Some(member.clone()));
         }
@@ -153,6 +179,15 @@ impl Drop for Retirement<'_> {
     fn drop(&mut self) {
         self.count_at(None);
     }
+}
+
+/// Whether any node announces or reports a charter. That charter may list an earlier incarnation of this node.
+async fn is_founded(peer_table: &PeerTable, name: &str) -> bool {
+    let (catalog, group) = (peer_table.catalog(), GroupId::from_name(name));
+    let is_announced =
+        (catalog.iter()).any(|it| it.group(group).is_some_and(|it| it.charter.is_some()));
+    is_announced
+        || (ask::report(peer_table, name.into()).await).is_ok_and(|it| !it.charters().is_empty())
 }
 
 fn outcome(status: &GroupStatus) -> Outcome {

@@ -451,9 +451,11 @@ impl Driver {
         match running {
             Some((_, replica)) if replica.node().is_none() => member.stop_writing(),
             Some((charter, replica)) => {
+                // The verification may take so long that the leader would promote a writer again.
+                member.stop_writing();
+                self.host.peer_table().present_again(&member);
                 self.host.secure_snapshot().await;
                 self.stop_replica().await;
-                member.stop_writing();
                 let snapshot = replica.store().current().map(|it| it.header().last);
                 self.host.keep_committed_log(snapshot).await?;
                 self.follow(charter).await?;

@@ -64,7 +64,7 @@ impl LocalMember {
         }
     }
 
-    /// Turns this writer into an observer. Raft must not run.
+    /// Turns this writer into an observer. Raft must not run, unless the leader has removed this member.
     pub(crate) fn stop_writing(&self) {
         let mut core = self.core();
         (core.writer, core.founding) = (false, None);

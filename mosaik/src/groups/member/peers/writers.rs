@@ -1,8 +1,14 @@
 //! The groups in which this node may vote, and whether the node is drained.
 
-use std::{collections::BTreeMap, sync::Mutex};
+use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
-use crate::{id::GroupId, rt::lock};
+use crate::{
+    id::GroupId,
+    rt::{self, Instant, lock},
+};
+
+/// How long a drain by another node counts as in flight while this node waits for the next order.
+const BETWEEN_ORDERS: Duration = Duration::from_secs(10);
 
 /// Lists a group from `join` until the node has given up its place, even while no replica runs.
 #[derive(Debug, Default)]
@@ -15,6 +21,10 @@ struct State {
     drains: usize,
     /// Whether a drain has completed. The node then only observes the groups that it joins.
     is_drained: bool,
+    /// When this node has last completed an order of a drain by another node.
+    ordered: Option<Instant>,
+    /// Whether a shutdown has stopped a member, which then cannot retire.
+    is_shut_down: bool,
 }
 
 /// Counts as a drain in flight until it is dropped.
@@ -38,6 +48,23 @@ impl Writers {
         lock(&self.0).names.contains_key(group)
     }
 
+    pub(crate) fn names(&self) -> Vec<String> {
+        lock(&self.0).names.values().cloned().collect()
+    }
+
+    pub(crate) fn note_shutdown(&self) {
+        lock(&self.0).is_shut_down = true;
+    }
+
+    pub(crate) fn is_shut_down(&self) -> bool {
+        lock(&self.0).is_shut_down
+    }
+
+    /// Keeps the node draining until the operator's next order is due.
+    pub(crate) fn await_order(&self) {
+        lock(&self.0).ordered = Some(rt::now());
+    }
+
     pub(crate) fn begin_drain(&self) -> Draining<'_> {
         lock(&self.0).drains += 1;
         Draining(self)
@@ -52,7 +79,10 @@ impl Writers {
 
     pub(crate) fn is_draining(&self) -> bool {
         let state = lock(&self.0);
-        state.is_drained || state.drains > 0
+        let awaits_order = state
+            .ordered
+            .is_some_and(|it| it.elapsed() < BETWEEN_ORDERS);
+        state.is_drained || state.drains > 0 || awaits_order
     }
 }
 
