@@ -1,1 +1,285 @@
 //! The page and the graph show a real network.
+
+mod browser;
+
+use std::{
+    io::{Read as _, Write as _},
+    net::{TcpListener, TcpStream},
+    thread,
+    time::{Duration, Instant},
+};
+
+use browser::Browser;
+use futures::future::select_all;
+use mosaik::*;
+use mosaik_tests::{DEADLINE, loopback, within};
+use serde_json::{Value, json};
+use tokio::runtime::{self, Runtime};
+
+use crate::terminal::{Mosaik, World};
+
+/// A topic's name with all that HTML, DOT and Mermaid treat specially.
+const MARKUP: &str = r#"<img src=x>"];\N&lt;`%%"#;
+
+#[mosaik::group(name = "tally", founders = 3)]
+#[derive(Debug, Default)]
+struct Tally(u64);
+
+#[mosaik::group]
+impl Tally {
+    #[command]
+    fn add(&mut self) {
+        self.0 += 1;
+    }
+}
+
+/// A node on a runtime of its own, so that it can die without a farewell.
+struct Host {
+    network: Network,
+    runtime: Runtime,
+}
+
+impl Host {
+    fn start(world: &World, name: &str, first: Option<&Host>) -> Self {
+        let mut runtime = runtime::Builder::new_multi_thread();
+        let runtime = runtime.worker_threads(1).enable_all().build().unwrap();
+        let builder = loopback(&world.network).name(name);
+        let builder = builder.bootstrap(first.map(|host| host.network.local().addr()));
+        let network = runtime.block_on(within(builder.build())).unwrap();
+        Self { network, runtime }
+    }
+
+    /// Sends up to a hundred datums a second.
+    fn produce(&self, topic: &str) {
+        let _entered = self.runtime.enter();
+        let topic = self.network.streams().topic::<Vec<u8>>(topic);
+        let producer = topic.capacity(16).stall(10 * DEADLINE).produce();
+        self.runtime.spawn(async move {
+            while producer.send(vec![0; 1024]).await.is_ok() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        });
+    }
+
+    /// Returns a consumer that reads nothing.
+    fn subscribe(&self, topic: &str) -> Consumer<Vec<u8>> {
+        let _entered = self.runtime.enter();
+        let topic = self.network.streams().topic::<Vec<u8>>(topic);
+        topic.consumer_builder().window(4096).build()
+    }
+
+    fn consume(&self, topic: &str) {
+        let mut consumer = self.subscribe(topic);
+        self.runtime.block_on(within(consumer.recv())).unwrap();
+        (self.runtime).spawn(async move { while consumer.recv().await.is_ok() {} });
+    }
+
+    /// Runs a command that bootstraps from this node.
+    fn command(&self, world: &World, args: &[&str]) -> Mosaik {
+        let ticket = self.network.local().ticket().to_string();
+        world.start(&[args, &["--bootstrap", &ticket]].concat())
+    }
+}
+
+#[test]
+fn graph_folds_replicas_shows_missing_edges_and_escapes_names() {
+    let world = World::new("graph");
+    let feed = Host::start(&world, "feed", None);
+    feed.produce("prices");
+    feed.produce(MARKUP);
+    let names = ["ticker-1", "ticker-2", "desk", "legacy"];
+    let [one, two, desk, legacy] = names.map(|name| Host::start(&world, name, Some(&feed)));
+    let _mistyped = desk.subscribe("prizes");
+    let _entered = legacy.runtime.enter();
+    let _other_type = legacy.network.streams().topic::<bool>("prices").consume();
+    for ticker in [&one, &two] {
+        ticker.consume("prices");
+        ticker.consume(MARKUP);
+    }
+
+    // On a busy machine, a node may answer too late, or may not have met its producer yet.
+    let graph = |args: &[&str]| {
+        let began = Instant::now();
+        loop {
+            let mut graph = feed.command(&world, &[&["graph"], args].concat());
+            let printed = graph.out.rest().join("\n");
+            assert_eq!(graph.code(), 0, "{:#?}", graph.err.rest());
+            let parts = ["similar name", "types differ", "2 nodes", "/s"];
+            if parts.iter().all(|part| printed.contains(part)) && !printed.contains("silent") {
+                return printed;
+            }
+            assert!(began.elapsed() < 2 * DEADLINE, "{printed}");
+        }
+    };
+    let [json, dot, mermaid] = thread::scope(|scope| {
+        let formats = [&["--json"][..], &[], &["--format", "mermaid"]];
+        let running = formats.map(|args| scope.spawn(move || graph(args)));
+        running.map(|it| it.join().unwrap())
+    });
+
+    let flow = crate::value(&json);
+    let block = |end: &Value| &flow["boxes"][end.as_u64().unwrap() as usize];
+    let edge = |from: &str, to: &str| {
+        let mut edges = flow["edges"].as_array().unwrap().iter();
+        let edge =
+            edges.find(|it| block(&it["from"])["name"] == from && block(&it["to"])["name"] == to);
+        edge.unwrap_or_else(|| panic!("no edge from {from} to {to}: {flow:#}"))
+    };
+    assert_eq!(flow["edges"].as_array().unwrap().len(), 6, "{flow:#}");
+    assert_eq!(block(&edge(MARKUP, "ticker")["to"])["detail"], "2 nodes");
+    assert_eq!(edge("feed", "prices")["verb"], "produces");
+    assert_eq!(edge("prices", "ticker")["missing"], Value::Null);
+    assert_eq!(
+        edge("prices", "desk")["label"],
+        json!(["similar name:", "prizes"])
+    );
+    assert_eq!(edge("prices", "legacy")["missing"]["obstacle"], "type");
+
+    for part in [
+        r#"[label="<img src=x>\"];\\N&amp;lt;`%%\ntopic""#,
+        r#"[label="types differ", style=dashed"#,
+    ] {
+        assert!(dot.contains(part), "{part}: {dot}");
+    }
+    for part in [
+        r##"(["#60;img src#61;x#62;#34;#93;#59;#92;N#38;lt#59;#96;#37;#37;<br>"##,
+        r#"-.->|"types differ"|"#,
+    ] {
+        assert!(mermaid.contains(part), "{part}: {mermaid}");
+    }
+}
+
+#[test]
+fn graph_without_nodes_fails() {
+    let world = World::new("empty graph");
+    let mut graph = world.start(&["graph"]);
+    assert_eq!(graph.out.rest(), [""; 0]);
+    assert_eq!(graph.code(), 1);
+    graph.err.expect("no node was found");
+}
+
+#[test]
+fn page_answers_only_reads_for_loopback_names() {
+    let world = World::new("page server");
+    let mut ui = world.start(&["ui", "--json"]);
+    let printed = crate::value(&ui.out.line().expect("an address"));
+    let url = printed["url"].as_str().unwrap();
+    let addr = url.trim_start_matches("http://").trim_end_matches('/');
+    assert!(addr.starts_with("127.0.0.1:"), "{url}");
+    let check = |request: &str, host: &str, status: u16| {
+        let mut stream = TcpStream::connect(addr).unwrap();
+        stream.set_read_timeout(Some(DEADLINE)).unwrap();
+        let request = format!("{request} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
+        stream.write_all(request.as_bytes()).unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        assert!(
+            response.starts_with(&format!("HTTP/1.1 {status}")),
+            "{request}{response}"
+        );
+        response
+    };
+    let page = check("GET /", addr, 200);
+    assert!(
+        page.contains("content-security-policy: default-src 'none';"),
+        "{page}"
+    );
+    for host in ["localhost:7700", "LOCALHOST", "[::1]:80"] {
+        check("GET /view.json", host, 200);
+    }
+    for host in [
+        "site.example",
+        "localhost.site.example",
+        "127.0.0.1.site.example:80",
+        "",
+    ] {
+        check("GET /view.json", host, 403);
+    }
+    check("GET /../Cargo.toml", addr, 404);
+    check("POST /view.json", addr, 405);
+    ui.signal("-INT");
+    assert_eq!(ui.code(), 0);
+}
+
+#[test]
+fn page_on_taken_port_fails() {
+    let world = World::new("taken port");
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = taken.local_addr().unwrap().port().to_string();
+    let mut ui = world.start(&["ui", "--port", &port]);
+    assert_eq!(ui.code(), 1);
+    ui.err.expect(&format!("cannot listen on 127.0.0.1:{port}"));
+}
+
+/// Lists the pairs of boxes and labels that overlap, and the boxes that an edge crosses.
+const COLLISIONS: &str = "
+    const parts = [...document.querySelectorAll('.frame, .edge rect')].map(it => [it, it.getBoundingClientRect()]);
+    const meet = (a, b) => a.left + 1 < b.right && b.left + 1 < a.right && a.top < b.bottom && b.top < a.bottom;
+    const points = [...document.querySelectorAll('.wire')].flatMap(wire => Array.from({ length: 100 }, (_, n) =>
+        DOMRect.fromRect(DOMPoint.fromPoint(wire.getPointAtLength(wire.getTotalLength() * n / 100))
+            .matrixTransform(wire.getScreenCTM()))));
+    return parts.filter(([it, a]) => parts.some(([other, b]) => other !== it && meet(a, b))
+        || it.matches('.frame') && points.some(point => meet(a, point))).map(([it]) => it.parentNode.textContent);";
+
+#[test]
+#[ignore = "needs Chromium"]
+fn open_page_shows_faults_as_they_happen() {
+    let world = World::new("page");
+    let feed = Host::start(&world, "feed", None);
+    let mut members = Vec::from([1, 2, 3].map(|n| {
+        let host = Host::start(&world, &format!("member-{n}"), Some(&feed));
+        let tally = host.runtime.block_on(async { Tally::join(&host.network) });
+        (format!("member-{n}"), tally, host)
+    }));
+    let reader = Host::start(&world, "<b id=bold>\"", Some(&feed));
+    for topic in ["prices", MARKUP] {
+        feed.produce(topic);
+        reader.consume(topic);
+    }
+    feed.runtime.block_on(within(async {
+        members[0].1.when().online().voters(3).await
+    }));
+
+    let mut ui = feed.command(&world, &["ui"]);
+    let mut page = Browser::open(&ui.out.line().expect("an address"));
+    page.expect(".box.node", &["member", "3 nodes"]);
+    page.expect(".box.group", &["tally", "3/3 voters"]);
+    page.expect(".edge text", &["/s"]);
+    page.expect("#verdict", &["No problems"]);
+    page.expect("#nodes th", &["<b id=bold>\""]);
+    page.expect(".box.topic", &[MARKUP]);
+    assert_eq!(
+        page.run("return document.querySelectorAll('main img, #bold').length"),
+        0
+    );
+
+    let desk = Host::start(&world, "desk", Some(&feed));
+    let _mistyped = desk.subscribe("prizes");
+    page.expect("#timeline li", &["desk joined"]);
+    page.expect(".edge.missing", &["similar name", "prizes"]);
+    page.expect(".problem", &["prizes", "prices"]);
+
+    let archiver = Host::start(&world, "archiver", Some(&feed));
+    let _lagging = archiver.subscribe("prices");
+    page.expect(".edge.risk", &["archiver", "lag", "holds back"]);
+    page.expect(".problem", &["topic prices", "archiver"]);
+
+    page.expect("#nodes tr", &["member-", "leader", "yes"]);
+    let leader = |members: &[(String, TallyGroup, Host)]| {
+        let leads = members.iter().map(|(_, tally, host)| {
+            Box::pin(async { tally.when().leader_is(host.network.local().id()).await })
+        });
+        feed.runtime.block_on(within(select_all(leads))).1
+    };
+    let (killed, _tally, host) = members.remove(leader(&members));
+    drop(host.runtime);
+    page.expect("#timeline li.fault", &[&killed]);
+    page.expect(".box.group.risk", &["2/3 voters"]);
+    page.expect("#nodes tr", &["leader", "needs this node for its quorum"]);
+    let (successor, ..) = &members[leader(&members)];
+    page.expect("#timeline li", &[&format!("{successor} leads group tally")]);
+    assert_eq!(page.run(COLLISIONS), json!([]));
+
+    ui.kill();
+    page.expect("#gone:not([hidden])", &["does not answer"]);
+}

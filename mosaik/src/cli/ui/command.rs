@@ -1,0 +1,194 @@
+//! The arguments of `mosaik ui` and `mosaik graph`, and their loops.
+
+use std::{
+    net::Ipv4Addr,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use clap::{Args, Subcommand, ValueEnum};
+use serde_json::json;
+use tokio::net::TcpListener;
+
+use super::{flow::Flow, notation, server, tracker::Tracker, view::Viewer};
+use crate::{
+    cli::{
+        args::{NetworkName, Node},
+        node,
+        output::{Output, note},
+        peers,
+        signal::{End, Interrupt},
+        watcher,
+    },
+    insight::http,
+    network::Network,
+    rt,
+};
+
+/// The time from the start of one survey to the start of the next.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+const UI_EXAMPLES: &str = "\
+Examples:
+  mosaik ui --network my-app                 print the page's address, and serve until stopped
+  mosaik ui --network my-app --port 7700     the same address after every start
+  ssh -t -L 7700:127.0.0.1:7700 HOST mosaik ui --network my-app --port 7700
+                                             watch from another machine
+
+Exit codes:
+  0    stopped by Ctrl-C or SIGTERM
+  1    failed at run time
+  2    invalid arguments";
+
+const GRAPH_EXAMPLES: &str = "\
+Examples:
+  mosaik graph | dot -Tsvg > flow.svg        draw the flow with Graphviz
+  mosaik graph --format mermaid              for a Markdown file
+  mosaik graph --json | jq '.edges[] | select(.missing)'
+                                             the edges that should exist and do not
+
+Exit codes:
+  0    success
+  1    no node was found, or another failure at run time
+  2    invalid arguments
+  130  interrupted by Ctrl-C or SIGTERM";
+
+#[derive(Debug, Subcommand)]
+pub(in crate::cli) enum Command {
+    /// Serve a live picture of the network, as a web page on this machine
+    #[command(after_help = UI_EXAMPLES)]
+    Ui(Ui),
+    /// Print the flow of data between the programs, as DOT or Mermaid
+    #[command(after_help = GRAPH_EXAMPLES)]
+    Graph(Graph),
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Ui {
+    /// Port of the page on 127.0.0.1; any free port unless given
+    #[arg(long, value_name = "PORT")]
+    port: Option<u16>,
+    /// Print the page's address as a JSON object
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    network: NetworkName,
+    #[command(flatten)]
+    node: Node,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Graph {
+    /// Notation to print
+    #[arg(long, value_enum, default_value_t = Format::Dot)]
+    format: Format,
+    /// Print the boxes and edges as one JSON object
+    #[arg(long, conflicts_with = "format")]
+    json: bool,
+    #[command(flatten)]
+    network: NetworkName,
+    #[command(flatten)]
+    node: Node,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Format {
+    Dot,
+    Mermaid,
+}
+
+impl Command {
+    pub(in crate::cli) fn verbosity(&self) -> u8 {
+        match self {
+            Self::Ui(args) => args.node.verbose,
+            Self::Graph(args) => args.node.verbose,
+        }
+    }
+
+    pub(in crate::cli) async fn run(self, interrupt: &Interrupt) -> anyhow::Result<End> {
+        match self {
+            Self::Ui(args) => {
+                let builder = watcher::builder(&args.network.name, &args.node)?;
+                let served =
+                    node::with(builder, interrupt, |it| async move { ui(&it, &args).await });
+                // A signal is the regular end of a server.
+                Box::pin(served).await.map(|_| End::Done)
+            }
+            Self::Graph(args) => {
+                let builder = watcher::builder(&args.network.name, &args.node)?;
+                let printed = watcher::with(builder, interrupt, async |it| graph(it, &args).await);
+                Box::pin(printed).await
+            }
+        }
+    }
+}
+
+async fn ui(network: &Network, args: &Ui) -> anyhow::Result<End> {
+    let port = args.port.unwrap_or(0);
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
+    let listener = listener.with_context(|| format!("cannot listen on 127.0.0.1:{port}"))?;
+    let url = format!("http://{}/", listener.local_addr()?);
+    print(&match args.json {
+        true => json!({ "url": url }).to_string(),
+        false => url,
+    })?;
+    note("open this address in a browser; Ctrl-C stops the page");
+
+    let view = Arc::new(Mutex::new(Bytes::from_static(b"null")));
+    let latest = view.clone();
+    let serving = http::serve(listener, move |request| {
+        server::answer(request, rt::lock(&latest).clone())
+    });
+    tokio::select! {
+        biased;
+        failed = refresh(network, &view) => failed,
+        _ = serving => anyhow::bail!("the page's server has stopped"),
+    }
+}
+
+/// Replaces `view` after each survey. Runs also while no browser asks, so that the timeline has no gaps.
+async fn refresh(network: &Network, view: &Mutex<Bytes>) -> anyhow::Result<End> {
+    peers::settled(network).await;
+    let mut viewer = Viewer::default();
+    loop {
+        let next = rt::now() + INTERVAL;
+        let survey = watcher::survey(network).await;
+        let json;
+        (json, viewer) =
+            rt::blocking(move || (viewer.render(survey, rt::unix_millis()), viewer)).await;
+        *rt::lock(view) = json?.into();
+        rt::sleep_until(next).await;
+    }
+}
+
+async fn graph(network: &Network, args: &Graph) -> anyhow::Result<End> {
+    peers::settled(network).await;
+    // Rates need two surveys.
+    let mut tracker = Tracker::default();
+    let next = rt::now() + INTERVAL;
+    tracker.update(&mut watcher::survey(network).await);
+    rt::sleep_until(next).await;
+    let mut survey = watcher::survey(network).await;
+    tracker.update(&mut survey);
+    anyhow::ensure!(
+        !survey.nodes.is_empty(),
+        "no node was found\n{}",
+        network.explain()
+    );
+    let flow = Flow::new(&survey, &tracker, &survey.problems());
+    print(&match args.format {
+        _ if args.json => serde_json::to_string(&flow)?,
+        Format::Dot => notation::dot(&flow),
+        Format::Mermaid => notation::mermaid(&flow),
+    })?;
+    Ok(End::Done)
+}
+
+/// Prints a line at once. A closed pipe is not an error.
+fn print(text: &str) -> anyhow::Result<()> {
+    let mut out = Output::new();
+    let _ = out.line(text.as_bytes())?;
+    out.flush().map(drop)
+}

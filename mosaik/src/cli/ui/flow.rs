@@ -1,0 +1,387 @@
+//! The flow of data: programs, and the topics, services and groups between them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use super::tracker::{Reading, Readings, Tracker, Verb};
+use crate::{
+    id::PeerId,
+    insight::{Finding, Node, Survey},
+    status::{Kind, Missing, Obstacle, Producer, Severity},
+};
+
+/// A label leaves out a lag below this, or below one second of the edge's rate. Such a lag is in flight.
+const SMALL_LAG: f64 = 10.0;
+
+/// The boxes and edges of a network. Their order depends only on names, so equal networks give equal flows.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Flow {
+    pub(super) boxes: Vec<Block>,
+    pub(super) edges: Vec<Edge>,
+}
+
+/// A box: the replicas of a program, or a topic, a service or a group.
+#[derive(Debug, Serialize)]
+pub(super) struct Block {
+    /// [`Kind::Node`] stands for a program.
+    pub(super) kind: Kind,
+    pub(super) name: String,
+    /// One short line below the name.
+    pub(super) detail: String,
+    pub(super) state: State,
+    /// The replicas of a program, the worst first.
+    pub(super) nodes: Vec<Replica>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Replica {
+    pub(super) name: String,
+    pub(super) peer: String,
+    pub(super) state: State,
+}
+
+/// The condition of a box, an edge or a node, from the best to the worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum State {
+    Ok,
+    /// The node's version gives no status.
+    Old,
+    Risk,
+    Fault,
+    /// The node does not answer.
+    Silent,
+}
+
+/// The handles of a program for one topic, service or group.
+#[derive(Debug, Serialize)]
+pub(super) struct Edge {
+    /// The index of the box that sends.
+    pub(super) from: usize,
+    /// The index of the box that receives.
+    pub(super) to: usize,
+    pub(super) verb: Verb,
+    /// The name that the handles use. If the name is mistyped, the edge ends at the box with the similar name.
+    pub(super) name: String,
+    /// The sum of the replicas' rates, per second.
+    pub(super) rate: Option<f64>,
+    /// The greatest lag of a replica.
+    pub(super) lag: u64,
+    /// The replicas that hold a producer back.
+    pub(super) holding_back: Vec<String>,
+    /// Why at least one replica lacks a connection.
+    pub(super) missing: Option<Missing>,
+    pub(super) state: State,
+    /// The lines of the edge's label.
+    pub(super) label: Vec<String>,
+}
+
+type Replicas<'a> = Vec<(&'a Node, Readings)>;
+
+/// Builds a [`Flow`].
+struct Folder<'a> {
+    survey: &'a Survey,
+    tracker: &'a Tracker,
+    problems: &'a [Finding],
+    /// The producers of each topic.
+    producers: BTreeMap<&'a str, Vec<&'a Producer>>,
+    /// The topics, services and groups that a node provides.
+    provided: BTreeSet<(Kind, String)>,
+    /// The index of the box of each topic, service and group.
+    hubs: BTreeMap<(Kind, String), usize>,
+    flow: Flow,
+}
+
+impl Flow {
+    /// Nodes fold into one box if they run the same executable and have handles for the same names.
+    pub(super) fn new(survey: &Survey, tracker: &Tracker, problems: &[Finding]) -> Self {
+        let mut folder = Folder {
+            survey,
+            tracker,
+            problems,
+            producers: BTreeMap::new(),
+            provided: BTreeSet::new(),
+            hubs: BTreeMap::new(),
+            flow: Self::default(),
+        };
+        for producer in survey.statuses().flat_map(|(_, status)| &status.producers) {
+            let producers = folder.producers.entry(&producer.topic).or_default();
+            producers.push(producer);
+        }
+        let mut programs: BTreeMap<_, Replicas<'_>> = BTreeMap::new();
+        for node in &survey.nodes {
+            let readings = tracker.readings(node);
+            let handles: Vec<_> = readings.keys().cloned().collect();
+            let provided = handles.iter().filter(|(verb, _)| verb.provides());
+            (folder.provided).extend(provided.map(|(verb, name)| (verb.kind(), name.clone())));
+            let program = tracker.known(node.peer).map(|known| &known.program);
+            let replicas = programs.entry((handles, program)).or_default();
+            replicas.push((node, readings));
+        }
+        for ((handles, program), replicas) in &programs {
+            folder.add_program(*program, handles, replicas);
+        }
+        folder.describe_hubs();
+        folder.flow
+    }
+}
+
+impl Folder<'_> {
+    fn add_program(
+        &mut self,
+        program: Option<&String>,
+        handles: &[(Verb, String)],
+        replicas: &Replicas<'_>,
+    ) {
+        let mut nodes: Vec<_> = (replicas.iter())
+            .map(|(node, _)| Replica {
+                name: node.name.clone(),
+                peer: node.peer.to_string(),
+                state: node_state(node, self.problems),
+            })
+            .collect();
+        let mut edges = Vec::new();
+        for handle in handles {
+            let mut edge = Edge::new(handle);
+            for ((node, readings), replica) in replicas.iter().zip(&mut nodes) {
+                let state = self.add_replica(&mut edge, node, &readings[handle]);
+                replica.state = replica.state.max(state);
+                edge.state = edge.state.max(state);
+            }
+            edge.label = edge.label();
+            edges.push((self.hub(&edge), edge));
+        }
+        let index = self.flow.boxes.len();
+        for (hub, mut edge) in edges {
+            (edge.from, edge.to) = match edge.verb.sends() {
+                true => (index, hub),
+                false => (hub, index),
+            };
+            self.flow.edges.push(edge);
+        }
+        nodes.sort_by_key(|replica| std::cmp::Reverse(replica.state));
+        let known = (replicas.iter()).filter_map(|(node, _)| self.tracker.known(node.peer));
+        let names: Vec<_> = known.map(|known| known.own_name.as_str()).collect();
+        let name = match (&nodes[..], program) {
+            ([only], _) => &only.name,
+            (_, Some(program)) => {
+                // Default names are `program@host`, and a part of a host's name would mislead.
+                let stem = shared_stem(&names);
+                stem.filter(|it| !it.starts_with(&format!("{program}@")))
+                    .unwrap_or(program)
+            }
+            (_, None) => "unnamed",
+        };
+        self.flow.boxes.push(Block {
+            kind: Kind::Node,
+            name: name.to_owned(),
+            detail: census(&nodes),
+            state: nodes[0].state.min(State::Fault),
+            nodes,
+        });
+    }
+
+    /// Adds a replica's reading to an edge, with the producers' view of that replica. Returns the state of its handles.
+    fn add_replica(&self, edge: &mut Edge, node: &Node, reading: &Reading) -> State {
+        let producers = self.producers.get(edge.name.as_str());
+        let producers = producers.filter(|_| edge.verb == Verb::Consumes);
+        let (mut lag, mut holds_back) = (reading.lag, false);
+        let mut missing = reading.missing.as_ref();
+        for producer in producers.into_iter().flatten() {
+            for channel in producer.channels.iter().filter(|it| it.peer == node.peer) {
+                lag = lag.saturating_add(channel.lag);
+                holds_back |= channel.holds_back;
+                missing = missing.or(channel.missing.as_ref());
+            }
+        }
+        if let Some(rate) = reading.rate {
+            *edge.rate.get_or_insert(0.0) += rate;
+        }
+        edge.lag = edge.lag.max(lag);
+        if holds_back {
+            edge.holding_back.push(node.name.clone());
+        }
+        let Some(missing) = missing else {
+            return if holds_back { State::Risk } else { State::Ok };
+        };
+        edge.missing.get_or_insert_with(|| Missing {
+            cause: self.tracker.with_names(&missing.cause),
+            ..missing.clone()
+        });
+        let reported = worst(self.problems, edge.verb.kind(), |name, nodes| {
+            name == edge.name && nodes.contains(&node.peer)
+        });
+        reported.max(State::Risk)
+    }
+
+    /// The box at the far end of a program's edge, which is added if it is new.
+    fn hub(&mut self, edge: &Edge) -> usize {
+        let kind = edge.verb.kind();
+        let own = (kind, edge.name.clone());
+        let similar = edge.missing.as_ref().and_then(|it| it.similar.clone());
+        let key = match similar.map(|name| (kind, name)) {
+            Some(it) if !self.provided.contains(&own) && self.provided.contains(&it) => it,
+            _ => own,
+        };
+        *self.hubs.entry(key).or_insert_with_key(|(_, name)| {
+            self.flow.boxes.push(Block {
+                kind,
+                name: name.clone(),
+                detail: String::new(),
+                state: worst(self.problems, kind, |subject, _| subject == name),
+                nodes: Vec::new(),
+            });
+            self.flow.boxes.len() - 1
+        })
+    }
+
+    fn describe_hubs(&mut self) {
+        let groups = self.survey.groups();
+        for (key @ (kind, name), &index) in &self.hubs {
+            let group = groups.get(name.as_str()).filter(|_| *kind == Kind::Group);
+            let voters = group.map_or(&[][..], |group| &group.voters);
+            let answers =
+                |peer| (self.survey.nodes.iter()).any(|it| it.peer == peer && it.is_alive());
+            let working = voters
+                .iter()
+                .filter(|it| it.missing.is_none() && answers(it.peer));
+            self.flow.boxes[index].detail = match (kind, self.provided.contains(key)) {
+                _ if !voters.is_empty() => {
+                    format!("group, {}/{} voters", working.count(), voters.len())
+                }
+                (_, true) => kind.to_string(),
+                (Kind::Topic, false) => "topic, no producer".into(),
+                (Kind::Service, false) => "service, no server".into(),
+                (_, false) => "group, no member".into(),
+            };
+        }
+    }
+}
+
+impl Edge {
+    fn new((verb, name): &(Verb, String)) -> Self {
+        Self {
+            from: 0,
+            to: 0,
+            verb: *verb,
+            name: name.clone(),
+            rate: None,
+            lag: 0,
+            holding_back: Vec::new(),
+            missing: None,
+            state: State::Ok,
+            label: Vec::new(),
+        }
+    }
+
+    fn label(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        let rate = self.rate.filter(|it| *it > 0.0 || self.missing.is_none());
+        lines.extend(rate.map(|rate| format!("{}/s", rounded(rate))));
+        let (lag, holds_back) = (self.lag as f64, !self.holding_back.is_empty());
+        if holds_back || lag >= rate.unwrap_or(0.0).max(SMALL_LAG) {
+            lines.push(format!("lag {}", rounded(lag)));
+        }
+        let note = match self.missing.as_ref().map(|missing| missing.obstacle) {
+            Some(Obstacle::Name) => return vec!["similar name:".into(), self.name.clone()],
+            Some(Obstacle::Type) => "types differ",
+            Some(Obstacle::Ticket) => "not admitted",
+            Some(Obstacle::Route) => "no route",
+            Some(Obstacle::Absent) => match self.verb {
+                Verb::Produces => "no consumer",
+                Verb::Consumes => "no producer",
+                Verb::Calls | Verb::Serves => "no server",
+                Verb::Uses | Verb::Replicates => "no member",
+            },
+            Some(Obstacle::Other) => "waits",
+            None if holds_back => "holds back",
+            None => return lines,
+        };
+        lines.push(note.into());
+        lines
+    }
+}
+
+/// The state of a node as a whole, apart from its topics, services and groups.
+pub(super) fn node_state(node: &Node, problems: &[Finding]) -> State {
+    match node.status {
+        Some(_) => worst(problems, Kind::Node, |_, nodes| nodes.contains(&node.peer)),
+        None if node.is_alive() => State::Old,
+        None => State::Silent,
+    }
+}
+
+/// The state that follows from the problems of one kind whose subject and reporters match.
+fn worst(problems: &[Finding], kind: Kind, matches: impl Fn(&str, &[PeerId]) -> bool) -> State {
+    let states = problems.iter().filter_map(|Finding { problem, nodes }| {
+        let state = match problem.severity {
+            Severity::Fault => State::Fault,
+            Severity::Risk => State::Risk,
+        };
+        (problem.subject.kind == kind && matches(&problem.subject.name, nodes)).then_some(state)
+    });
+    states.max().unwrap_or(State::Ok)
+}
+
+/// Counts the replicas of a program.
+fn census(nodes: &[Replica]) -> String {
+    let count = |state| nodes.iter().filter(|node| node.state == state).count();
+    match (nodes.len(), count(State::Silent), count(State::Old)) {
+        (1, 0, 0) => "1 node".into(),
+        (all, 0, 0) => format!("{all} nodes"),
+        (1, 0, _) => "old version".into(),
+        (all, 0, _) => format!("{all} nodes, old version"),
+        (1, ..) => "silent".into(),
+        (all, silent, _) => format!("{silent} of {all} nodes silent"),
+    }
+}
+
+/// The whole words at the start of all names: `edge-proxy` for `edge-proxy-1` and `edge-proxy-12`.
+fn shared_stem<'a>(names: &[&'a str]) -> Option<&'a str> {
+    let first = names.first()?;
+    let ends_word = |rest: &str| !rest.starts_with(char::is_alphabetic);
+    let ends = first.char_indices().map(|(end, c)| end + c.len_utf8());
+    let stems = ends.rev().map(|end| &first[..end]);
+    let is_shared =
+        |stem: &&str| (names.iter()).all(|name| name.strip_prefix(stem).is_some_and(ends_word));
+    stems
+        .filter(|stem| stem.ends_with(char::is_alphabetic) || names.iter().all(|it| it == stem))
+        .find(is_shared)
+}
+
+/// A number with at most three digits and a suffix.
+fn rounded(number: f64) -> String {
+    let mut number = number;
+    for suffix in ["", "k", "M", "G", "T", "P"] {
+        if number < 999.5 {
+            let text = format!("{number:.*}", usize::from(number < 9.95));
+            return format!("{}{suffix}", text.trim_end_matches(".0"));
+        }
+        number /= 1000.0;
+    }
+    format!("{number:.0}E")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stem_consists_of_whole_words() {
+        let check = |names: &[&str], stem| assert_eq!(shared_stem(names), stem, "{names:?}");
+        check(&["edge-proxy-1", "edge-proxy-12"], Some("edge-proxy"));
+        check(&["web1", "web2"], Some("web"));
+        check(&["feed-east", "feed-europe"], Some("feed"));
+        check(&["s3", "s3"], Some("s3"));
+        check(&["bücher-1", "bücher-2"], Some("bücher"));
+        check(&["anna", "anton"], None);
+    }
+
+    #[test]
+    fn numbers_keep_three_digits() {
+        let numbers = [0.0, 0.33, 9.96, 100.0, 999.6, 16_384.0, 2.5e6];
+        let texts = ["0", "0.3", "10", "100", "1k", "16k", "2.5M"];
+        assert_eq!(numbers.map(rounded), texts);
+    }
+}

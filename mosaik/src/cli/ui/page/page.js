@@ -1,0 +1,389 @@
+// Draws `view.json` once a second. Text from the network enters the document only through `make`, as text nodes.
+
+const INTERVAL_MS = 1000;
+const TIMEOUT_MS = 5000;
+// The number of problems that show before a click on "more".
+const FIRST_PROBLEMS = 4;
+// The flow scrolls sideways if it would have to shrink below the first scale.
+const [MIN_SCALE, MAX_SCALE] = [0.55, 1.15];
+// Below this scale, a button offers the full size.
+const SMALL_SCALE = 0.85;
+const MARGIN = 14;
+const MAX_TILES = 10;
+// Half of the straight part of an edge at a label.
+const LABEL_REACH = 14;
+const STATES = ["ok", "old", "risk", "fault", "silent", "gone"];
+
+// Each icon is 14 units wide. It has a filled sign, a stroked glyph, or both.
+const DISC = "M7 0a7 7 0 1 0 0 14A7 7 0 0 0 7 0z";
+const ICONS = {
+  ok: [DISC, "M4.2 7.3l2 2 3.6-4.2"],
+  risk: ["M5.7 .8a1.5 1.5 0 0 1 2.6 0l6 10.4a1.5 1.5 0 0 1-1.3 2.3H1a1.5 1.5 0 0 1-1.3-2.3z", "M7 4.6v3.2M7 10.6v.1"],
+  fault: [DISC, "M4.6 4.6l4.8 4.8M9.4 4.6L4.6 9.4"],
+  node: [null, "M3 1.5h8a1.5 1.5 0 0 1 1.5 1.5v8a1.5 1.5 0 0 1-1.5 1.5H3A1.5 1.5 0 0 1 1.5 11V3A1.5 1.5 0 0 1 3 1.5z"],
+  topic: [null, "M1 4.5q3-3 6 0t6 0M1 9.5q3-3 6 0t6 0"],
+  service: [null, "M1.5 4.5h11l-3-3M12.5 9.5h-11l3 3"],
+  group: [null, "M7 1l6 3-6 3-6-3zM1 7.2l6 3 6-3M1 10.2l6 3 6-3"],
+  leader: ["M7 0l2.1 4.5 4.9.6-3.6 3.4.9 4.9L7 11l-4.3 2.4.9-4.9L0 5.1l4.9-.6z", null],
+  dot: ["M7 4a3 3 0 1 0 0 6 3 3 0 0 0 0-6z", null],
+  yes: [null, "M2.5 7.5l3 3 6-7"],
+  missing: [null, "M0 7h2.5M5.75 7h2.5M11.5 7H14"],
+};
+
+let view = null;
+// The key of the box that the user has clicked.
+let chosen = null;
+let showsAllProblems = false;
+let isEnlarged = false;
+
+// Elements
+
+const byId = (id) => document.getElementById(id);
+const html = (tag, ...rest) => make(document.createElement(tag), ...rest);
+const svg = (tag, ...rest) => make(document.createElementNS("http://www.w3.org/2000/svg", tag), ...rest);
+
+function make(element, attributes, ...children) {
+  for (const [name, value] of Object.entries(attributes)) element.setAttribute(name, value);
+  const present = children.flat(Infinity).filter(Boolean);
+  element.append(...present.map((child) => (child instanceof Node ? child : visible(String(child)))));
+  return element;
+}
+
+// Shows the characters that would break a line or reverse the text around them.
+const visible = (text) =>
+  text.replace(/[\p{Cc}\p{Bidi_Control}]/gu, (c) => (c === "\n" ? "\\n" : `\\u{${c.codePointAt(0).toString(16)}}`));
+
+// Changes an element's children in place, so that focus, tooltips and selections outlast an update.
+function patch(parent, ...children) {
+  const wanted = children.flat(Infinity).filter(Boolean);
+  wanted.forEach((fresh, index) => {
+    const old = parent.childNodes[index];
+    if (!old) return parent.append(fresh);
+    if (old.isEqualNode(fresh)) return;
+    if (old.nodeName !== fresh.nodeName || !(old instanceof Element)) return old.replaceWith(fresh);
+    for (const name of old.getAttributeNames()) if (!fresh.hasAttribute(name)) old.removeAttribute(name);
+    for (const { name, value } of fresh.attributes) old.setAttribute(name, value);
+    patch(old, [...fresh.childNodes]);
+  });
+  while (parent.childNodes.length > wanted.length) parent.lastChild.remove();
+}
+
+function shapes(name) {
+  const [sign, glyph] = ICONS[name] ?? ICONS.fault;
+  return [sign && svg("path", { class: "sign", d: sign }), glyph && svg("path", { class: "glyph", d: glyph })];
+}
+
+const icon = (name) => svg("svg", { class: "icon", viewBox: "0 0 14 14", "aria-hidden": true }, shapes(name));
+const marked = (classes, name, text) => html("span", { class: `marked ${classes}` }, icon(name), text);
+// Causes put names between backticks.
+const prose = (text) => text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? html("code", {}, part) : part));
+const noun = (count, word) => (count === 1 ? word : `${word}s`);
+const counted = (count, word) => `${count} ${noun(count, word)}`;
+const some = (names) => (names.length > 4 ? `${names.slice(0, 3).join(", ")} and ${names.length - 3} more` : names.join(", "));
+const clock = (ms) => new Date(ms).toLocaleTimeString([], { hourCycle: "h23" });
+const isTrouble = (state) => STATES.indexOf(state) >= STATES.indexOf("risk");
+
+// The header and the problems
+
+function drawHeader() {
+  const pill = (state, text) => html("span", { class: `pill ${state}` }, icon(state), text);
+  const pills = ["fault", "risk"].flatMap((severity) => {
+    const count = view.problems.filter((problem) => problem.severity === severity).length;
+    return count ? [pill(severity, counted(count, severity))] : [];
+  });
+  if (!view.nodes.length) pills.push(pill("risk", "No node found"));
+  if (!pills.length) pills.push(pill("ok", "No problems"));
+  document.title = `${pills.map((it) => it.textContent).join(", ")} · mosaik`;
+  patch(byId("verdict"), pills);
+
+  const total = (count, word) => count > 0 && html("span", {}, html("b", {}, count), ` ${noun(count, word)}`);
+  patch(
+    byId("totals"),
+    total(view.nodes.filter((node) => node.state !== "gone").length, "node"),
+    ["topic", "service", "group"].map((kind) => total(view.flow.boxes.filter((box) => box.kind === kind).length, kind)),
+    view.network && html("span", {}, "network ", html("b", {}, view.network)),
+  );
+}
+
+function drawProblems() {
+  const row = ({ severity, subject, cause, remedy, nodes }) => {
+    const reporters = nodes.filter((name) => name !== subject.name || subject.kind !== "node");
+    const seen = reporters.length ? ` · on ${some(reporters)}` : "";
+    const text = [`${subject.kind} `, html("b", {}, subject.name), ": ", prose(cause), " "];
+    const advice = html("small", {}, "→ ", prose(remedy), seen);
+    return html("div", { class: `problem ${severity}` }, marked("", severity, severity), html("p", {}, text, advice));
+  };
+  const more = view.problems.length - FIRST_PROBLEMS;
+  patch(
+    byId("problems"),
+    view.problems.slice(0, showsAllProblems ? Infinity : FIRST_PROBLEMS).map(row),
+    more > 0 && html("button", {}, showsAllProblems ? "Show fewer" : `Show ${more} more`),
+  );
+}
+
+// The flow
+
+const ruler = document.createElement("canvas").getContext("2d");
+const FONTS = getComputedStyle(document.body).fontFamily;
+const keyOf = (box) => JSON.stringify([box.kind, box.name, box.nodes.map((node) => node.peer).sort()[0]]);
+
+function measure(text, font) {
+  ruler.font = `${font} ${FONTS}`;
+  return ruler.measureText(visible(text)).width;
+}
+
+// A line of text, which is squeezed if the font makes it wider than `room`.
+function line(text, font, room, attributes) {
+  const squeeze = measure(text, font) > room ? { textLength: room, lengthAdjust: "spacingAndGlyphs" } : {};
+  return svg("text", { ...attributes, ...squeeze }, text);
+}
+
+function drawFlow() {
+  const { flow, layout } = view;
+  const selected = flow.boxes.findIndex((box) => keyOf(box) === chosen);
+  const touches = (edge) => edge.from === selected || edge.to === selected;
+  drawDetails(flow.boxes[selected], flow.edges.filter(touches));
+  if (!layout?.boxes.length) {
+    const text = layout
+      ? "No node was found yet. Check `--network`, the secret and `--bootstrap`."
+      : "This flow is too large for the page. `mosaik graph` prints all of it.";
+    return patch(byId("flow"), html("p", { class: "empty" }, prose(text)));
+  }
+
+  const near = new Set([selected, ...flow.edges.filter(touches).flatMap((edge) => [edge.from, edge.to])]);
+  const dim = (isNear) => (selected < 0 || isNear ? "" : "dimmed");
+  const ports = spreadPorts();
+  const edges = flow.edges.map((edge, index) => ({ edge, ...drawEdge(edge, layout.edges[index], ports[index], dim(touches(edge))) }));
+  // Trouble is drawn last, and so on top.
+  edges.sort((a, b) => isTrouble(a.edge.state) - isTrouble(b.edge.state));
+  const boxes = flow.boxes.map((box, index) => drawBox(box, layout.boxes[index], index === selected ? "chosen" : dim(near.has(index))));
+
+  const passes = layout.edges.flatMap((route) => route.via).map(([x, y]) => ({ x, y, width: 0, height: 28 }));
+  const parts = [...layout.boxes, ...passes];
+  const span = (centre, size) => {
+    const start = Math.min(...parts.map((it) => it[centre] - it[size] / 2)) - MARGIN;
+    return [start, Math.max(...parts.map((it) => it[centre] + it[size] / 2)) + MARGIN - start];
+  };
+  const [[left, width], [top, height]] = [span("x", "width"), span("y", "height")];
+  const fitted = Math.min(MAX_SCALE, Math.max(MIN_SCALE, (byId("flow").clientWidth - 21) / width));
+  const scale = isEnlarged ? Math.max(1, fitted) : fitted;
+  byId("zoom").hidden = fitted >= SMALL_SCALE;
+  byId("zoom").textContent = isEnlarged ? "Fit" : "Enlarge";
+  const frame = { viewBox: `${left} ${top} ${width} ${height}`, width: width * scale, height: height * scale };
+  patch(byId("flow"), svg("svg", frame, edges.map((it) => it.wire), edges.map((it) => it.label), boxes));
+}
+
+// Gives each end of an edge a point of its own on the side of its box. The order of the points avoids crossings.
+function spreadPorts() {
+  const sides = new Map();
+  const ports = view.flow.edges.map((edge, index) => {
+    const { via } = view.layout.edges[index];
+    return [[edge.from, via[0]], [edge.to, via.at(-1)]].map(([box, [x, y]]) => {
+      const place = view.layout.boxes[box];
+      const port = { place, x: place.x + (Math.sign(x - place.x) * place.width) / 2, towards: y };
+      const side = `${box} ${port.x}`;
+      sides.set(side, [...(sides.get(side) ?? []), port]);
+      return port;
+    });
+  });
+  for (const side of sides.values()) {
+    side.sort((a, b) => a.towards - b.towards);
+    const step = Math.min(12, (side[0].place.height - 18) / side.length);
+    side.forEach((port, index) => (port.y = port.place.y + (index - (side.length - 1) / 2) * step));
+  }
+  return ports;
+}
+
+// An edge runs straight through each column of boxes, and bends only between them.
+function drawEdge(edge, route, [start, end], dimmed) {
+  const way = Math.sign(end.x - start.x);
+  const tip = end.x - 7 * way;
+  // A label that is nearly level with a port moves there, which saves a bend.
+  const level = (y) => [end, start].find((port) => Math.abs(port.y - y) < 9)?.y ?? y;
+  const via = route.via.length === 1 ? [[route.label[0], level(route.label[1])]] : route.via;
+  const runs = via.map(([x, y], index) => {
+    const reach = way * (index % 2 ? start.place.width / 2 + 6 : LABEL_REACH);
+    return [x - reach, x + reach, y];
+  });
+  let [d, x, y] = [`M${start.x} ${start.y}`, start.x, start.y];
+  for (const [from, to, next] of [...runs, [tip, tip, end.y]]) {
+    d += `C${(x + from) / 2} ${y} ${(x + from) / 2} ${next} ${from} ${next}H${to}`;
+    [x, y] = [to, next];
+  }
+  const weight = isTrouble(edge.state) ? 2 : Math.min(3, 1.1 + Math.log10(1 + (edge.rate ?? 0)) / 4);
+  const group = { class: `edge ${edge.state} ${edge.missing ? "missing" : ""} ${dimmed}` };
+  const wire = svg(
+    "g",
+    group,
+    svg("path", { class: "wire", d, "stroke-width": weight.toFixed(1) }),
+    svg("path", { class: "arrow", d: `M${end.x} ${end.y}L${tip - way} ${end.y - 4}v8z` }),
+  );
+  return { wire, label: drawLabel(edge, via.length === 1 ? via[0] : route.label, group) };
+}
+
+function drawLabel(edge, [x, y], group) {
+  if (!edge.label.length) return null;
+  const [font, room] = ["600 11px", 72];
+  // A mistyped name can be long. The problems and the tooltip have all of it.
+  const lines = edge.label.map((text) => ([...text].length > 16 ? `…${[...text].slice(-14).join("")}` : text));
+  const width = Math.min(room, Math.max(...lines.map((text) => measure(text, font)))) + (isTrouble(edge.state) ? 12 : 6);
+  const height = 12.5 * lines.length + 6;
+  return svg(
+    "g",
+    group,
+    svg("title", {}, describe(edge)),
+    svg("rect", { x: x - width / 2, y: y - height / 2, width, height, rx: 6 }),
+    lines.map((text, index) => line(text, font, room, { x, y: y - height / 2 + 13 + 12.5 * index })),
+  );
+}
+
+function describe(edge) {
+  const program = [edge.from, edge.to].map((index) => view.flow.boxes[index]).find((box) => box.kind === "node");
+  const facts = edge.missing ? edge.missing.cause : edge.label.join(", ");
+  const culprits = edge.holding_back.length ? ` (${some(edge.holding_back)})` : "";
+  return `\`${program.name}\` ${edge.verb} \`${edge.name}\`${facts && ": "}${facts}${culprits}`;
+}
+
+function drawBox(box, { x, y, width, height, lines }, emphasis) {
+  const isProgram = box.kind === "node";
+  const left = isProgram ? 12 : 32;
+  const at = (dx, dy) => `translate(${dx} ${dy})`;
+  const radius = { node: 8, topic: 24, service: 14, group: 4 }[box.kind];
+  const below = 21 + 16 * lines.length;
+  const tile = ({ state, name }, index) =>
+    svg(
+      "g",
+      { transform: at(left + 11 * index, below + 10) },
+      svg("title", {}, `${name}: ${state}`),
+      isTrouble(state)
+        ? svg("g", { class: state, transform: "translate(-1 -1) scale(.72)" }, shapes(state))
+        : svg("rect", { class: `tile ${state}`, width: 8, height: 8, rx: 2 }),
+    );
+  const classes = `box ${box.kind} ${isTrouble(box.state) ? box.state : ""} ${emphasis}`;
+  return svg(
+    "g",
+    { class: classes, transform: at(x - width / 2, y - height / 2), tabindex: 0, role: "button", "data-key": keyOf(box) },
+    svg("rect", { class: "frame", width, height, rx: radius }),
+    !isProgram && svg("g", { transform: at(12, height / 2 - 7) }, shapes(box.kind)),
+    lines.map((text, index) => line(text, "600 13px", width - left - 8, { class: "name", x: left, y: 22 + 16 * index })),
+    line(box.detail, "11px", width - left - 8, { class: "detail", x: left, y: below }),
+    box.nodes.slice(0, MAX_TILES).map(tile),
+    box.nodes.length > MAX_TILES && svg("text", { class: "detail", x: left + 11 * MAX_TILES, y: below + 17.5 }, "…"),
+    isTrouble(box.state) && svg("g", { transform: `${at(width - 14, -8)} scale(1.35)` }, shapes(box.state)),
+  );
+}
+
+// Lists the nodes and edges of the chosen box. Otherwise it lists the missing edges whose cause no problem gives.
+function drawDetails(box, edges) {
+  const isReported = (edge) => view.problems.some((problem) => problem.subject.name === edge.name);
+  const listed = box ? edges : view.flow.edges.filter((edge) => edge.missing && !isReported(edge));
+  const names = box?.nodes.map(({ name, state }) => (state === "ok" ? name : `${name} (${state})`));
+  patch(
+    byId("details"),
+    names?.length > 0 && html("li", {}, html("b", {}, box.name), ` runs on ${names.join(", ")}`),
+    listed.map((edge) => html("li", {}, prose(describe(edge)))),
+  );
+}
+
+// The table and the timeline
+
+function drawNodes() {
+  const column = ({ name, is_online, spare }) => {
+    const failures = spare === null ? "online" : spare ? `${counted(spare, "voter")} to spare` : "no voter to spare";
+    const state = is_online ? (spare === 0 ? "risk" : "") : "fault";
+    return html("th", {}, html("span", {}, name), html("small", { class: state }, is_online ? failures : "offline"));
+  };
+  const weight = (node) => 2 * isTrouble(node.state) + node.cells.some((cell) => cell && cell.role !== "client");
+  const rows = view.nodes.toSorted((a, b) => weight(b) - weight(a) || a.name.localeCompare(b.name, "en", { numeric: true }));
+  patch(
+    byId("nodes"),
+    html("thead", {}, html("tr", {}, html("th", {}, "Node"), view.groups.map(column), html("th", {}, "May I stop it?"))),
+    html("tbody", {}, rows.map(drawNode)),
+  );
+}
+
+function drawNode(node) {
+  const isDown = node.state === "silent" || node.state === "gone";
+  const cell = (it) => {
+    if (!it) return html("td", { class: "none" }, "–");
+    const role =
+      it.trouble || isDown
+        ? marked("fault", "fault", it.role)
+        : it.role === "leader"
+          ? marked("leader", "leader", it.role)
+          : marked(it.role === "voter" ? "group plain" : "plain", "dot", it.role);
+    return html("td", { title: it.trouble ?? "" }, role, it.behind > 0 && html("small", {}, `lag ${it.behind.toLocaleString("en")}`));
+  };
+  const answer = node.needed_for.length
+    ? [html("b", {}, "no"), html("small", {}, prose(node.needed_for.join("; ")))]
+    : marked("ok plain", "yes", "yes");
+  return html(
+    "tr",
+    {},
+    html(
+      "th",
+      { title: `${node.peer} ${node.software ?? ""}` },
+      html("span", {}, node.name),
+      isTrouble(node.state) && marked(node.state, node.state, node.state),
+      node.state === "old" && html("small", {}, "old version"),
+    ),
+    node.cells.map(cell),
+    node.state === "gone" ? cell(null) : html("td", {}, answer),
+  );
+}
+
+function drawTimeline() {
+  const item = ({ at, state, text }) =>
+    html("li", { class: isTrouble(state) ? state : "" }, html("time", {}, clock(at)), icon(isTrouble(state) ? state : "dot"), html("p", {}, prose(text)));
+  patch(byId("timeline"), view.events.map(item));
+}
+
+// The loop
+
+function draw() {
+  if (!view) return patch(byId("verdict"), html("span", { class: "pill" }, icon("dot"), "Looking for nodes…"));
+  document.querySelector("main").hidden = false;
+  for (const part of [drawHeader, drawProblems, drawFlow, drawNodes, drawTimeline]) part();
+}
+
+async function refresh() {
+  await load().then(draw, showGone).finally(() => setTimeout(refresh, INTERVAL_MS));
+}
+
+async function load() {
+  const response = await fetch("view.json", { signal: AbortSignal.timeout(TIMEOUT_MS) });
+  view = await response.json();
+  byId("gone").hidden = true;
+}
+
+function showGone() {
+  const age = view ? ` This picture is from ${clock(view.at)}.` : "";
+  byId("gone").textContent = `The page's server does not answer. Is “mosaik ui” still running?${age}`;
+  byId("gone").hidden = false;
+  document.title = "Not connected · mosaik";
+  patch(byId("verdict"), html("span", { class: "pill" }, icon("dot"), "Not connected"));
+}
+
+function choose(event) {
+  const key = event.target.closest(".box")?.dataset.key;
+  chosen = key === chosen ? null : key;
+  drawFlow();
+}
+
+byId("flow").addEventListener("click", choose);
+byId("flow").addEventListener("keydown", (event) => event.key === "Enter" && choose(event));
+byId("problems").addEventListener("click", (event) => {
+  if (!event.target.matches("button")) return;
+  showsAllProblems = !showsAllProblems;
+  drawProblems();
+});
+byId("zoom").addEventListener("click", () => {
+  isEnlarged = !isEnlarged;
+  drawFlow();
+});
+addEventListener("resize", () => view && drawFlow());
+
+const LEGEND = { node: "program", topic: "topic", service: "service", group: "group", missing: "missing edge" };
+patch(byId("legend"), Object.entries(LEGEND).map(([kind, text]) => html("span", { class: kind }, icon(kind), text)));
+draw();
+refresh();

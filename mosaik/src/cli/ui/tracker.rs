@@ -1,0 +1,217 @@
+//! The recent statuses of each node, and the rates that follow from their counters.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use serde::Serialize;
+
+use crate::{
+    id::PeerId,
+    insight::{Node, Survey},
+    status::{Calls, Consumer, Kind, Missing, Role, Status},
+};
+
+/// The number of statuses that a rate spans.
+const WINDOW: usize = 4;
+
+/// Remembers each node that is live or a voter, in the latest survey or in the survey before.
+#[derive(Debug, Default)]
+pub(super) struct Tracker {
+    nodes: BTreeMap<PeerId, Known>,
+    /// The live nodes and the voters of the latest survey.
+    present: BTreeSet<PeerId>,
+}
+
+/// A node that has answered at least once.
+#[derive(Debug, Default)]
+pub(super) struct Known {
+    /// The name in the survey, which is unique.
+    pub(super) name: String,
+    /// The name that the node has given itself.
+    pub(super) own_name: String,
+    pub(super) program: String,
+    /// The uptime in milliseconds and the readings of the last statuses, the oldest first.
+    samples: VecDeque<(u64, Readings)>,
+}
+
+/// A node's relation to a topic, a service or a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Verb {
+    Produces,
+    Consumes,
+    Calls,
+    Serves,
+    /// Calls a group, without a replica.
+    Uses,
+    Replicates,
+}
+
+/// The readings of a node, for each verb and the name of its object.
+pub(super) type Readings = BTreeMap<(Verb, String), Reading>;
+
+/// The state of all handles of one node that have the same verb and object.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Reading {
+    count: u64,
+    /// Datums, calls or log entries per second.
+    pub(super) rate: Option<f64>,
+    /// The datums, calls or log entries that wait at this node.
+    pub(super) lag: u64,
+    pub(super) missing: Option<Missing>,
+}
+
+impl Tracker {
+    /// Adds a survey, and gives its silent nodes their last known names.
+    pub(super) fn update(&mut self, survey: &mut Survey) {
+        let groups = survey.groups();
+        let voters = groups.values().flat_map(|group| &group.voters);
+        let mut present: BTreeSet<_> = voters.map(|voter| voter.peer).collect();
+        present.extend(survey.nodes.iter().map(|node| node.peer));
+        self.nodes
+            .retain(|peer, _| present.contains(peer) || self.present.contains(peer));
+        self.present = present;
+        for node in &mut survey.nodes {
+            if let Some(status) = &node.status {
+                let known = self.nodes.entry(node.peer).or_default();
+                known.name.clone_from(&node.name);
+                known.add(status);
+            } else if let Some(known) = self.nodes.get(&node.peer) {
+                node.name.clone_from(&known.name);
+            }
+        }
+    }
+
+    pub(super) fn known(&self, peer: PeerId) -> Option<&Known> {
+        self.nodes.get(&peer)
+    }
+
+    /// The name of a known node, or else its short id.
+    pub(super) fn name_of(&self, peer: PeerId) -> String {
+        self.known(peer)
+            .map_or_else(|| peer.short(), |known| known.name.clone())
+    }
+
+    /// Replaces the short ids of known nodes with their names.
+    pub(super) fn with_names(&self, text: &str) -> String {
+        let mut text = text.to_owned();
+        for (peer, known) in &self.nodes {
+            // A name that several nodes have ends with the short id, and may be in the text already.
+            let id = peer.short();
+            if text.contains(&id) && !text.contains(&known.name) {
+                text = text.replace(&id, &known.name);
+            }
+        }
+        text
+    }
+
+    /// A silent node has empty readings, for the handles in its last status or else for its offers.
+    pub(super) fn readings(&self, node: &Node) -> Readings {
+        let last = self.known(node.peer).and_then(|known| known.samples.back());
+        let keys: Vec<_> = match last {
+            Some((_, readings)) if node.status.is_some() => return readings.clone(),
+            Some((_, readings)) => readings.keys().cloned().collect(),
+            None => [
+                (Verb::Produces, &node.offers.produces),
+                (Verb::Consumes, &node.offers.consumes),
+                (Verb::Serves, &node.offers.services),
+                (Verb::Replicates, &node.offers.groups),
+            ]
+            .into_iter()
+            .flat_map(|(verb, names)| names.iter().map(move |name| (verb, name.clone())))
+            .collect(),
+        };
+        let empty = |key| (key, Reading::default());
+        keys.into_iter().map(empty).collect()
+    }
+}
+
+impl Known {
+    fn add(&mut self, status: &Status) {
+        self.own_name.clone_from(&status.name);
+        self.program.clone_from(&status.program);
+        let now = status.uptime_ms;
+        if self.samples.back().is_some_and(|(last, _)| *last > now) {
+            // The node has restarted with the same key.
+            self.samples.clear();
+        }
+        if self.samples.len() == WINDOW {
+            self.samples.pop_front();
+        }
+        let mut readings = read(status);
+        for (key, reading) in &mut readings {
+            // A counter falls when its handle is replaced.
+            reading.rate = self.samples.iter().find_map(|(then, before)| {
+                let count = reading.count.checked_sub(before.get(key)?.count)?;
+                (now > *then).then(|| count as f64 * 1000.0 / (now - then) as f64)
+            });
+        }
+        self.samples.push_back((now, readings));
+    }
+}
+
+impl Verb {
+    /// The kind of the verb's object.
+    pub(super) fn kind(self) -> Kind {
+        match self {
+            Self::Produces | Self::Consumes => Kind::Topic,
+            Self::Calls | Self::Serves => Kind::Service,
+            Self::Uses | Self::Replicates => Kind::Group,
+        }
+    }
+
+    /// Whether data flows from the node to the object.
+    pub(super) fn sends(self) -> bool {
+        matches!(self, Self::Produces | Self::Calls | Self::Uses)
+    }
+
+    /// Whether the object exists because of the node.
+    pub(super) fn provides(self) -> bool {
+        matches!(self, Self::Produces | Self::Serves | Self::Replicates)
+    }
+}
+
+fn read(status: &Status) -> Readings {
+    let mut readings = Readings::new();
+    let mut add = |verb, name: &str, count: u64, lag: u64, missing: Option<&Missing>| {
+        let reading = readings.entry((verb, name.to_owned())).or_default();
+        reading.count = reading.count.saturating_add(count);
+        reading.lag = reading.lag.max(lag);
+        reading.missing = reading.missing.take().or_else(|| missing.cloned());
+    };
+    for it in &status.producers {
+        add(Verb::Produces, &it.topic, it.datums, 0, it.waits.as_ref());
+    }
+    for it in &status.consumers {
+        let refused = it.channels.iter().find_map(|it| it.missing.as_ref());
+        let missing = it.waits.as_ref().or(refused);
+        add(Verb::Consumes, &it.topic, it.datums, unread(it), missing);
+    }
+    for it in &status.clients {
+        let count = calls(&it.methods);
+        add(Verb::Calls, &it.service, count, 0, it.waits.as_ref());
+    }
+    for it in &status.servers {
+        let count = calls(&it.methods);
+        add(Verb::Serves, &it.service, count, it.queued as u64, None);
+    }
+    for it in &status.groups {
+        let (verb, count) = match it.role {
+            Role::Client => (Verb::Uses, calls([&it.commands, &it.queries])),
+            _ => (Verb::Replicates, it.applied.unwrap_or(0)),
+        };
+        add(verb, &it.name, count, it.behind, it.waits.as_ref());
+    }
+    readings
+}
+
+/// Estimates the datums that the program has not read, from their bytes and the mean size of a datum.
+fn unread(consumer: &Consumer) -> u64 {
+    let bytes = consumer.channels.iter().map(|channel| channel.lag);
+    let size = consumer.bytes.checked_div(consumer.datums).unwrap_or(0);
+    bytes.fold(0, u64::saturating_add) / size.max(1)
+}
+
+fn calls<'a>(methods: impl IntoIterator<Item = &'a Calls>) -> u64 {
+    let counts = methods.into_iter().flat_map(|it| it.outcomes.values());
+    counts.copied().fold(0, u64::saturating_add)
+}

@@ -1,0 +1,194 @@
+//! The JSON document that the page draws. Its form is private to the page.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::{
+    flow::{Flow, node_state},
+    layout::Layout,
+    timeline::Timeline,
+    tracker::Tracker,
+};
+use crate::{
+    id::PeerId,
+    insight::{Finding, Node, Survey},
+    status::Group,
+};
+
+/// Turns consecutive surveys into documents.
+#[derive(Debug, Default)]
+pub(super) struct Viewer {
+    tracker: Tracker,
+    layout: Layout,
+    timeline: Timeline,
+}
+
+type Groups<'a> = BTreeMap<&'a str, &'a Group>;
+
+impl Viewer {
+    /// `at` is the time of the survey, in milliseconds since 1970.
+    pub(super) fn render(&mut self, mut survey: Survey, at: u64) -> serde_json::Result<Vec<u8>> {
+        self.tracker.update(&mut survey);
+        self.timeline.update(survey.clone(), &self.tracker, at);
+
+        let problems = survey.problems();
+        let flow = Flow::new(&survey, &self.tracker, &problems);
+        let groups = survey.groups();
+        let live = (survey.nodes.iter()).map(|node| live_row(node, &survey, &groups, &problems));
+        let rows: Vec<_> = live.chain(self.gone_rows(&survey, &groups)).collect();
+        let problems: Vec<_> = problems
+            .iter()
+            .map(|it| self.problem(it, &survey))
+            .collect();
+        let columns = groups.iter().map(|(name, group)| {
+            json!({ "name": name, "is_online": group.is_online, "spare": group.spare })
+        });
+        serde_json::to_vec(&json!({
+            "at": at,
+            // The network's name can be its only secret, so the page shows the short id.
+            "network": survey.statuses().next().map(|(_, status)| &status.network),
+            "problems": problems,
+            "layout": self.layout.update(&flow),
+            "flow": flow,
+            "groups": columns.collect::<Vec<_>>(),
+            "nodes": rows,
+            "events": self.timeline.events,
+        }))
+    }
+
+    fn problem(&self, Finding { problem, nodes }: &Finding, survey: &Survey) -> Value {
+        json!({
+            "severity": problem.severity,
+            "subject": problem.subject,
+            "cause": self.tracker.with_names(&problem.cause),
+            "remedy": self.tracker.with_names(&problem.remedy),
+            "nodes": nodes.iter().map(|peer| survey.name_of(*peer)).collect::<Vec<_>>(),
+        })
+    }
+
+    /// The rows of voters that are no longer in the catalog.
+    fn gone_rows(&self, survey: &Survey, groups: &Groups<'_>) -> Vec<Value> {
+        let voters = groups.values().flat_map(|group| &group.voters);
+        let mut gone: BTreeSet<_> = voters.map(|voter| voter.peer).collect();
+        for node in &survey.nodes {
+            gone.remove(&node.peer);
+        }
+        let row = |peer: PeerId| {
+            json!({
+                "name": self.tracker.name_of(peer),
+                "peer": peer.to_string(),
+                "state": "gone",
+                "cells": groups.values().map(|group| cell(peer, None, group)).collect::<Vec<_>>(),
+                "needed_for": [],
+            })
+        };
+        gone.into_iter().map(row).collect()
+    }
+}
+
+fn live_row(node: &Node, survey: &Survey, groups: &Groups<'_>, problems: &[Finding]) -> Value {
+    let cells = groups.values().map(|group| {
+        let mut own = node.status.iter().flat_map(|status| &status.groups);
+        cell(node.peer, own.find(|own| own.name == group.name), group)
+    });
+    json!({
+        "name": node.name,
+        "peer": node.peer.to_string(),
+        "software": node.software,
+        "state": node_state(node, problems),
+        "cells": cells.collect::<Vec<_>>(),
+        "needed_for": survey.needed_for(node.peer),
+    })
+}
+
+/// A node's part in a group, from the node's `own` view and from the `best` view of all members.
+fn cell(peer: PeerId, own: Option<&Group>, best: &Group) -> Value {
+    let voter = best.voters.iter().find(|voter| voter.peer == peer);
+    let behind = voter.and_then(|voter| voter.behind).unwrap_or(0);
+    let missing = voter.and_then(|voter| voter.missing.as_ref());
+    match own {
+        Some(own) => json!({
+            "role": own.role,
+            "behind": behind.max(own.behind),
+            "trouble": own.waits.as_ref().map(|waits| &waits.cause).or(missing),
+        }),
+        None if voter.is_some() => json!({ "role": "voter", "behind": behind, "trouble": missing }),
+        None => Value::Null,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::insight::{Offers, Silence};
+
+    /// A node that has produced `datums` in `seconds`.
+    fn feed(number: u8, seconds: u64, datums: u64) -> Node {
+        let (peer, name) = (PeerId::from_bytes([number; 32]), format!("feed-{number}"));
+        let status = json!({
+            "peer": peer.to_string(), "name": name, "program": "app", "version": "", "network": "", "tags": [],
+            "uptime_ms": 1000 * seconds, "health": {}, "peers": 0, "consumers": [], "servers": [], "clients": [],
+            "groups": [], "links": [], "producers": [{ "topic": "prices", "datums": datums }],
+        });
+        Node {
+            peer,
+            name,
+            software: String::new(),
+            offers: Offers {
+                produces: vec!["prices".into()],
+                ..Offers::default()
+            },
+            status: Some(serde_json::from_value(status).unwrap()),
+            silence: None,
+        }
+    }
+
+    fn silent(number: u8, silence: Silence) -> Node {
+        let node = feed(number, 0, 0);
+        Node {
+            name: node.peer.short(),
+            status: None,
+            silence: Some(silence),
+            ..node
+        }
+    }
+
+    fn render<const N: usize>(viewer: &mut Viewer, nodes: [Node; N]) -> Value {
+        let nodes = nodes.into();
+        serde_json::from_slice(&viewer.render(Survey { nodes }, 0).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn rate_sums_replicas_and_skips_restart() {
+        let viewer = &mut Viewer::default();
+        let first = render(viewer, [feed(1, 10, 500), feed(2, 10, 0)]);
+        assert_eq!(first["flow"]["edges"][0]["rate"], Value::Null);
+        let second = render(viewer, [feed(1, 12, 700), feed(2, 12, 40)]);
+        assert_eq!(second["flow"]["edges"][0]["rate"], 120.0);
+        let third = render(viewer, [feed(1, 14, 900), feed(2, 1, 9000)]);
+        assert_eq!(third["flow"]["edges"][0]["rate"], 100.0);
+        assert_eq!(third["events"][0]["text"], "`feed-2` restarted");
+    }
+
+    #[test]
+    fn silent_node_keeps_name_and_place() {
+        let viewer = &mut Viewer::default();
+        let before = render(viewer, [feed(1, 1, 0), feed(2, 1, 0)]);
+        let after = render(viewer, [silent(2, Silence::TimedOut), feed(1, 2, 0)]);
+        assert_eq!(after["layout"], before["layout"]);
+        assert_eq!(after["flow"]["boxes"][1]["detail"], "1 of 2 nodes silent");
+        assert_eq!(after["problems"][0]["subject"]["name"], "feed-2");
+        let gone = render(viewer, [feed(1, 3, 0)]);
+        assert_eq!(gone["events"][1]["text"], "`feed-2` fell silent");
+        assert_eq!(gone["events"][0]["text"], "`feed-2` is gone");
+    }
+
+    #[test]
+    fn old_version_has_edges_from_catalog_and_is_no_problem() {
+        let view = render(&mut Viewer::default(), [silent(1, Silence::OldVersion)]);
+        assert_eq!(view["flow"]["edges"][0]["name"], "prices");
+        assert_eq!(view["flow"]["boxes"][1]["detail"], "old version");
+        assert_eq!(view["problems"], json!([]));
+    }
+}
