@@ -9,15 +9,17 @@ use clap::{
 use clap_complete::Shell;
 use data_encoding::HEXLOWER_PERMISSIVE;
 
+pub(super) use super::secrets::GroupKey;
 use super::{
     backup, data,
     encoding::Encoding,
     networks::{DEFAULT_NETWORK, Served},
     reach::Reach,
+    secrets::{self, SharedSecret},
     status, steer, ui,
 };
 use crate::{
-    id::{ParseAddrError, PeerId, SecretKey, unquoted},
+    id::{ParseAddrError, SecretKey, unquoted},
     network::Start,
     streams,
     tickets::AccessTicket,
@@ -194,7 +196,7 @@ pub(super) enum Command {
     /// Manage one group
     #[command(subcommand, after_help = GROUP_EXAMPLES)]
     Group(Group),
-    /// Print the types of a topic or a group, or compare two programs
+    /// Print the types of a topic, group, store or service, or compare two programs
     #[command(after_help = SCHEMA_EXAMPLES)]
     Schema(Schema),
     #[command(flatten)]
@@ -345,14 +347,8 @@ pub(super) struct Dht {
     /// Print one JSON object a line
     #[arg(long)]
     pub(super) json: bool,
-    /// Secret of the network, if it has one: what is published is sealed with it
-    #[arg(
-        long,
-        value_name = "SECRET",
-        env = "MOSAIK_SHARED_SECRET",
-        hide_env_values = true
-    )]
-    pub(super) shared_secret: Option<String>,
+    #[command(flatten)]
+    pub(super) shared_secret: SharedSecret,
     #[command(flatten)]
     pub(super) network: NetworkName,
     #[command(flatten)]
@@ -453,9 +449,9 @@ pub(super) struct Verify {
 pub(super) struct Repair {
     /// Name of the group or store
     pub(super) group: String,
-    /// Full id of the member whose state is right, as `mosaik group verify` prints it
+    /// Name or id of the member whose state is right, as `mosaik group verify` prints it
     #[arg(long, value_name = "PEER")]
-    pub(super) from: PeerId,
+    pub(super) from: String,
     #[command(flatten)]
     pub(super) key: GroupKey,
     #[command(flatten)]
@@ -468,9 +464,9 @@ pub(super) struct Repair {
 pub(super) struct Recover {
     /// Name of the group
     pub(super) group: String,
-    /// Full id of the member to recover from, as `mosaik group show` prints it
+    /// Name or id of the member to recover from, as `mosaik group show` prints it
     #[arg(long, value_name = "PEER")]
-    pub(super) at: PeerId,
+    pub(super) at: String,
     #[command(flatten)]
     pub(super) key: GroupKey,
     /// Confirm the recovery: if the majority is only unreachable, the commands that it acknowledges
@@ -522,10 +518,10 @@ pub(super) struct Export {
     pub(super) group: String,
     /// File to write; an existing file is replaced once the export is complete
     pub(super) file: PathBuf,
-    /// Full id of the member to export from; by default the most up-to-date member that a majority
+    /// Name or id of the member to export from; by default the most up-to-date member that a majority
     /// recognizes
     #[arg(long, value_name = "PEER")]
-    pub(super) at: Option<PeerId>,
+    pub(super) at: Option<String>,
     #[command(flatten)]
     pub(super) key: GroupKey,
     #[command(flatten)]
@@ -540,10 +536,10 @@ pub(super) struct Import {
     pub(super) group: String,
     /// File that `mosaik group export` wrote
     pub(super) file: PathBuf,
-    /// Full id of the member to send the state to; by default any online member, waiting up to 30 s
+    /// Name or id of the member to send the state to; by default any online member, waiting up to 30 s
     /// for one
     #[arg(long, value_name = "PEER")]
-    pub(super) at: Option<PeerId>,
+    pub(super) at: Option<String>,
     /// Import even if the group has already accepted commands; its current state is lost
     #[arg(long)]
     pub(super) replace: bool,
@@ -609,18 +605,6 @@ pub(super) struct Completions {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct GroupKey {
-    /// Key of the group, as its members were given it; not needed if they were given none
-    #[arg(
-        long,
-        value_name = "KEY",
-        env = "MOSAIK_GROUP_KEY",
-        hide_env_values = true
-    )]
-    pub(super) key: Option<String>,
-}
-
-#[derive(Debug, Args)]
 pub(super) struct NetworkName {
     /// Name of the network, or the id that `mosaik beacon --new` printed
     #[arg(
@@ -662,14 +646,8 @@ pub(super) struct Node {
     /// Tag to carry; may be repeated
     #[arg(long = "tag", value_name = "TAG")]
     pub(super) tags: Vec<String>,
-    /// Secret that peers must prove they know before they may connect
-    #[arg(
-        long,
-        value_name = "SECRET",
-        env = "MOSAIK_SHARED_SECRET",
-        hide_env_values = true
-    )]
-    pub(super) shared_secret: Option<String>,
+    #[command(flatten)]
+    pub(super) shared_secret: SharedSecret,
     /// Another accepted secret, for use while the shared secret is rotated; may be repeated
     #[arg(
         long = "also-accept-secret",
@@ -687,6 +665,9 @@ pub(super) struct Node {
         value_parser = parse_secret_key
     )]
     pub(super) secret_key: Option<SecretKey>,
+    /// File that holds the secret key
+    #[arg(long, value_name = "FILE", conflicts_with = "secret_key", value_parser = |path: &str| parse_secret_key(&secrets::read(path)?))]
+    pub(super) secret_key_file: Option<SecretKey>,
     /// Access ticket to carry, for groups that ask for one: a JSON Web Token, or `CLASS=TICKET`; may be repeated
     #[arg(
         long = "access-ticket",
@@ -696,6 +677,9 @@ pub(super) struct Node {
         value_parser = parse_access_ticket
     )]
     pub(super) access_tickets: Vec<AccessTicket>,
+    /// File that holds an access ticket; may be repeated
+    #[arg(long = "access-ticket-file", value_name = "FILE", value_parser = |path: &str| parse_access_ticket(&secrets::read(path)?))]
+    pub(super) access_ticket_files: Vec<AccessTicket>,
     /// Log to standard error, `-vv` for more; without it RUST_LOG decides, else warnings only
     #[arg(short, long, action = ArgAction::Count)]
     pub(super) verbose: u8,

@@ -63,7 +63,7 @@ async fn serve(args: &Beacon, networks: &mut Vec<Network>) -> anyhow::Result<()>
     }
     if args.served == Served::New {
         note(JOIN);
-        note(match args.node.shared_secret {
+        note(match args.node.shared_secret.get() {
             Some(_) => "others need the shared secret too, in MOSAIK_SHARED_SECRET",
             None => "anyone who has the id can join: keep it like a password",
         });

@@ -28,7 +28,7 @@ pub(super) async fn end(args: End, interrupt: &Interrupt) -> anyhow::Result<Ende
     let builder = node::builder(&args.network.name, &args.node, 0)?;
     node::with(builder, interrupt, |network| async move {
         let charter = matching(&network, &args.group, &args.charter).await?;
-        let key = args.key.key.as_deref();
+        let key = args.key.get();
         let ended = network.groups().end_charter(&args.group, charter, key);
         ended.await.context("the charter did not end")?;
         let charter = HEXLOWER.encode(&charter);
@@ -45,7 +45,7 @@ pub(super) async fn resume(args: Resume, interrupt: &Interrupt) -> anyhow::Resul
     let builder = node::builder(&args.network.name, &args.node, 0)?;
     node::with(builder, interrupt, |network| async move {
         let charter = matching(&network, &args.group, &args.charter).await?;
-        let key = args.key.key.as_deref();
+        let key = args.key.get();
         let resumed = network.groups().resume_charter(&args.group, charter, key);
         resumed.await.context("the charter was not resumed")?;
         let charter = HEXLOWER.encode(&charter);

@@ -23,7 +23,7 @@ pub(super) async fn run(args: Dht, interrupt: &Interrupt) -> anyhow::Result<End>
         );
     }
     let config = Config {
-        keys: Keys::new(network.into(), args.shared_secret.as_deref()),
+        keys: Keys::new(network.into(), args.shared_secret.get()),
         also_read: Vec::new(),
         bootstrap: nodes,
     };

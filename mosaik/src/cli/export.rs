@@ -16,6 +16,7 @@ use super::{
     output::{note, printable},
     peers::settled,
     signal::{End, Interrupt},
+    watcher::resolve_any,
 };
 use crate::{
     groups::{ExportError, ExportHeader, Exporting},
@@ -42,9 +43,10 @@ pub(super) async fn run(args: Export, interrupt: &Interrupt) -> anyhow::Result<E
 
 async fn export(network: &Network, args: &Export) -> anyhow::Result<()> {
     let failed = || format!("cannot export `{}`", args.group);
-    let key = args.key.key.as_deref();
+    let key = args.key.get();
     let groups = network.groups();
-    let exporting = groups.export(&args.group, args.at, key).await;
+    let at = resolve_any(network, args.at.as_deref()).await?;
+    let exporting = groups.export(&args.group, at, key).await;
     if let Err(ExportError::NoMember { .. }) = exporting {
         // If no node takes part in the group, the advice to name a member would be wrong.
         groups.report(&args.group).await.with_context(failed)?;

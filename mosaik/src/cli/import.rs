@@ -13,6 +13,7 @@ use super::{
     output::{Output, note, printable},
     peers::settled,
     signal::{End, Interrupt},
+    watcher::resolve_any,
 };
 use crate::{
     groups::{Export, ExportHeader, ImportStep, Importing},
@@ -56,9 +57,10 @@ pub(super) async fn run(args: Import, interrupt: &Interrupt) -> anyhow::Result<E
 async fn import(network: &Network, args: &Import, export: Export) -> anyhow::Result<()> {
     let failed = || format!("cannot import `{}`", args.group);
     let header = export.header.clone();
-    let key = args.key.key.as_deref();
+    let key = args.key.get();
     let groups = network.groups();
-    let importing = groups.import(export, args.at, key, args.replace);
+    let at = resolve_any(network, args.at.as_deref()).await?;
+    let importing = groups.import(export, at, key, args.replace);
     let mut importing = importing.await.with_context(failed)?;
     let version = transfer(&mut importing, &header).await?;
     if args.json {

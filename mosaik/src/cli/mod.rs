@@ -7,6 +7,9 @@
 //! - `mosaik peers` lists the peers of a network.
 //! - `mosaik dht` prints the DHT records of a network.
 //! - `mosaik groups` lists the groups; `mosaik group` manages one group.
+//! - `mosaik status`, `top` and `explain` show the statuses of the nodes, and `ui` and `graph` draw them.
+//! - `mosaik get`, `call` and `follow` use stores, services and groups by their schemas (`data`).
+//! - `mosaik drain` retires a node (`steer`); `backup`, `restore` and `verify` handle backups.
 //! - `mosaik schema` prints and compares schemas.
 //! - `mosaik completions` prints a shell completion script.
 //!
@@ -37,6 +40,7 @@ mod reach;
 mod recover;
 mod run;
 mod schema;
+mod secrets;
 mod signal;
 mod state_file;
 mod status;

@@ -43,16 +43,16 @@ pub(super) fn builder(network: &str, node: &Node, index: u16) -> anyhow::Result<
     if let Some(url) = &node.reach.relay_proxy {
         builder = builder.relay_proxy(url);
     }
-    if let Some(secret) = &node.shared_secret {
+    if let Some(secret) = node.shared_secret.get() {
         builder = builder.shared_secret(secret);
     }
     for secret in &node.also_accepted {
         builder = builder.also_accept_secret(secret);
     }
-    if let Some(key) = &node.secret_key {
+    if let Some(key) = node.secret_key.as_ref().or(node.secret_key_file.as_ref()) {
         builder = builder.secret_key(key.clone());
     }
-    for ticket in &node.access_tickets {
+    for ticket in node.access_tickets.iter().chain(&node.access_ticket_files) {
         builder = builder.access_ticket(ticket.clone());
     }
     if node.offline {
@@ -63,7 +63,7 @@ pub(super) fn builder(network: &str, node: &Node, index: u16) -> anyhow::Result<
         builder = match node.dht.given() {
             Some(nodes) => builder.dht_bootstrap(nodes),
             // With the DHT on, all users of the default network worldwide would connect.
-            None if network == DEFAULT_NETWORK && node.shared_secret.is_none() => {
+            None if network == DEFAULT_NETWORK && node.shared_secret.get().is_none() => {
                 builder.dht(false)
             }
             None => builder,
@@ -74,7 +74,7 @@ pub(super) fn builder(network: &str, node: &Node, index: u16) -> anyhow::Result<
     }
     // With multicast on, all users of the default network on the LAN would connect.
     #[cfg(feature = "lan")]
-    if node.no_lan || (network == DEFAULT_NETWORK && node.shared_secret.is_none()) {
+    if node.no_lan || (network == DEFAULT_NETWORK && node.shared_secret.get().is_none()) {
         builder = builder.lan(false);
     }
     Ok(builder)

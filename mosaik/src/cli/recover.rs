@@ -11,7 +11,9 @@ use super::{
     output::{note, printable},
     peers::settled,
     signal::{End, Interrupt},
+    watcher::resolve,
 };
+use crate::id::PeerId;
 
 /// How often the spinner is redrawn.
 const TICK: Duration = Duration::from_millis(200);
@@ -29,17 +31,16 @@ pub(super) async fn run(args: Recover, interrupt: &Interrupt) -> anyhow::Result<
     let builder = node::builder(&args.network.name, &args.node, 0)?;
     node::with(builder, interrupt, |network| async move {
         settled(&network).await;
-        let groups = network.groups();
-        let recovered = groups.recover_at(&args.group, args.at, args.key.key.as_deref());
-        let bar = bar(&args)?;
+        let (groups, at) = (network.groups(), resolve(&network, &args.at).await?);
+        let recovered = groups.recover_at(&args.group, at, args.key.get());
+        let bar = bar(&args, at)?;
         let recovered = recovered.await;
         bar.finish_and_clear();
         recovered
-            .with_context(|| format!("{} did not recover `{}`", args.at.short(), args.group))?;
+            .with_context(|| format!("{} did not recover `{}`", at.short(), args.group))?;
         note(format_args!(
             "`{}` was founded again at {}; `mosaik group wait` shows when the others have its state",
-            args.group,
-            args.at.short()
+            args.group, at.short()
         ));
         Ok(End::Done)
     })
@@ -47,9 +48,9 @@ pub(super) async fn run(args: Recover, interrupt: &Interrupt) -> anyhow::Result<
 }
 
 /// Creates a spinner with the elapsed time, visible only if standard error is a terminal.
-fn bar(args: &Recover) -> anyhow::Result<ProgressBar> {
+fn bar(args: &Recover, at: PeerId) -> anyhow::Result<ProgressBar> {
     let bar = ProgressBar::new_spinner().with_style(ProgressStyle::with_template(BAR)?);
-    let at = args.at.short();
+    let at = at.short();
     bar.set_message(format!("{at} recovers `{}`", printable(&args.group)));
     bar.enable_steady_tick(TICK);
     Ok(bar)

@@ -155,7 +155,7 @@ pub(super) async fn upgrade(args: args::Upgrade, interrupt: &Interrupt) -> anyho
         settled(&network).await;
         let (number, early) = network
             .groups()
-            .upgrade_and_list(&args.group, order, args.key.key.as_deref())
+            .upgrade_and_list(&args.group, order, args.key.get())
             .await?;
         for values in early {
             note(format_args!("{}", values.after_switch()));

@@ -194,7 +194,7 @@ impl Remove {
 
 impl Common {
     fn key(&self) -> Option<&str> {
-        self.key.key.as_deref()
+        self.key.get()
     }
 
     /// Runs an order on a new node, and prints each group afterwards.

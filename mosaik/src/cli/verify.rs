@@ -8,6 +8,7 @@ use super::{
     output::{Output, note, printable},
     peers::settled,
     signal::{End, Interrupt},
+    watcher::resolve,
 };
 
 pub(super) async fn run(args: Verify, interrupt: &Interrupt) -> anyhow::Result<End> {
@@ -15,7 +16,7 @@ pub(super) async fn run(args: Verify, interrupt: &Interrupt) -> anyhow::Result<E
     node::with(builder, interrupt, |network| async move {
         settled(&network).await;
         let groups = network.groups();
-        let found = groups.verify(&args.group, args.key.key.as_deref()).await?;
+        let found = groups.verify(&args.group, args.key.get()).await?;
         let mut out = Output::new();
         for (peer, digest) in &found.members {
             let line = match digest {
@@ -59,17 +60,18 @@ pub(super) async fn repair(args: Repair, interrupt: &Interrupt) -> anyhow::Resul
     node::with(builder, interrupt, |network| async move {
         settled(&network).await;
         let groups = network.groups();
-        let repaired = groups.repair(&args.group, args.from, args.key.key.as_deref());
+        let from = resolve(&network, &args.from).await?;
+        let repaired = groups.repair(&args.group, from, args.key.get());
         let repaired = repaired.await?;
         let count = repaired.len();
         note(format_args!(
             "{count} other members of `{}` now have the state of {}",
             printable(&args.group),
-            args.from.short()
+            from.short()
         ));
         let report = groups.report(&args.group).await?;
         for place in report.best().into_iter().flat_map(|best| &best.members) {
-            if place.peer != args.from && !repaired.contains(&place.peer) {
+            if place.peer != from && !repaired.contains(&place.peer) {
                 note(format_args!(
                     "{} is away, and is compared when it returns",
                     place.peer.short()

@@ -117,7 +117,7 @@ async fn compare(
         note(format_args!("the members were not compared: {why}"));
         Ok(None)
     };
-    let key = args.key.key.as_deref();
+    let key = args.key.get();
     let found = match network.groups().verify(&args.group, key).await {
         Ok(found) => found,
         // To wait needs no key.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use futures::future::OptionFuture;
 
 use super::{
     args::Node,
@@ -56,6 +57,16 @@ pub(super) async fn resolve(network: &Network, given: &str) -> anyhow::Result<Pe
         return Ok(peer);
     }
     find(&first_survey(network, ANSWER_TIME).await, given)
+}
+
+/// Like [`resolve`], for an option that may be absent.
+pub(super) async fn resolve_any(
+    network: &Network,
+    given: Option<&str>,
+) -> anyhow::Result<Option<PeerId>> {
+    OptionFuture::from(given.map(|given| resolve(network, given)))
+        .await
+        .transpose()
 }
 
 /// Also finds the voters that are not live. Refuses a text that fits several nodes.

@@ -296,6 +296,19 @@ async fn status_lists_problems_and_silent_nodes() {
     let (_, code, notes) = run(command(&["explain", "nobody"])).await;
     assert!(code == 1 && notes[0].contains("`nobody`"), "{notes:#?}");
 
+    let secret = world.runtime.path().join("secret");
+    std::fs::write(&secret, "another\n").unwrap();
+    let (_, code, notes) = run(command(&[
+        "status",
+        "--shared-secret-file",
+        secret.to_str().unwrap(),
+    ]))
+    .await;
+    assert!(
+        code == 1 && notes.concat().contains("no node was found"),
+        "{notes:#?}"
+    );
+
     let frozen = command(&["beacon"]);
     until(&first, |_| {
         first

@@ -42,7 +42,7 @@ impl Access {
         let keys = target.keys.as_deref().map(read_keys).transpose()?;
         Ok(Self {
             keys: keys.unwrap_or_default(),
-            default_key: target.key.key.clone(),
+            default_key: target.key.get().map(str::to_owned),
             timeout: target.timeout,
         })
     }

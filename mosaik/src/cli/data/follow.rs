@@ -89,7 +89,7 @@ async fn print_state(network: &Network, args: &Follow, out: &mut Printer) -> any
     let member = report.best().with_context(failed)?.peer;
     let types = async || groups.written_types(id, member).await.with_context(failed);
     let schema = types().await?;
-    let exporting = groups.export(&args.group, Some(member), args.common.key.key.as_deref());
+    let exporting = groups.export(&args.group, Some(member), args.common.key.get());
     let exporting = exporting.await.with_context(failed)?;
     let length = exporting.header().length;
     ensure!(

@@ -52,7 +52,10 @@ pub(super) async fn connect(
         is_group(network, name),
         "no live peer takes part in a group `{name}`"
     );
-    let (groups, key) = (network.groups().clone(), common.key.key.clone());
+    let (groups, key) = (
+        network.groups().clone(),
+        common.key.get().map(str::to_owned),
+    );
     let connected = DynamicClient::connect(groups, name, key, common.timeout).await;
     connected.map_err(|error| match error {
         GroupError::Unavailable(Unavailable::Refused {
