@@ -129,6 +129,8 @@ const GROUP_EXAMPLES: &str = "\
 Examples:
   mosaik group show orders                   print the report of each member
   mosaik group wait orders --timeout 1m      wait until its members have caught up, and show how far they are
+  mosaik group transfer orders               move its lead to another voter
+  mosaik group remove orders 5c3f            retire a voter
   mosaik group recover orders --at 5c3f…     restart it from that member's replica, after its quorum was lost
   mosaik group end orders --charter 6a28…    of two charters, end this one
   mosaik group resume orders --charter 6a28… resume a charter that has ended
