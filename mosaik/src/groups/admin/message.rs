@@ -124,7 +124,7 @@ pub(super) enum AdminResponse {
         /// Proves that the member knows the group's key, in this session.
         proof: [u8; 32],
     },
-    /// The number of bytes of the state that are in the group's log.
+    /// The number of bytes of the state that are in the group's log. Before an export, it says that the state is current.
     Replicated(u64),
     /// The group has the imported state from this version on.
     Imported(u64),
