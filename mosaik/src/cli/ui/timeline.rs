@@ -105,6 +105,9 @@ fn compare_group(before: Option<&Group>, now: &Group, tracker: &Tracker, changes
     if before.voters.is_empty() || now.voters.is_empty() {
         return;
     }
+    if now.switches > before.switches {
+        changes.push((State::Ok, format!("group `{name}` switched to new types")));
+    }
     for (these, others, what) in [
         (now, before, "became a voter"),
         (before, now, "is no longer a voter"),

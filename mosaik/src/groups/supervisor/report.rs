@@ -148,6 +148,7 @@ fn describe(
         spare: membership
             .filter(|_| is_online)
             .and_then(|it| spare(it, &status.missing)),
+        switches: replica.map_or(0, |_| shared.program().schemas().get().state.tag.number),
         log_bytes: replica.map_or(0, |it| {
             it.log()
                 .sizes(|sizes| sizes.bytes(sizes.first()..sizes.next()))
