@@ -87,7 +87,12 @@ async fn demo() -> Result<ExitCode> {
     });
 
     // Ctrl-C reaches both processes.
+    // The nodes of the demo ignore the variables of the command, so the page must too.
+    let inherited =
+        env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("MOSAIK_"));
     let page = Command::new(env::current_exe()?)
+        .env_clear()
+        .envs(inherited)
         .args([
             "ui",
             "--network",

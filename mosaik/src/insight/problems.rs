@@ -4,8 +4,6 @@ use crate::status::{
     Channel, Consumer, Disk, Kind, Missing, Obstacle, Problem, Producer, Status, Subject,
 };
 
-/// A consumer lags once it has not caught up for this many milliseconds.
-const LAGGING_MS: u64 = 5_000;
 /// A disk is nearly full if less than this part of it is free, in per cent, and also less than `AMPLE_BYTES`.
 const LOW_PERCENT: u64 = 10;
 const AMPLE_BYTES: u64 = 10 << 30;
@@ -73,16 +71,10 @@ fn of_producer(producer: &Producer, found: &mut Vec<Problem>) {
 fn of_consumer(consumer: &Consumer, found: &mut Vec<Problem>) {
     let topic = Subject::new(Kind::Topic, &consumer.topic);
     of_connections(&topic, consumer.waits.as_ref(), &consumer.channels, found);
-    // A busy worker always holds some jobs.
-    if consumer.share.is_none()
-        && consumer
-            .channels
-            .iter()
-            .any(|it| it.behind_ms >= LAGGING_MS)
-    {
+    if consumer.lags() {
         let cause = format!(
             "the consumer lags: it has not caught up for over {} s",
-            LAGGING_MS / 1000
+            Consumer::LAGGING_MS / 1000
         );
         found.push(topic.risk(cause, FASTER));
     }

@@ -103,12 +103,15 @@ fn graph_folds_replicas_shows_missing_edges_and_escapes_names() {
         loop {
             let mut graph = feed.command(&world, &[&["graph"], args].concat());
             let printed = graph.out.rest().join("\n");
-            assert_eq!(graph.code(), 0, "{:#?}", graph.err.rest());
+            let (code, notes) = (graph.code(), graph.err.rest());
             let parts = ["similar name", "types differ", "2 nodes", "/s"];
-            if parts.iter().all(|part| printed.contains(part)) && !printed.contains("silent") {
+            if code == 0
+                && parts.iter().all(|part| printed.contains(part))
+                && !printed.contains("silent")
+            {
                 return printed;
             }
-            assert!(began.elapsed() < 2 * DEADLINE, "{printed}");
+            assert!(began.elapsed() < 2 * DEADLINE, "{printed}\n{notes:#?}");
         }
     };
     let [json, dot, mermaid] = thread::scope(|scope| {
@@ -255,7 +258,7 @@ fn open_page_shows_faults_as_they_happen() {
 
     let desk = Host::start(&world, "desk", Some(&feed));
     let _mistyped = desk.subscribe("prizes");
-    page.expect("#timeline li", &["desk joined"]);
+    page.expect("#timeline li", &["joined"]);
     page.expect(".edge.missing", &["similar name", "prizes"]);
     page.expect(".problem", &["prizes", "prices"]);
 

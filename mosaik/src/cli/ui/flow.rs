@@ -171,7 +171,7 @@ impl Folder<'_> {
                 stem.filter(|it| !it.starts_with(&format!("{program}@")))
                     .unwrap_or(program)
             }
-            (_, None) => "unnamed",
+            (_, None) => "unnamed nodes",
         };
         self.flow.boxes.push(Block {
             kind: Kind::Node,
@@ -188,7 +188,14 @@ impl Folder<'_> {
         let producers = producers.filter(|_| edge.verb == Verb::Consumes);
         let (mut lag, mut holds_back) = (reading.lag, false);
         let mut missing = reading.missing.as_ref();
+        let consumers = node.status.iter().flat_map(|status| &status.consumers);
+        let shares: Vec<_> = consumers
+            .filter(|it| it.topic == edge.name)
+            .flat_map(|it| &it.share)
+            .collect();
         for producer in producers.into_iter().flatten() {
+            holds_back |=
+                (producer.shares.iter()).any(|it| it.holds_back && shares.contains(&&it.name));
             for channel in producer.channels.iter().filter(|it| it.peer == node.peer) {
                 lag = lag.saturating_add(channel.lag);
                 holds_back |= channel.holds_back;
@@ -203,7 +210,16 @@ impl Folder<'_> {
             edge.holding_back.push(node.name.clone());
         }
         let Some(missing) = missing else {
-            return if holds_back { State::Risk } else { State::Ok };
+            let consumers = node.status.iter().flat_map(|status| &status.consumers);
+            let lags = edge.verb == Verb::Consumes
+                && consumers
+                    .filter(|it| it.topic == edge.name)
+                    .any(|it| it.lags());
+            return if holds_back || lags {
+                State::Risk
+            } else {
+                State::Ok
+            };
         };
         edge.missing.get_or_insert_with(|| Missing {
             cause: self.tracker.with_names(&missing.cause),

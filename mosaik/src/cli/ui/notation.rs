@@ -82,11 +82,16 @@ fn dot_label<'a>(lines: impl IntoIterator<Item = &'a String>) -> String {
 
 /// Mermaid reads HTML, Markdown and directives in a quoted label, so all but a few signs become entity codes.
 fn mermaid_label<'a>(lines: impl IntoIterator<Item = &'a String>) -> String {
-    let code = |c: char| match c.is_alphanumeric() || " .,/-".contains(c) {
+    let code = |c: char| match c.is_alphanumeric() || " ,/-".contains(c) {
         true => c.to_string(),
         false => format!("#{};", u32::from(c)),
     };
-    let quoted = |line: &String| escaped(line).chars().map(code).collect();
+    // A line with `direction LR` is a statement, and a leading dash begins a list.
+    let quoted = |line: &String| {
+        let line: String = escaped(line).chars().map(code).collect();
+        line.replace("direction ", "direction#32;")
+            .replace("- ", "-#32;")
+    };
     let lines: Vec<String> = lines.into_iter().map(quoted).collect();
     format!("\"{}\"", lines.join("<br>"))
 }

@@ -39,7 +39,13 @@ impl Timeline {
                 compare_nodes(before, &survey, &mut changes);
                 let earlier = before.groups();
                 for (name, group) in survey.groups() {
-                    compare_group(earlier.get(name).copied(), group, tracker, &mut changes);
+                    compare_group(
+                        earlier.get(name).copied(),
+                        group,
+                        &survey,
+                        tracker,
+                        &mut changes,
+                    );
                 }
             }
             None => changes.push((State::Ok, "the page's server started to watch".into())),
@@ -74,14 +80,24 @@ fn compare_nodes(before: &Survey, now: &Survey, changes: &mut Changes) {
     }));
 }
 
-fn compare_group(before: Option<&Group>, now: &Group, tracker: &Tracker, changes: &mut Changes) {
+fn compare_group(
+    before: Option<&Group>,
+    now: &Group,
+    survey: &Survey,
+    tracker: &Tracker,
+    changes: &mut Changes,
+) {
     let name = &now.name;
     // Only the leader's own report counts, because followers name a dead leader until the next election.
+    // A leader of an old version gives no report.
+    let is_old = |peer| {
+        (survey.nodes.iter()).any(|it| it.peer == peer && it.is_alive() && it.status.is_none())
+    };
     let lead = |group: &Group| {
         group
             .leader
             .zip(group.term)
-            .filter(|_| group.role == Role::Leader)
+            .filter(|(leader, _)| group.role == Role::Leader || is_old(*leader))
     };
     match (before.and_then(lead), lead(now)) {
         (was, Some((leader, term))) if was != Some((leader, term)) => {

@@ -113,7 +113,11 @@ fn cell(peer: PeerId, own: Option<&Group>, best: &Group) -> Value {
             "behind": behind.max(own.behind),
             "trouble": own.waits.as_ref().map(|waits| &waits.cause).or(missing),
         }),
-        None if voter.is_some() => json!({ "role": "voter", "behind": behind, "trouble": missing }),
+        None if voter.is_some() => {
+            let leads = best.is_online && best.leader == Some(peer);
+            let role = if leads { "leader" } else { "voter" };
+            json!({ "role": role, "behind": behind, "trouble": missing })
+        }
         None => Value::Null,
     }
 }

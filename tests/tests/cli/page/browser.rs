@@ -117,7 +117,14 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // `wait` closes the pipe, which ends the browser with all its processes.
-        drop(self.process.wait());
+        // The end of its pipe ends the browser with all its processes.
+        drop(self.process.stdin.take());
+        let began = std::time::Instant::now();
+        while matches!(self.process.try_wait(), Ok(None)) {
+            if began.elapsed() > mosaik_tests::DEADLINE {
+                drop(self.process.kill());
+            }
+            std::thread::sleep(std::time::Duration::from_millis(20));
+        }
     }
 }

@@ -76,7 +76,8 @@ function shapes(name) {
 const icon = (name) => svg("svg", { class: "icon", viewBox: "0 0 14 14", "aria-hidden": true }, shapes(name));
 const marked = (classes, name, text) => html("span", { class: `marked ${classes}` }, icon(name), text);
 // Causes put names between backticks.
-const prose = (text) => text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? html("code", {}, part) : part));
+// A backtick inside a word belongs to a name.
+const prose = (text) => text.split(/(?<!\S)`(.+?)`(?=[\s.,:;)]|$)/s).map((part, index) => (index % 2 ? html("code", {}, part) : part));
 const noun = (count, word) => (count === 1 ? word : `${word}s`);
 const counted = (count, word) => `${count} ${noun(count, word)}`;
 const some = (names) => (names.length > 4 ? `${names.slice(0, 3).join(", ")} and ${names.length - 3} more` : names.join(", "));
@@ -92,6 +93,8 @@ function drawHeader() {
     return count ? [pill(severity, counted(count, severity))] : [];
   });
   if (!view.nodes.length) pills.push(pill("risk", "No node found"));
+  const old = view.nodes.filter((node) => node.state === "old").length;
+  if (old) pills.push(html("span", { class: "pill" }, icon("dot"), `${counted(old, "node")} without a status`));
   if (!pills.length) pills.push(pill("ok", "No problems"));
   document.title = `${pills.map((it) => it.textContent).join(", ")} · mosaik`;
   patch(byId("verdict"), pills);
@@ -340,9 +343,13 @@ function drawTimeline() {
 
 // The loop
 
+// A server that repeats one picture for this long counts as gone.
+const STALE_MS = 10_000;
+let changedAt = 0;
+
 function draw() {
+  document.querySelector("main").hidden = !view;
   if (!view) return patch(byId("verdict"), html("span", { class: "pill" }, icon("dot"), "Looking for nodes…"));
-  document.querySelector("main").hidden = false;
   for (const part of [drawHeader, drawProblems, drawFlow, drawNodes, drawTimeline]) part();
 }
 
@@ -352,13 +359,16 @@ async function refresh() {
 
 async function load() {
   const response = await fetch("view.json", { signal: AbortSignal.timeout(TIMEOUT_MS) });
-  view = await response.json();
+  const next = await response.json();
+  if (next?.at !== view?.at) changedAt = performance.now();
+  view = next;
+  if (view && performance.now() - changedAt > STALE_MS) throw new Error("the picture is stale");
   byId("gone").hidden = true;
 }
 
 function showGone() {
   const age = view ? ` This picture is from ${clock(view.at)}.` : "";
-  byId("gone").textContent = `The page's server does not answer. Is “mosaik ui” still running?${age}`;
+  byId("gone").textContent = `The page's server does not answer with a new picture. Is “mosaik ui” still running?${age}`;
   byId("gone").hidden = false;
   document.title = "Not connected · mosaik";
   patch(byId("verdict"), html("span", { class: "pill" }, icon("dot"), "Not connected"));
