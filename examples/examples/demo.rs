@@ -62,7 +62,7 @@ impl OrderBook {
 fn main() -> Result<ExitCode> {
     match env::args_os().len() {
         1 => demo(),
-        _ => Ok(mosaik::cli::main()),
+        _ => Ok(cli::main()),
     }
 }
 

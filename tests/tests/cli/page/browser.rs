@@ -119,12 +119,12 @@ impl Drop for Browser {
     fn drop(&mut self) {
         // The end of its pipe ends the browser with all its processes.
         drop(self.process.stdin.take());
-        let began = std::time::Instant::now();
+        let began = Instant::now();
         while matches!(self.process.try_wait(), Ok(None)) {
-            if began.elapsed() > mosaik_tests::DEADLINE {
+            if began.elapsed() > DEADLINE {
                 drop(self.process.kill());
             }
-            std::thread::sleep(std::time::Duration::from_millis(20));
+            thread::sleep(Duration::from_millis(20));
         }
     }
 }
