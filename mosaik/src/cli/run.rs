@@ -79,8 +79,9 @@ fn run(command: Command) -> anyhow::Result<End> {
 
 fn log(verbosity: u8) {
     let filter = match verbosity {
+        // iroh logs an error if the process ends before a silent peer has confirmed the close.
         0 => EnvFilter::try_from_default_env()
-            .unwrap_or_else(|_| EnvFilter::new("error,mosaik=warn,mainline=off")),
+            .unwrap_or_else(|_| EnvFilter::new("error,mosaik=warn,mainline=off,iroh::socket=off")),
         // The DHT client (`mainline`) logs errors when there is merely no internet access.
         1 => EnvFilter::new("warn,mosaik=info,mainline=off"),
         2 => EnvFilter::new("info,mosaik=debug"),

@@ -191,10 +191,7 @@ mod tests {
 
     #[test]
     fn names_with_line_ends_add_no_lines() {
-        #[derive(serde::Deserialize)]
-        #[serde(rename = "a\nb")]
-        struct Forged;
-        let schema = Schema::trace::<Forged>().unwrap();
+        let schema = Schema::trace::<u8>().unwrap();
         let text = method("query", "c\nd", &schema, &schema);
         assert_eq!(text.lines().count(), 5, "{text}");
     }

@@ -186,7 +186,10 @@ impl Remove {
             .groups()
             .remove(&self.group, peer, self.common.key());
         let removed = vec![removed.await?];
-        note(format_args!("{} is removed", peer.short()));
+        note(format_args!(
+            "{} is removed; if its process was only frozen or cut off, stop it, or it joins again",
+            peer.short()
+        ));
         warn_of_few_voters(&removed);
         Ok(removed)
     }

@@ -99,6 +99,20 @@ impl Survey {
                 found.entry(problem).or_default().push(node.peer);
             }
         }
+        for group in self.groups().into_values().filter(|it| it.is_online) {
+            // The members notice the loss of their quorum only after a while.
+            let (working, all) = (self.working_voters(group), group.voters.len());
+            if all > 0 && working <= all / 2 {
+                let cause = format!("no quorum: only {working} of {all} voters answer");
+                let fault = Subject::new(Kind::Group, &group.name)
+                    .fault(cause, "bring the missing voters back");
+                let holders = self
+                    .nodes
+                    .iter()
+                    .filter(|it| it.group(&group.name).is_some());
+                found.insert(fault, holders.map(|node| node.peer).collect());
+            }
+        }
         let names: Vec<_> = self
             .statuses()
             .map(|(node, _)| (node.peer.short(), &node.name))
@@ -133,6 +147,15 @@ impl Survey {
             }
         }
         best
+    }
+
+    /// The number of voters that a member's view counts as working, and that are alive in this survey.
+    pub(crate) fn working_voters(&self, group: &Group) -> usize {
+        let is_alive = |peer| self.nodes.iter().any(|it| it.peer == peer && it.is_alive());
+        let voters = group.voters.iter();
+        voters
+            .filter(|it| it.missing.is_none() && is_alive(it.peer))
+            .count()
     }
 
     /// What would fail if the node stopped now. An empty list means that the node may stop.

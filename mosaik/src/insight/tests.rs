@@ -127,3 +127,15 @@ fn voter_of_another_charter_or_of_a_bare_majority_is_needed() {
     survey.nodes[0].status.as_mut().unwrap().groups[0].spare = Some(0);
     assert!(!survey.needed_for(peer(2)).is_empty());
 }
+
+#[test]
+fn silent_majority_is_a_fault_before_the_members_notice() {
+    let mut survey = members();
+    for node in &mut survey.nodes[..2] {
+        (node.status, node.silence) = (None, Some(Silence::TimedOut));
+    }
+    assert_eq!(
+        survey.problems()[0].problem.cause,
+        "no quorum: only 1 of 3 voters answer"
+    );
+}

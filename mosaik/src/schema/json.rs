@@ -30,22 +30,30 @@ const VALUE_COST: usize = 32;
 
 /// Decodes the datum that fills `bytes`.
 pub(super) fn to_json(table: &Table, bytes: &[u8]) -> Result<Value, SchemaError> {
-    decode(table, bytes, MAX_JSON)
+    decode(table, bytes, MAX_JSON, |_| Value::Null)
 }
 
-/// Like [`to_json`], with a budget that grows with the datum.
+/// Like [`to_json`], with a budget that grows with the datum. A float that JSON lacks becomes `"NaN"`, `"inf"` or `"-inf"`.
 #[cfg(feature = "cli")]
 pub(super) fn to_large_json(table: &Table, bytes: &[u8]) -> Result<Value, SchemaError> {
     let limit = MAX_JSON.saturating_add(bytes.len().saturating_mul(JSON_PER_BYTE));
-    decode(table, bytes, limit.min(MAX_LARGE_JSON))
+    decode(table, bytes, limit.min(MAX_LARGE_JSON), |it| {
+        it.to_string().into()
+    })
 }
 
-fn decode(table: &Table, bytes: &[u8], limit: usize) -> Result<Value, SchemaError> {
+fn decode(
+    table: &Table,
+    bytes: &[u8],
+    limit: usize,
+    not_finite: fn(f64) -> Value,
+) -> Result<Value, SchemaError> {
     let mut reader = Reader {
         table,
         rest: bytes,
         limit,
         budget: limit,
+        not_finite,
     };
     let value = reader.value(Table::ROOT, 0)?;
     match reader.rest.len() {
@@ -60,9 +68,24 @@ struct Reader<'a> {
     limit: usize,
     /// The unspent part of `limit`.
     budget: usize,
+    /// Represents a float that is no JSON number.
+    not_finite: fn(f64) -> Value,
 }
 
 impl<'a> Reader<'a> {
+    fn float<F>(&mut self) -> Result<Value, SchemaError>
+    where
+        F: Deserialize<'a> + Copy + Into<f64> + Into<Value>,
+    {
+        let float: F = self.take()?;
+        let wide: f64 = float.into();
+        Ok(if wide.is_finite() {
+            float.into()
+        } else {
+            (self.not_finite)(wide)
+        })
+    }
+
     fn value(&mut self, at: Ref, depth: usize) -> Result<Value, SchemaError> {
         self.spend(VALUE_COST)?;
         if depth > MAX_DEPTH {
@@ -120,8 +143,8 @@ impl<'a> Reader<'a> {
                 let value = self.take::<u128>()?;
                 Number::from_u128(value).map_or_else(|| value.to_string().into(), Value::Number)
             }
-            Type::F32 => self.take::<f32>()?.into(),
-            Type::F64 => self.take::<f64>()?.into(),
+            Type::F32 => self.float::<f32>()?,
+            Type::F64 => self.float::<f64>()?,
             Type::Char => self.take::<char>()?.to_string().into(),
             Type::Str => {
                 let text = self.take::<&'a str>()?;

@@ -400,6 +400,45 @@ fn drained_node_observes_until_it_restarts() {
 }
 
 #[test]
+fn drained_nodes_found_no_group_while_the_voters_are_away() {
+    simulate(async |world| {
+        let mut group = Simulated::start(world, 5, 5, |_, it| it).await;
+        assert_eq!(group.members[0].group.execute(7).await.unwrap(), 7);
+        for at in 2..5 {
+            group.drain(at).await.unwrap();
+        }
+        for host in &group.hosts {
+            host.crash().await;
+        }
+        for returning in [2..5, 0..2] {
+            for at in returning.clone() {
+                group.hosts[at].restart().await;
+                let network = Simulated::node(world, &group.hosts[at]).await;
+                let joined = counts(&network).join();
+                group.members[at] = Member {
+                    group: joined,
+                    network,
+                };
+            }
+            world.sleep(Duration::from_secs(20)).await;
+            let explained = group.members[4].network.explain().to_string();
+            let has_voters = returning.start == 0;
+            assert_eq!(
+                group.members[4].group.is_online(),
+                has_voters,
+                "{explained}"
+            );
+            assert_eq!(
+                explained.contains("has retired"),
+                !has_voters,
+                "{explained}"
+            );
+        }
+        assert_eq!(group.members[4].group.query(()).await.unwrap(), 7);
+    });
+}
+
+#[test]
 fn sole_voter_passes_its_vote_to_learner() {
     simulate(async |world| {
         let group = Simulated::start(world, 2, 1, |_, it| it.founders(1).voters(1)).await;

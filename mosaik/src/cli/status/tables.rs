@@ -288,10 +288,8 @@ impl View<'_> {
                 .chain(voters.clone().filter_map(|voter| voter.behind))
                 .max()
                 .unwrap_or(0);
-            let reachable = voters
-                .clone()
-                .filter(|voter| voter.missing.is_none())
-                .count();
+            let reachable = best.map_or(0, |it| self.now.working_voters(it));
+            let spare = reachable.checked_sub(voters.clone().count() / 2 + 1);
             let cells = [
                 known(best.and_then(|it| Some(self.now.name_of(it.leader?)))),
                 known(
@@ -299,7 +297,7 @@ impl View<'_> {
                         .filter(|all| *all > 0)
                         .map(|all| format!("{reachable} of {all}")),
                 ),
-                known(best.and_then(|it| it.spare)),
+                known(best.and_then(|it| it.spare).min(spare)),
                 known(best.and_then(|it| it.applied)),
                 number(rate),
                 lag.to_string(),

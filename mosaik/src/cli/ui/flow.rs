@@ -257,14 +257,10 @@ impl Folder<'_> {
         for (key @ (kind, name), &index) in &self.hubs {
             let group = groups.get(name.as_str()).filter(|_| *kind == Kind::Group);
             let voters = group.map_or(&[][..], |group| &group.voters);
-            let answers =
-                |peer| (self.survey.nodes.iter()).any(|it| it.peer == peer && it.is_alive());
-            let working = voters
-                .iter()
-                .filter(|it| it.missing.is_none() && answers(it.peer));
+            let working = group.map_or(0, |it| self.survey.working_voters(it));
             self.flow.boxes[index].detail = match (kind, self.provided.contains(key)) {
                 _ if !voters.is_empty() => {
-                    format!("group, {}/{} voters", working.count(), voters.len())
+                    format!("group, {working}/{} voters", voters.len())
                 }
                 (_, true) => kind.to_string(),
                 (Kind::Topic, false) => "topic, no producer".into(),

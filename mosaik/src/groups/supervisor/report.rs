@@ -122,7 +122,8 @@ fn describe(
         Voter {
             peer: member.peer,
             missing: missing.map(|(_, why)| why.clone()),
-            behind: matched.and_then(|raft| Some(lag(*raft.replication.get(member)?))),
+            behind: matched
+                .and_then(|raft| raft.replication.get(member)?.map(|held| lag(Some(held)))),
         }
     };
     let membership = status.membership.as_ref().filter(|_| raft.is_some());

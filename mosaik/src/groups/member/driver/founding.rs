@@ -76,7 +76,7 @@ impl Founding {
     /// Tells the founding protocol whether it may found, and which peers and lookups it no longer needs to
     /// wait for.
     pub(super) fn update(&mut self, host: &Host, base: &BaseSchema) {
-        let may_found = host.parts().founding_ban().is_none();
+        let may_found = host.founding_ban().is_none();
         host.member().set_may_found(may_found);
         if self.awaited.is_empty() {
             return;

@@ -3,7 +3,7 @@
 //! A concern reads the member through `&Host`, and needs `&mut Host` to write to the log. Only the
 //! [loop](super::run) starts and stops the replica, because several concerns must learn of both events.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, path::PathBuf, sync::Arc, time::Duration};
 
 use tracing::warn;
 
@@ -59,6 +59,8 @@ pub(super) struct Host {
     /// The charter that this node prefers: the last charter under which it was online, unless that
     /// charter is gone.
     kept: Option<CharterId>,
+    /// The file that shows that this node has retired from the group before its last start.
+    retired: Option<PathBuf>,
     announced: Option<CharterId>,
     /// The number of rebuilds since the replica last made progress, and the applied index at that
     /// time.
@@ -216,7 +218,12 @@ impl Host {
 /// The member and its replica.
 impl Host {
     /// Creates the local member, and presents it to the peers.
-    pub(super) fn new(parts: DriverParts, log: GroupLog, record: Option<Record>) -> Self {
+    pub(super) fn new(
+        parts: DriverParts,
+        log: GroupLog,
+        record: Option<Record>,
+        retired: Option<PathBuf>,
+    ) -> Self {
         let state = log.state();
         let me = MemberId {
             peer: parts.shared.peer(),
@@ -225,7 +232,7 @@ impl Host {
         let (shared, resolved) = (parts.shared.clone(), parts.resolved.clone());
         let found = resolved.durable.then(|| found(&state));
         let member = LocalMember::new(shared, resolved, parts.writer, me, record, found);
-        member.set_may_found(parts.founding_ban().is_none());
+        member.set_may_found(parts.founding_ban().is_none() && retired.is_none());
         parts.peer_table.add(&member);
         Self {
             parts,
@@ -235,6 +242,7 @@ impl Host {
             suspended: None,
             snapshots: None,
             kept: None,
+            retired,
             announced: None,
             rebuilds: (0, None),
             all_rebuilds: 0,
@@ -429,6 +437,22 @@ impl Host {
         self.peer_table().broadcast(group, &absent);
         self.peer_table().present_again(&self.member);
         Ok(())
+    }
+
+    /// Explains why this member must not found the group, if it must not.
+    pub(super) fn founding_ban(&self) -> Option<String> {
+        let retired = self
+            .retired
+            .as_ref()
+            .filter(|_| !self.member.record().is_bound());
+        let retired = retired.map(|file| {
+            format!(
+                "this node has retired from the group, so it joins the group but does not found it; if the group is \
+                 gone for good, remove {} and restart",
+                file.display()
+            )
+        });
+        self.parts.founding_ban().or(retired)
     }
 
     /// Cuts the log of a retired member back to its committed entries, from which an observer can continue.

@@ -25,6 +25,7 @@ mod quorum_contact;
 mod recover;
 mod repair;
 mod replica_events;
+mod retired;
 mod rivals;
 mod run;
 mod running;

@@ -56,6 +56,7 @@ use super::{
     quiesce::{self, Quiescence},
     recover::{Recovery, RecoveryRequest},
     repair::{Repair, RepairRequest},
+    retired,
     rivals::Rivals,
     running::{Request, Running},
     start,
@@ -127,7 +128,9 @@ impl Driver {
         let (log, record) = parts.open_log().await?;
         let state = log.state();
         let stored = types::file::open(&parts, &log, record.as_ref()).await?;
-        let host = Host::new(parts, log, record);
+        let has_charter = record.as_ref().is_some_and(|it| it.is_bound());
+        let retired = retired::find(&parts, has_charter).await?;
+        let host = Host::new(parts, log, record, retired);
         let sickness = host.peer_table().sickness(&host.group());
         Ok(Self {
             founding: Founding::new(host.shared().awaited()),
@@ -446,6 +449,9 @@ impl Driver {
         if !member.writer() || !(is_released || is_free) {
             return Ok(());
         }
+        if is_released {
+            retired::mark(self.host.parts()).await?;
+        }
         let running = self.host.running().filter(|_| !self.repair.is_needed());
         let running = running.map(|it| (it.charter().clone(), it.replica().clone()));
         match running {
@@ -580,7 +586,7 @@ impl Driver {
         notes.extend(self.base.notes(host));
         notes.extend(host.node().and_then(|node| node.caution()));
         self.data_loss.describe(&mut status);
-        status.membership_notes.extend(host.parts().founding_ban());
+        status.membership_notes.extend(host.founding_ban());
         self.recovery.describe(&mut status);
         let refused = self.founding.refused().cloned();
         (status.refusals).extend(refused.map(|why| (host.me().peer, PeerRefusal::Sent(why))));
