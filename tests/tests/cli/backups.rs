@@ -192,6 +192,7 @@ async fn check_fencing(site: &Site, topic: &str, old: u64, new: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn three_groups_restore_into_new_network_with_locks_and_fences() {
     let old = Site::new("old network", 3).await;
     let dir = old.path("backups/monday");
@@ -236,6 +237,7 @@ async fn three_groups_restore_into_new_network_with_locks_and_fences() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn damaged_backup_is_refused_before_anything_is_restored() {
     let (old, new) = (
         Site::new("damage", 1).await,

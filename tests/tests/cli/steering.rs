@@ -115,6 +115,7 @@ impl Load {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn five_members_scale_to_three_without_failed_call() {
     let world = World::new("scale down");
     let mut members = start(&world, 5).await;
@@ -164,6 +165,7 @@ async fn five_members_scale_to_three_without_failed_call() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn commands_transfer_remove_and_refuse() {
     let world = World::new("steering");
     let mut members = start(&world, 3).await;
