@@ -87,7 +87,7 @@ struct Load {
 }
 
 impl Load {
-    fn start(group: &Group<Counter>) -> Self {
+    fn start(group: &Group<Counter>, pause: Duration) -> Self {
         let (group, is_over) = (group.clone(), Arc::new(AtomicBool::new(false)));
         let ends = is_over.clone();
         let task = tokio::spawn(async move {
@@ -95,13 +95,14 @@ impl Load {
             loop {
                 // The last calls begin after the request to finish.
                 let is_last = ends.load(Relaxed);
-                let count = group.execute(1).await.expect("a command");
+                let count = group.execute(1).await;
+                let count = count.unwrap_or_else(|error| panic!("{error}\n{}", group.explain()));
                 assert!(group.query(()).await.expect("a query") >= count);
                 sent += 1;
                 if is_last {
                     return sent;
                 }
-                tokio::time::sleep(Duration::from_millis(20)).await;
+                tokio::time::sleep(pause).await;
             }
         });
         Self { is_over, task }
@@ -120,7 +121,9 @@ async fn five_members_scale_to_three_without_failed_call() {
     let world = World::new("scale down");
     let mut members = start(&world, 5).await;
     members.sort_by_key(|it| it.group.is_leader());
-    let mut loads: Vec<_> = members.iter().map(|it| Load::start(&it.group)).collect();
+    // Five debug builds share this process, and a denser load would take both cores. A simulation has the dense load.
+    let load = |group: &Group<Counter>| Load::start(group, Duration::from_millis(200));
+    let mut loads: Vec<_> = members.iter().map(|it| load(&it.group)).collect();
     let mut others = Vec::new();
     for member in &members {
         let other = member
@@ -142,7 +145,7 @@ async fn five_members_scale_to_three_without_failed_call() {
     // The leader goes first.
     for voters in [4, 3] {
         let (leaving, other) = (members.pop().unwrap(), others.pop().unwrap());
-        let (id, other) = (leaving.id().to_string(), Load::start(&other));
+        let (id, other) = (leaving.id().to_string(), load(&other));
         let args = ["drain", &id, "--key", KEY, "--also-key", "second", "--json"];
         let (out, _) = check(&world, &members[0], &args, 0).await;
         let left: Vec<_> = out.iter().map(|it| value(it)["voters"].clone()).collect();
@@ -318,6 +321,31 @@ fn drains_of_all_nodes_at_once_leave_one_voter() {
         let why = drained[refused[0]].clone().unwrap_err().to_string();
         assert!(why.contains("is the only voter"), "{why}");
         group.check_voters(&refused).await;
+    });
+}
+
+#[test]
+fn drains_under_load_delay_no_call_for_long() {
+    simulate(async |world| {
+        let quick: Options = |_, it| it.command_timeout(Duration::from_secs(2));
+        let group = Simulated::start(world, 5, 5, quick).await;
+        let loads = group
+            .members
+            .iter()
+            .map(|it| Load::start(&it.group, Duration::from_millis(20)));
+        let loads: Vec<_> = loads.collect();
+        for _ in 0..2 {
+            world
+                .sleep(world.random_duration(Duration::from_millis(300)))
+                .await;
+            let leader = group.members.iter().position(|it| it.group.is_leader());
+            group.drain(leader.expect("a leader")).await.unwrap();
+        }
+        let sent: u64 = join_all(loads.into_iter().map(Load::finish))
+            .await
+            .iter()
+            .sum();
+        assert_eq!(group.members[0].group.query(()).await.unwrap(), sent);
     });
 }
 
