@@ -24,6 +24,9 @@ impl Network {
     /// If the live voters that remain in a group would be no quorum, or this node is its only voter. All groups are
     /// asked before the first one changes. If a group fails later, the node stays retired from the other groups,
     /// and the call is safe to repeat.
+    ///
+    /// Also fails if the data directory holds a member's log of a group that the program has not joined, unless that
+    /// group's leader confirms that the node has no vote.
     pub async fn drain(&self) -> Result<Vec<Steered>, SteerError> {
         self.groups().drain().await
     }

@@ -201,7 +201,7 @@ async fn serve_without_group(peer_table: &PeerTable, halves: Halves) -> Result<(
     if order.what != AdminAction::Steer(steer::Order::Seal) {
         return refuse(halves, CloseCode::NotFound);
     }
-    let answer = AdminResponse::Steered(steer::seal_without_key(peer_table));
+    let answer = AdminResponse::Steered(steer::seal_without_key(peer_table).await);
     reply(halves, &answer).await
 }
 

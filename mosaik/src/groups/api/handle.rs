@@ -45,7 +45,7 @@ impl Groups {
     ) -> Self {
         let peer_table = PeerTable::start(mesh, connections, admin::serve);
         Self {
-            inner: Arc::new(Node::new(config, peer_table, admin::is_led)),
+            inner: Node::new(config, peer_table, admin::is_led),
         }
     }
 

@@ -30,11 +30,9 @@ pub(crate) trait LogEngine: fmt::Debug + Send + Sync + 'static {
     fn mark(&self) -> Result<(), Failure>;
 
     /// Returns `None` if the group's log was never opened.
-    #[cfg(test)]
     fn state(&self, group: GroupId) -> Result<Option<GroupState>, Failure>;
 
     /// All groups that have a log.
-    #[cfg(test)]
     fn groups(&self) -> Result<Vec<GroupId>, Failure>;
 
     /// Reads the existing entries in `range`, in order. Stops after the entry that brings the total

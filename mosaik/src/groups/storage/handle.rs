@@ -9,6 +9,7 @@ use super::{
     error::{Failure, OpenError, WriteError},
     group::GroupLog,
     redb::Redb,
+    state::GroupState,
     volatile::Volatile,
     writer::{Job, Writer},
 };
@@ -90,6 +91,19 @@ impl Storage {
             measure()
         };
         sizes.inspect_err(|failure| self.writer.fail(failure))
+    }
+
+    /// The stored state of each log. Fences no handle.
+    pub(crate) async fn states(&self) -> Result<Vec<(GroupId, GroupState)>, Failure> {
+        let engine = self.writer.engine().clone();
+        rt::blocking(move || {
+            let mut states = Vec::new();
+            for group in engine.groups()? {
+                states.extend(engine.state(group)?.map(|state| (group, state)));
+            }
+            Ok(states)
+        })
+        .await
     }
 
     /// All groups that have a log.

@@ -30,6 +30,10 @@ pub(crate) const KERNEL_KEY: u8 = 16;
 pub(crate) const TYPES_KEY: u8 = 17;
 /// The last round trip to each other voter, if the charter has a slow timing.
 pub(crate) const ROUND_TRIPS_KEY: u8 = 18;
+/// The group's name, for messages about a log that the program does not open.
+pub(crate) const NAME_KEY: u8 = 24;
+/// Set once the member has left the group, if no other member counts on its vote.
+pub(crate) const LEFT_KEY: u8 = 25;
 
 /// Returns the id of the charter that the log belongs to, if recorded.
 pub(crate) fn charter_id(metadata: &BTreeMap<u8, Bytes>) -> Option<CharterId> {
@@ -68,6 +72,8 @@ mod tests {
             KERNEL_KEY,
             TYPES_KEY,
             ROUND_TRIPS_KEY,
+            NAME_KEY,
+            LEFT_KEY,
         ];
         assert_eq!(
             std::collections::BTreeSet::from(metadata).len(),

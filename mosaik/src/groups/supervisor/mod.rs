@@ -4,3 +4,4 @@ mod disk;
 pub(crate) mod member_task;
 pub(crate) mod node;
 pub(crate) mod report;
+mod stored;

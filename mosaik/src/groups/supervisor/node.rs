@@ -107,9 +107,9 @@ pub(crate) struct JoinedGroup {
 }
 
 impl Node {
-    pub(crate) fn new(config: Config, peer_table: PeerTable, is_led: IsLed) -> Self {
+    pub(crate) fn new(config: Config, peer_table: PeerTable, is_led: IsLed) -> Arc<Self> {
         let (peer, tasks) = (peer_table.mesh().me, peer_table.mesh().tasks.clone());
-        Self {
+        let node = Arc::new(Self {
             config,
             peer_table,
             peer,
@@ -122,7 +122,10 @@ impl Node {
             marker: watch::Sender::new(None),
             slots: Slots::default(),
             turns: Turns::default(),
-        }
+        });
+        let directory = Arc::downgrade(&node);
+        node.peer_table.own_writers().set_directory(directory);
+        node
     }
 
     /// Creates the state that the handles of a newly joined group share.

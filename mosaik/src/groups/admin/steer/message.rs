@@ -44,6 +44,8 @@ pub(in crate::groups::admin) enum Failure {
     Outdated(PeerId),
     /// The answer to [`Order::Seal`] of a node that may still vote in the named group.
     StillWrites(String),
+    /// The answer to [`Order::Seal`] of a node whose data directory does not rule a vote out, with the reason.
+    MayVote(PeerId, String),
 }
 
 impl Failure {

@@ -2,6 +2,7 @@
 //!
 //! - `operator` has the methods of [`Groups`](crate::Groups).
 //! - `retire` runs on the node that gives up its place, and makes that node an observer.
+//! - `seal` ends a drain on that node, unless its data directory shows a further vote.
 //! - `pursue` finds the leader, and repeats a goal until a leader has met or refused it.
 //! - `lead` is one such attempt on the leader.
 //!
@@ -12,8 +13,10 @@ mod message;
 mod operator;
 mod pursue;
 mod retire;
+mod seal;
 
 pub use operator::{SteerError, Steered};
 
 pub(super) use message::{Answer, NO_GROUP, Order};
-pub(super) use retire::{execute, seal_without_key};
+pub(super) use retire::execute;
+pub(super) use seal::seal_without_key;

@@ -6,8 +6,9 @@ use futures::{StreamExt as _, future::BoxFuture, stream};
 
 use super::{
     message::{Answer, Failure, NO_GROUP, Order, Outcome},
-    pursue::{LONGEST, Pursuit},
+    pursue::{LONGEST, MAX_CONCURRENT, Pursuit},
     retire::retire,
+    seal::seal,
 };
 use crate::{
     groups::{
@@ -21,9 +22,6 @@ use crate::{
     },
     id::{GroupId, PeerId},
 };
-
-/// Maximum number of groups that one drain works on at a time.
-const MAX_CONCURRENT: usize = 16;
 
 /// A group after a transfer, a removal or a drain.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,7 +93,7 @@ pub enum SteerError {
         /// Why the last attempt has failed.
         why: String,
     },
-    /// A node that announces no group has not confirmed its drain, and may still become a voter.
+    /// The node may still vote in a group that it has not joined, or has not answered.
     #[error("{} has not confirmed the drain: {}", .peer.short(), .why.replace(char::is_control, " "))]
     Undrained {
         /// The node that was named.
@@ -218,8 +216,9 @@ impl Groups {
                 self.retire_from(&names, true).await?;
                 drained.extend(self.retire_from(&names, false).await?);
                 self.check_no_vote(self.peer_table().mesh().me).await?;
-                if writers.seal().is_empty() {
-                    return Ok(drained);
+                match seal(self.peer_table()).await {
+                    Err(Failure::StillWrites(_)) => {}
+                    sealed => return conclude(NO_GROUP, sealed).map(|_| drained),
                 }
             }
         })
@@ -381,6 +380,7 @@ fn conclude(name: &str, answer: Answer) -> Result<Steered, SteerError> {
         Err(Failure::Impossible(why)) => Err(SteerError::Impossible { group, why }),
         Err(Failure::Refused(why)) => Err(SteerError::Refused { group, why }),
         Err(Failure::Outdated(peer)) => Err(SteerError::Outdated { group, peer }),
+        Err(Failure::MayVote(peer, why)) => Err(SteerError::Undrained { peer, why }),
         Err(Failure::StillWrites(group)) => {
             let why = "the node has joined the group again".into();
             Err(SteerError::Unconfirmed { group, why })

@@ -21,6 +21,8 @@ use crate::{
     rt::{self, Instant},
 };
 
+/// Maximum number of groups that one drain works on at a time.
+pub(super) const MAX_CONCURRENT: usize = 16;
 /// How long attempts are repeated.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Mean delay between two attempts.

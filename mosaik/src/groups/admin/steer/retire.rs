@@ -11,6 +11,7 @@ use super::{
     lead,
     message::{Answer, Failure, Order, Outcome},
     pursue::{Pursuit, does_not_run},
+    seal::seal,
 };
 use crate::{
     groups::{
@@ -46,24 +47,9 @@ pub(in crate::groups::admin) fn execute<'a>(
                 peer_table.own_writers().await_order();
                 Ok(outcome)
             }
-            Order::Seal => seal(peer_table),
+            Order::Seal => seal(peer_table).await,
         }
     })
-}
-
-/// Executes [`Order::Seal`] for an operator that has proved no key. A node with a member names that member's group.
-pub(in crate::groups::admin) fn seal_without_key(peer_table: &PeerTable) -> Answer {
-    match peer_table.local_members().pop() {
-        Some(member) => Err(Failure::StillWrites(member.shared().name().into())),
-        None => seal(peer_table),
-    }
-}
-
-fn seal(peer_table: &PeerTable) -> Answer {
-    match peer_table.own_writers().seal().pop() {
-        Some(name) => Err(Failure::StillWrites(name)),
-        None => Ok(outcome(&GroupStatus::default())),
-    }
 }
 
 /// Makes this node an observer of the group. A trial only asks whether the leader would agree.

@@ -394,10 +394,15 @@ impl Host {
         Ok(())
     }
 
-    /// Records the charter of the log, and the kernel's boot id, before a replica starts.
+    /// Records the group and the charter of the log, and the kernel's boot id, before a replica starts.
     pub(super) async fn name_log(&mut self, charter_id: CharterId) -> Result<(), DriverExit> {
         let name = charter_id.as_bytes().to_vec().into();
         let mut ops = vec![Op::SetMetadata(log_metadata::CHARTER_KEY, Some(name))];
+        if self.parts.resolved.durable {
+            let group = self.shared().name().to_owned().into();
+            ops.push(Op::SetMetadata(log_metadata::NAME_KEY, Some(group)));
+            ops.push(Op::SetMetadata(log_metadata::LEFT_KEY, None));
+        }
         if self.parts.resolved.durable && !power_cut::is_suspected(&self.log) {
             ops.push(power_cut::kernel_note());
         }

@@ -9,7 +9,7 @@ use crate::{
     groups::{
         message::peer::{Control, LastMembership, LeaveReason},
         proto::membership::quorum,
-        storage::{Kind, LogId},
+        storage::{Kind, LogId, Op, log_metadata::LEFT_KEY},
     },
     rt::{self, Instant},
 };
@@ -58,6 +58,21 @@ fn is_needed_for_quorum(host: &Host) -> bool {
     let has_quorum = quorum(&membership, &live).reached();
     live.remove(&host.me());
     has_peers && has_quorum && !quorum(&membership, &live).reached()
+}
+
+/// Whether this durable member has left, and no other member counts on its vote.
+pub(super) fn has_left(host: &Host) -> bool {
+    let is_free =
+        (host.membership()).is_some_and(|it| !it.votes(&host.me()) || it.members().len() == 1);
+    is_free && host.stop_request() == Stop::Leave && host.resolved().durable
+}
+
+/// Marks the log, so that drains and backups no longer expect the group. The replica must have stopped.
+pub(super) async fn note_left(host: &Host) {
+    let mark = Op::SetMetadata(LEFT_KEY, Some(bytes::Bytes::new()));
+    if let Err(error) = host.log().write(vec![mark]).await {
+        warn!(%error, "the departure is not recorded, so drains and backups still expect the group");
+    }
 }
 
 /// Returns the last known membership and log id. Entries appended after that id may hold a

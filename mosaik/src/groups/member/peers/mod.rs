@@ -25,3 +25,4 @@ pub(crate) use connection::PeerConnection;
 pub(crate) use node_heartbeat::{Awake, WatchGuard};
 pub(crate) use sickness::Sickness;
 pub(crate) use table::{PeerTable, WeakPeerTable};
+pub(crate) use writers::{DataDirectory, Stored};

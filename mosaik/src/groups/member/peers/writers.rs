@@ -1,6 +1,12 @@
 //! The groups in which this node may vote, and whether the node is drained.
 
-use std::{collections::BTreeMap, sync::Mutex, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, Weak},
+    time::Duration,
+};
+
+use futures::future::BoxFuture;
 
 use crate::{
     id::GroupId,
@@ -25,12 +31,50 @@ struct State {
     ordered: Option<Instant>,
     /// Whether a shutdown has stopped a member, which then cannot retire.
     is_shut_down: bool,
+    directory: Option<Weak<dyn DataDirectory>>,
+}
+
+/// Gives access to the logs on disk, which a higher layer owns.
+pub(crate) trait DataDirectory: Send + Sync {
+    /// Opens the logs if the program has not, and lists them.
+    fn stored(self: Arc<Self>) -> BoxFuture<'static, Stored>;
+}
+
+/// The groups for which the data directory holds the log of a voter or a learner.
+#[derive(Debug, Default)]
+pub(crate) struct Stored {
+    /// A log from before 0.1.2 has no name.
+    pub(crate) groups: Vec<(GroupId, Option<String>)>,
+    /// Why the list may lack groups.
+    pub(crate) gap: Option<String>,
+}
+
+impl Stored {
+    pub(crate) fn unreadable(why: &str) -> Self {
+        Self {
+            groups: Vec::new(),
+            gap: Some(format!("its logs cannot be listed: {why}")),
+        }
+    }
 }
 
 /// Counts as a drain in flight until it is dropped.
 pub(crate) struct Draining<'a>(&'a Writers);
 
 impl Writers {
+    pub(crate) fn set_directory(&self, directory: Weak<dyn DataDirectory>) {
+        lock(&self.0).directory = Some(directory);
+    }
+
+    /// The groups in which this node may vote according to its disk, whether or not the program has joined them.
+    pub(crate) async fn stored(&self) -> Stored {
+        let directory = lock(&self.0).directory.as_ref().and_then(Weak::upgrade);
+        match directory {
+            Some(directory) => directory.stored().await,
+            None => Stored::unreadable("the node does not run"),
+        }
+    }
+
     /// Records how the program has entered a group.
     pub(crate) fn enter(&self, name: &str, is_writer: bool) {
         let (mut state, group) = (lock(&self.0), GroupId::from_name(name));

@@ -75,6 +75,11 @@ pub(crate) fn move_aside(dir: &Path, damage: &OpenError) -> io::Result<PathBuf> 
     Ok(folder)
 }
 
+/// Whether any log was ever opened in `dir`.
+pub(crate) fn has_logs(dir: &Path) -> io::Result<bool> {
+    Ok(fs::exists(&dir.join(MARK))? || fs::exists(&dir.join(DATABASE))?)
+}
+
 pub(crate) fn forbids_founding(dir: &Path) -> io::Result<bool> {
     fs::exists(&dir.join(MARKER))
 }

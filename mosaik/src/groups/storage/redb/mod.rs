@@ -286,13 +286,11 @@ impl LogEngine for Redb {
         self.write(|commits, _| commits.sync_mark(None))
     }
 
-    #[cfg(test)]
     fn state(&self, group: GroupId) -> Result<Option<GroupState>, Failure> {
         lock(&self.database).clone()?;
         Ok(lock(&self.commits).states.get(&group).cloned())
     }
 
-    #[cfg(test)]
     fn groups(&self) -> Result<Vec<GroupId>, Failure> {
         lock(&self.database).clone()?;
         Ok(lock(&self.commits).states.keys().copied().collect())
