@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use super::{disk, exchange, facade::Facade, node::Insight};
+use super::{disk, exchange, facade::Facade, inventory::Sightings, node::Insight};
 use crate::{rt, transport::Connection};
 
 /// The interval at which the disk is measured and the `metrics` facade is updated.
@@ -12,7 +12,7 @@ const REFRESH: Duration = Duration::from_secs(5);
 /// The files of the data directory are added up once a minute.
 const ROUNDS_PER_WALK: u64 = 12;
 
-/// Serves the peers that ask for a status. A simulated node has neither a real disk nor a recorder of its own.
+/// Serves the peers that ask for a status. A simulated node has no real disk, no recorder of its own, and no backups.
 pub(crate) fn start(
     insight: &Insight,
     connections: mpsc::Receiver<Connection>,
@@ -25,6 +25,10 @@ pub(crate) fn start(
     if is_simulated {
         return;
     }
+    let witness = insight.clone();
+    mesh.tasks.spawn(async move {
+        Sightings::keep(&witness.sightings, &witness.sources.mesh.discovery).await;
+    });
     if let Some(dir) = insight.sources.data_dir.clone() {
         let insight = insight.clone();
         // A disk that hangs must not stop the metrics, so it has a task of its own.

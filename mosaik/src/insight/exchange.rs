@@ -15,6 +15,7 @@ use tokio::sync::Semaphore;
 use tracing::debug;
 
 use super::{
+    inventory::Inventory,
     node::Insight,
     survey::{Node, Offers, Silence, Survey},
 };
@@ -45,6 +46,8 @@ enum Question {
     Status,
     /// The text of `explain()`.
     Explanation,
+    /// The [`Inventory`], as JSON.
+    Inventory,
 }
 
 /// The text that was asked for, or the reason why there is none.
@@ -72,6 +75,10 @@ async fn answer(insight: &Insight, halves: Halves) -> Result<(), LinkError> {
             serde_json::to_string(&insight.status()).map_err(|error| error.to_string())
         }
         Question::Explanation => Ok(insight.explain().to_string()),
+        Question::Inventory => {
+            let inventory = Inventory::take(&insight.sources.groups, &insight.sightings).await;
+            serde_json::to_string(&inventory).map_err(|error| error.to_string())
+        }
     };
     let text = text.and_then(|text| match text.len() < MAX_FRAME - MAX_QUESTION {
         true => Ok(text),
@@ -115,6 +122,17 @@ pub(crate) async fn explanation(
     limit: Duration,
 ) -> Result<String, Silence> {
     ask(&insight.sources.mesh, entry, Question::Explanation, limit).await
+}
+
+/// Fetches a peer's evidence of groups.
+#[cfg(feature = "cli")]
+pub(crate) async fn inventory_of(
+    insight: &Insight,
+    entry: &Entry,
+    limit: Duration,
+) -> Result<Inventory, Silence> {
+    let text = ask(&insight.sources.mesh, entry, Question::Inventory, limit).await?;
+    serde_json::from_str(&text).map_err(failed)
 }
 
 /// Asks all live nodes for their status, and each node that is found until `search` completes. A node has `limit` to answer.

@@ -23,6 +23,7 @@ mod facade;
 mod families;
 #[cfg(feature = "http")]
 pub(crate) mod http;
+mod inventory;
 mod node;
 mod problems;
 #[cfg(feature = "http")]
@@ -39,8 +40,11 @@ pub use crate::status::{
 };
 pub(crate) use driver::start;
 pub(crate) use exchange::survey;
-#[cfg(feature = "cli")]
-pub(crate) use exchange::{WATCHER, explanation};
 pub(crate) use node::{Insight, Sources};
 pub use readiness::Readiness;
 pub use survey::{Finding, Node, Offers, Silence, Survey};
+#[cfg(feature = "cli")]
+pub(crate) use {
+    exchange::{WATCHER, explanation, inventory_of},
+    inventory::Inventory,
+};

@@ -420,3 +420,53 @@ async fn member_without_quorum_gives_only_stale_backup() {
         "{stale:?}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn group_without_running_member_fails_the_backup() {
+    let world = World::new("missing groups");
+    let path = |name: &str| world.runtime.path().join(name).display().to_string();
+    let found = async |node: &Network, name: &str| {
+        let group = node.groups().builder::<Counter>(name).founders(1).join();
+        within(group.execute(1)).await.unwrap();
+        group
+    };
+    let durable = || loopback(&world.network).data_dir(path("data")).build();
+    let node = durable().await.unwrap();
+    found(&node, "stored").await;
+    within(found(&node, "left").await.leave()).await;
+    within(node.shutdown()).await;
+
+    let node = durable().await.unwrap();
+    let _running = found(&node, "running").await;
+    let other = loopback(&world.network).bootstrap([node.local().addr()]);
+    let other = other.build().await.unwrap();
+    let _stopped = found(&other, "stopped").await;
+    let ticket = node.local().ticket().to_string();
+    let backup = |dir: &str, args: &[&str]| {
+        let order = ["backup", &path(dir), "--json", "--bootstrap", &ticket];
+        ended(world.start(&[&order, args].concat()))
+    };
+    let skipping = backup("first", &["--skip", "stored"]).await;
+    assert_eq!(skipping.column("group"), json!(["running", "stopped"]));
+    let gaps = json!({ "skipped": ["stored"], "unchecked": {} });
+    assert_eq!(value(&skipping.out)["gaps"], gaps);
+    let verified = ended(Mosaik::start(&world, &["verify", &path("first")])).await;
+    for notes in [skipping.err, verified.err] {
+        assert!(
+            notes.contains("lacks `stored`") && !notes.contains("complete"),
+            "{notes}"
+        );
+    }
+
+    let mut catalogs = node.discovery().watch();
+    within(other.shutdown()).await;
+    while (within(catalogs.next()).await.unwrap()).contains(&other.local().id()) {}
+    let _client = node.groups().connect::<Counter>("awaited");
+    let id = node.local().id().short();
+    backup("second", &["--timeout", "1ms"]).await.fails_with(&[
+        "no backup was made",
+        &format!("`stored`: node {id} has its log on disk"),
+        &format!("`stopped`: node {id} has seen its last member stop"),
+        &format!("`awaited`: node {id} has a handle for it"),
+    ]);
+}

@@ -10,9 +10,12 @@ use crate::cli::args::{GroupKey, NetworkName, Node, parse_duration};
 pub(in crate::cli) struct Backup {
     /// Directory to write; must be new or empty
     pub(super) dir: PathBuf,
-    /// Groups and stores to save; by default all that are found
+    /// Groups and stores to save; by default all that the running nodes know
     #[arg(value_name = "GROUP")]
     pub(super) groups: Vec<String>,
+    /// Leave this group out, by its name or by the id that an error prints; may be repeated
+    #[arg(long, value_name = "GROUP", conflicts_with = "groups")]
+    pub(super) skip: Vec<String>,
     /// If no quorum confirms a state, accept one that may lack acknowledged writes
     #[arg(long)]
     pub(super) allow_stale: bool,

@@ -8,13 +8,14 @@ use crate::cli::signal::{End, Interrupt};
 
 const BACKUP_EXAMPLES: &str = "\
 Examples:
-  mosaik backup backups/monday               save all groups and stores of the network
+  mosaik backup backups/monday               save all groups and stores that the running nodes know
+  mosaik backup backups/monday --skip old    the same, without a group that is abandoned
   mosaik backup backups/monday orders book   save these two, and fail if one is not found
   mosaik backup backups/monday --keys keys.json
                                              save groups with different keys
 
 Exit codes:
-  0    the backup is complete and on disk
+  0    the printed groups are saved and on disk
   1    no backup was made; standard error says why
   2    invalid arguments
   130  interrupted by Ctrl-C or SIGTERM";
@@ -38,7 +39,7 @@ Examples:
                                              list the groups of a backup
 
 Exit codes:
-  0    the backup is complete and intact
+  0    all files of the backup are intact
   1    the backup is partial or damaged, or cannot be read
   2    invalid arguments
   130  interrupted by Ctrl-C or SIGTERM";
@@ -51,7 +52,7 @@ pub(in crate::cli) enum Command {
     /// Load a backup into the groups and stores of a network
     #[command(after_help = RESTORE_EXAMPLES)]
     Restore(Restore),
-    /// Check that a backup is complete and intact
+    /// Check that all files of a backup are present and intact
     #[command(after_help = VERIFY_EXAMPLES)]
     Verify(Verify),
 }

@@ -1,17 +1,15 @@
 //! `mosaik backup`: exports each group into a directory.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::BTreeMap;
 
 use anyhow::{Context as _, anyhow, ensure};
 
 use super::{
-    access::{Access, Failure, RETRY},
+    access::{Access, Failure},
     args::Backup,
     directory::Directory,
-    manifest::{MANIFEST, Manifest, Saved, file_name},
+    manifest::{Gaps, MANIFEST, Manifest, Saved, file_name},
+    search::Search,
 };
 use crate::{
     cli::{
@@ -22,10 +20,9 @@ use crate::{
         watcher,
     },
     groups::{ExportError, Exporting, MemberRole},
-    id::{GroupId, PeerId},
+    id::GroupId,
     network::Network,
     rt,
-    status::Role,
 };
 
 pub(super) async fn run(args: Backup, interrupt: &Interrupt) -> anyhow::Result<End> {
@@ -36,13 +33,19 @@ pub(super) async fn run(args: Backup, interrupt: &Interrupt) -> anyhow::Result<E
         let began = rt::unix_millis();
         settled(&network).await;
         let groups = save_all(&network, &args, &access).await;
-        let groups = groups.context("no backup was made")?;
-        let manifest = Manifest::new(&args.target.network.name, began, groups)?;
+        let (groups, gaps) = groups.context("no backup was made")?;
+        let manifest = Manifest::new(&args.target.network.name, began, groups, gaps)?;
         let cannot_write = || format!("cannot write {}", args.dir.join(MANIFEST).display());
         directory.finish(&manifest).with_context(cannot_write)?;
         manifest.print(args.json)?;
+        manifest.gaps.warn();
+        let scope = match args.groups.is_empty() {
+            true => "that the running nodes know",
+            false => "that were named",
+        };
         note(format_args!(
-            "the backup in {} is complete",
+            "{} group(s) {scope} are saved in {}",
+            manifest.groups.len(),
             args.dir.display()
         ));
         Ok(End::Done)
@@ -50,17 +53,14 @@ pub(super) async fn run(args: Backup, interrupt: &Interrupt) -> anyhow::Result<E
     .await
 }
 
-async fn save_all(network: &Network, args: &Backup, access: &Access) -> anyhow::Result<Vec<Saved>> {
-    let mut wanted: BTreeSet<String> = args.groups.iter().cloned().collect();
-    if args.groups.is_empty() {
-        wanted = reported_groups(network).await;
-    }
-    let (mut saved, mut fully_read) = (BTreeMap::new(), BTreeSet::new());
+async fn save_all(
+    network: &Network,
+    args: &Backup,
+    access: &Access,
+) -> anyhow::Result<(Vec<Saved>, Gaps)> {
+    let (mut search, mut saved) = (Search::new(network, args), BTreeMap::new());
     loop {
-        // Discovery may find a group late. A group that has left the catalog stays wanted.
-        if args.groups.is_empty() {
-            wanted.extend(announced_groups(network, &mut fully_read, args.target.timeout).await?);
-        }
+        let wanted = search.wanted().await?;
         let Some(group) = wanted.iter().find(|group| !saved.contains_key(*group)) else {
             break;
         };
@@ -87,51 +87,7 @@ async fn save_all(network: &Network, args: &Backup, access: &Access) -> anyhow::
         "no group was found\n{}",
         network.explain()
     );
-    Ok(saved.into_values().collect())
-}
-
-/// The groups in the statuses of the nodes. A member that waits for a ticket is not in the catalog.
-async fn reported_groups(network: &Network) -> BTreeSet<String> {
-    let survey = watcher::survey(network).await;
-    for node in survey.nodes.iter().filter(|node| !node.is_alive()) {
-        note(format_args!(
-            "warning: node {} gives no status; only the groups that it announces are found",
-            printable(&node.name)
-        ));
-    }
-    let groups = survey.statuses().flat_map(|(_, status)| &status.groups);
-    let held = groups.filter(|group| !matches!(group.role, Role::Client | Role::Ended));
-    held.map(|group| group.name.clone()).collect()
-}
-
-/// The groups in the catalog. Waits until the entry of each node has had all its pages once, and records
-/// those nodes in `fully_read`.
-async fn announced_groups(
-    network: &Network,
-    fully_read: &mut BTreeSet<PeerId>,
-    timeout: Duration,
-) -> anyhow::Result<BTreeSet<String>> {
-    let (began, mut groups) = (rt::now(), BTreeSet::new());
-    loop {
-        let mut incomplete = None;
-        for entry in network.discovery().catalog().iter() {
-            groups.extend(entry.groups().iter().map(|info| info.name.clone()));
-            if !entry.lacks_pages() {
-                fully_read.insert(entry.peer());
-            } else if !fully_read.contains(&entry.peer()) {
-                incomplete = Some(entry.peer());
-            }
-        }
-        let Some(peer) = incomplete else {
-            return Ok(groups);
-        };
-        ensure!(
-            rt::now() - began < timeout,
-            "the list of groups of node {} has not arrived in full; try again, or name the groups",
-            peer.short()
-        );
-        rt::sleep(RETRY).await;
-    }
+    Ok((saved.into_values().collect(), search.gaps))
 }
 
 /// Starts an export that holds all acknowledged writes of the group.

@@ -3,7 +3,11 @@
 //! The checksum covers the values and not the text. So a manifest survives other line ends, a byte-order
 //! mark or a formatter, but no edit. The checksum detects accidents, and is no signature.
 
-use std::{fs, io, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    path::Path,
+};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use data_encoding::HEXLOWER;
@@ -11,7 +15,7 @@ use indicatif::HumanBytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    cli::output::{Output, printable},
+    cli::output::{Output, note, printable},
     groups::ExportHeader,
 };
 
@@ -29,6 +33,8 @@ pub(super) struct Manifest {
     /// When the backup began, in milliseconds since 1970.
     began_ms: u64,
     pub(super) groups: Vec<Saved>,
+    #[serde(default, skip_serializing_if = "Gaps::is_empty")]
+    pub(super) gaps: Gaps,
     /// The BLAKE3 digest of the compact JSON of this manifest with an empty checksum.
     checksum: String,
 }
@@ -49,13 +55,48 @@ pub(super) struct Saved {
     pub(super) current: bool,
 }
 
+/// The known reasons why a backup without names may lack groups.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Gaps {
+    /// The groups that `--skip` has left out.
+    pub(super) skipped: BTreeSet<String>,
+    /// The nodes that could not list all groups that they know, each with the reason.
+    pub(super) unchecked: BTreeMap<String, String>,
+}
+
+impl Gaps {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(super) fn warn(&self) {
+        for group in &self.skipped {
+            let text = format!("warning: the backup lacks `{group}`, which was skipped");
+            note(printable(&text));
+        }
+        for (node, why) in &self.unchecked {
+            let text = format!(
+                "warning: the backup may lack stopped groups that only node {node} knew: {why}"
+            );
+            note(printable(&text));
+        }
+    }
+}
+
 impl Manifest {
-    pub(super) fn new(network: &str, began_ms: u64, groups: Vec<Saved>) -> anyhow::Result<Self> {
+    pub(super) fn new(
+        network: &str,
+        began_ms: u64,
+        groups: Vec<Saved>,
+        gaps: Gaps,
+    ) -> anyhow::Result<Self> {
         let manifest = Self {
             format: FORMAT,
             network: network.into(),
             began_ms,
             groups,
+            gaps,
             checksum: String::new(),
         };
         manifest.sealed()

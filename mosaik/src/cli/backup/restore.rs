@@ -61,7 +61,9 @@ pub(super) async fn run(args: Restore, interrupt: &Interrupt) -> anyhow::Result<
 
 /// The groups of the backup that the arguments name.
 fn chosen(args: &Restore) -> anyhow::Result<Vec<Saved>> {
-    let mut groups = Manifest::read(&args.dir)?.groups;
+    let manifest = Manifest::read(&args.dir)?;
+    manifest.gaps.warn();
+    let mut groups = manifest.groups;
     for name in &args.groups {
         let is_saved = groups.iter().any(|saved| saved.group == *name);
         ensure!(

@@ -38,6 +38,7 @@ pub(super) async fn run(args: Verify, interrupt: &Interrupt) -> anyhow::Result<E
         return Ok(End::Interrupted);
     }
     manifest.print(args.json)?;
+    manifest.gaps.warn();
     note(format_args!(
         "the backup in {} is intact",
         args.dir.display()

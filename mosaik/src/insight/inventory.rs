@@ -1,0 +1,112 @@
+//! The groups that a node knows to exist, even while none of their members runs. A backup must not miss them.
+
+use std::{collections::BTreeMap, sync::Mutex, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    discovery::{Catalog, Discovery},
+    groups::Groups,
+    id::{GroupId, PeerId},
+    rt::{self, Instant, lock},
+};
+
+/// The shortest interval between two readings of the catalog.
+const PACE: Duration = Duration::from_secs(1);
+/// A node that shuts down withdraws its groups first. If it still runs after this time, it has left them.
+const SHUTDOWN: Duration = Duration::from_secs(60);
+/// The number of groups that a node remembers.
+const MAX_SIGHTINGS: usize = 16_384;
+
+/// One node's evidence of groups.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Inventory {
+    /// The groups for which the program has a handle, such as a client that waits.
+    pub(crate) used: Vec<String>,
+    /// The groups with a member's log in the data directory. A log from before 0.1.2 has no name.
+    pub(crate) stored: Vec<(GroupId, Option<String>)>,
+    /// The groups whose last member has stopped since this node's start.
+    pub(crate) vanished: Vec<String>,
+    /// Why these lists may lack groups.
+    pub(crate) gap: Option<String>,
+}
+
+impl Inventory {
+    pub(super) async fn take(groups: &Groups, sightings: &Mutex<Sightings>) -> Self {
+        let stored = groups.peer_table().own_writers().stored().await;
+        let used = groups.status().groups.into_keys().collect();
+        let mut sightings = lock(sightings);
+        sightings.read(&groups.peer_table().catalog());
+        let is_full = sightings.0.len() >= MAX_SIGHTINGS;
+        let full = is_full.then(|| format!("it remembers only {MAX_SIGHTINGS} groups"));
+        Self {
+            used,
+            stored: stored.groups,
+            vanished: sightings.vanished(),
+            gap: stored.gap.or(full),
+        }
+    }
+}
+
+/// The founded groups that the catalog has listed, by name.
+#[derive(Debug, Default)]
+pub(super) struct Sightings(BTreeMap<String, Sighting>);
+
+#[derive(Clone, Copy, Debug)]
+struct Sighting {
+    /// The last node that has announced the state, with its incarnation. `None` once that process has stopped.
+    holder: Option<(PeerId, u64)>,
+    /// Since when no node announces the state.
+    withdrawn: Option<Instant>,
+}
+
+impl Sightings {
+    /// Follows the catalog until the network stops.
+    pub(super) async fn keep(sightings: &Mutex<Self>, discovery: &Discovery) {
+        let mut catalogs = discovery.snapshots();
+        loop {
+            let catalog = catalogs.borrow_and_update().clone();
+            let is_settled = lock(sightings).read(&catalog);
+            if !catalog.is_empty() {
+                rt::sleep(PACE).await;
+            }
+            if is_settled && catalogs.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Returns `false` while it is unknown whether some node has left a group or is shutting down.
+    fn read(&mut self, catalog: &Catalog) -> bool {
+        let now = rt::now();
+        for sighting in self.0.values_mut() {
+            let runs = |(peer, boot): &(PeerId, u64)| {
+                catalog.get(peer).is_some_and(|it| it.boot() == *boot)
+            };
+            sighting.holder = sighting.holder.filter(runs);
+            sighting.withdrawn.get_or_insert(now);
+        }
+        for entry in catalog.iter() {
+            let sighting = Sighting {
+                holder: Some((entry.peer(), entry.boot())),
+                withdrawn: None,
+            };
+            for group in entry.groups().iter().filter(|it| it.charter.is_some()) {
+                if let Some(known) = self.0.get_mut(&group.name) {
+                    *known = sighting;
+                } else if self.0.len() < MAX_SIGHTINGS {
+                    self.0.insert(group.name.clone(), sighting);
+                }
+            }
+        }
+        let leaving = |it: &Sighting| it.holder.and(it.withdrawn);
+        self.0
+            .retain(|_, it| leaving(it).is_none_or(|since| now - since < SHUTDOWN));
+        self.0.values().all(|it| leaving(it).is_none())
+    }
+
+    fn vanished(&self) -> Vec<String> {
+        let vanished = self.0.iter().filter(|(_, it)| it.holder.is_none());
+        vanished.map(|(name, _)| name.clone()).collect()
+    }
+}
