@@ -1,6 +1,6 @@
 //! Made-up statuses for tests.
 
-#![cfg(test)]
+#![cfg(any(test, fuzzing))]
 
 use super::{Channel, Group, Health, Node, Offers, Producer, Role, Status, Voter};
 use crate::id::PeerId;

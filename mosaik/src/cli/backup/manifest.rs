@@ -3,6 +3,10 @@
 //! The checksum covers the values and not the text. So a manifest survives other line ends, a byte-order
 //! mark or a formatter, but no edit. The checksum detects accidents, and is no signature.
 
+#[cfg(any(test, fuzzing))]
+#[path = "../../../harnesses/manifest.rs"]
+mod fuzz;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,

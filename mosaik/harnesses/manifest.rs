@@ -1,0 +1,36 @@
+//! The harness for the manifest of a backup.
+
+use super::{Gaps, Manifest, Saved, file_name};
+use crate::fuzz::harness;
+
+harness!("json", manifest, || {
+    let saved = Saved {
+        group: "../orders\n".into(),
+        file: file_name("../orders\n"),
+        charter: "01".repeat(16),
+        version: 7,
+        bytes: u64::MAX,
+        digest: "02".repeat(32),
+        current: true,
+    };
+    let gaps = Gaps {
+        skipped: ["old".into()].into(),
+        ..Gaps::default()
+    };
+    let seed = Manifest::new("shop", 1, vec![saved], gaps).unwrap();
+    vec![serde_json::to_vec(&seed).unwrap()]
+});
+
+fn manifest(bytes: &[u8]) -> Option<()> {
+    let unrepaired = Manifest::parse(bytes);
+    let sealed = serde_json::from_slice::<Manifest>(bytes)
+        .ok()?
+        .sealed()
+        .unwrap();
+    assert!(unrepaired.ok().is_none_or(|it| it == sealed));
+    let parsed = Manifest::parse(&serde_json::to_vec(&sealed).unwrap()).ok()?;
+    for saved in &parsed.groups {
+        assert!(!saved.file.contains(['/', '\\']) && !saved.line().contains(char::is_control));
+    }
+    Some(())
+}
