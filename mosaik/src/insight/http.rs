@@ -1,11 +1,11 @@
 //! A small read-only HTTP server, and the probes and metrics that a node serves with it.
 
-use std::{collections::BTreeMap, convert::Infallible, future::ready, time::Duration};
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{
     FutureExt as _, StreamExt as _,
-    future::{AbortHandle, abortable},
+    future::{AbortHandle, BoxFuture, abortable},
     stream::FuturesUnordered,
 };
 use http_body_util::Full;
@@ -18,7 +18,10 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::TokioIo;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    sync::Mutex,
+};
 use tracing::{debug, warn};
 
 use super::node::Insight;
@@ -35,10 +38,40 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(250);
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// Answers a request for one of the node's paths.
+/// The response to a request, once it is computed.
+type Answer = BoxFuture<'static, Response<Bytes>>;
+
+/// Answers `/live` at once, and computes all other answers on blocking threads.
+///
+/// A large status takes long. `/ready` has one thread and the other paths share another, so scrapes delay no probe.
+pub(crate) async fn serve_probes(
+    listener: TcpListener,
+    compute: impl Fn(&Parts) -> Response<Bytes> + Clone + Send + Sync + 'static,
+) {
+    let (ready, others) = (Arc::new(Mutex::new(())), Arc::new(Mutex::new(())));
+    let answer = move |request: Parts| -> Answer {
+        let lane = match request.uri.path() {
+            "/live" => return Box::pin(async { response(StatusCode::OK, TEXT, "live\n") }),
+            "/ready" => ready.clone(),
+            _ => others.clone(),
+        };
+        let compute = compute.clone();
+        Box::pin(async move {
+            let turn = lane.lock_owned().await;
+            rt::blocking(move || {
+                // The work keeps its turn even if the client is cut off.
+                let _turn = turn;
+                compute(&request)
+            })
+            .await
+        })
+    };
+    serve(listener, answer).await;
+}
+
+/// Answers a request for a path that describes the node.
 pub(crate) fn probe(insight: &Insight, request: &Parts) -> Response<Bytes> {
     match request.uri.path() {
-        "/live" => response(StatusCode::OK, TEXT, "live\n"),
         "/ready" => {
             let health = insight.status().health;
             let code = if health.is_ready {
@@ -90,7 +123,7 @@ pub(crate) fn response(
 /// Answers one `GET` or `HEAD` request on each connection, until the future is dropped.
 pub(crate) async fn serve(
     listener: TcpListener,
-    answer: impl Fn(&Parts) -> Response<Bytes> + Send + Sync + 'static,
+    answer: impl Fn(Parts) -> Answer + Send + Sync + 'static,
 ) {
     let mut connections = FuturesUnordered::new();
     let mut open: BTreeMap<u64, AbortHandle> = BTreeMap::new();
@@ -125,11 +158,11 @@ pub(crate) async fn serve(
     }
 }
 
-async fn serve_connection(stream: TcpStream, answer: &(dyn Fn(&Parts) -> Response<Bytes> + Sync)) {
-    let service = service_fn(|request: Request<Incoming>| {
+async fn serve_connection(stream: TcpStream, answer: &(dyn Fn(Parts) -> Answer + Sync)) {
+    let service = service_fn(|request: Request<Incoming>| async move {
         let (request, _) = request.into_parts();
         let response = match request.method {
-            Method::GET | Method::HEAD => answer(&request),
+            Method::GET | Method::HEAD => answer(request).await,
             _ => {
                 let mut refusal = response(
                     StatusCode::METHOD_NOT_ALLOWED,
@@ -142,7 +175,7 @@ async fn serve_connection(stream: TcpStream, answer: &(dyn Fn(&Parts) -> Respons
                 refusal
             }
         };
-        ready(Ok::<_, Infallible>(response.map(Full::new)))
+        Ok::<_, Infallible>(response.map(Full::new))
     });
     let mut server = http1::Builder::new();
     server
@@ -158,5 +191,48 @@ async fn serve_connection(stream: TcpStream, answer: &(dyn Fn(&Parts) -> Respons
         Ok(Ok(())) => {}
         Ok(Err(error)) => debug!(%error, "an HTTP request has failed"),
         Err(_) => debug!("an HTTP client was too slow"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::{
+        io::{AsyncReadExt as _, AsyncWriteExt as _},
+        sync::Notify,
+    };
+
+    use super::*;
+
+    #[tokio::test]
+    async fn blocked_metrics_delay_no_probe() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let addr = listener.local_addr().unwrap();
+        let shared = Arc::new((Notify::new(), Mutex::new(())));
+        let (seen, closed) = (shared.clone(), shared.1.lock().await);
+        let serving = serve_probes(listener, move |request| {
+            if request.uri.path() == "/metrics" {
+                seen.0.notify_one();
+                drop(seen.1.blocking_lock());
+            }
+            response(StatusCode::OK, TEXT, "")
+        });
+        let get = async |path: &str| {
+            let mut stream = TcpStream::connect(addr).await.unwrap();
+            let (request, mut text) = (format!("GET {path} HTTP/1.1\r\n\r\n"), String::new());
+            stream.write_all(request.as_bytes()).await.unwrap();
+            stream.read_to_string(&mut text).await.unwrap();
+            assert!(text.contains(" 200 "), "{path}: {text}");
+        };
+        let probes = async {
+            shared.0.notified().await;
+            get("/live").await;
+            get("/ready").await;
+            drop(closed);
+        };
+        tokio::select! {
+            biased;
+            () = serving => unreachable!(),
+            _ = futures::future::join(get("/metrics"), probes) => {}
+        }
     }
 }

@@ -240,7 +240,8 @@ impl NodeParts {
         if let Some((listener, addr)) = socket {
             let insight = self.insight.clone();
             let answer = move |request: &_| insight::http::probe(&insight, request);
-            self.tasks.spawn(insight::http::serve(listener, answer));
+            self.tasks
+                .spawn(insight::http::serve_probes(listener, answer));
             self.http = Some(addr);
         }
         self

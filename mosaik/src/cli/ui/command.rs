@@ -139,7 +139,8 @@ async fn ui(network: &Network, args: &Ui) -> anyhow::Result<End> {
     let view = Arc::new(Mutex::new(Bytes::from_static(b"null")));
     let latest = view.clone();
     let serving = http::serve(listener, move |request| {
-        server::answer(request, rt::lock(&latest).clone())
+        let response = server::answer(&request, rt::lock(&latest).clone());
+        Box::pin(std::future::ready(response))
     });
     tokio::select! {
         biased;
