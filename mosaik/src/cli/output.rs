@@ -17,6 +17,15 @@ pub(super) fn note(what: impl fmt::Display) {
     let _ = writeln!(io::stderr().lock(), "mosaik: {what}");
 }
 
+/// Prints the result of a command. A closed pipe is not an error.
+pub(super) fn print(lines: impl IntoIterator<Item = impl AsRef<str>>) -> anyhow::Result<()> {
+    let mut out = Output::new();
+    for line in lines {
+        let _ = out.line(line.as_ref().as_bytes())?;
+    }
+    out.flush().map(drop)
+}
+
 /// Buffered standard output.
 pub(super) struct Output {
     out: BufWriter<StdoutLock<'static>>,

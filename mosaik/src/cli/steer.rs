@@ -7,7 +7,7 @@ use serde_json::json;
 use super::{
     args::{GroupKey, NetworkName, Node},
     node,
-    output::{Output, note, printable},
+    output::{note, print, printable},
     peers::settled,
     signal::{End, Interrupt},
     watcher,
@@ -213,11 +213,7 @@ impl Common {
         node::with(builder, interrupt, |network| async move {
             settled(&network).await;
             let groups = order(network).await?;
-            let mut out = Output::new();
-            for group in &groups {
-                let _ = out.line(self.line(group).as_bytes())?;
-            }
-            let _ = out.flush()?;
+            print(groups.iter().map(|group| self.line(group)))?;
             Ok(End::Done)
         })
         .await

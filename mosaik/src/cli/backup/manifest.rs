@@ -19,7 +19,7 @@ use indicatif::HumanBytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    cli::output::{Output, note, printable},
+    cli::output::{note, print, printable},
     groups::ExportHeader,
 };
 
@@ -202,13 +202,4 @@ pub(super) fn file_name(group: &str) -> String {
 /// Removes the byte-order mark that some editors add.
 pub(super) fn without_bom(bytes: &[u8]) -> &[u8] {
     bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)
-}
-
-/// Prints the result of a command. A closed pipe is not an error.
-pub(super) fn print(lines: impl IntoIterator<Item = String>) -> anyhow::Result<()> {
-    let mut out = Output::new();
-    for line in lines {
-        let _ = out.line(line.as_bytes())?;
-    }
-    out.flush().map(drop)
 }

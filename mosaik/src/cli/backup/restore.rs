@@ -7,13 +7,13 @@ use serde_json::json;
 use super::{
     access::{Access, Failure},
     args::Restore,
-    manifest::{Manifest, Saved, print},
+    manifest::{Manifest, Saved},
     verify::{self, Checked},
 };
 use crate::{
     cli::{
         import, node,
-        output::{note, printable},
+        output::{note, print, printable},
         peers::settled,
         signal::{End, Interrupt},
         watcher,

@@ -486,6 +486,14 @@ struct Chunks {
 }
 
 impl Chunks {
+    fn new(parts: ImageReader, is_current: bool) -> Self {
+        Self {
+            parts,
+            rest: Bytes::new(),
+            is_current,
+        }
+    }
+
     /// Captures the current state of the local replica.
     async fn take(
         local_member: &LocalMember,
@@ -516,15 +524,7 @@ impl Chunks {
             length: parts.len(),
             floor: fencing::unimplied(replica.charter_id(), replica.epoch()),
         };
-        let rest = Bytes::new();
-        Ok((
-            header,
-            Self {
-                parts,
-                rest,
-                is_current,
-            },
-        ))
+        Ok((header, Self::new(parts, is_current)))
     }
 
     /// Restores the state from the files of a stopped member.
@@ -543,15 +543,7 @@ impl Chunks {
             length: parts.len(),
             floor: fencing::unimplied(stopped.charter_id, floor),
         };
-        let (rest, is_current) = (Bytes::new(), false);
-        Ok((
-            header,
-            Self {
-                parts,
-                rest,
-                is_current,
-            },
-        ))
+        Ok((header, Self::new(parts, false)))
     }
 
     async fn next(&mut self) -> io::Result<Option<Bytes>> {
