@@ -1,4 +1,4 @@
-//! Fuzzes JWTs, keys and address tickets.
+//! Fuzzes the status of a peer and the manifest of a backup.
 
 #![no_main]
 

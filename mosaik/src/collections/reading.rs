@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn full_table_refuses_until_idle_readings_end_by_themselves() {
+    fn full_table_refuses_until_readings_expire() {
         rt::simulated(1, async |_| {
             let (readings, tasks) = (Readings::default(), Tasks::new(tracing::Span::none()));
             // The second round needs a new sweeping task.

@@ -28,7 +28,7 @@ pub struct Node {
     pub name: String,
     /// The node's version of mosaik, as the catalog has it.
     pub software: String,
-    /// What the catalog says about the node. A silent node has this too.
+    /// The node's offers in the catalog. A silent node has them too.
     pub offers: Offers,
     /// The node's report, unless it is silent.
     pub status: Option<Status>,
@@ -158,7 +158,7 @@ impl Survey {
             .count()
     }
 
-    /// What would fail if the node stopped now. An empty list means that the node may stop.
+    /// The reasons why the node must not stop now. An empty list means that the node may stop.
     pub fn needed_for(&self, peer: PeerId) -> Vec<String> {
         self.needs(|node| node.peer == peer)
             .remove(&peer)

@@ -1,4 +1,4 @@
-//! What follows from statuses: problems, metrics, and whether a node may stop.
+//! Conclusions from statuses: problems, metrics, and whether a node may stop.
 
 use super::{
     Disk, Kind, Silence, Status, Subject, Survey,
@@ -115,7 +115,7 @@ fn disk_is_nearly_full_by_share_and_by_size() {
 }
 
 #[test]
-fn voter_of_another_charter_or_of_a_bare_majority_is_needed() {
+fn voter_without_spare_in_any_view_is_needed() {
     let mut survey = members();
     survey.nodes.push(node(4, |it| {
         let mut own = bank(4);

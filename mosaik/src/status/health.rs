@@ -27,9 +27,9 @@ pub struct Problem {
     pub severity: Severity,
     /// The part that has the problem.
     pub subject: Subject,
-    /// What is wrong.
+    /// The fault or the risk, in words.
     pub cause: String,
-    /// What an operator can do.
+    /// The advice for an operator.
     pub remedy: String,
     /// Whether the problem makes the node not ready.
     pub blocks_readiness: bool,
@@ -53,7 +53,7 @@ pub enum Severity {
 #[serde(default)]
 #[non_exhaustive]
 pub struct Subject {
-    /// What the name stands for.
+    /// The kind of thing that has the name.
     pub kind: Kind,
     /// The name of the group, topic, service or node.
     pub name: String,

@@ -193,7 +193,7 @@ async fn check_fencing(site: &Site, topic: &str, old: u64, new: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
-async fn three_groups_restore_into_new_network_with_locks_and_fences() {
+async fn restore_keeps_states_locks_and_fences() {
     let old = Site::new("old network", 3).await;
     let dir = old.path("backups/monday");
     assert_eq!(old.add(7).await, 7);
@@ -353,7 +353,7 @@ async fn restore_checks_all_groups_first_and_can_be_repeated() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unfinished_backup_is_partial_and_finished_backup_is_kept() {
+async fn only_finished_backup_is_kept() {
     let site = Site::new("interrupted", 1).await;
     let dir = site.path("backup");
     site.add(7).await;

@@ -82,7 +82,7 @@ impl Host {
 }
 
 #[test]
-fn graph_folds_replicas_shows_missing_edges_and_escapes_names() {
+fn graph_shows_folded_and_escaped_flow() {
     let world = World::new("graph");
     let feed = Host::start(&world, "feed", None);
     feed.produce("prices");

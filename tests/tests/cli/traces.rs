@@ -246,7 +246,7 @@ async fn leader_records_each_command_on_each_route() {
 }
 
 #[tokio::test]
-async fn node_without_exporter_passes_on_context_with_bounded_state() {
+async fn node_without_exporter_forwards_context() {
     let network = node(&unique("no exporter"), &[]).await;
     let shop = Shop::default();
     let (seen, _serving) = (shop.seen.clone(), shop.serve(&network));

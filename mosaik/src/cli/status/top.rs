@@ -76,7 +76,7 @@ impl Drop for Restore {
     }
 }
 
-/// What the terminal shows.
+/// The content of the terminal.
 #[derive(Debug, Default)]
 pub(super) struct Screen {
     now: Survey,

@@ -178,7 +178,7 @@ pub(super) struct ImportOffer {
     mode: Mode,
 }
 
-/// What an import does with a group that has applied commands. Versions before 0.1.2 read a `bool`
+/// An import's treatment of a group that has applied commands. Versions before 0.1.2 read a `bool`
 /// here, which has the encoding of the first two variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Mode {

@@ -110,7 +110,7 @@ pub(crate) struct Channels {
     pub(crate) closing: Option<(CloseCode, &'static str)>,
 }
 
-/// What has no room for a further datum.
+/// The buffer that has no room for a further datum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Blocker {
     Ring,
@@ -564,7 +564,7 @@ impl Channels {
         (self.waiting > 0 || last.elapsed() <= BLOCKED_PAUSE).then_some(since)
     }
 
-    /// What has kept the writers waiting for a while.
+    /// The buffer that has kept the writers waiting for a while.
     pub(crate) fn held_back_by(&self) -> Option<Blocker> {
         let is_lasting = self.blocked_since()?.elapsed() >= HELD_BACK;
         self.blocked.filter(|_| is_lasting).map(|(by, _)| by)

@@ -27,7 +27,7 @@ pub(crate) enum Goal {
     Release(PeerId),
 }
 
-/// What the leader does next for a goal.
+/// The leader's next step towards a goal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Course {
     /// The committed membership and the leader meet the goal.
