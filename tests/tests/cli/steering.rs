@@ -500,8 +500,8 @@ fn node_without_groups_is_drained_only_once_it_has_no_vote() {
 #[test]
 fn stored_vote_in_silent_group_fails_the_drain() {
     simulate(async |world| {
-        // One of the four voters is no founder.
-        let group = Simulated::start(world, 4, 4, |_, it| it).await;
+        // Two of the five voters are no founders.
+        let group = Simulated::start(world, 5, 5, |_, it| it).await;
         for host in &group.hosts {
             host.crash().await;
         }
@@ -510,34 +510,37 @@ fn stored_vote_in_silent_group_fails_the_drain() {
             host.restart().await;
             nodes.push(Simulated::node(world, host).await);
         }
-        let _observer = counts(&nodes[3]).observe();
+        let _observer = counts(&nodes[4]).observe();
         world.sleep(Duration::from_secs(5)).await;
-        let (groups, id) = (nodes[0].groups(), nodes[3].local().id());
+        let (groups, id) = (nodes[0].groups(), nodes[4].local().id());
         let own = join_all(nodes.iter().map(Network::drain));
-        let others = (nodes[2..].iter()).map(|it| groups.drain_at(it.local().id(), &[KEY]));
+        let others = (nodes[3..].iter()).map(|it| groups.drain_at(it.local().id(), &[KEY]));
         let (own, others) = join(own, join_all(others)).await;
         for refused in own.into_iter().chain(others) {
             let why = refused.unwrap_err().to_string();
             assert!(why.contains("may still vote in `counts`"), "{why}");
         }
-        let back: Vec<_> = nodes[..3].iter().map(|it| counts(it).join()).collect();
+        let back: Vec<_> = nodes[..4].iter().map(|it| counts(it).join()).collect();
         back[0].when().online().await;
         world.sleep(Duration::from_secs(5)).await;
         groups.remove("counts", id, Some(KEY)).await.unwrap();
-        nodes[3].drain().await.unwrap();
+        nodes[4].drain().await.unwrap();
     });
 }
 
 #[test]
-fn group_that_all_have_left_does_not_hinder_a_drain() {
+fn left_group_fails_the_drain_only_with_a_kept_vote() {
+    simulate(async |world| {
+        let group = Simulated::start(world, 1, 1, |_, it| it.founders(1)).await;
+        group.members[0].group.leave().await;
+        assert_eq!(group.drain(0).await.unwrap(), []);
+    });
     simulate(async |world| {
         let group = Simulated::start(world, 3, 3, |_, it| it).await;
-        for member in &group.members {
-            member.group.leave().await;
-        }
-        for at in 0..3 {
-            assert_eq!(group.drain(at).await.unwrap(), []);
-        }
+        join(group.hosts[0].crash(), group.hosts[1].crash()).await;
+        group.members[2].group.leave().await;
+        let why = group.drain(2).await.unwrap_err().to_string();
+        assert!(why.contains("may still vote in `counts`"), "{why}");
     });
 }
 

@@ -32,7 +32,7 @@ pub(crate) const TYPES_KEY: u8 = 17;
 pub(crate) const ROUND_TRIPS_KEY: u8 = 18;
 /// The group's name, for messages about a log that the program does not open.
 pub(crate) const NAME_KEY: u8 = 24;
-/// Set once the member has left the group, if no other member counts on its vote.
+/// Set once the member has left the group. Holds 1 if other members may still count on its vote, or else 0.
 pub(crate) const LEFT_KEY: u8 = 25;
 
 /// Returns the id of the charter that the log belongs to, if recorded.

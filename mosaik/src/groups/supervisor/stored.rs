@@ -56,17 +56,19 @@ async fn list(node: Arc<Node>) -> Result<Stored, String> {
         _ = failure.changed() => return Err(failure.borrow().clone()),
     };
     let states = storage.states().await.map_err(|error| error.to_string())?;
-    let members = states.iter().filter(|(_, state)| is_member(state));
-    let groups = members.map(|(group, state)| {
+    let (mut groups, mut left) = (Vec::new(), Vec::new());
+    for (group, state) in states.iter().filter(|(_, state)| is_member(state)) {
         let name = state.metadata.get(&NAME_KEY);
-        (
-            *group,
-            name.map(|it| String::from_utf8_lossy(it).into_owned()),
-        )
-    });
+        let name = name.map(|it| String::from_utf8_lossy(it).into_owned());
+        match state.metadata.get(&LEFT_KEY).map(|it| &it[..]) {
+            None => groups.push((*group, name)),
+            Some([0]) => {}
+            Some(_) => left.push((*group, name)),
+        }
+    }
     let marker = node.marker.borrow().clone();
     Ok(Stored {
-        groups: groups.collect(),
+        groups, left,
         gap: marker.map(|marker| {
             format!(
                 "the list of its groups was lost with its damaged logs; once all its groups are online, remove {}",
@@ -80,6 +82,5 @@ async fn list(node: Arc<Node>) -> Result<Stored, String> {
 fn is_member(state: &GroupState) -> bool {
     let record = state.metadata.get(&FOUNDING_KEY);
     let record = record.map(|bytes| wire::decode::<Record>(bytes).ok());
-    !state.metadata.contains_key(&LEFT_KEY)
-        && record.is_some_and(|decoded| decoded.is_none_or(|it| it.is_bound()))
+    record.is_some_and(|decoded| decoded.is_none_or(|it| it.is_bound()))
 }

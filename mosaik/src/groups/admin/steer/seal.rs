@@ -54,7 +54,7 @@ async fn attempt(peer_table: &PeerTable) -> Answer {
     if let Some(gap) = stored.gap {
         return Err(Failure::NotYet(gap));
     }
-    let checks: Vec<_> = (stored.groups.into_iter())
+    let checks: Vec<_> = (stored.groups.into_iter().chain(stored.left))
         .map(|(group, name)| possible_vote(peer_table, group, name))
         .collect();
     let votes: Vec<_> = stream::iter(checks)

@@ -60,16 +60,17 @@ fn is_needed_for_quorum(host: &Host) -> bool {
     has_peers && has_quorum && !quorum(&membership, &live).reached()
 }
 
-/// Whether this durable member has left, and no other member counts on its vote.
-pub(super) fn has_left(host: &Host) -> bool {
-    let is_free =
-        (host.membership()).is_some_and(|it| !it.votes(&host.me()) || it.members().len() == 1);
-    is_free && host.stop_request() == Stop::Leave && host.resolved().durable
+/// Whether other members may still count on this member's vote.
+pub(super) fn keeps_vote(host: &Host) -> bool {
+    (host.membership()).is_none_or(|it| it.votes(&host.me()) && it.members().len() > 1)
 }
 
-/// Marks the log, so that drains and backups no longer expect the group. The replica must have stopped.
-pub(super) async fn note_left(host: &Host) {
-    let mark = Op::SetMetadata(LEFT_KEY, Some(bytes::Bytes::new()));
+/// If a durable member leaves, records that for drains and backups. The replica must have stopped.
+pub(super) async fn note_left(host: &Host, keeps_vote: bool) {
+    if host.stop_request() != Stop::Leave || !host.resolved().durable {
+        return;
+    }
+    let mark = Op::SetMetadata(LEFT_KEY, Some(vec![u8::from(keeps_vote)].into()));
     if let Err(error) = host.log().write(vec![mark]).await {
         warn!(%error, "the departure is not recorded, so drains and backups still expect the group");
     }

@@ -279,7 +279,7 @@ impl Driver {
     async fn end(&mut self, ending: &DriverExit) {
         self.host.withdraw();
         let known = leave::known_members(&self.host);
-        let has_left = leave::has_left(&self.host);
+        let keeps_vote = leave::keeps_vote(&self.host);
         if *ending == DriverExit::Asked {
             self.host.secure_snapshot().await;
         }
@@ -287,9 +287,7 @@ impl Driver {
         match ending {
             DriverExit::Asked => {
                 leave::announce_departure(&self.host, known).await;
-                if has_left {
-                    leave::note_left(&self.host).await;
-                }
+                leave::note_left(&self.host, keeps_vote).await;
                 power_cut::note_clean_stop(self.host.log()).await;
             }
             DriverExit::Halted(_) => self.host.offer_export().await,

@@ -45,7 +45,9 @@ pub(crate) trait DataDirectory: Send + Sync {
 pub(crate) struct Stored {
     /// A log from before 0.1.2 has no name.
     pub(crate) groups: Vec<(GroupId, Option<String>)>,
-    /// Why the list may lack groups.
+    /// The groups that the program has left without losing its vote. They are not in `groups`.
+    pub(crate) left: Vec<(GroupId, Option<String>)>,
+    /// Why the lists may lack groups.
     pub(crate) gap: Option<String>,
 }
 
@@ -53,6 +55,7 @@ impl Stored {
     pub(crate) fn unreadable(why: &str) -> Self {
         Self {
             groups: Vec::new(),
+            left: Vec::new(),
             gap: Some(format!("its logs cannot be listed: {why}")),
         }
     }
