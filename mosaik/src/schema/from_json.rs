@@ -371,7 +371,7 @@ fn split(mut rest: &str) -> Vec<&str> {
     }
 }
 
-/// Whether `given` is a name of the member, or the list of all its names that the output shows.
+/// Whether `given` is a name of the member, or the list of all its names that a schema shows.
 fn is_named(names: &str, given: &str) -> bool {
     names == given || names.split(OR).any(|name| name == given)
 }

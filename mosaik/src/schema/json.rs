@@ -8,7 +8,7 @@ use serde_json::{Map, Number, Value};
 
 use super::{
     SchemaError, Type,
-    model::{Body, Ref, Table},
+    model::{Body, OR, Ref, Table},
 };
 
 /// Memory that one datum may take as JSON, in bytes, roughly: 64 MiB.
@@ -30,30 +30,29 @@ const VALUE_COST: usize = 32;
 
 /// Decodes the datum that fills `bytes`.
 pub(super) fn to_json(table: &Table, bytes: &[u8]) -> Result<Value, SchemaError> {
-    decode(table, bytes, MAX_JSON, |_| Value::Null)
+    decode(table, bytes, MAX_JSON, false)
 }
 
 /// Like [`to_json`], with a budget that grows with the datum. A float that JSON lacks becomes `"NaN"`, `"inf"` or `"-inf"`.
+/// A field or variant with aliases gets one of its names.
 #[cfg(feature = "cli")]
 pub(super) fn to_large_json(table: &Table, bytes: &[u8]) -> Result<Value, SchemaError> {
     let limit = MAX_JSON.saturating_add(bytes.len().saturating_mul(JSON_PER_BYTE));
-    decode(table, bytes, limit.min(MAX_LARGE_JSON), |it| {
-        it.to_string().into()
-    })
+    decode(table, bytes, limit.min(MAX_LARGE_JSON), true)
 }
 
 fn decode(
     table: &Table,
     bytes: &[u8],
     limit: usize,
-    not_finite: fn(f64) -> Value,
+    is_readable: bool,
 ) -> Result<Value, SchemaError> {
     let mut reader = Reader {
         table,
         rest: bytes,
         limit,
         budget: limit,
-        not_finite,
+        is_readable,
     };
     let value = reader.value(Table::ROOT, 0)?;
     match reader.rest.len() {
@@ -68,8 +67,8 @@ struct Reader<'a> {
     limit: usize,
     /// The unspent part of `limit`.
     budget: usize,
-    /// Represents a float that is no JSON number.
-    not_finite: fn(f64) -> Value,
+    /// Whether floats and aliases take a form that can be read again. The released form has `null` and `"a or b"`.
+    is_readable: bool,
 }
 
 impl<'a> Reader<'a> {
@@ -81,8 +80,10 @@ impl<'a> Reader<'a> {
         let wide: f64 = float.into();
         Ok(if wide.is_finite() {
             float.into()
+        } else if self.is_readable {
+            wide.to_string().into()
         } else {
-            (self.not_finite)(wide)
+            Value::Null
         })
     }
 
@@ -113,10 +114,11 @@ impl<'a> Reader<'a> {
                 let variant = usize::try_from(index).ok().and_then(|at| variants.get(at));
                 let variant = variant
                     .ok_or_else(|| SchemaError::Datum(format!("there is no variant {index}")))?;
+                let name = self.name(&variant.name, variants.iter().map(|it| &it.name));
                 if variant.body == Body::Unit {
-                    return self.text(&variant.name);
+                    return self.text(name);
                 }
-                let key = self.key(&variant.name)?;
+                let key = self.key(name)?;
                 let value = self.body(&variant.body, depth)?;
                 Ok(Value::Object(Map::from_iter([(key, value)])))
             }
@@ -167,7 +169,8 @@ impl<'a> Reader<'a> {
             Body::Struct(fields) => {
                 let mut object = Map::new();
                 for field in fields {
-                    let key = self.key(&field.name)?;
+                    let name = self.name(&field.name, fields.iter().map(|it| &it.name));
+                    let key = self.key(name)?;
                     object.insert(key, self.value(field.ty, depth + 1)?);
                 }
                 Ok(Value::Object(object))
@@ -198,6 +201,16 @@ impl<'a> Reader<'a> {
             object.insert(key, self.value(value, depth + 1)?);
         }
         Ok(Value::Object(object))
+    }
+
+    /// Picks the first of a member's names, because a schema does not say which are aliases. A name that was itself
+    /// written with " or " stays whole if its first part fits a sibling too.
+    fn name<'n>(&self, names: &'n str, siblings: impl Iterator<Item = &'n String>) -> &'n str {
+        let Some((first, _)) = names.split_once(OR).filter(|_| self.is_readable) else {
+            return names;
+        };
+        let fitting = siblings.filter(|it| it.split(OR).any(|name| name == first));
+        if fitting.count() == 1 { first } else { names }
     }
 
     fn text(&mut self, text: &str) -> Result<Value, SchemaError> {

@@ -110,3 +110,31 @@ fn json_budget_grows_only_with_the_datum() {
     let error = units.to_large_json(&count).unwrap_err();
     assert!(error.to_string().contains("bytes as JSON"), "{error}");
 }
+
+#[test]
+fn member_with_alias_prints_one_name() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    enum Order {
+        #[serde(alias = "Purchase")]
+        Buy {
+            amount: u8,
+            #[serde(rename = "amount or less")]
+            is_limit: bool,
+            #[serde(alias = "rate")]
+            price: u8,
+        },
+    }
+    let order = Order::Buy {
+        amount: 1,
+        is_limit: true,
+        price: 2,
+    };
+    let (schema, bytes) = (
+        Schema::trace::<Order>().unwrap().with_aliases(),
+        wire::encode(&order).unwrap(),
+    );
+    let printed = schema.to_large_json(&bytes).unwrap();
+    let fields = serde_json::json!({ "amount": 1, "amount or less": true, "price": 2 });
+    assert_eq!(printed["Buy"], fields);
+    assert_eq!(serde_json::from_value::<Order>(printed).unwrap(), order);
+}
