@@ -5,8 +5,8 @@ use std::{fmt, sync::Arc, time::Duration};
 use super::published::Published;
 use crate::{
     groups::{
-        Events, Group, GroupError, GroupExplanation, Member, RecoverError, TransferError, Version,
-        When,
+        Events, Group, GroupError, GroupExplanation, Member, Preference, RecoverError,
+        TransferError, Version, When,
     },
     id::{GroupId, PeerId},
     wire::Rules,
@@ -118,6 +118,11 @@ impl Store {
     ) -> impl Future<Output = Result<(), TransferError>> + Send + use<> {
         let group = self.group.clone();
         async move { group.transfer_leadership(to).await }
+    }
+
+    /// Replaces this member's preference for leading: see [`Group::set_preference`].
+    pub fn set_preference(&self, preference: Preference) {
+        self.group.set_preference(preference);
     }
 
     /// Leaves the store permanently, which affects all its handles on this node. See

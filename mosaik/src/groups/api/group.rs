@@ -11,6 +11,7 @@ use crate::{
         common::{
             error::{GroupError, RecoverError, TransferError, Unavailable},
             event::Events,
+            options::Preference,
             status::GroupExplanation,
         },
         machine::{Local, StateMachine},
@@ -111,6 +112,16 @@ impl<M: StateMachine> Group<M> {
 
 // The names of these methods are not reserved. A command with such a name hides the method.
 impl<M: Default> Group<M> {
+    /// Replaces this member's preference for leading, for as long as the node takes part in the group.
+    ///
+    /// Set [`Preference::Avoid`] while the application is unhealthy. The lead then moves to a voter with a higher
+    /// preference. If there is none, the lead stays. The call returns at once, and repeating it costs nothing.
+    pub fn set_preference(&self, preference: Preference) {
+        self.joined
+            .shared
+            .wish(|it| it.preference = Some(preference));
+    }
+
     /// The Raft term, if this node leads. Within a charter, each later leader has a greater term. Terms
     /// start again with a new charter, so fence with [`leader_token`](Self::leader_token) instead.
     pub fn leader_term(&self) -> Option<u64> {
@@ -251,7 +262,8 @@ impl<M> Group<M> {
         handle::explanation(&self.joined.shared)
     }
 
-    /// Transfers leadership to a voter. Call this on the leader.
+    /// Transfers leadership to a voter. Call this on the leader. [Placement](crate::Builder::spread) does not
+    /// undo the transfer.
     ///
     /// # Errors
     /// If this node is not the leader, or the peer is not a voter or does not take over in time. For a
@@ -259,6 +271,7 @@ impl<M> Group<M> {
     pub async fn transfer_leadership(&self, to: PeerId) -> Result<(), TransferError> {
         let leader = self.leader();
         if leader == Some(to) {
+            self.joined.shared.pin(to);
             return Ok(());
         }
         let route = self.joined.shared.routes().borrow().clone();
@@ -291,10 +304,10 @@ impl<M> Group<M> {
             .await
             .map_err(|error| TransferError::Unavailable(error.to_string()))?;
         let took_over = self.when().leader_is(to);
-        match rt::timeout(TRANSFER_TIMEOUT, took_over).await {
-            Ok(()) => Ok(()),
-            Err(_) => Err(TransferError::TimedOut),
-        }
+        let took_over = rt::timeout(TRANSFER_TIMEOUT, took_over).await;
+        took_over.map_err(|_| TransferError::TimedOut)?;
+        self.joined.shared.pin(to);
+        Ok(())
     }
 
     /// Recovers from a lost quorum by founding a descendant of the group's charter.

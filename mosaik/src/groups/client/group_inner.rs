@@ -15,6 +15,7 @@ use crate::{
             error::{GroupError, RecoverError, Refusal, Unavailable, Unsupported},
             event,
             status::{GroupStatus, Phase},
+            wishes::Wishes,
         },
         leader::reads::Reads,
         machine::{Program, applied_index::AppliedIndex},
@@ -43,6 +44,7 @@ pub(crate) struct GroupInner {
     route: watch::Sender<Result<Option<LeaderRoute>, CloseReason>>,
     status: watch::Sender<GroupStatus>,
     asked: watch::Sender<RecoveryRequests>,
+    wishes: watch::Sender<Wishes>,
     /// Used to find out why the group is unavailable.
     discovery: OnceLock<Discovery>,
     /// Whether calls fail at once while there is no quorum.
@@ -155,6 +157,7 @@ impl GroupInner {
             route,
             status: watch::Sender::default(),
             asked: watch::Sender::default(),
+            wishes: watch::Sender::default(),
             discovery: OnceLock::new(),
             fail_fast: OnceLock::new(),
             reported: Mutex::default(),
@@ -173,6 +176,25 @@ impl GroupInner {
 
     pub(crate) fn discovery(&self) -> Option<&Discovery> {
         self.discovery.get()
+    }
+
+    pub(crate) fn wishes(&self) -> &watch::Sender<Wishes> {
+        &self.wishes
+    }
+
+    /// Edits the wishes. Only a change wakes the driver.
+    pub(crate) fn wish(&self, edit: impl FnOnce(&mut Wishes)) {
+        self.wishes.send_if_modified(|wishes| {
+            let before = *wishes;
+            edit(wishes);
+            before != *wishes
+        });
+    }
+
+    /// Keeps placement from taking the lead from `leader` in the current term.
+    pub(crate) fn pin(&self, leader: PeerId) {
+        let term = self.status.borrow().term;
+        self.wish(|it| it.pinned = term.map(|term| (leader, term)));
     }
 
     pub(crate) fn reported(&self) -> &Mutex<Option<(Instant, bool)>> {

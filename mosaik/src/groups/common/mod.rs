@@ -5,3 +5,4 @@ pub(crate) mod event;
 pub(crate) mod options;
 pub(crate) mod pending;
 pub(crate) mod status;
+pub(crate) mod wishes;

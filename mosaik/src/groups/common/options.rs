@@ -282,8 +282,9 @@ impl ResolvedOptions {
         })
     }
 
-    pub(crate) fn preference(&self) -> membership::Preference {
-        match self.options.preference {
+    /// The preference that was `set` at run time, or else the declared one.
+    pub(crate) fn preference(&self, set: Option<Preference>) -> membership::Preference {
+        match set.unwrap_or(self.options.preference) {
             Preference::Avoid => membership::Preference::Avoid,
             Preference::Neutral => membership::Preference::Neutral,
             Preference::Prefer => membership::Preference::Prefer,

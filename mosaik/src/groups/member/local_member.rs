@@ -6,6 +6,7 @@
 mod attendance;
 mod charters;
 mod receive;
+mod standing;
 mod steering;
 mod ticket_admission;
 
@@ -32,7 +33,9 @@ use crate::{
         common::{options::ResolvedOptions, status::PeerRefusal},
         leader::request_server,
         machine::recorder::Gates,
-        message::peer::{Control, GroupHeader, Header, Kind, LastMembership, Presence, Report},
+        message::peer::{
+            Control, GroupHeader, Header, Kind, LastMembership, Presence, Report, Standing,
+        },
         proto::{
             absence::Attendance,
             founding::{
@@ -140,6 +143,9 @@ struct MemberState {
     /// The goals that wait for the driver. The admin permits and this node's own calls limit their number.
     goal_orders: VecDeque<GoalOrder>,
     attendances: Attendances,
+    standing: Standing,
+    /// The last standing of each peer.
+    standings: BTreeMap<PeerId, Standing>,
 }
 
 /// Receives the result of an ordered switch.
@@ -153,7 +159,7 @@ pub(crate) struct PeerSession {
     pub(crate) writer: bool,
     /// Whether the member keeps its log on disk.
     pub(crate) durable: bool,
-    /// The member's leadership preference.
+    /// The member's preference when the session opened. A [`Standing`] replaces it.
     pub(crate) preference: Preference,
     /// The methods that the member supports.
     pub(crate) announced: Arc<Announced>,
@@ -256,6 +262,8 @@ impl LocalMember {
             switch_orders: Vec::new(),
             goal_orders: VecDeque::new(),
             attendances: Attendances::default(),
+            standing: Standing::new(&resolved, *shared.wishes().borrow()),
+            standings: BTreeMap::new(),
         };
         let local_member = Self {
             shared,
@@ -420,11 +428,7 @@ impl LocalMember {
             group: self.group(),
             boot: core.me.boot,
             writer: core.writer,
-            // Otherwise the next leader could return the lead to a member that has just handed it over.
-            preference: match core.retirements {
-                0 => self.resolved.preference(),
-                _ => Preference::Avoid,
-            },
+            preference: core.standing.presented(),
             terms: self.terms(),
             announced: self.shared.program().schemas().get().announced.clone(),
             found: core.found,

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     groups::{
-        common::error::Refusal,
+        common::{error::Refusal, options::ResolvedOptions, wishes::Wishes},
         proto::{
             founding::{
                 charter::{Charter, CharterId, Terms},
@@ -21,13 +21,15 @@ use crate::{
         },
         raft::Purpose,
     },
-    id::{GroupId, MemberId},
+    id::{GroupId, MemberId, PeerId},
     transport::{Connection, Halves, Link, LinkError},
     wire,
 };
 
 /// Largest header of a stream, in bytes.
 pub(crate) const MAX_HEADER: usize = 1024;
+/// The longest name of a zone, in bytes.
+pub(crate) const MAX_ZONE: usize = 256;
 
 /// The first frame of a stream: what the stream is for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -231,6 +233,8 @@ pub(crate) enum Control {
     /// The sender's replica does not run, for the given reason. Without a reason, the sender has recovered.
     /// Needs a receiver that has sent [`Control::GREETING`].
     Sick { group: GroupId, why: Option<String> },
+    /// Answers each presence, and follows each change. Needs a receiver that has sent [`Control::GREETING`].
+    Standing { group: GroupId, standing: Standing },
 }
 
 impl Control {
@@ -254,6 +258,7 @@ impl Control {
             | Self::Quiesce { group, .. }
             | Self::Health { group, .. }
             | Self::Sick { group, .. }
+            | Self::Standing { group, .. }
             | Self::Verdict { group, .. } => Some(*group),
         }
     }
@@ -296,6 +301,44 @@ pub(crate) struct Presence {
     pub(crate) rolled_back: bool,
     /// Proves knowledge of the group's key. Valid only on this connection.
     pub(crate) proof: [u8; 32],
+}
+
+/// A member's own part in the choice of the leader and the voters.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Standing {
+    pub(crate) preference: Preference,
+    /// See [`Wishes::is_failing`].
+    pub(crate) is_failing: bool,
+    /// See [`Wishes::pinned`].
+    pub(crate) pinned: Option<(PeerId, u64)>,
+    /// Keeps the next leader from returning the lead to a member that asks for its removal.
+    pub(crate) is_retiring: bool,
+    /// Whether the member asks for placement.
+    pub(crate) spreads: bool,
+    pub(crate) zone: Option<Arc<str>>,
+}
+
+impl Standing {
+    pub(crate) fn new(options: &ResolvedOptions, wishes: Wishes) -> Self {
+        Self {
+            preference: options.preference(wishes.preference),
+            is_failing: wishes.is_failing,
+            pinned: wishes.pinned,
+            ..Self::default()
+        }
+    }
+
+    /// The preference in a [`Presence`], which is all that a version before 0.1.2 learns.
+    pub(crate) fn presented(&self) -> Preference {
+        match self.is_failing || self.is_retiring {
+            true => Preference::Avoid,
+            false => self.preference,
+        }
+    }
+
+    pub(crate) fn is_valid(&self) -> bool {
+        self.zone.as_ref().is_none_or(|it| it.len() <= MAX_ZONE)
+    }
 }
 
 /// The last membership known to a member whose log is lost. The member has stopped, so it cannot

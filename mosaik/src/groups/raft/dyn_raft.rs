@@ -96,10 +96,11 @@ pub(super) trait DynRaft: fmt::Debug + Send + Sync + 'static {
         members: std::collections::BTreeSet<MemberId>,
     ) -> BoxFuture<'_, Result<(), RaftError<Types, InitializeError<Types>>>>;
 
-    /// See [`Raft::change_membership_if`]. Removed voters are not retained as learners.
+    /// See [`Raft::change_membership_if`]. Removed voters become learners only if `demotes`.
     fn change(
         &self,
         members: Members,
+        demotes: bool,
         preconditions: Vec<Precondition<Types>>,
     ) -> BoxFuture<'_, Result<(), RaftError<Types, ClientWriteError<Types>>>>;
 
@@ -231,12 +232,13 @@ where
     fn change(
         &self,
         members: Members,
+        demotes: bool,
         preconditions: Vec<Precondition<Types>>,
     ) -> BoxFuture<'_, Result<(), RaftError<Types, ClientWriteError<Types>>>> {
         self.quiet.boxed(async move {
             let changed = self
                 .raft
-                .change_membership_if(members, false, preconditions);
+                .change_membership_if(members, demotes, preconditions);
             changed.await.map(drop)
         })
     }

@@ -449,7 +449,7 @@ impl Node {
         }
         self.confirm().await?;
         let members = match &change.step {
-            Step::HandOver(to) => return self.hand_over(*to).await,
+            Step::HandOver(to) | Step::MoveLead(to) => return self.hand_over(*to).await,
             step => members(step),
         };
         let at = Some(types::raft_log_id(change.based_on));
@@ -462,7 +462,8 @@ impl Node {
                 committed_leader_id: leader,
             },
         ];
-        let changed = self.core().change(members, preconditions).await;
+        let demotes = matches!(change.step, Step::Swap { .. } | Step::FinishSwap);
+        let changed = self.core().change(members, demotes, preconditions).await;
         changed.map_err(ChangeError::of)
     }
 
@@ -633,13 +634,19 @@ impl Node {
 
 fn members(step: &Step) -> Members {
     match step {
-        // The caller handles `HandOver`. Adding no voters completes a joint membership.
-        Step::FinishJoint | Step::HandOver(_) => ChangeMembers::AddVoterIds(BTreeSet::new()),
+        // The caller handles transfers. Adding no voters completes a joint membership.
+        Step::FinishJoint | Step::FinishSwap | Step::HandOver(_) | Step::MoveLead(_) => {
+            ChangeMembers::AddVoterIds(BTreeSet::new())
+        }
         Step::Voters {
             promote, remove, ..
         } => ChangeMembers::Batch(vec![
             ChangeMembers::AddVoterIds(promote.clone()),
             ChangeMembers::RemoveVoters(remove.clone()),
+        ]),
+        Step::Swap { promote, demote } => ChangeMembers::Batch(vec![
+            ChangeMembers::AddVoterIds([*promote].into()),
+            ChangeMembers::RemoveVoters([*demote].into()),
         ]),
         Step::DropLearners(learners) => ChangeMembers::RemoveNodes(learners.clone()),
         Step::AddLearners(learners) => {

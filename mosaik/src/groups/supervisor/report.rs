@@ -13,7 +13,7 @@ use crate::{
             error::{Refusal, Unavailable},
             status::{GroupStatus, PeerRefusal, Phase},
         },
-        member::replica::Replica,
+        member::{local_member::LocalMember, replica::Replica},
         proto::{membership::Membership, upgrade::Wait},
     },
     id::{MemberId, PeerId},
@@ -42,6 +42,9 @@ impl Report {
         let mut report = Self::default();
         for shared in joined {
             let member = node.peer_table.local_member(&shared.id());
+            report
+                .problems
+                .extend(member.as_deref().and_then(crowded_zone));
             let replica = member.and_then(|member| member.serving().borrow().clone());
             report.add(&shared, replica.as_deref(), false);
         }
@@ -291,6 +294,26 @@ fn risks(subject: &Subject, status: &GroupStatus, group: &Group) -> Vec<Problem>
             .map(|other| subject.fault(other.to_string(), SHOW)),
     );
     found
+}
+
+/// The risk that the loss of one zone stops a group of several voters.
+fn crowded_zone(member: &LocalMember) -> Option<Problem> {
+    let voters = member.shared().status().borrow().membership.clone()?.voters;
+    let zones = voters
+        .iter()
+        .filter_map(|it| member.standing_of(&it.peer)?.zone);
+    let (zones, all) = (zones.collect::<Vec<_>>(), voters.len());
+    let count = |zone| (zones.iter().filter(|it| *it == zone).count(), zone);
+    let (held, zone) = zones.iter().map(count).max()?;
+    (all > 1 && held > all / 2).then(|| {
+        Subject::new(Kind::Group, member.shared().name()).risk(
+            format!(
+                "zone `{}` holds {held} of {all} voters, so its loss stops the group",
+                zone.escape_debug()
+            ),
+            "run equally many members in each of three zones, and give every member its zone",
+        )
+    })
 }
 
 /// A cause counts its events, so that a further event is a further problem.

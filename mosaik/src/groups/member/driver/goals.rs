@@ -63,6 +63,12 @@ impl Goals {
             {
                 self.released.insert(peer, rt::now());
             }
+            if matches!(order.goal, Goal::Lead(_) | Goal::Yield(_))
+                && !order.is_trial
+                && course == Ok(Course::Met)
+            {
+                host.shared().pin(view.leader.peer);
+            }
             let (answer, step) = match course {
                 Err(objection) => (Some(Err(objection)), None),
                 Ok(Course::Wait) => (None, None),

@@ -4,6 +4,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::pending,
+    sync::Arc,
     time::Duration,
 };
 
@@ -14,15 +15,16 @@ use super::{
     health::Checkup,
     host::Host,
     parts::Stop,
+    placement::{self, Placement},
     repair::Repair,
     types::versions::{Change, Programs, Versions},
 };
 use crate::{
     groups::{
-        member::local_member::PeerSession,
+        member::{local_member::PeerSession, replica::Replica},
         message::peer::Control,
         proto::membership::{
-            self, Facts, FailureDetector, Membership, Preference, Program, Reach, Role, View,
+            self, Facts, FailureDetector, Membership, Preference, Program, Reach, Role, Step, View,
         },
         raft::{self, Status},
     },
@@ -43,6 +45,7 @@ pub(super) struct MembershipChanges {
     /// The members that `change` promotes to voters.
     promoted: BTreeSet<MemberId>,
     goals: Goals,
+    placement: Placement,
     content: bool,
     /// Explanations of the current membership, for the status.
     reasons: Vec<membership::Reason>,
@@ -59,6 +62,7 @@ impl MembershipChanges {
         self.promoted.clear();
         if let Err(error) = result {
             debug!(%error, "membership change failed");
+            self.placement.back_off();
         }
     }
 
@@ -86,6 +90,11 @@ impl MembershipChanges {
         self.content
     }
 
+    /// Returns once that a move has become due, for which a quiesced group must wake.
+    pub(super) fn take_due(&mut self) -> bool {
+        self.placement.take_due()
+    }
+
     /// Updates the term and the failure detector from `status`. Returns whether this member leads.
     fn lead(&mut self, status: &Status, me: MemberId, gap: Duration) -> bool {
         let Some(membership) = &status.membership else {
@@ -106,6 +115,7 @@ impl MembershipChanges {
             self.members = members;
             self.last_eviction = None;
             self.last_hand_over = None;
+            self.placement = Placement::default();
         } else if self.members != members {
             self.members = members.clone();
             self.update_detector(membership::Input::Members(members));
@@ -163,29 +173,53 @@ impl MembershipChanges {
         }
         let programs = versions.programs(host, &membership);
         let mut view = self.view(host, health, repair, &status, membership, &programs);
+        self.placement.complete(host, status.term, &mut view);
         evict(host, &view);
         let based_on = view.membership.log_id;
         let ordered = self.goals.next_step(host, &mut view);
         let ordered = ordered.map(|step| membership::Change { based_on, step });
         let (change, reasons) = membership::decide(&view);
+        self.placement.schedule(&reasons);
+        let is_paused = |it: &_| matches!(it, membership::Reason::HandOverPaused { .. });
+        let is_paused = reasons.iter().any(is_paused);
+        // The next leader would not know the operator's goal.
+        let change =
+            change.filter(|it| self.goals.is_idle() || !matches!(it.step, Step::MoveLead(_)));
         self.reasons = reasons;
         let Some(change) = ordered.or(change) else {
-            self.content = view.confirmed && self.goals.is_idle();
+            self.content = view.confirmed && self.goals.is_idle() && !is_paused;
             return;
         };
-        info!(step = ?change.step, "changing the membership");
+        self.start(host, &view, change, replica, versions);
+    }
+
+    fn start(
+        &mut self,
+        host: &Host,
+        view: &View,
+        change: membership::Change,
+        replica: &Arc<Replica>,
+        versions: &mut Versions,
+    ) {
+        let step = change.step.clone();
         if change.evicts() {
             self.last_eviction = Some(view.now);
         }
-        if matches!(change.step, membership::Step::HandOver(_)) {
-            self.last_hand_over = Some(view.now);
+        match &step {
+            Step::HandOver(_) => self.last_hand_over = Some(view.now),
+            Step::Voters { promote, .. } => self.promoted.clone_from(promote),
+            Step::Swap { promote, .. } => self.promoted = [*promote].into(),
+            _ => {}
         }
-        if let membership::Step::Voters { promote, .. } = &change.step {
-            self.promoted.clone_from(promote);
+        if matches!(step, Step::Voters { .. } | Step::Swap { .. }) {
             // The new voters must support every command proposed from now on.
-            versions.set_gate(host, promote);
+            versions.set_gate(host, &self.promoted);
         }
-        self.change = Some(versions.make(host, change, &self.promoted, replica.clone()));
+        let change = versions.make(host, change, &self.promoted, replica.clone());
+        self.change = placement::guard(host, view, &step, replica.clone(), change);
+        if self.is_busy() {
+            info!(?step, "changing the membership");
+        }
     }
 
     fn view(
@@ -229,7 +263,10 @@ impl MembershipChanges {
                 superseded: death == Some(membership::Death::Superseded),
                 departed: death == Some(membership::Death::Departed),
                 leaving: left,
-                preference: session.map_or(Preference::Neutral, |it| repair.preference(it)),
+                preference: session.map_or(Preference::Neutral, |it| it.preference),
+                is_unfit: repair.is_out(member),
+                site: None,
+                is_steady: false,
                 program: programs.get(member).copied().unwrap_or(Program::NoResponse),
                 reach: match membership.votes(member) {
                     true => health.reach(host, repair, member),
@@ -248,6 +285,7 @@ impl MembershipChanges {
             facts,
             last_eviction: self.last_eviction,
             last_hand_over: self.last_hand_over,
+            is_pinned: false,
             options: host.resolved().voter_options.clone(),
         }
     }
@@ -291,7 +329,10 @@ fn own_facts(host: &Host, repair: &Repair, status: &Status) -> Facts {
         superseded: false,
         departed: stop != Stop::No || repair.is_needed(),
         leaving: stop == Stop::Leave,
-        preference: host.resolved().preference(),
+        preference: host.member().standing().preference,
+        is_unfit: false,
+        site: None,
+        is_steady: false,
         program: Program::Current,
         reach: Reach::Equal,
     }

@@ -19,6 +19,7 @@ mod host;
 mod leave;
 mod membership;
 mod parts;
+mod placement;
 mod power_cut;
 mod quiesce;
 mod quorum_contact;

@@ -36,10 +36,7 @@ use crate::{
             snapshot_copy,
         },
         message::peer::Kind,
-        proto::{
-            founding::charter::{Charter, CharterId},
-            membership::Preference,
-        },
+        proto::founding::charter::{Charter, CharterId},
         snapshot::{format::Snapshot, store::SnapshotStore},
         storage::{LogId, OpenError},
     },
@@ -144,14 +141,6 @@ impl Repair {
     /// Whether a peer is out of service.
     pub(super) fn is_out(&self, member: &MemberId) -> bool {
         self.finding.out.contains(member)
-    }
-
-    /// A peer's wish to lead. A peer that is out of service must not lead.
-    pub(super) fn preference(&self, session: &PeerSession) -> Preference {
-        match self.is_out(&session.member) {
-            true => Preference::Avoid,
-            false => session.preference,
-        }
     }
 
     /// Adds the alarms, the repairs and their notes to a status.

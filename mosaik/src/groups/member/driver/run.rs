@@ -29,7 +29,7 @@
 //! | 11 | Serve operators' requests to end or resume the charter. | One such proposal is in flight at a time, and an operator goes before step 13. |
 //! | 12 | Recover from a lost quorum, and adapt the timing. | These are the last steps that wait or restart the replica, so all later steps see one replica. |
 //! | 13 | Judge the clock, and end the charter in favour of a rival. | After steps 9 to 11. |
-//! | 14 | Call the roll. | Steps 15 and 17 read which voters are not reached. |
+//! | 14 | Call the roll, and share this member's standing. | Steps 15 and 17 read which voters are not reached. A successor that lacked the standing would return the lead. |
 //! | 15 | Plan a membership change or serve an operator's goal, unless the group is quiesced. | The group may quiesce only if the plan has found nothing to do. The plan reads the health of the last turn. |
 //! | 16 | Quiesce or wake. | Step 17 skips a quiesced group, and must not count its rest as silence. |
 //! | 17 | Judge the health. | The judgement decides whether step 18 reports the member as online. |
@@ -52,7 +52,7 @@ use super::{
     leave,
     membership::MembershipChanges,
     parts::{DriverExit, DriverParts, Stop},
-    power_cut,
+    placement, power_cut,
     quiesce::{self, Quiescence},
     recover::{Recovery, RecoveryRequest},
     repair::{Repair, RepairRequest},
@@ -66,7 +66,7 @@ use super::{
 use crate::{
     groups::{
         client::group_inner::CloseReason,
-        common::status::PeerRefusal,
+        common::{status::PeerRefusal, wishes::Wishes},
         member::local_member::Notice,
         message::peer::Control,
         proto::{
@@ -112,6 +112,7 @@ pub(crate) struct Driver {
     data_loss: DataLoss,
     health: Checkup,
     measured: Measured,
+    wishes: watch::Receiver<Wishes>,
     /// Exists while a replica runs.
     quiescence: Option<Quiescence>,
     /// When this member began to shut down or leave.
@@ -146,6 +147,7 @@ impl Driver {
             data_loss: DataLoss::default(),
             health: Checkup::new(sickness.map(|it| it.why)),
             measured: Measured::restore(&state),
+            wishes: host.shared().wishes().subscribe(),
             quiescence: None,
             leaving: None,
             has_new_peers: true,
@@ -216,6 +218,9 @@ impl Driver {
         }
         self.arbiter.arbitrate(&self.host, &self.rivals);
         self.health.call_roll(&self.host, self.has_new_peers);
+        if placement::share_standing(&self.host) || self.changes.take_due() {
+            self.quiesce(Event::Activity);
+        }
         // The membership needed no change when the group quiesced, and nothing has happened since.
         if !self.is_quiesced() {
             self.changes
@@ -266,6 +271,7 @@ impl Driver {
             () = self.catch_up.changed() => {}
             () = self.repair.news() => {}
             () = member.news() => {}
+            Ok(()) = self.wishes.changed() => rt::sleep(PACE).await,
             () = member.shared().charter_requests().news() => {}
             // The sender lives as long as the group's handles.
             true = self.recovery.news() => {}

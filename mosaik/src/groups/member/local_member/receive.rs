@@ -67,6 +67,7 @@ impl LocalMember {
                 self.core().attendances.set_health(from, charter_id, health);
                 self.news.notify_one();
             }
+            Control::Standing { standing, .. } => self.record_standing(peer, standing),
             // The peer table holds the reason.
             Control::Sick { .. } => {
                 self.core().notices.push_back(Notice::PeersChanged);
@@ -83,6 +84,7 @@ impl LocalMember {
     pub(crate) fn present(&self, conn: &PeerConnection, presence: &Presence) {
         let peer = conn.connection.peer();
         self.core().strangers.remove(&peer);
+        self.send_standing(conn);
         if let Err(why) = self.compare(conn, presence) {
             // A session exists if one side has changed its base schema.
             self.lost(&conn.connection);

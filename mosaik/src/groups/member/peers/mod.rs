@@ -17,6 +17,7 @@ mod ping;
 mod presences;
 mod serve;
 mod sickness;
+mod spreading;
 mod table;
 mod ticket_expiry;
 mod writers;

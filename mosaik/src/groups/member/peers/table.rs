@@ -18,6 +18,7 @@ use super::{
     presences::Presences,
     serve::{self, ServeOperator},
     sickness::{Sickness, Sicknesses},
+    spreading::Spreading,
     ticket_expiry,
     writers::Writers,
 };
@@ -67,6 +68,7 @@ struct Inner {
     beats: NodeHeartbeats,
     clocks: Clocks,
     writers: Writers,
+    spreading: Spreading,
     /// Notified when the local catalog entry needs an update.
     announces: Notify,
     /// Notified when a peer's tickets are accepted.
@@ -106,6 +108,7 @@ impl PeerTable {
             beats: NodeHeartbeats::default(),
             clocks: Clocks::default(),
             writers: Writers::default(),
+            spreading: Spreading::default(),
             announces: Notify::new(),
             admissions: Arc::default(),
         };
@@ -176,6 +179,10 @@ impl PeerTable {
     /// The groups in which this node may vote.
     pub(crate) fn own_writers(&self) -> &Writers {
         &self.inner.writers
+    }
+
+    pub(crate) fn spreading(&self) -> &Spreading {
+        &self.inner.spreading
     }
 
     /// Counts the heartbeats of an awake group until the returned guard is dropped.
@@ -356,6 +363,17 @@ impl PeerTable {
         for link in self.state().links.values() {
             link.conn
                 .send(Control::Present(link.own_presence(local_member)));
+        }
+    }
+
+    /// Sends a local member's changed standing. A version before 0.1.2 knows only the presence.
+    pub(crate) fn send_standing(&self, local_member: &LocalMember, is_presence_new: bool) {
+        for link in self.state().links.values() {
+            if is_presence_new && !link.conn.knows_health() {
+                local_member.renew_session(&link.conn, link.own_presence(local_member));
+            } else if link.presences.has(&local_member.group()) {
+                local_member.send_standing(&link.conn);
+            }
         }
     }
 

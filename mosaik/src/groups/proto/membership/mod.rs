@@ -2,6 +2,7 @@
 //!
 //! - `plan` takes a [`View`] and returns the next [`Change`], if any. [`explain`] returns the
 //!   reasons why no further change is made. Both are pure functions.
+//! - [`placement`] has the last rules of the plan, which spread voters and leads.
 //! - [`FailureDetector`] measures how long each member has been silent. Time counts only while a
 //!   majority confirms the leader, so an isolated leader suspects no member.
 //! - [`steer()`] returns the next step towards the [`Goal`] of an operator, which goes before the plan.
@@ -19,6 +20,7 @@
 //! or one voter grows to two to gain a second copy.
 
 mod failure_detector;
+mod placement;
 mod plan;
 mod quorum;
 mod reason;
@@ -27,12 +29,13 @@ mod steer;
 mod view;
 
 pub(crate) use failure_detector::{FailureDetector, Input};
+pub(crate) use placement::STEADY_AFTER;
 pub(crate) use plan::{Change, Step, decide};
 pub(crate) use quorum::{Death, quorum};
 pub(crate) use reason::Reason;
 pub(crate) use recover::{Loss, RecoveryBlocked, Replica, refound};
 pub(crate) use steer::{Course, Goal, Objection, steer};
-pub(crate) use view::{Facts, Membership, Options, Preference, Program, Reach, Role, View};
+pub(crate) use view::{Facts, Membership, Options, Preference, Program, Reach, Role, Site, View};
 #[cfg(test)]
 use {
     plan::{explain, plan},

@@ -8,6 +8,7 @@
 //! 4. Drop learners that are gone.
 //! 5. Add new learners.
 //! 6. Transfer leadership to a voter that reaches more voters, or has a higher preference.
+//! 7. Improve the [placement].
 //!
 //! Every step has its own precondition and no step undoes another. So without new events the
 //! membership converges.
@@ -19,6 +20,7 @@ use std::{
 };
 
 use super::{
+    placement::{self, Move},
     quorum::{Quorum, quorum},
     reason::Reason,
     view::{HAND_OVER_PAUSE, HAND_OVER_TIME, LogId, MemberHealth, Program, Role, SPARES, View},
@@ -60,6 +62,15 @@ pub(crate) enum Step {
     },
     DropLearners(BTreeSet<MemberId>),
     AddLearners(BTreeSet<MemberId>),
+    /// Exchange the roles of a learner and a voter, in one joint change.
+    Swap {
+        promote: MemberId,
+        demote: MemberId,
+    },
+    /// Like `FinishJoint`, but the former voter becomes a learner.
+    FinishSwap,
+    /// Like `HandOver`, but only to spread the leads, so the transfer can wait.
+    MoveLead(MemberId),
 }
 
 /// The next change, if one is due.
@@ -99,8 +110,11 @@ fn step(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
         reasons.push(Reason::NoQuorum(quorum));
         return None;
     }
-    if membership.leaving.is_some() {
-        return Some(Step::FinishJoint);
+    if let Some(before) = &membership.leaving {
+        return Some(match placement::is_swapping(view, before) {
+            true => Step::FinishSwap,
+            false => Step::FinishJoint,
+        });
     }
     let leaves = leader_is_leaving(view);
     if leaves
@@ -120,6 +134,23 @@ fn step(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
         .or_else(|| drop_learners(view))
         .or_else(|| add_learners(view, reasons))
         .or_else(|| transfer_leadership(view, reasons))
+        .or_else(|| place(view, reasons))
+}
+
+fn place(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
+    if !view.is_placed() || leader_is_leaving(view) {
+        return None;
+    }
+    Some(match placement::next_move(view, &promotable(view))? {
+        Move::Admit(writer) => Step::AddLearners([writer].into()),
+        Move::Dismiss(learner) => Step::DropLearners([learner].into()),
+        Move::Swap { promote, demote } => Step::Swap { promote, demote },
+        Move::Lead(voter) => Step::MoveLead(voter),
+        Move::Await(member) => {
+            reasons.push(Reason::NotSteady(member));
+            return None;
+        }
+    })
 }
 
 /// Whether the leader is about to be removed or to shut down.
@@ -144,7 +175,7 @@ fn successor(view: &View) -> Option<MemberId> {
     let voters = view.membership.voters.iter().copied();
     voters
         .filter(|m| *m != view.leader && view.health(m) == MemberHealth::Live && view.caught_up(m))
-        .min_by_key(|m| (Reverse(view.fitness(m)), *m))
+        .min_by_key(|m| view.succession(m))
 }
 
 /// Transfers leadership to a voter that is better suited than the leader.
@@ -308,6 +339,7 @@ fn ready(view: &View, removable: &RemovableVoters, reasons: &mut Vec<Reason>) ->
     }
     ready.dedup_by_key(|m| m.peer);
     ready.sort_by_key(|m| (Reverse(view.preference(m)), *m));
+    placement::order(view, view.membership.voters.iter().copied(), &mut ready);
     ready
 }
 
@@ -476,10 +508,9 @@ fn add_learners(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     }
     candidates.dedup_by_key(|m| m.peer);
     let peers = boots(&membership.voters);
-    candidates.sort_by_key(|m| {
-        let returns = peers.contains_key(&m.peer);
-        (Reverse(returns), Reverse(view.preference(m)), *m)
-    });
+    candidates.sort_by_key(|m| (Reverse(view.preference(m)), *m));
+    placement::order(view, members.iter().copied(), &mut candidates);
+    candidates.sort_by_key(|m| Reverse(peers.contains_key(&m.peer)));
     let mut add = BTreeSet::new();
     for electable in [true, false] {
         let learners = membership.learners.iter();

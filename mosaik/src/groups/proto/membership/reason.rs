@@ -120,6 +120,9 @@ pub(crate) enum Reason {
         /// Time until the next attempt.
         next_in: Duration,
     },
+    /// A vote or the lead should move, but a member has not worked for long enough.
+    #[error("a better placement waits until {0} has been caught up for a minute")]
+    NotSteady(MemberId),
     /// All voter and learner slots are taken, so some writers follow from outside the membership.
     #[error("writers that act as observers, because all seats are taken: {writers}")]
     NoSlot { writers: usize },

@@ -3,11 +3,12 @@
 //! The failure detector takes seconds to notice a crash. A removal that counted on a crashed voter would
 //! never commit, and would stop the group. So only members that have just stored an entry count here.
 
-use std::{cmp::Reverse, collections::BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
 use super::{
+    placement,
     plan::{Step, leader_is_leaving, promotable},
     quorum::{Quorum, quorum},
     view::{MemberHealth, Reach, View},
@@ -107,7 +108,7 @@ fn successor(view: &View, live: &BTreeSet<MemberId>) -> Result<MemberId, Objecti
     let voters = view.membership.voters.iter().copied();
     voters
         .filter(|it| *it != view.leader && can_lead(view, live, it))
-        .min_by_key(|it| (Reverse(view.fitness(it)), *it))
+        .min_by_key(|it| view.succession(it))
         .ok_or(Objection::NoSuccessor)
 }
 
@@ -138,8 +139,10 @@ fn remove(view: &View, live: &BTreeSet<MemberId>, peer: PeerId) -> Result<Course
     let mut after = membership.clone();
     after.voters = &membership.voters - &remove;
     let is_new = |it: &MemberId| membership.voters.iter().all(|voter| voter.peer != it.peer);
-    let mut spares = promotable(view).into_iter();
-    let spare = spares.find(|it| live.contains(it) && is_new(it));
+    let mut spares = promotable(view);
+    spares.retain(|it| live.contains(it) && is_new(it));
+    placement::order(view, after.voters.iter().copied(), &mut spares);
+    let spare = spares.first().copied();
     let spare = spare.filter(|_| after.voters.len() < view.options.target());
     after.voters.extend(spare);
     if after.voters.is_empty() {

@@ -1,7 +1,9 @@
 //! The planner's input: the membership, facts about each member, and the options.
 
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
@@ -115,6 +117,15 @@ pub(crate) enum Reach {
     Better,
 }
 
+/// The position of a member that asks for placement.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Site {
+    /// A member without a zone shares its fate with no other member.
+    pub(crate) zone: Option<Arc<str>>,
+    /// A hash of the group and the peer. Among equals, the lowest rank votes and leads.
+    pub(crate) rank: u64,
+}
+
 /// The leader's knowledge about one member.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Facts {
@@ -137,6 +148,11 @@ pub(crate) struct Facts {
     pub(crate) preference: Preference,
     pub(crate) program: Program,
     pub(crate) reach: Reach,
+    /// Whether the member's leader task keeps failing, or the member retires or is out of service.
+    pub(crate) is_unfit: bool,
+    pub(crate) site: Option<Site>,
+    /// Whether the member has been live and caught up for [`STEADY_AFTER`](super::STEADY_AFTER).
+    pub(crate) is_steady: bool,
 }
 
 /// The group options that affect membership.
@@ -242,6 +258,8 @@ pub(crate) struct View {
     /// When this leader last attempted a leadership transfer; `None` if it has not since its
     /// election.
     pub(crate) last_hand_over: Option<u64>,
+    /// Whether an explicit transfer has chosen this leader.
+    pub(crate) is_pinned: bool,
     pub(crate) options: Options,
 }
 
@@ -299,15 +317,41 @@ impl View {
         *member == self.leader || self.lag(member).is_some_and(|lag| lag < CAUGHT_UP)
     }
 
-    pub(crate) fn preference(&self, member: &MemberId) -> Preference {
-        let facts = self.facts.get(member);
-        facts.map(|facts| facts.preference).unwrap_or_default()
+    /// An unfit member has no preference, and so comes after a member that avoids the lead.
+    pub(crate) fn preference(&self, member: &MemberId) -> Option<Preference> {
+        let facts = self.facts.get(member).filter(|facts| !facts.is_unfit);
+        facts.map(|facts| facts.preference)
     }
 
     /// How well a member is suited to lead. The links count before the preference.
-    pub(crate) fn fitness(&self, member: &MemberId) -> (Reach, Preference) {
+    pub(crate) fn fitness(&self, member: &MemberId) -> (Reach, Option<Preference>) {
         let reach = self.facts.get(member).map(|facts| facts.reach);
         (reach.unwrap_or_default(), self.preference(member))
+    }
+
+    /// Orders the members as leaders, best first.
+    pub(crate) fn succession(&self, member: &MemberId) -> impl Ord + use<> {
+        let site = self.site(member).filter(|_| self.is_placed());
+        (
+            Reverse(self.fitness(member)),
+            site.map(|it| it.rank),
+            *member,
+        )
+    }
+
+    /// Whether all writers ask for placement, except for the writers that are gone.
+    pub(crate) fn is_placed(&self) -> bool {
+        let is_gone = |member| self.health(member) >= MemberHealth::Silent;
+        self.site(&self.leader).is_some()
+            && (self.facts.iter()).all(|(member, facts)| facts.site.is_some() || is_gone(member))
+    }
+
+    pub(crate) fn site(&self, member: &MemberId) -> Option<&Site> {
+        self.facts.get(member)?.site.as_ref()
+    }
+
+    pub(crate) fn is_steady(&self, member: &MemberId) -> bool {
+        self.caught_up(member) && self.facts.get(member).is_some_and(|facts| facts.is_steady)
     }
 
     /// The minimum voter count at any time: the smallest of three, the target, and the number of

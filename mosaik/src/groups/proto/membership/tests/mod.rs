@@ -2,6 +2,7 @@
 
 mod failure_detector;
 mod model;
+mod placement;
 mod properties;
 mod recovery;
 mod steer;
@@ -53,6 +54,9 @@ fn live() -> Facts {
         preference: Preference::Neutral,
         program: Program::Current,
         reach: Reach::Equal,
+        is_unfit: false,
+        site: None,
+        is_steady: true,
     }
 }
 
@@ -79,11 +83,60 @@ fn view(voters: &[u8], learners: &[u8]) -> View {
         membership,
         last_eviction: None,
         last_hand_over: None,
+        is_pinned: false,
         options: Options::default(),
     }
 }
 
+fn begin_swap(membership: &mut Membership, promote: MemberId, demote: MemberId) {
+    membership.leaving = Some(membership.voters.clone());
+    assert!(membership.learners.remove(&promote) && membership.voters.remove(&demote));
+    membership.voters.insert(promote);
+}
+
+fn finish_swap(membership: &mut Membership) {
+    membership.learners = &membership.members() - &membership.voters;
+    membership.leaving = None;
+}
+
+/// Whether a move leaves the group as many working voters, both now and after the loss of the worst zone.
+fn keeps_tolerance(view: &View, change: &Change) -> bool {
+    let tolerance = |view: &View| {
+        let voters = &view.membership.voters;
+        let working = voters
+            .iter()
+            .filter(|it| view.answers(it) && view.caught_up(it));
+        let zones: Vec<_> = working.map(|it| view.site(it)?.zone.clone()).collect();
+        let size = |zone: &Option<_>| {
+            zones
+                .iter()
+                .filter(|it| it.is_some() && *it == zone)
+                .count()
+        };
+        let spare = zones.len() as i64 - majority(voters.len()) as i64;
+        (
+            spare,
+            spare - zones.iter().map(size).fold(1, usize::max) as i64,
+        )
+    };
+    let (before, after) = (tolerance(view), tolerance(&view.apply(change)));
+    !matches!(change.step, Step::Swap { .. } | Step::MoveLead(_))
+        || (after.0 >= before.0 && after.1 >= before.1)
+}
+
 impl View {
+    /// Gives peer `n` the `n`-th letter as its zone, where `-` is no zone. A later peer has a better rank.
+    fn zones(mut self, zones: &str) -> Self {
+        for (member, facts) in &mut self.facts {
+            let peer = member.peer.as_bytes()[0];
+            facts.site = zones.chars().nth(usize::from(peer) - 1).map(|zone| Site {
+                zone: (zone != '-').then(|| zone.to_string().into()),
+                rank: (u8::MAX - peer).into(),
+            });
+        }
+        self
+    }
+
     /// Modifies a member's facts.
     fn with(mut self, member: MemberId, change: impl FnOnce(&mut Facts)) -> Self {
         change(self.facts.entry(member).or_insert_with(live));
@@ -123,7 +176,12 @@ impl View {
         membership.log_id.index += 1;
         match &change.step {
             Step::FinishJoint => membership.leaving = None,
-            Step::HandOver(to) => {
+            Step::FinishSwap => finish_swap(membership),
+            Step::Swap { promote, demote } => {
+                begin_swap(membership, *promote, *demote);
+                finish_swap(membership);
+            }
+            Step::HandOver(to) | Step::MoveLead(to) => {
                 next.leader = *to;
                 next.last_eviction = None;
                 next.last_hand_over = None;

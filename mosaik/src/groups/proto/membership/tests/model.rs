@@ -97,6 +97,8 @@ struct Group {
     cuts: u8,
     /// Peers that run the earlier program version.
     old: BTreeSet<PeerId>,
+    /// See [`View::zones`]. Every member counts as steady at once, which allows the most moves.
+    zones: &'static str,
 }
 
 fn group(peers: u8, voters: u8, crashes: u8, departures: u8, cuts: u8) -> Group {
@@ -112,6 +114,7 @@ fn group(peers: u8, voters: u8, crashes: u8, departures: u8, cuts: u8) -> Group 
         departures,
         cuts,
         old: BTreeSet::new(),
+        zones: "",
     }
 }
 
@@ -123,6 +126,11 @@ impl Group {
 
     fn founders(mut self, founders: usize) -> Self {
         self.options.founders = founders;
+        self
+    }
+
+    fn zones(mut self, zones: &'static str) -> Self {
+        self.zones = zones;
         self
     }
 
@@ -166,7 +174,7 @@ impl Group {
         let members = state.membership.members();
         let known = |(m, node): &(&MemberId, &Node)| members.contains(m) || node.reachable();
         let facts = state.nodes.iter().filter(known);
-        Some(View {
+        let view = View {
             leader,
             confirmed: state.confirmed(),
             facts: facts
@@ -176,7 +184,8 @@ impl Group {
             last_eviction: state.evicted.then_some(1_000_000),
             options: self.options.clone(),
             ..view(&[1], &[])
-        })
+        };
+        Some(view.zones(self.zones))
     }
 
     fn plan(&self, state: &State) -> Option<Change> {
@@ -244,7 +253,9 @@ impl State {
     fn propose(&mut self, change: Change) {
         let mut after = self.membership.clone();
         match &change.step {
-            Step::HandOver(to) => return self.elect(*to),
+            Step::HandOver(to) | Step::MoveLead(to) => return self.elect(*to),
+            Step::Swap { promote, demote } => begin_swap(&mut after, *promote, *demote),
+            Step::FinishSwap => finish_swap(&mut after),
             Step::FinishJoint => after.leaving = None,
             Step::Voters {
                 promote, remove, ..
@@ -410,6 +421,19 @@ impl Model for Group {
         vec![
             Property::always("one change at a time", one_at_a_time),
             Property::always("our own change never costs the quorum", keeps_quorum),
+            Property::always(
+                "no move lowers the tolerance",
+                |group: &Self, state: &State| {
+                    let view = group.view(state).filter(View::is_placed);
+                    view.is_none_or(|view| plan(&view).is_none_or(|it| keeps_tolerance(&view, &it)))
+                },
+            ),
+            Property::sometimes("a voter gives way", |group: &Self, state: &State| {
+                !group.zones.is_empty()
+                    && group
+                        .plan(state)
+                        .is_some_and(|it| matches!(it.step, Step::Swap { .. }))
+            }),
             Property::always("each peer has at most one vote", one_vote_per_peer),
             Property::always(
                 "voters support all used commands",
@@ -478,11 +502,12 @@ fn keeps_quorum(group: &Group, state: &State) -> bool {
     if state.pending.is_some() {
         return true;
     }
-    let Some(Step::Voters {
-        promote, remove, ..
-    }) = group.plan(state).map(|change| change.step)
-    else {
-        return true;
+    let (promote, remove) = match group.plan(state).map(|change| change.step) {
+        Some(Step::Voters {
+            promote, remove, ..
+        }) => (promote, remove),
+        Some(Step::Swap { promote, demote }) => ([promote].into(), [demote].into()),
+        _ => return true,
     };
     let mut after = state.membership.clone();
     after.voters = &(&after.voters | &promote) - &remove;
@@ -518,6 +543,10 @@ fn check(name: &str, group: &Group) {
     checker.assert_no_discovery("our own change never costs the quorum");
     checker.assert_no_discovery("each peer has at most one vote");
     checker.assert_no_discovery("voters support all used commands");
+    checker.assert_no_discovery("no move lowers the tolerance");
+    if !group.zones.is_empty() {
+        checker.assert_any_discovery("a voter gives way");
+    }
     if !group.old.is_empty() {
         checker.assert_any_discovery("a command is used that not all know");
     }
@@ -601,6 +630,28 @@ fn group_settles_after_departure_and_crash() {
     check("volatile, 2 of 3", &group(3, 2, 1, 1, 0));
     check("durable, 2 of 3", &group(3, 2, 1, 1, 0).durable());
     check("volatile, 3 of 3", &group(3, 3, 1, 1, 0));
+}
+
+#[test]
+fn placement_comes_to_rest_after_a_fault() {
+    check("volatile, crash", &group(4, 3, 1, 0, 0).zones("aabc"));
+    check(
+        "durable, crash",
+        &group(4, 3, 1, 0, 0).durable().zones("abca"),
+    );
+}
+
+#[test]
+#[ignore = "long"]
+fn placement_comes_to_rest_after_two_faults() {
+    check(
+        "durable, crash, cut",
+        &group(4, 3, 1, 0, 1).durable().zones("aabc"),
+    );
+    check(
+        "durable, departure, cut",
+        &group(4, 3, 0, 1, 1).durable().zones("aabc"),
+    );
 }
 
 #[test]

@@ -216,11 +216,12 @@ fn check_intersection(old: &BTreeSet<MemberId>, new: &BTreeSet<MemberId>) {
 }
 
 /// Plans and applies changes until none is due. Panics if a membership repeats.
-fn settle(view: &View) -> View {
+pub(super) fn settle(view: &View) -> View {
     let mut view = view.clone();
     let mut seen = BTreeSet::new();
     while let Some(change) = plan(&view) {
         check_voters(&view, &change);
+        assert!(keeps_tolerance(&view, &change), "{change:?}");
         let membership = &view.membership;
         let configuration = (
             view.leader,
@@ -229,7 +230,8 @@ fn settle(view: &View) -> View {
             membership.leaving.clone(),
         );
         assert!(seen.insert(configuration), "{change:?} causes a cycle");
-        assert!(seen.len() <= 12, "too many changes, at {change:?}");
+        let most = if view.site(&n(1)).is_some() { 30 } else { 12 };
+        assert!(seen.len() <= most, "too many changes, at {change:?}");
         view = view.apply(&change);
     }
     view
@@ -268,6 +270,11 @@ proptest! {
             view.now += 30_000;
         }
         prop_assert_eq!(plan(&view), None, "not converged after six minutes");
+    }
+
+    #[test]
+    fn placed_plans_converge(view in views(), zones in "[abc-]{10}") {
+        settle(&view.zones(&zones));
     }
 
     #[test]

@@ -1,0 +1,96 @@
+//! The exchange of [standings](Standing) between the members of a group.
+
+use super::{LocalMember, MAX_REMEMBERED, MemberState, Notice};
+use crate::{
+    groups::{
+        member::peers::PeerConnection,
+        message::peer::{Control, Presence, Standing},
+    },
+    id::PeerId,
+};
+
+impl LocalMember {
+    /// While set, every voter without this mark is a better leader, whatever the preferences are.
+    pub(crate) fn set_lead_task_failing(&self, is_failing: bool) {
+        self.shared.wish(|it| it.is_failing = is_failing);
+    }
+
+    /// This member's standing, as its peers know it.
+    pub(crate) fn standing(&self) -> Standing {
+        self.core().standing.clone()
+    }
+
+    /// Returns the previous standing. The caller must send a changed standing to the peers.
+    pub(crate) fn replace_standing(&self, standing: Standing) -> Standing {
+        std::mem::replace(&mut self.core().standing, standing)
+    }
+
+    /// The last standing of any member, also of an absent one. A version before 0.1.2 has none.
+    pub(crate) fn standing_of(&self, peer: &PeerId) -> Option<Standing> {
+        let core = self.core();
+        match *peer == core.me.peer {
+            true => Some(core.standing.clone()),
+            false => core.standings.get(peer).cloned(),
+        }
+    }
+
+    /// Whether any member has made an explicit transfer to this member, which leads in `term`.
+    pub(crate) fn is_pinned(&self, term: u64) -> bool {
+        let core = self.core();
+        let mut all = core.standings.values().chain([&core.standing]);
+        all.any(|it| it.pinned == Some((core.me.peer, term)))
+    }
+
+    pub(crate) fn send_standing(&self, conn: &PeerConnection) {
+        let mut core = self.core();
+        if conn.knows_health() {
+            let (group, standing) = (self.group(), core.standing.clone());
+            conn.send(Control::Standing { group, standing });
+        } else {
+            // The peer may have returned to an earlier version.
+            core.standings.remove(&conn.connection.peer());
+        }
+    }
+
+    /// Makes a peer of a version before 0.1.2 open its session again, because only then it reads the preference.
+    pub(crate) fn renew_session(&self, conn: &PeerConnection, presence: Presence) {
+        let (core, group) = (self.core(), self.group());
+        let session = core.peer_sessions.get(&conn.connection.peer());
+        // With tickets, the peer ignores a presence while it has a session.
+        let admitted = session.filter(|_| !self.is_open());
+        if admitted.is_some() {
+            conn.send(Control::Absent {
+                group,
+                boot: presence.boot,
+                leave_reason: None,
+                last_membership: None,
+            });
+        }
+        conn.send(Control::Present(presence));
+        if let Some(to) = admitted.map(|it| it.member.boot) {
+            conn.send(Control::Admitted { group, to });
+        }
+        if let Some(session) = session {
+            core.announce(session);
+        }
+    }
+
+    /// Records a peer's standing, which can arrive before the session opens.
+    pub(super) fn record_standing(&self, peer: PeerId, standing: Standing) {
+        let mut core = self.core();
+        let MemberState {
+            standings,
+            peer_sessions,
+            ..
+        } = &mut *core;
+        if !standing.is_valid() || standings.get(&peer) == Some(&standing) {
+            return;
+        }
+        if standings.len() >= MAX_REMEMBERED {
+            standings.retain(|it, _| peer_sessions.contains_key(it));
+        }
+        standings.insert(peer, standing);
+        drop(core);
+        self.notify(Notice::PeersChanged);
+    }
+}
