@@ -1,13 +1,12 @@
 //! Command-line arguments and help texts.
 
-use std::{net::SocketAddr, path::PathBuf, str::FromStr, time::Duration};
+use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 use clap::{
     ArgAction, Args, Parser, Subcommand,
     builder::{FalseyValueParser, PossibleValuesParser, TypedValueParser as _},
 };
 use clap_complete::Shell;
-use data_encoding::HEXLOWER_PERMISSIVE;
 
 pub(super) use super::secrets::GroupKey;
 use super::{
@@ -15,12 +14,15 @@ use super::{
     encoding::Encoding,
     networks::{DEFAULT_NETWORK, Served},
     reach::Reach,
-    secrets::{self, SharedSecret},
+    secrets::SharedSecret,
     status, steer, ui,
 };
 use crate::{
-    id::{ParseAddrError, SecretKey, unquoted},
-    network::Start,
+    id::SecretKey,
+    network::{
+        Start,
+        values::{PeerList, parse_access_ticket, parse_secret_key, read_secret},
+    },
     streams,
     tickets::AccessTicket,
 };
@@ -668,7 +670,7 @@ pub(super) struct Node {
     )]
     pub(super) secret_key: Option<SecretKey>,
     /// File that holds the secret key
-    #[arg(long, value_name = "FILE", conflicts_with = "secret_key", value_parser = |path: &str| parse_secret_key(&secrets::read(path)?))]
+    #[arg(long, value_name = "FILE", conflicts_with = "secret_key", value_parser = |path: &str| parse_secret_key(&read_secret(path)?))]
     pub(super) secret_key_file: Option<SecretKey>,
     /// Access ticket to carry, for groups that ask for one: a JSON Web Token, or `CLASS=TICKET`; may be repeated
     #[arg(
@@ -680,7 +682,7 @@ pub(super) struct Node {
     )]
     pub(super) access_tickets: Vec<AccessTicket>,
     /// File that holds an access ticket; may be repeated
-    #[arg(long = "access-ticket-file", value_name = "FILE", value_parser = |path: &str| parse_access_ticket(&secrets::read(path)?))]
+    #[arg(long = "access-ticket-file", value_name = "FILE", value_parser = |path: &str| parse_access_ticket(&read_secret(path)?))]
     pub(super) access_ticket_files: Vec<AccessTicket>,
     /// Log to standard error, `-vv` for more; without it RUST_LOG decides, else warnings only
     #[arg(short, long, action = ArgAction::Count)]
@@ -725,53 +727,6 @@ impl Command {
     }
 }
 
-/// A comma-separated list of peers. Commas also separate the addresses of one peer, so a bare
-/// address belongs to the preceding peer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct PeerList(Vec<Start>);
-
-impl FromStr for PeerList {
-    type Err = ParseAddrError;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let mut words: Vec<String> = Vec::new();
-        let parts = text.split(',').map(unquoted);
-        for part in parts.filter(|part| !part.is_empty()) {
-            let address = part.parse::<SocketAddr>().is_ok()
-                || part.starts_with("https://")
-                || part.starts_with("http://");
-            match words.last_mut() {
-                Some(peer) if address && peer.contains('@') => {
-                    peer.push(',');
-                    peer.push_str(part);
-                }
-                _ => words.push(part.to_owned()),
-            }
-        }
-        let peers = words.iter().map(|word| word.parse());
-        Ok(Self(peers.collect::<Result<_, _>>()?))
-    }
-}
-
-fn parse_secret_key(text: &str) -> Result<SecretKey, String> {
-    let bytes = HEXLOWER_PERMISSIVE.decode(text.trim().as_bytes()).ok();
-    let bytes = bytes.and_then(|bytes| <[u8; 32]>::try_from(bytes).ok());
-    let bytes = bytes.ok_or("give 64 hexadecimal digits")?;
-    Ok(SecretKey::from_bytes(bytes))
-}
-
-/// Parses `CLASS=TICKET`. Text without a class is a JSON Web Token, which never contains `=`.
-fn parse_access_ticket(text: &str) -> Result<AccessTicket, String> {
-    let (class, data) = text.split_once('=').unwrap_or(("jwt", unquoted(text)));
-    if class.is_empty() || data.is_empty() {
-        return Err("give a JSON Web Token, or `CLASS=TICKET`".into());
-    }
-    Ok(AccessTicket {
-        class: class.into(),
-        data: data.to_owned().into(),
-    })
-}
-
 fn parse_topic(text: &str) -> Result<String, String> {
     streams::check_name(text)?;
     Ok(text.into())
@@ -814,7 +769,6 @@ mod tests {
     use clap::CommandFactory as _;
 
     use super::*;
-    use crate::id::PeerAddr;
 
     #[test]
     fn clap_definition_is_valid() {
@@ -864,49 +818,5 @@ mod tests {
         for bad in ["", "s", "-1s", "1 day", "1d", "NaN"] {
             assert!(millis(bad).is_err(), "{bad:?}");
         }
-    }
-
-    #[test]
-    fn tickets_and_keys_are_read() {
-        let read = |text| parse_access_ticket(text).map(|ticket| (ticket.class, ticket.data));
-        let ticket = |class: &str, data: &'static str| Ok((class.to_owned(), data.into()));
-        assert_eq!(read("aa.bb.cc"), ticket("jwt", "aa.bb.cc"));
-        assert_eq!(read("“aa.bb.cc”,"), ticket("jwt", "aa.bb.cc"));
-        assert_eq!(read("quote=abc=="), ticket("quote", "abc=="));
-        for bad in ["", "=x", "quote="] {
-            assert!(read(bad).is_err(), "{bad:?}");
-        }
-        let key = SecretKey::generate();
-        let text = HEXLOWER_PERMISSIVE.encode(&key.to_bytes());
-        assert_eq!(
-            parse_secret_key(&text).map(|key| key.peer()),
-            Ok(key.peer())
-        );
-        assert!(parse_secret_key(&text[1..]).is_err() && parse_secret_key("").is_err());
-    }
-
-    #[test]
-    fn commas_separate_peers_and_addresses() {
-        let (a, b) = (SecretKey::generate().peer(), SecretKey::generate().peer());
-        let first = PeerAddr::new(a)
-            .with_ip("127.0.0.1:1".parse().unwrap())
-            .with_ip("[::1]:2".parse().unwrap());
-        let lists = [
-            format!("{first},{b}, "),
-            format!("\"{first}\", <{b}>"),
-            format!("“{first},{b}”"),
-        ];
-        for text in lists {
-            let list = text.parse::<PeerList>().unwrap();
-            let peers = [first.clone(), PeerAddr::new(b)].map(Start::Peer);
-            assert_eq!(list.0, peers, "{text}");
-        }
-        assert_eq!("".parse::<PeerList>(), Ok(PeerList(Vec::new())));
-        let hosts = ["127.0.0.1:1", "node-0.mosaik:2"].map(|host| Start::Host(host.into()));
-        assert_eq!(
-            "127.0.0.1:1,node-0.mosaik:2".parse(),
-            Ok(PeerList(hosts.into()))
-        );
-        assert!("127.0.0.1".parse::<PeerList>().is_err());
     }
 }

@@ -11,13 +11,15 @@ use std::{
 use futures::future::BoxFuture;
 use tracing::{info, info_span, warn};
 
-use super::{Bootstrap, Network, bootstrap::Start, datadir::DataDir, handle::NodeParts, sockets};
+use super::{
+    Bootstrap, Network, bootstrap::Start, datadir::DataDir, env, handle::NodeParts, sockets,
+};
 #[cfg(any(test, feature = "sim"))]
 use crate::transport::memory::Fabric;
 use crate::{
     declare::{self, ConflictError},
     discovery::{self, Discovery, EntryError},
-    groups::{self, Groups},
+    groups::{self, Groups, MAX_ZONE},
     id::{NetworkId, ParseAddrError, PeerAddr, SecretKey},
     insight::{self, Insight, Readiness, Sources},
     mesh::Mesh,
@@ -32,39 +34,42 @@ use crate::{
 };
 
 /// The longest name of a node, in bytes.
-const MAX_NAME: usize = 256;
+pub(super) const MAX_NAME: usize = 256;
 
 /// Configures and starts a node. Created by [`Network::builder`].
 #[derive(Clone, Debug)]
 #[must_use = "call `build` to start the node"]
 pub struct Builder {
-    network: NetworkId,
-    name: Option<String>,
+    pub(super) network: NetworkId,
+    pub(super) name: Option<String>,
+    pub(super) zone: Option<String>,
+    spread: bool,
+    reads_env: bool,
     conditions: Vec<String>,
-    http: Option<SocketAddr>,
-    key: Option<SecretKey>,
-    data_dir: Option<PathBuf>,
-    bootstrap: Vec<Bootstrap>,
-    tags: Vec<String>,
-    access_tickets: Vec<AccessTicket>,
-    shared_secret: Option<String>,
-    also_accepted: Vec<String>,
-    offline: bool,
-    bind: Vec<SocketAddr>,
+    pub(super) http: Option<SocketAddr>,
+    pub(super) key: Option<SecretKey>,
+    pub(super) data_dir: Option<PathBuf>,
+    pub(super) bootstrap: Vec<Bootstrap>,
+    pub(super) tags: Vec<String>,
+    pub(super) access_tickets: Vec<AccessTicket>,
+    pub(super) shared_secret: Option<String>,
+    pub(super) also_accepted: Vec<String>,
+    pub(super) offline: bool,
+    pub(super) bind: Vec<SocketAddr>,
     tcp: bool,
     tcp_port: u16,
-    relays: Option<Vec<String>>,
+    pub(super) relays: Option<Vec<String>>,
     relay_authorities: Vec<Vec<u8>>,
     relay_proxy: Option<String>,
     external: BTreeSet<SocketAddr>,
     local_rendezvous: bool,
     rendezvous_dir: Option<PathBuf>,
     #[cfg(feature = "dht")]
-    dht: Option<bool>,
+    pub(super) dht: Option<bool>,
     #[cfg(feature = "dht")]
-    dht_bootstrap: Option<Vec<String>>,
+    pub(super) dht_bootstrap: Option<Vec<String>>,
     #[cfg(feature = "lan")]
-    lan: Option<bool>,
+    pub(super) lan: Option<bool>,
     founders: usize,
     heal_damaged_logs: bool,
 }
@@ -74,6 +79,9 @@ impl Builder {
         Self {
             network,
             name: None,
+            zone: None,
+            spread: false,
+            reads_env: false,
             conditions: Vec::new(),
             http: None,
             key: None,
@@ -108,6 +116,38 @@ impl Builder {
     /// and the host, as `gateway@host-3`.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
+        self
+    }
+
+    /// Lets environment variables replace the builder's values, regardless of call order. Default: no variable counts.
+    ///
+    /// - As the `mosaik` command reads them: `MOSAIK_NETWORK`, `MOSAIK_BOOTSTRAP`, `MOSAIK_OFFLINE`, `MOSAIK_NO_DHT`,
+    ///   `MOSAIK_NO_LAN`, `MOSAIK_DHT_BOOTSTRAP`, `MOSAIK_SHARED_SECRET`, `MOSAIK_SHARED_SECRET_FILE`,
+    ///   `MOSAIK_ALSO_ACCEPT_SECRET`, `MOSAIK_SECRET_KEY` and `MOSAIK_ACCESS_TICKET`.
+    /// - Single values: `MOSAIK_NAME`, `MOSAIK_ZONE`, `MOSAIK_DATA_DIR` and `MOSAIK_HTTP`.
+    /// - Lists with commas: `MOSAIK_TAGS`, `MOSAIK_BIND` and `MOSAIK_RELAYS`.
+    ///
+    /// A bad value makes [`build`](Self::build) fail with [`BuildError::Variable`]. A simulated node reads no variable.
+    pub fn env(mut self) -> Self {
+        self.reads_env = true;
+        self
+    }
+
+    /// Names the nodes that may fail together with this node, such as a rack or an availability zone, in 1 to 256 bytes.
+    /// Default: none.
+    ///
+    /// A zone implies [`spread`](Self::spread), and groups then also spread their voters over the zones.
+    pub fn zone(mut self, zone: impl Into<String>) -> Self {
+        self.zone = Some(zone.into());
+        self
+    }
+
+    /// Whether groups spread their voters and leads over the nodes, even without a [`zone`](Self::zone). Default: no.
+    ///
+    /// A group spreads only if all its writers ask for that. Moves wait until the members have been caught up for a
+    /// minute. A preference or an explicit transfer decides the lead first.
+    pub fn spread(mut self, on: bool) -> Self {
+        self.spread = on;
         self
     }
 
@@ -369,26 +409,18 @@ impl Builder {
         Box::pin(self.bind_and_start())
     }
 
-    async fn bind_and_start(self) -> Result<Network, BuildError> {
+    async fn bind_and_start(mut self) -> Result<Network, BuildError> {
+        // The hosts of a simulated world would all get the same values.
+        #[cfg(any(test, feature = "sim"))]
+        if Fabric::ambient().is_some() {
+            self.reads_env = false;
+        }
+        if self.reads_env {
+            env::apply(&mut self, |name| std::env::var_os(name))?;
+        }
         declare::check_declarations()?;
         let bootstrap = self.peers()?;
-        for secret in self.shared_secret.iter().chain(&self.also_accepted) {
-            if secret.is_empty() {
-                return Err(BuildError::EmptySecret);
-            }
-            if secret.ends_with(['\n', '\r']) {
-                warn!(
-                    "a shared secret ends with a line end, which is part of the secret; trim it if it comes from a file"
-                );
-            }
-        }
-        if self
-            .name
-            .as_ref()
-            .is_some_and(|name| name.is_empty() || name.len() > MAX_NAME)
-        {
-            return Err(BuildError::Name);
-        }
+        self.check_texts()?;
         let reach = self.reach()?;
         #[cfg(feature = "http")]
         let listener = listen(self.http).await?;
@@ -418,6 +450,30 @@ impl Builder {
         Ok(span.in_scope(|| Network::start(parts)))
     }
 
+    fn check_texts(&self) -> Result<(), BuildError> {
+        for secret in self.shared_secret.iter().chain(&self.also_accepted) {
+            if secret.is_empty() {
+                return Err(BuildError::EmptySecret);
+            }
+            if secret.ends_with(['\n', '\r']) {
+                warn!(
+                    "a shared secret ends with a line end, which is part of the secret; trim it if it comes from a file"
+                );
+            }
+        }
+        if self
+            .name
+            .as_ref()
+            .is_some_and(|name| name.is_empty() || name.len() > MAX_NAME)
+        {
+            return Err(BuildError::Name);
+        }
+        match &self.zone {
+            Some(zone) if zone.is_empty() || zone.len() > MAX_ZONE => Err(BuildError::Zone),
+            _ => Ok(()),
+        }
+    }
+
     /// Starts all subsystems on a bound endpoint.
     fn start(
         self,
@@ -434,13 +490,7 @@ impl Builder {
         let (services_pool, services_connections) = pool(Alpn::Services);
         let (status_pool, status_connections) = pool(Alpn::Status);
         let is_public = self.is_public() && !simulated;
-        let groups_config = groups::Config {
-            founders: self.founders,
-            heal: self.heal_damaged_logs,
-            dir: data_dir.as_ref().map(DataDir::groups),
-            bootstrap: bootstrap.iter().map(|addr| addr.peer).collect(),
-            rendezvous: !simulated,
-        };
+        let groups_config = self.groups_config(&bootstrap, data_dir.as_ref(), simulated);
         let discovery = Discovery::start(
             self.discovery_config(bootstrap, data_dir.as_ref(), simulated),
             endpoint.clone(),
@@ -452,6 +502,9 @@ impl Builder {
         let services = Services::start(mesh(&services_pool), services_connections, tcp.clone());
         let streams = Streams::start(mesh(&streams_pool), streams_connections, tcp);
         let groups = Groups::start(groups_config, mesh(&groups_pool), groups_connections);
+        if self.spread || self.zone.is_some() {
+            groups.peer_table().spreading().enable(self.zone.as_deref());
+        }
         let readiness = Readiness::default();
         self.conditions
             .iter()
@@ -486,6 +539,21 @@ impl Builder {
             tasks,
             data_dir,
         })
+    }
+
+    fn groups_config(
+        &self,
+        bootstrap: &[PeerAddr],
+        data_dir: Option<&DataDir>,
+        simulated: bool,
+    ) -> groups::Config {
+        groups::Config {
+            founders: self.founders,
+            heal: self.heal_damaged_logs,
+            dir: data_dir.map(DataDir::groups),
+            bootstrap: bootstrap.iter().map(|addr| addr.peer).collect(),
+            rendezvous: !simulated,
+        }
     }
 
     fn discovery_config(
@@ -765,6 +833,17 @@ pub enum BuildError {
     /// The node's name is empty or too long.
     #[error("the node's name must have 1 to {MAX_NAME} bytes; give another, or leave `name` out")]
     Name,
+    /// The node's zone is empty or too long.
+    #[error("the zone must have 1 to {MAX_ZONE} bytes; give another, or leave `zone` out")]
+    Zone,
+    /// A variable that [`Builder::env`] reads has a bad value. The error never holds the value.
+    #[error("the variable {variable} cannot be used: {reason}")]
+    Variable {
+        /// The variable's name.
+        variable: &'static str,
+        /// The cause, or the remedy.
+        reason: String,
+    },
     /// The address of the HTTP server cannot be bound.
     #[error("cannot serve HTTP on {addr}: {reason}; give another address")]
     Http {

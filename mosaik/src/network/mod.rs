@@ -6,11 +6,13 @@ mod bootstrap;
 mod builder;
 mod datadir;
 mod drain;
+mod env;
 mod handle;
 mod keyfile;
 mod schemas;
 mod sockets;
 mod topic;
+pub(crate) mod values;
 
 pub use bootstrap::Bootstrap;
 #[cfg(feature = "cli")]

@@ -30,6 +30,7 @@ mod named_options;
 mod one_way_partition;
 mod online;
 mod peers_of_topics;
+mod placement;
 mod quiesce;
 mod reasons;
 mod recover;

@@ -1,0 +1,147 @@
+//! The parsers that the command's options and the `MOSAIK_*` variables share.
+
+use std::{fs::File, io::Read as _, net::SocketAddr, str::FromStr};
+
+use data_encoding::HEXLOWER_PERMISSIVE;
+
+use super::bootstrap::Start;
+use crate::{
+    id::{ParseAddrError, SecretKey, unquoted},
+    tickets::AccessTicket,
+};
+
+/// The largest file with a secret, in bytes.
+const MAX_FILE: u64 = 64 * 1024;
+
+/// A comma-separated list of peers. Commas also separate the addresses of one peer, so a bare
+/// address belongs to the preceding peer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct PeerList(pub(crate) Vec<Start>);
+
+impl FromStr for PeerList {
+    type Err = ParseAddrError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let mut words: Vec<String> = Vec::new();
+        let parts = text.split(',').map(unquoted);
+        for part in parts.filter(|part| !part.is_empty()) {
+            let address = part.parse::<SocketAddr>().is_ok()
+                || part.starts_with("https://")
+                || part.starts_with("http://");
+            match words.last_mut() {
+                Some(peer) if address && peer.contains('@') => {
+                    peer.push(',');
+                    peer.push_str(part);
+                }
+                _ => words.push(part.to_owned()),
+            }
+        }
+        let peers = words.iter().map(|word| word.parse());
+        Ok(Self(peers.collect::<Result<_, _>>()?))
+    }
+}
+
+pub(crate) fn parse_secret_key(text: &str) -> Result<SecretKey, String> {
+    let bytes = HEXLOWER_PERMISSIVE.decode(text.trim().as_bytes()).ok();
+    let bytes = bytes.and_then(|bytes| <[u8; 32]>::try_from(bytes).ok());
+    let bytes = bytes.ok_or("give 64 hexadecimal digits")?;
+    Ok(SecretKey::from_bytes(bytes))
+}
+
+/// Parses `CLASS=TICKET`. Text without a class is a JSON Web Token, which never contains `=`.
+pub(crate) fn parse_access_ticket(text: &str) -> Result<AccessTicket, String> {
+    let (class, data) = text.split_once('=').unwrap_or(("jwt", unquoted(text)));
+    if class.is_empty() || data.is_empty() {
+        return Err("give a JSON Web Token, or `CLASS=TICKET`".into());
+    }
+    Ok(AccessTicket {
+        class: class.into(),
+        data: data.to_owned().into(),
+    })
+}
+
+/// Reads a secret. A byte-order mark and the last line end come from the editor, and are no part of the secret.
+pub(crate) fn read_secret(path: &str) -> Result<String, String> {
+    let mut text = String::new();
+    let read = File::open(path).and_then(|file| file.take(MAX_FILE + 1).read_to_string(&mut text));
+    if read.map_err(|error| format!("cannot read the file: {error}"))? as u64 > MAX_FILE {
+        return Err(format!("the file has more than {MAX_FILE} bytes"));
+    }
+    let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
+    match text
+        .strip_suffix("\r\n")
+        .or(text.strip_suffix('\n'))
+        .unwrap_or(text)
+    {
+        "" => Err("the file is empty".into()),
+        secret => Ok(secret.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::PeerAddr;
+
+    #[test]
+    fn only_the_last_line_end_is_ignored() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let check = |bytes: &[u8], expected: Option<&str>| {
+            std::fs::write(file.path(), bytes).unwrap();
+            assert_eq!(
+                read_secret(file.path().to_str().unwrap()).ok().as_deref(),
+                expected
+            );
+        };
+        check(b" s ", Some(" s "));
+        check(b"s\n\n", Some("s\n"));
+        check(b"\xef\xbb\xbfs\r\n", Some("s"));
+        check(b"\n", None);
+        check(b"\xff\xfes\0", None);
+        check(&vec![b's'; MAX_FILE as usize + 1], None);
+    }
+
+    #[test]
+    fn tickets_and_keys_are_read() {
+        let read = |text| parse_access_ticket(text).map(|ticket| (ticket.class, ticket.data));
+        let ticket = |class: &str, data: &'static str| Ok((class.to_owned(), data.into()));
+        assert_eq!(read("aa.bb.cc"), ticket("jwt", "aa.bb.cc"));
+        assert_eq!(read("“aa.bb.cc”,"), ticket("jwt", "aa.bb.cc"));
+        assert_eq!(read("quote=abc=="), ticket("quote", "abc=="));
+        for bad in ["", "=x", "quote="] {
+            assert!(read(bad).is_err(), "{bad:?}");
+        }
+        let key = SecretKey::generate();
+        let text = HEXLOWER_PERMISSIVE.encode(&key.to_bytes());
+        assert_eq!(
+            parse_secret_key(&text).map(|key| key.peer()),
+            Ok(key.peer())
+        );
+        assert!(parse_secret_key(&text[1..]).is_err() && parse_secret_key("").is_err());
+    }
+
+    #[test]
+    fn commas_separate_peers_and_addresses() {
+        let (a, b) = (SecretKey::generate().peer(), SecretKey::generate().peer());
+        let first = PeerAddr::new(a)
+            .with_ip("127.0.0.1:1".parse().unwrap())
+            .with_ip("[::1]:2".parse().unwrap());
+        let lists = [
+            format!("{first},{b}, "),
+            format!("\"{first}\", <{b}>"),
+            format!("“{first},{b}”"),
+        ];
+        for text in lists {
+            let list = text.parse::<PeerList>().unwrap();
+            let peers = [first.clone(), PeerAddr::new(b)].map(Start::Peer);
+            assert_eq!(list.0, peers, "{text}");
+        }
+        assert_eq!("".parse::<PeerList>(), Ok(PeerList(Vec::new())));
+        let hosts = ["127.0.0.1:1", "node-0.mosaik:2"].map(|host| Start::Host(host.into()));
+        assert_eq!(
+            "127.0.0.1:1,node-0.mosaik:2".parse(),
+            Ok(PeerList(hosts.into()))
+        );
+        assert!("127.0.0.1".parse::<PeerList>().is_err());
+    }
+}
