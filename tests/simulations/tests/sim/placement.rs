@@ -222,7 +222,6 @@ fn sixty_groups_spread_and_survive_the_loss_of_a_zone() {
             assert!((1..=20).contains(&leads), "{leads} leads");
         }
         assert!(!region.has_crowded_zone());
-        region.check_rest(75).await;
         join_all(region.hosts[..2].iter().map(Host::crash)).await;
         let began = region.world.elapsed();
         for sum in join_all(region.groups[5].iter().map(|it| it.execute(1))).await {

@@ -101,8 +101,8 @@ fn finish_swap(membership: &mut Membership) {
 
 /// Whether a move leaves the group as many working voters, both now and after the loss of the worst zone.
 fn keeps_tolerance(view: &View, change: &Change) -> bool {
-    let tolerance = |view: &View| {
-        let voters = &view.membership.voters;
+    let tolerance = |of: &View| {
+        let voters = &of.membership.voters;
         let working = voters
             .iter()
             .filter(|it| view.answers(it) && view.caught_up(it));
