@@ -66,6 +66,10 @@ mod book {
     mod shell {}
     #[doc = include_str!("../../book/src/kubernetes.md")]
     mod kubernetes {}
+    #[doc = include_str!("../../book/src/placement.md")]
+    mod placement {}
+    #[doc = include_str!("../../book/src/environment.md")]
+    mod environment {}
     #[doc = include_str!("../../book/src/steering.md")]
     mod steering {}
     #[doc = include_str!("../../book/src/backup.md")]
