@@ -52,6 +52,8 @@ mod book {
     mod shares {}
     #[doc = include_str!("../../book/src/following.md")]
     mod following {}
+    #[doc = include_str!("../../book/src/leading.md")]
+    mod leading {}
     #[doc = include_str!("../../book/src/internals.md")]
     mod internals {}
     #[doc = include_str!("../../book/src/founding.md")]

@@ -118,6 +118,8 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | option | default | meaning |
 /// |---|---|---|
 /// | `name = "…"` | `<package name>/<type name>` | the group's name on the wire, 1 to 256 bytes |
+/// | `join = always`, or `join = tag("…")` | none | the nodes that join when they are built; of several tags, a node needs one |
+/// | `observe = always`, or `observe = tag("…")` | none | the nodes that observe when they are built, unless they join |
 /// | `founders = N` | the network's, which is 1 | members that found the group together, 1 to 9; 1 is *development mode* |
 /// | `voters = N` | 5 | target number of voters: odd, up to 9 |
 /// | `durable = required` | `if_possible` | whether the log is on disk: `required`, `if_possible`, `volatile` |
@@ -164,6 +166,10 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// methods are left unchanged.
 ///
 /// Members identify commands and queries by name, so their order does not matter.
+///
+/// A `#[lead]` function is `async`, and runs on the node that leads. It takes a `mosaik::groups::Lead<Self>`,
+/// and then any values of `Builder::resource`, as `&T` or as a clone. It returns nothing, or a
+/// `Result<(), _>`. See `mosaik::Group::lead` for when it starts and ends.
 ///
 /// A state has one such block, which must use the state's real name, not an alias. The generated
 /// types below must be in scope under the same path as the state.

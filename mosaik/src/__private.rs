@@ -25,6 +25,8 @@ pub use crate::groups::{
     Application, AskError, Batch, BatchOfAtMostTwelve, DeclaredGroup, Here, Interface, Previous,
     Reply, Unencodable, Unknown, number,
 };
+pub use crate::groups::{LeadTask, Resources, TaskOutcome};
+pub use crate::network::{Joining, Nodes};
 pub use crate::services::Items;
 use crate::{
     collections::layout_of,

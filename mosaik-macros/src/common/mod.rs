@@ -5,6 +5,7 @@ pub(crate) mod declaration;
 pub(crate) mod derives;
 pub(crate) mod error;
 pub(crate) mod item;
+pub(crate) mod joining;
 pub(crate) mod literal;
 pub(crate) mod options;
 pub(crate) mod replace_self;

@@ -10,13 +10,16 @@ use crate::{
     common::{
         arguments::{self, Names, value},
         derives::{self, Derives},
+        joining::{Joining, Nodes},
         literal,
     },
     path::Runtime,
 };
 
-const VALID: [&str; 24] = [
+const VALID: [&str; 26] = [
     "name",
+    "join",
+    "observe",
     "founders",
     "voters",
     "durable",
@@ -66,6 +69,7 @@ pub(crate) struct Options {
     pub(crate) previous: Option<syn::Type>,
     /// Whether a clock or the like in a command is an error.
     pub(crate) is_strict: bool,
+    pub(crate) joining: Joining,
     pub(crate) runtime: Runtime,
     /// The derives that the user opted out of.
     pub(crate) skip: Derives,
@@ -107,6 +111,8 @@ impl Options {
         match key {
             "name" => self.name = Some(literal::name(value(meta)?.parse()?)?),
             "schema" => self.schema = Some(literal::name(value(meta)?.parse()?)?),
+            "join" => self.joining.join = Some(Nodes::parse(meta)?),
+            "observe" => self.joining.observe = Some(Nodes::parse(meta)?),
             "event" => self.event = Some(value(meta)?.parse()?),
             "previous" => self.previous = Some(value(meta)?.parse()?),
             "strict" if meta.input.is_empty() || meta.input.peek(Token![,]) => {

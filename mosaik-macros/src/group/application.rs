@@ -20,6 +20,7 @@ impl Expansion<'_> {
             ..
         } = self;
         let (parameters, _, conditions) = self.generics.split_for_impl();
+        let tasks = super::lead::declare(&self.tasks, private);
         let operation = self.operation();
         let operation_type = self.operation_type();
         let (interface, decode) = (self.interface(), self.decode());
@@ -35,6 +36,7 @@ impl Expansion<'_> {
             impl #parameters #private::Application for #state #conditions {
                 type Operation = #operation_type;
                 type Image = Self;
+                #tasks
 
                 fn interface() -> #private::Interface {
                     #interface

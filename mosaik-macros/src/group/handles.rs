@@ -115,6 +115,12 @@ impl Expansion<'_> {
             #joining
 
             #allowed
+            #[automatically_derived]
+            impl #parameters #root::groups::Leadable for #state #conditions {
+                type Handle = #handle;
+            }
+
+            #allowed
             impl #parameters #handle #conditions {
                 /// Runs queries immediately on the local state, which may be stale.
                 pub fn local(&self) -> #local_handle {

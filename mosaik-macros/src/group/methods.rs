@@ -10,6 +10,7 @@ use syn::{
 use super::{
     derived_ident,
     hazards::{self, Hazard},
+    lead,
     method::{self, Kind, Method},
     replace_self, strip_parens,
 };
@@ -24,6 +25,7 @@ use crate::{
 
 pub(super) fn group(args: TokenStream, mut block: ItemImpl) -> TokenStream {
     let (runtime, mut errors) = parse_options(args);
+    let tasks = lead::take(&mut block, &mut errors);
     let (mut methods, mut taken) = (Vec::new(), Vec::new());
     for item in &mut block.items {
         let ImplItem::Fn(function) = item else {
@@ -52,6 +54,8 @@ pub(super) fn group(args: TokenStream, mut block: ItemImpl) -> TokenStream {
     }
     let mut expansion = Expansion::new(&block, state, &methods, &runtime);
     (expansion.taken, expansion.hazards) = (taken, hazards);
+    lead::add_bounds(&mut block, &tasks, &expansion.generics);
+    expansion.tasks = tasks;
     let (application, handles) = (expansion.application(), expansion.handles());
     quote! {
         #error
@@ -115,6 +119,7 @@ pub(super) struct Expansion<'a> {
     /// The block's generics, with the bounds that its commands need.
     pub(super) generics: Generics,
     pub(super) is_generic: bool,
+    pub(super) tasks: Vec<lead::Task>,
     /// User functions that clash with generated functions. An error replaces each generated one.
     pub(super) taken: Vec<String>,
     pub(super) hazards: Vec<Hazard>,
@@ -164,6 +169,7 @@ impl<'a> Expansion<'a> {
             state,
             generics,
             is_generic,
+            tasks: Vec::new(),
             taken: Vec::new(),
             hazards: Vec::new(),
             root: runtime.root(),

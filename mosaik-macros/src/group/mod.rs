@@ -7,6 +7,7 @@
 mod application;
 mod handles;
 mod hazards;
+mod lead;
 mod method;
 mod methods;
 mod replace_self;

@@ -27,6 +27,7 @@ pub(super) fn group(args: TokenStream, item: TokenStream) -> TokenStream {
             "a generic state cannot have `previous`",
         ));
     }
+    errors.extend(options.joining.check(declared.is_generic()));
     errors.extend(valid::check(&declared));
     declared.strip(valid::is_exception);
     let derives = derives::missing(&declared, options.skip, &options.runtime);
@@ -37,7 +38,7 @@ pub(super) fn group(args: TokenStream, item: TokenStream) -> TokenStream {
         return quote!(#error #derives #item);
     }
     let expansion = Expansion::new(&declared, &options);
-    let declaration = expansion.declaration();
+    let (declaration, joining) = (expansion.declaration(), expansion.joining());
     let (member, client) = (expansion.member(), expansion.client());
     let local = expansion.local();
     let batch = expansion.batch();
@@ -49,7 +50,7 @@ pub(super) fn group(args: TokenStream, item: TokenStream) -> TokenStream {
         #client
         #local
         #batch
-        const _: () = { #declaration };
+        const _: () = { #declaration #joining };
     }
 }
 
@@ -146,6 +147,19 @@ impl<'a> Expansion<'a> {
             #replaced
             #submission
         }
+    }
+
+    /// Generates the submission for `join` and `observe`.
+    fn joining(&self) -> Option<TokenStream> {
+        let (private, state, options) = (&self.private, &self.state, self.options);
+        let declaration = quote!(<#state as #private::DeclaredGroup>::declaration);
+        let open = |network: &Ident, is_writer| match is_writer {
+            true => quote!(#network.groups().declared::<#state>().join()),
+            false => quote!(#network.groups().declared::<#state>().observe()),
+        };
+        options
+            .joining
+            .submission(&options.runtime, &declaration, open)
     }
 
     /// Generates `declare_event` and `impl Emits`, and adds the bounds that they need.

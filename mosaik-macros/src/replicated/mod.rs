@@ -27,7 +27,9 @@ pub(crate) fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
         Ok(declared) => declared,
         Err(error) => return error::unsupported(&error, &item),
     };
-    let (options, mut errors) = options::parse(args, &["derive", "previous", "event", "strict"]);
+    let (mut options, mut errors) =
+        options::parse(args, &["derive", "previous", "event", "strict"]);
+    errors.extend(options.joining.check(declared.is_generic()));
     let lifetimes = declared.lifetimes(BORROWS);
     let has_lifetimes = !lifetimes.is_empty();
     errors.extend(lifetimes);
@@ -42,6 +44,7 @@ pub(crate) fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
     }
     let expansion = Expansion::new(&declared, &options, &shape);
     let (content, declaration) = (expansion.content(), expansion.declaration());
+    let joining = expansion.joining();
     let handles = match &shape {
         Shape::Named(fields) => expansion.handles(fields),
         Shape::Newtype(field) => expansion.newtype(field),
@@ -53,7 +56,7 @@ pub(crate) fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
         #item
         #content
         #handles
-        const _: () = { #declaration };
+        const _: () = { #declaration #joining };
     }
 }
 
@@ -129,6 +132,20 @@ impl<'a> Expansion<'a> {
             #[allow(missing_debug_implementations)]
             struct #ident #generics (::core::marker::PhantomData<fn() -> #store>) #conditions;
         }
+    }
+
+    /// Generates the submission for `join` and `observe`.
+    fn joining(&self) -> Option<TokenStream> {
+        let (private, store, content) = (&self.private, &self.store, &self.content);
+        let declaration = quote!(<#content as #private::DeclaredStore>::declaration);
+        let open = |network: &Ident, is_writer| match is_writer {
+            true => quote!(<#store>::writer(#network)),
+            false => quote!(<#store>::reader(#network)),
+        };
+        let options = self.options;
+        options
+            .joining
+            .submission(&options.runtime, &declaration, open)
     }
 
     /// Generates `impl DeclaredStore` and the submission to the registry.

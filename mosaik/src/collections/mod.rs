@@ -53,6 +53,7 @@ pub mod transaction;
 mod ttl_task;
 mod vec;
 
+pub use crate::groups::turns::Hold;
 pub use builder::Builder;
 pub use cell::{Cell, CellChange, CellReader, CellView, CellWriter};
 pub use changes::Changes;

@@ -23,7 +23,7 @@ pub use topic::{
 
 pub(crate) use encoder::DatumEncoder;
 pub(crate) use once::{TypeCache, checked, once, traced};
-pub(crate) use registry::register_instance;
+pub(crate) use registry::{is_previous_type, register_instance};
 pub(crate) use rules::{KeyOf, Predicates};
 pub(crate) use topic::topic_setters;
 

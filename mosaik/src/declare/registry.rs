@@ -121,8 +121,14 @@ pub fn check_declarations() -> Result<(), ConflictError> {
 
 /// Whether another group names this group as `previous`. The two then share a name.
 fn is_previous(decl: &Declaration) -> bool {
-    let names_it = |submission: &Submission| matches!(submission, Submission::Previous(id) if id() == decl.type_id());
-    matches!(decl, Declaration::Group(_)) && inventory::iter::<Submission>().any(names_it)
+    matches!(decl, Declaration::Group(_)) && is_previous_type(decl.type_id())
+}
+
+/// Whether a group names this type as `previous`.
+pub(crate) fn is_previous_type(state: TypeId) -> bool {
+    let names_it =
+        |submission: &Submission| matches!(submission, Submission::Previous(id) if id() == state);
+    inventory::iter::<Submission>().any(names_it)
 }
 
 /// Returns the namespace (`true` for groups and stores) and the name.

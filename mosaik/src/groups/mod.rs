@@ -21,6 +21,7 @@
 //!   [`builder`](Groups::builder) holds the options.
 //! - [`macro@crate::group`] declares a group on its state; [`StateMachine`] is a state written by hand.
 //! - [`Group`] is a handle: commands, queries, conditions, events, and an explanation of what it waits for.
+//! - [`Lead`] is the handle of a task that runs on the leader.
 //! - [`GroupClient`] is the handle for a node that holds no replica.
 //! - [`Groups::report`] collects the status of any group from its members, for operators.
 
@@ -57,6 +58,7 @@ pub use api::follow::{Emits, Followed, Follower};
 pub use api::group::{Group, Member, Version};
 pub use api::group_client::GroupClient;
 pub use api::handle::{GroupBuilder, Groups};
+pub use api::lead::{Lead, Leadable};
 pub use common::error::{
     CharterError, GroupError, RecoverError, Refusal, TransferError, Unavailable, Unsupported,
 };
@@ -72,6 +74,12 @@ pub use machine::{
 pub use proto::cursor::Cursor;
 pub use schema::EarlyValues;
 pub use snapshot::export_file::{Export, ExportFileError, ExportHeader};
+pub use supervisor::turn_task::Supervised;
+#[doc(hidden)]
+pub use {
+    api::lead::{LeadTask, TaskOutcome},
+    supervisor::resources::Resources,
+};
 
 // The released names.
 #[doc(hidden)]
@@ -89,3 +97,12 @@ pub(crate) use schema::{Cursor as ConversionCursor, GroupTypes, Role};
 #[cfg(feature = "cli")]
 pub(crate) use {api::group_client::dynamic::DynamicClient, schema::methods::Method};
 pub(crate) use {machine::Program, schema::GroupSchema};
+
+/// The supervision of tasks, which locks share with leads.
+pub(crate) mod turns {
+    pub use super::supervisor::turn::Hold;
+    pub(crate) use super::supervisor::{
+        turn::{Grant, Turn},
+        turn_task::{Body, TurnTask},
+    };
+}

@@ -41,8 +41,13 @@ impl Readiness {
     }
 
     /// Lets the node be ready while the named group or store is not online. Its problems are still listed.
+    /// [`Network::run`](crate::Network::run) also continues if that member stops.
     pub fn ignore_group(&self, name: &str) {
         lock(&self.0).ignored.insert(name.into());
+    }
+
+    pub(crate) fn ignores(&self, group: &str) -> bool {
+        lock(&self.0).ignored.contains(group)
     }
 
     /// Applies the rules to the problems of a node.

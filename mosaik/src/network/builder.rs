@@ -46,6 +46,7 @@ pub struct Builder {
     spread: bool,
     reads_env: bool,
     conditions: Vec<String>,
+    resources: groups::Resources,
     pub(super) http: Option<SocketAddr>,
     pub(super) key: Option<SecretKey>,
     pub(super) data_dir: Option<PathBuf>,
@@ -85,6 +86,7 @@ impl Builder {
             conditions: Vec::new(),
             http: None,
             key: None,
+            resources: groups::Resources::default(),
             data_dir: None,
             bootstrap: Vec::new(),
             tags: Vec::new(),
@@ -198,6 +200,16 @@ impl Builder {
     /// Adds tags that describe this peer's role.
     pub fn tags<T: Into<String>>(mut self, tags: impl IntoIterator<Item = T>) -> Self {
         self.tags.extend(tags.into_iter().map(Into::into));
+        self
+    }
+
+    /// Adds a value, such as a database pool, that `#[lead]` functions take as an argument of type `T` or `&T`. A
+    /// later value of the same type replaces this one.
+    ///
+    /// If a group that this node is declared to `join` lacks a resource, [`build`](Self::build) fails. A member that
+    /// the program joins later is refused instead.
+    pub fn resource<T: Send + Sync + 'static>(mut self, value: T) -> Self {
+        self.resources.insert(value);
         self
     }
 
@@ -396,6 +408,8 @@ impl Builder {
 
     /// Starts the node, without waiting for any other machine.
     ///
+    /// The node opens each group and store whose option `join` or `observe` matches its [tags](Self::tags).
+    ///
     /// # Errors
     /// Fails if an option is invalid, two declarations in this binary conflict, or a socket or file
     /// is unavailable. The error names the cause and the remedy.
@@ -442,12 +456,13 @@ impl Builder {
         let simulated = !matches!(carrier, CarrierConfig::Iroh { .. });
         let endpoint = bind(Arc::new(identity), carrier, data_dir.as_ref());
         let endpoint = tracing::Instrument::instrument(endpoint, entered).await?;
-        let tasks = Tasks::new(span.clone());
+        let (tasks, tags) = (Tasks::new(span.clone()), self.tags.clone());
         let parts =
             span.in_scope(|| self.start(endpoint, bootstrap, data_dir, simulated, tasks))?;
         #[cfg(feature = "http")]
         let parts = parts.serving(listener);
-        Ok(span.in_scope(|| Network::start(parts)))
+        let network = span.in_scope(|| Network::start(parts, simulated));
+        network.with_members(&tags).await
     }
 
     fn check_texts(&self) -> Result<(), BuildError> {
@@ -548,6 +563,7 @@ impl Builder {
         simulated: bool,
     ) -> groups::Config {
         groups::Config {
+            resources: self.resources.clone(),
             founders: self.founders,
             heal: self.heal_damaged_logs,
             dir: data_dir.map(DataDir::groups),
@@ -780,6 +796,14 @@ pub enum BuildError {
     /// Two declarations conflict. The message names both source locations.
     #[error(transparent)]
     Declarations(#[from] ConflictError),
+    /// This node cannot open a group or store that it is declared to `join` or `observe`.
+    #[error("cannot open `{group}`: {reason}")]
+    Join {
+        /// The name of the group or store.
+        group: String,
+        /// The cause, such as a missing resource.
+        reason: String,
+    },
     /// A bootstrap peer could not be parsed.
     #[error("bad bootstrap peer: {0}")]
     Bootstrap(#[from] ParseAddrError),

@@ -3,6 +3,7 @@
 #[cfg(feature = "http")]
 use std::net::SocketAddr;
 use std::{
+    any::Any,
     panic::AssertUnwindSafe,
     sync::{
         Arc,
@@ -18,6 +19,7 @@ use tokio::{
     sync::{Mutex, Semaphore},
     task::block_in_place,
 };
+use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::{BuildError, Builder, datadir::DataDir};
@@ -53,11 +55,20 @@ const GRACEFUL_CLOSE: Duration = Duration::from_secs(4);
 #[derive(Clone, Debug)]
 pub struct Network {
     inner: Arc<Inner>,
+    /// `None` in the node's own tasks, which must not keep the node running.
+    _owner: Option<Arc<Owner>>,
 }
+
+/// Stops the node when it is dropped.
+#[derive(Debug)]
+struct Owner(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
     parts: NodeParts,
+    is_simulated: bool,
+    /// Cancelled by the first `shutdown` call.
+    begun: CancellationToken,
     /// Serializes concurrent `shutdown` calls.
     stopping: Mutex<()>,
     /// Set once shutdown has completed.
@@ -95,7 +106,7 @@ impl Network {
         Builder::new(id.into())
     }
 
-    pub(super) fn start(parts: NodeParts) -> Self {
+    pub(super) fn start(parts: NodeParts, is_simulated: bool) -> Self {
         if parts.insight.sources.is_public {
             warn!("{PUBLIC}");
         }
@@ -105,14 +116,37 @@ impl Network {
             parts.discovery.clone(),
             parts.tasks.clone(),
         ));
-        let inner = Inner {
+        let inner = Arc::new(Inner {
             parts,
+            is_simulated,
+            begun: CancellationToken::new(),
             stopping: Mutex::new(()),
             stopped: AtomicBool::new(false),
-        };
+        });
+        inner
+            .parts
+            .groups
+            .belong_to(Arc::<Inner>::downgrade(&inner));
         Self {
-            inner: Arc::new(inner),
+            _owner: Some(Arc::new(Owner(inner.clone()))),
+            inner,
         }
+    }
+
+    /// Returns a handle for a leader task, from the value that `start` has given to the groups.
+    pub(super) fn of_task(inner: Arc<dyn Any + Send + Sync>) -> Self {
+        Self {
+            inner: inner.downcast().expect("groups belong to a network"),
+            _owner: None,
+        }
+    }
+
+    pub(super) fn is_simulated(&self) -> bool {
+        self.inner.is_simulated
+    }
+
+    pub(super) async fn shutdown_begun(&self) {
+        self.inner.begun.cancelled().await;
     }
 
     /// The network's id.
@@ -205,7 +239,7 @@ impl Network {
     /// Stops the node gracefully.
     ///
     /// First, the node's services [close](crate::services::Serving::close). Then its workers
-    /// [drain](crate::streams::Worker::drain) for up to four seconds. The node
+    /// [drain](crate::streams::Worker::drain) for up to four seconds. The node cancels its leader tasks,
     /// hands over the groups that it leads and stops accepting datums. Connected consumers get the rest
     /// of five seconds to receive buffered datums. The node then notifies its peers and
     /// frees sockets, files and tasks. Afterwards all handles of the node, its producers and its
@@ -217,6 +251,7 @@ impl Network {
     /// If the future is dropped early, the node may be partly stopped. To finish, call `shutdown`
     /// again or drop the last handle.
     pub async fn shutdown(&self) {
+        self.inner.begun.cancel();
         let _turn = self.inner.stopping.lock().await;
         if self.inner.stopped.load(Ordering::Acquire) {
             return;
@@ -282,8 +317,14 @@ impl NodeParts {
     }
 }
 
-impl Drop for Inner {
+impl Drop for Owner {
     fn drop(&mut self) {
+        self.0.stop_unowned();
+    }
+}
+
+impl Inner {
+    fn stop_unowned(&self) {
         if self.stopped.load(Ordering::Acquire) {
             return;
         }

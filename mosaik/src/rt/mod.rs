@@ -21,6 +21,7 @@ mod panics;
 mod patience;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod replicas;
+mod signals;
 mod stream;
 mod tasks;
 #[cfg(test)]
@@ -44,6 +45,7 @@ pub(crate) use kernel::{host_name, kernel_boot_id};
 use machine::Machine;
 pub(crate) use panics::caught;
 pub(crate) use patience::{PATIENCE, Patience};
+pub(crate) use signals::Signals;
 pub use stream::StreamEnded;
 pub(crate) use stream::{next_method, wrapped_stream};
 pub(crate) use tasks::Tasks;

@@ -64,7 +64,7 @@ const DIRECTION: [(&str, &str); 22] = [
     ),
     (
         "__private",
-        "discovery tickets schema declare groups services collections",
+        "discovery tickets schema declare groups services collections network",
     ),
 ];
 

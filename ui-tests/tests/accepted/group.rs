@@ -6,6 +6,7 @@ mod bank;
 mod conditional;
 mod from_macro;
 mod generics;
+mod lead;
 mod names;
 mod options;
 mod own_derives;

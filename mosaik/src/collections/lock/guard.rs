@@ -18,7 +18,10 @@ use tracing::debug;
 use super::state::{LockChange, LockState, LockWrite, LockWrote};
 use crate::{
     collections::{handle::Handle, map::millis},
-    groups::GroupError,
+    groups::{
+        GroupError,
+        turns::{Grant, Turn},
+    },
     rt::{self, Instant, lock},
 };
 
@@ -93,6 +96,23 @@ impl LockGuard {
     /// expired.
     pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
         self.lost.clone().cancelled_owned()
+    }
+
+    pub(super) fn into_turn(self) -> Turn {
+        Turn {
+            grant: Grant {
+                token: self.token,
+                ended: self.lost.child_token(),
+                lease: self.end.clone(),
+                permit: None,
+            },
+            lost: Box::pin(self.lost()),
+            release: Box::pin(async {
+                if let Err(error) = self.release().await {
+                    debug!(%error, "the lock becomes free when its lease expires");
+                }
+            }),
+        }
     }
 
     /// Releases the lock and returns whether it was still held. If the future is dropped, the

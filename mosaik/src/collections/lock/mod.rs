@@ -2,6 +2,7 @@
 
 mod acquire;
 mod guard;
+mod hold;
 pub(crate) mod state;
 pub(crate) mod transaction;
 

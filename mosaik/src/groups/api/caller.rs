@@ -21,6 +21,7 @@ use crate::{
             error::{GroupError, Refusal, Unavailable},
             pending::Pending,
         },
+        leader::permit::Permit,
         machine::{MAX_COMMANDS, StateMachine, lost_event, number},
         message::client::Unanswered,
         proto::blob::Blob,
@@ -40,6 +41,8 @@ pub(crate) struct Caller {
     pub(crate) timeout: Duration,
     /// On a client, keeps the connection open while a command is in flight.
     pub(crate) connected: Option<Arc<Connected>>,
+    /// In a leader task, confines the call to the task's turn.
+    pub(crate) permit: Option<Arc<Permit>>,
 }
 
 impl Caller {
@@ -103,6 +106,7 @@ impl Caller {
             shared,
             timeout,
             connected,
+            permit,
         } = self;
         let began = rt::now();
         let mut timing = begin(&shared, &shared.commands, began)?;
@@ -113,8 +117,8 @@ impl Caller {
             None => finish(outputs),
         };
         let mut pending_command = match count {
-            1 => PendingCommand::of_one(shared.clone(), commands),
-            _ => PendingCommand::new(shared.clone(), count, commands),
+            1 if permit.is_none() => PendingCommand::of_one(shared.clone(), commands),
+            _ => PendingCommand::new(shared.clone(), count, commands).map(|it| it.under(permit)),
         }
         .inspect_err(|_| _ = timing.end(Verdict::Failed))?;
         let executed = {
@@ -151,10 +155,22 @@ impl Caller {
     pub(crate) async fn read(&self) -> Result<u64, GroupError> {
         let began = rt::now();
         let mut timing = begin(&self.shared, &self.shared.queries, began)?;
-        let ready = self.answered(ClientSession::catch_up(&self.shared)).await;
+        let ready = self.answered(self.catch_up()).await;
         let result = ready.unwrap_or_else(|_| Err(unanswered(&self.shared, began)));
         metrics::query_ended(timing.end(verdict(result.as_ref().err())));
         result
+    }
+
+    /// Catches up with the log, unless the turn of a leader task ends first.
+    async fn catch_up(&self) -> Result<u64, GroupError> {
+        let Some(permit) = &self.permit else {
+            return ClientSession::catch_up(&self.shared).await;
+        };
+        tokio::select! {
+            biased;
+            () = permit.revoked.cancelled() => Err(GroupError::LeadLost { may_be_applied: false }),
+            entries = Box::pin(ClientSession::catch_up(&self.shared)) => entries,
+        }
     }
 
     /// Waits for an answer until the timeout. If the wait is long, logs the obstacle.
@@ -226,6 +242,7 @@ fn verdict(error: Option<&GroupError>) -> Verdict {
         Some(
             GroupError::Unavailable(_)
             | GroupError::Superseded
+            | GroupError::LeadLost { .. }
             | GroupError::Stopped(_)
             | GroupError::Closed,
         ) => Verdict::Unavailable,
@@ -364,6 +381,7 @@ mod tests {
                 shared: shared.clone(),
                 timeout: Duration::from_secs(10),
                 connected: None,
+                permit: None,
             };
             caller.run(1, Bytes::from_static(b"?"), |_| Ok(())).await
         };
@@ -422,6 +440,7 @@ mod tests {
                 shared: shared.clone(),
                 timeout,
                 connected: None,
+                permit: None,
             };
             caller.run(1, Bytes::from_static(b"?"), |_| Ok(())).await
         };

@@ -14,6 +14,7 @@ use crate::{
             options::Preference,
             status::GroupExplanation,
         },
+        leader::permit::Permit,
         machine::{Local, StateMachine},
         member::driver::Stop,
         remote::Dialer,
@@ -57,14 +58,13 @@ impl fmt::Display for Version {
 pub struct Group<M> {
     joined: JoinedGroup,
     local: Local<M>,
+    /// Set in the handle of a leader task.
+    permit: Option<Arc<Permit>>,
 }
 
 impl<M> Clone for Group<M> {
     fn clone(&self) -> Self {
-        Self {
-            joined: self.joined.clone(),
-            local: self.local.clone(),
-        }
+        self.under(self.permit.clone())
     }
 }
 
@@ -155,7 +155,24 @@ impl<M: Default> Group<M> {
 
 impl<M> Group<M> {
     pub(crate) fn new(joined: JoinedGroup, local: Local<M>) -> Self {
-        Self { joined, local }
+        Self {
+            joined,
+            local,
+            permit: None,
+        }
+    }
+
+    /// Returns a handle whose calls are confined to the turn of `permit`.
+    pub(super) fn under(&self, permit: Option<Arc<Permit>>) -> Self {
+        Self {
+            joined: self.joined.clone(),
+            local: self.local.clone(),
+            permit,
+        }
+    }
+
+    pub(crate) fn joined(&self) -> &JoinedGroup {
+        &self.joined
     }
 
     /// Performs a linearizable read: the state includes every command that was acknowledged to any
@@ -356,6 +373,7 @@ impl<M> Group<M> {
         Group {
             joined: self.joined.clone(),
             local: Local::nothing(),
+            permit: self.permit.clone(),
         }
     }
 
@@ -382,6 +400,7 @@ impl<M> Group<M> {
             shared: self.joined.shared.clone(),
             timeout: self.joined.options.command_timeout,
             connected: None,
+            permit: self.permit.clone(),
         }
     }
 }

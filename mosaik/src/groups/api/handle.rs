@@ -1,11 +1,20 @@
 //! The entry point for joining, observing and connecting to groups.
 
-use std::{collections::BTreeMap, io, marker::PhantomData, sync::Arc, time::Duration};
+use std::{
+    any::Any,
+    collections::BTreeMap,
+    io,
+    marker::PhantomData,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use tokio::sync::mpsc;
 use tracing::warn;
 
-use super::{caller::Caller, group::Group, group_client::GroupClient};
+use super::{
+    caller::Caller, condition::When, group::Group, group_client::GroupClient, lead::LeadTask,
+};
 use crate::{
     groups::{
         admin,
@@ -137,12 +146,29 @@ impl Groups {
         let clients = self.inner.clients().into_iter();
         let clients = clients.filter(|client| !client.status().borrow().online);
         let explained = joined.into_iter().chain(clients);
-        explained.map(|shared| explanation(&shared)).collect()
+        explained
+            .map(|shared| explanation(&shared).without_task_errors())
+            .collect()
     }
 
     /// The groups as the node's status shows them.
     pub(crate) fn status(&self) -> Report {
         Report::of(&self.inner)
+    }
+
+    /// Sets the node that leader tasks get.
+    pub(crate) fn belong_to(&self, network: Weak<dyn Any + Send + Sync>) {
+        self.inner.network.get_or_init(|| network);
+    }
+
+    /// Waits until the member of a needed group is refused or has stopped for good. Returns the group and the reason.
+    pub(crate) async fn stopped_member(
+        &self,
+        is_needed: &(dyn Fn(&str) -> bool + Sync),
+    ) -> (String, String) {
+        let shared = self.inner.failed_member(is_needed).await;
+        let name = shared.name().into();
+        (name, When::new(shared, None).closed().await)
     }
 
     /// Stops all groups gracefully.
@@ -170,6 +196,11 @@ impl Groups {
             Ok(resolved) => resolved,
             Err(why) => return self.refused(&name, options, why),
         };
+        let resources = &self.inner.config.resources;
+        let tasks = match writer.then(|| LeadTask::<M>::all(resources)).transpose() {
+            Ok(tasks) => tasks.unwrap_or_default(),
+            Err(why) => return self.refused(&name, options, why),
+        };
         let (local, hosted) = host::<M>(&program);
         let dialer = Some(self.inner.dialer(&program, &resolved));
         let shared = self.inner.host(&name, program, &resolved);
@@ -180,6 +211,7 @@ impl Groups {
             writer,
             stop: stop.clone(),
             dialer,
+            node: Arc::downgrade(&self.inner),
             local: Arc::new(local.clone()),
         };
         state.joined.insert(id, joined.clone());
@@ -195,7 +227,11 @@ impl Groups {
             stop,
         };
         driving.start(&name);
-        Group::new(joined, local)
+        let group = Group::new(joined, local);
+        for task in tasks {
+            task.start(&group, resources);
+        }
+        group
     }
 
     /// Validates an application's program and options.
@@ -227,6 +263,7 @@ impl Groups {
             shared,
             timeout,
             connected: Some(connected),
+            permit: None,
         }
     }
 
@@ -245,6 +282,7 @@ impl Groups {
             shared,
             timeout,
             connected: Some(connected),
+            permit: None,
         })
     }
 
@@ -258,6 +296,7 @@ impl Groups {
             shared,
             timeout,
             connected: None,
+            permit: None,
         }
     }
 
@@ -277,6 +316,7 @@ impl Groups {
             writer: false,
             stop: watch::Sender::new(Stop::Shutdown),
             dialer: None,
+            node: Weak::new(),
             local: Arc::new(local.clone()),
         };
         Group::new(joined, local)
@@ -346,11 +386,13 @@ impl<M: Application> GroupBuilder<M> {
 pub(crate) fn explanation(shared: &GroupInner) -> GroupExplanation {
     let status = shared.status().borrow().clone();
     let is_over = status.online || matches!(status.phase, Phase::Ended(_) | Phase::Superseded);
+    let tasks = lock(&shared.task_failures).values().cloned().collect();
     GroupExplanation {
         name: shared.name().into(),
         id: shared.id(),
         version: shared.progress().get(),
         obstacle: if is_over { None } else { shared.obstacle() },
         status,
+        tasks,
     }
 }

@@ -10,3 +10,4 @@ pub(crate) mod follow;
 pub(crate) mod group;
 pub(crate) mod group_client;
 pub(crate) mod handle;
+pub(crate) mod lead;

@@ -1,6 +1,9 @@
 //! The state that a group's handles share with its driver.
 
-use std::sync::{Arc, Mutex, OnceLock};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, OnceLock},
+};
 
 use super::{
     charter_requests::{CharterRequests, RECOVERY},
@@ -15,6 +18,7 @@ use crate::{
             error::{GroupError, RecoverError, Refusal, Unavailable, Unsupported},
             event,
             status::{GroupStatus, Phase},
+            task_failures::TaskFailures,
             wishes::Wishes,
         },
         leader::reads::Reads,
@@ -54,6 +58,7 @@ pub(crate) struct GroupInner {
     charter_requests: CharterRequests,
     pub(crate) commands: Tally,
     pub(crate) queries: Tally,
+    pub(crate) task_failures: Mutex<BTreeMap<u64, TaskFailures>>,
 }
 
 /// Recovery requests from operators to the driver.
@@ -164,6 +169,7 @@ impl GroupInner {
             charter_requests: CharterRequests::default(),
             commands: Tally::default(),
             queries: Tally::default(),
+            task_failures: Mutex::default(),
         })
     }
 

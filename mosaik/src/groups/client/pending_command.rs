@@ -21,7 +21,10 @@ use super::{
 use crate::{
     groups::{
         common::error::{GroupError, Refusal, Unavailable},
-        leader::proposer::{InFlight, MAX_ITEM},
+        leader::{
+            permit::Permit,
+            proposer::{InFlight, MAX_ITEM},
+        },
         machine::{Batch, Item, ItemReply},
         message::{
             result::{SubmitError, SubmitResult},
@@ -57,6 +60,8 @@ pub(crate) struct PendingCommand {
     sends: u64,
     /// A command and a voter that does not know it, as reported by a leader on a retry.
     unsupported: Option<Box<(u64, PeerId)>>,
+    /// Confines the commands to one turn of this node as the leader.
+    permit: Option<Arc<Permit>>,
 }
 
 #[derive(Debug)]
@@ -104,7 +109,14 @@ impl PendingCommand {
             slot: None,
             sends: 0,
             unsupported: None,
+            permit: None,
         })
+    }
+
+    /// Confines the commands to the turn of `permit`. They must not be part of a batch of calls.
+    pub(crate) fn under(mut self, permit: Option<Arc<Permit>>) -> Self {
+        self.permit = permit;
+        self
     }
 
     /// Starts one command, which is batched with other calls if many are in flight.
@@ -190,7 +202,7 @@ impl PendingCommand {
                     self.on_result(result)?
                 }
                 Stage::Due | Stage::Batched(_) => {
-                    let route = match current_route(&mut routes) {
+                    let route = match self.permitted(current_route(&mut routes))? {
                         Some(route) => route,
                         // A sent item may still be applied, so keep waiting even if the local log
                         // is unavailable.
@@ -215,6 +227,19 @@ impl PendingCommand {
         }
     }
 
+    /// Fails if the commands have a permit that is revoked, or if `route` would take them off this node.
+    fn permitted(&self, route: Option<LeaderRoute>) -> Result<Option<LeaderRoute>, GroupError> {
+        let is_local = matches!(route, Some(LeaderRoute::Local(_)));
+        match &self.permit {
+            Some(permit) if !is_local || permit.revoked.is_cancelled() => {
+                permit.revoked.cancel();
+                let may_be_applied = self.sends > 0;
+                Err(GroupError::LeadLost { may_be_applied })
+            }
+            _ => Ok(route),
+        }
+    }
+
     /// Makes one attempt to send the item. Returns `false` if a retry is needed.
     async fn send(&mut self, route: &LeaderRoute) -> Result<bool, GroupError> {
         if !self.has_slot(route.charter_id())? {
@@ -229,7 +254,7 @@ impl PendingCommand {
         let sent = match route.opened().await {
             Ok(opened) => {
                 self.queues = true;
-                let sent = opened.send(item, &self.traces).await;
+                let sent = opened.send(item, &self.traces, self.permit.as_ref()).await;
                 self.queues = false;
                 sent
             }
@@ -547,6 +572,6 @@ mod tests {
         let mut pending = pending(&shared(&tasks));
         let (held, waits) = (size_of_val(&pending), size_of_val(&pending.outcome()));
         // Both are stored inline in the caller's future.
-        assert!(held <= 256 && waits <= 720, "{held} and {waits} bytes");
+        assert!(held <= 264 && waits <= 784, "{held} and {waits} bytes");
     }
 }

@@ -9,7 +9,7 @@ use tokio::sync::Mutex;
 use super::{leader_client::LeaderClient, leader_watch::LeaderWatch, via_member::ViaMember};
 use crate::{
     groups::{
-        leader::proposer::InFlight,
+        leader::{permit::Permit, proposer::InFlight},
         machine::{Item, local_results::ResultFuture},
         member::{local_member::LocalMember, replica::Replica},
         message::{
@@ -135,7 +135,7 @@ impl LeaderRoute {
 
     /// Like `submit`, for the item of a client that may have traced calls.
     pub(crate) async fn submit_traced(&self, item: Item, traces: &Traces) -> SubmitResult {
-        self.opened().await?.send(item, traces).await?.await
+        self.opened().await?.send(item, traces, None).await?.await
     }
 
     /// Opens the route's stream if needed.
@@ -170,10 +170,15 @@ impl LeaderRoute {
 
 impl OpenRoute<'_> {
     /// Waits for room, then hands an item over. If the future is dropped while it waits, the item
-    /// is not sent.
-    pub(crate) async fn send(&self, item: Item, traces: &Traces) -> Result<InFlight, SubmitError> {
+    /// is not sent. Only a local route takes a `permit`.
+    pub(crate) async fn send(
+        &self,
+        item: Item,
+        traces: &Traces,
+        permit: Option<&Arc<Permit>>,
+    ) -> Result<InFlight, SubmitError> {
         match self {
-            Self::Local(replica) => replica.send(item, traces).await,
+            Self::Local(replica) => replica.send(item, traces, permit).await,
             Self::Peer(peer_route, client) => {
                 let expected = item.request().map(|request| peer_route.expect(request));
                 let receiver = client.send(item, traces).await?;

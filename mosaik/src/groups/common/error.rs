@@ -84,6 +84,12 @@ pub enum GroupError {
     /// The handle's network is shut down.
     #[error("the network is shut down")]
     Closed,
+    /// The call went through a [`Lead`](crate::groups::Lead) whose turn has ended. End the task.
+    #[error("this node's turn as the leader has ended{}", if *.may_be_applied { "; the command may have been applied" } else { "" })]
+    LeadLost {
+        /// Whether the command was in flight. If it is applied at all, the next leader task sees it from its start.
+        may_be_applied: bool,
+    },
 }
 
 impl GroupError {

@@ -5,4 +5,5 @@ pub(crate) mod event;
 pub(crate) mod options;
 pub(crate) mod pending;
 pub(crate) mod status;
+pub(crate) mod task_failures;
 pub(crate) mod wishes;

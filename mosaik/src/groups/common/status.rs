@@ -2,7 +2,10 @@
 
 use std::fmt;
 
-use super::error::{Refusal, Unavailable};
+use super::{
+    error::{Refusal, Unavailable},
+    task_failures::TaskFailures,
+};
 use crate::{
     groups::proto::{founding::verdict::Rival, membership::Membership, timing::Timing},
     id::{GroupId, MemberId, PeerId},
@@ -187,6 +190,7 @@ pub struct GroupExplanation {
     /// Why the group cannot answer. `None` if the group is online or has ended.
     pub(crate) obstacle: Option<Obstacle>,
     pub(crate) status: GroupStatus,
+    pub(crate) tasks: Vec<TaskFailures>,
 }
 
 impl fmt::Display for GroupExplanation {
@@ -228,11 +232,20 @@ impl fmt::Display for GroupExplanation {
         if status.resting {
             writeln!(f, "  rests: nothing to do")?;
         }
+        for failures in &self.tasks {
+            writeln!(f, "  {failures}")?;
+        }
         status.notes(f)
     }
 }
 
 impl GroupExplanation {
+    /// Removes the errors of the program's tasks, for a text that other nodes may read.
+    pub(crate) fn without_task_errors(mut self) -> Self {
+        self.tasks.iter_mut().for_each(|task| task.error = None);
+        self
+    }
+
     /// Why the group is not available. If the underlying cause is known, returns only that cause.
     pub(crate) fn cause(&self) -> Option<String> {
         let Obstacle { reason, cause } = self.obstacle.as_ref()?;

@@ -6,6 +6,7 @@ pub(crate) mod batch_delay;
 pub(crate) mod batch_loop;
 pub(crate) mod clock;
 pub(crate) mod peer_clocks;
+pub(crate) mod permit;
 pub(crate) mod proposer;
 pub(crate) mod reads;
 pub(crate) mod request_server;

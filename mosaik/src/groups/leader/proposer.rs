@@ -26,6 +26,7 @@ use tracing::debug;
 use super::{
     batch_loop::{BatchFuture, BatchSource, run_batches},
     clock::Clock,
+    permit::Permits,
     request_server::{Responder, Work},
     spans::CommandSpans,
     supported_commands::{Admitted, SupportedCommands},
@@ -153,6 +154,7 @@ impl Submission {
 #[derive(Clone, Debug)]
 pub(crate) struct Proposer {
     queue: mpsc::Sender<Submission>,
+    pub(crate) permits: Permits,
 }
 
 impl Proposer {
@@ -164,7 +166,9 @@ impl Proposer {
         tasks: &Tasks,
     ) -> Self {
         let (queue, submissions) = mpsc::channel(BACKLOG);
+        let permits = Permits::default();
         let proposing = ProposerTask {
+            permits: permits.clone(),
             incoming: SubmissionQueue::new(submissions),
             node,
             applied,
@@ -173,7 +177,7 @@ impl Proposer {
             stamped: None,
         };
         tasks.spawn(run_batches(proposing));
-        Self { queue }
+        Self { queue, permits }
     }
 
     /// Queues an item. If the queue is full, returns a future that waits for room and then queues
@@ -288,6 +292,7 @@ impl SubmissionQueue {
 }
 
 struct ProposerTask {
+    permits: Permits,
     incoming: SubmissionQueue,
     node: Node,
     applied: Applied,
@@ -315,7 +320,8 @@ impl BatchSource for ProposerTask {
     }
 
     /// Proposes an entry. The returned future delivers the result of each item.
-    async fn send(&mut self, batch: Vec<Submission>) -> BatchFuture {
+    async fn send(&mut self, mut batch: Vec<Submission>) -> BatchFuture {
+        let term = self.check_permits(&mut batch);
         let calls = Self::count(&batch);
         let (items, reply_targets) =
             still_admitted(&self.supported, batch, |failed| refused(&self.node, failed));
@@ -334,7 +340,7 @@ impl BatchSource for ProposerTask {
                 return Box::pin(std::future::ready(0));
             }
         };
-        let proposed = match self.node.propose(proposal).await {
+        let proposed = match self.node.propose_in(term, proposal).await {
             Ok(proposed) => proposed,
             Err(error) => {
                 fail_all(reply_targets, &failed(error));
@@ -375,6 +381,23 @@ impl BatchSource for ProposerTask {
 }
 
 impl ProposerTask {
+    /// Fails the items whose permits have ended. If items with permits remain, returns their term.
+    fn check_permits(&self, batch: &mut Vec<Submission>) -> Option<u64> {
+        let term = self.node.term();
+        let has_ended = |Submission { admitted, .. }: &mut Submission| {
+            !self
+                .permits
+                .pass(&admitted.item, admitted.permit.as_deref(), term)
+        };
+        for Submission { reply_to, .. } in batch.extract_if(.., has_ended) {
+            reply_to.respond(Err(SubmitError::NotLeader { leader: None }));
+        }
+        batch
+            .iter()
+            .any(|it| it.admitted.permit.is_some())
+            .then_some(term)
+    }
+
     fn stamp(&mut self, items: Vec<Item>) -> Entry {
         let (term, now) = (self.node.term(), rt::now());
         let since = match self.stamped {
@@ -534,7 +557,10 @@ mod tests {
     #[tokio::test]
     async fn cancelled_submit_queues_nothing() {
         let (queue, mut submissions) = mpsc::channel(1);
-        let proposer = Proposer { queue };
+        let proposer = Proposer {
+            queue,
+            permits: Permits::default(),
+        };
         let handed_over = |sequence| {
             let (proposer, admitted) = (&proposer, submission(sequence, 8).admitted);
             ask(move |reply_to| proposer.hand_over(admitted, reply_to))

@@ -5,6 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
+use super::permit::Permit;
 use crate::{
     groups::{
         machine::{CheckError, Item, Machine},
@@ -49,6 +50,8 @@ impl Drop for Pause<'_> {
 #[derive(Debug)]
 pub(crate) struct Admitted {
     pub(crate) item: Item,
+    /// Set for the commands of a leader task.
+    pub(crate) permit: Option<Arc<Permit>>,
     /// The value of the change counter before the check.
     change: u64,
 }
@@ -89,7 +92,11 @@ impl SupportedCommands {
         // Read the counter before the check, so that a concurrent change causes another check.
         let change = self.change();
         self.check(&item)?;
-        Ok(Admitted { item, change })
+        Ok(Admitted {
+            item,
+            permit: None,
+            change,
+        })
     }
 
     /// Like `admit`, for an item whose commands this member knows. If there are no gaps, skips the
@@ -99,7 +106,11 @@ impl SupportedCommands {
         if self.has_gaps.load(Ordering::Acquire) || self.is_paused.load(Ordering::Acquire) {
             self.check(&item)?;
         }
-        Ok(Admitted { item, change })
+        Ok(Admitted {
+            item,
+            permit: None,
+            change,
+        })
     }
 
     /// Checks that an item that was admitted earlier may still be proposed.

@@ -35,6 +35,12 @@ pub trait Application: Default + Send + Sync + 'static {
     #[doc(hidden)]
     type Image: Serialize + DeserializeOwned + Send + 'static;
 
+    /// The functions with `#[lead]`, if any, as a `Vec<LeadTask<Self>>`. That type belongs to a higher layer.
+    #[doc(hidden)]
+    fn declared_lead_tasks() -> Box<dyn std::any::Any> {
+        Box::new(())
+    }
+
     /// Whether each command begins with its method number. If not, all members must use the same
     /// command type.
     #[doc(hidden)]

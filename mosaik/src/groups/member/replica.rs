@@ -10,6 +10,7 @@ use crate::{
         leader::{
             clock::Clock,
             peer_clocks::Clocks,
+            permit::Permit,
             proposer::{InFlight, Proposer, ReplyTo, ask, refused},
             reads::Reads,
             request_server::{RequestHandler, Responder, Work},
@@ -154,6 +155,12 @@ impl Replica {
         (node.term() == term).then(|| fencing::token(self.epoch.max(floor), term))
     }
 
+    /// Issues a permit for the current term, if Raft runs.
+    pub(crate) fn permit(&self) -> Option<Arc<Permit>> {
+        let raft = self.raft.as_ref()?;
+        Some(raft.proposer.permits.issue(raft.node.term()))
+    }
+
     pub(crate) fn me(&self) -> MemberId {
         self.me
     }
@@ -223,12 +230,18 @@ impl Replica {
 
     /// Proposes an item of this member, if it leads and all voters know the commands.
     pub(crate) async fn submit(&self, item: Item) -> SubmitResult {
-        self.send(item, &Traces::NONE).await?.await
+        self.send(item, &Traces::NONE, None).await?.await
     }
 
     /// Like `submit`, but returns as soon as the proposer has accepted the item.
-    pub(crate) async fn send(&self, item: Item, traces: &Traces) -> Result<InFlight, SubmitError> {
-        let (raft, item) = self.admit(item, SupportedCommands::admit_known)?;
+    pub(crate) async fn send(
+        &self,
+        item: Item,
+        traces: &Traces,
+        permit: Option<&Arc<Permit>>,
+    ) -> Result<InFlight, SubmitError> {
+        let (raft, mut item) = self.admit(item, SupportedCommands::admit_known)?;
+        item.permit = permit.cloned();
         let hand_over = |reply_to: ReplyTo| {
             let reply_to = reply_to.traced(&self.name, &item.item, traces);
             raft.proposer.hand_over(item, reply_to)

@@ -81,8 +81,12 @@ pub(super) trait DynRaft: fmt::Debug + Send + Sync + 'static {
         snapshot: SnapshotOf<Types, Snapshot>,
     ) -> BoxFuture<'_, Result<SnapshotResponse<Types>, Fatal<Types>>>;
 
-    /// See [`Raft::client_write_ff`].
-    fn propose(&self, proposal: Proposal) -> BoxFuture<'_, Result<Proposed, Fatal<Types>>>;
+    /// See [`Raft::write`].
+    fn propose(
+        &self,
+        term: Option<u64>,
+        proposal: Proposal,
+    ) -> BoxFuture<'_, Result<Proposed, Fatal<Types>>>;
 
     /// See [`Raft::get_read_log_id`].
     fn read(&self, option: LinearizerOption) -> BoxFuture<'_, Read>;
@@ -202,10 +206,18 @@ where
             .boxed(self.raft.install_full_snapshot(vote, snapshot))
     }
 
-    fn propose(&self, proposal: Proposal) -> BoxFuture<'_, Result<Proposed, Fatal<Types>>> {
+    fn propose(
+        &self,
+        term: Option<u64>,
+        proposal: Proposal,
+    ) -> BoxFuture<'_, Result<Proposed, Fatal<Types>>> {
         self.quiet.boxed(async move {
             let (responder, proposed) = ProgressResponder::complete_only();
-            self.raft.client_write_ff(proposal, Some(responder)).await?;
+            let write = self.raft.write(proposal).responder(responder);
+            match term.map(openraft::vote::leader_id_std::CommittedLeaderId::new) {
+                Some(leader) => write.with_leader(leader).await?,
+                None => write.await?,
+            }
             Ok(proposed)
         })
     }

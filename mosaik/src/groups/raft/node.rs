@@ -243,11 +243,20 @@ impl Node {
         }
     }
 
+    #[cfg(test)]
+    pub(crate) async fn propose(&self, proposal: Proposal) -> Result<Proposed, ProposeError> {
+        self.propose_in(None, proposal).await
+    }
+
     /// Proposes an entry, and returns once it is submitted to openraft. Entries are logged in
     /// submission order.
     ///
-    /// Waits while unresolved proposals exceed `MAX_PENDING`.
-    pub(crate) async fn propose(&self, proposal: Proposal) -> Result<Proposed, ProposeError> {
+    /// Waits while unresolved proposals exceed `MAX_PENDING`. With a `term`, the entry is refused in any other term.
+    pub(crate) async fn propose_in(
+        &self,
+        term: Option<u64>,
+        proposal: Proposal,
+    ) -> Result<Proposed, ProposeError> {
         let len = proposal.bytes.len();
         if len > MAX_PAYLOAD {
             return Err(ProposeError::TooLarge { len });
@@ -260,7 +269,7 @@ impl Node {
         if self.lacks_lease() {
             Box::pin(self.wait_for_lease()).await;
         }
-        let proposed = self.core().propose(proposal).await;
+        let proposed = self.core().propose(term, proposal).await;
         Ok(Proposed {
             outcome: proposed.map_err(|_| ProposeError::Stopped)?,
             _permit: permit,

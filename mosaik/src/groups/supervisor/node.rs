@@ -3,14 +3,18 @@
 use std::{
     collections::BTreeMap,
     path::PathBuf,
-    sync::{Arc, Mutex, Weak},
+    sync::{Arc, Mutex, OnceLock, Weak},
     time::Duration,
 };
 
 use futures::future::{BoxFuture, join_all};
+use tokio_util::sync::CancellationToken;
 use tracing::{Instrument as _, info_span, warn};
 
-use super::disk::{Disk, DiskKeeper, REOPEN};
+use super::{
+    disk::{Disk, DiskKeeper, REOPEN},
+    resources::Resources,
+};
 use crate::{
     groups::{
         client::group_inner::{CloseReason, GroupInner},
@@ -39,6 +43,7 @@ const GOODBYE: Duration = Duration::from_millis(250);
 /// The network's settings that concern groups.
 #[derive(Debug)]
 pub(crate) struct Config {
+    pub(crate) resources: Resources,
     /// The number of founders for groups that declare none.
     pub(crate) founders: usize,
     /// The directory for logs and snapshots, if they are kept on disk.
@@ -64,6 +69,13 @@ pub(crate) struct Node {
     pub(crate) state: Mutex<State>,
     /// The members and clients that were refused or have stopped for good, until the program makes another.
     pub(super) failed: Mutex<BTreeMap<(GroupId, Side), Arc<GroupInner>>>,
+    /// Notified when `failed` grows.
+    has_failed: watch::Sender<()>,
+    /// The node that leader tasks get, whose type belongs to a higher layer.
+    pub(crate) network: OnceLock<Weak<dyn std::any::Any + Send + Sync>>,
+    /// The supervisors of leader tasks and lock tasks, which end after `stop_turns` is cancelled.
+    pub(super) turn_tasks: Tasks,
+    pub(super) stop_turns: CancellationToken,
     is_led: IsLed,
     pub(super) durable: watch::Sender<Disk>,
     /// The marker that forbids founding durable groups, while it exists.
@@ -102,6 +114,8 @@ pub(crate) struct JoinedGroup {
     pub(crate) stop: watch::Sender<Stop>,
     /// `None` if the group is refused.
     pub(crate) dialer: Option<Arc<Dialer>>,
+    /// Dangles if the group is refused.
+    pub(crate) node: Weak<Node>,
     /// The typed state, for further handles.
     pub(crate) local: Arc<dyn std::any::Any + Send + Sync>,
 }
@@ -114,6 +128,10 @@ impl Node {
             peer_table,
             peer,
             volatile: Storage::volatile(&tasks),
+            has_failed: watch::Sender::new(()),
+            network: OnceLock::new(),
+            turn_tasks: tasks.nested(),
+            stop_turns: CancellationToken::new(),
             tasks,
             state: Mutex::default(),
             failed: Mutex::default(),
@@ -162,6 +180,21 @@ impl Node {
     /// Keeps a handle that has failed in the node's status, so that the node is not ready without its group.
     pub(crate) fn note_failed(&self, shared: &Arc<GroupInner>, side: Side) {
         lock(&self.failed).insert((shared.id(), side), shared.clone());
+        self.has_failed.send_replace(());
+    }
+
+    /// Waits until the member of a needed group has failed.
+    pub(crate) async fn failed_member(&self, is_needed: impl Fn(&str) -> bool) -> Arc<GroupInner> {
+        let mut changes = self.has_failed.subscribe();
+        loop {
+            for ((_, side), shared) in &*lock(&self.failed) {
+                if *side == Side::Member && is_needed(shared.name()) {
+                    return shared.clone();
+                }
+            }
+            // `self` owns the sender, so the channel stays open.
+            let _ = changes.changed().await;
+        }
     }
 
     pub(crate) fn dialer(&self, program: &Program, resolved: &ResolvedOptions) -> Arc<Dialer> {
@@ -213,6 +246,9 @@ impl Node {
 
     /// Stops all groups gracefully: each group hands over and notifies its peers first.
     pub(crate) async fn stop(&self) {
+        // A lock is released through its group, so the tasks end first.
+        self.stop_turns.cancel();
+        self.turn_tasks.wait().await;
         let joined: Vec<JoinedGroup> = {
             let mut state = lock(&self.state);
             state.stopping = true;

@@ -75,6 +75,9 @@ impl Report {
             self.problems.push(fault.blocking());
         }
         self.problems.extend(risks(&subject, &status, &group));
+        for failures in lock(&shared.task_failures).values() {
+            self.problems.push(failures.problem(&subject));
+        }
         self.incidents.extend(incidents(&subject, &status));
         if replica.is_some()
             && matches!(

@@ -43,4 +43,5 @@ mod streams;
 mod three_voters;
 mod transfers;
 mod ttl;
+mod wiring;
 mod world;

@@ -10,11 +10,6 @@ use crate::{
 };
 
 impl LocalMember {
-    /// While set, every voter without this mark is a better leader, whatever the preferences are.
-    pub(crate) fn set_lead_task_failing(&self, is_failing: bool) {
-        self.shared.wish(|it| it.is_failing = is_failing);
-    }
-
     /// This member's standing, as its peers know it.
     pub(crate) fn standing(&self) -> Standing {
         self.core().standing.clone()

@@ -1,0 +1,74 @@
+//! Tasks that run while their node holds a lock.
+
+use std::{panic::Location, sync::Arc, time::Duration};
+
+use futures::FutureExt as _;
+use tracing::debug;
+
+use super::LockWriter;
+use crate::{
+    groups::{
+        GroupError, Supervised,
+        turns::{Body, Hold, Turn, TurnTask},
+    },
+    rt,
+};
+
+/// The lease of [`LockWriter::hold`].
+const LEASE: Duration = Duration::from_secs(10);
+/// The least delay before an unavailable store is asked again.
+const RETRY: Duration = Duration::from_millis(100);
+
+impl LockWriter {
+    /// Acquires the lock whenever it is free, and runs `task` while this node holds it. The lease is 10 seconds.
+    ///
+    /// The task's future is dropped as soon as the lock is [lost](super::LockGuard::lost). If the task returns `Ok`,
+    /// the node keeps the lock, so that no other node repeats the work.
+    ///
+    /// If the task fails or panics, the node releases the lock, and competes again after a back-off from 100 ms
+    /// to 10 s. The node also releases the lock when it shuts down, or when the result is dropped.
+    #[track_caller]
+    pub fn hold<F>(&self, task: impl Fn(Hold) -> F + Send + Sync + 'static) -> Supervised
+    where
+        F: Future<Output = anyhow::Result<()>> + Send + 'static,
+    {
+        self.hold_with_lease(LEASE, task)
+    }
+
+    /// Like [`hold`](Self::hold). If this node dies, another node takes over after `lease`.
+    #[track_caller]
+    pub fn hold_with_lease<F>(
+        &self,
+        lease: Duration,
+        task: impl Fn(Hold) -> F + Send + Sync + 'static,
+    ) -> Supervised
+    where
+        F: Future<Output = anyhow::Result<()>> + Send + 'static,
+    {
+        self.supervise(lease, Arc::new(move |hold| task(hold).boxed()))
+    }
+
+    #[track_caller]
+    fn supervise(&self, lease: Duration, body: Arc<Body>) -> Supervised {
+        let lock = self.clone();
+        let task = TurnTask {
+            name: format!("the lock task at {}", Location::caller()),
+            leads: false,
+            next_turn: Box::new(move || lock.clone().next_turn(lease).boxed()),
+            body,
+        };
+        task.start(self.0.0.store().group().joined())
+    }
+
+    /// An outage is a problem of the store, and no failure of the task.
+    async fn next_turn(self, lease: Duration) -> Result<Turn, GroupError> {
+        loop {
+            self.when().online().await;
+            match self.acquire(lease).await {
+                Err(GroupError::Unavailable(why)) => debug!(%why, "the lock is not available"),
+                acquired => return Ok(acquired?.into_turn()),
+            }
+            rt::sleep(RETRY).await;
+        }
+    }
+}

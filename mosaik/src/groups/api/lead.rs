@@ -1,0 +1,202 @@
+//! Tasks that run on the leader of a group.
+
+use std::{
+    any::{TypeId, type_name},
+    fmt,
+    ops::Deref,
+    panic::Location,
+    sync::Arc,
+};
+
+use futures::{FutureExt as _, future::BoxFuture};
+
+use super::group::Group;
+use crate::groups::{
+    common::error::Refusal,
+    machine::{Application, StateMachine},
+    supervisor::{
+        node::JoinedGroup,
+        resources::Resources,
+        turn::{Hold, Turn},
+        turn_task::{Body, Supervised, TurnTask},
+    },
+};
+
+/// The argument of a leader task: a handle of the group that works only during this turn as its leader.
+///
+/// A `Lead` dereferences to the group's handle, with its commands, queries and events. Its commands are
+/// proposed only by this node and in this term. They are never forwarded, nor retried on a later leader. Once
+/// the turn has ended, commands and queries fail with [`LeadLost`](crate::GroupError::LeadLost), also on clones.
+///
+/// If a command has the name of a method of this type, call it as `(*lead).token()`.
+pub struct Lead<M: Leadable> {
+    handle: M::Handle,
+    pub(crate) hold: Hold,
+}
+
+impl<M: Leadable> Lead<M> {
+    fn new(group: &Group<M>, hold: Hold) -> Self {
+        let handle = group.under(hold.grant.permit.clone()).into();
+        Self { handle, hold }
+    }
+
+    /// The [fencing token](Group::leader_token). Each later leader has a greater token.
+    pub fn token(&self) -> u64 {
+        self.hold.token()
+    }
+
+    /// Whether the turn lasts, as far as this node knows. Check this in work that cannot be cancelled.
+    pub fn is_held(&self) -> bool {
+        self.hold.is_held()
+    }
+
+    /// Waits until the turn ends. Use this to end the tasks that the leader task has spawned.
+    pub fn lost(&self) -> impl Future<Output = ()> + Send + use<M> {
+        self.hold.lost()
+    }
+}
+
+impl<M: Leadable> Deref for Lead<M> {
+    type Target = M::Handle;
+
+    fn deref(&self) -> &M::Handle {
+        &self.handle
+    }
+}
+
+impl<M: Leadable> Clone for Lead<M> {
+    fn clone(&self) -> Self {
+        Self {
+            handle: self.handle.clone(),
+            hold: self.hold.clone(),
+        }
+    }
+}
+
+impl<M: Leadable> fmt::Debug for Lead<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Lead")
+            .field("token", &self.token())
+            .field("is_held", &self.is_held())
+            .finish_non_exhaustive()
+    }
+}
+
+/// A state that can have leader tasks. `#[mosaik::group]` and every [`StateMachine`] implement this trait.
+pub trait Leadable: Application {
+    /// The handle that a [`Lead`] dereferences to.
+    type Handle: From<Group<Self>> + Clone + Send + Sync;
+}
+
+impl<M: StateMachine> Leadable for M {
+    type Handle = Group<M>;
+}
+
+// The name of this method is not reserved. A command with that name hides the method.
+impl<M: Leadable> Group<M> {
+    /// Runs `task` whenever this node leads, as `#[lead]` does. Call this on each member that may lead.
+    ///
+    /// The task starts once the leader has applied all earlier entries. Its future is dropped as soon as the node
+    /// no longer leads or is not online. An import restarts the task. If the task returns `Ok`, it rests until the
+    /// next turn.
+    ///
+    /// A task that fails or panics is restarted with a back-off from 100 ms to 10 s. After three failures in a row,
+    /// the lead moves to a member whose tasks have not failed.
+    #[track_caller]
+    pub fn lead<F>(&self, task: impl Fn(Lead<M>) -> F + Send + Sync + 'static) -> Supervised
+    where
+        F: Future<Output = anyhow::Result<()>> + Send + 'static,
+    {
+        let (group, name) = (self.clone(), format!("at {}", Location::caller()));
+        let body = move |hold| task(Lead::new(&group, hold)).boxed();
+        supervise(self.joined(), &name, Arc::new(body))
+    }
+}
+
+fn supervise(joined: &JoinedGroup, name: &str, body: Arc<Body>) -> Supervised {
+    let shared = joined.shared.clone();
+    let task = TurnTask {
+        name: format!("the leader task {name}"),
+        leads: true,
+        next_turn: Box::new(move || Turn::of_leader(shared.clone()).map(Ok).boxed()),
+        body,
+    };
+    task.start(joined)
+}
+
+type Running = BoxFuture<'static, anyhow::Result<()>>;
+type DeclaredBody<M> = dyn Fn(&Group<M>, Hold, Resources) -> Running + Send + Sync;
+
+/// A function with `#[lead]`.
+pub struct LeadTask<M> {
+    name: &'static str,
+    needs: Vec<(TypeId, &'static str)>,
+    body: Box<DeclaredBody<M>>,
+}
+
+impl<M: Leadable> LeadTask<M> {
+    /// Declares a task without resources.
+    pub fn new(name: &'static str, body: fn(Lead<M>, Resources) -> Running) -> Self {
+        Self {
+            name,
+            needs: Vec::new(),
+            body: Box::new(move |group, hold, resources| body(Lead::new(group, hold), resources)),
+        }
+    }
+
+    /// Declares a resource.
+    pub fn needs<T: 'static>(mut self) -> Self {
+        self.needs.push((TypeId::of::<T>(), type_name::<T>()));
+        self
+    }
+}
+
+impl<M: Application> LeadTask<M> {
+    /// Returns the tasks that `M` declares. Fails if one of them lacks a resource.
+    pub(super) fn all(resources: &Resources) -> Result<Vec<Self>, Refusal> {
+        let tasks = M::declared_lead_tasks().downcast::<Vec<Self>>();
+        let tasks = tasks.map_or_else(|_| Vec::new(), |tasks| *tasks);
+        for Self { name, needs, .. } in &tasks {
+            if let Some((_, missing)) = needs.iter().find(|(id, _)| !resources.has(*id)) {
+                return Err(Refusal::BadOptions(format!(
+                    "the leader task `{name}` needs a `{missing}`; pass one to `Network::builder(…).resource(…)`"
+                )));
+            }
+        }
+        Ok(tasks)
+    }
+
+    pub(super) fn start(self, group: &Group<M>, resources: &Resources) {
+        let (own, resources) = (group.clone(), resources.clone());
+        let body = move |hold| (self.body)(&own, hold, resources.clone());
+        supervise(group.joined(), &format!("`{}`", self.name), Arc::new(body)).detach();
+    }
+}
+
+impl<M> fmt::Debug for LeadTask<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("LeadTask").field(&self.name).finish()
+    }
+}
+
+/// The return type of a function with `#[lead]`.
+#[diagnostic::on_unimplemented(
+    message = "a leader task cannot return `{Self}`",
+    note = "return nothing, or a `Result<(), E>` whose error implements `Display`"
+)]
+pub trait TaskOutcome {
+    /// Keeps only the text of an error.
+    fn into_result(self) -> anyhow::Result<()>;
+}
+
+impl TaskOutcome for () {
+    fn into_result(self) -> anyhow::Result<()> {
+        Ok(())
+    }
+}
+
+impl<E: fmt::Display> TaskOutcome for Result<(), E> {
+    fn into_result(self) -> anyhow::Result<()> {
+        self.map_err(|error| anyhow::anyhow!("{error:#}"))
+    }
+}

@@ -1,0 +1,142 @@
+//! One turn of a task under a lead or a lock: when it begins, and when it ends.
+
+use std::{
+    any::Any,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures::{
+    FutureExt as _,
+    future::{BoxFuture, ready},
+};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    groups::{
+        client::{group_inner::GroupInner, route::LeaderRoute, session::current_route},
+        leader::permit::Permit,
+        member::replica::Replica,
+    },
+    rt::{self, Instant, lock},
+};
+
+/// The delay before a leader whose first entry has failed tries again.
+const RETRY: Duration = Duration::from_millis(50);
+
+/// The argument of a task that runs while its node [holds](crate::collections::LockWriter::hold) a lock.
+/// Clones end with the same turn.
+#[derive(Clone, Debug)]
+pub struct Hold {
+    pub(crate) grant: Grant,
+    /// The node, whose type belongs to a higher layer.
+    pub(crate) network: Arc<dyn Any + Send + Sync>,
+}
+
+impl Hold {
+    /// The fencing token, which is greater than the token of every earlier holder.
+    pub fn token(&self) -> u64 {
+        self.grant.token
+    }
+
+    /// Whether the turn lasts, as far as this node knows. Check this in work that cannot be cancelled.
+    pub fn is_held(&self) -> bool {
+        let Grant { ended, lease, .. } = &self.grant;
+        !ended.is_cancelled() && lock(lease).is_none_or(|end| rt::now() < end)
+    }
+
+    /// Waits until the turn ends. Use this to end the tasks that the task has spawned.
+    pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.grant.ended.clone().cancelled_owned()
+    }
+}
+
+/// The task's side of a turn.
+#[derive(Clone, Debug)]
+pub(crate) struct Grant {
+    pub(crate) token: u64,
+    pub(crate) ended: CancellationToken,
+    /// The end of the lease, under a lock.
+    pub(crate) lease: Arc<Mutex<Option<Instant>>>,
+    /// The permit for commands, under a lead.
+    pub(crate) permit: Option<Arc<Permit>>,
+}
+
+/// The supervisor's side of a turn.
+pub(crate) struct Turn {
+    pub(crate) grant: Grant,
+    /// Completes once the lead or the lock is lost.
+    pub(crate) lost: BoxFuture<'static, ()>,
+    /// Lets another node take a turn. Dropping the future does so in the background.
+    pub(crate) release: BoxFuture<'static, ()>,
+}
+
+impl Turn {
+    /// Waits until this member leads, is online, and has applied all earlier entries.
+    pub(crate) async fn of_leader(shared: Arc<GroupInner>) -> Self {
+        loop {
+            let replica = watch_lead(&shared, |leading| leading).await;
+            if let Some(turn) = Self::begin(shared.clone(), replica).await {
+                return turn;
+            }
+            rt::sleep(RETRY).await;
+        }
+    }
+
+    async fn begin(shared: Arc<GroupInner>, replica: Arc<Replica>) -> Option<Self> {
+        let deposed = replica.node()?.leads_no_longer();
+        let permit = replica.permit()?;
+        let (revoked, own) = (permit.revoked.clone(), replica.clone());
+        let mut lost = async move {
+            let other = |now: Option<_>| now.is_none_or(|it| !Arc::ptr_eq(&it, &own)).then_some(());
+            tokio::select! {
+                biased;
+                () = revoked.cancelled() => {}
+                () = deposed => {}
+                () = watch_lead(&shared, other) => {}
+            }
+        }
+        .boxed();
+        // An import, or commands of the last turn, may be in flight in this very term.
+        let settled = async {
+            replica.fence().await.ok()?;
+            replica.leader_token().await
+        };
+        let token = tokio::select! {
+            biased;
+            () = &mut lost => return None,
+            token = settled => token?,
+        };
+        Some(Self {
+            grant: Grant {
+                token,
+                ended: permit.revoked.clone(),
+                lease: Arc::default(),
+                permit: Some(permit),
+            },
+            lost,
+            release: ready(()).boxed(),
+        })
+    }
+}
+
+/// Waits until `find` returns a value. Its argument is the local replica while that leads and is online.
+async fn watch_lead<T>(shared: &GroupInner, find: impl Fn(Option<Arc<Replica>>) -> Option<T>) -> T {
+    let (mut routes, mut status) = (shared.routes(), shared.status().subscribe());
+    loop {
+        let is_online = status.borrow_and_update().online;
+        let leading = match current_route(&mut routes) {
+            Some(LeaderRoute::Local(replica)) if is_online => Some(replica),
+            _ => None,
+        };
+        if let Some(found) = find(leading) {
+            return found;
+        }
+        // `shared` owns both senders, so neither channel closes.
+        tokio::select! {
+            biased;
+            _ = routes.changed() => {}
+            _ = status.changed() => {}
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Opens the groups and stores that declare `join` or `observe`.
+
+use futures::FutureExt as _;
+
+use super::{BuildError, Network};
+use crate::declare::{self, GroupDecl};
+
+/// The options `join` and `observe` of one declaration.
+#[derive(Debug)]
+pub struct Joining {
+    /// The declaration of the group or store.
+    pub declaration: fn() -> GroupDecl,
+    /// The nodes that join as writers.
+    pub join: Nodes,
+    /// The nodes that observe, unless they join.
+    pub observe: Nodes,
+    /// Opens the member, as a writer if the flag is set.
+    pub open: fn(&Network, bool),
+}
+
+inventory::collect!(Joining);
+
+/// A set of nodes.
+#[derive(Debug)]
+pub enum Nodes {
+    /// Every node.
+    Always,
+    /// The nodes with at least one of these tags.
+    Tagged(&'static [&'static str]),
+}
+
+impl Nodes {
+    fn includes(&self, own: &[String]) -> bool {
+        match self {
+            Self::Always => true,
+            Self::Tagged(tags) => own.iter().any(|tag| tags.contains(&tag.as_str())),
+        }
+    }
+}
+
+impl Network {
+    /// Opens the members that are declared for a node with these tags. If one is refused, stops the node.
+    pub(super) async fn with_members(self, tags: &[String]) -> Result<Self, BuildError> {
+        match self.open_members(tags) {
+            Ok(()) => Ok(self),
+            Err((group, reason)) => {
+                self.shutdown().await;
+                Err(BuildError::Join { group, reason })
+            }
+        }
+    }
+
+    fn open_members(&self, tags: &[String]) -> Result<(), (String, String)> {
+        let mut wanted: Vec<_> = inventory::iter::<Joining>()
+            .filter(|it| it.join.includes(tags) || it.observe.includes(tags))
+            .map(|it| ((it.declaration)(), it))
+            .filter(|(group, _)| !declare::is_previous_type(group.type_id))
+            .collect();
+        // The linker's order would make simulations differ between builds.
+        wanted.sort_by_key(|(group, _)| (group.name, group.type_name));
+        if let Some([(a, _), (b, _)]) = wanted.windows(2).find(|it| it[0].0.name == it[1].0.name) {
+            let reason = format!(
+                "both `{}` and `{}` are declared for this node; keep `join` and `observe` on one of them",
+                a.type_name, b.type_name
+            );
+            return Err((a.name.into(), reason));
+        }
+        for (_, joining) in wanted {
+            (joining.open)(self, joining.join.includes(tags));
+        }
+        let refused = self.groups().stopped_member(&|_| true).now_or_never();
+        refused.map_or(Ok(()), Err)
+    }
+}

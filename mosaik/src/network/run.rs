@@ -1,0 +1,68 @@
+//! Runs a node until it is told to stop, or has lost a member.
+
+use anyhow::{Context as _, anyhow};
+use futures::future::BoxFuture;
+
+use super::Network;
+use crate::rt::Signals;
+
+impl Network {
+    /// Waits for SIGTERM, Ctrl-C or a call of [`shutdown`](Self::shutdown), and then shuts the node down.
+    ///
+    /// The node turns unready, finishes its calls and jobs, hands over its leads, and keeps its votes.
+    /// From this call on, the two signals no longer kill the process. A simulated node gets no signals.
+    ///
+    /// ```no_run
+    /// #[tokio::main]
+    /// async fn main() -> anyhow::Result<()> {
+    ///     let network = mosaik::Network::new("my-app".into()).await?;
+    ///     network.run().await
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// If a member of a group or store is refused or stops for good, the node shuts down, and the error names
+    /// the cause. [`ignore_group`](crate::insight::Readiness::ignore_group) exempts a group. An outage, a full
+    /// disk or a call of `leave` does not end the run.
+    ///
+    /// Also fails if a second signal cuts the shutdown short, or if the signals cannot be watched.
+    pub async fn run(&self) -> anyhow::Result<()> {
+        self.boxed_run().await
+    }
+
+    /// Boxed so that the future is not compiled in every crate that awaits it.
+    fn boxed_run(&self) -> BoxFuture<'_, anyhow::Result<()>> {
+        Box::pin(async {
+            let mut signals = match self.is_simulated() {
+                true => None,
+                false => Some(Signals::new().context("cannot listen for signals")?),
+            };
+            let is_needed = |group: &str| !self.readiness().ignores(group);
+            let (outcome, seen) = tokio::select! {
+                biased;
+                (group, why) = self.groups().stopped_member(&is_needed) => {
+                    (Err(anyhow!("this node's member of `{group}` has stopped: {why}")), 0)
+                }
+                () = receive(&mut signals, 1) => (Ok(()), 1),
+                () = self.shutdown_begun() => (Ok(()), 0),
+            };
+            tokio::select! {
+                biased;
+                () = self.shutdown() => outcome,
+                () = receive(&mut signals, 2 - seen) => {
+                    outcome.and(Err(anyhow!("a second signal has cut the shutdown short")))
+                }
+            }
+        })
+    }
+}
+
+/// Waits for `count` signals.
+async fn receive(signals: &mut Option<Signals>, count: u8) {
+    let Some(signals) = signals else {
+        return std::future::pending().await;
+    };
+    for _ in 0..count {
+        signals.next().await;
+    }
+}

@@ -1,0 +1,8 @@
+#[mosaik::group(join = tag())]
+#[derive(Default)]
+struct Bank;
+
+#[mosaik::group]
+impl Bank {}
+
+fn main() {}

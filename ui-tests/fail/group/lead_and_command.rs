@@ -1,0 +1,12 @@
+#[mosaik::group]
+#[derive(Default)]
+struct Bank;
+
+#[mosaik::group]
+impl Bank {
+    #[lead]
+    #[command]
+    async fn publish(_lead: mosaik::groups::Lead<Self>) {}
+}
+
+fn main() {}
