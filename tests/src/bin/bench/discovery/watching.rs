@@ -34,18 +34,25 @@ pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
         );
     }
     until(&nodes, |catalog| catalog.len() == size - 1).await?;
-    let handles = nodes.iter().enumerate().map(|(n, node)| {
-        let topic = |n: usize| node.streams().topic::<u64>(format!("topic {}", n % size));
-        let group = node.groups().builder::<Counter>(format!("group {}", n / 3));
+    let open = |n: usize| {
+        let streams = nodes[n].streams();
+        let topic = |n: usize| streams.topic::<u64>(format!("topic {}", n % size));
+        let group = nodes[n]
+            .groups()
+            .builder::<Counter>(format!("group {}", n / 3));
         (
             topic(n).produce(),
             topic(n + 1).consume(),
             group.founders(3).join(),
         )
-    });
-    let handles: Vec<_> = handles.collect();
-    for (_, _, group) in &handles {
-        online(group).await?;
+    };
+    let mut handles = Vec::new();
+    // The groups are founded one by one, because this process verifies each announcement once for every node.
+    for first in (0..size).step_by(3) {
+        handles.extend((first..first + 3).map(open));
+        for (_, _, group) in &handles[first..] {
+            online(group).await?;
+        }
     }
     // The first span lets the connections of the start close.
     cores(span * 3).await?;
