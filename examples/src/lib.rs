@@ -76,6 +76,8 @@ mod book {
     mod steering {}
     #[doc = include_str!("../../book/src/backup.md")]
     mod backup {}
+    #[doc = include_str!("../../book/src/timers.md")]
+    mod timers {}
     #[doc = include_str!("../../book/src/discovery.md")]
     mod discovery {}
     #[doc = include_str!("../../book/src/command-line.md")]

@@ -22,8 +22,8 @@ pub use crate::declare::{
     TopicOptions,
 };
 pub use crate::groups::{
-    Application, AskError, Batch, BatchOfAtMostTwelve, DeclaredGroup, Here, Interface, Previous,
-    Reply, Unencodable, Unknown, number,
+    AnyKey, Application, AskError, Batch, BatchOfAtMostTwelve, DeclaredGroup, Here, Interface,
+    Previous, Reply, Unencodable, Unknown, number,
 };
 pub use crate::groups::{LeadTask, Resources, TaskOutcome};
 pub use crate::network::{Joining, Nodes};

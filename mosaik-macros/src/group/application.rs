@@ -24,11 +24,13 @@ impl Expansion<'_> {
         let operation = self.operation();
         let operation_type = self.operation_type();
         let (interface, decode) = (self.interface(), self.decode());
+        let (run_timer, timer_handles) = (self.run_timer(), self.timer_handles());
         let (run, ask) = (self.run(), self.ask());
         let checks = self.hazards.iter().filter(|_| !self.is_generic);
         let checks = checks.map(|hazard| hazard.constant(&quote!(#state), private));
         quote! {
             #operation
+            #timer_handles
             #(#checks)*
 
             #[automatically_derived]
@@ -58,6 +60,8 @@ impl Expansion<'_> {
                 ) -> ::core::result::Result<(), #private::Unencodable> {
                     #run
                 }
+
+                #run_timer
 
                 fn ask(
                     here: &#private::Here<'_, Self>,
@@ -109,6 +113,8 @@ impl Expansion<'_> {
     fn interface(&self) -> TokenStream {
         let private = &self.private;
         let on_wire = self.methods.iter().filter(|each| each.sendable);
+        let on_wire = on_wire.filter(|each| each.kind != Kind::Timer);
+        let timers = self.timer_interface();
         let entries = on_wire.map(|method| {
             let (conditions, name) = (&method.conditions, method.name());
             let (arguments, output) = (method.owned_tuple(), &method.output);
@@ -121,6 +127,7 @@ impl Expansion<'_> {
             let declared = <Self as #private::DeclaredGroup>::declaration();
             let mut interface = #private::Interface::of::<Self>(declared.schema);
             #(#entries)*
+            #timers
             #(#hazards)*
             <Self as #private::DeclaredGroup>::declare_event(&mut interface);
             interface

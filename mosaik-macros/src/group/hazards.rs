@@ -123,7 +123,7 @@ pub(super) fn take(block: &mut ItemImpl, methods: &[Method]) -> Vec<Hazard> {
         functions.push((function.sig.ident.clone(), conditions, scan));
     }
     let (mut hazards, mut seen) = (Vec::new(), BTreeSet::new());
-    for command in methods.iter().filter(|one| one.kind == Kind::Command) {
+    for command in methods.iter().filter(|one| one.kind != Kind::Query) {
         let mut open = vec![&command.ident];
         while let Some(called) = open.pop() {
             for (at, (ident, conditions, scan)) in functions.iter().enumerate() {
@@ -134,9 +134,9 @@ pub(super) fn take(block: &mut ItemImpl, methods: &[Method]) -> Vec<Hazard> {
                 hazards.extend(scan.found.iter().map(|(span, what, advice)| Hazard {
                     span: *span,
                     text: format!(
-                        "`{what}` in the command `{}` differs between replicas: {advice}, or mark the \
+                        "`{what}` in the {} `{}` differs between replicas: {advice}, or mark the \
                          statement with `#[nondeterministic_ok]` if no state, output or event depends on it",
-                        command.ident.unraw()
+command.kind, command.ident.unraw()
                     ),
                     conditions: [&command.conditions[..], conditions].concat(),
                 }));

@@ -1,4 +1,4 @@
-//! The commands and queries of an `impl` block.
+//! The commands, queries and timers of an `impl` block.
 
 use std::fmt;
 
@@ -7,7 +7,10 @@ use syn::{
     parse_quote,
 };
 
-use super::signature::{self, Argument};
+use super::{
+    signature::{self, Argument},
+    timers,
+};
 
 /// Methods that every handle has. Commands and queries cannot use these names.
 const RESERVED: [&str; 17] = [
@@ -37,6 +40,7 @@ const TAKEN: [&str; 4] = ["connect", "group_builder", "join", "observe"];
 pub(super) enum Kind {
     Command,
     Query,
+    Timer,
 }
 
 impl fmt::Display for Kind {
@@ -44,6 +48,7 @@ impl fmt::Display for Kind {
         f.write_str(match self {
             Self::Command => "command",
             Self::Query => "query",
+            Self::Timer => "timer",
         })
     }
 }
@@ -51,7 +56,7 @@ impl fmt::Display for Kind {
 impl Kind {
     pub(super) fn receiver(self) -> &'static str {
         match self {
-            Self::Command => "&mut self",
+            Self::Command | Self::Timer => "&mut self",
             Self::Query => "&self",
         }
     }
@@ -59,13 +64,15 @@ impl Kind {
     /// The reason why this kind of method cannot be `async`.
     pub(super) fn why_not_async(self) -> &'static str {
         match self {
-            Self::Command => "runs on every member, and must give the same result without waiting",
+            Self::Command | Self::Timer => {
+                "runs on every member, and must give the same result without waiting"
+            }
             Self::Query => "reads the current state without waiting",
         }
     }
 }
 
-/// A command or query.
+/// A command, query or timer.
 pub(super) struct Method {
     pub(super) kind: Kind,
     pub(super) ident: Ident,
@@ -79,6 +86,8 @@ pub(super) struct Method {
     pub(super) has_context: bool,
     pub(super) arguments: Vec<Argument>,
     pub(super) output: Type,
+    /// The period of a timer, in milliseconds.
+    pub(super) every: Option<u64>,
     /// Whether the handle gets a `_many` variant.
     pub(super) has_many: bool,
     /// Whether the signature allows a call to be sent over the network.
@@ -90,7 +99,7 @@ pub(super) struct Method {
 }
 
 /// Parses a method, collects its errors, and removes the attributes that the compiler would not
-/// recognize. Returns `None` if the method has neither `#[command]` nor `#[query]`.
+/// recognize. Returns `None` if the method has no `#[command]`, `#[query]` or `#[timer]`.
 pub(super) fn take(function: &mut ImplItemFn) -> Option<(Method, Vec<syn::Error>)> {
     let mut errors = Vec::new();
     let mut kind = None;
@@ -109,11 +118,22 @@ pub(super) fn take(function: &mut ImplItemFn) -> Option<(Method, Vec<syn::Error>
         kind.get_or_insert(found);
         false
     });
-    let kind = kind?;
+    let (kind, every) = match kind {
+        // Beside `#[command]` or `#[query]`, `#[timer]` is the attribute of another crate.
+        Some(kind) => (kind, None),
+        None => {
+            let is_timer = |attribute: &Attribute| attribute.path().is_ident("timer");
+            let at = function.attrs.iter().position(is_timer)?;
+            (
+                Kind::Timer,
+                timers::period(&function.attrs.remove(at), &mut errors),
+            )
+        }
+    };
     let parsed = signature::parse(kind, &mut function.sig);
     let signature = &function.sig;
     let name = signature.ident.unraw().to_string();
-    let reserved = RESERVED.contains(&name.as_str());
+    let reserved = kind != Kind::Timer && RESERVED.contains(&name.as_str());
     if reserved {
         errors.push(syn::Error::new(
             signature.ident.span(),
@@ -121,9 +141,13 @@ pub(super) fn take(function: &mut ImplItemFn) -> Option<(Method, Vec<syn::Error>
         ));
     }
     errors.extend(parsed.errors);
+    if kind == Kind::Timer && errors.is_empty() {
+        errors.extend(timers::check(signature, &parsed.arguments, every.is_some()));
+    }
     let attributes = &function.attrs;
     let method = Method {
         kind,
+        every,
         ident: signature.ident.clone(),
         visibility: function.vis.clone(),
         conditions: outer(attributes, &["cfg"]),
@@ -155,9 +179,10 @@ fn kind_of(attribute: &Attribute) -> Option<Kind> {
 }
 
 /// Returns an error if `ident` clashes with a function that the attribute adds to the state.
-pub(super) fn taken(ident: &Ident) -> Option<syn::Error> {
+pub(super) fn taken(ident: &Ident, methods: &[Method]) -> Option<syn::Error> {
     let name = ident.unraw().to_string();
-    TAKEN.contains(&name.as_str()).then(|| {
+    let sets_timers = name == "timers" && methods.iter().any(Method::is_set_by_commands);
+    (sets_timers || TAKEN.contains(&name.as_str())).then(|| {
         let text =
             format!("`#[group]` gives the state a function `{name}`: give this one another name");
         syn::Error::new(ident.span(), text)

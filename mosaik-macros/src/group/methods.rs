@@ -31,13 +31,17 @@ pub(super) fn group(args: TokenStream, mut block: ItemImpl) -> TokenStream {
         let ImplItem::Fn(function) = item else {
             continue;
         };
-        if let Some(error) = method::taken(&function.sig.ident) {
-            errors.push(error);
-            taken.push(function.sig.ident.unraw().to_string());
-        }
         if let Some((method, wrong)) = method::take(function) {
             errors.extend(wrong);
             methods.push(method);
+        }
+    }
+    for item in &block.items {
+        if let ImplItem::Fn(function) = item
+            && let Some(error) = method::taken(&function.sig.ident, &methods)
+        {
+            errors.push(error);
+            taken.push(function.sig.ident.unraw().to_string());
         }
     }
     errors.extend(method::clashes(&mut methods));
@@ -118,6 +122,8 @@ pub(super) struct Expansion<'a> {
     pub(super) state: Path,
     /// The block's generics, with the bounds that its commands need.
     pub(super) generics: Generics,
+    /// The block's generics as written, for the functions that its own methods call.
+    pub(super) own_generics: Generics,
     pub(super) is_generic: bool,
     pub(super) tasks: Vec<lead::Task>,
     /// User functions that clash with generated functions. An error replaces each generated one.
@@ -168,6 +174,7 @@ impl<'a> Expansion<'a> {
             methods,
             state,
             generics,
+            own_generics: block.generics.clone(),
             is_generic,
             tasks: Vec::new(),
             taken: Vec::new(),

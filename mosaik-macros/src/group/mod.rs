@@ -13,6 +13,7 @@ mod methods;
 mod replace_self;
 mod signature;
 mod state;
+mod timers;
 mod valid;
 
 use proc_macro2::TokenStream;

@@ -164,7 +164,7 @@ fn receiver(kind: Kind, signature: &Signature) -> Option<syn::Error> {
             let text = format!("a {kind} cannot borrow for longer than it runs");
             return Some(syn::Error::new_spanned(lifetime, text));
         }
-        (Kind::Command, ReceiverKind::Reference(_, None, Some(_)))
+        (Kind::Command | Kind::Timer, ReceiverKind::Reference(_, None, Some(_)))
         | (Kind::Query, ReceiverKind::Reference(_, None, None)) => return None,
         (Kind::Command, ReceiverKind::Reference(..)) => {
             "a command changes the state: it takes `&mut self`; use `#[query]` for a method that only reads"
@@ -173,6 +173,7 @@ fn receiver(kind: Kind, signature: &Signature) -> Option<syn::Error> {
             "a query only reads: it takes `&self`; use `#[command]` for a method that changes the state"
         }
         (Kind::Command, _) => "a command takes `&mut self`",
+        (Kind::Timer, _) => "a timer takes `&mut self`",
         (Kind::Query, _) => "a query takes `&self`",
     };
     Some(syn::Error::new_spanned(receiver, text))
@@ -202,7 +203,7 @@ fn context(kind: Kind, ty: &Type, first: bool) -> Option<syn::Result<()>> {
         Type::Reference(reference) if reference.mutability.is_none() => {
             wrong("the `Ctx` must come directly after `&mut self`")
         }
-        _ => wrong("a command takes the context as `&Ctx`"),
+        _ => wrong(&format!("a {kind} takes the context as `&Ctx`")),
     }
 }
 
@@ -245,6 +246,7 @@ fn argument(kind: Kind, pattern: &Pat, ty: &Type, at: usize) -> (Argument, Vec<s
         Kind::Command => {
             "a command is kept in the log, so it owns its arguments: `String` for `&str`, `Vec<T>` for `&[T]`"
         }
+        Kind::Timer => "a timer is kept in the state, so it owns its key: `String` for `&str`",
         Kind::Query => {
             "a query may be sent to another node, so an argument must be owned, or a plain `&T` with an owned form"
         }

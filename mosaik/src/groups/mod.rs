@@ -66,12 +66,15 @@ pub use common::event::{Event, Events};
 pub use common::options::{Durability, Options, Preference};
 pub use common::pending::Pending;
 pub use common::status::GroupExplanation;
+pub use machine::timers::{Timer, TimerKey};
 pub use machine::{Application, Ctx, StateMachine};
 #[doc(hidden)]
 pub use machine::{
     AskError, Here, Interface, Previous, Rebase, Reply, Unencodable, Unknown, number,
 };
 pub use proto::cursor::Cursor;
+#[doc(hidden)]
+pub use proto::timers::AnyKey;
 pub use schema::EarlyValues;
 pub use snapshot::export_file::{Export, ExportFileError, ExportHeader};
 pub use supervisor::turn_task::Supervised;

@@ -358,6 +358,11 @@ impl Families<'_> {
                 "Size of the snapshot on disk.",
                 Sum(it.snapshot_bytes),
             );
+            self.add(
+                "mosaik_group_pending_timers",
+                "Timers that have not fired yet.",
+                Sum(it.timers),
+            );
         }
         // Observers and clients do not know the voters, and a zero would raise their alarm.
         if !matches!(it.role, Role::Client | Role::Observer) {

@@ -12,4 +12,5 @@ mod options;
 mod own_derives;
 mod refused;
 mod strict;
+mod timers;
 mod unordered;

@@ -102,9 +102,12 @@ async fn print_state(network: &Network, args: &Follow, out: &mut Printer) -> any
         "the group has just switched to new types; try again"
     );
     let state = schema.state().with_context(failed)?;
+    let bytes = export
+        .before_timers()
+        .filter(|_| !schema.timers().is_empty());
     let state = state
         .schema
-        .to_large_json(&export.state)
+        .to_large_json(bytes.unwrap_or(&export.state))
         .with_context(failed)?;
     out.print(&json!({ "state": state, "version": export.header.version }))?;
     Ok((Some(export.header.charter), export.header.version))

@@ -67,6 +67,9 @@ pub enum Event {
     /// of other members lost them. The text names the export in which this node has saved its state.
     /// The node then rejoins as a new, empty member.
     CommandsLost(String),
+    /// A timer has panicked. Its changes are undone, and it is dropped; a periodic timer fires again in its
+    /// next period. The text has the method's name and the panic's message.
+    TimerPanicked(String),
 }
 
 /// A stream of a group's events, which ends after [`Event::Ended`], for example when the network shuts down.
@@ -137,6 +140,9 @@ fn changes(before: &GroupStatus, now: &GroupStatus) -> Vec<Event> {
     }
     if before.lost_commands.0 < now.lost_commands.0 {
         events.push(Event::CommandsLost(now.lost_commands.1.clone()));
+    }
+    if before.timer_panics.0 < now.timer_panics.0 {
+        events.push(Event::TimerPanicked(now.timer_panics.1.clone()));
     }
     let was_reported = |other: &OtherCharter| {
         let mut known = before.conflicts.iter();

@@ -78,6 +78,8 @@ pub(crate) struct GroupStatus {
     pub(crate) rollbacks: (u32, String),
     /// The number of detected losses of acknowledged commands, and a description of the latest.
     pub(crate) lost_commands: (u32, String),
+    /// The number of timers that have panicked, and a description of the latest.
+    pub(crate) timer_panics: (u32, String),
 }
 
 /// Another established charter of the group that is connected.

@@ -60,12 +60,23 @@ impl Clock {
     /// The timestamp for a new entry, in milliseconds since 1970. `applied` holds the timestamp of
     /// an applied entry, and an instant by which that time had been reached.
     pub(crate) fn stamp(&self, applied: Option<(u64, Instant)>) -> u64 {
+        let (clock, applied) = self.samples(applied);
+        lock(&self.state).time.next_timestamp(clock, applied)
+    }
+
+    /// The timestamp that an entry would get now. Later timestamps may be smaller.
+    pub(crate) fn peek(&self, applied: Option<(u64, Instant)>) -> u64 {
+        let (clock, applied) = self.samples(applied);
+        let mut time = lock(&self.state).time;
+        time.next_timestamp(clock, applied)
+    }
+
+    fn samples(&self, applied: Option<(u64, Instant)>) -> (TimeSample, Option<TimeSample>) {
         let applied = applied.map(|(time, at)| TimeSample {
             time,
             at: self.moment(at),
         });
-        let (_, clock) = self.read();
-        lock(&self.state).time.next_timestamp(clock, applied)
+        (self.read().1, applied)
     }
 
     /// Checks whether the clock is correct. The clock of a non-voter is not checked.

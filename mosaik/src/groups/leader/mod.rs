@@ -2,6 +2,7 @@
 //!
 //! Start with [`proposer`], which turns queued commands into log entries for [`raft`](super::raft).
 
+pub(crate) mod alarm;
 pub(crate) mod batch_delay;
 pub(crate) mod batch_loop;
 pub(crate) mod clock;

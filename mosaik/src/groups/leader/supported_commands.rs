@@ -126,12 +126,13 @@ impl SupportedCommands {
     }
 
     fn check(&self, item: &Item) -> Result<(), SubmitError> {
+        let runs_methods = item.batch().is_some() || matches!(item, Item::Fire { .. });
+        if runs_methods && self.is_paused.load(Ordering::Acquire) {
+            return Err(SubmitError::Busy);
+        }
         let Some(batch) = item.batch() else {
             return Ok(());
         };
-        if self.is_paused.load(Ordering::Acquire) {
-            return Err(SubmitError::Busy);
-        }
         loop {
             let schema = self.machine.schema();
             if batch.schema.number > schema.number {

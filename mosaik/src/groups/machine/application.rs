@@ -6,7 +6,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{Ctx, Here, Interface, Previous, StateMachine, interface::number, lost_event};
 use crate::{
-    groups::proto::cursor::Cursor,
+    groups::proto::{cursor::Cursor, timers::AnyKey},
     schema::{Dropped, Transcoder},
     wire::{self, DecodeError, Rules, Unwritable},
 };
@@ -72,6 +72,12 @@ pub trait Application: Default + Send + Sync + 'static {
         operation: Self::Operation,
         reply: &mut Reply,
     ) -> Result<(), Unencodable>;
+
+    /// Runs a timer method. Returns `None` if no such method takes this key.
+    #[doc(hidden)]
+    fn run_timer(&mut self, _ctx: &Ctx, _method: &str, _key: &AnyKey) -> Option<()> {
+        None
+    }
 
     /// Answers a query from the local state. Commands are blocked only while the state is read.
     #[doc(hidden)]

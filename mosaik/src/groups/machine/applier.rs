@@ -12,13 +12,13 @@ use bytes::Bytes;
 use super::{
     Ctx, FatalError,
     application::Released,
-    ctx::MAX_TIME,
     emitter::EventType,
     entry::{Batch, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_ITEMS, Outputs},
     erased_machine::{CheckError, CommandError, Encode, IndependentCalls, Machine, SwitchError},
     import::{ImportContext, ImportReply, Step},
     recorder::{Position, Recorded, Recorder},
     state::{Digest, MAX_INDEX, State, Superseded},
+    timers::{Firing, TimerStatus},
     used_commands::UsedCommands,
 };
 use crate::{
@@ -32,6 +32,7 @@ use crate::{
                 charter::{Charter, CharterId},
                 verdict::takes_effect,
             },
+            group_time::MAX_TIME,
             journal::{Journal, SavedEvents},
             log_id::LogId,
             session::{Request, Verdict},
@@ -61,6 +62,8 @@ pub(crate) struct Applier {
     /// Items that panicked in entries that may still be replayed. Maps (entry index, item position)
     /// to (command position, panic message).
     panicked: BTreeMap<(u64, u32), (u32, String)>,
+    /// The number of timers that have panicked, and a description of the latest.
+    timer_panics: (u32, String),
     /// The metadata that belongs to the in-memory checkpoint of the user's state.
     kept: Option<State>,
     recorder: Arc<Recorder>,
@@ -142,6 +145,7 @@ impl Applier {
             charter_id,
             state: State::default(),
             panicked: BTreeMap::new(),
+            timer_panics: Default::default(),
             kept: None,
             recorder: Arc::default(),
             broken: false,
@@ -323,6 +327,7 @@ impl Applier {
             }
             Item::Import(step) => ItemReply::Import(self.import(id.index, *step)),
             Item::Switch(switch) => ItemReply::Schema(self.switch(id.index, &switch)?),
+            Item::Fire { leader, most } => self.fire(&self.context(id, place, leader), most)?,
             Item::Hold(is_held) => {
                 state.schema.is_held = is_held;
                 self.machine.set_schema(&state.schema);
@@ -422,20 +427,8 @@ impl Applier {
         let Some(caller) = self.state.sessions.peer(request.session) else {
             return Ok(ItemReply::Expired);
         };
-        let ctx = Ctx {
-            charter_id: self.charter_id,
-            index,
-            term: id.term,
-            now: self.state.now,
-            uptime: self.state.sessions.uptime(),
-            caller,
-            item: place,
-            command: 0,
-            generators: Cell::new(0),
-            members: None,
-            emitter: None,
-            lost_event: Default::default(),
-        };
+        let ctx = self.context(id, place, caller);
+        let used = &mut self.state.used;
         let outputs = &mut self.scratch;
         let numbers = &mut |number| used.add(number);
         let (machine, ends) = (&mut self.machine, Vec::new());
@@ -461,6 +454,60 @@ impl Applier {
                 self.hide();
                 Err(ApplyError::Panicked { index })
             }
+        }
+    }
+
+    /// Runs the due timers. If a timer is known to panic, the firing drops that timer and ends there.
+    fn fire(&mut self, ctx: &Ctx, most: u32) -> Result<ItemReply, ApplyError> {
+        if self.state.superseded.is_some() {
+            return Ok(ItemReply::Superseded);
+        }
+        let index = ctx.index;
+        let panicked = self.panicked.get(&(index, ctx.item));
+        let firing = Firing {
+            most: panicked.map_or(most, |(position, _)| *position),
+            drops_next: panicked.is_some(),
+        };
+        match self.machine.fire(ctx, firing) {
+            Ok(fired) => {
+                self.state.commands |= fired.count > 0;
+                Ok(ItemReply::Applied(
+                    fired.digest.to_le_bytes().as_slice().into(),
+                ))
+            }
+            Err(CommandError::Unknown(error)) => {
+                let reason = error.to_string();
+                Err(FatalError::Unknown { index, reason }.into())
+            }
+            Err(CommandError::Panicked { command, message }) => {
+                tracing::error!(index, why = message, "a timer is undone and dropped");
+                // A replay after a restart reports no panic again.
+                if self.hidden_until.is_none_or(|known| known.index < index) {
+                    self.timer_panics = (self.timer_panics.0.saturating_add(1), message.clone());
+                }
+                self.panicked.insert((index, ctx.item), (command, message));
+                self.hide();
+                Err(ApplyError::Panicked { index })
+            }
+        }
+    }
+
+    /// The context of the item at `place` in an entry.
+    fn context(&self, id: LogId, place: u32, caller: PeerId) -> Ctx {
+        Ctx {
+            charter_id: self.charter_id,
+            index: id.index,
+            term: id.term,
+            now: self.state.now,
+            uptime: self.state.sessions.uptime(),
+            caller,
+            item: place,
+            command: 0,
+            generators: Cell::new(0),
+            members: None,
+            emitter: None,
+            timers: None,
+            lost_event: Default::default(),
         }
     }
 
@@ -527,6 +574,17 @@ impl Applier {
     /// Whether a command was ever applied.
     pub(crate) fn has_commands(&self) -> bool {
         self.state.commands
+    }
+
+    /// The pending timers. In a charter that has ended, none is ever due.
+    pub(crate) fn timers(&self) -> TimerStatus {
+        let mut timers = self.machine.timers().unwrap_or_default();
+        timers.next.take_if(|_| self.state.superseded.is_some());
+        timers
+    }
+
+    pub(crate) fn timer_panics(&self) -> &(u32, String) {
+        &self.timer_panics
     }
 
     pub(crate) fn used(&self) -> &UsedCommands {

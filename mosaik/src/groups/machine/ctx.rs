@@ -9,15 +9,17 @@ use std::{
 use rand::{Rng, SeedableRng as _, rngs::ChaCha12Rng};
 use serde::Serialize;
 
-use super::emitter::Emitter;
+use super::{
+    emitter::Emitter,
+    timers::{Scope, Timer},
+};
 use crate::{
-    groups::{proto::founding::charter::CharterId, schema::Members},
+    groups::{
+        proto::{founding::charter::CharterId, timers::AnyKey},
+        schema::Members,
+    },
     id::PeerId,
 };
-
-/// The maximum group time in milliseconds since 1970: the end of the year 9999. Some systems cannot
-/// represent later times.
-pub(super) const MAX_TIME: u64 = 253_402_300_799_999;
 
 /// Domain separation for the seeds of random number generators.
 const RNG_CONTEXT: &str = "mosaik/group/rng/1";
@@ -38,6 +40,7 @@ pub struct Ctx {
     pub(super) generators: Cell<u64>,
     pub(super) members: Option<Arc<Members>>,
     pub(super) emitter: Option<Arc<Emitter>>,
+    pub(super) timers: Option<Arc<Scope>>,
     /// Why the first lost event of the command is lost.
     pub(super) lost_event: OnceCell<String>,
 }
@@ -89,7 +92,7 @@ impl Ctx {
         ChaCha12Rng::from_seed(*hasher.finalize().as_bytes())
     }
 
-    /// The peer whose handle sent the command.
+    /// The peer whose handle sent the command. In a timer, the leader that proposed the firing.
     pub fn caller(&self) -> PeerId {
         self.caller
     }
@@ -130,6 +133,38 @@ impl Ctx {
         *known.unwrap_or_else(|| panic!("no type of this group has `{member}`"))
     }
 
+    /// Whether the group's schema has the `#[timer]` method of this name.
+    ///
+    /// A running group gets a new timer method with the switch to the new types. Until then the timer cannot
+    /// be set, and a command must do what it does on the older members.
+    ///
+    /// # Panics
+    /// Panics if this program has no such timer method.
+    pub fn has_timer(&self, method: &str) -> bool {
+        self.timer_scope(method, None).is_written(method)
+    }
+
+    /// Returns one timer, for the generated function `timers`.
+    #[doc(hidden)]
+    pub fn timer_handle(&self, method: &'static str, key_type: &str, key: AnyKey) -> Timer<'_> {
+        Timer {
+            scope: self.timer_scope(method, Some(key_type)),
+            now: self.now,
+            method,
+            key,
+        }
+    }
+
+    /// Panics for an unknown timer, such as the timer of another group.
+    fn timer_scope(&self, method: &str, key_type: Option<&str>) -> &Scope {
+        let has_method = |scope: &&Scope| {
+            let declared = scope.declared(method);
+            declared.is_some_and(|it| key_type.is_none_or(|key| it.key == key))
+        };
+        let scope = self.timers.as_deref().filter(has_method);
+        scope.unwrap_or_else(|| panic!("this group has no timer `{method}`"))
+    }
+
     pub(crate) fn charter_id(&self) -> [u8; 16] {
         *self.charter_id.as_bytes()
     }
@@ -148,6 +183,7 @@ impl Ctx {
             generators: Cell::new(0),
             members: self.members.clone(),
             emitter: self.emitter.clone(),
+            timers: self.timers.clone(),
             lost_event: OnceCell::new(),
             ..*self
         }
@@ -173,6 +209,7 @@ impl Ctx {
             generators: Cell::new(0),
             members: None,
             emitter: None,
+            timers: None,
             lost_event: Default::default(),
         }
     }
@@ -192,6 +229,7 @@ mod tests {
     use rand::RngExt as _;
 
     use super::*;
+    use crate::groups::proto::group_time::MAX_TIME;
 
     fn ctx(index: u64, item: u32, command: u32) -> Ctx {
         let mut ctx = Ctx {
@@ -206,6 +244,7 @@ mod tests {
             generators: Cell::new(0),
             members: None,
             emitter: None,
+            timers: None,
             lost_event: Default::default(),
         };
         ctx.begin_command(command);

@@ -99,6 +99,9 @@ pub(crate) enum Item<B = Bytes> {
     Switch(Box<Switch>),
     /// Holds the next switch back, or ends the hold.
     Hold(bool),
+    /// Runs up to `most` timers that are due. Only a group with timers logs this item, and versions before
+    /// 0.1.2 cannot hold a replica of such a group.
+    Fire { leader: PeerId, most: u32 },
 }
 
 /// The contents of any item with commands.
@@ -252,6 +255,7 @@ impl<B> Item<B> {
             | Self::End { .. }
             | Self::Switch(_)
             | Self::Hold(_)
+            | Self::Fire { .. }
             | Self::Resume => None,
         }
     }
@@ -283,6 +287,7 @@ impl Item {
             | Self::Close { .. }
             | Self::Withdraw { .. }
             | Self::Resume
+            | Self::Fire { .. }
             | Self::Hold(_) => 0,
         };
         size_of::<Self>() + bytes

@@ -13,10 +13,16 @@ use super::{
     emitter::Emitter,
     entry::{MAX_CALLS_OUTPUT, MAX_COMMANDS},
     interface::number,
+    timers::{Fired, Firing, TimerStatus},
 };
 use crate::{
     groups::{
-        proto::{comparison::Typed, cursor::Cursor, group_time::Source},
+        proto::{
+            comparison::Typed,
+            cursor::Cursor,
+            group_time::Source,
+            timers::{AnyKey, Timers},
+        },
         schema::{SchemaState, SchemaTag, Switch},
     },
     rt,
@@ -60,6 +66,8 @@ pub(crate) struct FrozenState {
     pub(super) schema: u64,
     /// The fields that the group's schema lacks. A restored replica has no values in these fields.
     pub(super) ignored: Vec<String>,
+    /// The pending timers, if the group has timer methods.
+    pub(super) timers: Option<Timers>,
     digest: Digest,
 }
 
@@ -74,9 +82,13 @@ impl FrozenState {
     }
 
     fn typed(&self, is_copied: bool) -> Result<Typed, String> {
+        let mut digest = guarded(|| (self.digest)(&self.ignored, is_copied)).flatten()?;
+        if let Some(timers) = &self.timers {
+            digest = wire::digest(&(digest, timers), &[]).map_err(|error| error.to_string())?;
+        }
         Ok(Typed {
             schema: self.schema,
-            digest: guarded(|| (self.digest)(&self.ignored, is_copied)).flatten()?,
+            digest,
         })
     }
 }
@@ -100,6 +112,19 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
         numbers: Numbers<'_>,
         independent: Option<&mut IndependentCalls>,
     ) -> Result<(), CommandError>;
+
+    /// Runs one timer method. An error is the message of a panic, and the state is then torn.
+    fn run_timer(&mut self, ctx: &Ctx, method: &str, key: &AnyKey) -> Result<(), String>;
+
+    /// Runs the timers that are due at the time of `ctx`. By default, a machine keeps no timers.
+    fn fire(&mut self, _ctx: &Ctx, _firing: Firing) -> Result<Fired, CommandError> {
+        Ok(Fired::default())
+    }
+
+    /// Returns `None` if the program has no timer methods.
+    fn timers(&self) -> Option<TimerStatus> {
+        None
+    }
 
     /// Checks that the bytes hold `count` commands that this version knows. `numbers` is called for
     /// each named command.
@@ -482,6 +507,14 @@ impl<M: Application> Machine for ErasedMachine<M> {
         })
     }
 
+    fn run_timer(&mut self, ctx: &Ctx, method: &str, key: &AnyKey) -> Result<(), String> {
+        let mut slot = self.shared.write();
+        let ran = guarded(|| slot.state.run_timer(ctx, method, key));
+        let ran = ran.and_then(|ran| ran.ok_or_else(|| "its key has another type".to_owned()));
+        slot.torn |= ran.is_err();
+        ran
+    }
+
     fn convert_outputs(&mut self, transcoders: Vec<Option<Arc<Transcoder>>>) {
         self.transcoders = transcoders;
     }
@@ -551,6 +584,7 @@ impl<M: Application> Machine for ErasedMachine<M> {
         FrozenState {
             schema: 0,
             ignored: Vec::new(),
+            timers: None,
             digest: Box::new(digest),
         }
     }

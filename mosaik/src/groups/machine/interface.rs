@@ -13,7 +13,10 @@ use super::{StateMachine, emitter::EventType};
 use crate::{
     declare::SchemaSource,
     groups::{
-        proto::versions::{Announced, MAX_METHODS, Methods, Signature},
+        proto::{
+            timers::TimerMethod,
+            versions::{Announced, MAX_METHODS, Methods, Signature},
+        },
         schema::{self, Compound, ProgramSchema, Role},
     },
     schema::{Effort, FullSchema, Schema, SchemaError},
@@ -249,6 +252,15 @@ impl Interface {
         self.same_number(other, name);
     }
 
+    /// Adds a timer method. `every` is its period in milliseconds, or 0.
+    pub fn timer(&mut self, name: &str, key_type: &str, every: u64) {
+        self.program.schema_mut().add_timer(&TimerMethod {
+            name: name.into(),
+            key: key_type.into(),
+            every: every.try_into().ok(),
+        });
+    }
+
     /// Adds a query.
     pub fn query<Arguments, Answer>(&mut self, name: &'static str)
     where
@@ -329,8 +341,8 @@ impl Interface {
         }
     }
 
-    /// Returns the digest of everything that must match on all members: the state layout and the
-    /// types of unnamed commands.
+    /// Returns the digest of everything that must match on all members: the state layout, the timer
+    /// methods and the types of unnamed commands.
     ///
     /// The digest includes whether the build checks for overflow, as far as that is detectable.
     /// Members that differ in this would compute different results.
@@ -349,6 +361,7 @@ impl Interface {
         for digest in &self.layout {
             hasher.update(digest);
         }
+        self.program.schema.hash_timers(&mut hasher);
         hasher.update(&[u8::from(checks_overflow)]);
         *hasher.finalize().as_bytes()
     }

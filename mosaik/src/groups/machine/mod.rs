@@ -38,6 +38,7 @@ mod state_machine;
 
 #[cfg(test)]
 pub(super) mod tests;
+pub(crate) mod timers;
 mod translating;
 mod used_commands;
 

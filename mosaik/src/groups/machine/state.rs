@@ -6,13 +6,14 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ctx::MAX_TIME, entry::Check, erased_machine::RestoreIn, import::Imports,
-    used_commands::UsedCommands,
+    entry::Check, erased_machine::RestoreIn, import::Imports, used_commands::UsedCommands,
 };
 use crate::{
     groups::{
         machine::FatalError,
-        proto::{founding::charter::Charter, log_id::LogId, session::Sessions},
+        proto::{
+            founding::charter::Charter, group_time::MAX_TIME, log_id::LogId, session::Sessions,
+        },
         schema::SchemaState,
         snapshot::format::Header,
     },

@@ -11,10 +11,16 @@ use super::{
         Machine, Numbers, QueryError, Restore, RestoreError, RestoreIn, SwitchError,
     },
     previous::PreviousState,
+    timers::{Fired, Firing, Scope, SharedTimers, TimerStatus, trailer},
 };
 use crate::{
     groups::{
-        proto::{cursor::Cursor, group_time::Source, journal::Journal},
+        proto::{
+            cursor::Cursor,
+            group_time::Source,
+            journal::Journal,
+            timers::{AnyKey, Timers},
+        },
         schema::{Runs, SchemaState, SchemaTag, Selection, Selector, Switch, Translation},
     },
     rt::lock,
@@ -41,12 +47,14 @@ pub(crate) fn host<M: Application>(
         local.converted = Some(converted);
         state
     });
+    let timers = schemas.has_timers().then(Arc::default);
     (local, move || {
         Translating::boxed(
             &schemas,
             emitters.clone(),
             Box::new(current.clone()),
             previous.clone(),
+            timers.clone(),
         )
     })
 }
@@ -57,6 +65,8 @@ struct Translating {
     schemas: Arc<Selector>,
     current: Box<dyn Machine>,
     previous: Option<(Box<dyn Machine>, Arc<dyn PreviousState>)>,
+    /// `None` if neither type has timer methods.
+    timers: Option<Arc<SharedTimers>>,
 }
 
 /// Commands in the program's types, and their method numbers if they were converted.
@@ -68,12 +78,14 @@ impl Translating {
         emitters: [Option<Arc<Emitter>>; 2],
         current: Box<dyn Machine>,
         previous: Option<Arc<dyn PreviousState>>,
+        timers: Option<Arc<SharedTimers>>,
     ) -> Box<dyn Machine> {
         Box::new(Self {
             emitters,
             schemas: schemas.clone(),
             current,
             previous: previous.map(|state| (state.machine(), state)),
+            timers,
         })
     }
 
@@ -110,8 +122,67 @@ impl Translating {
         }
     }
 
-    /// Returns a closure that restores a state in the schema of any selection.
+    /// Completes the context of an item with the parts that depend on the schema.
+    #[inline]
+    fn context(&self, selection: &Selection, ctx: &Ctx) -> Ctx {
+        let scope = |shared| {
+            let methods = selection.timers.clone();
+            Arc::new(Scope { shared, methods })
+        };
+        Ctx {
+            members: Some(selection.members.clone()),
+            emitter: self.emitters[usize::from(selection.runs == Ok(Runs::Previous))].clone(),
+            timers: self.timers.clone().map(scope),
+            ..ctx.of_first_command()
+        }
+    }
+
+    /// Captures the pending timers, if the group's schema has timer methods.
+    fn pending_timers(&self, selection: &Selection) -> Option<Timers> {
+        let timers = self.timers.as_ref()?;
+        (!selection.timers.written.is_empty()).then(|| lock(&timers.pending).clone())
+    }
+
+    fn set_timers(&self, pending: Timers) {
+        if let Some(timers) = &self.timers {
+            *lock(&timers.pending) = pending;
+        }
+    }
+
+    /// Returns the timers that are pending after a switch.
+    fn timers_after(&self, switch: &Switch) -> Result<Timers, SwitchError> {
+        let now = self.schemas.get();
+        let pending = self.pending_timers(&now).unwrap_or_default();
+        let after = pending.switched(&now.timers.written, &switch.schema.timers());
+        after.map_err(SwitchError::Failed)
+    }
+
+    /// Captures the state with `capture`, and the timers. The result writes the group's schema.
+    fn captured(&self, capture: impl FnOnce(&dyn Machine) -> Encode) -> Encode {
+        let _in_step = self.timers.as_ref().map(|it| lock(&it.applying));
+        let selection = self.schemas.get();
+        let timers = self.pending_timers(&selection);
+        let encode = capture(self.machine(&selection));
+        with_timers(write_state(selection, encode), timers)
+    }
+
+    /// Returns a closure that restores a state and its timers, in the schema of any selection.
     fn restorer(
+        &mut self,
+    ) -> impl FnOnce(&Selection, &[u8]) -> Result<(), RestoreError> + Send + use<> {
+        let (restore, timers) = (self.state_restorer(), self.timers.clone());
+        move |selection, bytes| {
+            let (state, pending) = split_timers(selection, bytes)?;
+            restore(selection, state)?;
+            if let Some(timers) = timers {
+                *lock(&timers.pending) = pending.unwrap_or_default();
+            }
+            Ok(())
+        }
+    }
+
+    /// Like `restorer`, for the user's state alone.
+    fn state_restorer(
         &mut self,
     ) -> impl FnOnce(&Selection, &[u8]) -> Result<(), RestoreError> + Send + use<> {
         let current = self.current.restore();
@@ -180,9 +251,13 @@ impl Translating {
     }
 
     /// Encodes the state in the group's schema. `reset` receives the early values that the result lacks.
-    fn written_state(&self, now: &Selection, reset: &mut Losses) -> Result<Vec<u8>, SwitchError> {
+    fn written_state(
+        &self,
+        now: &Arc<Selection>,
+        reset: &mut Losses,
+    ) -> Result<Vec<u8>, SwitchError> {
         let Some(writer) = now.early_value_finder() else {
-            return encoded(&self.snapshot());
+            return encoded(&write_state(now.clone(), self.machine(now).snapshot()));
         };
         let own = encoded(&self.current.snapshot())?;
         // Commands wait meanwhile, so a state without early values is walked only once.
@@ -245,6 +320,30 @@ fn write_state(selection: Arc<Selection>, encode: Encode) -> Encode {
     })
 }
 
+/// Makes `encode` append the timers, if there are any.
+fn with_timers(encode: Encode, timers: Option<Timers>) -> Encode {
+    match timers {
+        Some(timers) => Box::new(move |write| {
+            encode(write)?;
+            trailer::write(&timers, write)
+        }),
+        None => encode,
+    }
+}
+
+/// Returns the user's state, and the timers if the group's schema has timer methods.
+fn split_timers<'a>(
+    selection: &Selection,
+    bytes: &'a [u8],
+) -> Result<(&'a [u8], Option<Timers>), RestoreError> {
+    if selection.timers.written.is_empty() {
+        return Ok((bytes, None));
+    }
+    let missing = || RestoreError::Schema("the timers of the state cannot be read".into());
+    let (state, timers) = trailer::read(bytes).ok_or_else(missing)?;
+    Ok((state, Some(timers)))
+}
+
 fn encoded(state: &Encode) -> Result<Vec<u8>, SwitchError> {
     let mut bytes = Vec::new();
     state(&mut bytes).map_err(|error| SwitchError::Failed(error.to_string()))?;
@@ -263,11 +362,8 @@ impl Machine for Translating {
     ) -> Result<(), CommandError> {
         let selection = self.schemas.get();
         let (commands, methods) = read_commands(&selection, count, commands)?;
-        let ctx = Ctx {
-            members: Some(selection.members.clone()),
-            emitter: self.emitters[usize::from(selection.runs == Ok(Runs::Previous))].clone(),
-            ..ctx.of_first_command()
-        };
+        let ctx = self.context(&selection, ctx);
+        let _in_step = ctx.timers.as_ref().map(|it| lock(&it.shared.applying));
         let machine = self.running();
         machine.convert_outputs(
             methods
@@ -276,6 +372,39 @@ impl Machine for Translating {
                 .collect(),
         );
         machine.apply(&ctx, count, &commands, out, numbers, independent)
+    }
+
+    fn run_timer(&mut self, ctx: &Ctx, method: &str, key: &AnyKey) -> Result<(), String> {
+        self.running().run_timer(ctx, method, key)
+    }
+
+    fn fire(&mut self, ctx: &Ctx, firing: Firing) -> Result<Fired, CommandError> {
+        let selection = self.schemas.get();
+        selection.runs.clone().map_err(CheckError::Schema)?;
+        let mut ctx = self.context(&selection, ctx);
+        let lacking = || CheckError::Schema("this program has no timers".into());
+        let scope = ctx.timers.clone().ok_or_else(lacking)?;
+        let _in_step = lock(&scope.shared.applying);
+        scope.fire(ctx.now, firing, |command, timer, key| {
+            ctx.begin_command(command);
+            let ran = self.run_timer(&ctx, timer, key);
+            if let Some(why) = ctx.lost_event.take() {
+                tracing::error!(timer, why, "an event of a timer is lost");
+            }
+            ran.map_err(|message| CommandError::Panicked {
+                command,
+                message: format!("the timer `{timer}` panicked: {message}"),
+            })
+        })
+    }
+
+    fn timers(&self) -> Option<TimerStatus> {
+        let (timers, selection) = (self.timers.as_ref()?, self.schemas.get());
+        let pending = lock(&timers.pending);
+        Some(TimerStatus {
+            pending: pending.len(),
+            next: pending.next(&selection.timers.written),
+        })
     }
 
     fn check(&self, count: u32, commands: &[u8], numbers: Numbers<'_>) -> Result<(), CheckError> {
@@ -293,27 +422,25 @@ impl Machine for Translating {
     }
 
     fn snapshot(&self) -> Encode {
-        let selection = self.schemas.get();
-        let encode = self.machine(&selection).snapshot();
-        write_state(selection, encode)
+        self.captured(|machine| machine.snapshot())
     }
 
     fn export(&self, uptime: u64) -> Encode {
-        let selection = self.schemas.get();
-        let encode = self.machine(&selection).export(uptime);
-        write_state(selection, encode)
+        self.captured(|machine| machine.export(uptime))
     }
 
     fn rebase(&self, bytes: &[u8], now: (u64, u64)) -> Result<Option<Encode>, RestoreError> {
         let selection = self.schemas.get();
+        let (bytes, timers) = split_timers(&selection, bytes)?;
         let bytes = read_state(&selection, bytes).map_err(RestoreError::Schema)?;
         let rebased = self.machine(&selection).rebase(&bytes, now)?;
-        Ok(rebased.map(|encode| write_state(selection, encode)))
+        Ok(rebased.map(|encode| with_timers(write_state(selection, encode), timers)))
     }
 
     fn freeze(&self) -> FrozenState {
         let selection = self.schemas.get();
         let mut frozen = self.machine(&selection).freeze();
+        frozen.timers = self.pending_timers(&selection);
         let Some(running) = selection.running.schema.state() else {
             return frozen;
         };
@@ -345,6 +472,7 @@ impl Machine for Translating {
 
     fn check_state(&self, bytes: &[u8]) -> Result<(), RestoreError> {
         let selection = self.schemas.get();
+        let (bytes, _) = split_timers(&selection, bytes)?;
         self.machine(&selection)
             .check_state(&read_state(&selection, bytes).map_err(RestoreError::Schema)?)
     }
@@ -360,6 +488,7 @@ impl Machine for Translating {
 
     fn reset(&mut self) -> Result<(), RestoreError> {
         self.all().try_for_each(|machine| machine.reset())?;
+        self.set_timers(Timers::default());
         self.change_journal(Journal::abort);
         self.set_schema(&SchemaState::default());
         Ok(())
@@ -389,14 +518,24 @@ impl Machine for Translating {
     }
 
     fn keep(&mut self) -> bool {
+        if let Some(timers) = &self.timers {
+            *lock(&timers.kept) = lock(&timers.pending).clone();
+        }
         self.running().keep()
     }
 
     fn roll_back(&mut self) -> bool {
+        if let Some(timers) = &self.timers {
+            let kept = lock(&timers.kept).clone();
+            self.set_timers(kept);
+        }
         self.running().roll_back()
     }
 
     fn forget(&mut self) {
+        if let Some(timers) = &self.timers {
+            *lock(&timers.kept) = Timers::default();
+        }
         self.all().for_each(|machine| machine.forget());
     }
 
@@ -426,6 +565,7 @@ impl Machine for Translating {
     }
 
     fn check_switch(&self, switch: &Switch) -> Result<(), SwitchError> {
+        self.timers_after(switch)?;
         let (_, Some(state)) = self.prepare(switch, &mut Losses::new())? else {
             return Ok(());
         };
@@ -436,10 +576,13 @@ impl Machine for Translating {
 
     fn switch(&mut self, switch: &Switch) -> Result<(), SwitchError> {
         let mut reset = Losses::new();
-        let (next, Some(state)) = self.prepare(switch, &mut reset)? else {
-            return Ok(());
-        };
-        self.restorer()(&next, &state).map_err(|error| SwitchError::Failed(error.to_string()))?;
+        let (next, state) = self.prepare(switch, &mut reset)?;
+        let timers = self.timers_after(switch)?;
+        if let Some(state) = state {
+            let restored = self.state_restorer()(&next, &state);
+            restored.map_err(|error| SwitchError::Failed(error.to_string()))?;
+        }
+        self.set_timers(timers);
         for (path, count) in reset {
             tracing::warn!(count, "the switch has reset the early values of `{path}`");
         }

@@ -8,6 +8,7 @@ use super::comparison::Comparison;
 use crate::{
     groups::{
         leader::{
+            alarm::Alarm,
             clock::Clock,
             peer_clocks::Clocks,
             permit::Permit,
@@ -103,6 +104,17 @@ impl Replica {
                 clock,
             }
         });
+        if let Some(raft) = raft.as_ref().filter(|_| parts.checker.timers().is_some()) {
+            let alarm = Alarm {
+                peer: parts.me.peer,
+                node: raft.node.clone(),
+                applied: parts.applied.clone(),
+                clock: raft.clock.clone(),
+                gate: gate.clone(),
+                proposer: raft.proposer.clone(),
+            };
+            tasks.spawn(alarm.run());
+        }
         let ReplicaParts {
             name,
             charter_id,
@@ -213,6 +225,10 @@ impl Replica {
         u64::try_from(uptime.as_millis()).unwrap_or(u64::MAX)
     }
 
+    pub(crate) fn pending_timers(&self) -> usize {
+        self.applied.watch().borrow().timers.pending
+    }
+
     /// Raft, if it runs.
     pub(crate) fn node(&self) -> Option<&Node> {
         self.raft.as_ref().map(|raft| &raft.node)
@@ -257,6 +273,7 @@ impl Replica {
             | Item::End { .. }
             | Item::Resume
             | Item::Switch(_)
+            | Item::Fire { .. }
             | Item::Hold(_) => Err(SubmitError::Malformed),
             _ => self.admit(item, SupportedCommands::admit),
         };

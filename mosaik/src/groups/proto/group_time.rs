@@ -15,6 +15,10 @@ use std::time::Duration;
 
 use super::clock::LIMIT;
 
+/// The maximum group time in milliseconds since 1970: the end of the year 9999. Some systems cannot
+/// represent later times.
+pub(crate) const MAX_TIME: u64 = 253_402_300_799_999;
+
 /// The clock that group time follows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Source {

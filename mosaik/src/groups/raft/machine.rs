@@ -27,6 +27,7 @@ use crate::{
             local_results::LocalResult,
             recorder::{Gates, Recorder},
             replay,
+            timers::TimerStatus,
         },
         proto::membership::Membership,
         snapshot::{
@@ -120,6 +121,9 @@ pub(crate) struct Progress {
     pub(crate) used: Arc<UsedCommands>,
     /// The index of the last attempt to switch the schema.
     pub(crate) switched_at: Option<u64>,
+    pub(crate) timers: TimerStatus,
+    /// The number of timers that have panicked, and a description of the latest.
+    pub(crate) timer_panics: (u32, String),
     /// Set if another charter has replaced this charter.
     pub(crate) superseded: Option<Superseded>,
     /// The reason why a snapshot is delayed, and the consequence. Either the disk is full or the
@@ -644,6 +648,10 @@ impl Applied {
             }
             progress.switched_at = applier.switched_at();
             progress.commands = applier.has_commands();
+            progress.timers = applier.timers();
+            if progress.timer_panics.0 != applier.timer_panics().0 {
+                progress.timer_panics.clone_from(applier.timer_panics());
+            }
             progress.floor = applier.floor();
             progress.uptime = applier.uptime();
             let before = std::mem::replace(&mut progress.applied, applier.last());

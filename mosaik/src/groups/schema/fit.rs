@@ -20,7 +20,8 @@ pub(crate) fn runs(
     previous: Option<&GroupSchema>,
     written: &GroupSchema,
 ) -> Result<Runs, String> {
-    if (current.is_named, &current.collections) != (written.is_named, &written.collections) {
+    if (current.is_named, current.store_commands()) != (written.is_named, written.store_commands())
+    {
         return Err(format!(
             "this program has {}, and the group {}",
             kind(current),
@@ -29,9 +30,18 @@ pub(crate) fn runs(
     }
     // Members tell two programs apart by digests, so a changed length alone cannot start a conversion.
     let mut changes = current.replicated_differences(written);
-    let has_other_types = changes.any(|(_, new, old)| new.full.schema != old.full.schema);
+    let (timers, written_timers) = (current.timers(), written.timers());
+    let has_other_types =
+        timers != written_timers || changes.any(|(_, new, old)| new.full.schema != old.full.schema);
     if has_other_types && previous.is_some_and(|old| !old.differs_from(written)) {
         return Ok(Runs::Previous);
+    }
+    if let Some(lost) = written_timers.iter().find(|it| !it.is_among(&timers)) {
+        let lost = lost.to_string();
+        return Err(format!(
+            "this program lacks the group's {}; only `previous` can remove a timer or change its key",
+            lost.escape_debug()
+        ));
     }
     for ((role, _), new, old) in current.replicated_differences(written) {
         check(written, role, old, new).map_err(|why| format!("{}: {why}", new.what))?;

@@ -28,6 +28,6 @@ pub(crate) use early::{ADVICE, Count, EarlyCounts};
 pub(crate) use fit::{Runs, runs};
 pub(crate) use model::{GroupSchema, Role, STATE, SchemaId};
 pub(crate) use program::{Compound, Cursor, Members, ProgramSchema};
-pub(crate) use selector::{Selection, Selector};
+pub(crate) use selector::{Selection, Selector, TimerMethods};
 pub(crate) use switch::{SchemaState, SchemaTag, Switch};
 pub(crate) use translation::{Translation, Untranslatable};

@@ -4,7 +4,10 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{groups::proto::versions::Signature, schema::FullSchema};
+use crate::{
+    groups::proto::{timers::TimerMethod, versions::Signature},
+    schema::FullSchema,
+};
 
 /// The use of a type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -42,7 +45,9 @@ pub(crate) struct GroupSchema {
     pub(crate) is_named: bool,
     /// The state's fingerprint without and with overflow checks.
     pub(crate) fingerprints: [[u8; 32]; 2],
-    /// The write commands of a store's collections, in order.
+    /// The write commands of a store's collections, in order, or the sorted [timer methods](Self::timers).
+    ///
+    /// Version 0.1.1 holds no replica unless this list equals its own. So it never misses a group's timers.
     pub(crate) collections: Vec<String>,
     /// The signature of each named command.
     pub(crate) signatures: BTreeMap<u64, Signature>,
@@ -64,16 +69,50 @@ impl GroupSchema {
     }
 
     pub(crate) fn is_store(&self) -> bool {
-        !self.collections.is_empty()
+        !self.store_commands().is_empty()
+    }
+
+    /// The write commands of a store's collections. Empty for other groups.
+    pub(super) fn store_commands(&self) -> &[String] {
+        match self.collections.first() {
+            Some(first) if TimerMethod::parse(first).is_some() => &[],
+            _ => &self.collections,
+        }
+    }
+
+    pub(crate) fn timers(&self) -> Vec<TimerMethod> {
+        let texts = self.collections.iter();
+        texts.filter_map(|text| TimerMethod::parse(text)).collect()
+    }
+
+    pub(crate) fn add_timer(&mut self, method: &TimerMethod) {
+        self.collections.push(method.to_string());
+        self.collections.sort();
+    }
+
+    /// The digest of the state's type and the timer methods.
+    pub(super) fn timers_id(&self) -> SchemaId {
+        let mut hasher = hashed(self.parts.get_key_value(&STATE));
+        self.hash_timers(hasher.update(b"timers"));
+        finished(&hasher)
+    }
+
+    /// Adds nothing for a group without timers, whose digests older versions compute too.
+    pub(crate) fn hash_timers(&self, hasher: &mut blake3::Hasher) {
+        for method in self.timers() {
+            hasher.update(method.to_string().as_bytes());
+        }
     }
 
     pub(crate) fn state(&self) -> Option<&Arc<FullSchema>> {
         self.parts.get(&STATE).map(|part| &part.full)
     }
 
-    /// The digest of all replicated types.
+    /// The digest of all replicated types and timer methods.
     pub(crate) fn id(&self) -> SchemaId {
-        digest(self.parts.iter().filter(|(key, _)| key.0.is_replicated()))
+        let mut hasher = hashed(self.parts.iter().filter(|(key, _)| key.0.is_replicated()));
+        self.hash_timers(&mut hasher);
+        finished(&hasher)
     }
 
     /// Lists the types that both schemas have in different versions.
@@ -97,9 +136,9 @@ impl GroupSchema {
             .filter(|(key, ..)| key.0.is_replicated())
     }
 
-    /// Whether a replicated type has different versions in the two schemas.
+    /// Whether the two schemas have other timer methods, or different versions of a replicated type.
     pub(crate) fn differs_from(&self, other: &Self) -> bool {
-        self.replicated_differences(other).next().is_some()
+        self.replicated_differences(other).next().is_some() || self.timers() != other.timers()
     }
 
     /// Adds the wanted commands that only `other` has. Returns the same allocation if there are none.
@@ -196,11 +235,19 @@ impl GroupSchema {
 }
 
 pub(super) fn digest<'a>(parts: impl IntoIterator<Item = (&'a Key, &'a Part)>) -> SchemaId {
+    finished(&hashed(parts))
+}
+
+fn hashed<'a>(parts: impl IntoIterator<Item = (&'a Key, &'a Part)>) -> blake3::Hasher {
     let mut hasher = blake3::Hasher::new_derive_key("mosaik/group/schema/1");
     for ((role, number), part) in parts {
         hasher.update(&[*role as u8]).update(&number.to_le_bytes());
         hasher.update(part.full.schema.fingerprint().as_bytes());
     }
+    hasher
+}
+
+fn finished(hasher: &blake3::Hasher) -> SchemaId {
     let mut id = SchemaId::default();
     hasher.finalize_xof().fill(&mut id);
     id
@@ -220,6 +267,9 @@ impl fmt::Display for GroupSchema {
                 part.what.escape_debug(),
                 part.full.schema
             )?;
+        }
+        for method in self.timers() {
+            write!(f, "\n\n// {}", method.to_string().escape_debug())?;
         }
         Ok(())
     }

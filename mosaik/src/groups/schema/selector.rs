@@ -16,6 +16,7 @@ use super::{
 use crate::{
     groups::proto::{
         founding::charter::CharterId,
+        timers::TimerMethod,
         upgrade::Wait,
         versions::{Announced, Methods},
     },
@@ -60,10 +61,18 @@ pub(crate) struct Selection {
     /// The schema of that type.
     pub(crate) running: Arc<ProgramSchema>,
     pub(crate) members: Arc<Members>,
+    pub(crate) timers: Arc<TimerMethods>,
     /// Converts between `written` and the current types.
     pub(crate) translation: Arc<Translation>,
     /// The program's commands with their signatures in the base, which members compare.
     pub(crate) announced: Arc<Announced>,
+}
+
+/// The timer methods of the schema that the group writes, and those of the running type.
+#[derive(Debug)]
+pub(crate) struct TimerMethods {
+    pub(crate) written: Vec<TimerMethod>,
+    pub(crate) running: Vec<TimerMethod>,
 }
 
 /// The driver's view of the next switch.
@@ -117,6 +126,12 @@ impl Selector {
     pub(crate) fn has_command(&self, number: u64) -> bool {
         let mut schemas = self.previous().into_iter().chain([&self.current().schema]);
         schemas.any(|schema| schema.signatures.contains_key(&number))
+    }
+
+    /// Whether the current or the previous type has a timer method.
+    pub(crate) fn has_timers(&self) -> bool {
+        let mut schemas = self.previous().into_iter().chain([&self.current().schema]);
+        schemas.any(|schema| !schema.timers().is_empty())
     }
 
     pub(crate) fn get(&self) -> Arc<Selection> {
@@ -188,8 +203,9 @@ impl Versions {
                 state.tag.number
             ));
         }
-        let translation =
+        let mut translation =
             Translation::new(current, &written.with_queries(&current.schema), state.tag);
+        translation.has_other_timers = written.timers() != current.schema.timers();
         let (running, members) = match (&runs, previous) {
             (Ok(Runs::Previous), Some(previous)) => (previous.clone(), previous.members.clone()),
             _ => (current.clone(), translation.members(&written)),
@@ -205,6 +221,10 @@ impl Versions {
             queries: Methods::default(),
         });
         Arc::new(Selection {
+            timers: Arc::new(TimerMethods {
+                written: written.timers(),
+                running: running.schema.timers(),
+            }),
             base,
             state,
             written,

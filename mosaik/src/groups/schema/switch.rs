@@ -56,10 +56,12 @@ impl Switch {
         let retired = old
             .replicated_differences(new)
             .map(|(key, part, _)| digest([(&key, part)]));
+        // `From` may have changed values although no type differs, so the older program must not return.
+        let timers = (converts && old.timers() != new.timers()).then(|| old.timers_id());
         Self {
             from,
             schema: new.clone(),
-            retired: retired.collect(),
+            retired: retired.chain(timers).collect(),
             converts,
             is_ordered: false,
         }
@@ -109,5 +111,6 @@ impl SchemaState {
         program
             .replicated_differences(written)
             .any(|(key, part, _)| self.retired.contains(&digest([(&key, part)])))
+            || (program.timers() != written.timers() && self.retired.contains(&program.timers_id()))
     }
 }

@@ -22,6 +22,8 @@ pub(crate) struct Translation {
     program: Arc<ProgramSchema>,
     inbound: Transcoders,
     outbound: Transcoders,
+    /// Whether the timer methods differ. Only a replica compares them.
+    pub(super) has_other_timers: bool,
 }
 
 /// Converted calls.
@@ -56,6 +58,7 @@ impl Translation {
             program: program.clone(),
             inbound,
             outbound,
+            has_other_timers: false,
         }
     }
 
@@ -63,9 +66,9 @@ impl Translation {
         self.tag
     }
 
-    /// Whether no type differs.
+    /// Whether no type and no timer method differs.
     pub(crate) fn is_identity(&self) -> bool {
-        self.inbound.is_empty()
+        self.inbound.is_empty() && !self.has_other_timers
     }
 
     /// Whether every value of the group has the same bytes in the program, as after appending variants.

@@ -14,7 +14,10 @@ use std::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
-    groups::proto::{fencing, founding::charter::CharterId},
+    groups::{
+        machine::timers::trailer,
+        proto::{fencing, founding::charter::CharterId},
+    },
     wire,
 };
 
@@ -93,6 +96,7 @@ pub struct Export {
     /// Identifies the state.
     pub header: ExportHeader,
     /// The state, encoded with [postcard](https://postcard.jamesmunns.com/wire-format): see [`decode`](Self::decode).
+    /// If the group has timer methods, its pending timers follow the state.
     pub state: Vec<u8>,
 }
 
@@ -183,7 +187,16 @@ impl Export {
     /// # Errors
     /// If the state is not a `T`.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T, ExportFileError> {
-        wire::decode(&self.state).map_err(|error| ExportFileError::Type(error.to_string()))
+        let decoded = wire::decode(&self.state).or_else(|error| match self.before_timers() {
+            Some(state) => wire::decode(state),
+            None => Err(error),
+        });
+        decoded.map_err(|error| ExportFileError::Type(error.to_string()))
+    }
+
+    /// The user's state, if timers follow it.
+    pub(crate) fn before_timers(&self) -> Option<&[u8]> {
+        trailer::split(&self.state).map(|(state, _)| state)
     }
 }
 

@@ -160,6 +160,7 @@ fn describe(
             it.log()
                 .sizes(|sizes| sizes.bytes(sizes.first()..sizes.next()))
         }),
+        timers: replica.map_or(0, |replica| replica.pending_timers() as u64),
         snapshot_bytes: replica.map_or(0, |replica| replica.store().bytes_on_disk()),
         commands,
         queries,
@@ -333,6 +334,14 @@ fn incidents(subject: &Subject, status: &GroupStatus) -> Vec<Problem> {
     if let (count @ 1.., latest) = &status.lost_commands {
         let cause = format!("commands were lost {count} time(s): {latest}");
         found.push(subject.risk(cause, "check the application's data"));
+    }
+    // The message of a panic may hold user data, which a status must not.
+    if let (count @ 1.., _) = &status.timer_panics {
+        let cause = format!("{count} timer(s) have panicked, and were dropped");
+        found.push(subject.risk(
+            cause,
+            "find the panic in the node's log, and set those timers again",
+        ));
     }
     if !status.unfenced.is_empty() {
         let cause = format!(

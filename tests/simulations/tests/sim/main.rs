@@ -41,6 +41,7 @@ mod shares;
 mod slow;
 mod streams;
 mod three_voters;
+mod timers;
 mod transfers;
 mod ttl;
 mod wiring;

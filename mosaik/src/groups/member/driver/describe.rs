@@ -40,6 +40,7 @@ pub(super) fn begin(
         || follows_ended(host).is_some();
     let is_current = is_caught_up && behind < MAX_ONLINE_LAG;
     let votes = membership.as_ref().is_some_and(|it| it.votes(&me));
+    let machine = running.map(|running| running.machine()).unwrap_or_default();
     GroupStatus {
         me: Some(me),
         phase: phase(host, data_loss, repair, votes),
@@ -56,7 +57,8 @@ pub(super) fn begin(
         recovery: waits_for_charter(host),
         rebuilds: host.rebuilds(),
         clock: running.and_then(|running| running.clock_trouble()),
-        full: running.and_then(|running| running.machine().full),
+        full: machine.full,
+        timer_panics: machine.timer_panics,
         ..GroupStatus::default()
     }
 }

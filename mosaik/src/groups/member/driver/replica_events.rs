@@ -127,6 +127,7 @@ fn raft_changed(before: &Status, now: &Status) -> bool {
 fn machine_changed(before: &MachineStatus, now: &MachineStatus) -> bool {
     before.is_established() != now.is_established()
         || before.commands != now.commands
+        || before.timer_panics.0 != now.timer_panics.0
         || before.membership != now.membership
         || !(Arc::ptr_eq(&before.used, &now.used) || before.used == now.used)
         || before.superseded != now.superseded

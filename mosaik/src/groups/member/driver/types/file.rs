@@ -219,7 +219,7 @@ pub(super) async fn holds_values(log: &GroupLog) -> Result<bool, DriverExit> {
 }
 
 fn is_value(item: &Item<&[u8]>) -> bool {
-    item.batch().is_some() || matches!(item, Item::Import(_) | Item::Switch(_))
+    item.batch().is_some() || matches!(item, Item::Import(_) | Item::Switch(_) | Item::Fire { .. })
 }
 
 #[cfg(test)]

@@ -1,0 +1,52 @@
+//! The handle through which a command sets or cancels one timer.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use super::shared::Scope;
+use crate::groups::proto::{group_time::MAX_TIME, timers::AnyKey};
+
+/// One timer of a group: a `#[timer]` method and a key. `Self::timers(ctx).method(key)` returns it.
+///
+/// The timer is part of the replicated state. If the command panics, its changes to timers are undone.
+#[derive(Debug)]
+#[must_use = "call `after`, `at` or `cancel`"]
+pub struct Timer<'a> {
+    pub(in crate::groups::machine) scope: &'a Scope,
+    /// The time of the command, in milliseconds since 1970.
+    pub(in crate::groups::machine) now: u64,
+    pub(in crate::groups::machine) method: &'static str,
+    pub(in crate::groups::machine) key: AnyKey,
+}
+
+impl Timer<'_> {
+    /// Like [`at`](Self::at), for the time `delay` after [`Ctx::now`](crate::Ctx::now).
+    pub fn after(&self, delay: Duration) -> bool {
+        self.set(Duration::from_millis(self.now).saturating_add(delay))
+    }
+
+    /// Sets the timer, or moves it if it is set. The time is rounded up to a millisecond. A time in the
+    /// past is due at once.
+    ///
+    /// If the group has not switched to a program with this timer method yet, sets nothing, logs a warning
+    /// and returns `false`. See [`Ctx::has_timer`](crate::Ctx::has_timer).
+    pub fn at(&self, time: SystemTime) -> bool {
+        self.set(time.duration_since(UNIX_EPOCH).unwrap_or_default())
+    }
+
+    /// Cancels the timer. Returns whether it was set.
+    pub fn cancel(&self) -> bool {
+        self.scope.timers().cancel(self.method, &self.key)
+    }
+
+    /// The time for which the timer is set. A timer is no longer set when its method runs.
+    pub fn due(&self) -> Option<SystemTime> {
+        let due = self.scope.timers().due(self.method, &self.key)?;
+        Some(UNIX_EPOCH + Duration::from_millis(due.min(MAX_TIME)))
+    }
+
+    fn set(&self, since_1970: Duration) -> bool {
+        let due = u64::try_from(since_1970.as_nanos().div_ceil(1_000_000));
+        self.scope
+            .set(self.method, self.key.clone(), due.unwrap_or(u64::MAX))
+    }
+}

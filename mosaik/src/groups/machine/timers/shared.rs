@@ -1,0 +1,120 @@
+//! The timers of one replica, which all its machines share.
+
+use std::sync::{
+    Arc, Mutex, MutexGuard,
+    atomic::{AtomicU64, Ordering},
+};
+
+use crate::{
+    groups::{
+        proto::timers::{AnyKey, TimerMethod, Timers},
+        schema::TimerMethods,
+    },
+    rt::lock,
+    wire,
+};
+
+/// The timers of one replica.
+#[derive(Debug, Default)]
+pub(crate) struct SharedTimers {
+    pub(crate) pending: Mutex<Timers>,
+    /// The timers that belong to the in-memory checkpoint of the user's state.
+    pub(crate) kept: Mutex<Timers>,
+    /// Held during an item, so that an export on another thread finds the state and its timers in step.
+    pub(crate) applying: Mutex<()>,
+    /// The number of attempts to set a timer before its switch.
+    refused: AtomicU64,
+}
+
+/// The facts about a replica's timers that its leader and its status need.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct TimerStatus {
+    pub(crate) pending: usize,
+    /// The group time at which the leader must propose a firing.
+    pub(crate) next: Option<u64>,
+}
+
+/// The extent of one firing.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Firing {
+    /// Maximum number of timers to run.
+    pub(crate) most: u32,
+    /// Whether the timer after those is known to panic, and is dropped.
+    pub(crate) drops_next: bool,
+}
+
+/// The result of one firing.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Fired {
+    pub(crate) count: u32,
+    /// A digest of the timers that ran, which replicas compare.
+    pub(crate) digest: u64,
+}
+
+/// The timers as the commands of one item see them.
+#[derive(Debug)]
+pub(crate) struct Scope {
+    pub(crate) shared: Arc<SharedTimers>,
+    pub(crate) methods: Arc<TimerMethods>,
+}
+
+impl Scope {
+    pub(super) fn timers(&self) -> MutexGuard<'_, Timers> {
+        lock(&self.shared.pending)
+    }
+
+    /// Finds a timer method of the running type.
+    pub(crate) fn declared(&self, name: &str) -> Option<&TimerMethod> {
+        self.methods.running.iter().find(|it| it.name == name)
+    }
+
+    /// Whether the group's schema has the timer method.
+    pub(crate) fn is_written(&self, name: &str) -> bool {
+        self.methods.written.iter().any(|it| it.name == name)
+    }
+
+    /// Sets a timer if the group's schema has its method.
+    pub(super) fn set(&self, timer: &str, key: AnyKey, due: u64) -> bool {
+        if self.is_written(timer) {
+            self.timers().set(timer, key, due);
+            return true;
+        }
+        let times = self.shared.refused.fetch_add(1, Ordering::Relaxed) + 1;
+        // A busy command would flood the log.
+        if times.is_power_of_two() {
+            tracing::warn!(
+                timer,
+                times,
+                "the timer is not set, because the group has not switched to this program yet; ask \
+                 `Ctx::has_timer` first, and see `mosaik group upgrade`"
+            );
+        }
+        false
+    }
+
+    /// Passes each timer that is due to `run`, with its position. Stops at the first error.
+    pub(crate) fn fire<E>(
+        &self,
+        now: u64,
+        firing: Firing,
+        mut run: impl FnMut(u32, &str, &AnyKey) -> Result<(), E>,
+    ) -> Result<Fired, E> {
+        let methods = &self.methods.written;
+        self.timers().begin_periods(methods, now);
+        // The lock is free while a timer runs, because the timer may set others.
+        let take_due = || self.timers().take_due(methods, now);
+        let mut fired = Fired::default();
+        while fired.count < firing.most
+            && let Some((method, key)) = take_due()
+        {
+            run(fired.count, method, &key)?;
+            fired.count += 1;
+            // Numbers and strings always have a digest.
+            fired.digest = wire::digest(&(fired.digest, method, &key), &[]).unwrap_or_default();
+        }
+        if firing.drops_next {
+            take_due();
+        }
+        Ok(fired)
+    }
+}
