@@ -19,6 +19,7 @@ mod openraft;
 mod reads;
 mod restart;
 mod start;
+mod timers;
 
 use futures::FutureExt as _;
 
@@ -31,7 +32,7 @@ use crate::{
 /// The subject's name on the command line.
 pub(crate) const SUBJECT: &str = "groups";
 
-const SECTIONS: [Section; 11] = [
+const SECTIONS: [Section; 12] = [
     Section {
         name: "start",
         run: |plan| start::run(plan).boxed(),
@@ -75,6 +76,10 @@ const SECTIONS: [Section; 11] = [
     Section {
         name: "active",
         run: |plan| active::run(plan).boxed(),
+    },
+    Section {
+        name: "timers",
+        run: |plan| timers::run(plan).boxed(),
     },
 ];
 

@@ -2,7 +2,7 @@
 
 use mosaik_tests::loopback;
 
-use super::{fail_over, idle, memory, restart};
+use super::{fail_over, idle, memory, restart, timers};
 use crate::{
     child::{build, line},
     nodes::online,
@@ -16,6 +16,8 @@ pub(super) const IDLE: &str = "idle";
 pub(super) const RESTART: &str = "restart";
 /// `MEMORY COMMANDS`: executes the commands on three nodes and prints the memory used.
 pub(super) const MEMORY: &str = "memory";
+/// `TIMERS COUNT`: sets the timers on three nodes and prints the memory used.
+pub(super) const TIMERS: &str = "timers";
 
 /// Runs the job that `args` describes.
 pub(crate) async fn child(args: &[String]) -> anyhow::Result<()> {
@@ -41,6 +43,7 @@ pub(crate) async fn child(args: &[String]) -> anyhow::Result<()> {
             network.shutdown().await;
         }
         [role, commands] if role == MEMORY => memory::count(commands.parse()?).await?,
+        [role, count] if role == TIMERS => timers::hold(count.parse()?).await?,
         other => anyhow::bail!("a child cannot do {other:?}"),
     }
     Ok(())
