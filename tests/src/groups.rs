@@ -1,5 +1,6 @@
 //! Simulates a group under faults, with clients on every host, and checks their history.
 
+mod auction;
 mod odd;
 mod online;
 mod restores;
@@ -81,6 +82,8 @@ pub struct Plan {
     pub has_odd_member: bool,
     /// Whether an operator keeps exporting the group, and importing it into a second group.
     pub restores: bool,
+    /// Whether the group has timers and a leader task, and gets a new program meanwhile. All hosts are writers.
+    pub has_timers: bool,
 }
 
 /// A kind of campaign: a group and the faults to inject.
@@ -178,7 +181,38 @@ pub fn kinds() -> Vec<Kind> {
             .chain(accidents())
             .chain(broken_links()),
     );
+    kinds.extend(with_timers(&kinds));
     kinds
+}
+
+/// The campaigns with timers and leader tasks. Each has the faults of another campaign.
+fn with_timers(kinds: &[Kind]) -> [Kind; 6] {
+    [
+        ("timers, 3", "durable, 3, restores"),
+        ("timers, bad disks", "durable, 3, bad disks"),
+        ("timers, failed syncs", "durable, 3, failed syncs"),
+        ("timers, damaged files", "durable, 3, damaged files"),
+        ("timers, broken links", "broken links, lazy, 5"),
+        ("timers, far", "far, durable, 3"),
+    ]
+    .map(|(name, other)| {
+        let other = kinds
+            .iter()
+            .find(|kind| kind.name == other)
+            .unwrap()
+            .clone();
+        let plan = Plan {
+            has_timers: true,
+            restores: true,
+            far: other.plan.far,
+            ..plan(other.plan.writers, 0, other.plan.founders, true)
+        };
+        Kind {
+            name,
+            plan,
+            ..other
+        }
+    })
 }
 
 /// The campaigns in which syncs fail, or the logs of a minority are damaged.
@@ -297,6 +331,7 @@ fn plan(writers: usize, observers: usize, founders: usize, durable: bool) -> Pla
         at_once: 1,
         has_odd_member: false,
         restores: false,
+        has_timers: false,
     }
 }
 
@@ -498,6 +533,20 @@ struct Run {
 /// # Panics
 /// Panics if a guarantee is violated.
 pub fn run(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
+    if !plan.has_odd_member {
+        // No fault may look like a difference.
+        world.require_equal_replicas();
+    }
+    if plan.far {
+        world.set_conditions(Conditions {
+            latency: WAN_LATENCY,
+            jitter: WAN_LATENCY / 4,
+            ..Conditions::default()
+        });
+    }
+    if plan.has_timers {
+        return auction::run(world, schedule, plan);
+    }
     let run = Run {
         world: world.clone(),
         plan,
@@ -510,26 +559,13 @@ pub fn run(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
         standbys: Arc::default(),
         restores: Arc::default(),
     };
-    if !plan.has_odd_member {
-        // No fault may look like a difference.
-        world.require_equal_replicas();
-    }
-    if plan.far {
-        world.set_conditions(Conditions {
-            latency: WAN_LATENCY,
-            jitter: WAN_LATENCY / 4,
-            ..Conditions::default()
-        });
-    }
     let hosts = world.hosts();
     world.run(async {
         for (n, host) in hosts.iter().enumerate() {
             let run = run.clone();
             host.start(move |host| run.clone().run_process(host, n));
         }
-        // A founder that is damaged before its group exists has no peers to heal from.
-        let damages = |it: &Fault| matches!(it, Fault::DamageFile(..) | Fault::RollBackFile(..));
-        if schedule.steps().iter().any(|step| damages(&step.fault)) {
+        if has_damage(schedule) {
             run.healed(&hosts).await;
         }
         let is_over = Cell::new(false);
@@ -568,6 +604,28 @@ pub fn run(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
     run.check_history()
 }
 
+/// Builds a node. A full or broken disk makes the build fail, so this retries like a process
+/// supervisor.
+async fn network(world: &World, plan: Plan, host: &Host) -> Network {
+    loop {
+        let mut builder = host.builder("groups", &world.hosts());
+        if plan.durable {
+            builder = builder.data_dir("data");
+        }
+        if let Ok(network) = builder.build().await {
+            return network;
+        }
+        world.sleep(RESTART).await;
+    }
+}
+
+/// Whether the faults must wait for the founding. A founder that is damaged before its group exists has no
+/// peers to heal from.
+fn has_damage(schedule: &Schedule) -> bool {
+    let damages = |it: &Fault| matches!(it, Fault::DamageFile(..) | Fault::RollBackFile(..));
+    schedule.steps().iter().any(|step| damages(&step.fault))
+}
+
 /// Whether a file is damaged while its host has no power. The last commits may then look torn, so that
 /// only the peers notice their loss.
 fn has_damage_in_power_cut(schedule: &Schedule) -> bool {
@@ -598,7 +656,7 @@ impl Run {
         // The handle of a killed process no longer responds.
         self.handles.lock().unwrap().remove(host.name());
         self.standbys.lock().unwrap().remove(host.name());
-        let network = self.network(&host).await;
+        let network = network(&self.world, self.plan, &host).await;
         if self.plan.restores {
             let standby = (
                 network.clone(),
@@ -644,21 +702,6 @@ impl Run {
         match self.plan.lazy {
             true => builder.quiesce_after(QUIESCE_AFTER),
             false => builder,
-        }
-    }
-
-    /// Builds a node. A full or broken disk makes the build fail, so this retries like a process
-    /// supervisor.
-    async fn network(&self, host: &Host) -> Network {
-        loop {
-            let mut builder = host.builder("groups", &self.world.hosts());
-            if self.plan.durable {
-                builder = builder.data_dir("data");
-            }
-            if let Ok(network) = builder.build().await {
-                return network;
-            }
-            self.world.sleep(RESTART).await;
         }
     }
 

@@ -104,6 +104,23 @@ fn exports_and_imports_survive_faults() {
     survive("durable, 3, restores", 19_002, 4);
 }
 
+#[test]
+#[ignore = "long"]
+fn timers_and_leader_tasks_survive_all_faults() {
+    // An even seed adds timers to a running group, and an odd seed changes them.
+    survive("timers, 3", 40_000, 2);
+    let kinds = [
+        "bad disks",
+        "failed syncs",
+        "damaged files",
+        "broken links",
+        "far",
+    ];
+    for (seed, kind) in (40_003..).zip(kinds) {
+        survive(&format!("timers, {kind}"), seed, 1);
+    }
+}
+
 /// A leader that reopens its storage after a failure can lead again as the same member. A follower
 /// then sees no leader change, but must still abandon its stream to the stopped replica, which
 /// rejects every command.
