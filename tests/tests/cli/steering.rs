@@ -529,6 +529,21 @@ fn stored_vote_in_silent_group_fails_the_drain() {
 }
 
 #[test]
+fn leader_of_another_charter_denies_no_vote() {
+    simulate(async |world| {
+        let group = Simulated::start(world, 2, 2, |_, it| it.founders(2)).await;
+        join(group.hosts[0].crash(), group.hosts[1].crash()).await;
+        group.hosts[1].disk().wipe();
+        join(group.hosts[0].restart(), group.hosts[1].restart()).await;
+        let keeper = Simulated::node(world, &group.hosts[0]).await;
+        let wiped = Simulated::node(world, &group.hosts[1]).await;
+        counts(&wiped).founders(1).join().when().online().await;
+        let why = keeper.drain().await.unwrap_err().to_string();
+        assert!(why.contains("has another charter"), "{why}");
+    });
+}
+
+#[test]
 fn left_group_fails_the_drain_only_with_a_kept_vote() {
     simulate(async |world| {
         let group = Simulated::start(world, 1, 1, |_, it| it.founders(1)).await;

@@ -12,7 +12,7 @@ use crate::{
         proto::founding::message::Record,
         storage::{
             GroupState, aside,
-            log_metadata::{FOUNDING_KEY, LEFT_KEY, NAME_KEY},
+            log_metadata::{FOUNDING_KEY, LEFT_KEY, NAME_KEY, charter_id},
         },
     },
     rt::{self, watch},
@@ -67,7 +67,10 @@ async fn list(node: Arc<Node>) -> Result<Stored, String> {
         }
     }
     let marker = node.marker.borrow().clone();
+    let charters = (states.iter())
+        .filter_map(|(group, state)| Some((*group, *charter_id(&state.metadata)?.as_bytes())));
     Ok(Stored {
+        charters: charters.collect(),
         groups, left,
         gap: marker.map(|marker| {
             format!(

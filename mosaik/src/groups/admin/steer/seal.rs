@@ -1,7 +1,8 @@
 //! The end of a drain, on the drained node.
 //!
 //! The node may vote in a group that it has not joined since its start. If no member of that group runs, only the
-//! node's data directory knows the group. So each group there needs a leader that denies the vote.
+//! node's data directory knows the group. So each group there needs a leader that denies the vote. A leader of
+//! another charter cannot, because this node may hold the only copy of its own charter.
 
 use futures::{StreamExt as _, future::BoxFuture, stream};
 
@@ -10,7 +11,10 @@ use super::{
     pursue::{MAX_CONCURRENT, Pursuit},
 };
 use crate::{
-    groups::{admin::ask, member::peers::PeerTable},
+    groups::{
+        admin::{ask, report::MemberReport},
+        member::peers::PeerTable,
+    },
     id::GroupId,
 };
 
@@ -54,8 +58,9 @@ async fn attempt(peer_table: &PeerTable) -> Answer {
     if let Some(gap) = stored.gap {
         return Err(Failure::NotYet(gap));
     }
+    let charter = |group| Some(stored.charters.iter().find(|it| it.0 == group)?.1);
     let checks: Vec<_> = (stored.groups.into_iter().chain(stored.left))
-        .map(|(group, name)| possible_vote(peer_table, group, name))
+        .map(|(group, name)| possible_vote(peer_table, group, name, charter(group)))
         .collect();
     let votes: Vec<_> = stream::iter(checks)
         .buffered(MAX_CONCURRENT)
@@ -85,6 +90,7 @@ fn possible_vote(
     peer_table: &PeerTable,
     group: GroupId,
     name: Option<String>,
+    charter: Option<[u8; 16]>,
 ) -> BoxFuture<'_, Option<String>> {
     Box::pin(async move {
         let (me, catalog) = (peer_table.mesh().me, peer_table.catalog());
@@ -94,6 +100,10 @@ fn possible_vote(
             return Some(format!("the group with the id {}", group.short()));
         };
         let report = ask::report(peer_table, name.clone()).await;
+        let is_other = |it: &MemberReport| it.leads() && charter.is_some() && it.charter != charter;
+        if report.as_ref().is_ok_and(|it| it.answers().any(is_other)) {
+            return Some(format!("`{name}` (whose leader has another charter)"));
+        }
         let is_denied = report.is_ok_and(|report| {
             let leaders = report.answers().filter(|it| it.leads());
             let mut places = leaders.flat_map(|it| &it.members);

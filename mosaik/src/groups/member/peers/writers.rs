@@ -47,6 +47,8 @@ pub(crate) struct Stored {
     pub(crate) groups: Vec<(GroupId, Option<String>)>,
     /// The groups that the program has left without losing its vote. They are not in `groups`.
     pub(crate) left: Vec<(GroupId, Option<String>)>,
+    /// The id of the charter whose log is stored, for the groups that have a log.
+    pub(crate) charters: Vec<(GroupId, [u8; 16])>,
     /// Why the lists may lack groups.
     pub(crate) gap: Option<String>,
 }
@@ -54,9 +56,8 @@ pub(crate) struct Stored {
 impl Stored {
     pub(crate) fn unreadable(why: &str) -> Self {
         Self {
-            groups: Vec::new(),
-            left: Vec::new(),
             gap: Some(format!("its logs cannot be listed: {why}")),
+            ..Self::default()
         }
     }
 }

@@ -77,7 +77,12 @@ pub(crate) fn move_aside(dir: &Path, damage: &OpenError) -> io::Result<PathBuf> 
 
 /// Whether any log was ever opened in `dir`.
 pub(crate) fn has_logs(dir: &Path) -> io::Result<bool> {
-    Ok(fs::exists(&dir.join(MARK))? || fs::exists(&dir.join(DATABASE))?)
+    for file in [MARK, DATABASE, WAL, MARKER] {
+        if fs::exists(&dir.join(file))? {
+            return Ok(true);
+        }
+    }
+    has_files(&dir.join(SNAPSHOTS))
 }
 
 pub(crate) fn forbids_founding(dir: &Path) -> io::Result<bool> {
