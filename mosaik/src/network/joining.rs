@@ -68,7 +68,7 @@ impl Network {
         for (_, joining) in wanted {
             (joining.open)(self, joining.join.includes(tags));
         }
-        let refused = self.groups().stopped_member(&|_| true).now_or_never();
+        let refused = self.groups().refused_member(&|_| true).now_or_never();
         refused.map_or(Ok(()), Err)
     }
 }

@@ -1,4 +1,4 @@
-//! Runs a node until it is told to stop, or has lost a member.
+//! Runs a node until it is told to stop, or a member is refused.
 
 use anyhow::{Context as _, anyhow};
 use futures::future::BoxFuture;
@@ -21,9 +21,9 @@ impl Network {
     /// ```
     ///
     /// # Errors
-    /// If a member of a group or store is refused or stops for good, the node shuts down, and the error names
-    /// the cause. [`ignore_group`](crate::insight::Readiness::ignore_group) exempts a group. An outage, a full
-    /// disk or a call of `leave` does not end the run.
+    /// If a member of a group or store is refused, the node shuts down, and the error names
+    /// the cause. [`ignore_group`](crate::insight::Readiness::ignore_group) exempts a group. A member that
+    /// stops later only makes the node unready, so that the node's other groups keep their quorum.
     ///
     /// Also fails if a second signal cuts the shutdown short, or if the signals cannot be watched.
     pub async fn run(&self) -> anyhow::Result<()> {
@@ -40,8 +40,8 @@ impl Network {
             let is_needed = |group: &str| !self.readiness().ignores(group);
             let (outcome, seen) = tokio::select! {
                 biased;
-                (group, why) = self.groups().stopped_member(&is_needed) => {
-                    (Err(anyhow!("this node's member of `{group}` has stopped: {why}")), 0)
+                (group, why) = self.groups().refused_member(&is_needed) => {
+                    (Err(anyhow!("this node's member of `{group}` is refused: {why}")), 0)
                 }
                 () = receive(&mut signals, 1) => (Ok(()), 1),
                 () = self.shutdown_begun() => (Ok(()), 0),

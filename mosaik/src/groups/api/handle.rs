@@ -161,12 +161,12 @@ impl Groups {
         self.inner.network.get_or_init(|| network);
     }
 
-    /// Waits until the member of a needed group is refused or has stopped for good. Returns the group and the reason.
-    pub(crate) async fn stopped_member(
+    /// Waits until the member of a needed group is refused. Returns the group and the reason.
+    pub(crate) async fn refused_member(
         &self,
         is_needed: &(dyn Fn(&str) -> bool + Sync),
     ) -> (String, String) {
-        let shared = self.inner.failed_member(is_needed).await;
+        let shared = self.inner.refused_member(is_needed).await;
         let name = shared.name().into();
         (name, When::new(shared, None).closed().await)
     }
@@ -309,6 +309,7 @@ impl Groups {
             self.inner.note_failed(&shared, Side::Member);
         }
         shared.refuse(why);
+        self.inner.has_failed.send_replace(());
         let local = ErasedMachine::<M>::new().local();
         let joined = JoinedGroup {
             shared,

@@ -95,6 +95,7 @@ impl MemberTask {
             // finds the old handle closed.
             lock(&self.node.state).joined.remove(&self.shared.id());
             self.shared.close(ended, text);
+            self.node.has_failed.send_replace(());
             return;
         }
     }

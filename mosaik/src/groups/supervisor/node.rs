@@ -69,8 +69,8 @@ pub(crate) struct Node {
     pub(crate) state: Mutex<State>,
     /// The members and clients that were refused or have stopped for good, until the program makes another.
     pub(super) failed: Mutex<BTreeMap<(GroupId, Side), Arc<GroupInner>>>,
-    /// Notified when `failed` grows.
-    has_failed: watch::Sender<()>,
+    /// Notified once the handle of a failed member shows the reason.
+    pub(crate) has_failed: watch::Sender<()>,
     /// The node that leader tasks get, whose type belongs to a higher layer.
     pub(crate) network: OnceLock<Weak<dyn std::any::Any + Send + Sync>>,
     /// The supervisors of leader tasks and lock tasks, which end after `stop_turns` is cancelled.
@@ -180,15 +180,15 @@ impl Node {
     /// Keeps a handle that has failed in the node's status, so that the node is not ready without its group.
     pub(crate) fn note_failed(&self, shared: &Arc<GroupInner>, side: Side) {
         lock(&self.failed).insert((shared.id(), side), shared.clone());
-        self.has_failed.send_replace(());
     }
 
-    /// Waits until the member of a needed group has failed.
-    pub(crate) async fn failed_member(&self, is_needed: impl Fn(&str) -> bool) -> Arc<GroupInner> {
+    /// Waits until the member of a needed group is refused.
+    pub(crate) async fn refused_member(&self, is_needed: impl Fn(&str) -> bool) -> Arc<GroupInner> {
         let mut changes = self.has_failed.subscribe();
         loop {
             for ((_, side), shared) in &*lock(&self.failed) {
-                if *side == Side::Member && is_needed(shared.name()) {
+                let is_refused = matches!(&*shared.routes().borrow(), Err(CloseReason::Refused(_)));
+                if *side == Side::Member && is_refused && is_needed(shared.name()) {
                     return shared.clone();
                 }
             }

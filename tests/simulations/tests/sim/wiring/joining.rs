@@ -109,7 +109,7 @@ fn member_that_cannot_open_fails_build() {
 }
 
 #[test]
-fn run_fails_once_a_needed_member_has_stopped() {
+fn run_outlasts_a_stopped_member_but_no_refusal() {
     simulate(1, 3, async |world, hosts| {
         let new = build(world, &hosts[0], |it| it).await.unwrap();
         let old = build(world, &hosts[1], |it| it.tags(["audit"]))
@@ -118,7 +118,9 @@ fn run_fails_once_a_needed_member_has_stopped() {
         let lenient = build(world, &hosts[2], |it| it.tags(["audit"]))
             .await
             .unwrap();
-        lenient.readiness().ignore_group("till");
+        lenient
+            .readiness()
+            .ignore_group(Needy::join(&lenient).name());
         let till = newer::TillGroup::from(newer::Till::group_builder(&new).named("till").join());
         let ignored = Till::observe(&lenient);
         within(ignored.when().online()).await;
@@ -126,12 +128,14 @@ fn run_fails_once_a_needed_member_has_stopped() {
         let (visits, mut running) = (Visits::reader(&old), Box::pin(old.run()));
         assert!((&mut running).now_or_never().is_none());
 
+        let stopping = Till::observe(&old);
         till.empty().await.unwrap();
+        within(stopping.when().closed()).await;
+        let waited = tokio::time::timeout(super::SECOND * 30, &mut running).await;
+        assert!(waited.is_err());
+        let _refused = Needy::join(&old);
         let error = within(running).await.unwrap_err().to_string();
-        assert!(
-            error.contains("`till`") && error.contains("update"),
-            "{error}"
-        );
+        assert!(error.contains("Pool`"), "{error}");
         assert!(visits.when().closed().now_or_never().is_some());
 
         within(ignored.when().closed()).await;
