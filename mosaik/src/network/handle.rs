@@ -56,7 +56,7 @@ const GRACEFUL_CLOSE: Duration = Duration::from_secs(4);
 pub struct Network {
     inner: Arc<Inner>,
     /// `None` in the node's own tasks, which must not keep the node running.
-    _owner: Option<Arc<Owner>>,
+    owner: Option<Arc<Owner>>,
 }
 
 /// Stops the node when it is dropped.
@@ -128,7 +128,7 @@ impl Network {
             .groups
             .belong_to(Arc::<Inner>::downgrade(&inner));
         Self {
-            _owner: Some(Arc::new(Owner(inner.clone()))),
+            owner: Some(Arc::new(Owner(inner.clone()))),
             inner,
         }
     }
@@ -137,7 +137,7 @@ impl Network {
     pub(super) fn of_task(inner: Arc<dyn Any + Send + Sync>) -> Self {
         Self {
             inner: inner.downcast().expect("groups belong to a network"),
-            _owner: None,
+            owner: None,
         }
     }
 
@@ -251,6 +251,16 @@ impl Network {
     /// If the future is dropped early, the node may be partly stopped. To finish, call `shutdown`
     /// again or drop the last handle.
     pub async fn shutdown(&self) {
+        if self.owner.is_none() {
+            // The shutdown cancels the leader task that calls it, so another task must finish it.
+            let node = self.clone();
+            let finish = async move { node.stop_once().await };
+            drop(self.inner.parts.tasks.spawn_uncancelled(finish));
+        }
+        self.stop_once().await;
+    }
+
+    async fn stop_once(&self) {
         self.inner.begun.cancel();
         let _turn = self.inner.stopping.lock().await;
         if self.inner.stopped.load(Ordering::Acquire) {
@@ -298,6 +308,9 @@ impl NodeParts {
         // A job may need groups and producers, so the workers finish first.
         let began = rt::now();
         self.streams.drain_workers(limit * 4 / 5).await;
+        self.groups.stop_tasks().await;
+        // The next leader's token fences the datums that are still in flight.
+        self.streams.drain_fenced(limit / 10).await;
         let limit = limit.saturating_sub(began.elapsed());
         self.groups.stop().await;
         if !self.streams.drain(limit).await {

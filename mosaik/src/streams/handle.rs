@@ -149,6 +149,16 @@ impl Streams {
         }
     }
 
+    /// Waits at most `limit` until the dropped producers with a fencing token have delivered their datums.
+    pub(crate) async fn drain_fenced(&self, limit: Duration) {
+        let mut producers = self.inner.state().all_producers();
+        producers.retain(|it| it.is_closing() && it.topic().fence.is_some());
+        let drained = join_all(producers.iter().map(|it| it.drained()));
+        if rt::timeout(limit, drained).await.is_err() {
+            debug!("a slow consumer may drop the last datums of a leader as fenced");
+        }
+    }
+
     /// Closes the producers and waits at most `limit` for connected consumers to catch up. Local
     /// consumers then send their final acknowledgements and unsubscribe. Returns `false` if
     /// catching up timed out.

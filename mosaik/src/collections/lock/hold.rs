@@ -23,7 +23,7 @@ impl LockWriter {
     /// Acquires the lock whenever it is free, and runs `task` while this node holds it. The lease is 10 seconds.
     ///
     /// The task's future is dropped as soon as the lock is [lost](super::LockGuard::lost). If the task returns `Ok`,
-    /// the node keeps the lock, so that no other node repeats the work.
+    /// the node keeps the lock. Each later holder runs its own task.
     ///
     /// If the task fails or panics, the node releases the lock, and competes again after a back-off from 100 ms
     /// to 10 s. The node also releases the lock when it shuts down, or when the result is dropped.

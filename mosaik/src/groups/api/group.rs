@@ -320,6 +320,13 @@ impl<M> Group<M> {
         node.hand_over(voter)
             .await
             .map_err(|error| TransferError::Unavailable(error.to_string()))?;
+        // The transfer cancels a leader task that calls it, so a task of the node pins the lead too.
+        let (shared, led) = (self.joined.shared.clone(), self.when().leader_is(to));
+        self.joined.shared.tasks().spawn(async move {
+            if rt::timeout(TRANSFER_TIMEOUT, led).await.is_ok() {
+                shared.pin(to);
+            }
+        });
         let took_over = self.when().leader_is(to);
         let took_over = rt::timeout(TRANSFER_TIMEOUT, took_over).await;
         took_over.map_err(|_| TransferError::TimedOut)?;

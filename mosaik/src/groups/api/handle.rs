@@ -171,6 +171,11 @@ impl Groups {
         (name, When::new(shared, None).closed().await)
     }
 
+    /// Cancels the leader tasks and the lock tasks. A lock is released through its group, so this precedes `stop`.
+    pub(crate) async fn stop_tasks(&self) {
+        self.inner.stop_tasks().await;
+    }
+
     /// Stops all groups gracefully.
     pub(crate) async fn stop(&self) {
         self.inner.stop().await;

@@ -244,11 +244,14 @@ impl Node {
         state.clients.iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// Stops all groups gracefully: each group hands over and notifies its peers first.
-    pub(crate) async fn stop(&self) {
-        // A lock is released through its group, so the tasks end first.
+    /// Cancels the leader tasks and the lock tasks.
+    pub(crate) async fn stop_tasks(&self) {
         self.stop_turns.cancel();
         self.turn_tasks.wait().await;
+    }
+
+    /// Stops all groups gracefully: each group hands over and notifies its peers first.
+    pub(crate) async fn stop(&self) {
         let joined: Vec<JoinedGroup> = {
             let mut state = lock(&self.state);
             state.stopping = true;

@@ -195,10 +195,19 @@ impl Supervisor {
         outcome.unwrap_or_else(|_| Err(anyhow!("it panicked while it was dropped")))
     }
 
-    /// Releases the turn once the cancelled future is gone, or has had its time.
+    /// Releases the turn once the cancelled future is gone.
     async fn end_turn(&mut self) {
         if rt::timeout(RELEASE, self.outcome()).await.is_err() {
             warn!("a cancelled task blocks its thread");
+            if !self.task.leads
+                && let Some((running, release)) = self.running.take().zip(self.release.take())
+            {
+                // The next holder of the lock must not overlap with the task.
+                self.node.tasks.spawn(async move {
+                    drop(running.await);
+                    release.await;
+                });
+            }
         }
         if let Some(release) = self.release.take()
             && rt::timeout(RELEASE, release).await.is_err()
