@@ -148,15 +148,6 @@ impl Retirement<'_> {
         for (member, begins) in [(before, false), (member, true)] {
             let Some(member) = member else { continue };
             member.count_retirement(begins);
-            let current = self.peer_table.local_member(&self.group);
-            if member.writer() && current.is_some_and(|it| Arc::ptr_eq(&it, &member)) {
-                self.peer_table.present_again(&member);
-                // A new presence makes the peers forget the member's claim and health.
-                for session in member.peer_sessions() {
-                    member.announce(&session.member);
-                }
-                member.notify(Notice::PeersChanged);
-            }
         }
     }
 }

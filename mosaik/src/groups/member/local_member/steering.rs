@@ -55,13 +55,15 @@ impl LocalMember {
         self.core().retirements > 0
     }
 
-    /// Counts the start or the end of a retirement. The caller must then present this member again.
+    /// Counts the start or the end of a retirement. The driver then notifies the peers.
     pub(crate) fn count_retirement(&self, begins: bool) {
         let mut core = self.core();
         match begins {
             true => core.retirements += 1,
             false => core.retirements -= 1,
         }
+        drop(core);
+        self.wake_driver();
     }
 
     /// Turns this writer into an observer. Raft must not run, unless the leader has removed this member.
