@@ -18,6 +18,7 @@ pub(crate) fn node(number: u8, edit: impl FnOnce(&mut Status)) -> Node {
         version: "0.1.2".into(),
         network: "0123abcd".into(),
         tags: Vec::new(),
+        zone: None,
         uptime_ms: 1000,
         health: Health {
             is_ready: true,
