@@ -59,9 +59,11 @@ pub(super) fn next_move(view: &View, ready: &[MemberId]) -> Option<Move> {
         return None;
     }
     let wanted = best_swap(view, candidates(view)).map(|(promote, _)| promote);
+    // Only these learners fill the slots of `add_learners`, which would else admit a dismissed learner again.
+    let spares = || learners.iter().copied().filter(|it| view.electable(it));
     // A dismissed learner must copy the state again, so there is room for a whole set of former voters.
-    if learners.len() > SPARES + view.options.target() {
-        let idle = learners.iter().copied().filter(|it| Some(*it) != wanted);
+    if spares().count() > SPARES + view.options.target() {
+        let idle = spares().filter(|it| Some(*it) != wanted);
         return idle
             .max_by_key(|it| Cost::of(view, it, voters))
             .map(Move::Dismiss);

@@ -106,6 +106,15 @@ fn growing_fleet_leaves_few_learners() {
     assert_eq!((group.leader, group.membership.learners.len()), (n(20), 7));
 }
 
+#[test]
+fn learners_without_disks_displace_no_spare() {
+    let group = view(&[9, 8, 7], &[1, 2, 3, 4, 5, 6])
+        .durable()
+        .zones("---------");
+    let diskless = |view: View, peer| view.with(n(peer), |it| it.durable = false);
+    check((3..=6).fold(group, diskless), None);
+}
+
 proptest! {
     #[test]
     fn calm_group_rests_with_even_zones(zones in "[abcd]{12}", voters in 1..4usize) {
