@@ -27,11 +27,14 @@ use proc_macro::TokenStream;
 /// `Deserialize` unless they are already derived below it. The type is registered in the binary, so
 /// `mosaik::declarations()` lists it.
 ///
+/// Derives above the attribute count too, except inside a macro. For them, write `serde::Serialize`, or
+/// import the name from serde in the same module.
+///
 /// # Options
 ///
 /// | option | default | meaning |
 /// |---|---|---|
-/// | `name = "…"` | `<package name>/<type name>` | the topic's name on the wire, 1 to 256 bytes |
+/// | `name = "…"` or a constant | `<package name>/<type name>` | the topic's name on the wire, 1 to 256 bytes |
 /// | `capacity = N` | 16384 | datums buffered for the slowest consumer, at least 1 |
 /// | `capacity_bytes = N` | 4 MiB | bytes buffered for the slowest consumer, at least 1; one datum always fits |
 /// | `lag = …` | `block` | the policy for a full buffer: `block`, `drop_oldest` or `disconnect` |
@@ -112,12 +115,15 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// `Serialize` and `Deserialize` unless they are already derived below it. The group is registered
 /// in the binary, so `mosaik::declarations()` lists it.
 ///
+/// Derives above the attribute count too, except inside a macro. For them, write `serde::Serialize`, or
+/// import the name from serde in the same module.
+///
 /// The initial state is the `Default` value. The state is cloned for each snapshot, and no command
 /// is applied during the clone.
 ///
 /// | option | default | meaning |
 /// |---|---|---|
-/// | `name = "…"` | `<package name>/<type name>` | the group's name on the wire, 1 to 256 bytes |
+/// | `name = "…"` or a constant | `<package name>/<type name>` | the group's name on the wire, 1 to 256 bytes |
 /// | `join = always`, or `join = tag("…")` | none | the nodes that join when they are built; of several tags, a node needs one |
 /// | `observe = always`, or `observe = tag("…")` | none | the nodes that observe when they are built, unless they join |
 /// | `founders = N` | the network's, which is 1 | members that found the group together, 1 to 9; 1 is *development mode* |
@@ -296,7 +302,7 @@ pub fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
 ///
 /// | option | default | meaning |
 /// |---|---|---|
-/// | `name = "…"` | `<package>/<type>` | the name in the catalog |
+/// | `name = "…"` or a constant | `<package>/<type>` | the name in the catalog |
 /// | `timeout = "2s"` | 10 s | the time for a call, or for the first item of a stream |
 /// | `fail_fast` | off | without a server, a call fails at once |
 /// | `max_concurrent = N` | 1,024 | handlers that run at once |
@@ -322,4 +328,12 @@ pub fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
 #[proc_macro_attribute]
 pub fn service(args: TokenStream, item: TokenStream) -> TokenStream {
     service::service(args.into(), item.into()).into()
+}
+
+/// Part of the expansions of `stream` and `group`.
+#[doc(hidden)]
+#[proc_macro_attribute]
+pub fn restore_fields(_: TokenStream, item: TokenStream) -> TokenStream {
+    let item = common::fields::restore(item.into());
+    item.unwrap_or_else(syn::Error::into_compile_error).into()
 }

@@ -2,6 +2,8 @@
 //!
 //! Expansions contain no logic: they register a declaration and call the generic functions here.
 
+pub mod checks;
+
 use std::{
     any::{TypeId, type_name},
     collections::BTreeMap,
@@ -11,6 +13,7 @@ use std::{
 };
 
 pub use inventory;
+pub use mosaik_macros::restore_fields;
 use serde::de::DeserializeOwned;
 
 pub use crate::collections::{

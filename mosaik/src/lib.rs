@@ -139,3 +139,14 @@ pub use transport::{BindError, CloseCode, ConnectError};
 pub mod metric_names {
     pub use crate::metrics::*;
 }
+
+// The compiler quotes these lines to a user who writes `#[derive(mosaik::Stream)]`. Real derives with these names
+// could clash with the imports of a program.
+#[cfg(false)] // mosaik has no derives: write the attribute `#[mosaik::stream]`
+pub struct Stream;
+#[cfg(false)] // mosaik has no derives: write the attribute `#[mosaik::group]`
+pub struct Group;
+#[cfg(false)] // mosaik has no derives: write the attribute `#[mosaik::replicated]`
+pub struct Replicated;
+#[cfg(false)] // mosaik has no derives: write the attribute `#[mosaik::service]`
+pub struct Service;

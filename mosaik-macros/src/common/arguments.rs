@@ -13,6 +13,8 @@ pub(crate) struct Names<'a> {
     pub(crate) valid: &'a [&'a str],
     /// Valid options that may be given more than once.
     pub(crate) repeated: &'a [&'a str],
+    /// The options of a related attribute, and the place of that attribute.
+    pub(crate) elsewhere: (&'a [&'a str], &'a str),
 }
 
 /// Parses the options and returns all errors. Calls `set` to parse the value of each option.
@@ -21,7 +23,11 @@ pub(crate) fn parse(
     names: Names<'_>,
     mut set: impl FnMut(&str, &ParseNestedMeta<'_>) -> syn::Result<()>,
 ) -> Vec<syn::Error> {
-    let Names { valid, repeated } = names;
+    let Names {
+        valid,
+        repeated,
+        elsewhere: (misplaced, place),
+    } = names;
     let mut errors = Vec::new();
     let mut seen: Vec<String> = Vec::new();
     let parsed = parser(|meta| {
@@ -37,6 +43,8 @@ pub(crate) fn parse(
         }
         let is_set = if valid.contains(&name.as_str()) {
             set(&name, &meta)
+        } else if misplaced.contains(&name.as_str()) {
+            Err(meta.error(format!("`{name}` does not belong here: move it to {place}")))
         } else {
             Err(meta.error(format!(
                 "unknown option; the valid ones are {}",

@@ -2,16 +2,16 @@
 
 use proc_macro2::TokenStream;
 use quote::quote;
-use syn::{LitStr, ext::IdentExt};
+use syn::ext::IdentExt;
 
-use super::item::Declared;
+use super::{item::Declared, literal::Name};
 use crate::path::Runtime;
 
 /// An expression for the name on the wire.
-pub(crate) fn name(declared: &Declared, given: Option<&LitStr>, runtime: &Runtime) -> TokenStream {
+pub(crate) fn name(declared: &Declared, given: Option<&Name>, runtime: &Runtime) -> TokenStream {
     let ident = declared.ident.unraw().to_string();
     let name = match given {
-        Some(name) => quote!(#name),
+        Some(name) => name.expand(runtime),
         None => quote!(::core::concat!(::core::env!("CARGO_PKG_NAME"), "/", #ident)),
     };
     if !declared.is_generic() {
@@ -22,9 +22,9 @@ pub(crate) fn name(declared: &Declared, given: Option<&LitStr>, runtime: &Runtim
 }
 
 /// An expression for the source of the schema.
-pub(crate) fn schema(stated: Option<&LitStr>, runtime: &Runtime) -> TokenStream {
+pub(crate) fn schema(stated: Option<&Name>, runtime: &Runtime) -> TokenStream {
     let private = runtime.private();
-    match stated {
+    match stated.map(|it| it.expand(runtime)) {
         Some(version) => quote!(#private::SchemaSource::Stated(#version)),
         None => quote!(#private::SchemaSource::Traced(#private::trace::<Self>)),
     }

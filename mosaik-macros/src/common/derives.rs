@@ -1,10 +1,17 @@
-//! Detects the derives written below the attribute and adds the missing ones.
+//! Detects the derives that the user wrote, and adds the missing ones.
 
 use proc_macro2::TokenStream;
 use quote::quote;
-use syn::{Attribute, Meta, Path, Token, meta::ParseNestedMeta, punctuated::Punctuated, token};
+use syn::{
+    Attribute, Item, Meta, Path, Token, meta::ParseNestedMeta, parse_quote, punctuated::Punctuated,
+    token,
+};
 
-use super::item::Declared;
+use super::{
+    fields,
+    item::Declared,
+    source::{self, Scope},
+};
 use crate::path::Runtime;
 
 /// A subset of the traits that a declared item needs.
@@ -16,16 +23,23 @@ pub(crate) struct Derives {
 }
 
 impl Derives {
+    /// Records the derives above the attribute. Other crates have a `Serialize` too, so its origin must be certain.
+    fn record_above(&mut self, scope: &Scope) {
+        for path in scope.above().flat_map(listed) {
+            match spelled(&path).as_str() {
+                "Clone" | "std::clone::Clone" | "core::clone::Clone" => self.clone = true,
+                "serde::Serialize" => self.serialize = true,
+                "serde::Deserialize" => self.deserialize = true,
+                name @ "Serialize" => self.serialize |= scope.is_from_serde(name),
+                name @ "Deserialize" => self.deserialize |= scope.is_from_serde(name),
+                _ => {}
+            }
+        }
+    }
+
     /// Records the traits listed in a `derive` attribute. Ignores other attributes.
     pub(crate) fn record(&mut self, attribute: &Attribute) {
-        if !attribute.path().is_ident("derive") {
-            return;
-        }
-        let list = Punctuated::<Path, Token![,]>::parse_terminated;
-        let Ok(paths) = attribute.parse_args_with(list) else {
-            return;
-        };
-        for path in paths {
+        for path in listed(attribute) {
             match path.segments.last().map(|last| last.ident.to_string()) {
                 Some(name) if name == "Clone" => self.clone = true,
                 Some(name) if name == "Serialize" => self.serialize = true,
@@ -72,8 +86,73 @@ pub(crate) fn option(meta: &ParseNestedMeta<'_>) -> syn::Result<Derives> {
     Ok(skip)
 }
 
+/// Generates the item with the derives that it lacks and that are not in `skip`, and the checks of its fields.
+pub(crate) fn complete(declared: &Declared, mut skip: Derives, runtime: &Runtime) -> TokenStream {
+    if let Some(scope) = Scope::read() {
+        skip.record_above(&scope);
+    }
+    let (shared, added) = (
+        fields::shared(declared, runtime),
+        missing(declared, skip, runtime),
+    );
+    // Serde's options are strings, which cannot hold `$crate`.
+    let is_nameable = !runtime.root().to_string().contains('$');
+    if !is_nameable
+        || skip.serialize
+        || skip.deserialize
+        || !declared.attributes().iter().all(source::is_inert)
+    {
+        let item = &declared.item;
+        return quote!(#shared #added #item);
+    }
+    let mut declared = declared.clone();
+    let (reports, own) = (
+        fields::check(&mut declared, runtime),
+        take_serde(&mut declared.item),
+    );
+    let (private, item) = (runtime.private(), &declared.item);
+    quote!(#reports #shared #(#[derive(#own)])* #added #[#private::restore_fields] #item)
+}
+
+/// Removes the user's own derives of serde's traits, and returns them.
+fn take_serde(item: &mut Item) -> Vec<Path> {
+    let attributes = match item {
+        Item::Struct(item) => &mut item.attrs,
+        Item::Enum(item) => &mut item.attrs,
+        _ => return Vec::new(),
+    };
+    let mut taken = Vec::new();
+    for attribute in attributes {
+        let (serde, rest): (Vec<_>, Vec<_>) = listed(attribute).into_iter().partition(|path| {
+            matches!(
+                spelled(path).trim_start_matches("serde::"),
+                "Serialize" | "Deserialize"
+            )
+        });
+        if !serde.is_empty() {
+            attribute.meta = parse_quote!(derive(#(#rest),*));
+            taken.extend(serde);
+        }
+    }
+    taken
+}
+
+/// The paths in a `derive` attribute. Other attributes have none.
+fn listed(attribute: &Attribute) -> Vec<Path> {
+    match attribute.parse_args_with(Punctuated::<Path, Token![,]>::parse_terminated) {
+        Ok(paths) if attribute.path().is_ident("derive") => paths.into_iter().collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// The path as text, without a leading `::` or `mosaik::`.
+fn spelled(path: &Path) -> String {
+    let names = path.segments.iter().map(|it| it.ident.to_string());
+    Vec::from_iter(names.skip_while(|it| it == "mosaik")).join("::")
+}
+
 /// Generates attributes for the derives that the item lacks and that are not in `skip`.
-pub(crate) fn missing(declared: &Declared, skip: Derives, runtime: &Runtime) -> TokenStream {
+fn missing(declared: &Declared, skip: Derives, runtime: &Runtime) -> TokenStream {
     let has = declared.derives;
     let serde = runtime.serde();
     let clone = (!has.clone && !skip.clone).then(|| quote!(::core::clone::Clone,));

@@ -1,17 +1,122 @@
 //! Validates the literal values of options.
 
-use syn::{LitInt, LitStr};
+use proc_macro2::TokenStream;
+use quote::{quote, quote_spanned};
+use syn::{Expr, LitBool, LitInt, LitStr, parse::ParseStream, spanned::Spanned as _};
+
+use crate::path::Runtime;
 
 /// Maximum length of a name, in bytes.
-const MAX_NAME: usize = 256;
+pub(crate) const MAX_NAME: usize = 256;
+
+/// The value of `name` or `schema`.
+pub(crate) enum Name {
+    Literal(LitStr),
+    /// A constant or a macro call, and the greatest valid length.
+    Constant(Box<Expr>, usize),
+}
+
+impl Name {
+    pub(crate) fn parse(input: ParseStream<'_>, max: usize) -> syn::Result<Self> {
+        if input.peek(LitStr) {
+            return name_up_to(input.parse()?, max).map(Self::Literal);
+        }
+        let span = input.span();
+        match input.parse() {
+            Ok(value) if is_constant(&value) => Ok(Self::Constant(Box::new(value), max)),
+            _ => Err(syn::Error::new(
+                span,
+                "write this in quotes, or name a constant of type `&str` by a path without `Self`",
+            )),
+        }
+    }
+
+    /// Generates the value. The compiler validates a constant.
+    pub(crate) fn expand(&self, runtime: &Runtime) -> TokenStream {
+        let (value, max) = match self {
+            Self::Literal(name) => return quote!(#name),
+            Self::Constant(value, max) => (value, max),
+        };
+        let private = runtime.private();
+        let text = format!(
+            "this must have 1 to {max} bytes, no control characters, and no space at either end"
+        );
+        let is_valid = quote!(#private::checks::is_name(__NAME, #max));
+        let check = quote_spanned!(value.span()=> ::core::assert!(#is_valid, #text));
+        quote!({
+            const __NAME: &str = #value;
+            const _: () = #check;
+            __NAME
+        })
+    }
+}
+
+/// A word with lower-case letters is taken for a name without its quotes.
+fn is_constant(value: &Expr) -> bool {
+    match value {
+        Expr::Group(group) => is_constant(&group.expr),
+        Expr::Macro(_) => true,
+        Expr::Path(it) => match it.path.get_ident() {
+            Some(word) => !word.to_string().contains(char::is_lowercase),
+            None => it.path.segments.iter().all(|it| it.ident != "Self"),
+        },
+        _ => false,
+    }
+}
+
+/// Parses a string.
+pub(crate) fn text(input: ParseStream<'_>) -> syn::Result<LitStr> {
+    expect(
+        input,
+        "this must be a literal: write the text itself, in quotes",
+    )
+}
+
+/// Parses an integer.
+pub(crate) fn number(input: ParseStream<'_>) -> syn::Result<LitInt> {
+    const EXPECTED: &str = "write a whole number in digits, without quotes: to compute the value, set it on the builder";
+    let number: LitInt = expect(input, EXPECTED)?;
+    match input.is_empty() || input.peek(syn::Token![,]) || input.peek(syn::Ident) {
+        true => Ok(number),
+        false => Err(syn::Error::new(number.span(), EXPECTED)),
+    }
+}
+
+/// Parses `true` or `false`.
+pub(crate) fn flag(input: ParseStream<'_>) -> syn::Result<bool> {
+    Ok(expect::<LitBool>(input, "write `true` or `false`, without quotes")?.value)
+}
+
+/// Parses the string of a duration.
+pub(crate) fn time(input: ParseStream<'_>) -> syn::Result<LitStr> {
+    let number = input.fork().parse::<LitInt>();
+    let n = number.as_ref().map_or("5", LitInt::base10_digits);
+    expect(
+        input,
+        &format!(
+            "a duration is a number and a unit, in quotes: write it like `\"{n}s\"` or `\"{n}ms\"`"
+        ),
+    )
+}
+
+fn expect<T: syn::parse::Parse>(input: ParseStream<'_>, text: &str) -> syn::Result<T> {
+    input
+        .parse()
+        .map_err(|error| syn::Error::new(error.span(), text))
+}
 
 /// Validates a name that is sent over the wire.
 pub(crate) fn name(literal: LitStr) -> syn::Result<LitStr> {
+    name_up_to(literal, MAX_NAME)
+}
+
+/// Validates a name of at most `max` bytes.
+pub(crate) fn name_up_to(literal: LitStr, max: usize) -> syn::Result<LitStr> {
     let name = literal.value();
     let message = if name.is_empty() {
         "this must not be empty"
-    } else if name.len() > MAX_NAME {
-        "this must not be longer than 256 bytes"
+    } else if name.len() > max {
+        &format!("this must not be longer than {max} bytes")
     } else if name.chars().any(char::is_control) {
         "this must not contain control characters"
     } else if name.trim() != name {

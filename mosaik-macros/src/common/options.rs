@@ -2,21 +2,19 @@
 
 use proc_macro2::{Literal, Span, TokenStream};
 use quote::quote;
-use syn::{
-    Expr, Ident, LitBool, LitInt, LitStr, Path, Token, ext::IdentExt, meta::ParseNestedMeta,
-};
+use syn::{Expr, Ident, Path, Token, ext::IdentExt, meta::ParseNestedMeta};
 
 use crate::{
     common::{
         arguments::{self, Names, value},
         derives::{self, Derives},
         joining::{Joining, Nodes},
-        literal,
+        literal::{self, MAX_NAME, Name},
     },
     path::Runtime,
 };
 
-const VALID: [&str; 26] = [
+pub(crate) const VALID: [&str; 26] = [
     "name",
     "join",
     "observe",
@@ -61,8 +59,8 @@ const MAX_VOTERS: u64 = 9;
 /// The parsed options. Omitted options use the runtime's defaults.
 #[derive(Default)]
 pub(crate) struct Options {
-    pub(crate) name: Option<LitStr>,
-    pub(crate) schema: Option<LitStr>,
+    pub(crate) name: Option<Name>,
+    pub(crate) schema: Option<Name>,
     /// The type of the events that commands emit.
     pub(crate) event: Option<syn::Type>,
     /// The older type of the state.
@@ -101,6 +99,7 @@ pub(crate) fn parse(args: TokenStream, without: &[&str]) -> (Options, Vec<syn::E
     let names = Names {
         valid: &valid,
         repeated: &REPEATED,
+        ..Names::default()
     };
     let errors = arguments::parse(args, names, |key, meta| options.set(key, meta));
     (options, errors)
@@ -109,8 +108,8 @@ pub(crate) fn parse(args: TokenStream, without: &[&str]) -> (Options, Vec<syn::E
 impl Options {
     fn set(&mut self, key: &str, meta: &ParseNestedMeta<'_>) -> syn::Result<()> {
         match key {
-            "name" => self.name = Some(literal::name(value(meta)?.parse()?)?),
-            "schema" => self.schema = Some(literal::name(value(meta)?.parse()?)?),
+            "name" => self.name = Some(Name::parse(value(meta)?, MAX_NAME)?),
+            "schema" => self.schema = Some(Name::parse(value(meta)?, MAX_NAME)?),
             "join" => self.joining.join = Some(Nodes::parse(meta)?),
             "observe" => self.joining.observe = Some(Nodes::parse(meta)?),
             "event" => self.event = Some(value(meta)?.parse()?),
@@ -223,7 +222,7 @@ impl Setting {
 }
 
 fn founders(meta: &ParseNestedMeta<'_>) -> syn::Result<u64> {
-    let literal: LitInt = value(meta)?.parse()?;
+    let literal = literal::number(value(meta)?)?;
     let count = literal::count(&literal, 1)?;
     if count > MAX_VOTERS {
         return Err(syn::Error::new(
@@ -235,7 +234,7 @@ fn founders(meta: &ParseNestedMeta<'_>) -> syn::Result<u64> {
 }
 
 fn voters(meta: &ParseNestedMeta<'_>) -> syn::Result<u64> {
-    let literal: LitInt = value(meta)?.parse()?;
+    let literal = literal::number(value(meta)?)?;
     let count = literal::count(&literal, 1)?;
     if count > MAX_VOTERS || count.is_multiple_of(2) {
         return Err(syn::Error::new(
@@ -249,7 +248,7 @@ fn voters(meta: &ParseNestedMeta<'_>) -> syn::Result<u64> {
 }
 
 fn duration(meta: &ParseNestedMeta<'_>) -> syn::Result<u64> {
-    literal::duration(&value(meta)?.parse()?)
+    literal::duration(&literal::time(value(meta)?)?)
 }
 
 /// Parses `= true` or `= false`. The option's name alone means `true`.
@@ -257,7 +256,7 @@ fn flag(meta: &ParseNestedMeta<'_>) -> syn::Result<Setting> {
     if meta.input.is_empty() || meta.input.peek(Token![,]) {
         return Ok(Setting::Flag(true));
     }
-    Ok(Setting::Flag(value(meta)?.parse::<LitBool>()?.value))
+    Ok(Setting::Flag(literal::flag(value(meta)?)?))
 }
 
 /// Parses one of the keywords in `words` into a variant of the enum named `of`.
@@ -269,7 +268,8 @@ fn word(
     let names: Vec<_> = words.iter().map(|(name, _)| *name).collect();
     let expected = format!("the valid values are {}", arguments::list(&names));
     let word = Ident::parse_any(value(meta)?);
-    let word = word.map_err(|error| syn::Error::new(error.span(), &expected))?;
+    let word =
+        word.map_err(|error| syn::Error::new(error.span(), format!("{expected}, without quotes")))?;
     match words.iter().find(|(known, _)| word == known) {
         Some((_, variant)) => Ok(Setting::Variant(of, variant)),
         None => Err(syn::Error::new(word.span(), expected)),
@@ -287,7 +287,7 @@ fn recover(meta: &ParseNestedMeta<'_>) -> syn::Result<u64> {
     let inner;
     syn::parenthesized!(inner in input);
     // Tokens after the duration are reported as a separate error.
-    literal::duration(&inner.parse()?)
+    literal::duration(&literal::time(&inner)?)
 }
 
 /// Parses an election timeout range such as `("150ms", "250ms")`.
@@ -296,11 +296,14 @@ fn elections(meta: &ParseNestedMeta<'_>) -> syn::Result<Setting> {
     if !input.peek(syn::token::Paren) {
         return Err(input.error("expected a minimum and a maximum, as in `(\"150ms\", \"250ms\")`"));
     }
-    let inner;
-    syn::parenthesized!(inner in input);
-    let min: LitStr = inner.parse()?;
+    let pair: proc_macro2::Group = input.parse()?;
+    syn::parse::Parser::parse2(range, pair.stream())
+}
+
+fn range(inner: syn::parse::ParseStream<'_>) -> syn::Result<Setting> {
+    let min = literal::time(inner)?;
     inner.parse::<Token![,]>()?;
-    let max: LitStr = inner.parse()?;
+    let max = literal::time(inner)?;
     inner.parse::<Option<Token![,]>>()?;
     let (shortest, longest) = (literal::duration(&min)?, literal::duration(&max)?);
     if shortest >= longest {

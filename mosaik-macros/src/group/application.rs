@@ -117,7 +117,7 @@ impl Expansion<'_> {
         let timers = self.timer_interface();
         let entries = on_wire.map(|method| {
             let (conditions, name) = (&method.conditions, method.name());
-            let (arguments, output) = (method.owned_tuple(), &method.output);
+            let (arguments, output) = (self.sent(method), self.checked(&method.output));
             let add = variable(&method.kind.to_string());
             quote!(#(#conditions)* interface.#add::<#arguments, #output>(#name);)
         });
@@ -150,7 +150,7 @@ impl Expansion<'_> {
         let numbers = self.numbers(Kind::Command);
         let arms = self.of(Kind::Command).enumerate().map(|(at, method)| {
             let (conditions, ident, number) = (&method.conditions, &method.ident, number(at));
-            let (names, tuple) = (method.locals(), method.owned_tuple());
+            let (names, tuple) = (method.locals(), self.sent(method));
             quote! {
                 #(#conditions)*
                 #number => {
@@ -174,7 +174,7 @@ impl Expansion<'_> {
             let (conditions, ident) = (&method.conditions, &method.ident);
             let names = method.locals();
             let context = method.has_context.then(|| quote!(ctx,));
-            let output = &method.output;
+            let output = self.checked(&method.output);
             let body = if method.sound {
                 quote!(reply.put::<#output>(&Self::#ident(self, #context #(#names),*)))
             } else {
@@ -201,7 +201,11 @@ impl Expansion<'_> {
         let numbers = self.numbers(Kind::Query);
         let arms = self.of(Kind::Query).enumerate().map(|(at, method)| {
             let (conditions, ident, number) = (&method.conditions, &method.ident, number(at));
-            let (names, tuple, output) = (method.locals(), method.owned_tuple(), &method.output);
+            let (names, tuple, output) = (
+                method.locals(),
+                self.sent(method),
+                self.checked(&method.output),
+            );
             let passed =
                 method.arguments.iter().zip(&names).map(|(argument, name)| {
                     match &argument.borrowed {

@@ -183,6 +183,7 @@ impl Expansion<'_> {
         let (attributes, name) = (method.attributes(), method.name());
         let (names, types) = method.named();
         let result = quote!(::core::result::Result<#output, #root::GroupError>);
+        let (sent, answer) = (self.sent(method), self.checked(output));
         let sending = variable("sending");
         let many = method.has_many.then(|| {
             let many = Ident::new(&format!("{}_many", ident.unraw()), ident.span());
@@ -192,9 +193,9 @@ impl Expansion<'_> {
                  A call that returns an `Err` does not undo the others. If a call panics, none is applied.",
                 ident.unraw()
             );
-            let item = match &types[..] {
-                [ty] => quote!(#ty),
-                types => quote!((#(#types),*)),
+            let (item, checked) = match &types[..] {
+                [ty] => (quote!(#ty), self.checked(ty)),
+                types => (quote!((#(#types),*)), sent.clone()),
             };
             quote! {
                 #(#conditions)*
@@ -204,7 +205,7 @@ impl Expansion<'_> {
                     &self,
                     calls: impl ::core::iter::IntoIterator<Item = #item>,
                 ) -> ::core::result::Result<::std::vec::Vec<#output>, #root::GroupError> {
-                    #inner::call_many::<#item, #output>(self, #private::number(#name), calls).await
+                    #inner::call_many::<#checked, #answer>(self, #private::number(#name), calls).await
                 }
             }
         });
@@ -212,7 +213,7 @@ impl Expansion<'_> {
             #attributes
             #visibility async fn #ident(&self, #(#names: #types),*) -> #result {
                 // Encode first, so that no argument is held across the await.
-                let #sending = #inner::call::<_, #output>(self, #private::number(#name), &(#(#names,)*));
+                let #sending = #inner::call::<#sent, #answer>(self, #private::number(#name), &(#(#names,)*));
                 #sending.await
             }
             #many
@@ -262,7 +263,7 @@ impl Expansion<'_> {
         let (attributes, name) = (method.attributes(), method.name());
         let (names, types) = method.named();
         let inner = Handle::Client.inner(root);
-        let owned = method.owned_tuple();
+        let (owned, answer) = (self.sent(method), self.checked(output));
         let sent = method.arguments.iter().map(|argument| {
             let name = &argument.ident;
             match &argument.borrowed {
@@ -277,7 +278,7 @@ impl Expansion<'_> {
                 &self,
                 #(#names: #types),*
             ) -> ::core::result::Result<#output, #root::GroupError> {
-                let #asking = #inner::ask::<#owned, #output>(self, #private::number(#name), &(#(#sent,)*));
+                let #asking = #inner::ask::<#owned, #answer>(self, #private::number(#name), &(#(#sent,)*));
                 #asking.await
             }
         }
@@ -307,7 +308,7 @@ impl Expansion<'_> {
         let (ident, visibility, output) = (&method.ident, &method.visibility, &method.output);
         let (attributes, name) = (method.attributes(), method.name());
         let (names, types) = method.named();
-        let inner = variable("inner");
+        let (inner, sent) = (variable("inner"), self.sent(method));
         let extended = quote!(<__Outputs as #private::BatchOfAtMostTwelve<#output>>::Extended);
         let batch = self.handle("Batch", quote!('__group, #extended,));
         quote! {
@@ -317,7 +318,7 @@ impl Expansion<'_> {
                 __Outputs: #private::BatchOfAtMostTwelve<#output>,
             {
                 let #inner: #private::Batch<'__group, #state, __Outputs> = ::core::convert::From::from(self);
-                let #inner = #inner.push::<_, #output>(#private::number(#name), &(#(#names,)*));
+                let #inner = #inner.push::<#sent, #output>(#private::number(#name), &(#(#names,)*));
                 ::core::convert::From::from(#inner)
             }
         }

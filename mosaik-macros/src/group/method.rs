@@ -34,7 +34,7 @@ const RESERVED: [&str; 17] = [
 ];
 
 /// Functions that the attribute adds to the state. The user's functions cannot use these names.
-const TAKEN: [&str; 4] = ["connect", "group_builder", "join", "observe"];
+pub(super) const TAKEN: [&str; 4] = ["connect", "group_builder", "join", "observe"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {

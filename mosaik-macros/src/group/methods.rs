@@ -1,10 +1,10 @@
 //! `#[group]` on an `impl` block: collects the commands and queries and expands them.
 
 use proc_macro2::TokenStream;
-use quote::quote;
+use quote::{ToTokens, quote};
 use syn::{
     GenericParam, Generics, Ident, ImplItem, ItemImpl, Lifetime, Path, PathArguments, Type,
-    TypePath, ext::IdentExt, parse_quote, visit::Visit,
+    TypePath, ext::IdentExt, parse_quote, spanned::Spanned as _, visit::Visit,
 };
 
 use super::{
@@ -17,7 +17,7 @@ use super::{
 use crate::{
     common::{
         arguments::{self, Names, value},
-        error,
+        checks, error, options,
         replace_self::in_generics,
     },
     path::Runtime,
@@ -60,11 +60,18 @@ pub(super) fn group(args: TokenStream, mut block: ItemImpl) -> TokenStream {
     (expansion.taken, expansion.hazards) = (taken, hazards);
     lead::add_bounds(&mut block, &tasks, &expansion.generics);
     expansion.tasks = tasks;
+    if let Some(stubs) = expansion.misplaced(&block) {
+        return quote!(#error #block const _: () = { #stubs };);
+    }
     let (application, handles) = (expansion.application(), expansion.handles());
+    let (private, state) = (&expansion.private, &expansion.state);
+    let (parameters, _, conditions) = expansion.generics.split_for_impl();
     quote! {
         #error
         #block
         const _: () = {
+            #[allow(deprecated, clippy::all, clippy::pedantic)]
+            impl #parameters #private::checks::OneImplBlockPerGroupSoMergeTheBlocks for #state #conditions {}
             #application
             #handles
         };
@@ -75,6 +82,10 @@ fn parse_options(args: TokenStream) -> (Runtime, Vec<syn::Error>) {
     let mut runtime = Runtime::default();
     let names = Names {
         valid: &["crate"],
+        elsewhere: (
+            &options::VALID,
+            "`#[mosaik::group(…)]` on the struct or enum",
+        ),
         ..Names::default()
     };
     let errors = arguments::parse(args, names, |_, meta| {
@@ -169,6 +180,11 @@ impl<'a> Expansion<'a> {
                     + #private::DeclaredGroup
             ));
             generics.make_where_clause().predicates.extend(predicates);
+        } else {
+            generics
+                .make_where_clause()
+                .predicates
+                .push(checks::assume_shared(&state));
         }
         Self {
             methods,
@@ -200,6 +216,17 @@ impl<'a> Expansion<'a> {
             _ => TokenStream::new(),
         };
         quote!(#path < #before #own >)
+    }
+
+    /// Returns `ty`, with a check that it can be sent.
+    pub(super) fn checked(&self, ty: &impl ToTokens) -> TokenStream {
+        checks::encodable(ty, &self.generics, &self.private)
+    }
+
+    /// Returns the tuple of a method's owned and checked argument types.
+    pub(super) fn sent(&self, method: &Method) -> TokenStream {
+        let types = method.owned().into_iter().map(|ty| self.checked(&ty));
+        quote!((#(#types,)*))
     }
 
     pub(super) fn of(&self, kind: Kind) -> impl Iterator<Item = &'a Method> + use<'a> {
@@ -238,16 +265,13 @@ impl Method {
         let owned = self.arguments.iter().map(|argument| {
             let ty = &argument.ty;
             match &argument.borrowed {
-                Some(ty) => quote!(<#ty as ::std::borrow::ToOwned>::Owned),
+                Some(ty) => {
+                    checks::located(ty.span(), quote!(<#ty as ::std::borrow::ToOwned>::Owned))
+                }
                 None => quote!(#ty),
             }
         });
         owned.collect()
-    }
-
-    pub(super) fn owned_tuple(&self) -> TokenStream {
-        let owned = self.owned();
-        quote!((#(#owned,)*))
     }
 
     /// The owned argument types and the return type.

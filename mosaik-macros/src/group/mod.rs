@@ -10,6 +10,7 @@ mod hazards;
 mod lead;
 mod method;
 mod methods;
+mod misplaced;
 mod replace_self;
 mod signature;
 mod state;

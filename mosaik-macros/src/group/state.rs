@@ -6,10 +6,11 @@ use syn::{Generics, Ident, Visibility, parse_quote};
 
 use super::{borrowing, derived_ident, valid};
 use crate::common::{
-    declaration, derives, error,
+    checks, declaration, derives, error,
     item::{self, Declared},
     options::{self, Options},
     replace_self,
+    source::Scope,
 };
 
 /// The error message for an unsupported kind of item.
@@ -29,13 +30,19 @@ pub(super) fn group(args: TokenStream, item: TokenStream) -> TokenStream {
     }
     errors.extend(options.joining.check(declared.is_generic()));
     errors.extend(valid::check(&declared));
+    if Scope::read().is_some_and(|it| it.has_undeclared_methods(&declared.ident)) {
+        let text = format!(
+            "the commands and queries of `{}` are not declared: put `#[mosaik::group]` on its `impl` block too",
+            declared.ident
+        );
+        errors.push(syn::Error::new(declared.ident.span(), text));
+    }
     declared.strip(valid::is_exception);
-    let derives = derives::missing(&declared, options.skip, &options.runtime);
-    let item = &declared.item;
+    let item = derives::complete(&declared, options.skip, &options.runtime);
     let error = error::combined(errors).map(|error| error.to_compile_error());
     if declared.generics.lifetimes().next().is_some() {
         // A type with a lifetime cannot be the state of a group.
-        return quote!(#error #derives #item);
+        return quote!(#error #item);
     }
     let expansion = Expansion::new(&declared, &options);
     let (declaration, joining) = (expansion.declaration(), expansion.joining());
@@ -44,7 +51,6 @@ pub(super) fn group(args: TokenStream, item: TokenStream) -> TokenStream {
     let batch = expansion.batch();
     quote! {
         #error
-        #derives
         #item
         #member
         #client
@@ -103,8 +109,12 @@ impl<'a> Expansion<'a> {
         let (previous, replaced) = self.previous().unzip();
         let is_generic = self.declared.is_generic();
         let submission = (!is_generic).then(|| {
+            let shared = checks::assume_shared(ident);
             quote! {
-                const _: () = #private::application::<#ident>();
+                #[allow(dead_code)]
+                fn __has_methods() where #shared {
+                    #private::application::<#ident>();
+                }
                 #private::inventory::submit! {
                     #private::Submission::Group(<#ident as #private::DeclaredGroup>::declaration)
                 }
@@ -177,15 +187,19 @@ impl<'a> Expansion<'a> {
             ));
         }
         let (parameters, _, conditions) = generics.split_for_impl();
+        let checked = checks::encodable(event, generics, private);
         let method = quote! {
             fn declare_event(interface: &mut #private::Interface) {
-                interface.event::<#event>();
+                interface.event::<#checked>();
             }
         };
         let emits = quote! {
             #[automatically_derived]
             impl #parameters #root::groups::Emits for #state #conditions {
+                #[cfg(doc)]
                 type Event = #event;
+                #[cfg(not(doc))]
+                type Event = #checked;
             }
         };
         Some((method, emits))
@@ -395,6 +409,8 @@ impl<'a> Expansion<'a> {
             predicates.push(parse_quote!(
                 #state: ::core::marker::Send + ::core::marker::Sync
             ));
+        } else {
+            predicates.push(checks::assume_shared(state));
         }
         let (parameters, arguments, conditions) = generics.split_for_impl();
         let result = quote!(::core::result::Result<__Outputs, #root::GroupError>);

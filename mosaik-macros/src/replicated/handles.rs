@@ -75,7 +75,11 @@ impl Expansion<'_> {
                 ..
             } = field;
             let of = at(ty.span(), of.clone());
-            quote!(#(#attributes)* #visibility #name: #of<#ty>)
+            let checked = self.collection(field);
+            quote! {
+                #[cfg(doc)] #(#attributes)* #visibility #name: #of<#ty>,
+                #[cfg(not(doc))] #(#attributes)* #visibility #name: #of<#checked>
+            }
         });
         quote! {
             #[doc = #doc]

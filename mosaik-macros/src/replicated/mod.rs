@@ -5,12 +5,14 @@ mod handles;
 mod newtype;
 
 use proc_macro2::{Group, Span, TokenStream, TokenTree};
-use quote::quote;
-use syn::{Generics, Ident, LitStr, Visibility, ext::IdentExt as _, parse_quote};
+use quote::{ToTokens, quote};
+use syn::{
+    Generics, Ident, LitStr, Visibility, ext::IdentExt as _, parse_quote, spanned::Spanned as _,
+};
 
 use self::fields::{Field, Shape};
 use crate::common::{
-    declaration, error,
+    checks, declaration, error,
     item::{self, Declared},
     options::{self, Options},
     replace_self,
@@ -117,6 +119,32 @@ impl<'a> Expansion<'a> {
         }
     }
 
+    /// Returns the field's type, with a check that it is a collection.
+    fn collection(&self, field: &Field) -> TokenStream {
+        checks::checked("collection", &field.ty, &self.generics, &self.private)
+    }
+
+    /// Returns the field's type, with a check of its keys and values too.
+    fn stored(&self, field: &Field) -> TokenStream {
+        let mut tokens = Vec::from_iter(self.collection(field));
+        // An error covers the first to the last token of a type. A leading `::` is two tokens.
+        for token in tokens.iter_mut().take(2) {
+            token.set_span(token.span().located_at(field.ty.span()));
+        }
+        if let (Some(last), Some(end)) = (
+            tokens.last_mut(),
+            field.ty.to_token_stream().into_iter().last(),
+        ) {
+            last.set_span(last.span().located_at(end.span()));
+        }
+        checks::checked(
+            "stored",
+            &quote!(#(#tokens)*),
+            &self.generics,
+            &self.private,
+        )
+    }
+
     fn derived_ident(&self, suffix: &str) -> Ident {
         item::derived_ident(&self.declared.ident, suffix)
     }
@@ -159,12 +187,16 @@ impl<'a> Expansion<'a> {
             ..
         } = self;
         let name = declaration::name(self.declared, options.name.as_ref(), &options.runtime);
-        let schema = match &options.schema {
+        let schema = match options
+            .schema
+            .as_ref()
+            .map(|it| it.expand(&options.runtime))
+        {
             Some(version) => quote!(#private::SchemaSource::Stated(#version)),
             None => quote!(#private::SchemaSource::Traced(#private::trace_store::<Self>)),
         };
         let settings = options.statements();
-        let types = self.shape.fields().iter().map(|field| &field.ty);
+        let types = self.shape.fields().iter().map(|field| self.stored(field));
         let collections = list(types);
         let writes = self.shape.fields().iter().map(Field::command);
         let submission = (!self.declared.is_generic()).then(|| {
@@ -219,7 +251,7 @@ fn content_of(ident: &Ident) -> Ident {
 }
 
 /// Builds a list of nested pairs: `(first, (second, ()))`.
-fn list<T: quote::ToTokens>(
+fn list<T: ToTokens>(
     items: impl IntoIterator<Item = T, IntoIter: DoubleEndedIterator>,
 ) -> TokenStream {
     let items = items.into_iter().rev();

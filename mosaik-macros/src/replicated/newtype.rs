@@ -1,13 +1,19 @@
 //! The expansion for a newtype around one collection.
 
 use proc_macro2::TokenStream;
-use quote::quote;
+use quote::{ToTokens, quote};
 
 use super::{Expansion, fields::Field};
 
 impl Expansion<'_> {
     /// Generates the constructors `writer`, `reader` and `builder`.
     pub(super) fn newtype(&self, field: &Field) -> TokenStream {
+        let written = self.constructors(&field.ty);
+        let checked = self.constructors(&self.stored(field));
+        quote!(#[cfg(doc)] #written #[cfg(not(doc))] #checked)
+    }
+
+    fn constructors(&self, ty: &impl ToTokens) -> TokenStream {
         let Self {
             root,
             private,
@@ -15,7 +21,6 @@ impl Expansion<'_> {
             content,
             ..
         } = self;
-        let ty = &field.ty;
         let (parameters, _, conditions) = self.replicated.split_for_impl();
         let (writer, reader) = (
             quote!(#root::collections::Writer<#ty>),

@@ -4,13 +4,14 @@
 
 use proc_macro2::{Span, TokenStream, TokenTree};
 use quote::{format_ident, quote};
-use syn::{Ident, ItemTrait, ReturnType, TraitItem, ext::IdentExt as _, parse_quote};
+use syn::{Generics, Ident, ItemTrait, ReturnType, TraitItem, ext::IdentExt as _, parse_quote};
 
 use super::{
     Service,
     call::{Call, Parameter},
     options::{Options, Setting},
 };
+use crate::common::{checks, fields};
 
 /// The items beside the annotated item.
 pub(super) fn service(service: &Service, options: &Options) -> TokenStream {
@@ -25,26 +26,16 @@ pub(super) fn service(service: &Service, options: &Options) -> TokenStream {
     let declarations = (calls.clone()).map(|(at, call)| declaration(at, call, options));
     let on_one = calls.clone().map(|(at, call)| {
         let kind = if call.is_stream { "stream" } else { "call" };
-        client_method(at, call, kind, &root)
+        client_method(at, call, kind, options)
     });
     let on_all = calls
         .filter(|(_, it)| !it.is_stream)
-        .map(|(at, call)| client_method(at, call, "all", &root));
+        .map(|(at, call)| client_method(at, call, "all", options));
     let (builders, helpers) = (builders(service, options), helpers(service, &root));
-    let entries = service.own.as_ref().map(|own| {
-        let serving = serving(service, quote!(#vis), quote!(), &root);
-        quote! {
-            #[allow(dead_code, private_interfaces)]
-            impl #own {
-                #serving
-
-                /// Creates a client of this service.
-                #vis fn client(network: &#root::Network) -> #client {
-                    #client::__builder(network).build()
-                }
-            }
-        }
-    });
+    let entries = service
+        .own
+        .as_ref()
+        .map(|own| entries(service, own, options));
     let allowed = quote! {
         #[allow(dead_code, private_interfaces, clippy::too_many_arguments, clippy::used_underscore_binding)]
     };
@@ -74,6 +65,39 @@ pub(super) fn service(service: &Service, options: &Options) -> TokenStream {
                 #(#on_all)*
             }
         };
+    }
+}
+
+/// The functions that the type of an `impl` block gains.
+fn entries(service: &Service, own: &syn::Type, options: &Options) -> TokenStream {
+    let (root, vis, client) = (
+        options.runtime.root(),
+        &service.vis,
+        service.named("Client"),
+    );
+    let serving = serving(service, quote!(#vis), quote!(), &root);
+    let private = options.runtime.private();
+    let shared = checks::first(
+        own,
+        &quote!(#private::checks::Checked<(), { #private::checks::shared::<#own, false>() }>),
+    );
+    // If `cfg` removes all calls, nothing shares the value.
+    let shared = service
+        .calls
+        .iter()
+        .any(|it| it.cfgs().next().is_none())
+        .then_some(shared);
+    quote! {
+        #shared
+        #[allow(dead_code, private_interfaces)]
+        impl #own {
+            #serving
+
+            /// Creates a client of this service.
+            #vis fn client(network: &#root::Network) -> #client {
+                #client::__builder(network).build()
+            }
+        }
     }
 }
 
@@ -116,7 +140,7 @@ pub(super) fn extend_trait(declared: &mut ItemTrait, service: &Service, options:
 }
 
 impl Service {
-    fn named(&self, suffix: &str) -> Ident {
+    pub(super) fn named(&self, suffix: &str) -> Ident {
         format_ident!("{}{suffix}", self.ident.unraw())
     }
 }
@@ -157,6 +181,7 @@ fn declaration(at: usize, call: &Call, options: &Options) -> TokenStream {
     let (root, serde) = (options.runtime.root(), options.runtime.serde());
     let ((arguments, method), serde_path) = (names(at), serde.to_string());
     let (name, answer, cfgs) = (&call.name, &call.answer, call.cfgs().collect::<Vec<_>>());
+    let answer = checked(answer, options);
     let fields = call.arguments().map(|argument| {
         let (ident, ty, serde) = (&argument.ident, &argument.ty, &argument.serde);
         // An implementation that ignores an argument must still match it by name.
@@ -171,6 +196,11 @@ fn declaration(at: usize, call: &Call, options: &Options) -> TokenStream {
         });
         let is_taken = call.arguments().any(|it| it.ident.unraw() == plain);
         let rename = (!is_taken && !is_renamed).then(|| quote!(#[serde(rename = #plain)]));
+        let ty = if serde.iter().all(fields::is_plain) {
+            checked(ty, options)
+        } else {
+            quote!(#ty)
+        };
         quote!(#(#serde)* #rename #ident: #ty)
     });
     let idempotent = call.options.is_idempotent.then(|| quote!(.idempotent()));
@@ -187,6 +217,11 @@ fn declaration(at: usize, call: &Call, options: &Options) -> TokenStream {
     }
 }
 
+/// Returns `ty`, with a check that it can be sent.
+fn checked(ty: &syn::Type, options: &Options) -> TokenStream {
+    checks::encodable(ty, &Generics::default(), &options.runtime.private())
+}
+
 fn chain(settings: &[Setting]) -> TokenStream {
     settings
         .iter()
@@ -199,7 +234,7 @@ fn builders(service: &Service, options: &Options) -> TokenStream {
     let (root, ident) = (options.runtime.root(), &service.ident);
     let default_name = ident.unraw().to_string();
     let name = match &options.name {
-        Some(name) => quote!(#name),
+        Some(name) => name.expand(&options.runtime),
         None => quote!(::core::concat!(::core::env!("CARGO_PKG_NAME"), "/", #default_name)),
     };
     let [this, network, builder] = ["this", "network", "builder"].map(local);
@@ -208,7 +243,9 @@ fn builders(service: &Service, options: &Options) -> TokenStream {
         None => (quote!(<__S: #ident>), quote!(__S)),
     };
     let calls = service.calls.iter().enumerate();
-    let handlers = calls.clone().map(|(at, call)| handler(at, call, &own));
+    let handlers = calls
+        .clone()
+        .map(|(at, call)| handler(at, call, &own, options));
     let methods = calls.map(|(at, call)| {
         let (method, cfgs) = (names(at).1, call.cfgs());
         let kind = local(if call.is_stream { "stream" } else { "call" });
@@ -236,7 +273,7 @@ fn local(name: &str) -> Ident {
 }
 
 /// The statement that adds a call's handler to the server's builder.
-fn handler(at: usize, call: &Call, own: &TokenStream) -> TokenStream {
+fn handler(at: usize, call: &Call, own: &TokenStream, options: &Options) -> TokenStream {
     let [this, builder, caller, request, items] =
         ["this", "builder", "_caller", "_request", "items"].map(local);
     let (method, ident, cfgs) = (names(at).1, &call.ident, call.cfgs());
@@ -249,6 +286,7 @@ fn handler(at: usize, call: &Call, own: &TokenStream) -> TokenStream {
     });
     let awaited = call.is_async.then(|| quote!(.await));
     let answer = quote!(<#own>::#ident(&*#this, #(#passed),*) #awaited);
+    let checked = checked(&call.answer, options);
     let (adder, items, body) = match call.is_stream {
         true => (
             local("borrowing_stream"),
@@ -259,7 +297,7 @@ fn handler(at: usize, call: &Call, own: &TokenStream) -> TokenStream {
     };
     quote! {
         #(#cfgs)*
-        let #builder = #builder.#adder(#method, {
+        let #builder = #builder.#adder::<_, #checked, _>(#method, {
             let #this = ::std::sync::Arc::clone(&#this);
             move |#caller, #request, #items| {
                 let #this = ::std::sync::Arc::clone(&#this);
@@ -270,7 +308,7 @@ fn handler(at: usize, call: &Call, own: &TokenStream) -> TokenStream {
 }
 
 /// A method of the client that passes its arguments to the library's method `kind`.
-fn client_method(at: usize, call: &Call, kind: &str, root: &TokenStream) -> TokenStream {
+fn client_method(at: usize, call: &Call, kind: &str, options: &Options) -> TokenStream {
     let Call {
         ident,
         vis,
@@ -278,6 +316,7 @@ fn client_method(at: usize, call: &Call, kind: &str, root: &TokenStream) -> Toke
         answer,
         ..
     } = call;
+    let (root, checked) = (options.runtime.root(), checked(answer, options));
     let result = local(match kind {
         "call" => "Call",
         "stream" => "Answers",
@@ -291,7 +330,7 @@ fn client_method(at: usize, call: &Call, kind: &str, root: &TokenStream) -> Toke
     quote! {
         #(#attrs)* #doc
         #vis fn #ident(&self, #(#fields: #types),*) -> #root::services::#result<#answer> {
-            self.0.#kind(#method, #arguments { #(#fields),* })
+            self.0.#kind::<_, #checked>(#method, #arguments { #(#fields),* })
         }
     }
 }

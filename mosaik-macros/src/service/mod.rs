@@ -12,7 +12,7 @@ use syn::{
 };
 
 use self::{call::Call, options::Options};
-use crate::common::{error, replace_self::ReplaceSelf};
+use crate::common::{error, replace_self::ReplaceSelf, source::Scope};
 
 /// The methods that the attribute adds to the annotated item.
 const ADDED: [&str; 3] = ["serve", "server_builder", "client"];
@@ -51,10 +51,26 @@ pub(crate) fn service(args: TokenStream, item: TokenStream) -> TokenStream {
             if let Item::Trait(declared) = &mut item {
                 expand::extend_trait(declared, &service, &options);
             }
+            if service.own.is_some() && Scope::read().is_some_and(|it| it.is_repeated()) {
+                return second_block(&service, &options);
+            }
             expand::service(&service, &options)
         });
     let errors = error::combined(errors).map(Error::into_compile_error);
     quote!(#errors #item #generated)
+}
+
+/// Generates the error for a second `impl` block, and stubs for its calls.
+fn second_block(service: &Service, options: &Options) -> TokenStream {
+    let text = "a service has one `impl` block with `#[mosaik::service]`: move these calls into the first block";
+    let error = Error::new(service.ident.span(), text);
+    let failed = error::as_type(&error, &options.runtime.private());
+    let stubs = service
+        .calls
+        .iter()
+        .map(|it| error::stub(&failed, &it.ident, it.arguments().count()));
+    let (report, client) = (error.to_compile_error(), service.named("Client"));
+    quote!(#report impl #client { #(#stubs)* })
 }
 
 /// The name of an item that has one, or else the whole item.

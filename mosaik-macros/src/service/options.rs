@@ -1,36 +1,40 @@
 //! The options of `#[service]` and of `#[call]`.
 
 use proc_macro2::{Literal, Span, TokenStream};
-use syn::{Expr, Ident, LitBool, LitStr, Path, Token, meta::ParseNestedMeta, parse_quote};
+use syn::{Expr, Ident, LitStr, Path, Token, meta::ParseNestedMeta, parse_quote};
 
 use crate::{
     common::{
         arguments::{self, Names, value},
-        literal,
+        literal::{self, Name},
     },
     path::Runtime,
 };
 
+const SERVICE: &[&str] = &[
+    "name",
+    "timeout",
+    "fail_fast",
+    "max_concurrent",
+    "max_queued",
+    "max_streams",
+    "max_bytes",
+    "grace",
+    "require",
+    "server_require",
+    "client_require",
+    "ticket",
+    "crate",
+];
+const CALL: &[&str] = &["idempotent", "hedge", "timeout", "name", "schema"];
 const OF_SERVICE: Names<'static> = Names {
-    valid: &[
-        "name",
-        "timeout",
-        "fail_fast",
-        "max_concurrent",
-        "max_queued",
-        "max_streams",
-        "max_bytes",
-        "grace",
-        "require",
-        "server_require",
-        "client_require",
-        "ticket",
-        "crate",
-    ],
+    valid: SERVICE,
+    elsewhere: (CALL, "`#[call(…)]` on a method"),
     repeated: &["require", "server_require", "client_require", "ticket"],
 };
 const OF_CALL: Names<'static> = Names {
-    valid: &["idempotent", "hedge", "timeout", "name", "schema"],
+    valid: CALL,
+    elsewhere: (SERVICE, "`#[mosaik::service(…)]`"),
     repeated: &[],
 };
 /// The longest name of a service or a method, in bytes.
@@ -42,7 +46,7 @@ pub(super) type Setting = (Ident, Expr);
 /// The options of a service. Omitted options use the runtime's defaults.
 #[derive(Default)]
 pub(super) struct Options {
-    pub(super) name: Option<LitStr>,
+    pub(super) name: Option<Name>,
     pub(super) runtime: Runtime,
     pub(super) server: Vec<Setting>,
     pub(super) client: Vec<Setting>,
@@ -58,12 +62,12 @@ pub(super) fn parse(args: TokenStream) -> (Options, Vec<syn::Error>) {
 impl Options {
     fn set(&mut self, key: &str, meta: &ParseNestedMeta<'_>) -> syn::Result<()> {
         match key {
-            "name" => self.name = Some(name(meta)?),
+            "name" => self.name = Some(Name::parse(value(meta)?, MAX_NAME)?),
             "crate" => self.runtime = Runtime::at(Path::parse_mod_style(value(meta)?)?),
             "timeout" => self.client.push(setting(key, duration(meta)?)),
             "grace" => self.server.push(setting(key, duration(meta)?)),
             "fail_fast" => {
-                let is_set = is_bare(meta) || value(meta)?.parse::<LitBool>()?.value;
+                let is_set = is_bare(meta) || literal::flag(value(meta)?)?;
                 self.client.push(setting(key, parse_quote!(#is_set)));
             }
             "server_require" => self.server.push(setting("require", value(meta)?.parse()?)),
@@ -74,7 +78,10 @@ impl Options {
                 self.client.push(both);
             }
             _ => {
-                let count = literal::count(&value(meta)?.parse()?, (key != "max_queued").into())?;
+                let count = literal::count(
+                    &literal::number(value(meta)?)?,
+                    (key != "max_queued").into(),
+                )?;
                 let count = Literal::u64_unsuffixed(count);
                 self.server.push(setting(key, parse_quote!(#count)));
             }
@@ -102,11 +109,13 @@ impl CallOptions {
 
     fn set(&mut self, key: &str, meta: &ParseNestedMeta<'_>) -> syn::Result<()> {
         match key {
-            "name" => self.name = Some(name(meta)?),
+            "name" => {
+                self.name = Some(literal::name_up_to(literal::text(value(meta)?)?, MAX_NAME)?)
+            }
             "idempotent" if is_bare(meta) => self.is_idempotent = true,
             "idempotent" => return Err(meta.error("`idempotent` takes no value")),
             "schema" => {
-                let version = literal::name(value(meta)?.parse()?)?;
+                let version = literal::name(literal::text(value(meta)?)?)?;
                 self.settings.push(setting(key, parse_quote!(#version)));
             }
             _ => self.settings.push(setting(key, duration(meta)?)),
@@ -127,18 +136,7 @@ fn is_bare(meta: &ParseNestedMeta<'_>) -> bool {
     meta.input.is_empty() || meta.input.peek(Token![,])
 }
 
-fn name(meta: &ParseNestedMeta<'_>) -> syn::Result<LitStr> {
-    let name: LitStr = value(meta)?.parse()?;
-    match name.value().len() {
-        0..=MAX_NAME => literal::name(name),
-        _ => Err(syn::Error::new(
-            name.span(),
-            format!("this must not be longer than {MAX_NAME} bytes"),
-        )),
-    }
-}
-
 fn duration(meta: &ParseNestedMeta<'_>) -> syn::Result<Expr> {
-    let millis = literal::duration(&value(meta)?.parse()?)?;
+    let millis = literal::duration(&literal::time(value(meta)?)?)?;
     Ok(parse_quote!(::core::time::Duration::from_millis(#millis)))
 }

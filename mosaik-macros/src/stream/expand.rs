@@ -13,12 +13,10 @@ use crate::common::{
 pub(crate) fn expand(declared: &Declared, options: &Options) -> TokenStream {
     let mut stripped = declared.clone();
     stripped.strip(valid::is_key);
-    let item = &stripped.item;
-    let derives = derives::missing(declared, options.skip, &options.runtime);
+    let item = derives::complete(&stripped, options.skip, &options.runtime);
     let implementation = implementation(declared, options);
     let submission = submission(declared, options);
     quote! {
-        #derives
         #item
 
         const _: () = {

@@ -16,7 +16,6 @@ pub(crate) fn fallback(error: &syn::Error, declared: &Declared, options: &Option
         return quote!(#error #expansion);
     }
     // A type with a lifetime cannot implement `Declared`.
-    let derives = derives::missing(&declared, options.skip, &options.runtime);
-    let item = &declared.item;
-    quote!(#error #derives #item)
+    let item = derives::complete(&declared, options.skip, &options.runtime);
+    quote!(#error #item)
 }

@@ -1,14 +1,14 @@
 //! The options of `#[stream]`.
 
 use proc_macro2::{Span, TokenStream};
-use syn::{Expr, Ident, LitInt, LitStr, Path, ext::IdentExt, meta::ParseNestedMeta};
+use syn::{Expr, Ident, Path, meta::ParseNestedMeta};
 
 use super::valid;
 use crate::{
     common::{
         arguments::{self, Names, value},
         derives::{self, Derives},
-        literal,
+        literal::{self, MAX_NAME, Name},
     },
     path::Runtime,
 };
@@ -38,8 +38,8 @@ const REPEATED: [&str; 4] = ["require", "producer_require", "consumer_require", 
 /// The parsed options. Omitted options use the runtime's defaults.
 #[derive(Default)]
 pub(crate) struct Options {
-    pub(crate) name: Option<LitStr>,
-    pub(crate) schema: Option<LitStr>,
+    pub(crate) name: Option<Name>,
+    pub(crate) schema: Option<Name>,
     pub(crate) runtime: Runtime,
     /// The derives that the user opted out of.
     pub(crate) skip: Derives,
@@ -58,6 +58,7 @@ pub(crate) fn parse(args: TokenStream) -> (Options, Vec<syn::Error>) {
         valid: &VALID,
 
         repeated: &REPEATED,
+        ..Names::default()
     };
     let errors = arguments::parse(args, names, |key, meta| options.set(key, meta));
     (options, errors)
@@ -66,17 +67,17 @@ pub(crate) fn parse(args: TokenStream) -> (Options, Vec<syn::Error>) {
 impl Options {
     fn set(&mut self, key: &str, meta: &ParseNestedMeta<'_>) -> syn::Result<()> {
         match key {
-            "name" => self.name = Some(literal::name(value(meta)?.parse()?)?),
-            "schema" => self.schema = Some(literal::name(value(meta)?.parse()?)?),
+            "name" => self.name = Some(Name::parse(value(meta)?, MAX_NAME)?),
+            "schema" => self.schema = Some(Name::parse(value(meta)?, MAX_NAME)?),
             "history_bytes" | "capacity" | "capacity_bytes" | "max_consumers" => {
                 self.count(meta, 1)?
             }
             "online_when" | "history" => self.count(meta, 0)?,
             "stall" => {
-                let millis = literal::duration(&value(meta)?.parse()?)?;
+                let millis = literal::duration(&literal::time(value(meta)?)?)?;
                 self.setting(meta, millis);
             }
-            "lag" => self.lag = Some(valid::lag(&Ident::parse_any(value(meta)?)?)?),
+            "lag" => self.lag = Some(valid::lag(value(meta)?)?),
 
             "crate" => self.runtime = Runtime::at(Path::parse_mod_style(value(meta)?)?),
             "derive" => self.skip = derives::option(meta)?,
@@ -88,7 +89,7 @@ impl Options {
     }
 
     fn count(&mut self, meta: &ParseNestedMeta<'_>, least: u64) -> syn::Result<()> {
-        let literal: LitInt = value(meta)?.parse()?;
+        let literal = literal::number(value(meta)?)?;
         let count = literal::count(&literal, least)?;
         self.setting(meta, count);
         Ok(())

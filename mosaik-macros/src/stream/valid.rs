@@ -1,6 +1,6 @@
 //! Checks that an item can be the datum type of a stream.
 
-use syn::{Attribute, Field, Ident, Item, Member};
+use syn::{Attribute, Field, Ident, Item, Member, parse::ParseStream};
 
 use crate::common::{
     item::{Declared, variable},
@@ -8,14 +8,16 @@ use crate::common::{
 };
 
 /// Returns the variant of `Lag` for a policy.
-pub(crate) fn lag(policy: &Ident) -> syn::Result<Ident> {
-    match policy.to_string().as_str() {
+pub(crate) fn lag(input: ParseStream<'_>) -> syn::Result<Ident> {
+    let span = input.span();
+    let policy = input.parse::<Option<Ident>>()?.map(|it| it.to_string());
+    match policy.unwrap_or_default().as_str() {
         "block" => Ok(variable("Block")),
         "drop_oldest" => Ok(variable("DropOldest")),
         "disconnect" => Ok(variable("Disconnect")),
         _ => Err(syn::Error::new(
-            policy.span(),
-            "the valid policies are `block`, `drop_oldest` and `disconnect`",
+            span,
+            "the valid policies are `block`, `drop_oldest` and `disconnect`, without quotes",
         )),
     }
 }

@@ -270,6 +270,7 @@ macro_rules! collection {
             }
         }
 
+        #[diagnostic::do_not_recommend]
         impl<$($($T),+)?> Collection for $Type<$($($T),+)?> {
             type Writer = $Writer<$($($T),+)?>;
             type Reader = $Reader<$($($T),+)?>;

@@ -20,7 +20,8 @@ use crate::groups::number;
     message = "`{Self}` is not a replicated collection",
     label = "not one of the types in `mosaik::collections`",
     note = "use `Map`, `SortedMap`, `Vec`, `Set`, `Cell`, `Once`, `PriorityQueue`, `Counter` or `Lock` from \
-            `mosaik::collections`; a plain value is a `Cell`"
+            `mosaik::collections`; a plain value is a `Cell`",
+    note = "std has a `Vec` and a `Cell` too: import ours, or write `mosaik::collections::Vec<T>`"
 )]
 pub trait Collection {
     /// The read-write handle.

@@ -134,16 +134,20 @@ pub trait State: Clone + Default + Send + Sync + Serialize + DeserializeOwned + 
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be a key, an element of a set, or a priority in a replicated collection",
     note = "it needs `Ord`, `Hash`, `Eq`, `Clone`, `Serialize` and `DeserializeOwned`: \
-            `#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]`"
+            `#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]`",
+    note = "a float has no total order: use an integer, such as a price in cents"
 )]
 /// The requirements for keys, set elements and priorities.
 pub trait Key: Ord + Hash + Clone + Serialize + DeserializeOwned + Send + Sync + 'static {}
 
+#[diagnostic::do_not_recommend]
 impl<K> Key for K where K: Ord + Hash + Clone + Serialize + DeserializeOwned + Send + Sync + 'static {}
 
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be a value in a replicated collection",
-    note = "it needs `Clone`, `Serialize` and `DeserializeOwned`: `#[derive(Clone, Serialize, Deserialize)]`"
+    note = "it needs `Clone`, `Serialize` and `DeserializeOwned`: `#[derive(Clone, Serialize, Deserialize)]`",
+    note = "use `SystemTime` for `Instant`, a `Vec` for an array of more than 32 elements, and the plain value for \
+            an `Rc`, or a `Cell` or `RefCell` of std"
 )]
 /// The requirements for values in a collection.
 ///
@@ -151,6 +155,7 @@ impl<K> Key for K where K: Ord + Hash + Clone + Serialize + DeserializeOwned + S
 /// its bytes may differ.
 pub trait Value: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {}
 
+#[diagnostic::do_not_recommend]
 impl<V> Value for V where V: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {}
 
 #[cfg(test)]

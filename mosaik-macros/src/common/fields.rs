@@ -1,0 +1,107 @@
+//! Checks the fields of a datum or a state.
+//!
+//! Serde's derives report an unsupported field four times. They therefore see the item with checked types. The
+//! attribute `restore_fields` follows them, so all other macros and the compiler see the fields as they were written.
+
+use proc_macro2::TokenStream;
+use quote::{ToTokens as _, quote};
+use syn::{Attribute, Field, GenericArgument, Item, PathArguments, Type, parse_quote};
+
+use super::{checks, item::Declared, source};
+use crate::path::Runtime;
+
+/// With one of these words in an attribute, serde may need less of a field, or cannot borrow it.
+const CUSTOM: [&str; 14] = [
+    "with",
+    "serialize_with",
+    "deserialize_with",
+    "skip",
+    "skip_serializing",
+    "skip_deserializing",
+    "from",
+    "try_from",
+    "into",
+    "remote",
+    "bound",
+    "borrow",
+    "flatten",
+    "packed",
+];
+
+/// Generates the checks that the fields are `Send` and `Sync`.
+pub(super) fn shared(declared: &Declared, runtime: &Runtime) -> Option<TokenStream> {
+    let (private, owner) = (runtime.private(), &declared.ident);
+    let mut item = (!declared.is_generic()).then(|| declared.item.clone())?;
+    let fields = select(&mut item, source::is_inert)
+        .into_iter()
+        .map(|it| &it.ty);
+    let types = fields.filter(|ty| checks::is_concrete(ty, &declared.generics));
+    Some(checks::first(
+        &declared.item,
+        &quote! {
+            #private::checks::Checked<(), {
+                use #private::checks::Unshared as _;
+                const __IS_SHARED: bool = #private::checks::Owner::<#owner>::IS_SHARED;
+                #(#private::checks::shared::<#types, __IS_SHARED>();)*
+                // Uses the import, and the constant if there is no field.
+                __IS_SHARED || #private::checks::Owner::<*const ()>::IS_SHARED
+            }>
+        },
+    ))
+}
+
+/// Gives a checked type to each field that serde encodes by itself. Returns the item that reports failed checks.
+pub(super) fn check(declared: &mut Declared, runtime: &Runtime) -> TokenStream {
+    // With this option, `Serialize` uses the field's written type too.
+    let serialize = format!("{}::Serialize::serialize", runtime.serde());
+    let mut types = Vec::new();
+    for field in select(&mut declared.item, is_plain) {
+        if checks::is_concrete(&field.ty, &declared.generics) {
+            let ty = checks::encodable(&field.ty, &declared.generics, &runtime.private());
+            types.push(ty.clone());
+            field.ty = Type::Verbatim(ty);
+            field
+                .attrs
+                .push(parse_quote!(#[serde(serialize_with = #serialize)]));
+        }
+    }
+    checks::first(&declared.item, &quote!((#(#types,)*)))
+}
+
+/// Whether a field under this attribute still needs `Serialize` and `Deserialize`.
+pub(crate) fn is_plain(attribute: &Attribute) -> bool {
+    source::is_inert(attribute) && !checks::mentions(attribute, &CUSTOM)
+}
+
+/// Undoes [`check`].
+pub(crate) fn restore(item: TokenStream) -> syn::Result<TokenStream> {
+    let mut item = syn::parse2(item)?;
+    for field in select(&mut item, |_| true) {
+        if let Type::Path(ty) = &field.ty
+            && let [.., private, _, last] = Vec::from_iter(&ty.path.segments)[..]
+            && private.ident == "__private"
+            && last.ident == "Checked"
+            && let PathArguments::AngleBracketed(arguments) = &last.arguments
+            && let Some(GenericArgument::Type(written)) = arguments.args.first()
+        {
+            field.ty = written.clone();
+            field.attrs.pop();
+        }
+    }
+    Ok(item.into_token_stream())
+}
+
+/// Returns the fields for which `accepts` holds of all attributes: their own, their variant's and the item's.
+fn select(item: &mut Item, accepts: impl Fn(&Attribute) -> bool) -> Vec<&mut Field> {
+    let all = |attributes: &[Attribute]| attributes.iter().all(&accepts);
+    let mut fields: Vec<_> = match item {
+        Item::Struct(item) if all(&item.attrs) => item.fields.iter_mut().collect(),
+        Item::Enum(item) if all(&item.attrs) => {
+            let variants = item.variants.iter_mut().filter(|it| all(&it.attrs));
+            variants.flat_map(|it| &mut it.fields).collect()
+        }
+        _ => Vec::new(),
+    };
+    fields.retain(|it| all(&it.attrs));
+    fields
+}
