@@ -106,3 +106,6 @@ async fn stream_delivers_datum() -> anyhow::Result<()> {
     network.shutdown().await;
     Ok(())
 }
+
+/// The attributes read this file, and edition 2024 reserves these tokens.
+const _: &str = stringify!(## #"text");

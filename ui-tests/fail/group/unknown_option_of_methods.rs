@@ -4,7 +4,7 @@ struct Bank {
     total: u64,
 }
 
-#[mosaik::group(founders = 3)]
+#[mosaik::group(colour = 3)]
 impl Bank {
     #[command]
     fn add(&mut self, cents: u64) {

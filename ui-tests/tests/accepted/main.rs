@@ -12,7 +12,10 @@ macro_rules! here {
     };
 }
 
+mod checked_fields;
+mod constant_names;
 mod group;
 mod replicated;
 mod service;
 mod stream;
+mod surroundings;

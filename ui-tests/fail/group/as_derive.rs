@@ -1,0 +1,4 @@
+#[derive(mosaik::Group)]
+struct Bank;
+
+fn main() {}

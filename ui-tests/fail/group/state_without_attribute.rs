@@ -1,0 +1,16 @@
+#[derive(Default)]
+struct Bank {
+    total: u64,
+}
+
+#[mosaik::group]
+impl Bank {
+    #[command]
+    fn clear(&mut self) {}
+}
+
+async fn run(network: &mosaik::Network) {
+    let _ = Bank::join(network).clear().await;
+}
+
+fn main() {}

@@ -1,0 +1,13 @@
+#[mosaik::group]
+#[derive(Default)]
+struct Bank {
+    total: u64,
+}
+
+#[mosaik::group]
+impl Bank {
+    #[timer]
+    fn expire(&self) {}
+}
+
+fn main() {}

@@ -1,0 +1,4 @@
+#[derive(mosaik::Replicated)]
+struct Prices;
+
+fn main() {}

@@ -1,0 +1,4 @@
+#[mosaik::replicated]
+struct Log(Vec<u64>);
+
+fn main() {}

@@ -1,0 +1,4 @@
+#[derive(mosaik::Service)]
+struct Prices;
+
+fn main() {}

@@ -1,0 +1,15 @@
+struct Pricing;
+
+#[mosaik::service]
+impl Pricing {
+    #[call]
+    fn bid(&self) {}
+}
+
+#[mosaik::service]
+impl Pricing {
+    #[call]
+    fn ask(&self) {}
+}
+
+fn main() {}

@@ -1,0 +1,4 @@
+#[derive(mosaik::Stream)]
+struct Prices;
+
+fn main() {}

@@ -1,0 +1,6 @@
+#[mosaik::stream]
+struct Price {
+    signature: [u8; 65],
+}
+
+fn main() {}

@@ -1,0 +1,6 @@
+#[mosaik::stream]
+struct Price {
+    venue: std::rc::Rc<String>,
+}
+
+fn main() {}

@@ -1,0 +1,9 @@
+#[derive(Clone)]
+struct Venue;
+
+#[mosaik::stream]
+struct Price {
+    venue: Venue,
+}
+
+fn main() {}

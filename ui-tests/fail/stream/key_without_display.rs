@@ -1,0 +1,7 @@
+#[mosaik::stream]
+struct Price {
+    #[key]
+    venue: Vec<u8>,
+}
+
+fn main() {}

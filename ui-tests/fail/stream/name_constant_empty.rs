@@ -1,0 +1,8 @@
+const NAME: &str = "";
+
+#[mosaik::stream(name = NAME)]
+struct Price {
+    cents: u64,
+}
+
+fn main() {}

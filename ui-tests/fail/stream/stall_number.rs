@@ -1,0 +1,6 @@
+#[mosaik::stream(stall = 5)]
+struct Price {
+    cents: u64,
+}
+
+fn main() {}
