@@ -244,6 +244,8 @@ fn recovery_restarts_task_with_greater_token() {
 fn closure_writes_through_a_switch_until_its_guard_is_dropped() {
     simulate(1, 3, async |world, hosts| {
         let trio = Trio::start(world, &hosts, 0).await;
+        // A group without commands would take the newer types without a switch.
+        Diary::join(&trio.nodes[0]).write(0).await.unwrap();
         let (sender, mut leads) = mpsc::channel(16);
         let (mut nodes, mut guards) = (Vec::new(), Vec::new());
         futures::future::join_all(trio.nodes.iter().map(Network::shutdown)).await;
@@ -257,14 +259,15 @@ fn closure_writes_through_a_switch_until_its_guard_is_dropped() {
             }));
             nodes.push(node);
         }
-        let (lead, mut written) = (within(leads.recv()).await.unwrap(), 0);
+        let (lead, mut written) = (within(leads.recv()).await.unwrap(), 1);
         while nodes.iter().any(|it| it.status().groups[0].switches == 0) {
             lead.write(written).await.unwrap();
             written += 1;
+            assert!(written < 500, "no switch: {}", lead.explain());
             world.sleep(SECOND / 50).await;
         }
         lead.write(written).await.unwrap();
-        assert!(written > 0 && leads.is_empty());
+        assert!(written > 1 && leads.is_empty());
         assert_eq!(lead.lines().await.unwrap(), Vec::from_iter(0..=written));
         drop(guards);
         within(lead.lost()).await;
