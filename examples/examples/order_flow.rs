@@ -1,165 +1,169 @@
-//! An order flow: ingress → simulators → sequencer → builders → blocks.
+//! An order flow in one binary: gateway → simulators → sequencer → blocks → archive.
 //!
-//! ```text
-//! cargo run --example order_flow
-//! ```
-//!
-//! A gateway asks one of three simulators whether an order would succeed. It submits the good orders to a
-//! group of three, which numbers them. Each member follows the group and builds the same blocks. Only the
-//! leader streams them, with its fencing token. Halfway, the leader and its simulator stop. All four nodes run
-//! in this process.
+//! Run `cargo run --example order_flow` in three terminals, and kill any one of the processes. Each
+//! process plays all roles, unless a variable such as `MOSAIK_TAGS=gateway,simulator` selects some.
+//! The sequencer and the archive need three nodes each. `MOSAIK_DATA_DIR` keeps a node's logs on disk.
 
-use std::collections::VecDeque;
+use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Result, anyhow, bail};
 use mosaik::{
-    groups::{Cursor, Followed},
+    groups::{Followed, Lead},
     *,
 };
 
-const ORDERS_PER_BLOCK: u64 = 5;
+/// The sequencer keeps at most this many blocks for the archive, and this many orders for a block.
+const BACKLOG: usize = 1024;
 
-/// The number of blocks that a new leader repeats, in case the old leader did not deliver them.
-const REPEATED: usize = 16;
-
-/// Predicts the effect of an order, without changing any state.
-struct Simulator {
-    listed: &'static str,
+#[mosaik::stream(name = "blocks", history = 1024)]
+#[derive(Debug, Default, PartialEq)]
+struct Block {
+    height: usize,
+    parent: u64,
+    orders: Vec<u64>,
 }
 
-#[mosaik::service(timeout = "5s")]
-impl Simulator {
-    /// Returns the gas that the order would use.
-    #[call(idempotent, hedge = "100ms")]
-    fn simulate(&self, order: String) -> Result<u64, String> {
-        match order.ends_with(self.listed) {
-            true => Ok(21_000 + 16 * order.len() as u64),
-            false => Err(format!("only {} is listed", self.listed)),
-        }
+impl Block {
+    /// Stands in for a cryptographic hash.
+    fn hash(&self) -> u64 {
+        let mix = |hash: u64, order: &u64| (hash ^ order).wrapping_mul(0x100_0000_01b3);
+        self.orders.iter().fold(self.parent, mix)
     }
 }
 
-#[mosaik::group(founders = 3, event = (u64, String))]
-#[derive(Debug, Default)]
+struct Simulator;
+
+#[mosaik::service(name = "simulator", timeout = "5s")]
+impl Simulator {
+    /// Predicts whether an order would succeed.
+    #[call(idempotent, hedge = "100ms")]
+    fn succeeds(&self, order: u64) -> bool {
+        !order.is_multiple_of(10)
+    }
+}
+
+#[mosaik::group(name = "sequencer", founders = 3, event = Block, join = tag("sequencer"))]
+#[derive(Default)]
 struct Sequencer {
-    orders: u64,
+    open: Block,
+    /// A sealed block stays here until it is archived, so it outlives the leader that sealed it.
+    sealed: Vec<Block>,
 }
 
 #[mosaik::group]
 impl Sequencer {
+    /// Returns the height of the order's block, or `None` if that block is full.
     #[command]
-    fn submit(&mut self, ctx: &Ctx, order: String) {
-        self.orders += 1;
-        ctx.emit((self.orders, order));
+    fn submit(&mut self, order: u64) -> Option<usize> {
+        (self.open.orders.len() < BACKLOG).then(|| {
+            self.open.orders.push(order);
+            self.open.height
+        })
+    }
+
+    #[timer(every = "100ms")]
+    fn seal(&mut self, ctx: &Ctx) {
+        if !self.open.orders.is_empty() && self.sealed.len() < BACKLOG {
+            let block = std::mem::take(&mut self.open);
+            (self.open.height, self.open.parent) = (block.height + 1, block.hash());
+            self.sealed.push(block.clone());
+            ctx.emit(block);
+        }
+    }
+
+    #[query]
+    fn sealed(&self) -> Vec<Block> {
+        self.sealed.clone()
+    }
+
+    #[command]
+    fn archived(&mut self, height: usize) {
+        self.sealed.retain(|block| block.height > height);
+    }
+
+    /// Begins with the blocks that the last leader may not have published.
+    #[lead]
+    async fn publish(lead: Lead<Self>) -> Result<()> {
+        println!("sequencing with token {}", lead.token());
+        let (mut blocks, cursor) = lead.with_cursor(lead.sealed()).await?;
+        let (feed, mut later) = (lead.producer::<Block>(), lead.follow_from(cursor));
+        loop {
+            feed.send_all(futures::stream::iter(blocks)).await?;
+            blocks = match later.recv().await? {
+                Followed::Events { events, .. } => events,
+                Followed::Reset(_) => bail!("the feed has fallen behind"),
+            };
+        }
     }
 }
 
-#[mosaik::stream(history = 16, online_when = 0)]
-struct Block {
-    height: u64,
-    orders: Vec<String>,
+#[mosaik::group(name = "archive", founders = 3, join = tag("archive"))]
+#[derive(Default)]
+struct Archive {
+    chain: Vec<Block>,
 }
 
-/// Builds blocks from the sequenced orders, and streams them while this member leads.
-async fn build(network: Network, sequencer: SequencerGroup) -> Result<()> {
-    let mut follower = sequencer.follow_from(Cursor::START);
-    let (mut orders, mut recent) = (Vec::new(), VecDeque::<Block>::new());
-    let mut lead: Option<(u64, Producer<Block>)> = None;
-    loop {
-        let token = sequencer.leader_token().await;
-        lead = lead.filter(|(held, _)| Some(*held) == token);
-        if let (None, Some(token)) = (&lead, token) {
-            let producer = Block::producer_builder(&network).fence(token).build();
-            for block in &recent {
-                producer.send(block.clone()).await?;
-            }
-            lead = Some((token, producer));
+#[mosaik::group]
+impl Archive {
+    /// Accepts the next block of the chain, or a repetition.
+    #[command]
+    fn append(&mut self, block: Block) -> Result<(), String> {
+        let next = (self.chain.len(), self.chain.last().map_or(0, Block::hash));
+        if (block.height, block.parent) == next {
+            self.chain.push(block);
+        } else if self.chain.get(block.height) != Some(&block) {
+            return Err(format!("block {} does not fit the chain", block.height));
         }
-        let followed = tokio::select! {
-            followed = follower.recv() => followed?,
-            () = sequencer.when().leader_is(network.local().id()), if lead.is_none() => continue,
-        };
-        let Followed::Events { events, .. } = followed else {
-            bail!("this builder has missed orders")
-        };
-        for (number, order) in events {
-            orders.push(order);
-            if number % ORDERS_PER_BLOCK != 0 {
-                continue;
+        Ok(())
+    }
+
+    /// Catches up, and then reads the feed. After a gap, the task fails and so catches up again.
+    #[lead]
+    async fn record(lead: Lead<Self>) -> Result<()> {
+        let sequencer = Sequencer::connect(&lead.network());
+        sequencer.when().online().await;
+        let mut feed = Block::consumer(&lead.network());
+        let mut blocks = sequencer.sealed().await?;
+        loop {
+            for block in blocks {
+                let appended = lead.append(block.clone()).await?;
+                appended.map_err(|why| anyhow!(why))?;
+                println!("archived {block:?}");
+                sequencer.archived(block.height).await?;
             }
-            let block = Block {
-                height: number / ORDERS_PER_BLOCK,
-                orders: std::mem::take(&mut orders),
-            };
-            if let Some((_, producer)) = &lead {
-                producer.send(block.clone()).await?;
-            }
-            if recent.len() == REPEATED {
-                recent.pop_front();
-            }
-            recent.push_back(block);
+            blocks = vec![feed.recv().await?];
         }
+    }
+}
+
+/// Makes up twenty orders a second, and submits those that would succeed.
+async fn gateway(network: Network) {
+    let (simulators, sequencer) = (Simulator::client(&network), Sequencer::connect(&network));
+    for order in u64::from(std::process::id()) * 1_000_000.. {
+        let placed = async {
+            anyhow::ensure!(simulators.succeeds(order).await?, "it would fail");
+            let height = sequencer.submit(order).await?;
+            height.ok_or(anyhow!("the block is full"))
+        };
+        match placed.await {
+            Ok(height) => println!("placed {order} in block {height}"),
+            Err(error) => println!("order {order}: {error}"),
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let id = NetworkId::random();
-    let gateway = Network::builder(id).offline().build().await?;
-    let (mut members, mut servers) = (Vec::new(), Vec::new());
-    for _ in 0..3 {
-        let network = Network::builder(id)
-            .offline()
-            .bootstrap([gateway.local().addr()])
-            .build()
-            .await?;
-        servers.push(Simulator { listed: "ETH" }.serve(&network));
-        let sequencer = Sequencer::join(&network);
-        let building = build(network.clone(), sequencer.clone());
-        let builder = tokio::spawn(async {
-            if let Err(error) = building.await {
-                eprintln!("a builder has failed: {error:#}");
-            }
-        });
-        members.push((network, sequencer, builder));
+    let log = tracing_subscriber::fmt().with_writer(std::io::stderr);
+    log.with_env_filter("mosaik=warn").init();
+    let roles = ["gateway", "simulator", "sequencer", "archive"];
+    let builder = Network::builder("order flow").offline().tags(roles);
+    let network = builder.env().build().await?;
+    let plays = |role| network.discovery().me().has_tag(role);
+    let _serving = plays("simulator").then(|| Simulator.serve(&network));
+    if plays("gateway") {
+        tokio::spawn(gateway(network.clone()));
     }
-    members[0].1.when().online().voters(3).await;
-
-    let (ingress, mut blocks) = (Sequencer::connect(&gateway), Block::consumer(&gateway));
-    let simulators = Simulator::client(&gateway);
-    if let Err(reason) = simulators.simulate("buy 1 DOGE".into()).await? {
-        println!("an order is rejected: {reason}");
-    }
-    for height in 1..=4 {
-        let orders: Vec<_> = (0..ORDERS_PER_BLOCK)
-            .map(|n| format!("buy {height}.{n} ETH"))
-            .collect();
-        for order in &orders {
-            let gas = simulators.simulate(order.clone()).await?;
-            ensure!(gas.is_ok(), "{order} would fail: {gas:?}");
-            ingress.submit(order.clone()).await?;
-        }
-        let mut block = blocks.recv().await?;
-        while block.height < height {
-            block = blocks.recv().await?;
-        }
-        ensure!(block.orders == orders, "block {height} has other orders");
-        println!("block {height}: {}", block.orders.join(", "));
-        if height == 2 {
-            let leader = members
-                .iter()
-                .position(|(_, sequencer, _)| sequencer.is_leader());
-            let (network, _, builder) = members.remove(leader.context("no member leads")?);
-            println!("the leader stops");
-            builder.abort();
-            network.shutdown().await;
-        }
-    }
-    println!("all {} orders are in blocks", 4 * ORDERS_PER_BLOCK);
-    for (network, _, builder) in members {
-        builder.abort();
-        network.shutdown().await;
-    }
-    gateway.shutdown().await;
-    Ok(())
+    network.run().await
 }

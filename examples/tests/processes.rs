@@ -1,5 +1,7 @@
 //! Runs the multi-process examples as their documentation describes.
 
+mod declared;
+
 use std::{
     path::PathBuf,
     process::{Child, Command, Output, Stdio},
@@ -104,19 +106,6 @@ fn order_desk_deploys_new_field_without_failed_call() {
             "`desk` writes schema 1",
             "`book` writes schema 1",
             "no call failed",
-        ],
-    );
-}
-
-#[test]
-fn order_flow_continues_with_next_leader() {
-    check(
-        "order_flow",
-        &[
-            "an order is rejected",
-            "the leader stops",
-            "block 3",
-            "all 20 orders are in blocks",
         ],
     );
 }

@@ -1,0 +1,181 @@
+//! Runs the examples whose roles come from tags, and stops their leaders.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::{BufRead as _, BufReader},
+    process::{Command, Stdio},
+    sync::mpsc::{Receiver, SyncSender, sync_channel},
+    time::{Duration, Instant},
+};
+
+use mosaik::{Network, Topic as _};
+
+use crate::{Running, example, unique};
+
+const DEADLINE: Duration = Duration::from_secs(90);
+
+/// The processes of one example, by number, and the lines that they have printed.
+struct Cluster {
+    example: &'static str,
+    network: String,
+    running: BTreeMap<usize, Running>,
+    data: tempfile::TempDir,
+    sender: SyncSender<(usize, String)>,
+    receiver: Receiver<(usize, String)>,
+    lines: Vec<(usize, String)>,
+}
+
+impl Cluster {
+    fn new(example: &'static str) -> Self {
+        let (sender, receiver) = sync_channel(1 << 16);
+        Self {
+            example,
+            network: unique(example),
+            running: BTreeMap::new(),
+            data: tempfile::tempdir().unwrap(),
+            sender,
+            receiver,
+            lines: Vec::new(),
+        }
+    }
+
+    fn start(&mut self, at: usize, tags: &str) {
+        let child = example(self.example)
+            .envs([("MOSAIK_NETWORK", &*self.network), ("MOSAIK_TAGS", tags)])
+            .envs([("MOSAIK_OFFLINE", "1"), ("MOSAIK_BIND", "127.0.0.1:0")])
+            .env("MOSAIK_DATA_DIR", self.data.path().join(at.to_string()))
+            .stdout(Stdio::piped())
+            .spawn();
+        let mut child = child.expect("the example should be built");
+        let (stdout, sender) = (child.stdout.take().unwrap(), self.sender.clone());
+        self.running.insert(at, Running(Some(child)));
+        let mut lines = BufReader::new(stdout).lines().map_while(Result::ok);
+        std::thread::spawn(move || lines.try_for_each(|line| sender.send((at, line))));
+    }
+
+    /// The numbers in each line that begins with `word`, with the process that printed the line.
+    fn printed(&self, word: &str) -> impl Iterator<Item = (Vec<u64>, usize)> {
+        let lines = self.lines.iter().filter(move |it| it.1.starts_with(word));
+        lines.map(|(at, line)| {
+            let words = line.split(|it: char| !it.is_ascii_digit());
+            (words.filter_map(|it| it.parse().ok()).collect(), *at)
+        })
+    }
+
+    /// Waits for a line that begins with `word` and is `wanted`. Returns the process that printed it.
+    #[track_caller]
+    fn wait(&mut self, word: &str, wanted: impl Fn(&[u64], usize) -> bool) -> usize {
+        let began = Instant::now();
+        loop {
+            self.lines.extend(self.receiver.try_iter());
+            if let Some((_, at)) = self.printed(word).find(|(it, at)| wanted(it, *at)) {
+                return at;
+            }
+            match self
+                .receiver
+                .recv_timeout(DEADLINE.saturating_sub(began.elapsed()))
+            {
+                Ok(line) => self.lines.push(line),
+                Err(_) => panic!("no such `{word}` in {:?}", self.lines),
+            }
+        }
+    }
+
+    /// Kills the process that has printed the greatest number after `word`.
+    fn kill_latest(&mut self, word: &str) -> usize {
+        self.wait(word, |_, _| true);
+        let (_, at) = self.printed(word).max().unwrap();
+        drop(self.running.remove(&at).expect("the leader runs"));
+        at
+    }
+
+    /// Waits until five blocks after the last placed order are archived.
+    fn archive_more(&mut self) {
+        let height = self.printed("placed").map(|it| it.0[1]).max().unwrap();
+        self.wait("archived", |block, _| block[0] >= height + 5);
+    }
+}
+
+#[mosaik::stream(name = "blocks")]
+struct Block {
+    height: usize,
+    parent: u64,
+    orders: Vec<u64>,
+}
+
+/// Returns the first three blocks of the feed, each as its height, its parent and its orders.
+#[tokio::main]
+async fn read_feed(network: &str) -> Vec<Vec<u64>> {
+    let builder = Network::builder(network).offline();
+    let network = builder
+        .bind(([127, 0, 0, 1], 0).into())
+        .build()
+        .await
+        .unwrap();
+    let (mut feed, mut blocks) = (Block::consumer(&network), Vec::new());
+    while blocks.len() < 3 {
+        let block = tokio::time::timeout(DEADLINE, feed.recv()).await;
+        let block = block.unwrap().unwrap();
+        blocks.push([vec![block.height as u64, block.parent], block.orders].concat());
+    }
+    blocks
+}
+
+#[test]
+fn order_flow_keeps_one_chain_when_leaders_are_killed() {
+    let mut flow = Cluster::new("order_flow");
+    (0..3).for_each(|at| flow.start(at, "sequencer,simulator"));
+    flow.start(3, "gateway");
+    // The feed has no consumer yet, so the leader dies with blocks that are sealed and not published.
+    flow.wait("placed", |order, _| order[1] >= 3);
+    let killed = flow.kill_latest("sequencing");
+    let published = read_feed(&flow.network);
+    assert_eq!(published[0][0], 0, "the next leader has skipped blocks");
+
+    flow.start(killed, "sequencer,simulator");
+    (4..7).for_each(|at| flow.start(at, "archive"));
+    for leader in ["sequencing", "archived"] {
+        flow.archive_more();
+        flow.kill_latest(leader);
+    }
+    flow.archive_more();
+
+    // A fork would leave two blocks of one height in the set.
+    let archived = flow.printed("archived").map(|it| it.0);
+    let chain: BTreeSet<_> = archived.chain(published).collect();
+    let (mut hash, mut heights) = (0, BTreeMap::new());
+    for (height, block) in (0..).zip(&chain) {
+        assert_eq!(block[..2], [height, hash], "{chain:?}");
+        for order in &block[2..] {
+            assert!(order % 10 != 0 && heights.insert(*order, height).is_none());
+            hash = (hash ^ order).wrapping_mul(0x100_0000_01b3);
+        }
+    }
+    for (placed, _) in flow
+        .printed("placed")
+        .filter(|it| it.0[1] < chain.len() as u64)
+    {
+        assert_eq!(heights.get(&placed[0]), Some(&placed[1]), "{placed:?}");
+    }
+}
+
+#[test]
+fn auction_hands_over_and_exits_cleanly_on_signals() {
+    let mut auction = Cluster::new("auction");
+    (0..3).for_each(|at| auction.start(at, "auctioneer"));
+    let mut stopped = None;
+    for signal in ["TERM", "INT"] {
+        let leader = auction.wait("sold", |_, at| Some(at) != stopped);
+        let process = auction.running.remove(&leader).unwrap();
+        let kill = format!("kill -{signal} {}", process.0.as_ref().unwrap().id());
+        assert!(
+            Command::new("sh")
+                .args(["-c", &kill])
+                .status()
+                .unwrap()
+                .success()
+        );
+        assert!(process.output().status.success());
+        stopped = Some(leader);
+    }
+}
