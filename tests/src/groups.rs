@@ -544,9 +544,13 @@ pub fn run(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
             ..Conditions::default()
         });
     }
-    if plan.has_timers {
-        return auction::run(world, schedule, plan);
+    match plan.has_timers {
+        true => auction::run(world, schedule, plan),
+        false => run_registers(world, schedule, plan),
     }
+}
+
+fn run_registers(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
     let run = Run {
         world: world.clone(),
         plan,

@@ -320,6 +320,45 @@ impl Families<'_> {
         }
     }
 
+    /// The families of a group that only a node with a replica has.
+    fn replica(&mut self, it: &Group) {
+        self.add(
+            "mosaik_group_is_leader",
+            "1 if this node leads the group.",
+            Sum((it.role == Role::Leader).into()),
+        );
+        self.add(
+            "mosaik_group_term",
+            "The Raft term, which rises with each election.",
+            Sum(it.term.unwrap_or(0)),
+        );
+        self.add(
+            "mosaik_group_applied_index",
+            "Index of the last applied entry.",
+            Sum(it.applied.unwrap_or(0)),
+        );
+        self.add(
+            "mosaik_group_committed_index",
+            "Index of the last committed entry.",
+            Sum(it.committed.unwrap_or(0)),
+        );
+        self.add(
+            "mosaik_group_log_bytes",
+            "Size of the entries in the log.",
+            Sum(it.log_bytes),
+        );
+        self.add(
+            "mosaik_group_snapshot_bytes",
+            "Size of the snapshot on disk.",
+            Sum(it.snapshot_bytes),
+        );
+        self.add(
+            "mosaik_group_pending_timers",
+            "Timers that have not fired yet.",
+            Sum(it.timers),
+        );
+    }
+
     fn group(&mut self, it: &Group) {
         self.at(&[("group", &it.name)]);
         self.add(
@@ -328,41 +367,7 @@ impl Families<'_> {
             Least(it.is_online.into()),
         );
         if it.role != Role::Client {
-            self.add(
-                "mosaik_group_is_leader",
-                "1 if this node leads the group.",
-                Sum((it.role == Role::Leader).into()),
-            );
-            self.add(
-                "mosaik_group_term",
-                "The Raft term, which rises with each election.",
-                Sum(it.term.unwrap_or(0)),
-            );
-            self.add(
-                "mosaik_group_applied_index",
-                "Index of the last applied entry.",
-                Sum(it.applied.unwrap_or(0)),
-            );
-            self.add(
-                "mosaik_group_committed_index",
-                "Index of the last committed entry.",
-                Sum(it.committed.unwrap_or(0)),
-            );
-            self.add(
-                "mosaik_group_log_bytes",
-                "Size of the entries in the log.",
-                Sum(it.log_bytes),
-            );
-            self.add(
-                "mosaik_group_snapshot_bytes",
-                "Size of the snapshot on disk.",
-                Sum(it.snapshot_bytes),
-            );
-            self.add(
-                "mosaik_group_pending_timers",
-                "Timers that have not fired yet.",
-                Sum(it.timers),
-            );
+            self.replica(it);
         }
         // Observers and clients do not know the voters, and a zero would raise their alarm.
         if !matches!(it.role, Role::Client | Role::Observer) {
