@@ -88,7 +88,7 @@ const ROUTES: [&str; 2] = ["route", "via_member"];
 
 /// Modules that a `proto` may use besides its sibling protos and std.
 const PROTO_MODULES: [&str; 2] = ["id", "wire"];
-const PROTO_CRATES: [&str; 3] = ["bytes", "serde", "thiserror"];
+const PROTO_CRATES: [&str; 4] = ["bytes", "imbl", "serde", "thiserror"];
 /// Words banned in a `proto`, which must not wait or read a clock.
 const PROTO_WORDS: [&str; 4] = ["async", "await", "Instant", "SystemTime"];
 
