@@ -105,7 +105,8 @@ impl Sightings {
         self.0.values().all(|it| leaving(it).is_none())
     }
 
-    fn vanished(&self) -> Vec<String> {
+    /// The groups whose last member has stopped.
+    pub(super) fn vanished(&self) -> Vec<String> {
         let vanished = self.0.iter().filter(|(_, it)| it.holder.is_none());
         vanished.map(|(name, _)| name.clone()).collect()
     }

@@ -469,4 +469,9 @@ async fn group_without_running_member_fails_the_backup() {
         &format!("`stopped`: node {id} has seen its last member stop"),
         &format!("`awaited`: node {id} has a handle for it"),
     ]);
+    let health = node.health().to_string();
+    assert!(
+        health.contains("`stopped`: its last member has stopped"),
+        "{health}"
+    );
 }

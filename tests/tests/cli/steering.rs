@@ -493,7 +493,7 @@ fn node_without_groups_is_drained_only_once_it_has_no_vote() {
         groups.remove("counts", id, Some(KEY)).await.unwrap();
         assert!(!is_draining(&idle));
         assert_eq!(groups.drain_at(id, &[]).await.unwrap(), []);
-        assert!(is_draining(&idle));
+        assert!(is_draining(&idle) && idle.health().to_string().contains("has finished"));
     });
 }
 
@@ -590,5 +590,5 @@ fn node_is_draining_before_it_loses_its_vote() {
 
 fn is_draining(network: &Network) -> bool {
     let health = network.health();
-    !health.is_ready && format!("{health:?}").contains("the node is draining")
+    !health.is_ready && format!("{health:?}").contains("draining")
 }

@@ -245,6 +245,9 @@ fn remedy(status: &GroupStatus, obstacle: Obstacle) -> &'static str {
         (Some(Unavailable::Storage { .. }), _) => {
             "free or replace the disk, and the node rejoins by itself"
         }
+        (Some(Unavailable::NoQuorum { .. }), _) if !status.refusals.is_empty() => {
+            "members refuse each other, so check their tickets, keys and types with `mosaik explain`"
+        }
         (Some(Unavailable::NoQuorum { .. }), _) => {
             "bring the missing voters back, or see `mosaik group recover` if they are lost"
         }

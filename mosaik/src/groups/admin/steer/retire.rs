@@ -107,7 +107,9 @@ impl Retirement<'_> {
         })?;
         if let Some(why @ Unavailable::NoQuorum { .. }) = &status.unavailable {
             return Err(Failure::Impossible(format!(
-                "the group has no quorum: {why}"
+                "the group has no quorum as {} sees it: {why}; if `mosaik group show` names a leader, the retiring node is cut off \
+                 or its ticket is refused, so stop it, and run `mosaik group remove`",
+                me.short()
             )));
         }
         self.has_charter = self.has_charter

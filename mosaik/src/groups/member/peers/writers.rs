@@ -125,6 +125,10 @@ impl Writers {
         state.names.values().cloned().collect()
     }
 
+    pub(crate) fn is_drained(&self) -> bool {
+        lock(&self.0).is_drained
+    }
+
     pub(crate) fn is_draining(&self) -> bool {
         let state = lock(&self.0);
         let awaits_order = state
