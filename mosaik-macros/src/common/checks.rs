@@ -2,7 +2,7 @@
 //!
 //! Only the compiler decides whether a type is valid. The names in a type merely select the advice.
 
-use proc_macro2::{Group, Span, TokenStream, TokenTree};
+use proc_macro2::{Delimiter, Group, Span, TokenStream, TokenTree};
 use quote::{ToTokens, format_ident, quote};
 use syn::{Generics, WherePredicate, parse_quote};
 
@@ -47,12 +47,23 @@ pub(crate) fn checked(
 pub(crate) fn first(origin: &impl ToTokens, ty: &TokenStream) -> TokenStream {
     let lints = ["deprecated", "unused_qualifications"].into_iter();
     let lints = lints
-        .filter(|it| mentions(origin, &[it, "warnings"]))
+        .filter(|it| names_lint(origin.to_token_stream(), it))
         .map(|it| format_ident!("{it}"));
     quote! {
         #(#[allow(#lints)])*
         const _: ::core::marker::PhantomData<#ty> = ::core::marker::PhantomData;
     }
+}
+
+/// Whether an attribute among the tokens names the lint, or all warnings.
+fn names_lint(tokens: TokenStream, lint: &str) -> bool {
+    tokens.into_iter().any(|token| match token {
+        TokenTree::Group(it) if it.delimiter() == Delimiter::Bracket => {
+            mentions(&it, &[lint, "warnings"])
+        }
+        TokenTree::Group(it) => names_lint(it.stream(), lint),
+        _ => false,
+    })
 }
 
 /// A bound that keeps each function of an `impl` block from reporting that `ty` is not `Send` or `Sync`. Without

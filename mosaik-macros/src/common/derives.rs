@@ -88,9 +88,12 @@ pub(crate) fn option(meta: &ParseNestedMeta<'_>) -> syn::Result<Derives> {
 
 /// Generates the item with the derives that it lacks and that are not in `skip`, and the checks of its fields.
 pub(crate) fn complete(declared: &Declared, mut skip: Derives, runtime: &Runtime) -> TokenStream {
-    if let Some(scope) = Scope::read() {
-        skip.record_above(&scope);
+    let scope = Scope::read();
+    if let Some(scope) = &scope {
+        skip.record_above(scope);
     }
+    let mut own = declared.attributes().iter().flat_map(listed);
+    let has_foreign = own.any(|path| may_be_foreign(&path, scope.as_ref()));
     let (shared, added) = (
         fields::shared(declared, runtime),
         missing(declared, skip, runtime),
@@ -98,6 +101,7 @@ pub(crate) fn complete(declared: &Declared, mut skip: Derives, runtime: &Runtime
     // Serde's options are strings, which cannot hold `$crate`.
     let is_nameable = !runtime.root().to_string().contains('$');
     if !is_nameable
+        || has_foreign
         || skip.serialize
         || skip.deserialize
         || !declared.attributes().iter().all(source::is_inert)
@@ -112,6 +116,16 @@ pub(crate) fn complete(declared: &Declared, mut skip: Derives, runtime: &Runtime
     );
     let (private, item) = (runtime.private(), &declared.item);
     quote!(#reports #shared #(#[derive(#own)])* #added #[#private::restore_fields] #item)
+}
+
+/// Whether a derive with the name of a serde trait may come from another crate. The fields then need not
+/// support serde.
+fn may_be_foreign(path: &Path, scope: Option<&Scope>) -> bool {
+    match spelled(path).as_str() {
+        "serde::Serialize" | "serde::Deserialize" => false,
+        name @ ("Serialize" | "Deserialize") => !scope.is_some_and(|it| it.is_from_serde(name)),
+        name => name.ends_with("::Serialize") || name.ends_with("::Deserialize"),
+    }
 }
 
 /// Removes the user's own derives of serde's traits, and returns them.

@@ -11,7 +11,8 @@ use super::{checks, item::Declared, source};
 use crate::path::Runtime;
 
 /// With one of these words in an attribute, serde may need less of a field, or cannot borrow it.
-const CUSTOM: [&str; 14] = [
+const CUSTOM: [&str; 15] = [
+    "transparent",
     "with",
     "serialize_with",
     "deserialize_with",

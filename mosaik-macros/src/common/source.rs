@@ -130,7 +130,9 @@ impl Scope {
             .map(Attribute::path);
         self.items[..self.own].iter().any(|other| {
             let active = other.attributes.iter().filter(|it| !is_inert(it));
+            // The heads lack the values of constant arguments.
             other.head == own.head
+                && !own.has("<")
                 && active.map(Attribute::path).eq(running)
                 && other.inner_attributes().all(|it| !it.starts_with("cfg"))
         })
@@ -167,7 +169,13 @@ impl Written {
     /// The text of each attribute at the top level of the item's block.
     fn inner_attributes(&self) -> impl Iterator<Item = String> {
         let body = inside(&self.last, Delimiter::Brace).into_iter().flatten();
-        body.filter_map(|token| Some(inside(&token, Delimiter::Bracket)?.to_string()))
+        let mut follows_mark = false;
+        body.filter_map(move |token| {
+            let is_mark =
+                matches!(&token, TokenTree::Punct(it) if matches!(it.as_char(), '#' | '!'));
+            std::mem::replace(&mut follows_mark, is_mark).then_some(())?;
+            Some(inside(&token, Delimiter::Bracket)?.to_string())
+        })
     }
 }
 

@@ -97,7 +97,7 @@ impl Expansion<'_> {
         let parameters = self.is_generic.then_some(parameters);
         quote! {
             #[doc(hidden)]
-            #[allow(non_camel_case_types, private_bounds, private_interfaces, unreachable_pub, missing_docs, missing_debug_implementations, clippy::all, clippy::pedantic)]
+            #[allow(deprecated, non_camel_case_types, private_bounds, private_interfaces, unreachable_pub, missing_docs, missing_debug_implementations, clippy::all, clippy::pedantic)]
             pub enum __Operation #parameters #conditions {
                 #(#variants)*
                 #never

@@ -7,6 +7,7 @@ mod from_macro;
 mod generics;
 mod generics_inside_fn;
 mod inside_fn;
+mod lookalikes;
 mod no_derives;
 mod options;
 mod own_derives;
