@@ -98,10 +98,7 @@ pub(crate) fn complete(declared: &Declared, mut skip: Derives, runtime: &Runtime
         fields::shared(declared, runtime),
         missing(declared, skip, runtime),
     );
-    // Serde's options are strings, which cannot hold `$crate`.
-    let is_nameable = !runtime.root().to_string().contains('$');
-    if !is_nameable
-        || has_foreign
+    if has_foreign
         || skip.serialize
         || skip.deserialize
         || !declared.attributes().iter().all(source::is_inert)

@@ -5,7 +5,7 @@
 
 use proc_macro2::TokenStream;
 use quote::{ToTokens as _, quote};
-use syn::{Attribute, Field, GenericArgument, Item, PathArguments, Type, parse_quote};
+use syn::{Attribute, Field, GenericArgument, Item, PathArguments, Type};
 
 use super::{checks, item::Declared, source};
 use crate::path::Runtime;
@@ -53,17 +53,13 @@ pub(super) fn shared(declared: &Declared, runtime: &Runtime) -> Option<TokenStre
 
 /// Gives a checked type to each field that serde encodes by itself. Returns the item that reports failed checks.
 pub(super) fn check(declared: &mut Declared, runtime: &Runtime) -> TokenStream {
-    // With this option, `Serialize` uses the field's written type too.
-    let serialize = format!("{}::Serialize::serialize", runtime.serde());
+    // `serialize_with` would spare a later error, but hide the type name by which a digest knows an unordered set.
     let mut types = Vec::new();
     for field in select(&mut declared.item, is_plain) {
         if checks::is_concrete(&field.ty, &declared.generics) {
             let ty = checks::encodable(&field.ty, &declared.generics, &runtime.private());
             types.push(ty.clone());
             field.ty = Type::Verbatim(ty);
-            field
-                .attrs
-                .push(parse_quote!(#[serde(serialize_with = #serialize)]));
         }
     }
     checks::first(&declared.item, &quote!((#(#types,)*)))
@@ -86,7 +82,6 @@ pub(crate) fn restore(item: TokenStream) -> syn::Result<TokenStream> {
             && let Some(GenericArgument::Type(written)) = arguments.args.first()
         {
             field.ty = written.clone();
-            field.attrs.pop();
         }
     }
     Ok(item.into_token_stream())
