@@ -69,7 +69,8 @@ pub enum ImportRefused {
     /// The state layouts differ. Run a program with the same state and commands as the exporting
     /// program. Both must be debug builds, or both release builds.
     #[error(
-        "the file was exported from another state machine, or from a debug build for a release build or the reverse"
+        "the file was exported from another state machine, from a program with other types or timers, or from a debug \
+         build for a release build or the reverse; import it with the program that wrote it"
     )]
     Layout,
     /// The state is larger than 32 GiB. Or it is larger than 1 GiB, and a node of the group is not

@@ -32,8 +32,12 @@ impl TaskFailures {
 
     pub(crate) fn problem(&self, group: &Subject) -> Problem {
         const REMEDY: &str = "the node's log has the error";
+        let remedy = match self.leads {
+            true => "the node's log has the error, and `mosaik group transfer` tries another voter",
+            false => REMEDY,
+        };
         match self.keeps_failing() && self.latest.elapsed() < ACUTE {
-            true => group.fault(format!("{} keeps failing", self.task), REMEDY),
+            true => group.fault(format!("{} keeps failing", self.task), remedy),
             false => group.risk(format!("{} has failed", self.task), REMEDY),
         }
     }

@@ -198,7 +198,10 @@ impl Supervisor {
     /// Releases the turn once the cancelled future is gone.
     async fn end_turn(&mut self) {
         if rt::timeout(RELEASE, self.outcome()).await.is_err() {
-            warn!("a cancelled task blocks its thread");
+            warn!(
+                group = self.shared.name(),
+                "{} is cancelled, but blocks its thread", self.task.name
+            );
             if !self.task.leads
                 && let Some((running, release)) = self.running.take().zip(self.release.take())
             {
