@@ -89,6 +89,7 @@ impl Timing<'_> {
 }
 
 impl Drop for Timing<'_> {
+    #[inline]
     fn drop(&mut self) {
         if self.tally.is_some() {
             self.end(Verdict::Cancelled);

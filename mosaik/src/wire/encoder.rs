@@ -26,6 +26,7 @@ pub(crate) fn write<T: Serialize + ?Sized>(
 }
 
 /// Like `write`, but also returns whether plain postcard would have written different bytes.
+#[inline]
 pub(crate) fn write_compared<T: Serialize + ?Sized>(
     value: &T,
     rules: &Rules,

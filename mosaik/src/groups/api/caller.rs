@@ -221,6 +221,7 @@ impl fmt::Debug for Caller {
 }
 
 /// Starts to time a call, or counts it and returns its error if the group rejects calls.
+#[inline]
 fn begin<'a>(
     shared: &GroupInner,
     tally: &'a Tally,

@@ -57,7 +57,8 @@ pub(crate) struct PendingCommand {
     stage: Stage,
     /// The sequence number that identifies the item. Allocated just before the first send.
     slot: Option<SequenceSlot>,
-    sends: u64,
+    /// The number of sends, which saturates.
+    sends: u8,
     /// A command and a voter that does not know it, as reported by a leader on a retry.
     unsupported: Option<Box<(u64, PeerId)>>,
     /// Confines the commands to one turn of this node as the leader.
@@ -85,6 +86,7 @@ impl PendingCommand {
         Self::begin(shared, count, commands, Traces::current(), false)
     }
 
+    #[inline]
     fn begin(
         shared: Arc<GroupInner>,
         count: u32,
@@ -260,7 +262,7 @@ impl PendingCommand {
             }
             Err(failed) => Err(failed),
         };
-        self.sends += 1;
+        self.sends = self.sends.saturating_add(1);
         match sent {
             Ok(in_flight) => {
                 self.stage = Stage::Sent(in_flight);
@@ -572,6 +574,6 @@ mod tests {
         let mut pending = pending(&shared(&tasks));
         let (held, waits) = (size_of_val(&pending), size_of_val(&pending.outcome()));
         // Both are stored inline in the caller's future.
-        assert!(held <= 264 && waits <= 784, "{held} and {waits} bytes");
+        assert!(held <= 256 && waits <= 784, "{held} and {waits} bytes");
     }
 }

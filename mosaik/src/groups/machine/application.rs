@@ -242,6 +242,7 @@ impl Reply {
     ///
     /// # Errors
     /// Fails if postcard cannot encode the type, or if the outputs exceed 8 MiB.
+    #[inline]
     pub fn put<T: Serialize>(&mut self, value: &T) -> Result<(), Unencodable> {
         let start = self.bytes.len();
         let mut written = self.write(value);
@@ -274,6 +275,7 @@ impl Reply {
     }
 
     /// Writes a value. Returns whether the released version would have encoded it differently.
+    #[inline]
     fn write<T: Serialize>(&mut self, value: &T) -> Result<bool, Unwritable> {
         let start = self.bytes.len();
         let differs = wire::write_compared(value, &self.rules, &mut self.bytes)?;
@@ -303,14 +305,20 @@ impl Reply {
 
     /// Appends the reason for a lost event to the current run of outputs. Replicas compare the outputs
     /// without the reason, as older members do.
+    #[inline]
     pub(super) fn report_lost_event(&mut self, why: Option<String>) {
         if let Some(why) = why {
-            self.released.get_or_insert_with(|| Released {
-                bytes: self.bytes.clone(),
-                ends: Vec::new(),
-            });
-            lost_event::append(&why, &mut self.bytes);
+            self.append_lost_event(&why);
         }
+    }
+
+    #[cold]
+    fn append_lost_event(&mut self, why: &str) {
+        self.released.get_or_insert_with(|| Released {
+            bytes: self.bytes.clone(),
+            ends: Vec::new(),
+        });
+        lost_event::append(why, &mut self.bytes);
     }
 
     #[inline]
@@ -320,6 +328,7 @@ impl Reply {
     }
 
     /// Records the end offset of an independent call's output.
+    #[inline]
     pub(super) fn end(&mut self, ends: &mut Vec<usize>) {
         if let Some(released) = &mut self.released {
             let before = &ends[released.ends.len()..];

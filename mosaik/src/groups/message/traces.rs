@@ -20,6 +20,7 @@ impl Traces {
     pub(crate) const NONE: Self = Self(None);
 
     /// The context of a call that is its own item.
+    #[inline]
     pub(crate) fn current() -> Self {
         TraceContext::current().map_or(Self::NONE, |context| vec![(0, context)].into())
     }
