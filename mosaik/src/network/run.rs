@@ -1,4 +1,4 @@
-//! Runs a node until it is told to stop, or a member is refused.
+//! Runs a node until a signal arrives, or a member is refused.
 
 use anyhow::{Context as _, anyhow};
 use futures::future::BoxFuture;

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn permit_passes_only_its_proposer_and_term_until_an_import() {
+    fn permit_ends_with_term_or_import() {
         let (permits, item) = (Permits::default(), Item::Resume);
         let permit = permits.issue(3);
         assert!(permits.pass(&item, Some(&permit), 3));

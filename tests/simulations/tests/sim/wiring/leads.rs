@@ -241,7 +241,7 @@ fn recovery_restarts_task_with_greater_token() {
 }
 
 #[test]
-fn closure_writes_through_a_switch_until_its_guard_is_dropped() {
+fn closure_outlasts_switch_until_dropped() {
     simulate(1, 3, async |world, hosts| {
         let trio = Trio::start(world, &hosts, 0).await;
         // A group without commands would take the newer types without a switch.

@@ -7,7 +7,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::{SECOND, build, health, simulate};
 
 #[test]
-fn one_task_holds_the_lock_across_failure_partition_and_shutdown() {
+fn lock_has_one_task_under_faults() {
     simulate(2, 3, async |world, hosts| {
         let ((sender, mut starts), mut nodes) = (mpsc::channel(16), Vec::new());
         for (at, host) in hosts.iter().enumerate() {
