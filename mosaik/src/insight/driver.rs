@@ -30,6 +30,7 @@ pub(crate) fn start(
         Sightings::keep(&witness.sightings, &witness.sources.mesh.discovery).await;
     });
     if let Some(dir) = insight.sources.data_dir.clone() {
+        insight.sources.groups.find_unjoined();
         let insight = insight.clone();
         // A disk that hangs must not stop the metrics, so it has a task of its own.
         mesh.tasks.spawn(async move {

@@ -320,6 +320,8 @@ impl NodeParts {
         for connection in self.pools.iter().flat_map(Pool::connections) {
             connection.close(CloseCode::ShuttingDown, "the node shuts down");
         }
+        // A slow disk must not delay the goodbyes.
+        self.groups.close_late_disk().await;
         self.tasks.cancel();
         self.endpoint.close(close).await;
         self.tasks.wait().await;

@@ -411,3 +411,127 @@ async fn promtool_accepts_metrics_and_alerts() {
         assert!(book.contains(&format!("`{name}`")), "the book lacks {name}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn stored_group_without_member_is_a_fault() {
+    const FAULT: &str = "`stored`: its log is in the data directory, but no member runs";
+    let world = World::new("unjoined");
+    let start = async |dir: &str, peers: &[&Network]| {
+        let builder = loopback(&world.network).data_dir(world.runtime.path().join(dir));
+        let builder = builder.bootstrap(peers.iter().map(|peer| peer.local().addr()));
+        builder.build().await.unwrap()
+    };
+    let join = |node: &Network, name: &str, founders| {
+        let builder = node.groups().builder::<Counter>(name);
+        builder.founders(founders).join()
+    };
+    let has_fault = |status: &Status| status.health.to_string().contains(FAULT);
+    let first = start("first", &[]).await;
+    let left = join(&first, "left", 1);
+    within(left.execute(1)).await.unwrap();
+    within(left.leave()).await;
+    let second = start("second", &[&first]).await;
+    for member in [join(&first, "stored", 2), join(&second, "stored", 2)] {
+        within(member.execute(1)).await.unwrap();
+    }
+    within(futures::future::join(first.shutdown(), second.shutdown())).await;
+
+    let first = start("first", &[]).await;
+    let status = until(&first, has_fault).await;
+    assert!(!status.health.to_string().contains("`left`"), "{status:#?}");
+    assert!(status.health.is_ready, "{status:#?}");
+    let ticket = first.local().ticket().to_string();
+    let (lines, code, notes) = run(world.start(&["status", "--bootstrap", &ticket])).await;
+    assert!(
+        code == 1 && lines.iter().any(|line| line.contains("no member runs")),
+        "{lines:#?} {notes:#?}"
+    );
+
+    // A running member reports the group itself.
+    let second = start("second", &[&first]).await;
+    let _member = join(&second, "stored", 2);
+    until(&first, |status| !has_fault(status)).await;
+    within(second.shutdown()).await;
+    until(&first, has_fault).await;
+}
+
+/// With one thread, the `leave` comes before the member's task first runs.
+#[tokio::test]
+async fn immediate_leave_gives_stored_group_up() {
+    let world = World::new("given up");
+    let dir = world.runtime.path().join("data");
+    let start = async || {
+        loopback(&world.network)
+            .data_dir(&dir)
+            .build()
+            .await
+            .unwrap()
+    };
+    let join =
+        |node: &Network, name: &str| node.groups().builder::<Counter>(name).founders(1).join();
+    let node = start().await;
+    for name in ["kept", "given up"] {
+        within(join(&node, name).execute(7)).await.unwrap();
+    }
+    within(node.shutdown()).await;
+    // A shutdown right after the start must release the logs.
+    let stopped = start().await;
+    within(stopped.shutdown()).await;
+    let node = start().await;
+    within(join(&node, "given up").leave()).await;
+    drop(stopped);
+    within(node.shutdown()).await;
+
+    let node = start().await;
+    let status = until(&node, |status| says(status, "no member runs")).await;
+    let health = status.health.to_string();
+    assert!(
+        health.contains("`kept`") && !health.contains("`given up`"),
+        "{health}"
+    );
+    assert_eq!(within(join(&node, "kept").query(())).await.unwrap(), 7);
+    until(&node, |status| !says(status, "no member runs")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unused_or_damaged_log_is_never_hidden() {
+    let world = World::new("hidden");
+    let dir = world.runtime.path().join("data");
+    let start = async || {
+        loopback(&world.network)
+            .data_dir(&dir)
+            .build()
+            .await
+            .unwrap()
+    };
+    let write = async |node: &Network, durability| {
+        let builder = node.groups().builder::<Counter>("hidden").founders(1);
+        within(builder.durable(durability).join().execute(7))
+            .await
+            .unwrap();
+    };
+    let node = start().await;
+    write(&node, groups::Durability::Required).await;
+    within(node.shutdown()).await;
+
+    let node = start().await;
+    assert!(says(&node.status(), "in the data directory"));
+    // The new group has the name of the stored one, but not its state.
+    write(&node, groups::Durability::Volatile).await;
+    until(&node, |status| {
+        says(status, "its log is in the data directory")
+    })
+    .await;
+    let other = mosaik_tests::node(&world.network, &[&node]).await;
+    write(&other, groups::Durability::Volatile).await;
+    until(&node, |status| says(status, "with another charter")).await;
+    within(node.shutdown()).await;
+
+    let database = dir.join("groups/groups.redb");
+    std::fs::write(&database, "damaged").unwrap();
+    let node = start().await;
+    until(&node, |status| says(status, "cannot be listed")).await;
+    within(node.shutdown()).await;
+    assert_eq!(std::fs::read(database).unwrap(), b"damaged");
+}

@@ -32,6 +32,7 @@ use crate::{
             member_task::MemberTask,
             node::{Config, JoinedGroup, Node, Side},
             report::Report,
+            stored,
         },
     },
     id::GroupId,
@@ -156,6 +157,16 @@ impl Groups {
         Report::of(&self.inner)
     }
 
+    /// Reads the data directory, so that the status covers the groups that the program does not join.
+    pub(crate) fn find_unjoined(&self) {
+        stored::find_unjoined(self.inner.clone());
+    }
+
+    /// Closes the logs that were still being opened during `stop`.
+    pub(crate) async fn close_late_disk(&self) {
+        self.inner.close_late_disk().await;
+    }
+
     /// Sets the node that leader tasks get.
     pub(crate) fn belong_to(&self, network: Weak<dyn Any + Send + Sync>) {
         self.inner.network.get_or_init(|| network);
@@ -220,6 +231,9 @@ impl Groups {
             local: Arc::new(local.clone()),
         };
         state.joined.insert(id, joined.clone());
+        if resolved.durable {
+            state.on_durable_join(id);
+        }
         self.peer_table().own_writers().enter(&name, writer);
         drop(state);
         let hosting = shared.clone();

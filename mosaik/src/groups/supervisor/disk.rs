@@ -5,6 +5,7 @@
 
 use std::{future::pending, path::PathBuf, time::Duration};
 
+use tokio::sync::MutexGuard;
 use tracing::{info, warn};
 
 use crate::{
@@ -48,7 +49,9 @@ pub(crate) struct DiskKeeper {
 
 impl DiskKeeper {
     /// Opens the storage and waits until it fails. Returns the error if the logs should be replaced.
-    pub(crate) async fn serve(&mut self) -> Option<OpenError> {
+    ///
+    /// `opening` is released once the result of opening is published.
+    pub(crate) async fn serve(&mut self, opening: MutexGuard<'_, ()>) -> Option<OpenError> {
         let storage = match self.open().await {
             Ok(storage) => storage,
             Err(error) => return self.refuse(error),
@@ -56,6 +59,7 @@ impl DiskKeeper {
         (self.damage, self.refused) = (None, None);
         let mut failure = storage.failure();
         self.disk.send_replace(Disk::Open(storage.clone()));
+        drop(opening);
         let failed = async {
             let failure = failure.wait_for(Option::is_some).await.ok()?;
             failure.as_ref().map(ToString::to_string)

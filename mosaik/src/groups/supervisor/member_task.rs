@@ -7,6 +7,7 @@ use tracing::{Instrument as _, info_span, warn};
 use super::{
     disk::REOPEN,
     node::{Node, Side},
+    stored,
 };
 use crate::{
     groups::{
@@ -58,7 +59,12 @@ impl MemberTask {
                     (blamed(ending, failure.as_ref()), failure)
                 }
                 Some(None) => return,
-                None => (DriverExit::Asked, None),
+                None => {
+                    if self.resolved.durable && *stop.borrow() == Stop::Leave {
+                        Box::pin(stored::note_left(&self.node, self.shared.id())).await;
+                    }
+                    (DriverExit::Asked, None)
+                }
             };
             let (text, ended) = match ending {
                 DriverExit::Asked => ("left".to_owned(), Some(CloseReason::Closed)),

@@ -5,6 +5,7 @@ pub(crate) mod member_task;
 pub(crate) mod node;
 pub(crate) mod report;
 pub(crate) mod resources;
-mod stored;
+pub(crate) mod stored;
 pub(crate) mod turn;
 pub(crate) mod turn_task;
+mod unjoined;

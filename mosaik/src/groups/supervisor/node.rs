@@ -14,6 +14,7 @@ use tracing::{Instrument as _, info_span, warn};
 use super::{
     disk::{Disk, DiskKeeper, REOPEN},
     resources::Resources,
+    unjoined::Unjoined,
 };
 use crate::{
     groups::{
@@ -39,6 +40,8 @@ use crate::{
 const HAND_OVER: Duration = Duration::from_secs(2);
 /// How long a stopping node waits for its peers to receive its leave messages.
 const GOODBYE: Duration = Duration::from_millis(250);
+/// While no group needs the disk, this number of pauses lies between two attempts to open it. Each attempt reads all logs.
+const UNNEEDED_PAUSES: usize = 30;
 
 /// The network's settings that concern groups.
 #[derive(Debug)]
@@ -78,6 +81,8 @@ pub(crate) struct Node {
     pub(super) stop_turns: CancellationToken,
     is_led: IsLed,
     pub(super) durable: watch::Sender<Disk>,
+    /// Held while the disk storage is being opened. Opening writes and cannot be cancelled, so a stop waits for it.
+    disk_opening: tokio::sync::Mutex<()>,
     /// The marker that forbids founding durable groups, while it exists.
     pub(super) marker: watch::Sender<Option<PathBuf>>,
     pub(super) volatile: Storage,
@@ -96,6 +101,9 @@ pub(crate) enum Side {
 #[derive(Debug, Default)]
 pub(crate) struct State {
     pub(crate) joined: BTreeMap<GroupId, JoinedGroup>,
+    pub(super) unjoined: Unjoined,
+    /// Whether the program has joined a durable group.
+    needs_disk: bool,
     /// Whether the task that opens the disk storage has been started.
     opening: bool,
     /// Whether the node is stopping. If so, nothing more is opened.
@@ -120,6 +128,13 @@ pub(crate) struct JoinedGroup {
     pub(crate) local: Arc<dyn std::any::Any + Send + Sync>,
 }
 
+impl State {
+    pub(crate) fn on_durable_join(&mut self, group: GroupId) {
+        self.needs_disk = true;
+        self.unjoined.on_join(group);
+    }
+}
+
 impl Node {
     pub(crate) fn new(config: Config, peer_table: PeerTable, is_led: IsLed) -> Arc<Self> {
         let (peer, tasks) = (peer_table.mesh().me, peer_table.mesh().tasks.clone());
@@ -137,6 +152,7 @@ impl Node {
             failed: Mutex::default(),
             is_led,
             durable: watch::Sender::new(Disk::Opening),
+            disk_opening: tokio::sync::Mutex::default(),
             marker: watch::Sender::new(None),
             slots: Slots::default(),
             turns: Turns::default(),
@@ -282,6 +298,16 @@ impl Node {
         if says_goodbye {
             self.peer_table.flush(GOODBYE).await;
         }
+        self.close_disk().await;
+    }
+
+    /// Waits for a storage that is being opened, and closes it. Until then, the data directory must stay locked.
+    pub(crate) async fn close_late_disk(&self) {
+        drop(self.disk_opening.lock().await);
+        self.close_disk().await;
+    }
+
+    async fn close_disk(&self) {
         let durable = self.durable.borrow().clone();
         if let Disk::Open(storage) = durable {
             storage.close().await;
@@ -338,15 +364,24 @@ impl Node {
             damage: None,
             refused: None,
         };
-        while !lock(&self.state).stopping {
-            if let Some(damage) = keeper.serve().await
+        loop {
+            let opening = self.disk_opening.lock().await;
+            if lock(&self.state).stopping {
+                return;
+            }
+            if let Some(damage) = keeper.serve(opening).await
                 && self.is_led_elsewhere().await
                 && !lock(&self.state).stopping
                 && keeper.replace(damage).await
             {
                 continue;
             }
-            rt::sleep(rt::jitter(REOPEN)).await;
+            for _ in 0..UNNEEDED_PAUSES {
+                rt::sleep(rt::jitter(REOPEN)).await;
+                if lock(&self.state).needs_disk {
+                    break;
+                }
+            }
         }
     }
 

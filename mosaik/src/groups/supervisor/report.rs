@@ -1,10 +1,14 @@
 //! The part of a node's status that describes its groups, and their problems.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+};
 
 use super::{
     disk::Disk,
     node::{Node, Side},
+    unjoined::Unjoined,
 };
 use crate::{
     groups::{
@@ -18,8 +22,12 @@ use crate::{
     },
     id::{MemberId, PeerId},
     rt::lock,
-    status::{Group, Kind, Latency, Missing, Obstacle, Problem, Role, Subject, Voter},
+    status::{Group, Kind, Latency, Missing, Obstacle, Problem, Role, Severity, Subject, Voter},
 };
+
+/// Maximum number of groups without members that a status lists from the disk.
+const MAX_UNJOINED: usize = 64;
+const JOIN_OR_LEAVE: &str = "start a program that joins it as a durable group; to give the log up, let that program `leave`";
 
 /// The groups of a node.
 #[derive(Debug, Default)]
@@ -30,6 +38,16 @@ pub(crate) struct Report {
     pub(crate) incidents: Vec<Problem>,
     /// The time that each commit to disk took, since the storage was last opened.
     pub(crate) syncs: Latency,
+    unlisted: Option<Unlisted>,
+}
+
+/// Why a node may have groups on disk that it cannot name.
+#[derive(Debug)]
+enum Unlisted {
+    Opening,
+    Failed(String),
+    /// The marker that damaged logs have left behind.
+    Lost(PathBuf),
 }
 
 impl Report {
@@ -58,7 +76,62 @@ impl Report {
         if let Disk::Open(storage) = &*node.durable.borrow() {
             report.syncs = storage.syncs();
         }
+        report.add_unjoined(node);
         report
+    }
+
+    /// The problem that the groups in the data directory of `node` are unknown.
+    pub(crate) fn unlisted(&self, node: &Subject) -> Option<Problem> {
+        Some(match self.unlisted.as_ref()? {
+            Unlisted::Opening => node.risk(
+                "the logs in the data directory are still being opened",
+                "if this lasts, check the disk",
+            ),
+            Unlisted::Failed(why) => node.fault(
+                format!("the logs in the data directory cannot be listed: {why}"),
+                "check the disk; damaged logs heal once the program joins its groups and their other voters run",
+            ),
+            Unlisted::Lost(marker) => node.risk(
+                "the list of its groups was lost with its damaged logs",
+                &format!(
+                    "once all its groups are online, remove {}",
+                    marker.display()
+                ),
+            ),
+        })
+    }
+
+    /// Adds the groups that have a log on this node's disk, which no running member continues.
+    fn add_unjoined(&mut self, node: &Node) {
+        let known = lock(&node.state).unjoined.clone();
+        let logs = match known {
+            Unjoined::Listed(logs) => logs,
+            Unjoined::Unknown { failure, .. } => {
+                self.unlisted = Some(failure.map_or(Unlisted::Opening, Unlisted::Failed));
+                return;
+            }
+        };
+        self.unlisted = node.marker.borrow().clone().map(Unlisted::Lost);
+        let catalog = node.peer_table.catalog();
+        let problems = logs.into_iter().filter_map(|(id, log)| {
+            // A node without a charter holds no state of the group.
+            let running: BTreeSet<_> = (catalog.iter())
+                .filter_map(|entry| entry.group(id)?.charter)
+                .collect();
+            let subject = Subject::new(Kind::Group, &log.name.unwrap_or_else(|| id.short()));
+            if running.is_empty() {
+                let cause = "its log is in the data directory, but no member runs with that log";
+                return Some(subject.fault(cause, JOIN_OR_LEAVE));
+            }
+            // A recovery also changes the charter, so the log may just be old.
+            let cause =
+                "its log is in the data directory, but the members run with another charter";
+            let differs = log.charter.is_some_and(|it| !running.contains(&it));
+            differs.then(|| subject.risk(cause, JOIN_OR_LEAVE))
+        });
+        let (faults, risks): (Vec<_>, _) = problems.partition(|it| it.severity == Severity::Fault);
+        self.problems
+            .extend(faults.into_iter().chain(risks).take(MAX_UNJOINED));
     }
 
     /// Adds a member or a client. Of several handles of one group, the first gives the role.

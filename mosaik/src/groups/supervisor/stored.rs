@@ -1,26 +1,29 @@
-//! Lists the groups in a node's data directory, including those that the program has not joined.
+//! Reaches the logs in a node's data directory, including those of groups that have no running member.
 
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use tokio::sync::oneshot;
+use tracing::warn;
 
-use super::node::Node;
+use super::{disk::REOPEN, node::Node, unjoined::Unjoined};
 use crate::{
     groups::{
         member::peers::{DataDirectory, Stored},
         proto::founding::message::Record,
         storage::{
-            GroupState, aside,
+            GroupState, Op, Storage, aside,
             log_metadata::{FOUNDING_KEY, LEFT_KEY, NAME_KEY, charter_id},
         },
     },
-    rt::{self, watch},
+    id::GroupId,
+    rt::{self, lock, watch},
     wire,
 };
 
 /// How long a caller waits for the logs. They continue to open after that time.
 const TIMEOUT: Duration = Duration::from_secs(10);
+const OPENING: &str = "they are still being opened";
 const SHUT_DOWN: &str = "the node has shut down";
 
 impl DataDirectory for Node {
@@ -33,7 +36,7 @@ impl DataDirectory for Node {
             let (tasks, (answer, answered)) = (self.tasks.clone(), oneshot::channel());
             tasks.spawn(async move {
                 let listed = rt::timeout(TIMEOUT, list(self)).await;
-                let listed = listed.unwrap_or_else(|_| Err("they are still being opened".into()));
+                let listed = listed.unwrap_or_else(|_| Err(OPENING.into()));
                 // The caller may have been cancelled.
                 drop(answer.send(listed));
             });
@@ -43,17 +46,70 @@ impl DataDirectory for Node {
     }
 }
 
-async fn list(node: Arc<Node>) -> Result<Stored, String> {
-    let dir = node.config.dir.clone();
-    let has_logs = rt::blocking(move || dir.map_or(Ok(false), |dir| aside::has_logs(&dir))).await;
-    if !has_logs.map_err(|error| error.to_string())? {
-        return Ok(Stored::default());
+/// Starts to find the groups of an earlier run that the program does not join, for the node's status.
+pub(crate) fn find_unjoined(node: Arc<Node>) {
+    // The first status must already know of the logs. The directory was just opened, so this check is short.
+    let found = node.config.dir.as_deref().map(aside::has_logs);
+    if matches!(found, None | Some(Ok(false))) {
+        return;
+    }
+    lock(&node.state).unjoined = Unjoined::UNKNOWN;
+    node.tasks.clone().spawn(async move {
+        loop {
+            match list(node.clone()).await {
+                Ok(stored) => return lock(&node.state).unjoined.on_listed(stored),
+                Err(why) => lock(&node.state).unjoined.on_failure(why),
+            }
+            rt::sleep(REOPEN).await;
+        }
+    });
+}
+
+/// Records that the program has left a group before its member could start. Peers may still count on the stored vote.
+pub(super) async fn note_left(node: &Arc<Node>, group: GroupId) {
+    let noted = rt::timeout(TIMEOUT, mark_left(node, group)).await;
+    if let Err(why) = noted.unwrap_or_else(|_| Err(OPENING.into())) {
+        warn!(
+            why,
+            "the departure is not recorded, so drains and backups still expect the group"
+        );
+    }
+}
+
+async fn mark_left(node: &Arc<Node>, group: GroupId) -> Result<(), String> {
+    let Some(storage) = open(node).await? else {
+        return Ok(());
+    };
+    let states = storage.states().await.map_err(|error| error.to_string())?;
+    let is_expected =
+        |state: &GroupState| is_member(state) && !state.metadata.contains_key(&LEFT_KEY);
+    if !states
+        .iter()
+        .any(|(id, state)| *id == group && is_expected(state))
+    {
+        return Ok(());
+    }
+    let mark = Op::SetMetadata(LEFT_KEY, Some(vec![1].into()));
+    let written = async { storage.open_group(group).await?.write(vec![mark]).await };
+    written.await.map_err(|error| error.to_string())
+}
+
+/// Opens the storage, unless the directory holds no logs.
+async fn open(node: &Arc<Node>) -> Result<Option<Storage>, String> {
+    if !has_logs(node).await? {
+        return Ok(None);
     }
     let (failed, mut failure) = watch::channel(String::new());
-    let storage = tokio::select! {
+    tokio::select! {
         biased;
-        storage = node.disk(|_, why, _| drop(failed.send_replace(why))) => storage.ok_or(SHUT_DOWN)?,
-        _ = failure.changed() => return Err(failure.borrow().clone()),
+        storage = node.disk(|_, why, _| drop(failed.send_replace(why))) => Ok(Some(storage.ok_or(SHUT_DOWN)?)),
+        _ = failure.changed() => Err(failure.borrow().clone()),
+    }
+}
+
+async fn list(node: Arc<Node>) -> Result<Stored, String> {
+    let Some(storage) = open(&node).await? else {
+        return Ok(Stored::default());
     };
     let states = storage.states().await.map_err(|error| error.to_string())?;
     let (mut groups, mut left) = (Vec::new(), Vec::new());
@@ -79,6 +135,12 @@ async fn list(node: Arc<Node>) -> Result<Stored, String> {
             )
         }),
     })
+}
+
+async fn has_logs(node: &Node) -> Result<bool, String> {
+    let dir = node.config.dir.clone();
+    let found = rt::blocking(move || dir.map_or(Ok(false), |dir| aside::has_logs(&dir))).await;
+    found.map_err(|error| error.to_string())
 }
 
 /// Whether a charter may list the owner of this log.

@@ -1,0 +1,63 @@
+//! The groups whose logs an earlier run has left on disk, and which the program has not joined since its start.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{groups::member::peers::Stored, id::GroupId};
+
+/// A node's knowledge of those groups. Only a joined group changes its log, so the disk is listed once.
+#[derive(Clone, Debug)]
+pub(crate) enum Unjoined {
+    /// The directory holds logs, which are not listed yet.
+    Unknown {
+        /// The groups that the program has joined meanwhile.
+        joined: BTreeSet<GroupId>,
+        /// Why the logs cannot be listed, or `None` during the first attempt.
+        failure: Option<String>,
+    },
+    Listed(BTreeMap<GroupId, UnjoinedLog>),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct UnjoinedLog {
+    /// A log from before 0.1.2 has no name.
+    pub(super) name: Option<String>,
+    pub(super) charter: Option<[u8; 16]>,
+}
+
+impl Default for Unjoined {
+    fn default() -> Self {
+        Self::Listed(BTreeMap::new())
+    }
+}
+
+impl Unjoined {
+    pub(super) const UNKNOWN: Self = Self::Unknown {
+        joined: BTreeSet::new(),
+        failure: None,
+    };
+
+    pub(super) fn on_join(&mut self, group: GroupId) {
+        match self {
+            Self::Unknown { joined, .. } => drop(joined.insert(group)),
+            Self::Listed(groups) => drop(groups.remove(&group)),
+        }
+    }
+
+    pub(super) fn on_failure(&mut self, why: String) {
+        if let Self::Unknown { failure, .. } = self {
+            *failure = Some(why);
+        }
+    }
+
+    pub(super) fn on_listed(&mut self, mut stored: Stored) {
+        if let Self::Unknown { joined, .. } = self {
+            stored.groups.retain(|(id, _)| !joined.contains(id));
+        }
+        let charters = BTreeMap::from_iter(stored.charters);
+        let logs = stored.groups.into_iter().map(|(id, name)| {
+            let charter = charters.get(&id).copied();
+            (id, UnjoinedLog { name, charter })
+        });
+        *self = Self::Listed(logs.collect());
+    }
+}
