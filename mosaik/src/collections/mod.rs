@@ -28,6 +28,7 @@
 mod builder;
 mod cell;
 mod changes;
+mod contention;
 mod counter;
 mod declared;
 mod double_buffer;

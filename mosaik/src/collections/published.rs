@@ -13,6 +13,7 @@ use std::{
 use arc_swap::ArcSwap;
 
 use super::{
+    contention::Contention,
     reading::Readings,
     state::{
         State,
@@ -105,6 +106,7 @@ pub(crate) struct Published {
     /// Whether the TTL task was started.
     has_ttl_task: AtomicBool,
     pub(super) readings: Readings,
+    pub(super) contention: Contention,
 }
 
 impl Published {
@@ -123,6 +125,7 @@ impl Published {
             expiry: watch::Sender::default(),
             has_ttl_task: AtomicBool::new(false),
             readings: Readings::default(),
+            contention: Contention::default(),
         }
     }
 

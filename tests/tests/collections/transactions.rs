@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::atomic::{AtomicU64, Ordering},
+    task::Poll,
     time::Duration,
 };
 
@@ -168,6 +169,41 @@ async fn conflicting_transaction_is_retried() {
     });
     within(try_join_all(blind)).await.unwrap();
     assert_eq!(calls.load(Ordering::Relaxed), 60);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unpolled_transaction_does_not_stop_its_rivals() {
+    let (_networks, maps) = counters("turns").await;
+    within(maps[0].insert(1, 0)).await.unwrap();
+    let (calls, runtime) = (AtomicU64::new(0), tokio::runtime::Handle::current());
+    let mut unpolled = Box::pin(maps[0].transaction(|map| {
+        let count = map.get(&1)? + 1;
+        if calls.fetch_add(1, Ordering::Relaxed) == 0 {
+            // The first attempt loses, so the second has the turn.
+            let other = maps[0].insert(1, 100);
+            tokio::task::block_in_place(|| runtime.block_on(other)).unwrap();
+        }
+        map.insert(1, count);
+        Some(())
+    }));
+    let second_attempt = std::future::poll_fn(|cx| {
+        let has_ended = unpolled.as_mut().poll(cx).is_ready();
+        match calls.load(Ordering::Relaxed) {
+            2.. => Poll::Ready(has_ended),
+            _ => Poll::Pending,
+        }
+    });
+    let has_ended = within(second_attempt).await;
+    let rival = maps[0].transaction(|map| {
+        let count = map.get(&1)? + 1;
+        map.insert(1, count);
+        Some(())
+    });
+    within(rival).await.unwrap();
+    if !has_ended {
+        within(unpolled).await.unwrap();
+    }
+    assert_eq!(maps[0].get(&1), Some(102));
 }
 
 #[tokio::test(flavor = "multi_thread")]

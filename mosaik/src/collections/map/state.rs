@@ -1,6 +1,6 @@
 //! The state machine of a map.
 
-use std::marker::PhantomData;
+use std::{hash::Hasher, marker::PhantomData};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
@@ -379,6 +379,10 @@ impl<K: Key, V: Value, B: Table<K, Stamped<V>>> State for MapState<K, V, B> {
 
     fn reads_still_valid(&self, read: &Self::Read) -> bool {
         read.is_valid(self.changed, |key| self.get(key).map(Stamped::stamp))
+    }
+
+    fn hash_keys(read: &Self::Read, hasher: &mut impl Hasher) {
+        read.hash_keys(hasher);
     }
 
     fn last_stamp(&self) -> Stamp {

@@ -1,6 +1,11 @@
 //! The state machine of a priority queue.
 
-use std::{fmt, ops::Bound, sync::Arc};
+use std::{
+    fmt,
+    hash::{Hash as _, Hasher},
+    ops::Bound,
+    sync::Arc,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -451,6 +456,11 @@ impl<P: Key, K: Key, V: Value> State for QueueState<P, K, V> {
             && is_end(End::Max, &read.max)
             && read.limit.is_none_or(|limit| limit == self.limit)
             && read.keys.is_valid(self.changed, now)
+    }
+
+    fn hash_keys(read: &Self::Read, hasher: &mut impl Hasher) {
+        read.keys.hash_keys(hasher);
+        (read.min.is_empty(), read.max.is_empty()).hash(hasher);
     }
 
     fn last_stamp(&self) -> Stamp {

@@ -1,5 +1,7 @@
 //! The state machine of a set.
 
+use std::hash::Hasher;
+
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::{
@@ -223,6 +225,10 @@ impl<T: Key> State for SetState<T> {
 
     fn reads_still_valid(&self, read: &Self::Read) -> bool {
         read.is_valid(self.changed, |element| self.contains(element))
+    }
+
+    fn hash_keys(read: &Self::Read, hasher: &mut impl Hasher) {
+        read.hash_keys(hasher);
     }
 
     fn last_stamp(&self) -> Stamp {

@@ -12,7 +12,7 @@
 //! [Changes](State::Change) describe the effect of each write. A consumer can reconstruct a
 //! collection from the changes alone.
 
-use std::hash::Hash;
+use std::hash::{Hash, Hasher};
 
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -120,6 +120,9 @@ pub trait State: Clone + Default + Send + Sync + Serialize + DeserializeOwned + 
 
     /// Whether every read in the read set would return the same result now.
     fn reads_still_valid(&self, read: &Self::Read) -> bool;
+
+    /// Hashes the keys in a read set, without their stamps. The default makes all read sets equal.
+    fn hash_keys(_read: &Self::Read, _hasher: &mut impl Hasher) {}
 
     /// The greatest stamp in the state, or [`Stamp::NEVER`] if there is none.
     fn last_stamp(&self) -> Stamp;

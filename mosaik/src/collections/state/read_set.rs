@@ -1,6 +1,9 @@
 //! The read sets of transactions.
 
-use std::collections::{BTreeMap, btree_map::Entry};
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    hash::{Hash, Hasher},
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -53,6 +56,13 @@ impl<K, S> Seen<K, S> {
     /// Whether all of the collection was read.
     pub(crate) fn is_whole(&self) -> bool {
         self.whole.is_some()
+    }
+
+    pub(crate) fn hash_keys(&self, hasher: &mut impl Hasher)
+    where
+        K: Hash,
+    {
+        self.keys.keys().for_each(|key| key.hash(hasher));
     }
 }
 

@@ -1,6 +1,11 @@
 //! Buffers the reads and writes of a transaction until it is proposed to the log.
 
-use std::{cell::RefCell, fmt, sync::Arc};
+use std::{
+    cell::RefCell,
+    fmt,
+    hash::{DefaultHasher, Hasher as _},
+    sync::Arc,
+};
 
 use serde::Serialize;
 
@@ -118,6 +123,7 @@ impl<S: State> Draft<S, S::Read> {
         let Self {
             index,
             number,
+            now,
             read,
             mut writes,
             rules,
@@ -128,6 +134,11 @@ impl<S: State> Draft<S, S::Read> {
         proposal.fault = proposal.fault.take().or(fault);
         if read == S::Read::default() && writes.count == 0 {
             return;
+        }
+        if writes.count > 0 && !now.reads_still_valid(&read) {
+            let footprint = proposal.footprint.get_or_insert_default();
+            footprint.write_usize(index);
+            S::hash_keys(&read, footprint);
         }
         let put = proposal.add(&rules, number, &read, &writes);
         proposal.fault = proposal.fault.take().or(put.err());
@@ -155,6 +166,7 @@ pub struct Proposal {
     bytes: Vec<u8>,
     has_writes: bool,
     reads: Vec<ReadValidator>,
+    footprint: Option<DefaultHasher>,
     /// The first error that prevents sending the proposal.
     fault: Option<GroupError>,
 }
@@ -168,6 +180,7 @@ impl Proposal {
             bytes: Vec::new(),
             has_writes: false,
             reads: Vec::new(),
+            footprint: None,
             fault: None,
         }
     }
@@ -191,6 +204,12 @@ impl Proposal {
 
     pub(crate) fn has_writes(&self) -> bool {
         self.has_writes
+    }
+
+    /// A hash of the keys that were read, in the collections whose reads the transaction's own writes make invalid.
+    /// Transactions with the same footprint conflict with each other.
+    pub(crate) fn footprint(&self) -> Option<u64> {
+        self.footprint.as_ref().map(DefaultHasher::finish)
     }
 
     pub(crate) fn reads_still_valid(&self, snapshot: &StoreSnapshot) -> bool {

@@ -14,7 +14,8 @@
 //! single global order.
 //!
 //! A transaction is retried until the store's `command_timeout` has passed. The last attempt may
-//! take up to another `command_timeout`, because its result must be awaited.
+//! take up to another `command_timeout`, because its result must be awaited. After a conflict, the
+//! transactions of one node that read and change the same keys take turns.
 //!
 //! # What counts as read
 //! | a transaction that | is applied if |
@@ -80,6 +81,7 @@ pub use super::vec::transaction::VecTransaction;
 pub use draft::{Draft, Proposal};
 
 use super::{
+    contention::Place,
     published::StoreSnapshot,
     replica::TRANSACTION,
     store::Store,
@@ -133,18 +135,34 @@ pub(super) async fn transact<T>(
     let deadline = rt::now() + store.command_timeout();
     // Whether the published snapshot includes every write acknowledged before this call.
     let mut is_fresh = false;
+    let (mut has_lost, mut has_waited, mut place) = (false, false, None::<Place<'_>>);
     loop {
         let snapshot = store.published().load_full();
         let (outcome, proposal) = attempt(&snapshot);
         drop(snapshot);
         if outcome.is_some() && proposal.has_writes() {
+            // After a wait, one attempt is sent in any case.
+            if !std::mem::take(&mut has_waited) {
+                let (contention, footprint) = (&store.published().contention, proposal.footprint());
+                place = (place.filter(|held| held.is_for(footprint)))
+                    .or_else(|| contention.join(footprint?, has_lost));
+                if let Some(waiting) = place.as_mut().filter(|place| !place.has_turn()) {
+                    waiting.wait(deadline).await;
+                    if !proposal.reads_still_valid(&store.published().load()) {
+                        has_waited = true;
+                        continue;
+                    }
+                }
+            }
             let arguments = proposal.encode()?;
             let group = store.group();
             let applied = group.call_encoded(number(TRANSACTION), &arguments);
             if applied.await? {
                 return Ok(outcome);
             }
+            has_lost = true;
         } else {
+            place = None;
             if !is_fresh {
                 store.refresh().await?;
             }

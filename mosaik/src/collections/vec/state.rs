@@ -1,5 +1,7 @@
 //! The state machine of a vector.
 
+use std::hash::{Hash as _, Hasher};
+
 use imbl::Vector;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
@@ -375,6 +377,11 @@ impl<T: Value> State for VecState<T> {
         read.back.is_none_or(is_back)
             && read.len.is_none_or(|len| len == self.len())
             && read.indices.is_valid(self.changed, now)
+    }
+
+    fn hash_keys(read: &Self::Read, hasher: &mut impl Hasher) {
+        read.indices.hash_keys(hasher);
+        (read.back.is_some(), read.len.is_some()).hash(hasher);
     }
 
     fn last_stamp(&self) -> Stamp {

@@ -4,6 +4,7 @@ mod breaks;
 mod changed_types;
 mod charters;
 mod clocks;
+mod contention;
 mod delivery;
 mod deployment;
 mod differences;

@@ -76,11 +76,12 @@ impl Bank {
         case: &str,
         pair: fn(u64) -> u64,
     ) -> anyhow::Result<()> {
-        let (mut reference, mut ours) = (vec![], vec![]);
+        let (mut reference, mut serial, mut ours) = (vec![], vec![], vec![]);
         let tries = Arc::new(Tries::default());
         let before = self.moved;
         for _ in 0..plan.rounds() {
-            reference.push(self.insert(plan).await?);
+            reference.push(self.insert(plan, IN_FLIGHT).await?);
+            serial.push(self.insert(plan, 1).await?);
             ours.push(self.transfer(plan, pair, &tries).await?);
             self.check().await?;
         }
@@ -88,6 +89,14 @@ impl Bank {
         Row {
             case,
             reference: Some(("insert", Figure::Rate(median(&mut reference)))),
+            ours: Figure::Rate(median(&mut ours)),
+            target: None,
+        }
+        .print();
+        // A transaction that conflicts needs the result of the one before it.
+        Row {
+            case: "  the same",
+            reference: Some(("serial insert", Figure::Rate(median(&mut serial)))),
             ours: Figure::Rate(median(&mut ours)),
             target: None,
         }
@@ -110,9 +119,9 @@ impl Bank {
     }
 
     /// Returns the inserts per second, using keys that are not accounts.
-    async fn insert(&self, plan: &Plan) -> anyhow::Result<f64> {
+    async fn insert(&self, plan: &Plan, in_flight: u64) -> anyhow::Result<f64> {
         let callers = Callers::new(&self.writers);
-        let load = measure::load(usize::try_from(IN_FLIGHT)?, plan.span(), |until| {
+        let load = measure::load(usize::try_from(in_flight)?, plan.span(), |until| {
             let (n, writer) = callers.next();
             async move {
                 let mut done = 0;
