@@ -534,7 +534,7 @@ async fn steady_stream_is_acknowledged_at_its_pace_or_on_flush() {
         rt::sleep(Duration::from_millis(10)).await;
         longest_lag = longest_lag.max(producer.consumers()[0].lag);
     }
-    assert!((8..=11).contains(&longest_lag), "{longest_lag}");
+    assert!((48..=51).contains(&longest_lag), "{longest_lag}");
     for value in 0..10 {
         producer.send(value).await.unwrap();
         rt::timeout(Duration::from_millis(4), producer.flush())

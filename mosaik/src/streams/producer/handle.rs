@@ -75,7 +75,9 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     /// Fails if the network is shut down, the handle was refused, or the datum cannot be encoded.
     pub async fn send(&self, datum: T) -> Result<(), SendError> {
         // A write with room never yields, so a send loop would otherwise starve other tasks.
-        tokio::task::consume_budget().await;
+        for _ in 0..self.topic_producer().budget_units() {
+            tokio::task::consume_budget().await;
+        }
         match self.topic_producer().try_push(&datum, &self.writing, false) {
             Ok(()) => return Ok(()),
             Err(refusal) => failed(refusal)?,

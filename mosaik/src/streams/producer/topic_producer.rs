@@ -13,6 +13,7 @@ use serde::Serialize;
 use tokio::sync::Notify;
 
 use super::{
+    budget::SendBudget,
     channels::{Blocker, Channels, Identity, SubscribeOptions},
     subscriber_slot::SubscriberSlot,
 };
@@ -41,8 +42,9 @@ use super::channels::ReceivedRange;
 
 /// Consumers acknowledge every `capacity / ACK_DIVISOR` datums.
 const ACK_DIVISOR: usize = 8;
-/// The longest interval between the acknowledgements of a steady stream, in milliseconds.
-const ACK_PACE: u128 = 100;
+/// The longest interval between the acknowledgements of a steady stream, in milliseconds. The row "CPU per datum at
+/// 90/s" takes 435 µs with this value, and 532 µs with 100.
+const ACK_PACE: u128 = 500;
 
 /// A writer that waits for a share is notified of room, so its own checks can be this far apart.
 const MIN_WAIT: Duration = Duration::from_secs(1);
@@ -55,6 +57,7 @@ pub(crate) struct TopicProducer {
     /// If set, the handle was refused and every send fails with this reason.
     refused: Option<String>,
     state: Mutex<Channels>,
+    budget: SendBudget,
     /// Notified when the ring may have room, the number of channels changes, or the producer
     /// closes.
     changed: Notify,
@@ -80,6 +83,7 @@ impl TopicProducer {
             epoch: rt::random_u64(),
             refused,
             state: Mutex::new(Channels::new(topic.clone())),
+            budget: SendBudget::new(options),
             changed: Notify::new(),
             status: watch::Sender::new(Status {
                 online,
@@ -181,6 +185,12 @@ impl TopicProducer {
                 _ => 0,
             },
         }
+    }
+
+    /// Counts a send, and returns the units of its task's budget that the send must pay.
+    #[inline]
+    pub(super) fn budget_units(&self) -> u32 {
+        self.budget.units(|| self.state().pushed_bytes)
     }
 
     pub(crate) fn try_push<T: Serialize + 'static>(

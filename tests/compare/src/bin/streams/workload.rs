@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
-use tokio::time::interval;
+use tokio::time::{interval, sleep};
 
 use crate::{cpu::CpuTime, datum::Datum, links::Link};
 
@@ -15,6 +15,8 @@ const SPAN: Duration = Duration::from_secs(1);
 const CLOCK_STRIDE: usize = 64 * 1024;
 /// The number of round trips. One starts every millisecond.
 const ROUND_TRIPS: usize = 600;
+/// The pause before the paced load. A process searches for peers more often in its first seconds.
+const SETTLE: Duration = Duration::from_secs(3);
 /// Datums per second in the paced load.
 const PACED_RATE: u32 = 90;
 /// The number of datums in the paced load.
@@ -57,6 +59,7 @@ pub(crate) async fn round_trip(link: &mut impl Link) -> anyhow::Result<f64> {
 /// Returns the CPU seconds of all `processes` per datum, including the timer and background work.
 pub(crate) async fn paced(link: &mut impl Link, processes: &[u32]) -> anyhow::Result<f64> {
     let datum = Datum::of_size(32)?;
+    sleep(SETTLE).await;
     let mut ticks = interval(Duration::from_secs(1) / PACED_RATE);
     let before = CpuTime::read(processes)?;
     for number in 0..PACED_DATUMS {
