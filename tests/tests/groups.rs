@@ -568,3 +568,40 @@ async fn unsupported_type_is_refused_with_hint() {
         assert!(text.contains("`String` of JSON"), "{text}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn voter_that_left_can_join_and_vote_again() {
+    let (name, dir) = (unique("rejoin"), tempfile::tempdir().unwrap());
+    let mut nodes: Vec<Network> = Vec::new();
+    for own in ["a", "b", "c"] {
+        let builder = loopback(&name).bootstrap(nodes.iter().map(|it| it.local().addr()));
+        nodes.push(
+            builder
+                .data_dir(dir.path().join(own))
+                .build()
+                .await
+                .unwrap(),
+        );
+    }
+    let members: Vec<_> = nodes.iter().map(counter).collect();
+    for member in &members {
+        within(member.execute(1)).await.unwrap();
+    }
+    within(members[0].leave()).await;
+    let again = counter(&nodes[0]);
+    within(async {
+        loop {
+            again.execute(0).await.unwrap();
+            // Only a voter can take the lead.
+            if again
+                .transfer_leadership(nodes[0].local().id())
+                .await
+                .is_ok()
+            {
+                break;
+            }
+        }
+    })
+    .await;
+    assert_eq!(within(again.query(())).await.unwrap(), 3);
+}

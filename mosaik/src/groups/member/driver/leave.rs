@@ -65,6 +65,20 @@ pub(super) fn keeps_vote(host: &Host) -> bool {
     (host.membership()).is_none_or(|it| it.votes(&host.me()) && it.members().len() > 1)
 }
 
+/// Peers never admit an incarnation that has left. A member with entries learns that at its next join, and takes a new
+/// incarnation. A member whose removal has just emptied its log would not, so it takes the new incarnation here.
+pub(super) async fn renew_empty_log(host: &Host) {
+    let log = host.log();
+    let is_empty = log.ends() == (None, None) && log.vote().is_none();
+    if host.stop_request() != Stop::Leave || !is_empty || host.member().record().is_bound() {
+        return;
+    }
+    let boot = rt::random_u64();
+    if let Err(error) = log.write(vec![Op::Erase { boot }]).await {
+        warn!(%error, "if this node joins the group again, it gets a vote only after a restart");
+    }
+}
+
 /// If a durable member leaves, records that for drains and backups. The replica must have stopped.
 pub(super) async fn note_left(host: &Host, keeps_vote: bool) {
     if host.stop_request() != Stop::Leave || !host.resolved().durable {

@@ -293,6 +293,7 @@ impl Driver {
         match ending {
             DriverExit::Asked => {
                 leave::announce_departure(&self.host, known).await;
+                leave::renew_empty_log(&self.host).await;
                 leave::note_left(&self.host, keeps_vote).await;
                 power_cut::note_clean_stop(self.host.log()).await;
             }
