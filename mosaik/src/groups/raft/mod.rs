@@ -32,6 +32,7 @@ mod network;
 mod node;
 mod pipeline;
 mod power_cut;
+mod queues;
 mod rewrite;
 mod runtime;
 mod serve;

@@ -116,6 +116,8 @@ impl Config {
             api_channel_size: Some(CHANNEL),
             notification_channel_size: Some(CHANNEL),
             state_machine_channel_size: Some(MACHINE_CHANNEL),
+            // openraft allocates these statistics even without the feature that fills them.
+            log_stage_capacity: Some(1),
             ..RaftConfig::default()
         };
         let checked = config.validate();

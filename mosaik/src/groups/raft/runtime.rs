@@ -29,7 +29,7 @@ use openraft::{
 use openraft_rt_tokio::TokioRuntime as Tokio;
 use tokio::sync::oneshot;
 
-use super::log_filter::Quiet;
+use super::{log_filter::Quiet, queues::Queues};
 use crate::rt::{self, Tasks, watch};
 
 /// The runtime of all Rafts.
@@ -48,7 +48,7 @@ impl AsyncRuntime for Runtime {
     type TimeoutError = <Tokio as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <Tokio as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = rt::Random;
-    type Mpsc = <Tokio as AsyncRuntime>::Mpsc;
+    type Mpsc = Queues;
     type Watch = Watches;
     type Oneshot = <Tokio as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <Tokio as AsyncRuntime>::Mutex<T>;
@@ -60,7 +60,11 @@ impl AsyncRuntime for Runtime {
     {
         let (result_tx, joined) = oneshot::channel();
         let tasks = Tasks::current().unwrap_or_else(|| Tasks::new(tracing::Span::none()));
-        tasks.spawn_boxed(Quiet::inherited().boxed(run(future, result_tx)));
+        // Unwind safety: openraft abandons the Raft after a panic, so no broken state is observed.
+        let caught = AssertUnwindSafe(future).catch_unwind();
+        // An `async` block would hold the future twice.
+        let task = caught.map(|outcome| report(outcome, result_tx));
+        tasks.spawn_boxed(Quiet::inherited().boxed(task));
         JoinHandle(joined)
     }
 
@@ -121,10 +125,8 @@ impl AsyncRuntime for Runtime {
     }
 }
 
-/// Runs a task and sends its result to the join handle.
-async fn run<F: Future>(future: F, result_tx: oneshot::Sender<Result<F::Output, JoinError>>) {
-    // Unwind safety: openraft abandons the Raft after a panic, so no broken state is observed.
-    let outcome = AssertUnwindSafe(future).catch_unwind().await;
+/// Sends the result of a task to its join handle.
+fn report<T>(outcome: std::thread::Result<T>, result_tx: oneshot::Sender<Result<T, JoinError>>) {
     match outcome {
         // Many tasks are detached.
         Ok(output) => drop(result_tx.send(Ok(output))),

@@ -189,9 +189,10 @@ impl MemberTask {
             tasks: node.tasks.clone(),
             stop: self.stop.subscribe(),
         };
-        let started = Box::pin(Driver::start(parts)).await;
-        match started.map(|driver| Box::pin(driver.run())) {
-            Ok(running) => running.await,
+        // The driver is large, and each future that takes it by value would reserve its size again.
+        let started = Box::pin(Driver::start(parts)).await.map(Box::new);
+        match started {
+            Ok(driver) => driver.run().await,
             Err(ending) => ending,
         }
     }

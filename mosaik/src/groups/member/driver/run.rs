@@ -156,7 +156,7 @@ impl Driver {
     }
 
     /// Drives the group until it ends.
-    pub(crate) async fn run(mut self) -> DriverExit {
+    pub(crate) async fn run(mut self: Box<Self>) -> DriverExit {
         let ending = loop {
             if let Err(ending) = self.turn().await {
                 break ending;

@@ -17,8 +17,8 @@ use crate::{
 
 /// Target processor time of a process with 1,000 groups, in cores.
 const CORES: f64 = 0.25;
-/// Target memory per group, in bytes.
-const SIZE: f64 = 256.0 * 1024.0;
+/// Target memory of one more group, in bytes.
+const SIZE: f64 = 200.0 * 1024.0;
 /// How long processor time is measured.
 const SPAN: Duration = Duration::from_secs(10);
 const QUICK_SPAN: Duration = Duration::from_secs(2);
@@ -64,6 +64,13 @@ pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
         Row {
             case: "  memory of one of them",
             reference: None,
+            ours: Figure::Size(cost.average_bytes),
+            target: None,
+        }
+        .print();
+        Row {
+            case: "  memory of one more",
+            reference: None,
             ours: Figure::Size(cost.bytes),
             target: Some(Target::AtMost(Figure::Size(SIZE))),
         }
@@ -76,8 +83,10 @@ pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
 #[derive(Clone, Copy, Debug, Default)]
 struct Cost {
     cores: f64,
-    /// Memory per group.
+    /// The memory of each group after the first.
     bytes: f64,
+    /// The memory of each group, with its part of what all groups share.
+    average_bytes: f64,
 }
 
 /// Starts processes that join the same groups, and collects their costs.
@@ -92,6 +101,9 @@ fn measure(plan: &Plan, case: &Case) -> anyhow::Result<Cost> {
     let mut children: Vec<Child> = std::iter::once(first).chain(others).collect();
     let mut cost = Cost::default();
     for child in &children {
+        let line = child.expect("average ");
+        let average = line.trim_start_matches("average ").parse()?;
+        cost.average_bytes = cost.average_bytes.max(average);
         let line = child.expect("online ");
         cost.bytes = cost.bytes.max(line.trim_start_matches("online ").parse()?);
     }
@@ -121,7 +133,6 @@ pub(super) async fn run_member(
     count: u32,
     founders: usize,
 ) -> anyhow::Result<()> {
-    let before = process::memory()?;
     let join = |n| {
         let builder = network.groups().builder(format!("idle {n}"));
         builder
@@ -129,15 +140,22 @@ pub(super) async fn run_member(
             .durable(Durability::Volatile)
             .join()
     };
-    let groups: Vec<Group<Counter>> = (0..count).map(join).collect();
+    let at_start = process::memory()?;
+    // The first group also pays for what all groups share, such as connections and pages of code.
+    let first: Group<Counter> = join(0);
+    online(&first).await?;
+    let before = process::memory()?;
+    let groups: Vec<_> = [first].into_iter().chain((1..count).map(join)).collect();
     for (n, group) in groups.iter().enumerate() {
         online(group).await?;
         if n % PROGRESS == 0 {
             println!("{n} of {count} are there");
         }
     }
-    let bytes = process::memory()?.saturating_sub(before);
-    println!("online {}", bytes as f64 / f64::from(count));
+    let after = process::memory()?;
+    let each = |since, groups| after.saturating_sub(since) as f64 / f64::from(groups);
+    println!("average {}", each(at_start, count));
+    println!("online {}", each(before, count - 1));
     while let Some(line) = line().await? {
         let millis = line.strip_prefix(MEASURE).context("not told to measure")?;
         // Groups quiesce after they have been idle for a while.
