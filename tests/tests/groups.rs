@@ -6,6 +6,8 @@ mod damaged_snapshot;
 mod log;
 #[path = "groups/stored.rs"]
 mod stored;
+#[path = "groups/tcp.rs"]
+mod tcp;
 
 use std::time::Duration;
 

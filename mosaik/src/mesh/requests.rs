@@ -134,7 +134,15 @@ impl<M: Serialize, W> Outbox<M, W> {
         in_step: fn(&W) -> bool,
     ) -> Result<(), LinkError> {
         let mut bytes = Vec::new();
-        while let Some(first) = self.queue.recv().await {
+        loop {
+            let first = tokio::select! {
+                biased;
+                first = self.queue.recv() => first,
+                error = half.upkeep() => return Err(error),
+            };
+            let Some(first) = first else {
+                return Ok(());
+            };
             if self.table.has(2, in_step) {
                 tokio::task::yield_now().await;
             }
@@ -147,7 +155,6 @@ impl<M: Serialize, W> Outbox<M, W> {
             half.write_all(&bytes).await?;
             reset_buffer(&mut bytes);
         }
-        Ok(())
     }
 }
 

@@ -270,7 +270,7 @@ impl Builder {
         self
     }
 
-    /// Whether busy streams move from QUIC to TCP with TLS 1.3, if the peers reach each other
+    /// Whether busy streams, services and groups move from QUIC to TCP with TLS 1.3, if the peers reach each other
     /// directly. Default: yes.
     ///
     /// If TCP is blocked or fails, a stream continues over QUIC. If TCP stops silently, the stream
@@ -281,10 +281,10 @@ impl Builder {
         self
     }
 
-    /// Sets the port on which this node's producers accept [`tcp`](Self::tcp), for a firewall rule.
+    /// Sets the port on which this node accepts [`tcp`](Self::tcp), for a firewall rule.
     /// Default: 0, which selects a free port for each stream.
     ///
-    /// The node listens only while it expects a consumer. If the port is in use, streams stay on
+    /// The node listens only while it expects a peer. If the port is in use, streams stay on
     /// QUIC. Bootstrap by host name uses the port of [`bind`](Self::bind), so choose another port.
     pub fn tcp_port(mut self, port: u16) -> Self {
         self.tcp_port = port;
@@ -515,8 +515,8 @@ impl Builder {
         let mesh = |pool: &Pool| Mesh::new(pool.clone(), discovery.clone(), tasks.clone());
         let tcp = TcpCarrier::new(&endpoint, self.tcp.then_some(self.tcp_port));
         let services = Services::start(mesh(&services_pool), services_connections, tcp.clone());
-        let streams = Streams::start(mesh(&streams_pool), streams_connections, tcp);
-        let groups = Groups::start(groups_config, mesh(&groups_pool), groups_connections);
+        let streams = Streams::start(mesh(&streams_pool), streams_connections, tcp.clone());
+        let groups = Groups::start(groups_config, mesh(&groups_pool), groups_connections, tcp);
         if self.spread || self.zone.is_some() {
             groups.peer_table().spreading().enable(self.zone.as_deref());
         }

@@ -1,8 +1,9 @@
 //! An authenticated connection to a peer, and the halves of its streams.
 
-use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
+use std::{convert::Infallible, fmt, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
+use futures::future::BoxFuture;
 
 #[cfg(any(test, feature = "sim"))]
 use super::memory;
@@ -146,9 +147,9 @@ impl Connection {
         !matches!(&self.carrier, Carrier::Iroh(c) if !c.is_streams_v3())
     }
 
-    /// Whether both ends frame a subscription's data, so that the data can move to TCP.
+    /// Whether both ends know the frames with which a stream's data can move to TCP.
     pub(super) fn has_tcp_frames(&self) -> bool {
-        matches!(&self.carrier, Carrier::Iroh(c) if !c.is_streams_v1())
+        matches!(&self.carrier, Carrier::Iroh(c) if c.has_tcp_frames())
     }
 
     pub(super) fn direct_paths(&self) -> Vec<DirectPath> {
@@ -224,6 +225,7 @@ impl fmt::Debug for Connection {
 /// mark their ends in-band.
 pub(crate) enum SendHalf {
     Iroh(iroh::SendHalf),
+    Layered(Box<dyn SendLayer>),
     #[cfg(any(test, feature = "sim"))]
     Memory(memory::SendHalf),
 }
@@ -233,6 +235,7 @@ impl SendHalf {
     pub(crate) async fn write_all(&mut self, bytes: &[u8]) -> Result<(), LinkError> {
         match self {
             Self::Iroh(half) => half.write_all(bytes).await,
+            Self::Layered(layer) => layer.write(&mut [Bytes::copy_from_slice(bytes)]).await,
             #[cfg(any(test, feature = "sim"))]
             Self::Memory(half) => half.write_all(bytes).await,
         }
@@ -243,15 +246,38 @@ impl SendHalf {
     pub(crate) async fn write_chunks(&mut self, chunks: &mut [Bytes]) -> Result<(), LinkError> {
         match self {
             Self::Iroh(half) => half.write_chunks(chunks).await,
+            Self::Layered(layer) => layer.write(chunks).await,
             #[cfg(any(test, feature = "sim"))]
             Self::Memory(half) => half.write_chunks(chunks).await,
         }
+    }
+
+    /// Lets a stream that may move to TCP upgrade, or leave a stalled socket. The owner of such a stream must await
+    /// this between its writes. Completes only if the stream fails. Cancel-safe.
+    pub(crate) async fn upkeep(&mut self) -> LinkError {
+        while let Self::Layered(layer) = self
+            && let Some(step) = layer.drive()
+        {
+            if let Err(error) = step.await {
+                return error;
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// How long a change of carrier can hold data back.
+    pub(crate) fn longest_pause(&self) -> Duration {
+        if let Self::Layered(layer) = self {
+            return layer.longest_pause();
+        }
+        Duration::ZERO
     }
 
     /// Ends the stream, and waits until the peer acknowledges all data or stops reading.
     pub(crate) async fn finish(&mut self) -> Result<(), LinkError> {
         match self {
             Self::Iroh(half) => half.finish().await,
+            Self::Layered(layer) => layer.finish().await,
             #[cfg(any(test, feature = "sim"))]
             Self::Memory(half) => half.finish().await,
         }
@@ -261,6 +287,7 @@ impl SendHalf {
     pub(crate) fn reset(&mut self, code: CloseCode) {
         match self {
             Self::Iroh(half) => half.reset(code),
+            Self::Layered(layer) => layer.reset(code),
             #[cfg(any(test, feature = "sim"))]
             Self::Memory(half) => half.reset(code),
         }
@@ -270,6 +297,7 @@ impl SendHalf {
 /// The receiving half of a stream.
 pub(crate) enum RecvHalf {
     Iroh(iroh::RecvHalf),
+    Layered(Box<dyn RecvLayer>),
     #[cfg(any(test, feature = "sim"))]
     Memory(memory::RecvHalf),
 }
@@ -289,19 +317,51 @@ impl RecvHalf {
     ) -> Result<usize, LinkError> {
         match self {
             Self::Iroh(half) => half.read_up_to(buffer, limit).await,
+            Self::Layered(layer) => {
+                debug_assert_eq!(limit, usize::MAX, "only a layer limits its reads");
+                layer.read(buffer).await
+            }
             #[cfg(any(test, feature = "sim"))]
             Self::Memory(half) => half.read_up_to(buffer, limit).await,
         }
+    }
+
+    /// Reads nothing, but keeps a TCP socket alive. Cancel-safe.
+    pub(super) async fn pause(&mut self) -> Infallible {
+        if let Self::Layered(layer) = self {
+            return layer.pause().await;
+        }
+        std::future::pending().await
     }
 
     /// Asks the peer to stop sending.
     pub(crate) fn stop(&mut self, code: CloseCode) {
         match self {
             Self::Iroh(half) => half.stop(code),
+            Self::Layered(layer) => layer.stop(code),
             #[cfg(any(test, feature = "sim"))]
             Self::Memory(half) => half.stop(code),
         }
     }
+}
+
+/// A protocol on top of another [`SendHalf`]. Its futures contain those of that half, so they need boxes.
+pub(crate) trait SendLayer: Send + Sync {
+    /// Takes all of `chunks`, and waits until they are written.
+    fn write(&mut self, chunks: &mut [Bytes]) -> BoxFuture<'_, Result<(), LinkError>>;
+    /// The next step between writes, if one can come.
+    fn drive(&mut self) -> Option<BoxFuture<'_, Result<(), LinkError>>>;
+    fn longest_pause(&self) -> Duration;
+    fn finish(&mut self) -> BoxFuture<'_, Result<(), LinkError>>;
+    fn reset(&mut self, code: CloseCode);
+}
+
+/// The other end of a [`SendLayer`].
+pub(crate) trait RecvLayer: Send + Sync {
+    fn read<'a>(&'a mut self, buffer: &'a mut BytesMut) -> BoxFuture<'a, Result<usize, LinkError>>;
+    fn pause(&mut self) -> BoxFuture<'_, Infallible>;
+    fn is_tcp(&mut self) -> bool;
+    fn stop(&mut self, code: CloseCode);
 }
 
 impl fmt::Debug for SendHalf {

@@ -63,13 +63,22 @@ impl Alpn {
         }
     }
 
+    /// The later identifiers of the protocol, the preferred one first.
+    pub(super) fn newer_names(self) -> impl Iterator<Item = &'static str> {
+        let names: &[&str] = match self {
+            Self::Streams => &Self::NEWER_STREAMS,
+            // Version 2 adds the frames of TCP to the streams of entries and of forwarded calls.
+            Self::Groups => &["mosaik/groups/2"],
+            Self::Discovery | Self::Services | Self::Status => &[],
+        };
+        names.iter().copied()
+    }
+
     pub(crate) fn from_name(name: &[u8]) -> Option<Self> {
-        if Self::NEWER_STREAMS.iter().any(|it| it.as_bytes() == name) {
-            return Some(Self::Streams);
-        }
+        let matches = |known: &str| known.as_bytes() == name;
         Self::ALL
             .into_iter()
-            .find(|alpn| alpn.name().as_bytes() == name)
+            .find(|alpn| matches(alpn.name()) || alpn.newer_names().any(matches))
     }
 }
 

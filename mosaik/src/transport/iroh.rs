@@ -151,8 +151,9 @@ impl Endpoint {
                 })?;
         }
         // The acceptor chooses the first identifier that the dialer knows too.
-        let alpns = Alpn::NEWER_STREAMS
+        let alpns = Alpn::ALL
             .into_iter()
+            .flat_map(Alpn::newer_names)
             .chain(Alpn::ALL.map(Alpn::name));
         let inner = builder
             .secret_key(::iroh::SecretKey::from_bytes(&identity.key().to_bytes()))
@@ -239,8 +240,8 @@ impl Endpoint {
             () = self.shared.tasks.cancelled() => return Err(ConnectError::Closed),
             route = routes.route(&inner, addr) => route?,
         };
-        let newer = (alpn == Alpn::Streams).then(|| Alpn::NEWER_STREAMS.map(Vec::from).into());
-        let mut options = ConnectOptions::new().with_additional_alpns(newer.unwrap_or_default());
+        let newer = alpn.newer_names().map(Vec::from).collect();
+        let mut options = ConnectOptions::new().with_additional_alpns(newer);
         let mut limit = DIAL_TIMEOUT;
         if is_rationed {
             let config = transport_config(routes.reach()).initial_rtt(RATIONED_DIAL);
@@ -359,6 +360,10 @@ impl Connection {
 
     pub(super) fn is_streams_v1(&self) -> bool {
         self.0.alpn() == Alpn::Streams.name().as_bytes()
+    }
+
+    pub(super) fn has_tcp_frames(&self) -> bool {
+        !self.is_streams_v1() && self.0.alpn() != Alpn::Groups.name().as_bytes()
     }
 
     pub(super) fn direct_paths(&self) -> Vec<DirectPath> {

@@ -113,6 +113,23 @@ impl<T> LinkReceiver<T> {
         Ok(Some(self.buffer.split_to(len).freeze()))
     }
 
+    /// Returns this receiver if the caller has room for a frame. Otherwise waits forever, and shows the sender that
+    /// the stream is only paused.
+    pub(crate) async fn if_room(&mut self, has_room: bool) -> &mut Self {
+        if !has_room {
+            match self.half.pause().await {}
+        }
+        self
+    }
+
+    /// Whether the frames arrive over TCP.
+    pub(crate) fn is_tcp(&mut self) -> bool {
+        match &mut self.half {
+            RecvHalf::Layered(layer) => layer.is_tcp(),
+            _ => false,
+        }
+    }
+
     /// Whether a part of the next frame has arrived.
     pub(crate) fn is_within_frame(&self) -> bool {
         !self.buffer.is_empty()

@@ -319,9 +319,11 @@ fn pools(node: &Node) -> (Vec<Pool>, Vec<mpsc::Receiver<Connection>>) {
 #[test]
 fn alpn_names_round_trip() {
     for alpn in Alpn::ALL {
-        assert_eq!(Alpn::from_name(alpn.name().as_bytes()), Some(alpn));
+        for name in alpn.newer_names().chain([alpn.name()]) {
+            assert_eq!(Alpn::from_name(name.as_bytes()), Some(alpn));
+        }
     }
-    for unknown in ["", "mosaik/groups/", "mosaik/groups/2", "mosaik/groups/11"] {
+    for unknown in ["", "mosaik/groups/", "mosaik/groups/3", "mosaik/groups/11"] {
         assert_eq!(Alpn::from_name(unknown.as_bytes()), None);
     }
 }

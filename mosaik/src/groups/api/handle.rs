@@ -38,7 +38,7 @@ use crate::{
     id::GroupId,
     mesh::Mesh,
     rt::{self, lock, watch},
-    transport::Connection,
+    transport::{Connection, tcp::TcpCarrier},
 };
 
 /// The groups of a node, returned by [`Network::groups`](crate::Network::groups).
@@ -52,8 +52,9 @@ impl Groups {
         config: Config,
         mesh: Mesh,
         connections: mpsc::Receiver<Connection>,
+        tcp: TcpCarrier,
     ) -> Self {
-        let peer_table = PeerTable::start(mesh, connections, admin::serve);
+        let peer_table = PeerTable::start(mesh, connections, tcp, admin::serve);
         Self {
             inner: Node::new(config, peer_table, admin::is_led),
         }

@@ -203,3 +203,61 @@ async fn receive(
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::{
+        groups::{
+            leader::request_server::{self, RequestHandler, Responder, Work},
+            machine::ItemReply,
+            proto::log_id::LogId,
+        },
+        rt,
+        transport::tcp::with_stalling_sockets,
+    };
+
+    /// Answers each read with the index 7.
+    struct Leader;
+
+    impl RequestHandler for Leader {
+        const CLIENT_HAS_REPLICA: bool = true;
+
+        fn answer_submit(
+            self: &Arc<Self>,
+            _: Item,
+            _: Traces,
+            _: Responder<(LogId, ItemReply)>,
+        ) -> Work {
+            None
+        }
+
+        fn answer_read(self: &Arc<Self>, responder: Responder<Option<u64>>) -> Work {
+            responder.respond(Ok(Some(7)));
+            None
+        }
+    }
+
+    #[test]
+    fn requests_survive_stalled_sockets() {
+        with_stalling_sockets(async |near, far| {
+            let tasks = Tasks::new(tracing::Span::none());
+            tasks.spawn(async {
+                request_server::serve(&Arc::new(Leader), far, None)
+                    .await
+                    .unwrap();
+            });
+            let client =
+                LeaderClient::start(near, watch::Sender::new(None), Arc::default(), &tasks);
+            for _ in 0..400 {
+                let index = rt::timeout(Duration::from_secs(2), client.read()).await;
+                assert_eq!(index, Ok(Ok(Some(7))));
+                rt::sleep(Duration::from_millis(10)).await;
+            }
+            tasks.cancel();
+            tasks.wait().await;
+        });
+    }
+}

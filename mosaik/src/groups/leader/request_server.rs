@@ -231,6 +231,7 @@ pub(crate) async fn serve_borrowed<S: RequestHandler>(
     let mut answers = Answers::default();
     let mut overdue = pin!(rt::sleep(HELD_BACK));
     loop {
+        let has_room = in_flight.has_room();
         tokio::select! {
             biased;
             response = in_flight.answered() => {
@@ -255,10 +256,11 @@ pub(crate) async fn serve_borrowed<S: RequestHandler>(
                 };
                 half.write_all(&wire::encode_frame(&response, wire::MAX_FRAME)?).await?;
             }
-            request = rx.recv(), if in_flight.has_room() => match request? {
+            request = async { rx.if_room(has_room).await.recv().await } => match request? {
                 Some(request) => in_flight.begin(service, request),
                 None => return Ok(()),
             },
+            error = half.upkeep() => return Err(error),
         }
     }
 }

@@ -24,7 +24,11 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 use tracing::debug;
 
 use super::{
-    client_server::Clients, follow, peers::PeerConnection, replica::Replica, snapshot_copy,
+    client_server::Clients,
+    follow,
+    peers::PeerConnection,
+    replica::{Forwarded, Replica},
+    snapshot_copy,
 };
 use crate::{
     discovery::Entry,
@@ -411,10 +415,13 @@ impl LocalMember {
 
     /// Opens a stream of the group to a member that has a peer session with this node.
     pub(crate) async fn open(&self, header: GroupHeader) -> Result<Halves, LinkError> {
-        let peer_session = self.peer_session(&header.to).ok_or(LinkError::Truncated)?;
-        Header::Group(header)
-            .open(&peer_session.conn.connection)
-            .await
+        let conn = self
+            .peer_session(&header.to)
+            .ok_or(LinkError::Truncated)?
+            .conn;
+        let kind = header.kind.clone();
+        let halves = Header::Group(header).open(&conn.connection).await?;
+        Ok(conn.carry(&kind, halves))
     }
 
     pub(crate) fn admin_permits(&self) -> &Semaphore {
@@ -724,7 +731,7 @@ impl LocalMember {
         let replica = if header.to != self.me() {
             Err(CloseCode::Superseded)
         } else if let Kind::Raft(_) = kind {
-            self.raft_replica(from, charter_id).await
+            Box::pin(self.raft_replica(from, charter_id)).await
         } else {
             let serving = self.serving.borrow().clone();
             let replica = serving.filter(|replica| replica.charter_id() == charter_id);
@@ -747,14 +754,18 @@ impl LocalMember {
                 Ok(())
             }
             (Kind::Forward, Some(_)) => {
-                let served = Box::pin(request_server::serve(&replica, halves, None));
+                let forwarded = Arc::new(Forwarded {
+                    replica: replica.clone(),
+                    from,
+                });
+                let served = Box::pin(request_server::serve(&forwarded, halves, None));
                 self.while_served(&replica, served).await
             }
             (Kind::Follow { applied }, _) => {
                 let served = Box::pin(follow::serve(&self.shared, &replica, applied, halves));
                 self.while_served(&replica, served).await
             }
-            (Kind::Digests, _) => replica.comparison().serve(from, halves).await,
+            (Kind::Digests, _) => Box::pin(replica.comparison().serve(from, halves)).await,
             (Kind::Snapshot { least }, _) => {
                 let served = Box::pin(snapshot_copy::serve(&replica, least, halves));
                 self.while_served(&replica, served).await

@@ -382,8 +382,24 @@ async fn read_index(node: Node) -> ReadIndexResult {
     }
 }
 
-/// Handles the requests that other members forward to the leader.
-impl RequestHandler for Replica {
+/// Handles the commands and queries that another member forwards.
+#[derive(Debug)]
+pub(crate) struct Forwarded {
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) from: MemberId,
+}
+
+impl Forwarded {
+    /// Records a call, and returns the replica that answers it.
+    fn called(&self) -> &Arc<Replica> {
+        if let Some(node) = self.replica.node() {
+            node.note_call(self.from);
+        }
+        &self.replica
+    }
+}
+
+impl RequestHandler for Forwarded {
     const CLIENT_HAS_REPLICA: bool = true;
 
     fn answer_submit(
@@ -392,11 +408,12 @@ impl RequestHandler for Replica {
         traces: Traces,
         responder: Responder<(LogId, ItemReply)>,
     ) -> Work {
-        self.submit_for(item, &traces, ReplyTo::Stream(responder))
+        self.called()
+            .submit_for(item, &traces, ReplyTo::Stream(responder))
     }
 
     fn answer_read(self: &Arc<Self>, responder: Responder<Option<u64>>) -> Work {
-        let replica = self.clone();
+        let replica = self.called().clone();
         Some(async move { responder.respond(replica.read_index().await) }.boxed())
     }
 }

@@ -69,6 +69,8 @@ pub(super) struct Heartbeat {
     has_leader_contact: watch::Sender<bool>,
     /// When each other member last answered.
     pub(super) last_contact: LastContact,
+    /// When each other member last sent a command or a query to this leader.
+    pub(super) last_call: LastContact,
     /// For each follower, the send time of the latest request that it answered without a higher
     /// vote.
     pub(super) acked_heartbeats: LastContact<SentAt>,
@@ -99,6 +101,7 @@ impl Default for Heartbeat {
             led: Mutex::default(),
             has_leader_contact: watch::Sender::new(false),
             last_contact: LastContact::default(),
+            last_call: LastContact::default(),
             acked_heartbeats: LastContact::default(),
             early_commit: EarlyCommit::default(),
         }
@@ -275,6 +278,7 @@ pub(super) async fn run_heartbeats(
                 let age = membership.map(|among| {
                     heartbeat.acked_heartbeats.forget_others(among);
                     heartbeat.last_contact.forget_others(among);
+                    heartbeat.last_call.forget_others(among);
                     heartbeat.last_contact.age(among, server.me, began, now)
                 });
                 (age.unwrap_or_default(), alone)

@@ -14,6 +14,7 @@
 //! - [`power_cut`] restricts votes after a power cut, and [`contradiction`] notices lost entries.
 //! - [`log_filter`] keeps openraft's messages out of the application's log.
 
+mod commit_delay;
 mod compact;
 mod contradiction;
 mod dyn_raft;

@@ -582,6 +582,14 @@ impl Node {
         self.inner.heartbeat.last_contact.get(member)
     }
 
+    /// Records that a member has a caller, so that this leader notifies the member of commits without delay.
+    pub(crate) fn note_call(&self, from: MemberId) {
+        // Only a leader prunes the record.
+        if self.inner.status.borrow().role == Role::Leader {
+            self.inner.heartbeat.last_call.note(from, rt::now());
+        }
+    }
+
     /// Awaits `write`, which must append an entry, and waits until a member has stored the log up to that
     /// entry. Returns `false` if that takes too long for a transfer of leadership.
     pub(crate) async fn is_ready(

@@ -16,6 +16,7 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult
 use tokio::sync::Notify;
 
 use super::{
+    commit_delay::CommitDelay,
     heartbeat::Heartbeat,
     last_contact::SentAt,
     network::CallError,
@@ -132,7 +133,7 @@ impl AppendStream {
     }
 }
 
-/// Reads a follower's answers, and records each answer as contact with the follower.
+/// Reads a follower's answers, and records each answer over QUIC as contact with the follower.
 #[derive(Debug)]
 struct Answers {
     rx: LinkReceiver<Answer>,
@@ -143,7 +144,10 @@ struct Answers {
 impl Answers {
     async fn next(&mut self) -> Result<Answer, LinkError> {
         let answer = self.rx.recv().await?.ok_or(LinkError::Truncated)?;
-        self.heartbeat.last_contact.note(self.follower, rt::now());
+        // A leader that only TCP reaches must go silent. Its entries would prevent an election, while calls fail.
+        if !self.rx.is_tcp() {
+            self.heartbeat.last_contact.note(self.follower, rt::now());
+        }
         Ok(answer)
     }
 
@@ -177,7 +181,8 @@ where
 {
     append_stream.busy = true;
     let AppendStream { tx, rx, busy, .. } = append_stream;
-    let window = Arc::new(SendWindow::new(idle_timeout));
+    // A request and its answer may both meet a stalled socket.
+    let window = Arc::new(SendWindow::new(idle_timeout.max(2 * tx.longest_pause())));
     let follower_commit = FollowerCommit {
         follower: rx.follower,
         heartbeat: rx.heartbeat.clone(),
@@ -280,6 +285,10 @@ struct FollowerCommit {
 }
 
 impl FollowerCommit {
+    fn last_call(&self) -> Option<Instant> {
+        self.heartbeat.last_call.get(&self.follower)
+    }
+
     /// Encodes a request. Returns `None` for a commit notification that the follower does not need.
     fn append(
         &mut self,
@@ -300,11 +309,11 @@ impl FollowerCommit {
     }
 }
 
-/// Writes requests as they arrive. Batches small requests that are ready, but never delays a
-/// request.
+/// Writes requests as they arrive. Batches small requests that are ready, but never delays an
+/// entry.
 async fn write<S>(
     tx: &mut SendHalf,
-    mut input: S,
+    input: S,
     mut follower_commit: FollowerCommit,
     window: Arc<SendWindow>,
 ) -> Result<(), CallError>
@@ -312,10 +321,23 @@ where
     S: Stream<Item = AppendEntriesRequest<Types>> + Unpin,
 {
     let mut out = Outgoing::default();
+    let (mut input, mut delay) = (input.fuse(), CommitDelay::default());
     let mut more = true;
     while more {
-        window.room().await;
-        let Some(request) = input.next().await else {
+        let next = async {
+            window.room().await;
+            match follower_commit.upto {
+                // A follower that commits early rarely needs a notification.
+                Some(_) => input.next().await,
+                None => delay.next(&mut input, || follower_commit.last_call()).await,
+            }
+        };
+        let request = tokio::select! {
+            biased;
+            request = next => request,
+            error = tx.upkeep() => return Err(error.into()),
+        };
+        let Some(request) = request else {
             break;
         };
         window.send(follower_commit.append(request)?, &mut out)?;
@@ -334,6 +356,13 @@ where
         while let Some(mut step) = out.step() {
             tx.write_chunks(&mut step).await?;
             window.moved();
+        }
+    }
+    while !window.is_empty() {
+        tokio::select! {
+            biased;
+            () = window.room.notified() => {}
+            error = tx.upkeep() => return Err(error.into()),
         }
     }
     Ok(())

@@ -229,7 +229,7 @@ async fn serve_entries(
     let Link { tx, mut rx } = Link::<(), ()>::resume((send, recv), MAX_FRAME);
     let mut tx = tx.into_half();
     let Some(turn) = server.turns.take((purpose, from)).await else {
-        return end(tx, Err(ServeError::Superseded)).await;
+        return Box::pin(end(tx, Err(ServeError::Superseded))).await;
     };
     let mut entries = Entries::new(server, from, purpose);
     let answered = tokio::select! {
@@ -237,7 +237,7 @@ async fn serve_entries(
         () = turn.superseded() => Err(ServeError::Superseded),
         answered = entries.answer(&mut tx, &mut rx) => answered,
     };
-    let ended = end(tx, answered).await;
+    let ended = Box::pin(end(tx, answered)).await;
     entries.drain().await;
     ended
 }
@@ -249,8 +249,9 @@ struct Entries<'s> {
     purpose: Purpose,
     /// Whether the latest request came from the current term or a later term.
     follows: bool,
-    /// openraft reads the receiver in its own task, which ends when this sender is dropped.
-    feed: Option<mpsc::Sender<AppendEntriesRequest<Types>>>,
+    /// openraft reads the receiver in its own task, which ends when this sender is dropped. The boxes keep an
+    /// empty channel small.
+    feed: Option<mpsc::Sender<Box<AppendEntriesRequest<Types>>>>,
     /// Fused, because openraft's stream panics if it is polled after its end.
     answers: Fuse<BoxStream<'static, Result<StreamAppendResult<Types>, Fatal<Types>>>>,
     /// The requests that await their answers, and the sum of their sizes.
@@ -283,9 +284,9 @@ enum Requester {
 
 impl<'s> Entries<'s> {
     fn new(server: &'s Server, from: MemberId, purpose: Purpose) -> Self {
-        let (feed, requests) = mpsc::channel(MAX_IN_FLIGHT);
+        let (feed, requests) = mpsc::channel::<Box<_>>(MAX_IN_FLIGHT);
         let requests = stream::unfold(requests, async |mut requests| {
-            Some((requests.recv().await?, requests))
+            Some((*requests.recv().await?, requests))
         });
         Self {
             server,
@@ -323,7 +324,7 @@ impl<'s> Entries<'s> {
                         return Ok(());
                     }
                 }
-                frame = rx.recv_frame(), if open && room => match frame? {
+                frame = async { rx.if_room(room).await.recv_frame().await }, if open => match frame? {
                     Some(frame) => {
                         if self.waiting.is_empty() {
                             working.set(rt::sleep(pause));
@@ -339,6 +340,7 @@ impl<'s> Entries<'s> {
                     tx.write_all(&still_working()?).await?;
                     working.set(rt::sleep(pause));
                 }
+                error = tx.upkeep() => return Err(error.into()),
             }
         }
         Ok(())
@@ -368,7 +370,8 @@ impl<'s> Entries<'s> {
         self.waiting.push_back(waiting);
         let feed = self.feed.as_ref().ok_or(ServeError::Stopped)?;
         // The channel has capacity for all pending requests.
-        feed.try_send(request).map_err(|_| ServeError::Stopped)
+        feed.try_send(Box::new(request))
+            .map_err(|_| ServeError::Stopped)
     }
 
     /// Encodes `answer` and all other ready answers, and submits any early commit that they allow.
@@ -416,7 +419,7 @@ impl<'s> Entries<'s> {
     }
 
     /// Waits until openraft has answered all submitted requests.
-    async fn drain(mut self) {
+    async fn drain(&mut self) {
         self.feed = None;
         while !self.waiting.is_empty() {
             match self.answers.next().await {

@@ -11,11 +11,12 @@ use bytes::BytesMut;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader},
     net::{TcpSocket, TcpStream},
-    sync::Semaphore,
+    sync::{OwnedSemaphorePermit, Semaphore},
 };
 
 use super::{
     frame::Offer,
+    layer,
     receiver::Receiver,
     route::{Handshake, Route, Socket},
     sender::Sender,
@@ -23,7 +24,7 @@ use super::{
 };
 use crate::{
     rt,
-    transport::{ADMISSION_TIMEOUT, Connection, Endpoint, Identity, RecvHalf, SendHalf},
+    transport::{ADMISSION_TIMEOUT, Connection, Endpoint, Halves, Identity, RecvHalf, SendHalf},
 };
 
 /// Maximum number of sockets in a process. Some systems allow only 256 file descriptors.
@@ -38,6 +39,8 @@ pub(crate) struct TcpCarrier {
     /// The port to listen on, or 0 for any port.
     port: u16,
     sockets: Arc<Semaphore>,
+    /// The number of free sockets that this carrier leaves to others.
+    reserve: usize,
     /// A fixed port serves one offer at a time.
     listeners: Arc<Semaphore>,
 }
@@ -51,7 +54,26 @@ impl TcpCarrier {
             identity: endpoint.identity().clone(),
             port: port.unwrap_or(0),
             sockets: port.map_or_else(|| Semaphore::new(0).into(), |_| SOCKETS.clone()),
+            reserve: 0,
             listeners: Semaphore::new(if port == Some(0) { MAX_SOCKETS } else { 1 }).into(),
+        }
+    }
+
+    /// Returns a carrier that takes no socket from the last half, so that its many streams cannot use them all.
+    pub(crate) fn leaving_half(self) -> Self {
+        let reserve = MAX_SOCKETS / 2;
+        Self { reserve, ..self }
+    }
+
+    /// Lets both directions of a stream move to TCP. The peer must do the same at the same bytes, and both ends must
+    /// await [`SendHalf::upkeep`].
+    pub(crate) fn carry(&self, connection: &Connection, (send, recv): Halves) -> Halves {
+        match connection.has_tcp_frames() {
+            true => layer::halves(
+                self.sender(connection, send),
+                self.receiver(connection, recv),
+            ),
+            false => (send, recv),
         }
     }
 
@@ -72,6 +94,11 @@ impl TcpCarrier {
         };
         connection.has_tcp_frames().then(|| Box::new(route) as _)
     }
+
+    fn take_socket(&self) -> Option<OwnedSemaphorePermit> {
+        let permit = self.sockets.clone().try_acquire_owned().ok()?;
+        (self.sockets.available_permits() >= self.reserve).then_some(permit)
+    }
 }
 
 struct TcpRoute {
@@ -84,15 +111,15 @@ impl Route for TcpRoute {
         let TcpCarrier {
             identity,
             port,
-            sockets,
             listeners,
+            ..
         } = self.carrier.clone();
-        let (Some(path), Ok(permit), Ok(turn)) = (
+        let (Some(path), Some(permit), Ok(turn)) = (
             self.connection
                 .direct_paths()
                 .into_iter()
                 .find(|path| path.is_selected),
-            sockets.try_acquire_owned(),
+            self.carrier.take_socket(),
             listeners.try_acquire_owned(),
         ) else {
             return Ok(None);
@@ -125,9 +152,9 @@ impl Route for TcpRoute {
     }
 
     fn dial(&self, offer: Offer) -> io::Result<Handshake> {
-        let permit = self.carrier.sockets.clone().try_acquire_owned();
+        let permit = self.carrier.take_socket();
         let permit =
-            permit.map_err(|_| io::Error::other("TCP is off, or all sockets are in use"))?;
+            permit.ok_or_else(|| io::Error::other("TCP is off, or all sockets are in use"))?;
         // If a NAT hides the peer, its own address may belong to another machine in this network.
         let mut paths = self.connection.direct_paths().into_iter();
         let path = paths.find(|path| path.remote.ip() == offer.addr.ip());

@@ -22,6 +22,7 @@ mod frame;
 #[cfg(any(test, fuzzing))]
 #[path = "../../../harnesses/tcp.rs"]
 mod fuzz;
+mod layer;
 mod receiver;
 mod route;
 mod schedule;
@@ -36,3 +37,5 @@ mod unconfirmed;
 pub(crate) use carrier::TcpCarrier;
 pub(crate) use receiver::Receiver;
 pub(crate) use sender::Sender;
+#[cfg(test)]
+pub(crate) use tests::with_stalling_sockets;

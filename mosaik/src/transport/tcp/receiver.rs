@@ -21,8 +21,8 @@ use crate::{
     transport::{CloseCode, LinkError, RecvHalf},
 };
 
-/// Bytes read at once in search of a frame. Longer data goes straight to the caller's buffer.
-const READ_AHEAD: usize = 2048;
+/// The least and the most bytes read at once in search of a frame. Longer data goes straight to the caller's buffer.
+const READ_AHEAD: (usize, usize) = (256, 2048);
 /// The shortest interval between dials. Only a faulty sender makes offers faster.
 const DIAL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -88,11 +88,13 @@ impl Receiver {
                 self.remaining -= len as u64;
                 return Ok(len);
             }
-            self.input.reserve(READ_AHEAD);
+            // A caller with a small buffer expects little data.
+            let ahead = buffer.capacity().clamp(READ_AHEAD.0, READ_AHEAD.1);
+            self.input.reserve(ahead);
             tokio::select! {
                 biased;
                 len = poll_fn(|cx| self.state.poll_read(cx, buffer)) => return Ok(len),
-                read = self.half.read_up_to(&mut self.input, READ_AHEAD) => if read? == 0 {
+                read = self.half.read_up_to(&mut self.input, ahead) => if read? == 0 {
                     return Ok(0);
                 },
             }

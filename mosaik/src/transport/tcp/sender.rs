@@ -2,6 +2,7 @@
 
 use std::{
     future::poll_fn,
+    io::ErrorKind,
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -21,7 +22,7 @@ use crate::{
 };
 
 /// The longest pause that a stalled socket causes, at round-trip times up to 50 ms.
-const FALLBACK_PAUSE: Duration = Duration::from_secs(1);
+pub(super) const FALLBACK_PAUSE: Duration = Duration::from_secs(1);
 
 /// Writes a byte stream to QUIC or to TCP. Between writes, its owner must await
 /// [`drive`](Self::drive).
@@ -62,6 +63,11 @@ impl Sender {
 
     pub(crate) fn is_tcp(&self) -> bool {
         matches!(self.state, State::Tcp(_))
+    }
+
+    /// Whether `drive` can complete before the next write.
+    pub(super) fn has_steps(&self) -> bool {
+        !matches!(self.state, State::Quic) || !self.backlog.is_empty()
     }
 
     /// Drains `chunks` into the stream, and waits until a carrier has taken them.
@@ -149,7 +155,13 @@ impl Sender {
 
     fn fall_back(&mut self, end: SocketEnd) -> Result<(), LinkError> {
         if let SocketEnd::Failed(error) = end {
-            info!(%error, "TCP is unavailable, so the stream continues over QUIC");
+            match error.kind() {
+                // A receiver that ends its stream closes the socket before QUIC reports the end.
+                ErrorKind::ConnectionReset | ErrorKind::BrokenPipe if self.is_tcp() => {
+                    debug!(%error, "the receiver has closed the TCP socket");
+                }
+                _ => info!(%error, "TCP is unavailable, so the stream continues over QUIC"),
+            }
             self.schedule.back_off();
         }
         if let State::Tcp(writer) = std::mem::replace(&mut self.state, State::Quic) {

@@ -16,6 +16,7 @@ use tokio_rustls::rustls::sign::CertifiedKey;
 use super::{
     Receiver, Sender, TcpCarrier,
     frame::{Frame, Offer},
+    layer,
     route::{Handshake, Route, Socket},
     schedule::IDLE,
     tls,
@@ -24,7 +25,7 @@ use crate::{
     id::SecretKey,
     rt::{self, simulated},
     transport::{
-        ADMISSION_TIMEOUT, CloseCode, LinkError,
+        ADMISSION_TIMEOUT, CloseCode, Halves, LinkError,
         tests::{carriers, streams, within},
     },
 };
@@ -57,6 +58,17 @@ struct Pipes {
 }
 
 const SOCKETS: usize = 100;
+
+impl Pipes {
+    fn new(fault: fn() -> Fault) -> Self {
+        Self {
+            fault,
+            listeners: Arc::default(),
+            size: Arc::default(),
+            sockets: Semaphore::new(SOCKETS).into(),
+        }
+    }
+}
 
 impl Route for Pipes {
     fn listen(&self) -> io::Result<Option<(Offer, Handshake)>> {
@@ -139,12 +151,7 @@ fn with_pipes<T>(
     simulated(seed, async |_| {
         let [memory, _] = carriers();
         let (_a, _b, _out, near, _back, far) = streams(memory).await;
-        let pipes = Pipes {
-            fault,
-            listeners: Arc::default(),
-            size: Arc::default(),
-            sockets: Semaphore::new(SOCKETS).into(),
-        };
+        let pipes = Pipes::new(fault);
         let sender = Sender::new(near.0, Some(Box::new(pipes.clone())));
         let receiver = Receiver::new((far.1, BytesMut::new()), Some(Box::new(pipes.clone())));
         let done = rt::timeout(
@@ -154,6 +161,23 @@ fn with_pipes<T>(
         .await;
         done.unwrap_or_else(|_| panic!("seed {seed} hangs"))
     })
+}
+
+/// Runs `scenario` in virtual time with both ends of a stream, whose sockets all stall after 200 bytes.
+pub(crate) fn with_stalling_sockets(scenario: impl AsyncFnOnce(Halves, Halves)) {
+    simulated(0, async |_| {
+        let [memory, _] = carriers();
+        let (_a, _b, _out, near, _back, far) = streams(memory).await;
+        let pipes = Pipes::new(|| Fault::Stalls(200));
+        let [near, far] = [near, far].map(|(send, recv)| {
+            let sender = Sender::new(send, Some(Box::new(pipes.clone())));
+            let receiver = Receiver::new((recv, BytesMut::new()), Some(Box::new(pipes.clone())));
+            layer::halves(sender, receiver)
+        });
+        Box::pin(scenario(near, far)).await;
+        // Each direction makes a second offer only after its first socket has stalled.
+        assert!(rt::lock(&pipes.listeners).len() >= 4);
+    });
 }
 
 /// Drives the sender without writing.

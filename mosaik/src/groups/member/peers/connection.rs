@@ -16,11 +16,12 @@ use crate::{
     groups::{
         leader::peer_clocks::Clocks,
         message::client::{self, End},
-        message::peer::{Control, proof},
+        message::peer::{Control, Kind, proof},
+        raft::Purpose,
     },
     id::GroupId,
     rt::{self, Instant, lock},
-    transport::{CloseCode, Connection},
+    transport::{CloseCode, Connection, Halves, tcp::TcpCarrier},
 };
 
 /// A connection whose control stream is open. Clones share it.
@@ -31,6 +32,7 @@ pub(crate) struct PeerConnection {
     session: [u8; 32],
     control: mpsc::Sender<Control>,
     clocks: Clocks,
+    tcp: Arc<TcpCarrier>,
     /// When the last control message arrived.
     last_contact: Arc<Mutex<Instant>>,
     /// Whether the peer has sent [`Control::GREETING`].
@@ -50,12 +52,14 @@ impl PeerConnection {
         control: mpsc::Sender<Control>,
         clocks: Clocks,
         admissions: Admissions,
+        tcp: Arc<TcpCarrier>,
     ) -> Self {
         Self {
             connection,
             session,
             control,
             clocks,
+            tcp,
             last_contact: Arc::new(Mutex::new(rt::now())),
             has_greeted: Arc::default(),
             pings: PingTracker::default(),
@@ -68,6 +72,15 @@ impl PeerConnection {
     /// Distinguishes `connection` from other connections to the same peer.
     pub(crate) fn is_on(&self, connection: &Connection) -> bool {
         self.connection.stable_id() == connection.stable_id()
+    }
+
+    /// Lets the streams of entries and of forwarded calls move to TCP. Both ends call this after the header.
+    /// Heartbeats and votes stay on QUIC, so a stalled socket causes no election.
+    pub(crate) fn carry(&self, kind: &Kind, halves: Halves) -> Halves {
+        match kind {
+            Kind::Raft(Purpose::Append) | Kind::Forward => self.tcp.carry(&self.connection, halves),
+            _ => halves,
+        }
     }
 
     /// Returns a handle that prevents the connection from being closed as idle.

@@ -86,12 +86,14 @@ async fn stream(
     // Keeps the connection open while this stream is served.
     let conn = peer_table.conn(connection).map(PeerConnection::in_use);
     let member = |group| peer_table.local_member(&group);
+    // The rare kinds are boxed, so that the streams of an idle group do not reserve their memory.
     match header {
         Header::Group(header)
-            if let Some(member) = member(header.group)
+            if let (Some(member), Some(conn)) = (member(header.group), &conn)
                 && header.from.peer == connection.peer()
                 && member.has_session(&header.from, connection) =>
         {
+            let halves = conn.carry(&header.kind, halves);
             member.serve(header, halves).await
         }
         Header::Client { group } | Header::TranslatingClient { group }
@@ -101,13 +103,13 @@ async fn stream(
             Box::pin(member.serve_client(conn, halves, translates)).await
         }
         Header::Schema { group, is_full } if let Some(member) = member(group) => {
-            member.serve_schema(is_full, halves).await
+            Box::pin(member.serve_schema(is_full, halves)).await
         }
         Header::Interface { group } if let Some(member) = member(group) => {
-            member.serve_interface(halves).await
+            Box::pin(member.serve_interface(halves)).await
         }
         Header::EarlyValues { group, after } if let Some(member) = member(group) => {
-            member.serve_early_values(after, halves).await
+            Box::pin(member.serve_early_values(after, halves)).await
         }
         Header::Report { .. } | Header::Order { .. } => {
             operator(peer_table, conn.as_ref(), header, halves).await

@@ -32,7 +32,7 @@ use crate::{
     id::{GroupId, PeerId},
     mesh::Mesh,
     rt::{self, Tasks, lock, watch},
-    transport::{CloseCode, Connection, LinkError},
+    transport::{CloseCode, Connection, LinkError, tcp::TcpCarrier},
 };
 
 /// The capacity of a peer's control message queue. If the queue fills up, the peer is disconnected.
@@ -60,6 +60,7 @@ impl WeakPeerTable {
 #[derive(Debug)]
 struct Inner {
     mesh: Mesh,
+    tcp: Arc<TcpCarrier>,
     state: Mutex<State>,
     /// Counts changes of the groups of this node.
     groups: watch::Sender<u64>,
@@ -97,11 +98,13 @@ impl PeerTable {
     pub(crate) fn start(
         mesh: Mesh,
         connections: mpsc::Receiver<Connection>,
+        tcp: TcpCarrier,
         serve_operator: ServeOperator,
     ) -> Self {
         let tasks = &mesh.tasks;
         let inner = Inner {
             mesh: mesh.clone(),
+            tcp: Arc::new(tcp.leaving_half()),
             state: Mutex::default(),
             groups: watch::Sender::new(0),
             opened: watch::Sender::new(0),
@@ -456,6 +459,7 @@ impl PeerTable {
             control,
             inner.clocks.clone(),
             admissions,
+            inner.tcp.clone(),
         );
         let link = Link {
             conn: conn.clone(),

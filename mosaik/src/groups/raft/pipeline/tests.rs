@@ -14,8 +14,9 @@ use crate::{
     rt::{Tasks, watch},
     transport::{
         Alpn, CarrierConfig, Config, Connection, Endpoint, Identity, Pool, memory::Fabric,
+        tcp::with_stalling_sockets,
     },
-    wire::MAX_FRAME,
+    wire::{MAX_FRAME, encode_frame},
 };
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -420,6 +421,83 @@ async fn early_commit_skips_commit_notifications() {
             .map(|frame| (frame.entries.len(), frame.suffices));
         assert_eq!(frames.collect::<Vec<_>>(), sent);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn dense_entries_carry_commit_notifications() {
+    // Each frame is the number of its entries, and its commit index.
+    let all = vec![(1, 1), (0, 2), (1, 2), (0, 3), (1, 3), (0, 4)];
+    let fewer = vec![(1, 1), (0, 2), (1, 2), (1, 3), (0, 4)];
+    for (pause, has_caller, sent) in [
+        (Duration::ZERO, false, &fewer),
+        (Duration::ZERO, true, &all),
+        (LATENCY * 3, false, &all),
+    ] {
+        let mut pair = Pair::new().await;
+        if has_caller {
+            let heartbeat = &pair.append_stream.rx.heartbeat;
+            heartbeat.last_call.note(FOLLOWER, rt::now());
+        }
+        let writes = stream::iter(1..4).flat_map(move |index| {
+            let mut entry = request(index, 10);
+            entry.leader_commit = entry.prev_log_id;
+            stream::iter([(pause, entry), (LATENCY * 3, commit_notice(index + 1))])
+        });
+        let input = writes.then(|(pause, request)| async move {
+            rt::sleep(pause).await;
+            // Requests that are ready together share a write, and are never delayed.
+            tokio::task::yield_now().await;
+            request
+        });
+        // The stream stays open, so only the timer releases the last notification.
+        let input = input.chain(stream::pending()).boxed();
+        let mut session = session(&mut pair.append_stream, input, IDLE_TIMEOUT);
+        let (_, frames) = tokio::join!(session.next(), frames(&mut pair.far));
+        let frames = frames
+            .iter()
+            .map(|frame| (frame.entries.len(), frame.committed.unwrap().index));
+        assert_eq!(&frames.collect::<Vec<_>>(), sent, "{pause:?} {has_caller}");
+    }
+}
+
+#[test]
+fn session_survives_stalled_sockets() {
+    const ENTRIES: u64 = 400;
+    with_stalling_sockets(async |(send, (recv, _)), far| {
+        let follower = async {
+            let Link { tx, mut rx } = Link::<Answer, ()>::resume(far, MAX_FRAME);
+            let (mut tx, done) = (tx.into_half(), encode_frame(&Answer::Done, 8).unwrap());
+            loop {
+                tokio::select! {
+                    biased;
+                    Ok(Some(_)) = rx.recv_frame() => tx.write_all(&done).await.unwrap(),
+                    error = tx.upkeep() => return error,
+                }
+            }
+        };
+        let leader = async {
+            let (heartbeat, mut contacts) = (Arc::<Heartbeat>::default(), 0);
+            let mut append_stream = AppendStream::new((send, recv), FOLLOWER, heartbeat.clone());
+            let (mut requests, input) = futures::channel::mpsc::channel(1);
+            let mut session = session(&mut append_stream, input, IDLE_TIMEOUT);
+            for index in 1..=ENTRIES {
+                requests.try_send(request(index, 10)).unwrap();
+                let stored = session.next().await.unwrap().unwrap().unwrap();
+                assert_eq!(stored, Some(types::raft_log_id(id(index + 1))));
+                contacts += u64::from(heartbeat.last_contact.get(&FOLLOWER) == Some(rt::now()));
+                rt::sleep(10 * LATENCY).await;
+            }
+            assert!(
+                (1..ENTRIES).contains(&contacts),
+                "only answers over QUIC count as contact"
+            );
+        };
+        tokio::select! {
+            biased;
+            () = leader => {}
+            error = follower => panic!("{error}"),
+        }
+    });
 }
 
 #[tokio::test(start_paused = true)]
