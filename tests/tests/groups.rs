@@ -591,16 +591,15 @@ async fn voter_that_left_can_join_and_vote_again() {
     }
     within(members[0].leave()).await;
     let again = counter(&nodes[0]);
+    let id = nodes[0].local().id();
     within(async {
         loop {
             again.execute(0).await.unwrap();
-            // Only a voter can take the lead.
-            if again
-                .transfer_leadership(nodes[0].local().id())
-                .await
-                .is_ok()
-            {
-                break;
+            // A transfer succeeds only from the leader to a voter.
+            for member in &members[1..] {
+                if member.transfer_leadership(id).await.is_ok() {
+                    return;
+                }
             }
         }
     })
