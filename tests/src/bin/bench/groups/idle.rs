@@ -17,6 +17,8 @@ use crate::{
 
 /// Target processor time of a process with 1,000 groups, in cores.
 const CORES: f64 = 0.25;
+/// Target memory of the average group, in bytes.
+const AVERAGE_SIZE: f64 = 256.0 * 1024.0;
 /// Target memory of one more group, in bytes.
 const SIZE: f64 = 200.0 * 1024.0;
 /// How long processor time is measured.
@@ -65,7 +67,7 @@ pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
             case: "  memory of one of them",
             reference: None,
             ours: Figure::Size(cost.average_bytes),
-            target: None,
+            target: Some(Target::AtMost(Figure::Size(AVERAGE_SIZE))),
         }
         .print();
         Row {
