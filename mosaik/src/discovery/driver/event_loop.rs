@@ -1,5 +1,8 @@
 //! The driver's state, its `select!` loop, and the dispatch of inputs and timers.
 
+#[cfg(test)]
+mod tests;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

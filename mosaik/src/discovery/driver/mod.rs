@@ -19,8 +19,6 @@ mod event_loop;
 mod failure_detection;
 mod pages;
 mod peers;
-#[cfg(test)]
-mod tests;
 
 pub(super) use event_loop::Driver;
 #[cfg(test)]
