@@ -43,7 +43,7 @@ pub(crate) use deadline::{inherited_deadline, with_deadline};
 pub(crate) use kernel::{host_name, kernel_boot_id};
 #[cfg(any(test, feature = "sim"))]
 use machine::Machine;
-pub(crate) use panics::caught;
+pub(crate) use panics::{caught, panic_text};
 pub(crate) use patience::{PATIENCE, Patience};
 pub(crate) use signals::Signals;
 pub use stream::StreamEnded;

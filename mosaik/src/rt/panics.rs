@@ -40,6 +40,12 @@ pub(crate) fn caught<T>(run: impl FnOnce() -> T) -> Result<T, Box<dyn Any + Send
     outcome
 }
 
+/// The message of a panic, unless its payload is not a string.
+pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> Option<&str> {
+    let formatted = panic.downcast_ref::<String>().map(String::as_str);
+    formatted.or_else(|| panic.downcast_ref::<&str>().copied())
+}
+
 /// Installs a hook that reports caught panics on another thread, unless the program has its own
 /// hook.
 fn install() {

@@ -10,6 +10,7 @@ use std::{
 };
 
 use super::{DiskNemesis, Nemesis, Schedule, World};
+use crate::rt;
 
 /// The variable that names the one seed to run.
 const SEED: &str = "MOSAIK_SIM_SEED";
@@ -186,9 +187,9 @@ fn attempt(
 }
 
 fn text(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().map(ToString::to_string);
-    text.or_else(|| panic.downcast_ref::<String>().cloned())
-        .unwrap_or_else(|| "a panic without a message".into())
+    rt::panic_text(panic)
+        .unwrap_or("a panic without a message")
+        .into()
 }
 
 /// Infers from the environment the command that runs the current test.

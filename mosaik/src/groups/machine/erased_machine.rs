@@ -787,9 +787,7 @@ fn decode<M: Application>(
 /// Runs user code and converts a panic into its message.
 pub(super) fn guarded<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     rt::caught(run).map_err(|panic| {
-        let text = panic.downcast_ref::<&str>().copied();
-        let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
-        let text = text.unwrap_or("no message");
+        let text = rt::panic_text(&*panic).unwrap_or("no message");
         text[..text.floor_char_boundary(MAX_MESSAGE)].into()
     })
 }

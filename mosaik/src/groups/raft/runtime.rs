@@ -141,9 +141,7 @@ fn report<T>(outcome: std::thread::Result<T>, result_tx: oneshot::Sender<Result<
 }
 
 fn text(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().map(ToString::to_string);
-    text.or_else(|| panic.downcast_ref::<String>().cloned())
-        .unwrap_or_else(|| "no panic message".into())
+    rt::panic_text(panic).unwrap_or("no panic message").into()
 }
 
 /// Waits for the end of a task. Dropping it does not end the task.

@@ -258,12 +258,8 @@ async fn caught(future: impl Future<Output = anyhow::Result<()>>) -> anyhow::Res
     let mut future = pin!(future);
     poll_fn(|cx| {
         rt::caught(|| future.as_mut().poll(cx)).unwrap_or_else(|panic| {
-            let text = panic.downcast_ref::<String>().map(String::as_str);
-            let text = text.or(panic.downcast_ref::<&str>().copied());
-            Poll::Ready(Err(anyhow!(
-                "it panicked: {}",
-                text.unwrap_or("no message")
-            )))
+            let text = rt::panic_text(&*panic).unwrap_or("no message");
+            Poll::Ready(Err(anyhow!("it panicked: {text}")))
         })
     })
     .await

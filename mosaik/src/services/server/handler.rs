@@ -1,7 +1,6 @@
 //! Runs the application's handler for one call.
 
 use std::{
-    any::Any,
     fmt,
     future::poll_fn,
     marker::PhantomData,
@@ -189,7 +188,8 @@ impl Handler {
 
     fn caught<T>(&self, run: impl FnOnce() -> T) -> Result<T, Failure> {
         rt::caught(run).map_err(|panic| {
-            let (method, message) = (self.declaration.options.name, panic_message(&*panic));
+            let method = self.declaration.options.name;
+            let message = rt::panic_text(&*panic).unwrap_or("no message");
             warn!(method, message, "a handler of a service panicked");
             metrics::handler_panicked();
             Failure::new(
@@ -212,11 +212,6 @@ fn too_late() -> Failure {
 /// Only the closing of its session cancels a stream whose caller still listens.
 fn broken_stream() -> Failure {
     Failure::new(Outcome::MayHaveRun, Cause::Closing, "the server is closing")
-}
-
-fn panic_message(panic: &(dyn Any + Send)) -> &str {
-    let formatted = panic.downcast_ref::<String>().map(String::as_str);
-    (formatted.or(panic.downcast_ref().copied())).unwrap_or("no message")
 }
 
 impl fmt::Debug for Handler {

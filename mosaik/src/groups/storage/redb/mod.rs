@@ -39,7 +39,10 @@ use super::{
     state::{GroupState, Op},
 };
 use crate::{
-    groups::proto::log_size_index::LogSizeIndex, id::GroupId, rt::lock, wire::EncodeError,
+    groups::proto::log_size_index::LogSizeIndex,
+    id::GroupId,
+    rt::{self, lock},
+    wire::EncodeError,
 };
 
 type Records<'a> = ::redb::Table<'a, &'static [u8; 40], &'static [u8]>;
@@ -401,9 +404,7 @@ impl Error {
     }
 
     fn panicked(panic: &(dyn Any + Send)) -> Self {
-        let text = panic.downcast_ref::<&str>().map(ToString::to_string);
-        let text = text.or_else(|| panic.downcast_ref::<String>().cloned());
-        Self::Panicked(text.unwrap_or_else(|| "no panic message".into()))
+        Self::Panicked(rt::panic_text(panic).unwrap_or("no panic message").into())
     }
 
     fn unencodable(error: EncodeError) -> Self {
