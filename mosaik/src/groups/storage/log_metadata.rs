@@ -56,6 +56,15 @@ pub(crate) fn yielded(metadata: &BTreeMap<u8, Bytes>) -> Option<(CharterId, Char
     Some((CharterId::from_bytes(*ours), CharterId::from_bytes(other)))
 }
 
+/// Returns the operation which records that the member has left the group.
+pub(crate) fn leaves(keeps_vote: bool) -> Op {
+    Op::SetMetadata(LEFT_KEY, Some(vec![u8::from(keeps_vote)].into()))
+}
+
+/// The warning for a failed write of [`leaves`].
+pub(crate) const UNRECORDED_DEPARTURE: &str =
+    "the departure is not recorded, so drains and backups still expect the group";
+
 #[cfg(test)]
 mod tests {
     use super::*;

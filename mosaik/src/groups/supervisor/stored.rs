@@ -12,8 +12,10 @@ use crate::{
         member::peers::{DataDirectory, Stored},
         proto::founding::message::Record,
         storage::{
-            GroupState, Op, Storage, aside,
-            log_metadata::{FOUNDING_KEY, LEFT_KEY, NAME_KEY, charter_id},
+            GroupState, Storage, aside,
+            log_metadata::{
+                self, FOUNDING_KEY, LEFT_KEY, NAME_KEY, UNRECORDED_DEPARTURE, charter_id,
+            },
         },
     },
     id::GroupId,
@@ -69,10 +71,7 @@ pub(crate) fn find_unjoined(node: Arc<Node>) {
 pub(super) async fn note_left(node: &Arc<Node>, group: GroupId) {
     let noted = rt::timeout(TIMEOUT, mark_left(node, group)).await;
     if let Err(why) = noted.unwrap_or_else(|_| Err(OPENING.into())) {
-        warn!(
-            why,
-            "the departure is not recorded, so drains and backups still expect the group"
-        );
+        warn!(why, "{UNRECORDED_DEPARTURE}");
     }
 }
 
@@ -89,7 +88,7 @@ async fn mark_left(node: &Arc<Node>, group: GroupId) -> Result<(), String> {
     {
         return Ok(());
     }
-    let mark = Op::SetMetadata(LEFT_KEY, Some(vec![1].into()));
+    let mark = log_metadata::leaves(true);
     let written = async { storage.open_group(group).await?.write(vec![mark]).await };
     written.await.map_err(|error| error.to_string())
 }

@@ -9,7 +9,10 @@ use crate::{
     groups::{
         message::peer::{Control, LastMembership, LeaveReason},
         proto::membership::quorum,
-        storage::{Kind, LogId, Op, log_metadata::LEFT_KEY},
+        storage::{
+            Kind, LogId, Op,
+            log_metadata::{self, UNRECORDED_DEPARTURE},
+        },
     },
     rt::{self, Instant},
 };
@@ -84,9 +87,9 @@ pub(super) async fn note_left(host: &Host, keeps_vote: bool) {
     if host.stop_request() != Stop::Leave || !host.resolved().durable {
         return;
     }
-    let mark = Op::SetMetadata(LEFT_KEY, Some(vec![u8::from(keeps_vote)].into()));
+    let mark = log_metadata::leaves(keeps_vote);
     if let Err(error) = host.log().write(vec![mark]).await {
-        warn!(%error, "the departure is not recorded, so drains and backups still expect the group");
+        warn!(%error, "{UNRECORDED_DEPARTURE}");
     }
 }
 
