@@ -2,6 +2,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
+use futures::FutureExt as _;
 use serde::{Deserialize, Serialize};
 
 use super::{caller::Caller, condition::When, handle};
@@ -320,18 +321,7 @@ impl<M> Group<M> {
         node.hand_over(voter)
             .await
             .map_err(|error| TransferError::Unavailable(error.to_string()))?;
-        // The transfer cancels a leader task that calls it, so a task of the node pins the lead too.
-        let (shared, led) = (self.joined.shared.clone(), self.when().leader_is(to));
-        self.joined.shared.tasks().spawn(async move {
-            if rt::timeout(TRANSFER_TIMEOUT, led).await.is_ok() {
-                shared.pin(to);
-            }
-        });
-        let took_over = self.when().leader_is(to);
-        let took_over = rt::timeout(TRANSFER_TIMEOUT, took_over).await;
-        took_over.map_err(|_| TransferError::TimedOut)?;
-        self.joined.shared.pin(to);
-        Ok(())
+        pin_successor(&self.joined.shared, to).await
     }
 
     /// Recovers from a lost quorum by founding a descendant of the group's charter.
@@ -416,6 +406,21 @@ impl<M> Group<M> {
 const RESTORING: Duration = Duration::from_millis(2);
 /// Time limit for a leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Waits until `to` leads, and pins its lead.
+async fn pin_successor(shared: &Arc<GroupInner>, to: PeerId) -> Result<(), TransferError> {
+    let pin = move |shared: Arc<GroupInner>| async move {
+        let took_over = When::new(shared.clone(), None).leader_is(to);
+        let took_over = rt::timeout(TRANSFER_TIMEOUT, took_over).await;
+        took_over.map_err(|_| TransferError::TimedOut)?;
+        shared.pin(to);
+        Ok(())
+    };
+    // The transfer cancels a leader task that calls it, so a task of the node pins the lead too.
+    // A shutdown cancels that task, so the caller cannot take its result from there.
+    shared.tasks().spawn(pin(shared.clone()).map(drop));
+    pin(shared.clone()).await
+}
 
 /// A member of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
