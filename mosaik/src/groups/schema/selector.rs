@@ -124,14 +124,18 @@ impl Selector {
 
     /// Whether the current or the previous type has a command.
     pub(crate) fn has_command(&self, number: u64) -> bool {
-        let mut schemas = self.previous().into_iter().chain([&self.current().schema]);
-        schemas.any(|schema| schema.signatures.contains_key(&number))
+        self.declared()
+            .any(|schema| schema.signatures.contains_key(&number))
     }
 
     /// Whether the current or the previous type has a timer method.
     pub(crate) fn has_timers(&self) -> bool {
-        let mut schemas = self.previous().into_iter().chain([&self.current().schema]);
-        schemas.any(|schema| !schema.timers().is_empty())
+        self.declared().any(|schema| !schema.timers().is_empty())
+    }
+
+    /// The schemas of the previous type and of the current type.
+    fn declared(&self) -> impl Iterator<Item = &Arc<GroupSchema>> {
+        self.previous().into_iter().chain([&self.current().schema])
     }
 
     pub(crate) fn get(&self) -> Arc<Selection> {
