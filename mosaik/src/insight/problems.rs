@@ -107,7 +107,7 @@ fn remedy(missing: &Missing) -> &'static str {
     match missing.obstacle {
         Obstacle::Absent => "start the other side",
         Obstacle::Name => "correct the name, or start the other side",
-        Obstacle::Type => "deploy a program whose types fit",
+        Obstacle::Type => Obstacle::TYPE_REMEDY,
         Obstacle::Ticket => "give the node the ticket or tag that it lacks",
         Obstacle::Route => "if this lasts, check the other node and the network",
         Obstacle::Other => "`mosaik explain` has the details",

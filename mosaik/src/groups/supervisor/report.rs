@@ -326,7 +326,7 @@ fn remedy(status: &GroupStatus, obstacle: Obstacle) -> &'static str {
         }
         (_, Obstacle::Absent) => "start the other members",
         (_, Obstacle::Name) => "correct the name",
-        (_, Obstacle::Type) => "deploy a program whose types fit",
+        (_, Obstacle::Type) => Obstacle::TYPE_REMEDY,
         (_, Obstacle::Ticket) => "give the node the group's key and a valid ticket",
         _ => "if this lasts, ask the members with `mosaik group show`",
     }
