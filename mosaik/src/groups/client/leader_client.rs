@@ -245,7 +245,8 @@ mod tests {
         with_stalling_sockets(async |near, far| {
             let tasks = Tasks::new(tracing::Span::none());
             tasks.spawn(async {
-                request_server::serve(&Arc::new(Leader), far, None)
+                let Link { tx, mut rx } = Link::<(), _>::resume(far, wire::MAX_FRAME);
+                request_server::serve(&Arc::new(Leader), &mut tx.into_half(), &mut rx, None)
                     .await
                     .unwrap();
             });

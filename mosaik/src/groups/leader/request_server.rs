@@ -25,7 +25,7 @@ use crate::{
     },
     mesh::requests::{WRITE, reset_buffer},
     rt,
-    transport::{Halves, Link, LinkError, LinkReceiver, SendHalf},
+    transport::{LinkError, LinkReceiver, SendHalf},
     wire,
 };
 
@@ -211,17 +211,9 @@ impl Requests {
 }
 
 /// Serves the requests of a stream, and sends a status update whenever the group's status changes.
+///
+/// The stream is borrowed, so that the caller can still close it with a code.
 pub(crate) async fn serve<S: RequestHandler>(
-    service: &Arc<S>,
-    halves: Halves,
-    updates: Option<StatusUpdates>,
-) -> Result<(), LinkError> {
-    let Link { tx, mut rx } = Link::<Response, Request>::resume(halves, wire::MAX_FRAME);
-    serve_borrowed(service, &mut tx.into_half(), &mut rx, updates).await
-}
-
-/// Like [`serve`], but the caller can still close the stream with a code.
-pub(crate) async fn serve_borrowed<S: RequestHandler>(
     service: &Arc<S>,
     half: &mut SendHalf,
     rx: &mut LinkReceiver<Request>,

@@ -341,7 +341,7 @@ impl LocalMember {
         }
         let Link { tx, mut rx } = link.cast::<(), Request>(wire::MAX_FRAME);
         let mut tx = tx.into_half();
-        let served = request_server::serve_borrowed(&gateway, &mut tx, &mut rx, Some(updates));
+        let served = request_server::serve(&gateway, &mut tx, &mut rx, Some(updates));
         let ended = gateway.while_served(served).await;
         if gateway.replica.is_disowned() {
             tx.reset(DISOWNED);

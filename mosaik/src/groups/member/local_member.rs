@@ -63,7 +63,8 @@ use crate::{
     id::{GroupId, MemberId, PeerId},
     rt::{self, Instant, lock, watch},
     tickets::RequiredTickets,
-    transport::{CloseCode, Connection, Halves, LinkError},
+    transport::{CloseCode, Connection, Halves, Link, LinkError},
+    wire,
 };
 
 /// Maximum number of concurrent admin requests. Each may hold a frozen copy of the state for a long
@@ -758,7 +759,10 @@ impl LocalMember {
                     replica: replica.clone(),
                     from,
                 });
-                let served = Box::pin(request_server::serve(&forwarded, halves, None));
+                let served = Box::pin(async {
+                    let Link { tx, mut rx } = Link::<(), _>::resume(halves, wire::MAX_FRAME);
+                    request_server::serve(&forwarded, &mut tx.into_half(), &mut rx, None).await
+                });
                 self.while_served(&replica, served).await
             }
             (Kind::Follow { applied }, _) => {
