@@ -12,6 +12,7 @@ use super::{
         AdminAction, AdminRequest, AdminResponse, MAX_REPORT, MAX_REQUEST, MAX_RESPONSE,
         ReportResponse,
     },
+    own_report::own_report,
     report::{GroupReport, MemberReport, Part, ReportError},
     serve,
 };
@@ -160,13 +161,11 @@ pub(super) async fn report(
             }
         });
     let mut parts = join_all(asking).await;
-    parts.extend(
-        serve::own_report(peer_table, &id).map(|(writer, report)| Part {
-            peer: report.peer,
-            writer,
-            answer: Ok(report.printable()),
-        }),
-    );
+    parts.extend(own_report(peer_table, &id).map(|(writer, report)| Part {
+        peer: report.peer,
+        writer,
+        answer: Ok(report.printable()),
+    }));
     parts.sort_by_key(|part| part.peer);
     if parts.is_empty() {
         return Err(ReportError::NotFound { name });
@@ -180,7 +179,7 @@ pub(super) async fn report_of(
     group: GroupId,
 ) -> Result<MemberReport, Unanswered> {
     if peer == peer_table.mesh().me {
-        let (_, report) = serve::own_report(peer_table, &group).ok_or(Unanswered::NoPart)?;
+        let (_, report) = own_report(peer_table, &group).ok_or(Unanswered::NoPart)?;
         return Ok(report.printable());
     }
     let asked = ask(peer_table, peer, TIMEOUT, async |conn| {

@@ -4,7 +4,7 @@
 //! needs neither a peer session nor the group's state machine. Any node that was admitted to the
 //! network may ask for a report. An admin request must prove knowledge of the group's key.
 //!
-//! - `report` defines the reports of members, and [`ask`] collects them.
+//! - `report` defines the reports of members, [`own_report`] writes them, and [`ask`] collects them.
 //! - [`recover`] asks a member to recover from a lost quorum.
 //! - [`export`] and [`import`] transfer a state.
 //! - [`steer`] moves a lead, retires a member, and drains a node.
@@ -18,6 +18,7 @@ mod export;
 mod fuzz;
 mod import;
 mod message;
+mod own_report;
 mod recover;
 mod report;
 mod schema;
