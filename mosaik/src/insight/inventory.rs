@@ -34,7 +34,7 @@ pub(crate) struct Inventory {
 impl Inventory {
     pub(super) async fn take(groups: &Groups, sightings: &Mutex<Sightings>) -> Self {
         let stored = groups.peer_table().own_writers().stored().await;
-        let used = groups.status().groups.into_keys().collect();
+        let used = groups.facts().report().groups.into_keys().collect();
         let mut sightings = lock(sightings);
         sightings.read(&groups.peer_table().catalog());
         let is_full = sightings.0.len() >= MAX_SIGHTINGS;

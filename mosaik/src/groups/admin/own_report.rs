@@ -1,12 +1,11 @@
 //! This node's part of a group's report.
 
-use std::collections::BTreeMap;
-
 use super::report::{MemberReport, MemberRole, Place};
 use crate::{
     groups::{
         common::status::{GroupStatus, Phase, SICK},
-        member::{local_member::LocalMember, peers::PeerTable, replica::Replica},
+        member::peers::PeerTable,
+        supervisor::facts::{GroupFacts, lag},
     },
     id::{GroupId, MemberId},
 };
@@ -21,7 +20,9 @@ const MAX_NOTE: usize = 512;
 /// Returns whether this node may vote in a group, and its report. Returns `None` if it takes no part.
 pub(super) fn own_report(peer_table: &PeerTable, group: &GroupId) -> Option<(bool, MemberReport)> {
     if let Some(local_member) = peer_table.local_member(group) {
-        return Some((local_member.writer(), of(&local_member)));
+        let facts = GroupFacts::of_member(&local_member);
+        let me = facts.status.me.unwrap_or_else(|| local_member.me());
+        return Some((local_member.writer(), render(me, &facts)));
     }
     let sickness = peer_table.sickness(group)?;
     let report = MemberReport {
@@ -46,13 +47,8 @@ pub(super) fn own_report(peer_table: &PeerTable, group: &GroupId) -> Option<(boo
     Some((sickness.writer, report))
 }
 
-pub(super) fn of(local_member: &LocalMember) -> MemberReport {
-    let status = local_member.shared().status().borrow().clone();
-    let replica = local_member.serving().borrow().clone();
-    let me = status.me.unwrap_or_else(|| local_member.me());
-    let version = local_member.shared().progress().get();
-    let position = replica.as_deref().and_then(LogPosition::of);
-    let position = position.unwrap_or_default();
+fn render(me: MemberId, facts: &GroupFacts) -> MemberReport {
+    let (status, version) = (&facts.status, facts.version);
     MemberReport {
         peer: me.peer,
         boot: me.boot,
@@ -60,50 +56,18 @@ pub(super) fn of(local_member: &LocalMember) -> MemberReport {
         online: status.online,
         leader: status.leader.map(|leader| leader.peer),
         term: status.term,
-        charter: replica.map(|replica| *replica.charter_id().as_bytes()),
+        charter: facts.replica.as_ref().map(|it| *it.charter.as_bytes()),
         version,
-        behind: match position.committed {
+        behind: match facts.position().and_then(|it| it.committed) {
             Some(committed) => lag(committed, version),
             None => status.behind,
         },
         durable: status.durable,
         development: status.development,
         resting: status.resting,
-        members: places(&status, &position),
-        notes: notes(&status),
+        members: places(facts),
+        notes: notes(status),
     }
-}
-
-/// Raft's view of the replication progress.
-#[derive(Debug, Default)]
-struct LogPosition {
-    committed: Option<u64>,
-    /// The match index of each other member. Only the leader has this.
-    matched: Option<BTreeMap<MemberId, Option<u64>>>,
-}
-
-impl LogPosition {
-    fn of(replica: &Replica) -> Option<Self> {
-        let status = replica.node()?.status();
-        let status = status.borrow();
-        let leads = status.leader == Some(replica.me());
-        Some(Self {
-            committed: status.committed.map(|at| at.index),
-            matched: leads.then(|| status.replication.clone()),
-        })
-    }
-
-    /// The number of committed entries that a member is not known to have.
-    fn behind(&self, member: &MemberId) -> Option<u64> {
-        let matched = *self.matched.as_ref()?.get(member)?;
-        Some(lag(self.committed?, matched))
-    }
-}
-
-/// The number of entries after index `held`, up to and including index `upto`.
-fn lag(upto: u64, held: Option<u64>) -> u64 {
-    let next = |index: u64| index.saturating_add(1);
-    next(upto).saturating_sub(held.map_or(0, next))
 }
 
 fn role(phase: &Phase) -> MemberRole {
@@ -120,18 +84,24 @@ fn role(phase: &Phase) -> MemberRole {
     }
 }
 
-fn places(status: &GroupStatus, position: &LogPosition) -> Vec<Place> {
-    let Some(membership) = &status.membership else {
+fn places(facts: &GroupFacts) -> Vec<Place> {
+    let Some(membership) = &facts.status.membership else {
         return Vec::new();
     };
     let place = |member: MemberId| Place {
         peer: member.peer,
         boot: member.boot,
         voter: membership.votes(&member),
-        behind: position.behind(&member),
+        behind: behind(facts, &member),
     };
     let members = membership.members().into_iter();
     members.map(place).take(MAX_MEMBERS).collect()
+}
+
+/// On the leader, the number of committed entries that a member is not known to have.
+fn behind(facts: &GroupFacts, member: &MemberId) -> Option<u64> {
+    let position = facts.position().filter(|it| it.leads)?;
+    Some(lag(position.committed?, *position.matched.get(member)?))
 }
 
 /// Describes the member's faults and waits.
@@ -202,19 +172,5 @@ mod tests {
         assert!(wire::encode(&lines).unwrap().len() < MAX_REPORT / 2);
         status.refusals.truncate(MAX_NOTES);
         assert_eq!(notes(&status).len(), MAX_NOTES);
-    }
-
-    #[test]
-    fn lag_counts_entries() {
-        for (upto, held, expected) in [
-            (0, None, 1),
-            (4, None, 5),
-            (4, Some(0), 4),
-            (4, Some(4), 0),
-            (4, Some(9), 0),
-            (u64::MAX, Some(u64::MAX), 0),
-        ] {
-            assert_eq!(lag(upto, held), expected, "{upto} {held:?}");
-        }
     }
 }

@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc, time::Duration};
 use futures::FutureExt as _;
 use serde::{Deserialize, Serialize};
 
-use super::{caller::Caller, condition::When, handle};
+use super::{caller::Caller, condition::When};
 use crate::{
     groups::{
         client::{group_inner::GroupInner, route::LeaderRoute, with_cursor},
@@ -19,7 +19,7 @@ use crate::{
         machine::{Local, StateMachine},
         member::driver::Stop,
         remote::Dialer,
-        supervisor::node::JoinedGroup,
+        supervisor::{explanation, node::JoinedGroup},
     },
     id::{GroupId, PeerId},
     rt::{self, Tasks},
@@ -277,7 +277,7 @@ impl<M> Group<M> {
 
     /// Describes the group's status and, if it is not online, what it is waiting for.
     pub fn explain(&self) -> GroupExplanation {
-        handle::explanation(&self.joined.shared)
+        explanation::of_handle(&self.joined.shared)
     }
 
     /// Transfers leadership to a voter. Call this on the leader. [Placement](crate::Builder::spread) does not

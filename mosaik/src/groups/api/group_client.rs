@@ -11,12 +11,12 @@ use super::{
     caller::{Caller, append},
     condition::When,
     group::{Member, Version, members},
-    handle,
 };
 use crate::{
     groups::{
         common::{error::GroupError, event::Events, status::GroupExplanation},
         machine::StateMachine,
+        supervisor::explanation,
     },
     id::{GroupId, PeerId},
 };
@@ -147,6 +147,6 @@ impl<M> GroupClient<M> {
 
     /// Describes which member serves this client or, if none does, what the client is waiting for.
     pub fn explain(&self) -> GroupExplanation {
-        handle::explanation(&self.caller.shared)
+        explanation::of_handle(&self.caller.shared)
     }
 }

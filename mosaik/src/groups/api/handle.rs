@@ -22,16 +22,15 @@ use crate::{
         common::{
             error::Refusal,
             options::{Durability, Options, ResolvedOptions, setters},
-            status::{GroupExplanation, Phase},
         },
         machine::{Application, ErasedMachine, Local, Program, StateMachine, host},
         member::{driver::Stop, peers::PeerTable},
         schema::GroupTypes,
         storage::aside,
         supervisor::{
+            facts::NodeFacts,
             member_task::MemberTask,
             node::{Config, JoinedGroup, Node, Side},
-            report::Report,
             stored,
         },
     },
@@ -137,25 +136,9 @@ impl Groups {
             .collect()
     }
 
-    /// Describes the status of every group.
-    pub(crate) fn explain(&self) -> Vec<GroupExplanation> {
-        let joined: Vec<Arc<GroupInner>> = {
-            let state = lock(&self.inner.state);
-            let joined = state.joined.values();
-            joined.map(|joined| joined.shared.clone()).collect()
-        };
-        // Online clients are left out, as they have nothing to report.
-        let clients = self.inner.clients().into_iter();
-        let clients = clients.filter(|client| !client.status().borrow().online);
-        let explained = joined.into_iter().chain(clients);
-        explained
-            .map(|shared| explanation(&shared).without_task_errors())
-            .collect()
-    }
-
-    /// The groups as the node's status shows them.
-    pub(crate) fn status(&self) -> Report {
-        Report::of(&self.inner)
+    /// Gathers the facts for the node's status and its explanation.
+    pub(crate) fn facts(&self) -> NodeFacts {
+        NodeFacts::of(&self.inner)
     }
 
     /// Reads the data directory, so that the status covers the groups that the program does not join.
@@ -401,19 +384,5 @@ impl<M: Application> GroupBuilder<M> {
             Some(why) => self.groups.refused(&self.name, self.options, why),
             None => self.groups.enter(self.name, self.options, writer),
         }
-    }
-}
-
-pub(crate) fn explanation(shared: &GroupInner) -> GroupExplanation {
-    let status = shared.status().borrow().clone();
-    let is_over = status.online || matches!(status.phase, Phase::Ended(_) | Phase::Superseded);
-    let tasks = lock(&shared.task_failures).values().cloned().collect();
-    GroupExplanation {
-        name: shared.name().into(),
-        id: shared.id(),
-        version: shared.progress().get(),
-        obstacle: if is_over { None } else { shared.obstacle() },
-        status,
-        tasks,
     }
 }

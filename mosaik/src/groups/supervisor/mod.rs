@@ -1,9 +1,11 @@
 //! Starts the members and clients of a node, and restarts them after a failure of the storage.
 
 mod disk;
+pub(crate) mod explanation;
+pub(crate) mod facts;
 pub(crate) mod member_task;
 pub(crate) mod node;
-pub(crate) mod report;
+mod report;
 pub(crate) mod resources;
 pub(crate) mod stored;
 pub(crate) mod turn;

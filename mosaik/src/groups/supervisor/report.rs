@@ -1,4 +1,4 @@
-//! The part of a node's status that describes its groups, and their problems.
+//! Renders the groups of a node's status, and their problems, from the [facts](super::facts).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -6,23 +6,21 @@ use std::{
 };
 
 use super::{
-    disk::Disk,
-    node::{Node, Side},
+    facts::{GroupFacts, NodeFacts, lag},
+    node::Side,
     unjoined::Unjoined,
 };
 use crate::{
     groups::{
-        client::group_inner::{CloseReason, GroupInner},
+        client::group_inner::CloseReason,
         common::{
             error::{Refusal, Unavailable},
             status::{GroupStatus, PeerRefusal, Phase},
         },
-        member::{local_member::LocalMember, replica::Replica},
-        proto::{membership::Membership, upgrade::Wait},
+        proto::membership::Membership,
     },
     id::{MemberId, PeerId},
-    rt::lock,
-    status::{Group, Kind, Latency, Missing, Obstacle, Problem, Role, Severity, Subject, Voter},
+    status::{Group, Kind, Missing, Obstacle, Problem, Role, Severity, Subject, Voter},
 };
 
 /// Maximum number of groups without members that a status lists from the disk.
@@ -36,8 +34,6 @@ pub(crate) struct Report {
     pub(crate) problems: Vec<Problem>,
     /// The problems that describe past events, and would otherwise never end.
     pub(crate) incidents: Vec<Problem>,
-    /// The time that each commit to disk took, since the storage was last opened.
-    pub(crate) syncs: Latency,
     unlisted: Option<Unlisted>,
 }
 
@@ -50,36 +46,26 @@ enum Unlisted {
     Lost(PathBuf),
 }
 
-impl Report {
-    pub(crate) fn of(node: &Node) -> Self {
-        let joined: Vec<_> = lock(&node.state)
-            .joined
-            .values()
-            .map(|it| it.shared.clone())
-            .collect();
-        let mut report = Self::default();
-        for shared in joined {
-            let member = node.peer_table.local_member(&shared.id());
-            report
-                .problems
-                .extend(member.as_deref().and_then(crowded_zone));
-            let replica = member.and_then(|member| member.serving().borrow().clone());
-            report.add(&shared, replica.as_deref(), false);
+impl NodeFacts {
+    /// The groups as the node's status shows them.
+    pub(crate) fn report(&self) -> Report {
+        let mut report = Report::default();
+        for facts in &self.joined {
+            report.problems.extend(crowded_zone(facts));
+            report.add(facts, Side::Member);
         }
-        let failed = lock(&node.failed).clone();
-        for ((_, side), shared) in failed {
-            report.add(&shared, None, side == Side::Client);
+        for (side, facts) in &self.failed {
+            report.add(facts, *side);
         }
-        for shared in node.clients() {
-            report.add(&shared, None, true);
+        for facts in &self.clients {
+            report.add(facts, Side::Client);
         }
-        if let Disk::Open(storage) = &*node.durable.borrow() {
-            report.syncs = storage.syncs();
-        }
-        report.add_unjoined(node);
+        report.add_unjoined(self);
         report
     }
+}
 
+impl Report {
     /// The problem that the groups in the data directory of `node` are unknown.
     pub(crate) fn unlisted(&self, node: &Subject) -> Option<Problem> {
         Some(match self.unlisted.as_ref()? {
@@ -102,20 +88,18 @@ impl Report {
     }
 
     /// Adds the groups that have a log on this node's disk, which no running member continues.
-    fn add_unjoined(&mut self, node: &Node) {
-        let known = lock(&node.state).unjoined.clone();
-        let logs = match known {
+    fn add_unjoined(&mut self, node: &NodeFacts) {
+        let logs = match node.unjoined.clone() {
             Unjoined::Listed(logs) => logs,
             Unjoined::Unknown { failure, .. } => {
                 self.unlisted = Some(failure.map_or(Unlisted::Opening, Unlisted::Failed));
                 return;
             }
         };
-        self.unlisted = node.marker.borrow().clone().map(Unlisted::Lost);
-        let catalog = node.peer_table.catalog();
+        self.unlisted = node.marker.clone().map(Unlisted::Lost);
         let problems = logs.into_iter().filter_map(|(id, log)| {
             // A node without a charter holds no state of the group.
-            let running: BTreeSet<_> = (catalog.iter())
+            let running: BTreeSet<_> = (node.catalog.iter())
                 .filter_map(|entry| entry.group(id)?.charter)
                 .collect();
             let subject = Subject::new(Kind::Group, &log.name.unwrap_or_else(|| id.short()));
@@ -135,28 +119,25 @@ impl Report {
     }
 
     /// Adds a member or a client. Of several handles of one group, the first gives the role.
-    fn add(&mut self, shared: &GroupInner, replica: Option<&Replica>, is_client: bool) {
-        let closed = shared.routes().borrow().as_ref().err().cloned();
-        if closed == Some(CloseReason::Closed) {
+    fn add(&mut self, facts: &GroupFacts, side: Side) {
+        if facts.closed == Some(CloseReason::Closed) {
             return;
         }
-        let status = shared.status().borrow().clone();
-        let group = describe(shared, &status, replica, is_client, closed.as_ref());
+        let (status, group) = (&facts.status, describe(facts, side));
         let subject = Subject::new(Kind::Group, &group.name);
         if let Some(waits) = &group.waits {
-            let fault = subject.fault(&waits.cause, remedy(&status, waits.obstacle));
+            let fault = subject.fault(&waits.cause, remedy(status, waits.obstacle));
             self.problems.push(fault.blocking());
         }
-        self.problems.extend(risks(&subject, &status, &group));
-        for failures in lock(&shared.task_failures).values() {
+        self.problems.extend(risks(&subject, status, &group));
+        for failures in &facts.tasks {
             self.problems.push(failures.problem(&subject));
         }
-        self.incidents.extend(incidents(&subject, &status));
-        if replica.is_some()
-            && matches!(
-                shared.program().schemas().upgrade().wait,
-                Some(Wait::Failed(_))
-            )
+        self.incidents.extend(incidents(&subject, status));
+        if facts
+            .replica
+            .as_ref()
+            .is_some_and(|it| it.has_failed_switch)
         {
             // The failure's own text can hold the application's data.
             let cause = "the switch to the new types has failed";
@@ -173,77 +154,61 @@ impl Report {
     }
 }
 
-fn describe(
-    shared: &GroupInner,
-    status: &GroupStatus,
-    replica: Option<&Replica>,
-    is_client: bool,
-    closed: Option<&CloseReason>,
-) -> Group {
-    let raft = replica
-        .and_then(Replica::node)
-        .map(|node| node.status().borrow().clone());
-    let applied = shared.progress().get().filter(|_| !is_client);
-    let committed = raft.as_ref().and_then(|raft| Some(raft.committed?.index));
+fn describe(facts: &GroupFacts, side: Side) -> Group {
+    let (status, replica, position) = (&facts.status, facts.replica.as_ref(), facts.position());
+    let applied = facts.version.filter(|_| side == Side::Member);
+    let committed = position.and_then(|it| it.committed);
     // Raft's positions may be some milliseconds old.
     let committed = committed
         .or(applied.map(|index| index + status.behind))
         .max(applied);
-    let lag = |held: Option<u64>| {
-        committed
-            .map_or(0, |index| index + 1)
-            .saturating_sub(held.map_or(0, |index| index + 1))
-    };
-    let role = role(status, is_client);
+    let behind = |held| committed.map_or(0, |index| lag(index, held));
+    let role = role(status, side);
     let voter = |member: &MemberId| {
-        let matched = raft.as_ref().filter(|_| role == Role::Leader);
+        let leading = position.filter(|_| role == Role::Leader);
+        let matched = leading.and_then(|it| *it.matched.get(member)?);
         let missing = status.missing.iter().find(|(peer, _)| *peer == member.peer);
         Voter {
             peer: member.peer,
             missing: missing.map(|(_, why)| why.clone()),
-            behind: matched
-                .and_then(|raft| raft.replication.get(member)?.map(|held| lag(Some(held)))),
+            behind: matched.map(|held| behind(Some(held))),
         }
     };
-    let membership = status.membership.as_ref().filter(|_| raft.is_some());
+    let membership = status.membership.as_ref().filter(|_| position.is_some());
     let voters: BTreeSet<_> = membership
         .iter()
         .flat_map(|it| it.configs().flatten())
         .collect();
-    let (commands, queries) = shared.calls();
-    let is_online = status.online && closed.is_none();
+    let is_online = status.online && facts.closed.is_none();
     Group {
-        name: shared.name().into(),
+        name: facts.name.clone(),
         role,
         is_online,
-        waits: (!is_online).then(|| waits(shared, status, closed)),
+        waits: (!is_online).then(|| waits(facts)),
         is_durable: status.durable,
         leader: status.leader.map(|leader| leader.peer),
         term: status.term,
         applied,
         committed,
-        behind: lag(applied),
+        behind: behind(applied),
         is_catching_up: status.joining || status.behind > 0,
         voters: voters.into_iter().map(voter).collect(),
         spare: membership
             .filter(|_| is_online)
             .and_then(|it| spare(it, &status.missing)),
-        switches: replica.map_or(0, |_| shared.program().schemas().get().state.tag.number),
-        log_bytes: replica.map_or(0, |it| {
-            it.log()
-                .sizes(|sizes| sizes.bytes(sizes.first()..sizes.next()))
-        }),
-        timers: replica.map_or(0, |replica| replica.pending_timers() as u64),
-        snapshot_bytes: replica.map_or(0, |replica| replica.store().bytes_on_disk()),
-        commands,
-        queries,
+        switches: replica.map_or(0, |it| it.switches),
+        log_bytes: replica.map_or(0, |it| it.log_bytes),
+        timers: replica.map_or(0, |it| it.timers),
+        snapshot_bytes: replica.map_or(0, |it| it.snapshot_bytes),
+        commands: facts.commands.clone(),
+        queries: facts.queries.clone(),
     }
 }
 
-fn role(status: &GroupStatus, is_client: bool) -> Role {
+fn role(status: &GroupStatus, side: Side) -> Role {
     match status.phase {
         Phase::Ended(_) | Phase::Superseded => Role::Ended,
-        _ if is_client => Role::Client,
+        _ if side == Side::Client => Role::Client,
         Phase::Voter if status.leader.is_some() && status.leader == status.me => Role::Leader,
         Phase::Voter => Role::Voter,
         Phase::Learner => Role::Learner,
@@ -270,13 +235,14 @@ fn spare(membership: &Membership, missing: &[(PeerId, String)]) -> Option<usize>
 }
 
 /// Why a group is not online.
-fn waits(shared: &GroupInner, status: &GroupStatus, closed: Option<&CloseReason>) -> Missing {
-    match closed {
+fn waits(facts: &GroupFacts) -> Missing {
+    let status = &facts.status;
+    match &facts.closed {
         Some(CloseReason::Refused(why)) => return Missing::new(refusal(why), why.to_string()),
-        Some(_) => return Missing::new(Obstacle::Other, shared.gone().to_string()),
+        Some(closed) => return Missing::new(Obstacle::Other, closed.error().to_string()),
         None => {}
     }
-    let Some(found) = shared.obstacle() else {
+    let Some(found) = &facts.obstacle else {
         return Missing::new(Obstacle::Other, "the node is catching up");
     };
     let mut missing = Missing::new(Obstacle::Other, status.describe(&found.reason));
@@ -285,13 +251,13 @@ fn waits(shared: &GroupInner, status: &GroupStatus, closed: Option<&CloseReason>
     }
     missing
         .cause
-        .extend(found.cause.map(|cause| format!(": {cause}")));
+        .extend(found.cause.iter().map(|cause| format!(": {cause}")));
     missing.obstacle = match (&found.reason, status.refusals.first()) {
         (Unavailable::Ticket { .. } | Unavailable::NotAdmitted(_), _) => Obstacle::Ticket,
         (Unavailable::NoQuorum { .. } | Unavailable::NoLeader, _) => Obstacle::Route,
         (_, Some((_, PeerRefusal::Sent(why) | PeerRefusal::Received(why)))) => refusal(why),
         (Unavailable::NotFounded | Unavailable::NoMember, None) => {
-            let similar = shared.similar_group().map(|(_, name)| name);
+            let similar = facts.similar.clone();
             missing.similar = similar.filter(|name| missing.cause.contains(&format!("`{name}`")));
             missing
                 .similar
@@ -377,16 +343,12 @@ fn risks(subject: &Subject, status: &GroupStatus, group: &Group) -> Vec<Problem>
 }
 
 /// The risk that the loss of one zone stops a group of several voters.
-fn crowded_zone(member: &LocalMember) -> Option<Problem> {
-    let voters = member.shared().status().borrow().membership.clone()?.voters;
-    let zones = voters
-        .iter()
-        .filter_map(|it| member.standing_of(&it.peer)?.zone);
-    let (zones, all) = (zones.collect::<Vec<_>>(), voters.len());
+fn crowded_zone(facts: &GroupFacts) -> Option<Problem> {
+    let (zones, all) = (&facts.zones, facts.status.membership.as_ref()?.voters.len());
     let count = |zone| (zones.iter().filter(|it| *it == zone).count(), zone);
     let (held, zone) = zones.iter().map(count).max()?;
     (all > 1 && held > all / 2).then(|| {
-        Subject::new(Kind::Group, member.shared().name()).risk(
+        Subject::new(Kind::Group, &facts.name).risk(
             format!(
                 "zone `{}` holds {held} of {all} voters, so its loss stops the group",
                 zone.escape_debug()

@@ -1,0 +1,36 @@
+//! Selects the [facts](super::facts) that `explain()` shows.
+
+use super::facts::{GroupFacts, NodeFacts};
+use crate::groups::{
+    client::group_inner::GroupInner,
+    common::status::{GroupExplanation, Phase},
+};
+
+impl NodeFacts {
+    /// Describes every group, in a form that other nodes may read.
+    pub(crate) fn into_explanations(self) -> Vec<GroupExplanation> {
+        // Online clients are left out, as they have nothing to report.
+        let clients = self.clients.into_iter().filter(|it| !it.status.online);
+        let explained = self.joined.into_iter().chain(clients);
+        explained
+            .map(|facts| render(facts).without_task_errors())
+            .collect()
+    }
+}
+
+/// Describes one group to the program that holds its handle.
+pub(crate) fn of_handle(shared: &GroupInner) -> GroupExplanation {
+    render(GroupFacts::of_handle(shared))
+}
+
+fn render(facts: GroupFacts) -> GroupExplanation {
+    let is_over = matches!(facts.status.phase, Phase::Ended(_) | Phase::Superseded);
+    GroupExplanation {
+        name: facts.name,
+        id: facts.id,
+        version: facts.version,
+        obstacle: facts.obstacle.filter(|_| !is_over),
+        status: facts.status,
+        tasks: facts.tasks,
+    }
+}

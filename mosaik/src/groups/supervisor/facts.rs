@@ -1,0 +1,227 @@
+//! Gathers the facts that a node reports about its groups.
+//!
+//! `explain()`, the node's status and a member's report are rendered from these copies. A new fact is added
+//! here, and reaches all three. Each source is read under its own lock, so the facts are no atomic snapshot.
+
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
+
+use super::{
+    disk::Disk,
+    node::{Node, Side},
+    unjoined::Unjoined,
+};
+use crate::{
+    discovery::Catalog,
+    groups::{
+        client::group_inner::{CloseReason, GroupInner},
+        common::{
+            error::Unavailable,
+            status::{GroupStatus, Obstacle},
+            task_failures::TaskFailures,
+        },
+        member::{local_member::LocalMember, replica::Replica},
+        proto::{founding::charter::CharterId, upgrade::Wait},
+    },
+    id::{GroupId, MemberId},
+    rt::lock,
+    status::{Calls, Latency},
+};
+
+/// The facts about all groups of a node, and about their storage.
+#[derive(Debug)]
+pub(crate) struct NodeFacts {
+    pub(super) joined: Vec<GroupFacts>,
+    /// The members and clients that were refused or have stopped for good.
+    pub(super) failed: Vec<(Side, GroupFacts)>,
+    pub(super) clients: Vec<GroupFacts>,
+    pub(super) unjoined: Unjoined,
+    /// The marker that damaged logs have left behind.
+    pub(super) marker: Option<PathBuf>,
+    /// Shows which unjoined groups run on other nodes.
+    pub(super) catalog: Catalog,
+    /// The time that each commit to disk took, since the storage was last opened.
+    pub(crate) syncs: Latency,
+}
+
+impl NodeFacts {
+    pub(crate) fn of(node: &Node) -> Self {
+        let joined: Vec<_> = lock(&node.state)
+            .joined
+            .values()
+            .map(|it| it.shared.clone())
+            .collect();
+        let joined = joined
+            .iter()
+            .map(|shared| {
+                let member = node.peer_table.local_member(&shared.id());
+                GroupFacts::gather(shared, member.as_deref())
+            })
+            .collect();
+        let failed = lock(&node.failed).clone();
+        let failed = failed
+            .iter()
+            .map(|((_, side), shared)| (*side, GroupFacts::of_handle(shared)));
+        let clients = node.clients();
+        let syncs = match &*node.durable.borrow() {
+            Disk::Open(storage) => storage.syncs(),
+            Disk::Opening | Disk::OpenFailed { .. } => Latency::default(),
+        };
+        let unjoined = lock(&node.state).unjoined.clone();
+        let marker = node.marker.borrow().clone();
+        Self {
+            joined,
+            failed: failed.collect(),
+            clients: clients.iter().map(|it| GroupFacts::of_handle(it)).collect(),
+            unjoined,
+            marker,
+            catalog: node.peer_table.catalog(),
+            syncs,
+        }
+    }
+}
+
+/// The facts about one member or client.
+#[derive(Debug)]
+pub(crate) struct GroupFacts {
+    pub(crate) name: String,
+    pub(crate) id: GroupId,
+    pub(crate) status: GroupStatus,
+    pub(crate) closed: Option<CloseReason>,
+    /// The index of the last applied entry. On a client, the latest index that the client has seen.
+    pub(crate) version: Option<u64>,
+    /// Why the group is not online, if a reason is known.
+    pub(crate) obstacle: Option<Obstacle>,
+    /// If no other member is found, the name of a group that may have been meant.
+    pub(crate) similar: Option<String>,
+    pub(crate) tasks: Vec<TaskFailures>,
+    pub(crate) commands: Calls,
+    pub(crate) queries: Calls,
+    /// The zone of each voter that has announced a zone.
+    pub(crate) zones: Vec<Arc<str>>,
+    pub(crate) replica: Option<ReplicaFacts>,
+}
+
+impl GroupFacts {
+    /// The facts that a handle can reach, which leave out the zones and the replica.
+    pub(crate) fn of_handle(shared: &GroupInner) -> Self {
+        Self::gather(shared, None)
+    }
+
+    pub(crate) fn of_member(member: &LocalMember) -> Self {
+        Self::gather(member.shared(), Some(member))
+    }
+
+    fn gather(shared: &GroupInner, member: Option<&LocalMember>) -> Self {
+        let replica = member.and_then(|member| member.serving().borrow().clone());
+        // Read before the status, so that a closed group never comes with a status from before its end.
+        let closed = shared.routes().borrow().as_ref().err().cloned();
+        let status = shared.status().borrow().clone();
+        let obstacle = (!status.online).then(|| shared.obstacle()).flatten();
+        let similar = match obstacle.as_ref().map(|it| &it.reason) {
+            Some(Unavailable::NotFounded | Unavailable::NoMember) => shared.similar_group(),
+            _ => None,
+        };
+        let tasks = lock(&shared.task_failures).values().cloned().collect();
+        let (commands, queries) = shared.calls();
+        let voters = status.membership.iter().flat_map(|it| &it.voters);
+        let zones = voters
+            .filter_map(|voter| member?.standing_of(&voter.peer)?.zone)
+            .collect();
+        Self {
+            name: shared.name().into(),
+            id: shared.id(),
+            status,
+            closed,
+            version: shared.progress().get(),
+            obstacle,
+            similar: similar.map(|(_, name)| name),
+            tasks,
+            commands,
+            queries,
+            zones,
+            replica: replica.map(|replica| ReplicaFacts::of(shared, &replica)),
+        }
+    }
+
+    /// The replication progress, if this member runs Raft.
+    pub(crate) fn position(&self) -> Option<&LogPosition> {
+        self.replica.as_ref()?.position.as_ref()
+    }
+}
+
+/// The facts about a running replica.
+#[derive(Debug)]
+pub(crate) struct ReplicaFacts {
+    pub(crate) charter: CharterId,
+    position: Option<LogPosition>,
+    /// The number of times that the group has switched its schema.
+    pub(crate) switches: u32,
+    pub(crate) has_failed_switch: bool,
+    pub(crate) log_bytes: u64,
+    pub(crate) snapshot_bytes: u64,
+    /// The number of pending timers.
+    pub(crate) timers: u64,
+}
+
+impl ReplicaFacts {
+    fn of(shared: &GroupInner, replica: &Replica) -> Self {
+        let schemas = shared.program().schemas();
+        let has_failed_switch = matches!(schemas.upgrade().wait, Some(Wait::Failed(_)));
+        Self {
+            charter: replica.charter_id(),
+            position: LogPosition::of(replica),
+            switches: schemas.get().state.tag.number,
+            has_failed_switch,
+            log_bytes: replica.log().sizes(|it| it.bytes(it.first()..it.next())),
+            snapshot_bytes: replica.store().bytes_on_disk(),
+            timers: replica.pending_timers() as u64,
+        }
+    }
+}
+
+/// Raft's view of the replication progress.
+#[derive(Debug)]
+pub(crate) struct LogPosition {
+    /// Whether Raft names this member as the leader. The group's status follows a little later.
+    pub(crate) leads: bool,
+    pub(crate) committed: Option<u64>,
+    /// On a leader, the match index of each member.
+    pub(crate) matched: BTreeMap<MemberId, Option<u64>>,
+}
+
+impl LogPosition {
+    fn of(replica: &Replica) -> Option<Self> {
+        let status = replica.node()?.status();
+        let status = status.borrow();
+        Some(Self {
+            leads: status.leader == Some(replica.me()),
+            committed: status.committed.map(|at| at.index),
+            matched: status.replication.clone(),
+        })
+    }
+}
+
+/// The number of entries after index `held`, up to and including index `upto`.
+pub(crate) fn lag(upto: u64, held: Option<u64>) -> u64 {
+    let next = |index: u64| index.saturating_add(1);
+    next(upto).saturating_sub(held.map_or(0, next))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lag_counts_entries() {
+        for (upto, held, expected) in [
+            (0, None, 1),
+            (4, None, 5),
+            (4, Some(0), 4),
+            (4, Some(4), 0),
+            (4, Some(9), 0),
+            (u64::MAX, Some(u64::MAX), 0),
+        ] {
+            assert_eq!(lag(upto, held), expected, "{upto} {held:?}");
+        }
+    }
+}
