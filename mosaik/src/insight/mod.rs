@@ -20,6 +20,7 @@ mod disk;
 mod driver;
 mod exchange;
 mod facade;
+mod facts;
 mod families;
 #[cfg(feature = "http")]
 pub(crate) mod http;
@@ -40,7 +41,8 @@ pub use crate::status::{
 };
 pub(crate) use driver::start;
 pub(crate) use exchange::survey;
-pub(crate) use node::{Insight, Sources};
+pub(crate) use facts::Sources;
+pub(crate) use node::Insight;
 pub use readiness::Readiness;
 pub use survey::{Finding, Node, Offers, Silence, Survey};
 #[cfg(feature = "cli")]

@@ -1,0 +1,100 @@
+//! Gathers the facts about this node, from which its status and its explanation are rendered.
+//!
+//! Streams and services gather their own facts.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+    sync::Arc,
+};
+
+use super::readiness::Readiness;
+use crate::{
+    discovery::{DiscoveryStatus, Entry},
+    groups::{self, Groups},
+    id::{NetworkId, PeerAddr, PeerId},
+    mesh::Mesh,
+    services::Services,
+    status::{Link, Route},
+    streams::Streams,
+    transport::{Endpoint, Pool},
+};
+
+/// The parts of a node that its status describes.
+#[derive(Debug)]
+pub(crate) struct Sources {
+    pub(crate) network: NetworkId,
+    /// Whether guessing the network name is enough to find this node and join.
+    pub(crate) is_public: bool,
+    /// The name that the program has given to the node.
+    pub(crate) name: Option<String>,
+    /// Whether the node serves probes from its start.
+    pub(crate) is_probed: bool,
+    pub(crate) data_dir: Option<PathBuf>,
+    pub(crate) readiness: Readiness,
+    pub(crate) endpoint: Endpoint,
+    /// The connections that carry the node's own work.
+    pub(crate) pools: Vec<Pool>,
+    /// The connections that carry statuses.
+    pub(crate) mesh: Mesh,
+    pub(crate) streams: Streams,
+    pub(crate) groups: Groups,
+    pub(crate) services: Services,
+}
+
+/// A copy of the state of a node, its surroundings and its groups.
+#[derive(Debug)]
+pub(super) struct Facts {
+    /// The node's own catalog entry.
+    pub(super) entry: Entry,
+    pub(super) addr: PeerAddr,
+    pub(super) zone: Option<Arc<str>>,
+    /// The number of other nodes in the catalog.
+    pub(super) peers: usize,
+    /// A sentence about each relay that cannot be used.
+    pub(super) relay_faults: Vec<String>,
+    pub(super) discovery: DiscoveryStatus,
+    /// Why peers refuse this node, if it knows no other node.
+    pub(super) exclusion: Option<String>,
+    pub(super) is_drained: bool,
+    /// Stays set once the drain has finished.
+    pub(super) is_draining: bool,
+    pub(super) groups: groups::NodeFacts,
+}
+
+impl Sources {
+    pub(super) fn facts(&self) -> Facts {
+        let (discovery, peer_table) = (&self.mesh.discovery, self.groups.peer_table());
+        let groups = self.groups.facts();
+        let addr = self.endpoint.addr().borrow().clone();
+        Facts {
+            entry: discovery.me(),
+            addr,
+            zone: peer_table.spreading().zone(),
+            peers: discovery.catalog().len(),
+            relay_faults: self.endpoint.relay_faults(),
+            discovery: discovery.status(),
+            exclusion: discovery.exclusion(),
+            is_drained: peer_table.own_writers().is_drained(),
+            is_draining: self.groups.is_draining(),
+            groups,
+        }
+    }
+
+    pub(super) fn links(&self, over_tcp: &BTreeSet<PeerId>) -> Vec<Link> {
+        let mut links = BTreeMap::new();
+        for connection in self.pools.iter().flat_map(Pool::connections) {
+            let peer = connection.peer();
+            links.entry(peer).or_insert_with(|| Link {
+                peer,
+                route: match (over_tcp.contains(&peer), connection.is_relayed()) {
+                    (true, _) => Route::Tcp,
+                    (false, true) => Route::Relayed,
+                    (false, false) => Route::Direct,
+                },
+                rtt_micros: connection.rtt().map(|rtt| rtt.as_micros() as u64),
+            });
+        }
+        links.into_values().collect()
+    }
+}
