@@ -1,144 +1,76 @@
-//! The driver's state, its `select!` loop, and the dispatch of inputs and timers.
+//! The driver's `select!` loop, which ties the concerns together.
+//!
+//! The catalog, gossip and the failure detector feed each other. Their outputs are executed depth first:
+//! all effects of one output precede the next output. Each turn of the loop ends by publishing its changes.
 
 #[cfg(test)]
 mod tests;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
+use metrics::{counter, gauge};
 use tokio::sync::{broadcast, mpsc, oneshot};
 
 use super::{
-    cooldown::Cooldown,
-    peers::{Connected, GossipLink},
+    announcer::{self, Announcer},
+    catalog::{Publisher, answer_holdings, answer_lookup},
+    context::{Context, SYNC_INTERVAL, Timer},
+    exchanges::{self, Exchanges},
+    failure_detection::{Detector, HEARTBEAT},
+    hints::Hints,
+    links::{Ended, Links},
+    lost_peers::LostPeers,
+    pages::Pages,
+    rivals::Rivals,
 };
 use crate::{
     discovery::{
-        Catalog, Event, announcement,
-        gossip::{self, Gossip},
-        outbound::PROBE_TIMEOUT,
-        proto::{catalog, entry::Version, liveness, rival::Rival, silence::CHECK_INTERVAL},
+        Catalog, DepartReason, Event, Refusal, SyncError,
+        announcement::{Announcement, News},
+        gossip::{self, Gossip, INTRODUCED_IPS},
+        outbound::{self, Target},
+        proto::{
+            catalog,
+            entry::{Record, Version},
+            liveness,
+            silence::CHECK_INTERVAL,
+            sync::MAX_GONE,
+        },
+        serve,
         shared::{DiscoveryInner, Input},
-        timers::Timers,
     },
     id::{PeerAddr, PeerId},
+    metrics as names,
     rt::{self, watch},
-    transport::Connection,
+    transport::{CloseCode, Closed, Connection},
+    wire,
 };
 
 /// Time between maintenance passes over connections, round-trip times and neighbours.
-pub(super) const MAINTENANCE: Duration = Duration::from_secs(1);
-/// Mean time between heartbeats, which go to the neighbours in turn. Heartbeats detect a peer that
-/// hangs while its keep-alives continue.
-pub(super) const HEARTBEAT: Duration = Duration::from_secs(2);
-/// Mean time between periodic exchanges.
-pub(in crate::discovery) const SYNC_INTERVAL: Duration = Duration::from_secs(20);
-/// How long suspicions from other nodes are deferred after the suspect has proved to be alive.
-const ANSWERED: Duration = Duration::from_secs(5);
-/// Minimum time between announcements that one incarnation cannot be dialed.
-const SUSPICION_INTERVAL: Duration = Duration::from_secs(60);
-/// Minimum time between suspicions of a peer that this node has declared dead but neighbours still
-/// list.
-const DISPUTE_INTERVAL: Duration = Duration::from_secs(5);
-/// Time between fetches of one peer's entry.
-const FETCH_INTERVAL: Duration = Duration::from_secs(1);
-/// Minimum time between events for the refused connections of one peer.
-const REFUSAL_EVENT_INTERVAL: Duration = Duration::from_secs(10);
+const MAINTENANCE: Duration = Duration::from_secs(1);
 /// Maximum number of inputs that are handled before their changes are published.
 const INPUT_BATCH: usize = 128;
-
-#[derive(Debug)]
-pub(super) enum Timer {
-    Gossip(gossip::Timer),
-    Liveness(liveness::Timer),
-    /// Announce our entry, which has changed.
-    Announce,
-    /// Sign our entry again, so that it does not expire.
-    Refresh,
-    /// Exchange catalogs with some peer.
-    Sync,
-    /// Try to reach a lost peer.
-    Revisit,
-    /// Sign a superseding entry that the rate limit has deferred.
-    Supersede,
-    /// Retry a deferred hint: the peer, its version, and the sender of the hint.
-    Hint(PeerId, Version, PeerId),
-    /// Exchange catalogs with all neighbours.
-    Settle,
-    Maintain,
-    /// Ping the next neighbour.
-    Heartbeat,
-    /// Check for connections whose keep-alives have stopped.
-    CheckSilence,
-}
+/// The age at which gossip should have delivered an entry.
+const GOSSIP_OVERDUE: Duration = Duration::from_secs(5);
+/// A node with fewer neighbours joins more peers, if it knows any.
+pub(in crate::discovery) const MIN_NEIGHBOURS: usize = 3;
 
 /// Discovery's state.
 pub(in crate::discovery) struct Driver {
-    pub(super) shared: Arc<DiscoveryInner>,
-    pub(super) snapshots: watch::Sender<Catalog>,
-    pub(super) events: broadcast::Sender<Event>,
-    pub(super) timers: Timers<Timer>,
-    pub(super) catalog: catalog::Catalog,
-    pub(super) gossip: Gossip,
-    pub(super) liveness: liveness::Liveness,
-    /// Addresses from gossip introductions, for peers whose entries have not arrived yet.
-    pub(super) introduced: BTreeMap<PeerId, PeerAddr>,
-    pub(super) connected: BTreeMap<PeerId, Connected>,
-    pub(super) links: BTreeMap<PeerId, GossipLink>,
-    pub(super) next_link: u64,
-    pub(super) syncing: BTreeSet<PeerId>,
-    /// Peers queued for a catalog exchange.
-    pub(super) to_sync: BTreeSet<PeerId>,
-    /// The neighbour that was sent the last heartbeat.
-    pub(super) last_pinged: Option<PeerId>,
-    /// Whether exchanges with all neighbours are due.
-    pub(super) settling: bool,
-    pub(super) fetching: BTreeSet<PeerId>,
-    /// Peers whose entries were fetched recently. Their hints are deferred and tracked in `hinted`.
-    pub(super) fetched: Cooldown<PeerId>,
-    pub(super) hinted: BTreeSet<PeerId>,
-    /// Peers whose pages are being fetched.
-    pub(super) paging: BTreeSet<PeerId>,
-    /// Peers queued for a page fetch, each with the sender of its entry.
-    pub(super) unpaged: BTreeMap<PeerId, Option<PeerId>>,
-    /// Peers that were dialed only for a probe or a fetch.
-    pub(super) asking: Cooldown<PeerId>,
-    /// Peers that recently proved to be alive.
-    pub(super) answered: Cooldown<PeerId>,
-    /// Incarnations that this node recently announced as suspects.
-    pub(super) announced_suspects: Cooldown<(PeerId, u64)>,
-    /// Peers declared dead whose suspicion was recently announced again.
-    pub(super) disputed: Cooldown<PeerId>,
-    /// Peers whose refused connections were recently reported to event listeners.
-    pub(super) reported_refusals: Cooldown<PeerId>,
-    /// Lost peers that are being redialed continuously.
-    pub(super) redialed: BTreeSet<PeerId>,
-    /// The lost peer that was retried last. The next two fields hold the time of the next retry and
-    /// the back-off after it.
-    pub(super) revisited: Option<PeerId>,
-    pub(super) revisit_at: Option<rt::Instant>,
-    pub(super) revisit_backoff: rt::Backoff,
-    /// Gossip recipients without a known address. `executing` is set while they are reported to
-    /// gossip as disconnected.
-    pub(super) unaddressed: BTreeSet<PeerId>,
-    pub(super) executing: bool,
-    pub(super) pace: announcement::Pace,
-    pub(super) announcing: bool,
-    pub(super) superseded: Option<rt::Instant>,
-    /// The version to supersede once the rate limit allows it.
-    pub(super) superseding: Option<Version>,
-    pub(super) departed: bool,
-    /// Detects another live node with our secret key.
-    pub(super) rival: Rival,
-    /// Whether an exchange with another node was completed.
-    pub(super) has_joined: bool,
-    /// Whether the snapshot is stale. The `pending` events are sent after it is updated.
-    pub(super) changed: bool,
-    pub(super) pending: Vec<Event>,
-    pub(super) flushes: Vec<oneshot::Sender<()>>,
+    cx: Context,
+    publisher: Publisher,
+    announcer: Announcer,
+    rivals: Rivals,
+    exchanges: Exchanges,
+    hints: Hints,
+    pages: Pages,
+    detector: Detector,
+    lost: LostPeers,
+    gossip: Gossip,
+    links: Links,
+    /// Set while recipients without an address are reported to gossip as disconnected.
+    is_reporting: bool,
 }
 
 impl Driver {
@@ -154,57 +86,27 @@ impl Driver {
         let signed = catalog::Input::Signed(own.clone());
         catalog.handle(shared.time(), signed, &mut Vec::new());
         let gossip = Gossip::new(network, &own.body().addr, &mut out);
-        let rival = Rival::new(own.body().boot);
         let mut driver = Self {
-            shared,
-            snapshots,
-            events,
-            timers: Timers::new(),
-            catalog,
+            cx: Context::new(shared, catalog),
+            publisher: Publisher::new(snapshots, events),
+            announcer: Announcer::new(),
+            rivals: Rivals::new(own.body().boot),
+            exchanges: Exchanges::default(),
+            hints: Hints::new(),
+            pages: Pages::default(),
+            detector: Detector::new(),
+            lost: LostPeers::new(),
             gossip,
-            liveness: liveness::Liveness::default(),
-            introduced: BTreeMap::new(),
-            connected: BTreeMap::new(),
-            links: BTreeMap::new(),
-            next_link: 0,
-            syncing: BTreeSet::new(),
-            to_sync: BTreeSet::new(),
-            last_pinged: None,
-            settling: false,
-            fetching: BTreeSet::new(),
-            fetched: Cooldown::new(FETCH_INTERVAL),
-            hinted: BTreeSet::new(),
-            paging: BTreeSet::new(),
-            unpaged: BTreeMap::new(),
-            // The driver may learn of a connection only after the request on it has finished.
-            asking: Cooldown::new(PROBE_TIMEOUT * 2),
-            answered: Cooldown::new(ANSWERED),
-            announced_suspects: Cooldown::new(SUSPICION_INTERVAL),
-            disputed: Cooldown::new(DISPUTE_INTERVAL),
-            reported_refusals: Cooldown::new(REFUSAL_EVENT_INTERVAL),
-            redialed: BTreeSet::new(),
-            revisited: None,
-            revisit_at: None,
-            revisit_backoff: rt::Backoff::new(SYNC_INTERVAL, SYNC_INTERVAL),
-            unaddressed: BTreeSet::new(),
-            executing: false,
-            pace: announcement::Pace::new(rt::now()),
-            announcing: false,
-            superseded: None,
-            superseding: None,
-            departed: false,
-            rival,
-            has_joined: false,
-            changed: false,
-            pending: Vec::new(),
-            flushes: Vec::new(),
+            links: Links::default(),
+            is_reporting: false,
         };
-        driver.execute_outputs(out);
-        driver.timers.set(MAINTENANCE, Timer::Maintain);
-        driver.timers.set(rt::jitter(HEARTBEAT), Timer::Heartbeat);
-        driver.timers.set(CHECK_INTERVAL, Timer::CheckSilence);
-        driver.timers.set(rt::jitter(SYNC_INTERVAL), Timer::Sync);
-        driver.schedule_refresh();
+        driver.execute_gossip(out);
+        let timers = &mut driver.cx.timers;
+        timers.set(MAINTENANCE, Timer::Maintain);
+        timers.set(rt::jitter(HEARTBEAT), Timer::Heartbeat);
+        timers.set(CHECK_INTERVAL, Timer::CheckSilence);
+        timers.set(rt::jitter(SYNC_INTERVAL), Timer::Sync);
+        announcer::schedule_refresh(&mut driver.cx);
         driver
     }
 
@@ -215,9 +117,9 @@ impl Driver {
         mut inputs: mpsc::Receiver<Input>,
         mut connections: mpsc::Receiver<Connection>,
     ) {
-        let mut addr = self.shared.endpoint.addr();
+        let mut addr = self.cx.shared.endpoint.addr();
         addr.mark_changed();
-        let shared = self.shared.clone();
+        let shared = self.cx.shared.clone();
         let mut batch = Vec::with_capacity(INPUT_BATCH);
         loop {
             let due = self.due();
@@ -240,62 +142,85 @@ impl Driver {
                     }
                 }
             }
-            self.publish();
+            self.publisher.publish(&self.cx);
         }
     }
 
     fn due(&self) -> rt::Instant {
         let expiry = self
+            .cx
             .catalog
             .deadline()
-            .map(|time| self.shared.instant(time));
-        let due = self.timers.due().into_iter().chain(expiry).min();
+            .map(|time| self.cx.shared.instant(time));
+        let due = self.cx.timers.due().into_iter().chain(expiry).min();
         // The maintenance timer is always set, except while it is being handled.
         due.unwrap_or_else(|| rt::now() + MAINTENANCE)
     }
 
     fn on_due(&mut self) {
         let now = rt::now();
-        while let Some(timer) = self.timers.pop(now) {
+        while let Some(timer) = self.cx.timers.pop(now) {
             match timer {
                 Timer::Gossip(timer) => {
                     let mut out = Vec::new();
                     self.gossip.timer_fired(timer, &mut out);
-                    self.execute_outputs(out);
+                    self.execute_gossip(out);
                 }
-                Timer::Liveness(timer) => self.suspect(liveness::Input::TimerFired(timer)),
-                Timer::Announce => self.announce(),
-                Timer::Refresh => self.refresh(),
-                Timer::Sync => self.sync_periodically(),
-                Timer::Settle => self.settle(),
-                Timer::Revisit => self.revisit(),
-                Timer::Supersede => self.supersede_now(),
+                Timer::Liveness(timer) => {
+                    let out = self.detector.handle(liveness::Input::TimerFired(timer));
+                    self.execute_liveness(out);
+                }
+                Timer::Announce => {
+                    let announcement = self.announcer.announce(&self.cx);
+                    self.broadcast(&announcement);
+                }
+                Timer::Refresh => {
+                    if announcer::refresh(&mut self.cx) {
+                        self.on_own_changed();
+                    }
+                }
+                Timer::Sync => {
+                    let neighbours = self.gossip.neighbours();
+                    self.exchanges.sync_periodically(&mut self.cx, neighbours);
+                }
+                Timer::Settle => self.exchanges.settle(&self.cx, self.gossip.neighbours()),
+                Timer::Revisit => {
+                    if let Some(peer) = self.lost.revisit(&mut self.cx, self.exchanges.syncing()) {
+                        self.exchanges.sync_soon(&self.cx, peer);
+                    }
+                }
+                Timer::Supersede => {
+                    if self.announcer.supersede_now(&self.cx) {
+                        self.on_own_changed();
+                    }
+                }
                 Timer::Hint(peer, version, from) => {
-                    self.hinted.remove(&peer);
-                    self.on_hint(peer, version, from);
+                    self.hints.retry(&mut self.cx, peer, version, from);
                 }
                 Timer::Maintain => self.maintain(),
-                Timer::Heartbeat => self.heartbeat(),
+                Timer::Heartbeat => {
+                    let neighbours = self.gossip.neighbours();
+                    self.detector.heartbeat(&mut self.cx, neighbours);
+                }
                 Timer::CheckSilence => self.check_silence(),
             }
         }
         self.update_catalog(catalog::Input::Tick);
     }
 
-    pub(super) fn on_input(&mut self, input: Input) {
+    fn on_input(&mut self, input: Input) {
         match input {
-            Input::SyncWith(addr, reply) => self.sync_on_demand(addr, reply),
+            Input::SyncWith(addr, reply) => exchanges::sync_on_demand(&self.cx, addr, reply),
             Input::Depart(left) => self.depart(left),
             Input::Merge(entries, from) => self.merge(entries, from),
             Input::Farewell(tombstone) => self.on_farewell(tombstone),
-            Input::Flush(reply) => self.flushes.push(reply),
+            Input::Flush(reply) => self.publisher.flush(reply),
             Input::Refute(version) => {
-                self.rival.ended();
-                self.shared.status().rival = None;
+                self.rivals.end_conflict(&self.cx);
                 self.supersede(version);
             }
-            Input::Holdings(peer, reply) => self.answer_holdings(peer, reply),
-            Input::Lookup(peer, reply) => self.answer_lookup(peer, reply),
+            Input::Holdings(peer, reply) => answer_holdings(&self.cx, peer, reply),
+            Input::Lookup(peer, reply) => answer_lookup(&self.cx, peer, reply),
             Input::Synced {
                 target,
                 due,
@@ -303,26 +228,564 @@ impl Driver {
             } => self.on_synced(&target, due, result),
             Input::Answered(peer, outcome) => self.on_answered(&peer, &outcome),
             Input::Gossip(from, bytes) => self.on_gossip(from, &bytes),
-            Input::Refused(peer, reason) => self.on_refused(peer, reason),
+            Input::Refused(peer, reason) => self.publisher.on_refused(&self.cx, peer, reason),
             Input::ConnectionEnded(connection, closed) => self.on_ended(&connection, &closed),
             Input::LinkEnded(peer, number, refused) => {
                 self.on_link_ended(peer, number, refused);
             }
-            Input::Missed(peer, boot) => self.lost(peer, boot, true),
-            Input::Probed(probe, alive) => self.on_probed(probe, alive),
-            Input::Redialed(peer) => {
-                self.redialed.remove(&peer);
+            Input::Missed(peer, boot) => {
+                let out = self.detector.lost(&self.cx, peer, boot, true);
+                self.execute_liveness(out);
             }
-            Input::Gone(gone) => self.on_gone(gone),
-            Input::Pages(peer, pages) => self.on_pages(peer, pages),
-            Input::Fetched(peer) => {
-                self.fetching.remove(&peer);
+            Input::Probed(probe, alive) => {
+                let out = self.detector.on_probed(probe, alive);
+                self.execute_liveness(out);
+            }
+            Input::Redialed(peer) => self.lost.on_redialed(&peer),
+            Input::Gone(gone) => {
+                for (peer, version) in gone {
+                    let out = self.detector.on_gone(&self.cx, peer, version);
+                    self.execute_liveness(out);
+                }
+            }
+            Input::Pages(peer, pages) => {
+                let ids: Vec<_> = pages.iter().map(|page| *page.id()).collect();
+                self.update_catalog(catalog::Input::Pages { peer, pages });
+                self.pages.on_fetched(&mut self.cx, peer, &ids);
+            }
+            Input::Fetched(peer) => self.hints.on_fetched(&peer),
+        }
+    }
+
+    fn maintain(&mut self) {
+        self.cx.timers.set(MAINTENANCE, Timer::Maintain);
+        let now = rt::now();
+        let connections = self.cx.shared.pool.connections();
+        for connection in &connections {
+            let peer = connection.peer();
+            if let Some(rtt) = connection.rtt() {
+                self.cx.shared.rtts.observe(peer, rtt);
+            }
+            let idle = self.cx.peers.is_idle(&peer, now);
+            let needed = self.links.contains(&peer)
+                || self.gossip.neighbours().contains(&peer)
+                || self.exchanges.syncing().contains(&peer);
+            if idle && !needed {
+                connection.close(CloseCode::Done, "idle");
+            }
+        }
+        self.cx.shared.pool.sweep();
+        self.cx.shared.rate_limits.sweep();
+        self.sweep(now);
+        if !self.cx.has_departed() {
+            let mut out = Vec::new();
+            self.gossip.sweep(self.cx.catalog.live_len(), &mut out);
+            self.execute_gossip(out);
+        }
+        let neighbours = self.gossip.neighbours().iter().copied().collect::<Vec<_>>();
+        gauge!(names::DISCOVERY_CONNECTIONS).set(connections.len() as f64);
+        gauge!(names::DISCOVERY_NEIGHBOURS).set(neighbours.len() as f64);
+        let wanted = MIN_NEIGHBOURS.min(self.cx.catalog.live_len());
+        let needs_neighbours = neighbours.len() < wanted;
+        {
+            let mut status = self.cx.shared.status();
+            status.connections = connections.len();
+            status.neighbours = neighbours;
+        }
+        if needs_neighbours
+            && !self.cx.has_departed()
+            && let Some(peer) = self.cx.random_peer()
+            && !self.gossip.neighbours().contains(&peer)
+        {
+            self.join(peer);
+        }
+    }
+
+    /// Removes expired cooldowns and the round-trip times of peers that are gone.
+    fn sweep(&mut self, now: rt::Instant) {
+        self.cx.peers.sweep(now);
+        self.detector.sweep(now);
+        self.publisher.sweep(now);
+        self.hints.sweep(now);
+        let cx = &self.cx;
+        let is_present =
+            |peer: &PeerId| cx.peers.is_connected(peer) || cx.catalog.live(peer).is_some();
+        cx.shared.rtts.retain(is_present);
+    }
+}
+
+/// The local entry.
+impl Driver {
+    /// Called after the handle or the driver has signed a new local entry.
+    fn on_own_changed(&mut self) {
+        let own = self.cx.shared.own().record().clone();
+        self.update_catalog(catalog::Input::Signed(own));
+        self.announcer.announce_soon(&mut self.cx);
+        self.publisher.on_own_changed();
+    }
+
+    /// Announces the changed addresses of this node.
+    fn on_address(&mut self, addr: &PeerAddr) {
+        let mut out = Vec::new();
+        let introduced = self.cx.shared.offered(addr, INTRODUCED_IPS);
+        self.gossip.introduce(&introduced, &mut out);
+        self.execute_gossip(out);
+        if announcer::relocate(&self.cx, addr) {
+            self.on_own_changed();
+        }
+        if !addr.relays.is_empty() {
+            self.lost.revisit_all(&self.cx);
+        }
+    }
+
+    fn supersede(&mut self, version: Version) {
+        if self.announcer.supersede(&mut self.cx, version) {
+            self.on_own_changed();
+        }
+    }
+
+    /// Leaves the network: signs the tombstone and sends it to all connected peers, which gossip
+    /// it.
+    fn depart(&mut self, left: oneshot::Sender<()>) {
+        self.cx.depart();
+        let tombstone: Arc<Record> = self.cx.shared.own().record().clone();
+        self.update_catalog(catalog::Input::Signed(tombstone.clone()));
+        let connections = self.cx.shared.pool.connections();
+        self.cx.shared.tasks.spawn(async move {
+            outbound::farewell(connections, tombstone).await;
+            if left.send(()).is_err() {
+                tracing::debug!("departure finished after the shutdown deadline");
+            }
+        });
+    }
+}
+
+/// The catalog.
+impl Driver {
+    /// Merges entries into the catalog. If `from` sent its own entry, that entry proves that `from`
+    /// is alive.
+    fn merge(&mut self, entries: Vec<(Arc<Record>, Duration)>, from: Option<PeerId>) {
+        let unix_millis = rt::unix_millis();
+        let mut buried = Vec::new();
+        for (record, age) in entries {
+            if record.peer() == self.cx.shared.me()
+                && !self.rivals.should_supersede(&self.cx, &record)
+            {
+                continue;
+            }
+            let peer = record.peer();
+            let first_hand = from == Some(peer);
+            let before = self.cx.catalog.live(&peer).cloned();
+            let events = self.publisher.pending_events();
+            self.update_catalog(catalog::Input::Received {
+                record,
+                age,
+                first_hand,
+                unix_millis,
+            });
+            self.pages.fetch(&mut self.cx, peer, from);
+            // A fetch follows a hint, so its entry has come by gossip.
+            let Some(from) = from.filter(|_| !self.hints.is_fetching(&peer)) else {
+                continue;
+            };
+            if let Some(record) = self.cx.catalog.tombstones().refutable(&peer) {
+                buried.push((peer, record.body().boot));
+            } else if self.cx.catalog.live(&peer) != before.as_ref() {
+                self.join_if_apart(from, first_hand && before.is_none(), age);
+                // A mere refresh causes no event, and can wait.
+                if self.publisher.pending_events() > events {
+                    self.exchanges.settle_soon(&mut self.cx);
+                }
+            }
+        }
+        if from.is_some_and(|from| self.gossip.neighbours().contains(&from)) {
+            self.dispute(buried);
+        }
+    }
+
+    /// Handles the tombstone of a departing peer, and gossips it to reach the nodes that were not
+    /// connected to that peer.
+    ///
+    /// All forwarders use the same nonce, so gossip carries the tombstone only once.
+    fn on_farewell(&mut self, tombstone: Arc<Record>) {
+        let news = self.cx.catalog.live(&tombstone.peer()).is_some();
+        self.merge(vec![(tombstone.clone(), Duration::ZERO)], None);
+        if self.cx.catalog.live(&tombstone.peer()).is_none() {
+            // The peer has left the overlay, so gossip must not redial it after its connection
+            // closes.
+            self.drop_neighbour(tombstone.peer());
+        }
+        if news {
+            self.broadcast(&Announcement::of(&tombstone, 0));
+        }
+    }
+
+    /// Passes an input to the catalog and executes the outputs.
+    fn update_catalog(&mut self, input: catalog::Input) {
+        let mut out = Vec::new();
+        self.cx
+            .catalog
+            .handle(self.cx.shared.time(), input, &mut out);
+        for output in out {
+            match output {
+                catalog::Output::Discovered(record) => {
+                    self.cx.peers.on_discovered(&record.peer());
+                    self.publisher.on_discovered(&self.cx, record);
+                }
+                catalog::Output::Renewed { peer, version } => {
+                    let out = self
+                        .detector
+                        .handle(liveness::Input::Refuted { peer, version });
+                    self.execute_liveness(out);
+                }
+                catalog::Output::Updated(record) => self.publisher.on_updated(&self.cx, record),
+                catalog::Output::Restarted { peer, boot } => {
+                    tracing::info!(peer = %peer.short(), "peer was restarted");
+                    self.cx.shared.pool.supersede(&peer, boot);
+                }
+                catalog::Output::Departed { peer, reason } => {
+                    self.publisher.on_departed(peer, reason);
+                    self.cx.shared.rtts.forget(&peer);
+                    if reason == DepartReason::Left {
+                        let now = self.cx.shared.time();
+                        self.cx.shared.rendezvous.left(now, peer);
+                    } else {
+                        self.lost.revisit_soon(&mut self.cx);
+                    }
+                }
+                catalog::Output::ClockSkewed { peer, ahead } => {
+                    self.publisher.on_clock_skewed(peer, ahead);
+                }
+                catalog::Output::Supersede(version) => self.supersede(version),
+                catalog::Output::Overflowed(peer) => {
+                    self.publisher
+                        .on_refused(&self.cx, peer, Refusal::CatalogFull)
+                }
+            }
+        }
+    }
+}
+
+/// Connections and exchanges.
+impl Driver {
+    fn on_connection(&mut self, connection: Connection) {
+        let peer = connection.peer();
+        let now = rt::now();
+        self.cx.peers.on_connection(&connection, now);
+        let out = self.detector.on_connection(peer, now);
+        self.execute_liveness(out);
+        let dialed = connection.dialed();
+        self.cx
+            .shared
+            .tasks
+            .spawn(serve::connection(self.cx.shared.clone(), connection));
+        // A rediscovered lost peer may bridge a partition, even if this node has enough neighbours.
+        let found = self.cx.catalog.tombstones().lost(&peer).is_some();
+        // The dialer normally starts the exchange. But a lost peer that dials only to probe or
+        // fetch starts none, and does not know that it is considered lost.
+        if self.cx.has_departed() || !(dialed || found) {
+            return;
+        }
+        let linked = self.links.contains(&peer);
+        // A connection for a probe or fetch starts no exchange. If all nodes ask one peer at once,
+        // the exchanges would cost more than the requests.
+        if self.cx.peers.is_asking(&peer, now) && !linked && !found {
+            return;
+        }
+        // The dialer starts the exchange, so that the work is not done twice.
+        if !self.exchanges.syncing().contains(&peer) {
+            self.exchanges.sync_soon(&self.cx, peer);
+        }
+        if found && !linked {
+            self.join(peer);
+        }
+    }
+
+    /// Handles a closed connection. The peer is suspected unless the close code is benign.
+    fn on_ended(&mut self, connection: &Connection, closed: &Closed) {
+        let peer = connection.peer();
+        if !self.cx.peers.on_ended(connection, closed) {
+            return;
+        }
+        self.drop_neighbour(peer);
+        let boot = connection.boot();
+        let out = self.detector.explain_end(&self.cx, peer, boot, closed.code);
+        self.execute_liveness(out);
+    }
+
+    /// Handles the end of an outgoing exchange.
+    fn on_synced(&mut self, target: &Target, due: bool, outcome: Result<(), SyncError>) {
+        let peer = target.addr.peer;
+        if due {
+            self.exchanges.on_synced(&peer);
+        }
+        self.on_answered(&peer, &outcome);
+        match outcome {
+            Err(SyncError::Dial(error)) if outbound::proves_life(&error) => self.on_alive(peer),
+            Err(SyncError::Dial(_)) => {
+                let out = self.detector.on_unreached(&self.cx, target);
+                self.execute_liveness(out);
+            }
+            _ => {}
+        }
+        self.exchanges.begin_syncs(&self.cx);
+    }
+
+    /// Records the result of an incoming or outgoing exchange.
+    fn on_answered(&mut self, peer: &PeerId, outcome: &Result<(), SyncError>) {
+        self.cx.peers.touch(peer);
+        match outcome {
+            Ok(()) => {
+                self.rivals.on_joined();
+                counter!(names::DISCOVERY_SYNCS).increment(1);
+            }
+            Err(_) => counter!(names::DISCOVERY_SYNC_FAILURES).increment(1),
+        }
+    }
+}
+
+/// Gossip.
+impl Driver {
+    fn on_gossip(&mut self, from: PeerId, bytes: &Bytes) {
+        self.cx.peers.touch(&from);
+        if self.cx.peers.is_connected(&from) {
+            self.cx.peers.on_contact(from);
+            self.on_alive(from);
+        }
+        if self.cx.has_departed() {
+            return;
+        }
+        let mut out = Vec::new();
+        let received = self.gossip.receive(from, bytes, &mut out);
+        self.execute_gossip(out);
+        if let Err(error) = received {
+            let error = error.to_string();
+            if let Some(connection) = self.cx.shared.pool.get(&from) {
+                connection.close(CloseCode::Malformed, &error);
+            }
+            self.publisher
+                .on_refused(&self.cx, from, Refusal::Malformed(error));
+        }
+    }
+
+    /// Handles an announcement that `from` forwarded.
+    fn on_announcement(&mut self, from: PeerId, content: &Bytes) {
+        let Ok(announcement) = wire::decode::<Announcement>(content) else {
+            tracing::debug!(peer = %from.short(), "malformed announcement ignored");
+            return;
+        };
+        match announcement.news {
+            News::Entry(signed) => match self.cx.shared.verify(signed) {
+                Ok(record) => self.merge(vec![(record, Duration::ZERO)], None),
+                Err(error) => self
+                    .publisher
+                    .on_refused(&self.cx, from, Refusal::Entry(error)),
+            },
+            News::Hint { peer, version } => self.hints.on_hint(&mut self.cx, peer, version, from),
+            News::Suspect { peer, boot } => self.on_suspicion(peer, boot),
+        }
+    }
+
+    fn broadcast(&mut self, announcement: &Announcement) {
+        if self.cx.has_departed() {
+            return;
+        }
+        match announcement.encode() {
+            Ok(content) => {
+                let mut out = Vec::new();
+                self.gossip.broadcast(content, &mut out);
+                self.execute_gossip(out);
+            }
+            Err(error) => tracing::warn!(%error, "announcement not encoded"),
+        }
+    }
+
+    /// Joins the gossip of `from` if an entry that it sent shows that the two nodes are in separate
+    /// overlays.
+    ///
+    /// The overlays are separate if `from` was unknown until this node dialed it, or if gossip
+    /// should have delivered the entry long ago. Other connections cause no join: each join
+    /// displaces neighbours at several peers, which then dial replacements.
+    fn join_if_apart(&mut self, from: PeerId, was_stranger: bool, age: Duration) {
+        let dialed = || self.cx.shared.pool.get(&from).is_some_and(|c| c.dialed());
+        let is_apart = age >= GOSSIP_OVERDUE || (was_stranger && dialed());
+        if is_apart && !self.cx.has_departed() && !self.links.contains(&from) {
+            self.join(from);
+        }
+    }
+
+    fn join(&mut self, peer: PeerId) {
+        let mut out = Vec::new();
+        self.gossip.join(vec![peer], &mut out);
+        self.execute_gossip(out);
+    }
+
+    /// Handles the end of a gossip link. Either its queue was released, or the peer is unreachable,
+    /// or the peer is alive but `refused`.
+    fn on_link_ended(&mut self, peer: PeerId, number: u64, refused: bool) {
+        match self.links.on_ended(peer, number) {
+            Ended::Broken(target) => {
+                if refused {
+                    self.on_alive(peer);
+                } else if !self.cx.peers.is_connected(&peer) {
+                    let out = self.detector.on_unreached(&self.cx, &target);
+                    self.execute_liveness(out);
+                }
+            }
+            Ended::Replaced => return,
+            Ended::Released => {}
+        }
+        let mut out = Vec::new();
+        self.gossip.disconnected(peer, &mut out);
+        self.execute_gossip(out);
+    }
+
+    /// Drops the gossip link to a peer and removes the peer from the overlay.
+    fn drop_neighbour(&mut self, peer: PeerId) {
+        self.links.release(&peer);
+        let mut out = Vec::new();
+        self.gossip.disconnected(peer, &mut out);
+        self.execute_gossip(out);
+    }
+
+    /// Executes the outputs of gossip, and reports recipients without an address as disconnected.
+    fn execute_gossip(&mut self, outputs: Vec<gossip::Output>) {
+        self.execute_gossip_once(outputs);
+        // Each report yields more outputs, and executing outputs can re-enter this function. Only
+        // the outermost call reports.
+        if std::mem::replace(&mut self.is_reporting, true) {
+            return;
+        }
+        while let Some(peer) = self.links.pop_unaddressed() {
+            let mut out = Vec::new();
+            self.gossip.disconnected(peer, &mut out);
+            self.execute_gossip_once(out);
+        }
+        self.is_reporting = false;
+    }
+
+    fn execute_gossip_once(&mut self, outputs: Vec<gossip::Output>) {
+        for output in outputs {
+            match output {
+                gossip::Output::Send(peer, bytes) => self.links.send(&mut self.cx, peer, bytes),
+                gossip::Output::SetTimer(delay, timer) => {
+                    self.cx.timers.set(delay, Timer::Gossip(timer))
+                }
+                gossip::Output::Release(peer) => self.links.release(&peer),
+                gossip::Output::NeighbourUp(peer) => {
+                    tracing::debug!(peer = %peer.short(), "gossip neighbour up");
+                    self.exchanges.settle_soon(&mut self.cx);
+                    if self.gossip.neighbours().len() == 1 {
+                        self.announcer.announce_soon(&mut self.cx);
+                    }
+                }
+                gossip::Output::NeighbourDown(peer) => {
+                    tracing::debug!(peer = %peer.short(), "gossip neighbour down");
+                }
+                gossip::Output::Received(from, content) => self.on_announcement(from, &content),
+                gossip::Output::Introduced(addr) => {
+                    if self.cx.catalog.live(&addr.peer).is_none() {
+                        self.cx.peers.on_introduced(addr);
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Failure detection.
+impl Driver {
+    /// Suspects the peers whose keep-alives have stopped. Their connections would break too, but later.
+    fn check_silence(&mut self) {
+        self.cx.timers.set(CHECK_INTERVAL, Timer::CheckSilence);
+        for connection in self.cx.shared.pool.connections() {
+            let peer = connection.peer();
+            let rtt = self.cx.shared.rtts.get(&peer).unwrap_or_default();
+            if self.cx.peers.check_silence(&connection, rtt) {
+                let out = self.detector.lost(&self.cx, peer, connection.boot(), true);
+                self.execute_liveness(out);
             }
         }
     }
 
-    pub(super) fn schedule_refresh(&mut self) {
-        let interval = announcement::refresh_interval(self.catalog.live_len());
-        self.timers.set(rt::jitter(interval), Timer::Refresh);
+    fn on_suspicion(&mut self, peer: PeerId, boot: u64) {
+        if peer != self.cx.shared.me() {
+            if self.cx.catalog.tombstones().refutable(&peer).is_some() {
+                // One announcement serves all nodes that have declared the peer dead.
+                self.detector.on_disputed(peer, rt::now());
+            }
+            let out = self.detector.on_reported_suspect(&self.cx, peer, boot);
+            self.execute_liveness(out);
+            return;
+        }
+        let own = self.cx.shared.own().record().clone();
+        if own.body().boot == boot && !self.cx.has_departed() {
+            // Refute the suspicion with a newer entry.
+            self.supersede(own.version());
+        }
+    }
+
+    fn on_alive(&mut self, peer: PeerId) {
+        let out = self.detector.on_alive(peer);
+        self.execute_liveness(out);
+    }
+
+    /// Announces suspicions of peers that this node has declared dead but a neighbour still lists.
+    ///
+    /// A live peer refutes with a newer entry. A node that was cut off thus recovers its catalog
+    /// without dialing every peer.
+    fn dispute(&mut self, mut buried: Vec<(PeerId, u64)>) {
+        let now = rt::now();
+        buried.retain(|(peer, _)| !self.detector.is_disputed(peer, now));
+        if buried.len() > MAX_GONE {
+            // The next exchanges bring the rest.
+            self.exchanges.settle_soon(&mut self.cx);
+        }
+        for (peer, boot) in buried.into_iter().take(MAX_GONE) {
+            self.detector.on_disputed(peer, now);
+            self.announce_suspicion(peer, boot);
+        }
+    }
+
+    fn execute_liveness(&mut self, outputs: Vec<liveness::Output>) {
+        for output in outputs {
+            match output {
+                liveness::Output::SetTimer(delay, timer) => {
+                    self.cx.timers.set(delay, Timer::Liveness(timer));
+                }
+                liveness::Output::Probe(probe) => {
+                    let out = self.detector.probe(&mut self.cx, probe);
+                    self.execute_liveness(out);
+                }
+                liveness::Output::Announce { peer, boot } => self.announce_suspicion(peer, boot),
+                liveness::Output::DeclareDead {
+                    peer,
+                    boot,
+                    witnessed,
+                } => self.declare_dead(peer, boot, witnessed),
+            }
+        }
+    }
+
+    fn announce_suspicion(&mut self, peer: PeerId, boot: u64) {
+        let announcement = self.detector.announce_suspicion(peer, boot);
+        self.broadcast(&announcement);
+    }
+
+    /// Declares an incarnation dead after an unanswered probe. `witnessed` means that this node
+    /// itself lost a connection to the peer.
+    fn declare_dead(&mut self, peer: PeerId, boot: u64, witnessed: bool) {
+        if self.cx.live_version(&peer, boot).is_none() {
+            return;
+        }
+        counter!(names::DISCOVERY_DEATHS).increment(1);
+        self.update_catalog(catalog::Input::Died { peer, boot });
+        let connection = self.cx.shared.pool.get(&peer);
+        if let Some(silent) = connection.filter(|c| c.boot() == boot) {
+            silent.close(CloseCode::TimedOut, "no answer to a probe");
+        }
+        if witnessed {
+            self.lost.redial(&self.cx, peer);
+        }
     }
 }

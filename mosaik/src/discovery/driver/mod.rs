@@ -5,21 +5,29 @@
 //! ([`outbound`](super::outbound), [`serve`](super::serve)), which report back with an
 //! [`Input`](super::shared::Input).
 //!
-//! - [`event_loop`] has the `select!` loop.
-//! - [`catalog`] merges entries and publishes snapshots.
-//! - [`dissemination`] runs announcements and exchanges.
-//! - [`pages`] fetches the overflow of large entries.
-//! - [`peers`] manages connections and gossip links.
-//! - [`failure_detection`] probes suspects and retries lost peers.
+//! Read [`event_loop`] first. Each concern keeps its state private, and works with the shared [`context`],
+//! which includes the connected [`peers`]. A concern never calls another concern: it returns a request to the loop.
+//!
+//! - [`catalog`] publishes snapshots and events.
+//! - [`announcer`] signs and announces the local entry, and [`rivals`] detects other nodes that sign it.
+//! - [`exchanges`], [`hints`] and [`pages`] fetch the entries of other peers.
+//! - [`links`] sends gossip messages.
+//! - [`failure_detection`] probes suspects, and [`lost_peers`] retries the peers that were declared dead.
 
+mod announcer;
 mod catalog;
+mod context;
 mod cooldown;
-mod dissemination;
 mod event_loop;
+mod exchanges;
 mod failure_detection;
+mod hints;
+mod links;
+mod lost_peers;
 mod pages;
 mod peers;
+mod rivals;
 
 pub(super) use event_loop::Driver;
 #[cfg(test)]
-pub(super) use {event_loop::SYNC_INTERVAL, peers::MIN_NEIGHBOURS};
+pub(super) use {context::SYNC_INTERVAL, event_loop::MIN_NEIGHBOURS};

@@ -15,7 +15,7 @@ use crate::{
         shared::{DiscoveryInner, INPUT_BACKLOG, Input, empty_snapshot},
         snapshot::Rtts,
     },
-    id::{NetworkId, PeerAddr, PeerId, SecretKey},
+    id::{NetworkId, PeerAddr, SecretKey},
     rt::{self, Tasks, watch},
     transport::{
         Alpn, CarrierConfig, CloseCode, Config as EndpointConfig, ConnectError, Endpoint, Identity,
@@ -73,29 +73,29 @@ async fn failed_dial_suspects_only_dialed_incarnation() {
     let key = SecretKey::generate();
     let peer = key.peer();
     known(&mut driver, &key, 1, 1);
-    let dialed = driver.target(&peer).unwrap();
+    let dialed = driver.cx.target(&peer).unwrap();
     assert_eq!(dialed.boot, Some(1));
     // The peer restarted, and its new entry arrived before the dial timed out.
     known(&mut driver, &key, 2, 2);
     driver.on_input(unreached(dialed));
-    assert!(!driver.liveness.suspects(&peer));
+    assert!(!driver.detector.suspects(&peer));
     // A caller dials the peer at a wrong address.
     let addr = PeerAddr::new(peer).with_ip(([127, 0, 0, 1], 3).into());
-    let boot = driver.boot_at(&addr);
+    let boot = driver.cx.boot_at(&addr);
     driver.on_input(unreached(Target { addr, boot }));
-    assert!(!driver.liveness.suspects(&peer));
-    let dialed = driver.target(&peer).unwrap();
+    assert!(!driver.detector.suspects(&peer));
+    let dialed = driver.cx.target(&peer).unwrap();
     driver.on_input(unreached(dialed));
-    assert!(driver.liveness.suspects(&peer));
+    assert!(driver.detector.suspects(&peer));
 }
 
 #[tokio::test]
 async fn incoming_exchange_does_not_end_outgoing_one() {
     let (mut driver, _inputs) = driver().await;
-    let peer: PeerId = SecretKey::generate().peer();
-    driver.syncing.insert(peer);
+    let peer = known(&mut driver, &SecretKey::generate(), 1, 1).peer;
+    driver.exchanges.sync_soon(&driver.cx, peer);
     driver.on_input(Input::Answered(peer, Ok(())));
-    assert!(driver.syncing.contains(&peer));
+    assert!(driver.exchanges.syncing().contains(&peer));
     let addr = PeerAddr::new(peer);
     let ended = |due| Input::Synced {
         target: Target {
@@ -106,9 +106,9 @@ async fn incoming_exchange_does_not_end_outgoing_one() {
         result: Ok(()),
     };
     driver.on_input(ended(false));
-    assert!(driver.syncing.contains(&peer));
+    assert!(driver.exchanges.syncing().contains(&peer));
     driver.on_input(ended(true));
-    assert!(!driver.syncing.contains(&peer));
+    assert!(!driver.exchanges.syncing().contains(&peer));
 }
 
 #[tokio::test]
@@ -122,10 +122,11 @@ async fn peer_that_shuts_down_is_not_dialed() {
         let key = SecretKey::generate();
         let peer = key.peer();
         known(&mut driver, &key, 1, 1);
-        driver.explain_end(peer, 1, code);
-        assert!(driver.liveness.suspects(&peer));
+        let out = driver.detector.explain_end(&driver.cx, peer, 1, code);
+        driver.execute_liveness(out);
+        assert!(driver.detector.suspects(&peer));
         assert_eq!(
-            driver.asking.contains(&peer, rt::now()),
+            driver.cx.peers.is_asking(&peer, rt::now()),
             is_dialed,
             "{code}"
         );
@@ -138,17 +139,18 @@ async fn lost_peer_is_redialed_during_short_break() {
     let key = SecretKey::generate();
     let peer = key.peer();
     known(&mut driver, &key, 1, 1);
-    driver.lost(peer, 1, false);
+    let out = driver.detector.lost(&driver.cx, peer, 1, false);
+    driver.execute_liveness(out);
     let probed = inputs.recv().await.unwrap();
     assert!(matches!(probed, Input::Probed(_, false)));
     driver.on_input(probed);
-    assert!(driver.redialed.contains(&peer));
+    assert!(driver.lost.redialed().contains(&peer));
     let began = rt::now();
     let given_up = inputs.recv().await.unwrap();
     let took = rt::now() - began;
     assert!((SHORT_BREAK..SHORT_BREAK * 2).contains(&took), "{took:?}");
     driver.on_input(given_up);
-    assert!(driver.redialed.is_empty());
+    assert!(driver.lost.redialed().is_empty());
 }
 
 #[tokio::test]
@@ -161,6 +163,6 @@ async fn overdue_entry_from_exchange_joins_sender() {
         let body = Body::new(NETWORK, PeerAddr::new(key.peer()), boot, boot);
         let record = Arc::new(Record::sign(body, &key).unwrap());
         driver.merge(vec![(record, Duration::from_secs(age))], Some(sender));
-        assert_eq!(driver.links.contains_key(&sender), joins, "{boot}, {age}");
+        assert_eq!(driver.links.contains(&sender), joins, "{boot}, {age}");
     }
 }

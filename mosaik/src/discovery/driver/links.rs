@@ -1,0 +1,98 @@
+//! The links that carry this node's gossip messages, one for each recipient.
+
+use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
+
+use bytes::Bytes;
+use metrics::counter;
+use tokio::sync::mpsc;
+
+use super::context::Context;
+use crate::{
+    discovery::outbound::{self, Target},
+    id::PeerId,
+    metrics as names,
+};
+
+#[derive(Default)]
+pub(super) struct Links {
+    links: BTreeMap<PeerId, GossipLink>,
+    next_link: u64,
+    /// Recipients without a known address. The loop reports them to gossip as disconnected.
+    unaddressed: BTreeSet<PeerId>,
+}
+
+/// A peer that we send gossip to.
+#[derive(Debug)]
+struct GossipLink {
+    number: u64,
+    target: Target,
+    queue: mpsc::Sender<Bytes>,
+}
+
+/// The state of a link when its task ended.
+pub(super) enum Ended {
+    /// The link was still in use.
+    Broken(Target),
+    Released,
+    /// A newer link has replaced the link.
+    Replaced,
+}
+
+impl Links {
+    pub(super) fn contains(&self, peer: &PeerId) -> bool {
+        self.links.contains_key(peer)
+    }
+
+    /// Queues a message. Opens a link if the peer has none.
+    pub(super) fn send(&mut self, cx: &mut Context, peer: PeerId, bytes: Bytes) {
+        if cx.has_departed() {
+            return;
+        }
+        if !self.links.contains_key(&peer) {
+            let target = cx.target(&peer).filter(|_| peer != cx.shared.me());
+            let Some(target) = target else {
+                tracing::debug!(peer = %peer.short(), "gossip recipient has no known address");
+                // Unless it is notified, the protocol waits for an answer and treats the peer as a
+                // pending neighbour.
+                self.unaddressed.insert(peer);
+                return;
+            };
+            self.next_link += 1;
+            let number = self.next_link;
+            let (queue, receiver) = mpsc::channel(outbound::GOSSIP_QUEUE);
+            let addr = target.addr.clone();
+            let task = outbound::gossip(cx.shared.clone(), addr, number, receiver);
+            cx.shared.tasks.spawn(task);
+            let link = GossipLink {
+                number,
+                target,
+                queue,
+            };
+            self.links.insert(peer, link);
+        }
+        cx.peers.touch(&peer);
+        if let Some(link) = self.links.get(&peer)
+            && link.queue.try_send(bytes).is_err()
+        {
+            counter!(names::DISCOVERY_GOSSIP_DROPPED).increment(1);
+        }
+    }
+
+    pub(super) fn pop_unaddressed(&mut self) -> Option<PeerId> {
+        self.unaddressed.pop_first()
+    }
+
+    pub(super) fn release(&mut self, peer: &PeerId) {
+        self.links.remove(peer);
+    }
+
+    pub(super) fn on_ended(&mut self, peer: PeerId, number: u64) -> Ended {
+        match self.links.entry(peer) {
+            Entry::Occupied(link) if link.get().number == number => {
+                Ended::Broken(link.remove().target)
+            }
+            Entry::Occupied(_) => Ended::Replaced,
+            Entry::Vacant(_) => Ended::Released,
+        }
+    }
+}
