@@ -21,8 +21,8 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use tokio::{io::AsyncReadExt as _, sync::oneshot};
 
 use super::{
-    Alpn, BindError, CONNECTION_IDLE, CONNECTION_WINDOW, CloseCode, Closed, ConnectError,
-    DIAL_TIMEOUT, Identity, KEEP_ALIVE, LinkError, MAX_STREAMS, PATH_IDLE, Reach, STREAM_WINDOW,
+    Alpn, BindError, CONNECTION_IDLE, CONNECTION_WINDOW, CloseCode, Closed, ConnectError, Identity,
+    KEEP_ALIVE, LinkError, MAX_STREAMS, PATH_IDLE, Reach, STREAM_WINDOW,
     causes::{chain, shown},
     connection::DirectPath,
     routes::{Route, Routes},
@@ -242,10 +242,9 @@ impl Endpoint {
         };
         let newer = alpn.newer_names().map(Vec::from).collect();
         let mut options = ConnectOptions::new().with_additional_alpns(newer);
-        let mut limit = DIAL_TIMEOUT;
         if is_rationed {
             let config = transport_config(routes.reach()).initial_rtt(RATIONED_DIAL);
-            (options, limit) = (options.with_transport_config(config.build()), RATIONED_DIAL);
+            options = options.with_transport_config(config.build());
         }
         let peer = target.id;
         let handshake = async move {
@@ -259,7 +258,8 @@ impl Endpoint {
         let connection = tokio::select! {
             biased;
             connected = self.shared.handshakes.begin(handshake) => connected.unwrap_or(Err(ConnectError::Closed))?,
-            () = rt::sleep(limit) => return Err(ConnectError::TimedOut),
+            // The caller limits the time of all other dials.
+            () = rt::sleep(RATIONED_DIAL), if is_rationed => return Err(ConnectError::TimedOut),
             never = routes.connections.free_stale_path(addr, peer) => match never {},
         };
         Ok(Connection(routes.connections.add(connection)))
