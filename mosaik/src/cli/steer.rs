@@ -5,12 +5,12 @@ use clap::Args;
 use serde_json::json;
 
 use super::{
-    args::{GroupKey, NetworkName, Node},
+    args::GroupKey,
     node,
     output::{note, print, printable},
     peers::settled,
     signal::{End, Interrupt},
-    watcher,
+    watcher::{self, Watcher},
 };
 use crate::{groups::Steered, network::Network};
 
@@ -111,15 +111,13 @@ struct Common {
     #[command(flatten)]
     key: GroupKey,
     #[command(flatten)]
-    network: NetworkName,
-    #[command(flatten)]
-    node: Node,
+    watcher: Watcher,
 }
 
 impl Command {
     pub(super) fn verbosity(&self) -> u8 {
         let Self::Drain(args) = self;
-        args.common.node.verbose
+        args.common.watcher.verbosity()
     }
 
     pub(super) async fn run(self, interrupt: &Interrupt) -> anyhow::Result<End> {
@@ -131,8 +129,8 @@ impl Command {
 impl GroupCommand {
     pub(super) fn verbosity(&self) -> u8 {
         match self {
-            Self::Transfer(args) => args.common.node.verbose,
-            Self::Remove(args) => args.common.node.verbose,
+            Self::Transfer(args) => args.common.watcher.verbosity(),
+            Self::Remove(args) => args.common.watcher.verbosity(),
         }
     }
 
@@ -209,7 +207,7 @@ impl Common {
     where
         F: Future<Output = anyhow::Result<Vec<Steered>>>,
     {
-        let builder = watcher::builder(&self.network.name, &self.node)?;
+        let builder = self.watcher.builder()?;
         node::with(builder, interrupt, |network| async move {
             settled(&network).await;
             let groups = order(network).await?;

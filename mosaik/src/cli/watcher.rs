@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use clap::Args;
 use futures::future::OptionFuture;
 
 use super::{
-    args::Node,
+    args::{NetworkName, Node},
     output::printable,
     peers::settled,
     signal::{End, Interrupt},
@@ -22,9 +23,27 @@ const ANSWER_TIME: Duration = Duration::from_secs(2);
 /// The shortest beginning of an id that stands for a node.
 const MIN_PREFIX: usize = 4;
 
-/// Configures a node that surveys leave out.
-pub(super) fn builder(network: &str, node: &Node) -> anyhow::Result<Builder> {
-    Ok(super::node::builder(network, node, 0)?.tags([WATCHER]))
+#[derive(Debug, Args)]
+pub(super) struct Watcher {
+    #[command(flatten)]
+    network: NetworkName,
+    #[command(flatten)]
+    node: Node,
+}
+
+impl Watcher {
+    /// Configures a node that surveys leave out.
+    pub(super) fn builder(&self) -> anyhow::Result<Builder> {
+        Ok(super::node::builder(self.network(), &self.node, 0)?.tags([WATCHER]))
+    }
+
+    pub(super) fn network(&self) -> &str {
+        &self.network.name
+    }
+
+    pub(super) fn verbosity(&self) -> u8 {
+        self.node.verbose
+    }
 }
 
 /// Starts a node and does the work. The node holds no data, so it does not wait for silent peers when it stops.

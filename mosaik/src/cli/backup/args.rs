@@ -4,7 +4,10 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
 
-use crate::cli::args::{GroupKey, NetworkName, Node, parse_duration};
+use crate::cli::{
+    args::{GroupKey, parse_duration},
+    watcher::Watcher,
+};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Backup {
@@ -64,7 +67,5 @@ pub(super) struct Target {
     #[command(flatten)]
     pub(super) key: GroupKey,
     #[command(flatten)]
-    pub(super) network: NetworkName,
-    #[command(flatten)]
-    pub(super) node: Node,
+    pub(super) watcher: Watcher,
 }

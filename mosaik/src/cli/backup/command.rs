@@ -60,8 +60,8 @@ pub(in crate::cli) enum Command {
 impl Command {
     pub(in crate::cli) fn verbosity(&self) -> u8 {
         match self {
-            Self::Backup(args) => args.target.node.verbose,
-            Self::Restore(args) => args.target.node.verbose,
+            Self::Backup(args) => args.target.watcher.verbosity(),
+            Self::Restore(args) => args.target.watcher.verbosity(),
             Self::Verify(_) => 0,
         }
     }

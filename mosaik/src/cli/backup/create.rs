@@ -17,7 +17,6 @@ use crate::{
         output::{note, printable},
         peers::settled,
         signal::{End, Interrupt},
-        watcher,
     },
     groups::{ExportError, Exporting, MemberRole},
     id::GroupId,
@@ -27,14 +26,14 @@ use crate::{
 
 pub(super) async fn run(args: Backup, interrupt: &Interrupt) -> anyhow::Result<End> {
     let access = Access::new(&args.target)?;
-    let builder = watcher::builder(&args.target.network.name, &args.target.node)?;
+    let builder = args.target.watcher.builder()?;
     let directory = Directory::claim(&args.dir)?;
     node::with(builder, interrupt, |network| async move {
         let began = rt::unix_millis();
         settled(&network).await;
         let groups = save_all(&network, &args, &access).await;
         let (groups, gaps) = groups.context("no backup was made")?;
-        let manifest = Manifest::new(&args.target.network.name, began, groups, gaps)?;
+        let manifest = Manifest::new(args.target.watcher.network(), began, groups, gaps)?;
         let cannot_write = || format!("cannot write {}", args.dir.join(MANIFEST).display());
         directory.finish(&manifest).with_context(cannot_write)?;
         manifest.print(args.json)?;

@@ -16,7 +16,6 @@ use crate::{
         output::{note, print, printable},
         peers::settled,
         signal::{End, Interrupt},
-        watcher,
     },
     groups::{Export, ImportError, ImportRefused},
     network::Network,
@@ -39,7 +38,7 @@ pub(super) async fn run(args: Restore, interrupt: &Interrupt) -> anyhow::Result<
             "warning: the backup replaces the whole state of each group, including writes during the restore",
         );
     }
-    let builder = watcher::builder(&args.target.network.name, &args.target.node)?;
+    let builder = args.target.watcher.builder()?;
     node::with(builder, interrupt, |network| async move {
         settled(&network).await;
         let restorer = Restorer {

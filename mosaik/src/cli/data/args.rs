@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-use crate::cli::args::{GroupKey, NetworkName, Node, parse_duration};
+use crate::cli::{
+    args::{GroupKey, parse_duration},
+    watcher::Watcher,
+};
 
 const GET_EXAMPLES: &str = "\
 Examples:
@@ -120,7 +123,5 @@ pub(super) struct Common {
     #[command(flatten)]
     pub(super) key: GroupKey,
     #[command(flatten)]
-    pub(super) network: NetworkName,
-    #[command(flatten)]
-    pub(super) node: Node,
+    pub(super) watcher: Watcher,
 }

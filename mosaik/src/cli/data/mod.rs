@@ -20,9 +20,9 @@ use super::{
 impl Command {
     pub(super) fn verbosity(&self) -> u8 {
         match self {
-            Self::Get(args) => args.common.node.verbose,
-            Self::Call(args) => args.common.node.verbose,
-            Self::Follow(args) => args.common.node.verbose,
+            Self::Get(args) => args.common.watcher.verbosity(),
+            Self::Call(args) => args.common.watcher.verbosity(),
+            Self::Follow(args) => args.common.watcher.verbosity(),
         }
     }
 

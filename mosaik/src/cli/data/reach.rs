@@ -12,7 +12,6 @@ use crate::{
         output::printable,
         peers::settled,
         signal::{End, Interrupt},
-        watcher,
     },
     groups::{DynamicClient, GroupError, GroupSchema, Refusal, Unavailable},
     id::{GroupId, PeerId},
@@ -29,7 +28,7 @@ pub(super) async fn with_node(
     interrupt: &Interrupt,
     work: impl AsyncFnOnce(&Network) -> anyhow::Result<()>,
 ) -> anyhow::Result<End> {
-    let builder = watcher::builder(&common.network.name, &common.node)?;
+    let builder = common.watcher.builder()?;
     node::with(builder, interrupt, |network| async move {
         settled(&network).await;
         work(&network).await.map(|()| End::Done)

@@ -6,9 +6,9 @@ use clap::{Args, Subcommand};
 
 use super::{once, top};
 use crate::cli::{
-    args::{NetworkName, Node, parse_duration},
+    args::parse_duration,
     signal::{End, Interrupt},
-    watcher,
+    watcher::{self, Watcher},
 };
 
 const STATUS_EXAMPLES: &str = "\
@@ -79,9 +79,7 @@ pub(in crate::cli) struct Common {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    network: NetworkName,
-    #[command(flatten)]
-    node: Node,
+    watcher: Watcher,
 }
 
 impl Command {
@@ -94,7 +92,7 @@ impl Command {
     }
 
     pub(in crate::cli) fn verbosity(&self) -> u8 {
-        self.common().node.verbose
+        self.common().watcher.verbosity()
     }
 
     /// Whether the command draws on the whole terminal, which log lines would garble.
@@ -103,12 +101,8 @@ impl Command {
     }
 
     pub(in crate::cli) async fn run(self, interrupt: &Interrupt) -> anyhow::Result<End> {
-        let Common {
-            json,
-            network,
-            node,
-        } = self.common();
-        let builder = watcher::builder(&network.name, node)?;
+        let Common { json, watcher } = self.common();
+        let builder = watcher.builder()?;
         watcher::with(builder, interrupt, async |network| match &self {
             Self::Status { all, timeout, .. } => once::status(network, *timeout, *all, *json).await,
             Self::Explain { asked, .. } => once::explain(network, asked, *json).await,

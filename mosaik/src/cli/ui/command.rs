@@ -15,12 +15,11 @@ use tokio::net::TcpListener;
 use super::{flow::Flow, notation, server, tracker::Tracker, view::Viewer};
 use crate::{
     cli::{
-        args::{NetworkName, Node},
         node,
         output::{Output, note},
         peers,
         signal::{End, Interrupt},
-        watcher,
+        watcher::{self, Watcher},
     },
     insight::http,
     network::Network,
@@ -74,9 +73,7 @@ pub(in crate::cli) struct Ui {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    network: NetworkName,
-    #[command(flatten)]
-    node: Node,
+    watcher: Watcher,
 }
 
 #[derive(Debug, Args)]
@@ -88,9 +85,7 @@ pub(in crate::cli) struct Graph {
     #[arg(long, conflicts_with = "format")]
     json: bool,
     #[command(flatten)]
-    network: NetworkName,
-    #[command(flatten)]
-    node: Node,
+    watcher: Watcher,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -102,22 +97,22 @@ enum Format {
 impl Command {
     pub(in crate::cli) fn verbosity(&self) -> u8 {
         match self {
-            Self::Ui(args) => args.node.verbose,
-            Self::Graph(args) => args.node.verbose,
+            Self::Ui(args) => args.watcher.verbosity(),
+            Self::Graph(args) => args.watcher.verbosity(),
         }
     }
 
     pub(in crate::cli) async fn run(self, interrupt: &Interrupt) -> anyhow::Result<End> {
         match self {
             Self::Ui(args) => {
-                let builder = watcher::builder(&args.network.name, &args.node)?;
+                let builder = args.watcher.builder()?;
                 let served =
                     node::with(builder, interrupt, |it| async move { ui(&it, &args).await });
                 // A signal is the regular end of a server.
                 Box::pin(served).await.map(|_| End::Done)
             }
             Self::Graph(args) => {
-                let builder = watcher::builder(&args.network.name, &args.node)?;
+                let builder = args.watcher.builder()?;
                 let printed = watcher::with(builder, interrupt, async |it| graph(it, &args).await);
                 Box::pin(printed).await
             }
