@@ -16,6 +16,7 @@ use super::{
     DescribeError, Description,
     consumer::{receive_queue::ReceiveQueue, subscribe::LEAVE_TIMEOUT},
     describe, driver,
+    explanation::{Refused, StreamsStatus},
     info::Totals,
     producer::{
         closed_producers::{ClosedProducers, ProducerLookup},
@@ -26,8 +27,7 @@ use super::{
         share::AbandonReason,
         subscription::{Filter, Position},
     },
-    report::Report,
-    status::{Refused, StreamsStatus},
+    status::Report,
     topic::{self, Topic},
 };
 use crate::{

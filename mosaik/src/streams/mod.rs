@@ -46,6 +46,7 @@ mod consumer;
 mod describe;
 mod driver;
 mod error;
+mod explanation;
 #[cfg(any(test, fuzzing))]
 #[path = "../../harnesses/streams.rs"]
 mod fuzz;
@@ -56,7 +57,6 @@ mod position;
 mod producer;
 mod proto;
 mod reason;
-mod report;
 mod status;
 mod subscribers;
 #[cfg(test)]
@@ -70,6 +70,7 @@ pub use consumer::job::{Job, JobControl};
 pub use consumer::worker::Worker;
 pub use describe::{DescribeError, Description};
 pub use error::{RecvError, RemoveShareError, SendError, TryRecvError, TrySendError};
+pub use explanation::StreamExplanation;
 pub use handle::Streams;
 pub use info::{ChannelInfo, ChannelState, ShareInfo};
 pub use named::NamedTopic;
@@ -77,12 +78,11 @@ pub use position::Position;
 pub use producer::dead_letters::{DeadLetter, DeadLetters};
 pub use producer::handle::Producer;
 pub use proto::share::AbandonReason;
-pub use status::StreamExplanation;
 
 pub use crate::{declare::Lag, rt::StreamEnded};
 
+pub(crate) use explanation::StreamsStatus;
 #[cfg(any(feature = "cli", test))]
 pub(crate) use producer::channels::ReceivedRange;
-pub(crate) use status::StreamsStatus;
 #[cfg(feature = "cli")]
 pub(crate) use topic::check_name;

@@ -12,10 +12,10 @@ use tracing::warn;
 
 use super::{
     consumer::receive_queue::ReceiveQueue,
+    explanation::{StreamExplanation, StreamsStatus},
     handle::Inner,
     info::{ChannelInfo, ChannelState},
     producer::topic_producer::TopicProducer,
-    status::{StreamExplanation, StreamsStatus},
 };
 use crate::{
     discovery::{Role, is_similar},

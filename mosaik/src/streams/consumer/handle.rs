@@ -25,12 +25,12 @@ use crate::{
         condition::When,
         consumed::ConsumedBytes,
         error::{RecvError, TryRecvError},
+        explanation::StreamExplanation,
         handle::Subscription,
         info::ChannelInfo,
         position::Position,
         proto::{receipt::Receipt, record, subscription},
         reason::WatchedHandle,
-        status::StreamExplanation,
     },
     wire,
 };

@@ -20,8 +20,8 @@ use super::{
 use crate::{
     rt::next_method,
     streams::{
-        condition::When, error::RecvError, info::ChannelInfo, proto::receipt::Outcome,
-        status::StreamExplanation,
+        condition::When, error::RecvError, explanation::StreamExplanation, info::ChannelInfo,
+        proto::receipt::Outcome,
     },
 };
 

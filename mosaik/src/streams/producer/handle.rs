@@ -28,10 +28,10 @@ use crate::{
     streams::{
         condition::When,
         error::{RemoveShareError, SendError, TrySendError},
+        explanation::StreamExplanation,
         handle::{Inner, ProducerGuard},
         info::{ChannelInfo, ShareInfo},
         reason::WatchedHandle,
-        status::StreamExplanation,
     },
 };
 
