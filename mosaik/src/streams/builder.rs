@@ -145,11 +145,11 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> ProducerBuilder<T> {
                 DatumEncoder::of::<T>(topic.is_stated()).map_err(|error| error.to_string())?;
             Ok((writing.with_key(topic.options.key.clone()), topic))
         });
-        let streams = &self.streams.inner;
+        let node = &self.streams.node;
         match written {
-            Ok((writing, topic)) => Producer::new(streams.guard(topic), writing),
+            Ok((writing, topic)) => Producer::new(node.guard(topic), writing),
             Err(reason) => Producer::new(
-                streams.refused_guard(Topic::refused::<T>(), reason),
+                node.refused_guard(Topic::refused::<T>(), reason),
                 Arc::default(),
             ),
         }
@@ -309,7 +309,7 @@ impl Request {
         let refused = self.refused.or(filter.as_ref().err().cloned());
         let queue = ReceiveQueue::new(Arc::new(self.topic), self.window as u64, refused);
         queue.raise_fence(self.resume.fence);
-        self.streams.inner.subscribe(queue.selecting(
+        self.streams.node.subscribe(queue.selecting(
             filter.unwrap_or_default(),
             self.extras,
             &self.resume.producers,

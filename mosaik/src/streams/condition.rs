@@ -1,7 +1,7 @@
 //! Waiting for a state of a producer or consumer.
 
 use super::{
-    handle::Inner,
+    handle::Node,
     reason::WatchedHandle,
     subscribers::{Status, Subscriber},
 };
@@ -16,16 +16,16 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct When {
     status: watch::Receiver<Status>,
-    streams: Inner,
+    node: Node,
     of: WatchedHandle,
     is_negated: bool,
 }
 
 impl When {
-    pub(super) fn new(status: watch::Receiver<Status>, streams: Inner, of: WatchedHandle) -> Self {
+    pub(super) fn new(status: watch::Receiver<Status>, node: Node, of: WatchedHandle) -> Self {
         Self {
             status,
-            streams,
+            node,
             of,
             is_negated: false,
         }
@@ -120,7 +120,7 @@ impl Watched for When {
                 status.subscribers.len() >= *at_least
             }
             Kind::Subscribed { at_least, tags } => {
-                let discovery = self.streams.discovery();
+                let discovery = self.node.discovery();
                 let (me, catalog) = (discovery.me(), discovery.catalog());
                 let tagged = |subscriber: &&Subscriber| {
                     let entry = if subscriber.peer == me.peer() {
@@ -137,7 +137,7 @@ impl Watched for When {
 
     fn changed(&self, wanted: &Kind) -> impl Future<Output = Result<(), watch::Closed>> + Send {
         let needs_catalog = matches!(wanted, Kind::Subscribed { tags, .. } if !tags.is_empty());
-        let (mut status, mut catalog) = (self.status.clone(), self.streams.discovery().snapshots());
+        let (mut status, mut catalog) = (self.status.clone(), self.node.discovery().snapshots());
         status.mark_unchanged();
         catalog.mark_unchanged();
         async move {
@@ -150,10 +150,10 @@ impl Watched for When {
     }
 
     fn timer_tasks(&self, _: &Kind) -> Option<&Tasks> {
-        Some(self.streams.tasks())
+        Some(self.node.tasks())
     }
 
     fn report(&self) {
-        self.of.report(&self.streams);
+        self.of.report(&self.node);
     }
 }

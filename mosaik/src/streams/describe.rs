@@ -5,7 +5,7 @@ use std::time::Duration;
 use tracing::debug;
 
 use super::{
-    handle::Inner,
+    handle::Node,
     proto::subscription::{ConsumerMessage, MAX_MESSAGE, ProducerMessage},
 };
 use crate::{
@@ -29,12 +29,12 @@ pub struct Description {
 }
 
 pub(super) async fn ask(
-    streams: &Inner,
+    node: &Node,
     peer: PeerId,
     topic: TopicId,
 ) -> Result<Description, DescribeError> {
-    if peer == streams.peer() {
-        let topic_producer = streams
+    if peer == node.peer() {
+        let topic_producer = node
             .topic_producer(&topic)
             .ok_or(DescribeError::NotProduced)?;
         return Ok(Description {
@@ -42,10 +42,10 @@ pub(super) async fn ask(
             schema: topic_producer.topic().schema.clone(),
         });
     }
-    if !streams.mesh().is_live(&peer) {
+    if !node.mesh().is_live(&peer) {
         return Err(DescribeError::UnknownPeer);
     }
-    let connection = streams.mesh().connect(&peer).await?;
+    let connection = node.mesh().connect(&peer).await?;
     request(&connection, ConsumerMessage::Describe { topic }).await
 }
 

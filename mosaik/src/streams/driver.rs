@@ -8,7 +8,7 @@ use tracing::warn;
 
 use super::{
     consumer::{receive_queue::ReceiveQueue, subscribe::Session},
-    handle::Inner,
+    handle::Node,
     producer::serve,
     topic::{MAX_TOPICS, Topic},
 };
@@ -29,42 +29,42 @@ const GONE_AFTER: Duration = Duration::from_secs(3);
 const ALONE_FOR: Duration = Duration::from_secs(30);
 
 /// Starts the tasks that run as long as the network.
-pub(super) fn start(streams: &Inner, connections: mpsc::Receiver<Connection>) {
-    let serving = streams.clone();
-    (streams.mesh()).serve(connections, move |it| {
+pub(super) fn start(node: &Node, connections: mpsc::Receiver<Connection>) {
+    let serving = node.clone();
+    (node.mesh()).serve(connections, move |it| {
         serve::connection(serving.clone(), it)
     });
-    let meeting = streams.clone();
-    streams.tasks().spawn(async move {
+    let meeting = node.clone();
+    node.tasks().spawn(async move {
         meeting.mesh().until(|catalog| !catalog.is_empty()).await;
         meeting.note_peer();
     });
-    streams.tasks().spawn(announce(streams.clone()));
-    (streams.tasks()).spawn(streams.mesh().clone().close_dead_incarnations());
-    streams.tasks().spawn(fence_producers(streams.clone()));
-    streams.tasks().spawn(sweep(streams.clone()));
+    node.tasks().spawn(announce(node.clone()));
+    (node.tasks()).spawn(node.mesh().clone().close_dead_incarnations());
+    node.tasks().spawn(fence_producers(node.clone()));
+    node.tasks().spawn(sweep(node.clone()));
 }
 
 /// Runs the periodic cleanup.
-async fn sweep(streams: Inner) {
+async fn sweep(node: Node) {
     loop {
         rt::sleep(SWEEP_INTERVAL).await;
-        streams.sweep();
-        streams.mesh().sweep();
+        node.sweep();
+        node.mesh().sweep();
     }
 }
 
 /// Publishes the locally produced and consumed topics to discovery, initially and on each change.
-async fn announce(streams: Inner) {
-    let mut changes = streams.changes();
+async fn announce(node: Node) {
+    let mut changes = node.changes();
     let info = |topic: &Arc<Topic>| TopicInfo {
         name: topic.name.clone(),
         fingerprint: topic.fingerprint().map(|print| *print.as_bytes()),
     };
     loop {
         changes.mark_unchanged();
-        let (produced, consumed) = (streams.produced(), streams.consumed());
-        let with_jobs = streams.topics_with_jobs();
+        let (produced, consumed) = (node.produced(), node.consumed());
+        let with_jobs = node.topics_with_jobs();
         let fences = produced.iter().filter_map(|it| {
             let (topic, token) = (it.name.as_str(), it.fence?);
             Some(Offer::Fence { topic, token })
@@ -74,14 +74,14 @@ async fn announce(streams: Inner) {
             .chain(with_jobs.iter().map(info).map(Offer::OpenJobs))
             .chain(consumed.iter().map(info).map(Offer::Consumes));
         let offers = produced.iter().map(info).map(Offer::Produces);
-        let announced = (streams.discovery()).set_offers(offers.chain(others.take(MAX_TOPICS)));
+        let announced = (node.discovery()).set_offers(offers.chain(others.take(MAX_TOPICS)));
         if matches!(announced, Err(EntryError::ShutDown)) {
             return;
         }
         if let Err(error) = &announced {
             warn!(%error, "the latest topics are not announced, so nobody will find them");
         }
-        streams.note_announced(announced.err().map(|error| error.to_string()));
+        node.note_announced(announced.err().map(|error| error.to_string()));
         if changes.changed().await.is_err() {
             return;
         }
@@ -89,19 +89,19 @@ async fn announce(streams: Inner) {
 }
 
 /// Closes each local producer for which the catalog shows a producer with a greater fencing token.
-async fn fence_producers(streams: Inner) {
-    let (mut catalog, mut changes) = (streams.discovery().snapshots(), streams.changes());
+async fn fence_producers(node: Node) {
+    let (mut catalog, mut changes) = (node.discovery().snapshots(), node.changes());
     loop {
         changes.mark_unchanged();
         let current = catalog.borrow_and_update().clone();
-        for topic in streams.produced() {
+        for topic in node.produced() {
             let is_rival = |entry: &Entry| {
-                entry.peer() != streams.peer()
+                entry.peer() != node.peer()
                     && entry.produces(topic.id).is_some()
                     && greater_token(&topic, entry, topic.fence.unwrap_or(0)).is_some()
             };
             if let Some(rival) = current.iter().find(is_rival) {
-                streams.fence(&topic, rival.peer());
+                node.fence(&topic, rival.peer());
             }
         }
         tokio::select! {
@@ -115,15 +115,15 @@ async fn fence_producers(streams: Inner) {
 
 /// Starts a session with each discovered producer until the consumer is dropped. Logs a warning if
 /// no producer is found.
-pub(super) async fn supervise(streams: Inner, receive_queue: Arc<ReceiveQueue>, consumer: Tasks) {
+pub(super) async fn supervise(node: Node, receive_queue: Arc<ReceiveQueue>, consumer: Tasks) {
     let sessions = PeerTasks::default();
-    let mut catalog = streams.discovery().snapshots();
-    let mut changes = streams.changes();
-    let mut reporting = pin!(streams.warn_without_producer(&receive_queue));
+    let mut catalog = node.discovery().snapshots();
+    let mut changes = node.changes();
+    let mut reporting = pin!(node.warn_without_producer(&receive_queue));
     let mut watching = pin!(async {
         match receive_queue.desk() {
             Some(desk) => desk.watch(&receive_queue).await,
-            None => report_gone_producers(&streams, &receive_queue).await,
+            None => report_gone_producers(&node, &receive_queue).await,
         }
         pending::<()>().await;
     });
@@ -139,24 +139,24 @@ pub(super) async fn supervise(streams: Inner, receive_queue: Arc<ReceiveQueue>, 
             let owing = owing.filter(|peer| catalog.contains(peer));
             producing.map(|entry| entry.peer()).chain(owing).collect()
         };
-        if streams.offers(&streams.peer(), &receive_queue) {
-            producers.push(streams.peer());
+        if node.offers(&node.peer(), &receive_queue) {
+            producers.push(node.peer());
         }
         // The catalog that shows a new producer also shows whether the saved producers live.
-        if (producers.iter()).any(|peer| *peer != streams.peer() && receive_queue.is_new(peer)) {
-            receive_queue.report_gone(|peer| !streams.mesh().is_live(peer));
+        if (producers.iter()).any(|peer| *peer != node.peer() && receive_queue.is_new(peer)) {
+            receive_queue.report_gone(|peer| !node.mesh().is_live(peer));
         }
         for claim in producers
             .into_iter()
             .filter_map(|peer| sessions.claim(peer))
         {
             let session = Session {
-                streams: streams.clone(),
+                node: node.clone(),
                 receive_queue: receive_queue.clone(),
                 peer: claim.peer,
                 consumer: consumer.clone(),
             };
-            streams.sessions().spawn(session.run(claim));
+            node.sessions().spawn(session.run(claim));
         }
         tokio::select! {
             biased;
@@ -170,16 +170,16 @@ pub(super) async fn supervise(streams: Inner, receive_queue: Arc<ReceiveQueue>, 
 }
 
 /// Reports the producers of a saved position that the catalog does not show.
-async fn report_gone_producers(streams: &Inner, receive_queue: &ReceiveQueue) {
+async fn report_gone_producers(node: &Node, receive_queue: &ReceiveQueue) {
     if receive_queue.awaits_saved_producers()
-        && rt::timeout(ALONE_FOR, streams.peer_met()).await.is_ok()
+        && rt::timeout(ALONE_FOR, node.peer_met()).await.is_ok()
     {
         rt::sleep(GONE_AFTER).await;
     }
-    let mut catalog = streams.discovery().snapshots();
+    let mut catalog = node.discovery().snapshots();
     while receive_queue.awaits_saved_producers() {
         catalog.mark_unchanged();
-        receive_queue.report_gone(|peer| !streams.offers(peer, receive_queue));
+        receive_queue.report_gone(|peer| !node.offers(peer, receive_queue));
         if catalog.changed().await.is_err() {
             break;
         }

@@ -48,7 +48,7 @@ const DROPPED: &str = "the producer was dropped";
 /// Creates producers and consumers. Returned by [`Network::streams`](crate::Network::streams).
 #[derive(Clone, Debug)]
 pub struct Streams {
-    pub(super) inner: Inner,
+    pub(super) node: Node,
 }
 
 impl Streams {
@@ -58,7 +58,7 @@ impl Streams {
         connections: mpsc::Receiver<Connection>,
         tcp: TcpCarrier,
     ) -> Self {
-        let shared = StreamsShared {
+        let shared = Shared {
             tcp,
             consumers: mesh.tasks.child(),
             sessions: mesh.tasks.nested(),
@@ -67,18 +67,18 @@ impl Streams {
             changes: watch::Sender::new(0),
             has_met_peer: watch::Sender::new(false),
         };
-        let inner = Inner(Arc::new(shared));
-        driver::start(&inner, connections);
-        Self { inner }
+        let node = Node(Arc::new(shared));
+        driver::start(&node, connections);
+        Self { node }
     }
 
     pub(crate) fn status(&self) -> StreamsStatus {
-        self.inner.status()
+        self.node.status()
     }
 
     /// The producers and consumers as a node's status shows them.
     pub(crate) fn report(&self) -> Report {
-        let state = self.inner.state();
+        let state = self.node.state();
         let (producers, queues) = (state.all_producers(), state.live_queues());
         let refused = state
             .refused_handles
@@ -90,10 +90,10 @@ impl Streams {
         drop(state);
         let mut report = Report::default();
         for producer in &producers {
-            report.add_producer(producer, self.inner.why_producer_waits(producer));
+            report.add_producer(producer, self.node.why_producer_waits(producer));
         }
         for queue in queues.iter().filter(|queue| !queue.is_closed()) {
-            report.add_consumer(queue, self.inner.why_consumer_waits(queue));
+            report.add_consumer(queue, self.node.why_consumer_waits(queue));
         }
         report.refused = refused;
         report
@@ -104,7 +104,7 @@ impl Streams {
     /// # Errors
     /// Fails if the peer is unknown, is unreachable, or does not produce the topic.
     pub async fn describe(&self, peer: PeerId, topic: &str) -> Result<Description, DescribeError> {
-        describe::ask(&self.inner, peer, TopicId::from_name(topic)).await
+        describe::ask(&self.node, peer, TopicId::from_name(topic)).await
     }
 
     /// Rejects further sends, but keeps delivering buffered datums to connected consumers. Local
@@ -114,14 +114,14 @@ impl Streams {
         for receive_queue in receive_queues {
             receive_queue.close();
         }
-        self.inner.changed();
+        self.node.changed();
     }
 
     /// Drains the workers for at most `limit`. A worker first gets three quarters of that time for
     /// the open jobs of its own node, which end with the node.
     pub(crate) async fn drain_workers(&self, limit: Duration) {
         let (producers, workers) = {
-            let state = self.inner.state();
+            let state = self.node.state();
             (state.all_producers(), state.consumers())
         };
         let workers = workers
@@ -151,7 +151,7 @@ impl Streams {
 
     /// Waits at most `limit` until the dropped producers with a fencing token have delivered their datums.
     pub(crate) async fn drain_fenced(&self, limit: Duration) {
-        let mut producers = self.inner.state().all_producers();
+        let mut producers = self.node.state().all_producers();
         producers.retain(|it| it.is_closing() && it.topic().fence.is_some());
         let drained = join_all(producers.iter().map(|it| it.drained()));
         if rt::timeout(limit, drained).await.is_err() {
@@ -164,7 +164,7 @@ impl Streams {
     /// catching up timed out.
     pub(crate) async fn drain(&self, limit: Duration) -> bool {
         self.close_producers();
-        let topic_producers = self.inner.state().all_producers();
+        let topic_producers = self.node.state().all_producers();
         let drained = rt::timeout(
             limit,
             join_all(
@@ -174,8 +174,8 @@ impl Streams {
             ),
         )
         .await;
-        self.inner.0.consumers.cancel();
-        if rt::timeout(LEAVE_TIMEOUT.min(limit), self.inner.0.sessions.wait())
+        self.node.0.consumers.cancel();
+        if rt::timeout(LEAVE_TIMEOUT.min(limit), self.node.0.sessions.wait())
             .await
             .is_err()
         {
@@ -190,7 +190,7 @@ impl Streams {
 
     fn close_producers(&self) -> Vec<Arc<ReceiveQueue>> {
         let (topic_producers, receive_queues) = {
-            let mut state = self.inner.state();
+            let mut state = self.node.state();
             state.closed = true;
             (state.all_producers(), state.live_queues())
         };
@@ -202,7 +202,7 @@ impl Streams {
 
     /// Whether all consumers of the local producers have disconnected.
     pub(crate) fn is_drained(&self) -> bool {
-        let topic_producers = self.inner.state().all_producers();
+        let topic_producers = self.node.state().all_producers();
         topic_producers
             .iter()
             .all(|topic_producer| topic_producer.is_idle())
@@ -211,10 +211,10 @@ impl Streams {
 
 /// The shared state behind [`Streams`].
 #[derive(Clone, Debug)]
-pub(crate) struct Inner(Arc<StreamsShared>);
+pub(crate) struct Node(Arc<Shared>);
 
 #[derive(Debug)]
-struct StreamsShared {
+struct Shared {
     mesh: Mesh,
     tcp: TcpCarrier,
     /// Cancelled to make all consumers unsubscribe.
@@ -308,7 +308,7 @@ impl State {
     }
 }
 
-impl Inner {
+impl Node {
     pub(super) fn peer(&self) -> PeerId {
         self.0.mesh.me
     }
@@ -595,7 +595,7 @@ impl Inner {
         let guard = match state.closed_producers.reopen(&topic, &shares.names) {
             Some(topic_producer) => Arc::new(ProducerGuard {
                 topic_producer,
-                streams: self.clone(),
+                node: self.clone(),
             }),
             None => self.unregistered(topic, None),
         };
@@ -635,7 +635,7 @@ impl Inner {
     fn unregistered(&self, topic: Topic, refused: Option<String>) -> Arc<ProducerGuard> {
         Arc::new(ProducerGuard {
             topic_producer: Arc::new(TopicProducer::new(Arc::new(topic), refused)),
-            streams: self.clone(),
+            node: self.clone(),
         })
     }
 
@@ -672,7 +672,7 @@ impl Inner {
         }
         Subscription {
             receive_queue,
-            streams: self.clone(),
+            node: self.clone(),
             tasks,
         }
     }
@@ -690,7 +690,7 @@ impl Inner {
 #[derive(Debug)]
 pub(crate) struct ProducerGuard {
     topic_producer: Arc<TopicProducer>,
-    streams: Inner,
+    node: Node,
 }
 
 impl ProducerGuard {
@@ -699,14 +699,14 @@ impl ProducerGuard {
         &self.topic_producer
     }
 
-    pub(super) fn streams(&self) -> &Inner {
-        &self.streams
+    pub(super) fn node(&self) -> &Node {
+        &self.node
     }
 }
 
 impl Drop for ProducerGuard {
     fn drop(&mut self) {
-        let mut state = self.streams.state();
+        let mut state = self.node.state();
         let id = self.topic_producer.topic().id;
         let live = state.topic_producers.get(&id);
         let is_live = live.is_some_and(|(live, _)| Arc::ptr_eq(live, &self.topic_producer));
@@ -717,7 +717,7 @@ impl Drop for ProducerGuard {
             state.closed_producers.push(self.topic_producer.clone());
         }
         drop(state);
-        self.streams.changed();
+        self.node.changed();
     }
 }
 
@@ -725,7 +725,7 @@ impl Drop for ProducerGuard {
 #[derive(Debug)]
 pub(crate) struct Subscription {
     receive_queue: Arc<ReceiveQueue>,
-    streams: Inner,
+    node: Node,
     tasks: Tasks,
 }
 
@@ -735,8 +735,8 @@ impl Subscription {
         &self.receive_queue
     }
 
-    pub(super) fn streams(&self) -> &Inner {
-        &self.streams
+    pub(super) fn node(&self) -> &Node {
+        &self.node
     }
 
     /// Drains a worker. Ends early if the network stops.
@@ -744,7 +744,7 @@ impl Subscription {
         tokio::select! {
             biased;
             () = self.receive_queue.drain(&self.tasks) => {}
-            () = self.streams.tasks().cancelled() => {}
+            () = self.node.tasks().cancelled() => {}
         }
     }
 }
@@ -752,10 +752,10 @@ impl Subscription {
 impl Drop for Subscription {
     fn drop(&mut self) {
         self.tasks.cancel();
-        self.streams
+        self.node
             .state()
             .receive_queues
             .remove(&self.receive_queue.id());
-        self.streams.changed();
+        self.node.changed();
     }
 }

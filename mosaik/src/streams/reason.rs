@@ -13,7 +13,7 @@ use tracing::warn;
 use super::{
     consumer::receive_queue::ReceiveQueue,
     explanation::{StreamExplanation, StreamsStatus},
-    handle::Inner,
+    handle::Node,
     info::{ChannelInfo, ChannelState},
     producer::topic_producer::TopicProducer,
 };
@@ -31,7 +31,7 @@ pub(super) enum WatchedHandle {
     Consumer(Weak<ReceiveQueue>),
 }
 
-impl Inner {
+impl Node {
     pub(super) fn explain_producer(
         &self,
         topic_producer: &Arc<TopicProducer>,
@@ -200,14 +200,14 @@ impl Inner {
 
 impl WatchedHandle {
     /// Logs why the awaited condition does not hold.
-    pub(super) fn report(&self, streams: &Inner) {
+    pub(super) fn report(&self, node: &Node) {
         let (topic, connected) = match self {
             Self::Producer(topic_producer) => {
                 let Some(topic_producer) = topic_producer.upgrade() else {
                     return;
                 };
                 if !topic_producer.status().borrow().online {
-                    return streams.report_producer(&topic_producer);
+                    return node.report_producer(&topic_producer);
                 }
                 (
                     topic_producer.topic().clone(),

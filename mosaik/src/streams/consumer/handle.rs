@@ -219,7 +219,7 @@ impl<T: DeserializeOwned> Consumer<T> {
         let of = WatchedHandle::Consumer(Arc::downgrade(subscription.receive_queue()));
         When::new(
             subscription.receive_queue().status(),
-            subscription.streams().clone(),
+            subscription.node().clone(),
             of,
         )
     }
@@ -231,8 +231,8 @@ impl<T: DeserializeOwned> Consumer<T> {
 
     /// Describes the consumer's channels and, if it is not online, what it is waiting for.
     pub fn explain(&self) -> StreamExplanation {
-        let streams = self.subscription.streams();
-        streams.explain_consumer(self.subscription.receive_queue())
+        let node = self.subscription.node();
+        node.explain_consumer(self.subscription.receive_queue())
     }
 
     /// Returns the state and statistics of the channel from each producer.

@@ -19,7 +19,7 @@ use crate::{
     schema::Lengths,
     streams::{
         describe::{self, DescribeError},
-        handle::Inner,
+        handle::Node,
         info::ChannelState,
         info::obstacle,
         producer::{
@@ -57,7 +57,7 @@ const BACKOFF: rt::Backoff = rt::Backoff::new(Duration::from_millis(50), Duratio
 /// The task that keeps one consumer subscribed to one producer.
 #[derive(Clone, Debug)]
 pub(crate) struct Session {
-    pub(crate) streams: Inner,
+    pub(crate) node: Node,
     pub(crate) receive_queue: Arc<ReceiveQueue>,
     pub(crate) peer: PeerId,
     /// Cancelled when the consumer is dropped.
@@ -112,7 +112,7 @@ impl AttemptEnd {
 impl Session {
     /// Subscribes, and resubscribes with back-off, until the producer or the consumer is gone.
     pub(crate) async fn run(self, claim: Claim) {
-        let (mesh, mut backoff) = (self.streams.mesh(), BACKOFF);
+        let (mesh, mut backoff) = (self.node.mesh(), BACKOFF);
         let mut last_logged = None;
         let mut negotiation = Negotiation::default();
         loop {
@@ -143,8 +143,8 @@ impl Session {
                 backoff.reset();
             }
             let wanted = || {
-                let (streams, peer) = (&self.streams, &self.peer);
-                let wanted = streams.offers(peer, &self.receive_queue)
+                let (node, peer) = (&self.node, &self.peer);
+                let wanted = node.offers(peer, &self.receive_queue)
                     || (mesh.is_live(peer) && self.receive_queue.may_have_missed_from(*peer));
                 if !wanted {
                     // Do this under the lock, before a new session with the peer can start.
@@ -207,10 +207,10 @@ impl Session {
     }
 
     async fn attempt(&self, negotiation: &mut Negotiation) -> AttemptEnd {
-        if self.peer == self.streams.peer() {
+        if self.peer == self.node.peer() {
             return self.local(negotiation).await;
         }
-        let mesh = self.streams.mesh();
+        let mesh = self.node.mesh();
         let connection = tokio::select! {
             biased;
             () = self.consumer.cancelled() => return AttemptEnd::Dropped,
@@ -265,7 +265,7 @@ impl Session {
         negotiation: &mut Negotiation,
     ) -> Result<(), AttemptEnd> {
         let topic = self.receive_queue.topic();
-        let announced = self.streams.fingerprint_of(&self.peer, &self.receive_queue);
+        let announced = self.node.fingerprint_of(&self.peer, &self.receive_queue);
         if negotiation.needs_schema(topic, announced) {
             match describe::announced_schema(connection, topic.id, announced).await {
                 Ok(written) => negotiation.learn(topic, written.as_ref()),
@@ -282,7 +282,7 @@ impl Session {
     /// Reads datums directly from the ring of a local producer.
     async fn local(&self, negotiation: &mut Negotiation) -> AttemptEnd {
         let start = self.receive_queue.begin(self.peer);
-        let topic_producer = match self.streams.find(
+        let topic_producer = match self.node.find(
             &self.receive_queue.topic().id,
             start.position,
             self.receive_queue.filter(),
@@ -430,7 +430,7 @@ impl Session {
         let start = self.receive_queue.begin(self.peer);
         let window = self.receive_queue.window();
         let topic = self.receive_queue.topic();
-        let announced = self.streams.fingerprint_of(&self.peer, &self.receive_queue);
+        let announced = self.node.fingerprint_of(&self.peer, &self.receive_queue);
         let schema = negotiation.written().cloned();
         let schema = schema.or_else(|| topic.schema_for(announced));
         let request = Subscribe {
@@ -481,7 +481,7 @@ impl Session {
             start,
             flow,
             ack_timer: AckTimer::default(),
-            half: self.streams.tcp().receiver(connection, link.rx.into_half()),
+            half: self.node.tcp().receiver(connection, link.rx.into_half()),
             buffer: BytesMut::new(),
             tx: link.tx,
             has_unconfirmed_plan: has_plan && is_legacy,
@@ -522,8 +522,8 @@ struct ActiveSubscription<'a> {
 
 impl ActiveSubscription<'_> {
     async fn run(mut self, connection: &Connection, admission: Option<Admission>) -> AttemptEnd {
-        let streams = self.session.streams.clone();
-        let mut lost = pin!(streams.mesh().lost(admission));
+        let node = self.session.node.clone();
+        let mut lost = pin!(node.mesh().lost(admission));
         let mut dropped = pin!(self.session.consumer.cancelled());
         loop {
             match self.split() {
@@ -606,7 +606,7 @@ impl ActiveSubscription<'_> {
     fn measure(&self, connection: &Connection) {
         if let Some(rtt) = connection.rtt() {
             self.start.counters.set_rtt(rtt);
-            let discovery = self.session.streams.discovery();
+            let discovery = self.session.node.discovery();
             discovery.observe_rtt(connection.peer(), rtt);
         }
     }

@@ -29,7 +29,7 @@ use crate::{
         condition::When,
         error::{RemoveShareError, SendError, TrySendError},
         explanation::StreamExplanation,
-        handle::{Inner, ProducerGuard},
+        handle::{Node, ProducerGuard},
         info::{ChannelInfo, ShareInfo},
         reason::WatchedHandle,
     },
@@ -82,8 +82,8 @@ impl<T: Serialize + Send + 'static> Producer<T> {
             Ok(()) => return Ok(()),
             Err(refusal) => failed(refusal)?,
         }
-        let (topic_producer, streams) = (self.topic_producer(), self.guard.streams());
-        Box::pin(push(topic_producer, streams, &self.writing, datum, false)).await
+        let (topic_producer, node) = (self.topic_producer(), self.guard.node());
+        Box::pin(push(topic_producer, node, &self.writing, datum, false)).await
     }
 
     /// Sends a datum as the last one of its key, and deletes that key from the history.
@@ -95,12 +95,12 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     /// Fails as `send` does, and with [`SendError::Encode`] if the topic has no key.
     pub async fn delete_key(&self, last: T) -> Result<(), SendError> {
         tokio::task::consume_budget().await;
-        let (topic_producer, streams) = (self.topic_producer(), self.guard.streams());
+        let (topic_producer, node) = (self.topic_producer(), self.guard.node());
         if topic_producer.refused().is_none() && topic_producer.topic().options.key.is_none() {
             let why = format!("topic `{}` has no `#[key]` to delete", self.topic());
             return Err(SendError::Encode(why));
         }
-        push(topic_producer, streams, &self.writing, last, true).await
+        push(topic_producer, node, &self.writing, last, true).await
     }
 
     /// Tries to send a datum without waiting.
@@ -160,7 +160,7 @@ impl<T: Serialize + Send + 'static> Producer<T> {
         let earlier_jobs = tokio::select! {
             biased;
             jobs = settled => jobs,
-            () = self.guard.streams().tasks().cancelled() => return Err(SendError::Closed),
+            () = self.guard.node().tasks().cancelled() => return Err(SendError::Closed),
         };
         let was_fenced = std::mem::take(&mut topic_producer.state().was_fenced_by_all);
         if was_fenced || topic_producer.is_fenced() {
@@ -205,7 +205,7 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     /// The other producers of this topic on this node that are closed, and have open jobs.
     fn predecessors(&self) -> Vec<Arc<TopicProducer>> {
         let own = self.topic_producer();
-        let mut closed = self.guard.streams().all_closed_with_jobs(&own.topic().id);
+        let mut closed = self.guard.node().all_closed_with_jobs(&own.topic().id);
         closed.retain(|it| !Arc::ptr_eq(it, own));
         closed
     }
@@ -239,7 +239,7 @@ impl<T: Serialize + Send + 'static> Producer<T> {
             return Err(RemoveShareError::HasWorkers(workers));
         }
         let mut abandoned = own.state().remove_share(name)?;
-        self.guard.streams().forget_share(own, name);
+        self.guard.node().forget_share(own, name);
         own.wake_waiting();
         for earlier in predecessors {
             // A predecessor may lack the share. If a worker has just come, it finishes the jobs.
@@ -254,7 +254,7 @@ impl<T: Serialize + Send + 'static> Producer<T> {
         let of = WatchedHandle::Producer(Arc::downgrade(self.topic_producer()));
         When::new(
             self.topic_producer().status(),
-            self.guard.streams().clone(),
+            self.guard.node().clone(),
             of,
         )
     }
@@ -266,7 +266,7 @@ impl<T: Serialize + Send + 'static> Producer<T> {
 
     /// Describes the producer's channels and, if it is not online, what it is waiting for.
     pub fn explain(&self) -> StreamExplanation {
-        self.guard.streams().explain_producer(self.topic_producer())
+        self.guard.node().explain_producer(self.topic_producer())
     }
 
     /// Returns the state and statistics of the channel to each consumer.
@@ -345,12 +345,12 @@ enum Finished {
 /// Writes a datum, waiting for consumers and for room.
 async fn push<T: Serialize + 'static>(
     topic_producer: &TopicProducer,
-    streams: &Inner,
+    node: &Node,
     writing: &DatumEncoder,
     datum: T,
     is_tombstone: bool,
 ) -> Result<(), SendError> {
-    let (mut waiting, mut patience) = (None, Patience::new(streams.tasks()));
+    let (mut waiting, mut patience) = (None, Patience::new(node.tasks()));
     loop {
         let changed = topic_producer.changed();
         tokio::pin!(changed);
@@ -367,8 +367,7 @@ async fn push<T: Serialize + 'static>(
             }
             Err(Refusal::Offline) => {
                 waiting = None;
-                streams
-                    .await_consumers(topic_producer, &mut patience, changed)
+                node.await_consumers(topic_producer, &mut patience, changed)
                     .await;
             }
             Err(refusal) => failed(refusal)?,
@@ -422,10 +421,9 @@ impl<T: Serialize + Send + 'static> Sink<T> for Producer<T> {
             Ok(()) => return Ok(()),
             Err(refusal) => failed(refusal)?,
         }
-        let (topic_producer, streams) =
-            (self.topic_producer().clone(), self.guard.streams().clone());
+        let (topic_producer, node) = (self.topic_producer().clone(), self.guard.node().clone());
         let writing = self.writing.clone();
-        let sending = async move { push(&topic_producer, &streams, &writing, datum, false).await };
+        let sending = async move { push(&topic_producer, &node, &writing, datum, false).await };
         *self.pending() = Some(Pending::Send(Box::pin(sending)));
         Ok(())
     }

@@ -26,7 +26,7 @@ use crate::{
     metrics, rt,
     schema::{Lengths, Schema},
     streams::{
-        handle::Inner,
+        handle::Node,
         info::obstacle,
         proto::{
             credit::Sending,
@@ -80,13 +80,13 @@ impl Checks {
 }
 
 /// Serves the streams that a peer opens on `connection`.
-pub(crate) async fn connection(streams: Inner, connection: Connection) {
+pub(crate) async fn connection(node: Node, connection: Connection) {
     let acceptor = Acceptor::new(&connection, MAX_REQUESTS);
     while let Some((halves, permit)) = acceptor.next().await {
-        let (inner, connection) = (streams.clone(), connection.clone());
-        streams.tasks().spawn(async move {
+        let (serving, connection) = (node.clone(), connection.clone());
+        node.tasks().spawn(async move {
             let link = Link::resume(halves, MAX_MESSAGE);
-            if let Err(error) = stream(&inner, &connection, link, permit).await {
+            if let Err(error) = stream(&serving, &connection, link, permit).await {
                 debug!(peer = %connection.peer().short(), %error, "subscription ended");
             }
         });
@@ -94,7 +94,7 @@ pub(crate) async fn connection(streams: Inner, connection: Connection) {
 }
 
 async fn stream(
-    streams: &Inner,
+    node: &Node,
     connection: &Connection,
     mut link: ConsumerLink,
     permit: OwnedSemaphorePermit,
@@ -106,7 +106,7 @@ async fn stream(
     };
     match request {
         Ok(Some(ConsumerMessage::Subscribe(request))) => {
-            subscribed(streams, connection, link, request, Checks::default()).await
+            subscribed(node, connection, link, request, Checks::default()).await
         }
         Ok(Some(ConsumerMessage::SubscribeChecked {
             request,
@@ -117,16 +117,13 @@ async fn stream(
                 lengths,
                 extras: Some(extras),
             };
-            subscribed(streams, connection, link, request, checks).await
+            subscribed(node, connection, link, request, checks).await
         }
         Ok(Some(ConsumerMessage::Describe { topic })) => {
-            describe(streams, link, topic, Schema::encode).await
+            describe(node, link, topic, Schema::encode).await
         }
         Ok(Some(ConsumerMessage::DescribeAliases { topic })) => {
-            describe(streams, link, topic, |schema| {
-                schema.with_aliases().encode()
-            })
-            .await
+            describe(node, link, topic, |schema| schema.with_aliases().encode()).await
         }
         Ok(Some(
             ConsumerMessage::Ack(_) | ConsumerMessage::Receipts(_) | ConsumerMessage::Fenced,
@@ -150,13 +147,13 @@ async fn stream(
 }
 
 async fn describe(
-    streams: &Inner,
+    node: &Node,
     link: ConsumerLink,
     topic: TopicId,
     encode: fn(&Schema) -> Vec<u8>,
 ) -> Result<(), LinkError> {
-    let live = streams.topic_producer(&topic);
-    let Some(topic_producer) = live.or_else(|| streams.closed_with_jobs(&topic)) else {
+    let live = node.topic_producer(&topic);
+    let Some(topic_producer) = live.or_else(|| node.closed_with_jobs(&topic)) else {
         return refuse(link, CloseCode::NotFound, NOT_PRODUCED).await;
     };
     let topic = topic_producer.topic();
@@ -184,7 +181,7 @@ async fn answer(link: ConsumerLink, message: &ProducerMessage) -> Result<(), Lin
 
 /// Checks the consumer's schema and admission. A refusal is also logged and recorded for `explain()`.
 async fn admit(
-    streams: &Inner,
+    node: &Node,
     connection: &Connection,
     topic_producer: &TopicProducer,
     request: &Subscribe,
@@ -204,33 +201,33 @@ async fn admit(
     let admitted = match compared.and_then(|()| topic.compare_lengths(lengths.as_ref())) {
         Ok(()) => {
             let (tickets, predicates) = (&topic.options.tickets, &topic.options.producer_requires);
-            streams.mesh().admit(connection, tickets, predicates).await
+            node.mesh().admit(connection, tickets, predicates).await
         }
         Err(difference) => Err((CloseCode::SchemaMismatch, difference)),
     };
     admitted.inspect_err(|(code, reason)| {
         warn!(peer = %peer.short(), topic = topic.name, reason, "consumer refused");
         metrics::subscription_refused();
-        streams.note_refusal(peer, &topic.name, reason, obstacle(*code));
+        node.note_refusal(peer, &topic.name, reason, obstacle(*code));
     })
 }
 
 async fn subscribed(
-    streams: &Inner,
+    node: &Node,
     connection: &Connection,
     mut link: ConsumerLink,
     request: Subscribe,
     checks: Checks,
 ) -> Result<(), LinkError> {
     let peer = connection.peer();
-    let topic_producer = match find(streams, &request) {
+    let topic_producer = match find(node, &request) {
         ProducerLookup::Serving(topic_producer) => topic_producer,
         ProducerLookup::EpochEnded { next } => {
             return answer(link, &ProducerMessage::EpochEnded { next }).await;
         }
         ProducerLookup::Nothing => return refuse(link, CloseCode::NotFound, NOT_PRODUCED).await,
     };
-    let admission = match admit(streams, connection, &topic_producer, &request, &checks).await {
+    let admission = match admit(node, connection, &topic_producer, &request, &checks).await {
         Ok(admission) => admission,
         Err((code, reason)) => return refuse(link, code, &reason).await,
     };
@@ -250,7 +247,7 @@ async fn subscribed(
     link.tx.send(&acceptance).await?;
     debug!(peer = %peer.short(), topic = topic_producer.topic().name, "consumer subscribed");
     let sending = Mutex::new(Sending::new(request.limit));
-    let half = streams.tcp().sender(connection, link.tx.into_half());
+    let half = node.tcp().sender(connection, link.tx.into_half());
     let mut half = half.tolerating(topic_producer.topic().options.stall);
     let pace = (!connection.is_streams_v1()).then(|| topic_producer.ack_pace());
     let left = tokio::select! {
@@ -270,7 +267,7 @@ async fn subscribed(
                 .unwrap_or(Err(error)),
         },
         acked = acks(&slot, &sending, connection, &mut link.rx, false) => acked,
-        (code, denial) = streams.mesh().lost(admission) => {
+        (code, denial) = node.mesh().lost(admission) => {
             warn!(peer = %peer.short(), topic = topic_producer.topic().name, %denial, "disconnecting a consumer that is no longer admitted");
             half.reset(code);
             link.rx.stop(code);
@@ -281,10 +278,10 @@ async fn subscribed(
 }
 
 /// Finds the producer for a request. `admit` later refuses a schema that cannot be decoded.
-fn find(streams: &Inner, request: &Subscribe) -> ProducerLookup {
+fn find(node: &Node, request: &Subscribe) -> ProducerLookup {
     let schema = request.schema.as_deref();
     let schema = schema.and_then(|schema| Schema::decode(schema).ok());
-    streams.find(
+    node.find(
         &request.topic,
         request.resume,
         &request.filter,
