@@ -1,20 +1,40 @@
 //! The text that `explain()` shows for producers and consumers.
 
-use std::{fmt, sync::Arc};
+use std::fmt;
 
 use super::{
     consumer::receive_queue::ReceiveQueue,
-    info::{ChannelInfo, ChannelState, ShareInfo},
+    facts::{Facts, ProducerFacts},
+    handle::Node,
+    info::{ChannelInfo, ChannelState},
     producer::topic_producer::TopicProducer,
 };
-use crate::{id::PeerId, status::Obstacle};
 
 /// A report on one producer, consumer or worker, returned by `explain()`.
 ///
 /// If the handle is not online, the first line of the `Display` output gives the reason. The other lines
 /// show the handle's channels. The format is meant for humans and may change.
 #[derive(Clone, Debug)]
-pub struct StreamExplanation(pub(super) StreamsStatus);
+pub struct StreamExplanation(StreamsStatus);
+
+impl StreamExplanation {
+    pub(super) fn of_producer(node: &Node, producer: &TopicProducer) -> Self {
+        Self::new(node, Facts::of_producer(node, producer))
+    }
+
+    pub(super) fn of_consumer(node: &Node, queue: &ReceiveQueue) -> Self {
+        Self::new(node, Facts::of_consumer(node, queue))
+    }
+
+    fn new(node: &Node, facts: Facts) -> Self {
+        let mut text = StreamsStatus::new(facts);
+        // After a shutdown, no other reason matters.
+        if node.tasks().is_cancelled() {
+            text.waits = vec!["the network is shut down".into()];
+        }
+        Self(text)
+    }
+}
 
 impl fmt::Display for StreamExplanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -28,106 +48,28 @@ impl fmt::Display for StreamExplanation {
 /// The state of all producers and consumers of a node.
 #[derive(Clone, Debug)]
 pub(crate) struct StreamsStatus {
-    producers: Vec<ProducerStatus>,
-    consumers: Vec<ConsumerStatus>,
-    refusals: Vec<Refused>,
-    unannounced: Option<String>,
+    facts: Facts,
     /// Why producers and consumers wait.
     pub(crate) waits: Vec<String>,
 }
 
-#[derive(Clone, Debug)]
-struct ProducerStatus {
-    topic: String,
-    online_when: usize,
-    online: bool,
-    ended: bool,
-    is_fenced: bool,
-    dropped_keys: u64,
-    shares: Vec<ShareInfo>,
-    unchecked: Option<String>,
-    channels: Vec<ChannelInfo>,
-}
-
-#[derive(Clone, Debug)]
-struct ConsumerStatus {
-    topic: String,
-    share: Option<String>,
-    is_closed: bool,
-    /// The greatest known fencing token, and the number of datums that were dropped for a smaller one.
-    fenced: (u64, u64),
-    unchecked: Option<String>,
-    channels: Vec<ChannelInfo>,
-}
-
-/// A subscription that this node refused.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Refused {
-    pub(crate) peer: PeerId,
-    pub(crate) topic: String,
-    pub(crate) reason: String,
-    pub(crate) obstacle: Obstacle,
-}
-
 impl StreamsStatus {
-    pub(super) fn new(
-        topic_producers: &[Arc<TopicProducer>],
-        receive_queues: &[Arc<ReceiveQueue>],
-        refusals: Vec<Refused>,
-        unannounced: Option<String>,
-        waits: Vec<String>,
-    ) -> Self {
-        let producer = |topic_producer: &Arc<TopicProducer>| {
-            // The producer publishes its status under its lock. Release the status borrow before
-            // taking that lock.
-            let online = topic_producer.status().borrow().online;
-            let shares = topic_producer.state().shares.infos();
-            let dropped_keys = topic_producer.state().dropped_keys();
-            ProducerStatus {
-                shares,
-                dropped_keys,
-                is_fenced: topic_producer.is_fenced(),
-                topic: topic_producer.topic().name.clone(),
-                online_when: topic_producer.topic().options.online_when,
-                online,
-                ended: topic_producer.is_closing(),
-                unchecked: topic_producer
-                    .topic()
-                    .unchecked
-                    .as_ref()
-                    .map(ToString::to_string),
-                channels: topic_producer.channels(),
-            }
-        };
-        let consumer = |receive_queue: &Arc<ReceiveQueue>| ConsumerStatus {
-            topic: receive_queue.topic().name.clone(),
-            share: receive_queue.share().map(Into::into),
-            is_closed: receive_queue.is_closed(),
-            fenced: (receive_queue.fence(), receive_queue.fenced()),
-            unchecked: receive_queue
-                .topic()
-                .unchecked
-                .as_ref()
-                .map(ToString::to_string),
-            channels: receive_queue.channels(),
-        };
-        Self {
-            producers: topic_producers.iter().map(producer).collect(),
-            consumers: receive_queues.iter().map(consumer).collect(),
-            refusals,
-            unannounced,
-            waits,
-        }
+    pub(super) fn new(facts: Facts) -> Self {
+        let producers = facts.producers.iter().map(|it| &it.waits);
+        let consumers = facts.consumers.iter().map(|it| &it.waits);
+        let waits = producers.chain(consumers).flatten();
+        let waits = waits.map(|why| why.cause.clone()).collect();
+        Self { facts, waits }
     }
 }
 
 impl fmt::Display for StreamsStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for producer in &self.producers {
+        for producer in &self.facts.producers {
             let connected = connected(&producer.channels);
-            let state = if producer.online {
+            let state = if producer.is_online {
                 format!("online, {connected} consumer(s)")
-            } else if producer.ended {
+            } else if producer.is_closing {
                 "ended; undelivered datums are kept for a while".into()
             } else {
                 format!(
@@ -142,9 +84,9 @@ impl fmt::Display for StreamsStatus {
                 &producer.channels,
                 "datum(s) behind",
             )?;
-            producer.notes(f)?;
+            notes(f, producer)?;
         }
-        for consumer in &self.consumers {
+        for consumer in &self.facts.consumers {
             let connected = connected(&consumer.channels);
             let state = match (connected, consumer.channels.len()) {
                 _ if consumer.is_closed => "ended".into(),
@@ -169,10 +111,10 @@ impl fmt::Display for StreamsStatus {
                 )?;
             }
         }
-        if let Some(reason) = &self.unannounced {
+        if let Some(reason) = &self.facts.unannounced {
             writeln!(f, "the latest topics are not announced: {reason}")?;
         }
-        for refused in &self.refusals {
+        for refused in &self.facts.refusals {
             let (topic, peer, reason) = (&refused.topic, refused.peer.short(), &refused.reason);
             writeln!(f, "refused {peer} on `{topic}`: {reason}")?;
         }
@@ -180,32 +122,30 @@ impl fmt::Display for StreamsStatus {
     }
 }
 
-impl ProducerStatus {
-    fn notes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.is_fenced {
-            writeln!(
-                f,
-                "  fenced: a producer with a greater token has taken over"
-            )?;
-        }
-        if let keys @ 1.. = self.dropped_keys {
-            writeln!(
-                f,
-                "  the history is full, and has dropped {keys} key(s); raise `history_bytes`"
-            )?;
-        }
-        for share in &self.shares {
-            let (name, open, abandoned) = (&share.name, share.open, share.abandoned);
-            write!(f, "  share `{name}`: {} worker(s)", share.workers)?;
-            if share.is_unattended && share.workers > 0 {
-                write!(f, ", all stalled")?;
-            } else if share.failing_workers > 0 {
-                write!(f, ", of which {} fail most jobs", share.failing_workers)?;
-            }
-            writeln!(f, ", {open} open job(s), {abandoned} abandoned")?;
-        }
-        Ok(())
+fn notes(f: &mut fmt::Formatter<'_>, producer: &ProducerFacts) -> fmt::Result {
+    if producer.is_fenced {
+        writeln!(
+            f,
+            "  fenced: a producer with a greater token has taken over"
+        )?;
     }
+    if let keys @ 1.. = producer.dropped_keys {
+        writeln!(
+            f,
+            "  the history is full, and has dropped {keys} key(s); raise `history_bytes`"
+        )?;
+    }
+    for share in &producer.shares {
+        let (name, open, abandoned) = (&share.name, share.open, share.abandoned);
+        write!(f, "  share `{name}`: {} worker(s)", share.workers)?;
+        if share.is_unattended && share.workers > 0 {
+            write!(f, ", all stalled")?;
+        } else if share.failing_workers > 0 {
+            write!(f, ", of which {} fail most jobs", share.failing_workers)?;
+        }
+        writeln!(f, ", {open} open job(s), {abandoned} abandoned")?;
+    }
+    Ok(())
 }
 
 fn connected(channels: &[ChannelInfo]) -> usize {

@@ -16,7 +16,8 @@ use super::{
     DescribeError, Description,
     consumer::{receive_queue::ReceiveQueue, subscribe::LEAVE_TIMEOUT},
     describe, driver,
-    explanation::{Refused, StreamsStatus},
+    explanation::StreamsStatus,
+    facts::Facts,
     info::Totals,
     producer::{
         closed_producers::{ClosedProducers, ProducerLookup},
@@ -73,30 +74,12 @@ impl Streams {
     }
 
     pub(crate) fn status(&self) -> StreamsStatus {
-        self.node.status()
+        StreamsStatus::new(Facts::of_node(&self.node))
     }
 
     /// The producers and consumers as a node's status shows them.
     pub(crate) fn report(&self) -> Report {
-        let state = self.node.state();
-        let (producers, queues) = (state.all_producers(), state.live_queues());
-        let refused = state
-            .refused_handles
-            .iter()
-            .filter(|it| it.0.strong_count() > 0);
-        let refused = refused
-            .map(|(_, topic, reason)| (topic.clone(), reason.clone()))
-            .collect();
-        drop(state);
-        let mut report = Report::default();
-        for producer in &producers {
-            report.add_producer(producer, self.node.why_producer_waits(producer));
-        }
-        for queue in queues.iter().filter(|queue| !queue.is_closed()) {
-            report.add_consumer(queue, self.node.why_consumer_waits(queue));
-        }
-        report.refused = refused;
-        report
+        Report::new(Facts::of_node(&self.node))
     }
 
     /// Requests the schema of a topic from a peer that produces it.
@@ -299,7 +282,6 @@ impl State {
         self.consumers().into_iter().map(|it| it.0).collect()
     }
 
-    /// Each consumer's queue, and the set that ends its subscriptions.
     fn consumers(&self) -> Vec<(Arc<ReceiveQueue>, Tasks)> {
         let receive_queues = self.receive_queues.values();
         receive_queues
@@ -332,6 +314,16 @@ impl Node {
     /// The session tasks, which finish gracefully after their consumer is cancelled.
     pub(super) fn sessions(&self) -> &Tasks {
         &self.0.sessions
+    }
+
+    /// The live producers, followed by the closed producers.
+    pub(super) fn producers(&self) -> Vec<Arc<TopicProducer>> {
+        self.state().all_producers()
+    }
+
+    /// Each consumer's queue, and the set that ends its subscriptions.
+    pub(super) fn consumers(&self) -> Vec<(Arc<ReceiveQueue>, Tasks)> {
+        self.state().consumers()
     }
 
     pub(super) fn topic_producer(&self, topic: &TopicId) -> Option<Arc<TopicProducer>> {
@@ -521,31 +513,19 @@ impl Node {
         refusals.find(|refused| refused.topic == topic).cloned()
     }
 
-    fn status(&self) -> StreamsStatus {
-        let (topic_producers, receive_queues, refusals, unannounced) = {
-            let state = self.state();
-            let (refusals, unannounced) = (state.refusals.clone(), state.unannounced.clone());
-            (
-                state.all_producers(),
-                state.live_queues(),
-                refusals,
-                unannounced,
-            )
-        };
-        let producers = topic_producers
-            .iter()
-            .filter_map(|topic_producer| Some(self.why_producer_waits(topic_producer)?.cause));
-        let consumers = receive_queues
-            .iter()
-            .filter_map(|receive_queue| Some(self.why_consumer_waits(receive_queue)?.cause));
-        let waits = producers.chain(consumers).collect();
-        StreamsStatus::new(
-            &topic_producers,
-            &receive_queues,
-            refusals,
-            unannounced,
-            waits,
-        )
+    /// The latest subscriptions that were refused here, the oldest first.
+    pub(super) fn refusals(&self) -> Vec<Refused> {
+        self.state().refusals.clone()
+    }
+
+    /// The topic and the reason for each refused handle that still exists.
+    pub(super) fn refused_handles(&self) -> Vec<(String, String)> {
+        let state = self.state();
+        let handles = state.refused_handles.iter();
+        handles
+            .filter(|it| it.0.strong_count() > 0)
+            .map(|(_, topic, reason)| (topic.clone(), reason.clone()))
+            .collect()
     }
 
     /// Returns a guard for the topic's `TopicProducer`, creating the producer if needed.
@@ -684,6 +664,15 @@ impl Node {
     fn state(&self) -> MutexGuard<'_, State> {
         rt::lock(&self.0.state)
     }
+}
+
+/// A subscription that this node refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Refused {
+    pub(crate) peer: PeerId,
+    pub(crate) topic: String,
+    pub(crate) reason: String,
+    pub(crate) obstacle: Obstacle,
 }
 
 /// Shared by all handles of a `TopicProducer`. Closes the producer on drop.

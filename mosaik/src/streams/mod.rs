@@ -47,6 +47,7 @@ mod describe;
 mod driver;
 mod error;
 mod explanation;
+mod facts;
 #[cfg(any(test, fuzzing))]
 #[path = "../../harnesses/streams.rs"]
 mod fuzz;

@@ -2,7 +2,6 @@
 
 use std::{
     pin::Pin,
-    slice,
     sync::{Arc, Weak},
 };
 
@@ -12,7 +11,6 @@ use tracing::warn;
 
 use super::{
     consumer::receive_queue::ReceiveQueue,
-    explanation::{StreamExplanation, StreamsStatus},
     handle::Node,
     info::{ChannelInfo, ChannelState},
     producer::topic_producer::TopicProducer,
@@ -32,30 +30,6 @@ pub(super) enum WatchedHandle {
 }
 
 impl Node {
-    pub(super) fn explain_producer(
-        &self,
-        topic_producer: &Arc<TopicProducer>,
-    ) -> StreamExplanation {
-        let waits = self.waits(self.why_producer_waits(topic_producer));
-        let refusals = Vec::from_iter(self.refusal_on(&topic_producer.topic().name));
-        let producers = slice::from_ref(topic_producer);
-        StreamExplanation(StreamsStatus::new(producers, &[], refusals, None, waits))
-    }
-
-    pub(super) fn explain_consumer(&self, receive_queue: &Arc<ReceiveQueue>) -> StreamExplanation {
-        let waits = self.waits(self.why_consumer_waits(receive_queue));
-        let queues = slice::from_ref(receive_queue);
-        StreamExplanation(StreamsStatus::new(&[], queues, Vec::new(), None, waits))
-    }
-
-    /// The reasons in the explanation of one handle. After a shutdown, no other reason matters.
-    fn waits(&self, why: Option<Missing>) -> Vec<String> {
-        if self.tasks().is_cancelled() {
-            return vec!["the network is shut down".into()];
-        }
-        Vec::from_iter(why.map(|why| why.cause))
-    }
-
     /// Why the producers of a topic wait for consumers; `None` if they do not.
     pub(super) fn why_producer_waits(&self, topic_producer: &TopicProducer) -> Option<Missing> {
         let name = &topic_producer.topic().name;

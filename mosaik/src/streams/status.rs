@@ -1,18 +1,15 @@
 //! The part of a node's status that describes producers and consumers.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::atomic::Ordering,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    consumer::receive_queue::ReceiveQueue,
+    facts::{ConsumerFacts, Facts, ProducerFacts},
     info::{ChannelInfo, ChannelState, ShareInfo},
-    producer::{channels::Blocker, topic_producer::TopicProducer},
+    producer::channels::Blocker,
 };
 use crate::{
     id::PeerId,
-    status::{Channel, Consumer, Missing, Obstacle, Producer, Share},
+    status::{Channel, Consumer, Obstacle, Producer, Share},
 };
 
 /// The producers and consumers of a node.
@@ -27,11 +24,24 @@ pub(crate) struct Report {
 }
 
 impl Report {
+    pub(super) fn new(facts: Facts) -> Self {
+        let mut report = Self {
+            refused: facts.refused_handles,
+            ..Self::default()
+        };
+        for producer in facts.producers {
+            report.add_producer(producer);
+        }
+        for consumer in facts.consumers.into_iter().filter(|it| !it.is_closed) {
+            report.add_consumer(consumer);
+        }
+        report
+    }
+
     /// Adds a producer. Of several producers of one topic, the first gives the counters.
-    pub(super) fn add_producer(&mut self, producer: &TopicProducer, waits: Option<Missing>) {
-        let (topic, state) = (&producer.topic().name, producer.state());
-        let (infos, blocker, slowest) = (state.infos(), state.held_back_by(), state.slowest());
-        self.note_tcp(&infos);
+    fn add_producer(&mut self, producer: ProducerFacts) {
+        let (blocker, slowest) = (producer.held_back_by, producer.slowest);
+        self.note_tcp(&producer.channels);
         let channel = |info: ChannelInfo| Channel {
             peer: info.peer,
             is_connected: info.state == ChannelState::Connected,
@@ -43,16 +53,17 @@ impl Report {
         };
         let all = self
             .producers
-            .entry(topic.clone())
+            .entry(producer.topic.clone())
             .or_insert_with(|| Producer {
-                topic: topic.clone(),
-                datums: state.ring.next(),
-                bytes: state.pushed_bytes,
-                waits,
+                topic: producer.topic,
+                datums: producer.datums,
+                bytes: producer.bytes,
+                waits: producer.waits,
                 ..Producer::default()
             });
-        all.channels.extend(infos.into_iter().map(channel));
-        for info in state.shares.infos() {
+        all.channels
+            .extend(producer.channels.into_iter().map(channel));
+        for info in producer.shares {
             match all.shares.iter_mut().find(|share| share.name == info.name) {
                 Some(known) => known.open += info.open,
                 None => all.shares.push(share(info)),
@@ -63,22 +74,22 @@ impl Report {
         }
     }
 
-    pub(super) fn add_consumer(&mut self, queue: &ReceiveQueue, waits: Option<Missing>) {
-        self.note_tcp(&queue.channels());
-        let (topic, share) = (queue.topic().name.clone(), queue.share().map(str::to_owned));
+    fn add_consumer(&mut self, consumer: ConsumerFacts) {
+        self.note_tcp(&consumer.channels);
+        let (topic, share) = (consumer.topic, consumer.share);
         let all = self
             .consumers
             .entry((topic.clone(), share.clone()))
             .or_insert_with(|| Consumer {
                 topic,
                 share,
-                datums: queue.totals.received.datums(),
-                bytes: queue.totals.received.bytes(),
-                missed: queue.totals.missed.load(Ordering::Relaxed),
+                datums: consumer.datums,
+                bytes: consumer.bytes,
+                missed: consumer.missed,
                 ..Consumer::default()
             });
-        all.waits = all.waits.take().or(waits);
-        all.channels.extend(queue.report());
+        all.waits = all.waits.take().or(consumer.waits);
+        all.channels.extend(consumer.active_channels);
     }
 
     fn note_tcp(&mut self, channels: &[ChannelInfo]) {

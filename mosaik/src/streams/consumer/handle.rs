@@ -232,7 +232,7 @@ impl<T: DeserializeOwned> Consumer<T> {
     /// Describes the consumer's channels and, if it is not online, what it is waiting for.
     pub fn explain(&self) -> StreamExplanation {
         let node = self.subscription.node();
-        node.explain_consumer(self.subscription.receive_queue())
+        StreamExplanation::of_consumer(node, self.subscription.receive_queue())
     }
 
     /// Returns the state and statistics of the channel from each producer.

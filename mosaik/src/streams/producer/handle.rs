@@ -266,7 +266,7 @@ impl<T: Serialize + Send + 'static> Producer<T> {
 
     /// Describes the producer's channels and, if it is not online, what it is waiting for.
     pub fn explain(&self) -> StreamExplanation {
-        self.guard.node().explain_producer(self.topic_producer())
+        StreamExplanation::of_producer(self.guard.node(), self.topic_producer())
     }
 
     /// Returns the state and statistics of the channel to each consumer.
