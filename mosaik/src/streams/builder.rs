@@ -7,6 +7,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     consumer::{desk::Desk, handle::Consumer, receive_queue::ReceiveQueue, worker::Worker},
+    driver,
     handle::{Streams, Subscription},
     position::Position,
     producer::handle::Producer,
@@ -309,11 +310,9 @@ impl Request {
         let refused = self.refused.or(filter.as_ref().err().cloned());
         let queue = ReceiveQueue::new(Arc::new(self.topic), self.window as u64, refused);
         queue.raise_fence(self.resume.fence);
-        self.streams.node.subscribe(queue.selecting(
-            filter.unwrap_or_default(),
-            self.extras,
-            &self.resume.producers,
-        ))
+        let filter = filter.unwrap_or_default();
+        let queue = queue.selecting(filter, self.extras, &self.resume.producers);
+        driver::subscribe(&self.streams.node, queue)
     }
 
     fn filter(&mut self, share: Option<(String, Terms)>) -> Result<Filter, String> {

@@ -8,7 +8,7 @@ use tracing::warn;
 
 use super::{
     consumer::{receive_queue::ReceiveQueue, subscribe::Session},
-    handle::Node,
+    handle::{Node, Subscription},
     producer::serve,
     topic::{MAX_TOPICS, Topic},
 };
@@ -43,6 +43,16 @@ pub(super) fn start(node: &Node, connections: mpsc::Receiver<Connection>) {
     (node.tasks()).spawn(node.mesh().clone().close_dead_incarnations());
     node.tasks().spawn(fence_producers(node.clone()));
     node.tasks().spawn(sweep(node.clone()));
+}
+
+/// Registers a consumer and starts its supervisor task.
+pub(super) fn subscribe(node: &Node, receive_queue: ReceiveQueue) -> Subscription {
+    let (subscription, open) = node.add_consumer(receive_queue);
+    if let Some(consumer) = open {
+        let queue = subscription.receive_queue().clone();
+        node.tasks().spawn(supervise(node.clone(), queue, consumer));
+    }
+    subscription
 }
 
 /// Runs the periodic cleanup.
@@ -115,7 +125,7 @@ async fn fence_producers(node: Node) {
 
 /// Starts a session with each discovered producer until the consumer is dropped. Logs a warning if
 /// no producer is found.
-pub(super) async fn supervise(node: Node, receive_queue: Arc<ReceiveQueue>, consumer: Tasks) {
+async fn supervise(node: Node, receive_queue: Arc<ReceiveQueue>, consumer: Tasks) {
     let sessions = PeerTasks::default();
     let mut catalog = node.discovery().snapshots();
     let mut changes = node.changes();

@@ -59,16 +59,7 @@ impl Streams {
         connections: mpsc::Receiver<Connection>,
         tcp: TcpCarrier,
     ) -> Self {
-        let shared = Shared {
-            tcp,
-            consumers: mesh.tasks.child(),
-            sessions: mesh.tasks.nested(),
-            mesh,
-            state: Mutex::default(),
-            changes: watch::Sender::new(0),
-            has_met_peer: watch::Sender::new(false),
-        };
-        let node = Node(Arc::new(shared));
+        let node = Node::new(mesh, tcp);
         driver::start(&node, connections);
         Self { node }
     }
@@ -93,21 +84,14 @@ impl Streams {
     /// Rejects further sends, but keeps delivering buffered datums to connected consumers. Local
     /// consumers end after the datums that they have already received.
     pub(crate) fn close(&self) {
-        let receive_queues = self.close_producers();
-        for receive_queue in receive_queues {
-            receive_queue.close();
-        }
-        self.node.changed();
+        self.node.close();
     }
 
     /// Drains the workers for at most `limit`. A worker first gets three quarters of that time for
     /// the open jobs of its own node, which end with the node.
     pub(crate) async fn drain_workers(&self, limit: Duration) {
-        let (producers, workers) = {
-            let state = self.node.state();
-            (state.all_producers(), state.consumers())
-        };
-        let workers = workers
+        let (producers, consumers) = (self.node.producers(), self.node.consumers());
+        let workers = consumers
             .iter()
             .filter_map(|(queue, tasks)| Some((queue, tasks, queue.share()?)));
         let drains = workers.map(async |(queue, tasks, name)| {
@@ -134,7 +118,7 @@ impl Streams {
 
     /// Waits at most `limit` until the dropped producers with a fencing token have delivered their datums.
     pub(crate) async fn drain_fenced(&self, limit: Duration) {
-        let mut producers = self.node.state().all_producers();
+        let mut producers = self.node.producers();
         producers.retain(|it| it.is_closing() && it.topic().fence.is_some());
         let drained = join_all(producers.iter().map(|it| it.drained()));
         if rt::timeout(limit, drained).await.is_err() {
@@ -146,8 +130,8 @@ impl Streams {
     /// consumers then send their final acknowledgements and unsubscribe. Returns `false` if
     /// catching up timed out.
     pub(crate) async fn drain(&self, limit: Duration) -> bool {
-        self.close_producers();
-        let topic_producers = self.node.state().all_producers();
+        self.node.close_producers();
+        let topic_producers = self.node.producers();
         let drained = rt::timeout(
             limit,
             join_all(
@@ -157,8 +141,8 @@ impl Streams {
             ),
         )
         .await;
-        self.node.0.consumers.cancel();
-        if rt::timeout(LEAVE_TIMEOUT.min(limit), self.node.0.sessions.wait())
+        self.node.cancel_consumers();
+        if rt::timeout(LEAVE_TIMEOUT.min(limit), self.node.sessions().wait())
             .await
             .is_err()
         {
@@ -171,21 +155,9 @@ impl Streams {
         drained.is_ok()
     }
 
-    fn close_producers(&self) -> Vec<Arc<ReceiveQueue>> {
-        let (topic_producers, receive_queues) = {
-            let mut state = self.node.state();
-            state.closed = true;
-            (state.all_producers(), state.live_queues())
-        };
-        for topic_producer in &topic_producers {
-            topic_producer.close(CloseCode::ShuttingDown, "the producer's node shuts down");
-        }
-        receive_queues
-    }
-
     /// Whether all consumers of the local producers have disconnected.
     pub(crate) fn is_drained(&self) -> bool {
-        let topic_producers = self.node.state().all_producers();
+        let topic_producers = self.node.producers();
         topic_producers
             .iter()
             .all(|topic_producer| topic_producer.is_idle())
@@ -291,6 +263,19 @@ impl State {
 }
 
 impl Node {
+    pub(super) fn new(mesh: Mesh, tcp: TcpCarrier) -> Self {
+        let shared = Shared {
+            tcp,
+            consumers: mesh.tasks.child(),
+            sessions: mesh.tasks.nested(),
+            mesh,
+            state: Mutex::default(),
+            changes: watch::Sender::new(0),
+            has_met_peer: watch::Sender::new(false),
+        };
+        Self(Arc::new(shared))
+    }
+
     pub(super) fn peer(&self) -> PeerId {
         self.0.mesh.me
     }
@@ -619,8 +604,11 @@ impl Node {
         })
     }
 
-    /// Registers a consumer and starts its supervisor task.
-    pub(super) fn subscribe(&self, mut receive_queue: ReceiveQueue) -> Subscription {
+    /// Registers a consumer. Unless the consumer is closed at once, also returns the set that ends its subscriptions.
+    pub(super) fn add_consumer(
+        &self,
+        mut receive_queue: ReceiveQueue,
+    ) -> (Subscription, Option<Tasks>) {
         self.state().share_totals(&mut receive_queue);
         let receive_queue = Arc::new(receive_queue);
         let tasks = self.0.consumers.child();
@@ -636,25 +624,54 @@ impl Node {
             }
             state.closed
         };
-        if let Some(reason) = receive_queue.refused() {
+        let open = if let Some(reason) = receive_queue.refused() {
             warn!(
                 topic = receive_queue.topic().name,
                 reason, "consumer refused"
             );
             self.note_refused_handle(receive_queue.clone(), &receive_queue.topic().name, reason);
             receive_queue.close();
+            None
         } else if closed {
             receive_queue.close();
+            None
         } else {
             self.changed();
-            let supervising = driver::supervise(self.clone(), receive_queue.clone(), tasks.clone());
-            self.0.mesh.tasks.spawn(supervising);
-        }
-        Subscription {
+            Some(tasks.clone())
+        };
+        let subscription = Subscription {
             receive_queue,
             node: self.clone(),
             tasks,
+        };
+        (subscription, open)
+    }
+
+    /// Closes all producers and consumers.
+    pub(super) fn close(&self) {
+        let receive_queues = self.close_producers();
+        for receive_queue in receive_queues {
+            receive_queue.close();
         }
+        self.changed();
+    }
+
+    /// Closes the producers, and all handles that are created later. Returns the queues of the consumers.
+    pub(super) fn close_producers(&self) -> Vec<Arc<ReceiveQueue>> {
+        let (topic_producers, receive_queues) = {
+            let mut state = self.state();
+            state.closed = true;
+            (state.all_producers(), state.live_queues())
+        };
+        for topic_producer in &topic_producers {
+            topic_producer.close(CloseCode::ShuttingDown, "the producer's node shuts down");
+        }
+        receive_queues
+    }
+
+    /// Makes all consumers unsubscribe.
+    pub(super) fn cancel_consumers(&self) {
+        self.0.consumers.cancel();
     }
 
     fn changed(&self) {
