@@ -8,7 +8,8 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{
     consumer::{desk::Desk, handle::Consumer, receive_queue::ReceiveQueue, worker::Worker},
     driver,
-    handle::{Streams, Subscription},
+    handle::Streams,
+    node::Subscription,
     position::Position,
     producer::handle::Producer,
     proto::{

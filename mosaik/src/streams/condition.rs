@@ -1,7 +1,7 @@
 //! Waiting for a state of a producer or consumer.
 
 use super::{
-    handle::Node,
+    node::Node,
     reason::WatchedHandle,
     subscribers::{Status, Subscriber},
 };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tracing::debug;
 
 use super::{
-    handle::Node,
+    node::Node,
     proto::subscription::{ConsumerMessage, MAX_MESSAGE, ProducerMessage},
 };
 use crate::{

@@ -8,7 +8,7 @@ use tracing::warn;
 
 use super::{
     consumer::{receive_queue::ReceiveQueue, subscribe::Session},
-    handle::{Node, Subscription},
+    node::{Node, Subscription},
     producer::serve,
     topic::{MAX_TOPICS, Topic},
 };

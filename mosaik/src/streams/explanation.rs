@@ -5,8 +5,8 @@ use std::fmt;
 use super::{
     consumer::receive_queue::ReceiveQueue,
     facts::{Facts, ProducerFacts},
-    handle::Node,
     info::{ChannelInfo, ChannelState},
+    node::Node,
     producer::topic_producer::TopicProducer,
 };
 

@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 
 use super::{
     consumer::receive_queue::ReceiveQueue,
-    handle::{Node, Refused},
     info::{ChannelInfo, ShareInfo},
+    node::{Node, Refused},
     producer::{channels::Blocker, topic_producer::TopicProducer},
 };
 use crate::{

@@ -54,6 +54,7 @@ mod fuzz;
 mod handle;
 mod info;
 mod named;
+mod node;
 mod position;
 mod producer;
 mod proto;

@@ -11,8 +11,8 @@ use tracing::warn;
 
 use super::{
     consumer::receive_queue::ReceiveQueue,
-    handle::Node,
     info::{ChannelInfo, ChannelState},
+    node::Node,
     producer::topic_producer::TopicProducer,
 };
 use crate::{

@@ -19,9 +19,8 @@ use crate::{
     schema::Lengths,
     streams::{
         describe::{self, DescribeError},
-        handle::Node,
-        info::ChannelState,
-        info::obstacle,
+        info::{ChannelState, obstacle},
+        node::Node,
         producer::{
             channels::{Identity, SubscribeOptions},
             closed_producers::ProducerLookup,

@@ -1,6 +1,6 @@
 //! The jobs that shares have abandoned, on their way back to the producer's application.
 
-use std::{collections::VecDeque, fmt, sync::Arc};
+use std::{fmt, sync::Arc};
 
 use futures::{
     StreamExt as _,
@@ -11,9 +11,8 @@ use tracing::warn;
 
 use super::topic_producer::TopicProducer;
 use crate::{
-    declare::TopicOptions,
     rt::wrapped_stream,
-    streams::proto::share::{AbandonReason, Abandoned},
+    streams::proto::share::AbandonReason,
     wire::{self, HEADER_LEN},
 };
 
@@ -84,60 +83,5 @@ impl<T> fmt::Debug for DeadLetters<T> {
         f.debug_struct("DeadLetters")
             .field("topic", &self.topic_producer.topic().name)
             .finish_non_exhaustive()
-    }
-}
-
-/// The unread dead letters of a producer, each with the name of its share.
-#[derive(Debug)]
-pub(super) struct Letters {
-    queue: VecDeque<(String, Abandoned)>,
-    bytes: usize,
-    /// The maximum number of letters, and of their bytes.
-    limits: (usize, usize),
-    missed: u64,
-    /// The value of `missed` at the last warning. `None` until the application reads letters.
-    logged: Option<u64>,
-}
-
-impl Letters {
-    pub(crate) fn new(options: &TopicOptions) -> Self {
-        Self {
-            queue: VecDeque::new(),
-            bytes: 0,
-            limits: (options.capacity, options.capacity_bytes),
-            missed: 0,
-            logged: None,
-        }
-    }
-
-    pub(crate) fn push(&mut self, share: &str, job: Abandoned) {
-        while (self.queue.len() >= self.limits.0 || self.bytes >= self.limits.1)
-            && self.pop_front().is_some()
-        {
-            self.missed += 1;
-        }
-        self.bytes += job.record.len();
-        self.queue.push_back((share.into(), job));
-    }
-
-    pub(crate) fn read(&mut self) -> Option<(String, Abandoned)> {
-        self.logged.get_or_insert(0);
-        self.pop_front()
-    }
-
-    pub(super) fn log_missed(&mut self, topic: &str) {
-        if let Some(logged) = self.logged.as_mut().filter(|it| **it < self.missed) {
-            let jobs = self.missed - std::mem::replace(logged, self.missed);
-            warn!(
-                topic,
-                jobs, "abandoned jobs were dropped before the application read them"
-            );
-        }
-    }
-
-    fn pop_front(&mut self) -> Option<(String, Abandoned)> {
-        let letter = self.queue.pop_front()?;
-        self.bytes -= letter.1.record.len();
-        Some(letter)
     }
 }

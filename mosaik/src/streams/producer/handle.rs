@@ -29,8 +29,8 @@ use crate::{
         condition::When,
         error::{RemoveShareError, SendError, TrySendError},
         explanation::StreamExplanation,
-        handle::{Node, ProducerGuard},
         info::{ChannelInfo, ShareInfo},
+        node::{Node, ProducerGuard},
         reason::WatchedHandle,
     },
 };

@@ -13,6 +13,7 @@ pub(super) mod closed_producers;
 pub(super) mod dead_letters;
 pub(super) mod former_shares;
 pub(super) mod handle;
+mod letters;
 pub(super) mod serve;
 mod shares;
 pub(super) mod subscriber_slot;

@@ -26,8 +26,8 @@ use crate::{
     metrics, rt,
     schema::{Lengths, Schema},
     streams::{
-        handle::Node,
         info::obstacle,
+        node::Node,
         proto::{
             credit::Sending,
             record::{Control, Piece},

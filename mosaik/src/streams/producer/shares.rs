@@ -16,7 +16,7 @@ use bytes::Bytes;
 use tokio::sync::Notify;
 use tracing::warn;
 
-use super::dead_letters::Letters;
+use super::letters::Letters;
 use crate::{
     metrics,
     rt::{self, Instant},
