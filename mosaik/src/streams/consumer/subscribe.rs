@@ -301,7 +301,8 @@ impl Session {
             peer: self.peer,
             consumer: self.receive_queue.id(),
         };
-        let slot = match topic_producer.subscribe(
+        let slot = match SubscriberSlot::open(
+            &topic_producer,
             consumer,
             start.position,
             Some(start.consumed_bytes.clone()),

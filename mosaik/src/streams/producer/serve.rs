@@ -239,7 +239,8 @@ async fn subscribed(
         filter: &request.filter,
         extras: checks.extras,
     };
-    let slot = match topic_producer.subscribe(consumer, request.resume, None, options) {
+    let slot = match SubscriberSlot::open(&topic_producer, consumer, request.resume, None, options)
+    {
         Ok(slot) => slot,
         Err((code, reason)) => return refuse(link, code, reason).await,
     };

@@ -6,14 +6,15 @@ use tokio::sync::Notify;
 use tracing::info;
 
 use super::{
-    channels::{Attached, SubscriberState},
+    channels::{Identity, SubscribeOptions, SubscriberState},
     topic_producer::TopicProducer,
 };
 use crate::{
     rt,
     streams::{
+        consumed::ConsumedBytes,
         info::Counters,
-        proto::{receipt::Receipt, record::Piece, ring::CursorId},
+        proto::{receipt::Receipt, record::Piece, ring::CursorId, subscription::Position},
     },
     transport::CloseCode,
 };
@@ -46,15 +47,23 @@ pub(crate) enum Next {
 }
 
 impl SubscriberSlot {
-    pub(crate) fn new(topic_producer: Arc<TopicProducer>, attached: Attached) -> Self {
-        Self {
-            topic_producer,
+    /// Allocates a slot for a consumer. A local consumer passes its `consumed_bytes`.
+    pub(crate) fn open(
+        topic_producer: &Arc<TopicProducer>,
+        consumer: Identity,
+        resume: Option<Position>,
+        consumed_bytes: Option<Arc<ConsumedBytes>>,
+        options: SubscribeOptions<'_>,
+    ) -> Result<Self, (CloseCode, &'static str)> {
+        let attached = topic_producer.admit(consumer, resume, consumed_bytes, options)?;
+        Ok(Self {
+            topic_producer: topic_producer.clone(),
             cursor: attached.cursor,
             first: attached.first,
             wake: attached.wake,
             is_member: attached.is_member,
             counters: attached.counters,
-        }
+        })
     }
 
     /// Appends available records until `limit` bytes are reached. Each call makes one pass, so

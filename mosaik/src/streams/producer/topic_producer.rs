@@ -14,8 +14,7 @@ use tokio::sync::Notify;
 
 use super::{
     budget::SendBudget,
-    channels::{Blocker, Channels, Identity, SubscribeOptions},
-    subscriber_slot::SubscriberSlot,
+    channels::{Attached, Blocker, Channels, Identity, SubscribeOptions},
 };
 use crate::{
     declare::{DatumEncoder, Lag},
@@ -299,14 +298,14 @@ impl TopicProducer {
         self.state().ring.next()
     }
 
-    /// Allocates a slot for a consumer. A local consumer passes its `consumed_bytes`.
-    pub(crate) fn subscribe(
-        self: &Arc<Self>,
+    /// Adds the channel of a consumer. Only a `SubscriberSlot` releases that channel.
+    pub(super) fn admit(
+        &self,
         consumer: Identity,
         resume: Option<Position>,
         consumed_bytes: Option<Arc<ConsumedBytes>>,
         options: SubscribeOptions<'_>,
-    ) -> Result<SubscriberSlot, (CloseCode, &'static str)> {
+    ) -> Result<Attached, (CloseCode, &'static str)> {
         let resume = resume.filter(|resume| resume.epoch == self.epoch);
         let attached = {
             let mut state = self.state();
@@ -341,7 +340,7 @@ impl TopicProducer {
             }
         };
         self.refresh();
-        Ok(SubscriberSlot::new(self.clone(), attached))
+        Ok(attached)
     }
 
     /// Rejects further writes. Each channel ends once it has caught up, and reserved slots stay
@@ -484,7 +483,7 @@ mod tests {
             info::ChannelState,
             producer::{
                 closed_producers::{ClosedProducers, ProducerLookup},
-                subscriber_slot::Next,
+                subscriber_slot::{Next, SubscriberSlot},
             },
             proto::{
                 receipt::{Receipt, Terms},
@@ -506,7 +505,8 @@ mod tests {
             resume: Option<Position>,
             consumed: Option<Arc<ConsumedBytes>>,
         ) -> Result<SubscriberSlot, (CloseCode, &'static str)> {
-            self.subscribe(
+            SubscriberSlot::open(
+                self,
                 consumer,
                 resume,
                 consumed,
@@ -618,7 +618,7 @@ mod tests {
                 filter,
                 extras: None,
             };
-            let slot = producer.subscribe(of(1, 1), None, None, options).unwrap();
+            let slot = SubscriberSlot::open(&producer, of(1, 1), None, None, options).unwrap();
             (0..4).for_each(|datum| push(&producer, datum).unwrap());
             let undecodable = work_as_legacy(&slot, is_fenced) + work_as_legacy(&slot, is_fenced);
             assert_eq!((undecodable, producer.is_flushed(4)), (1, true));
