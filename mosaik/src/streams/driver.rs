@@ -132,7 +132,7 @@ async fn supervise(node: Node, receive_queue: Arc<ReceiveQueue>, consumer: Tasks
     let mut reporting = pin!(node.warn_without_producer(&receive_queue));
     let mut watching = pin!(async {
         match receive_queue.desk() {
-            Some(desk) => desk.watch(&receive_queue).await,
+            Some(desk) => receive_queue.watch_jobs(desk).await,
             None => report_gone_producers(&node, &receive_queue).await,
         }
         pending::<()>().await;

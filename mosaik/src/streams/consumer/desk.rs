@@ -1,7 +1,7 @@
 //! A worker's jobs in hand, across all its producers.
 //!
 //! The desk times each job from the moment that the application takes it. While the application is busy with
-//! an unusually long job, the desk pauses the subscriptions and hands the unseen jobs back.
+//! an unusually long job, the desk pauses the subscriptions, and the receive queue hands the unseen jobs back.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -13,10 +13,7 @@ use std::{
 use tokio::sync::Notify;
 use tracing::warn;
 
-use super::{
-    receipts::{Receipts, Ticket},
-    receive_queue::ReceiveQueue,
-};
+use super::receipts::{Receipts, Ticket};
 use crate::{
     id::PeerId,
     rt::{self, Instant, Tasks, lock},
@@ -24,7 +21,7 @@ use crate::{
 };
 
 /// The interval at which a desk with jobs checks its times.
-const TICK: Duration = Duration::from_millis(100);
+pub(super) const TICK: Duration = Duration::from_millis(100);
 /// The interval at which a desk with jobs sends `Receipt::Alive`.
 const ALIVE_EVERY: Duration = Duration::from_secs(1);
 /// No shorter job counts as long.
@@ -194,22 +191,13 @@ impl Desk {
         true
     }
 
-    /// Watches the jobs of the worker that reads `queue`. Runs until it is dropped.
-    pub(crate) async fn watch(&self, queue: &ReceiveQueue) {
-        loop {
-            self.arrival.notified().await;
-            loop {
-                rt::sleep(TICK).await;
-                if !self.check(queue) {
-                    break;
-                }
-            }
-        }
+    /// Completes when there may be a job to watch.
+    pub(super) async fn arrived(&self) {
+        self.arrival.notified().await;
     }
 
     /// Times jobs out, and pauses the subscriptions. Returns whether there is anything left to watch.
-    fn check(&self, queue: &ReceiveQueue) -> bool {
-        let (now, has_unseen) = (rt::now(), queue.has_jobs());
+    pub(super) fn check(&self, topic: &str, now: Instant, has_unseen: bool) -> bool {
         let mut state = lock(&self.state);
         let is_late = |_: &u64, job: &mut InHand| {
             now >= job.renewed_at && now - job.renewed_at >= self.terms.timeout
@@ -219,7 +207,6 @@ impl Desk {
             .map(|(_, job)| job.ticket.give_back(Outcome::TimedOut))
             .count();
         if jobs > 0 {
-            let topic = &queue.topic().name;
             warn!(
                 topic,
                 jobs, "jobs took longer than `ack_timeout`, and have failed"
@@ -235,32 +222,27 @@ impl Desk {
             let subscriptions = state.subscriptions.values();
             subscriptions.for_each(|it| it.receipts.add(Receipt::Alive));
         }
-        drop(state);
-        self.hand_back(queue);
         is_at_work
     }
 
-    /// Hands the unseen jobs back if the worker has paused. A legacy producer cannot take them back.
-    fn hand_back(&self, queue: &ReceiveQueue) {
-        let peers: Vec<PeerId> = {
-            let state = lock(&self.state);
-            let subscriptions = state.subscriptions.iter();
-            let paused =
-                subscriptions.filter(|(_, it)| state.pause.is_some() && !it.receipts.is_legacy);
-            paused.map(|(peer, _)| *peer).collect()
-        };
-        peers.into_iter().for_each(|peer| queue.drop_jobs(peer));
+    /// The producers that take their unseen jobs back, because the worker has paused. A legacy producer cannot.
+    pub(super) fn paused_producers(&self) -> Vec<PeerId> {
+        let state = lock(&self.state);
+        let subscriptions = state.subscriptions.iter();
+        let paused =
+            subscriptions.filter(|(_, it)| state.pause.is_some() && !it.receipts.is_legacy);
+        paused.map(|(peer, _)| *peer).collect()
     }
 
-    /// Takes no more jobs, waits for the jobs in hand, and then ends the subscriptions in `sessions`.
-    pub(crate) async fn drain(&self, queue: &ReceiveQueue, sessions: &Tasks) {
-        {
-            let mut state = lock(&self.state);
-            state.pause = Some(Pause::Draining);
-            state.announce();
-        }
-        self.hand_back(queue);
-        queue.wake();
+    /// Takes no more jobs.
+    pub(super) fn begin_drain(&self) {
+        let mut state = lock(&self.state);
+        state.pause = Some(Pause::Draining);
+        state.announce();
+    }
+
+    /// Waits for the jobs in hand, and then ends the subscriptions in `sessions`.
+    pub(super) async fn finish_drain(&self, sessions: &Tasks) {
         self.until(|state| state.in_hand.is_empty()).await;
         sessions.cancel();
         self.until(|state| state.subscriptions.is_empty()).await;

@@ -17,7 +17,7 @@ use futures::task::AtomicWaker;
 use tracing::warn;
 
 use super::{
-    desk::Desk,
+    desk::{Desk, TICK},
     negotiation::Negotiation,
     receipts::{Receipts, Ticket},
 };
@@ -25,14 +25,12 @@ use crate::{
     discovery::{Entry, TopicInfo},
     id::PeerId,
     metrics,
-    rt::Instant,
-    rt::{self, Tasks, watch},
+    rt::{self, Instant, Tasks, watch},
     schema::Plan,
     status::{self, Obstacle},
     streams::{
         consumed::ConsumedBytes,
-        info::Totals,
-        info::{ChannelInfo, ChannelState, Counters},
+        info::{ChannelInfo, ChannelState, Counters, Totals},
         proto::{
             receipt::Outcome,
             subscription::{Extras, Filter, Position},
@@ -275,8 +273,31 @@ impl ReceiveQueue {
     /// Drains a worker, whose subscriptions end with `sessions`.
     pub(crate) async fn drain(&self, sessions: &Tasks) {
         if let Some(desk) = &self.desk {
-            desk.drain(self, sessions).await;
+            desk.begin_drain();
+            self.hand_back(desk);
+            self.waker.wake();
+            desk.finish_drain(sessions).await;
             self.close();
+        }
+    }
+
+    /// Watches the jobs of a worker. Runs until it is dropped.
+    pub(crate) async fn watch_jobs(&self, desk: &Desk) {
+        loop {
+            desk.arrived().await;
+            let mut is_at_work = true;
+            while is_at_work {
+                rt::sleep(TICK).await;
+                is_at_work = desk.check(&self.topic.name, rt::now(), self.has_jobs());
+                self.hand_back(desk);
+            }
+        }
+    }
+
+    /// Hands the unseen jobs back if the worker has paused.
+    fn hand_back(&self, desk: &Desk) {
+        for peer in desk.paused_producers() {
+            self.drop_jobs(peer);
         }
     }
 
@@ -336,13 +357,9 @@ impl ReceiveQueue {
         self.waker.wake();
     }
 
-    /// Registers the task that `wake` wakes.
+    /// Registers the task that new items and the start of a drain wake.
     pub(super) fn register(&self, cx: &Context<'_>) {
         self.waker.register(cx.waker());
-    }
-
-    pub(crate) fn wake(&self) {
-        self.waker.wake();
     }
 
     pub(crate) fn filter(&self) -> &Filter {
