@@ -7,9 +7,9 @@ use tokio::sync::mpsc;
 use tracing::warn;
 
 use super::{
-    consumer::{receive_queue::ReceiveQueue, subscribe::Session},
+    consumer::receive_queue::ReceiveQueue,
     node::{Node, Subscription},
-    producer::serve,
+    session::{serve, subscribe::Session},
     topic::{MAX_TOPICS, Topic},
 };
 use crate::{

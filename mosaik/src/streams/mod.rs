@@ -31,19 +31,23 @@
 //!
 //! # Inside
 //!
+//! Each part uses only the parts below it.
+//!
+//! - `api` has the public handles.
+//! - `driver` starts the tasks, and `session` runs the two ends of each subscription.
+//! - `explanation` and `status` render the `facts`, which include the `reason` why a handle waits.
+//! - `node` holds the producers and consumers of a node.
+//! - `producer` and `consumer` are the state of the two sides.
+//! - `topic`, `info`, `error`, `subscribers` and `consumed` have the types that both sides use.
 //! - `proto` is the protocol logic, without tasks or clocks. `proto::ring` buffers datums and
 //!   `proto::losses` counts undelivered datums. `proto::credit` is flow control, `proto::record` is
 //!   framing, and `proto::subscription` is the handshake.
 //!   `proto::reader` selects a consumer's records from the ring and `proto::history`. `proto::share`
 //!   divides jobs among workers.
-//! - `producer` and `consumer` are the two sides, and `driver` starts their tasks.
-//! - `handle` holds the producers and consumers of a node. `consumed` counts the bytes that the application has read.
 
-mod builder;
-mod condition;
+mod api;
 mod consumed;
 mod consumer;
-mod describe;
 mod driver;
 mod error;
 mod explanation;
@@ -51,35 +55,33 @@ mod facts;
 #[cfg(any(test, fuzzing))]
 #[path = "../../harnesses/streams.rs"]
 mod fuzz;
-mod handle;
 mod info;
-mod named;
 mod node;
-mod position;
 mod producer;
 mod proto;
 mod reason;
+mod session;
 mod status;
 mod subscribers;
 #[cfg(test)]
 mod tests;
 mod topic;
 
-pub use builder::{ConsumerBuilder, DEFAULT_WINDOW, ProducerBuilder, WorkerBuilder};
-pub use condition::{Condition, When};
-pub use consumer::handle::{Consumer, Event};
-pub use consumer::job::{Job, JobControl};
-pub use consumer::worker::Worker;
-pub use describe::{DescribeError, Description};
+pub use api::builder::{ConsumerBuilder, DEFAULT_WINDOW, ProducerBuilder, WorkerBuilder};
+pub use api::condition::{Condition, When};
+pub use api::consumer::{Consumer, Event};
+pub use api::dead_letters::{DeadLetter, DeadLetters};
+pub use api::job::{Job, JobControl};
+pub use api::named::NamedTopic;
+pub use api::position::Position;
+pub use api::producer::Producer;
+pub use api::streams::Streams;
+pub use api::worker::Worker;
 pub use error::{RecvError, RemoveShareError, SendError, TryRecvError, TrySendError};
 pub use explanation::StreamExplanation;
-pub use handle::Streams;
 pub use info::{ChannelInfo, ChannelState, ShareInfo};
-pub use named::NamedTopic;
-pub use position::Position;
-pub use producer::dead_letters::{DeadLetter, DeadLetters};
-pub use producer::handle::Producer;
 pub use proto::share::AbandonReason;
+pub use session::describe::{DescribeError, Description};
 
 pub use crate::{declare::Lag, rt::StreamEnded};
 

@@ -122,7 +122,7 @@ impl Desk {
         self.ending.notify_waiters();
     }
 
-    pub(super) fn job_arrived(&self) {
+    pub(crate) fn job_arrived(&self) {
         self.arrival.notify_one();
     }
 
@@ -160,14 +160,14 @@ impl Desk {
     }
 
     /// Starts the time-out of a job again. Returns `false` if the job has ended.
-    pub(super) fn renew(&self, number: u64) -> bool {
+    pub(crate) fn renew(&self, number: u64) -> bool {
         let mut state = lock(&self.state);
         let job = state.in_hand.get_mut(&number);
         job.map(|job| job.renewed_at = rt::now()).is_some()
     }
 
     /// Ends a job with an outcome, or acknowledges it. Returns `false` if the job has ended before.
-    pub(super) fn settle(&self, number: u64, outcome: Option<Outcome>) -> bool {
+    pub(crate) fn settle(&self, number: u64, outcome: Option<Outcome>) -> bool {
         let mut state = lock(&self.state);
         let Some(job) = state.in_hand.remove(&number) else {
             return false;

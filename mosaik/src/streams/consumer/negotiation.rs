@@ -16,7 +16,7 @@ use crate::{
 
 /// The result of comparing a consumer's type with the last known schema of a producer.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Negotiation {
+pub(crate) struct Negotiation {
     fingerprint: Option<Fingerprint>,
     reading: Reading,
 }
@@ -37,7 +37,7 @@ enum Reading {
 impl Negotiation {
     /// Whether to fetch the producer's schema before subscribing. A plan is confirmed each time,
     /// because the catalog may be stale and a producer without a schema accepts any schema.
-    pub(super) fn needs_schema(&self, topic: &Topic, announced: Option<Fingerprint>) -> bool {
+    pub(crate) fn needs_schema(&self, topic: &Topic, announced: Option<Fingerprint>) -> bool {
         let Some(own) = topic.schema.as_ref().filter(|own| !own.is_stated()) else {
             return false;
         };
@@ -51,7 +51,7 @@ impl Negotiation {
     }
 
     /// Plans how to read `written`, unless that schema is the last known schema.
-    pub(super) fn learn(&mut self, topic: &Topic, written: Option<&Schema>) {
+    pub(crate) fn learn(&mut self, topic: &Topic, written: Option<&Schema>) {
         let (Some(own), Some(resolve), Some(written)) = (&topic.schema, topic.resolve, written)
         else {
             *self = Self::default();
@@ -91,7 +91,7 @@ impl Negotiation {
     }
 
     /// The plan for the datums of a subscription with [`written`](Self::written).
-    pub(super) fn plan(&self) -> Option<Arc<Plan>> {
+    pub(crate) fn plan(&self) -> Option<Arc<Plan>> {
         match &self.reading {
             Reading::ByName { plan, .. } => Some(plan.clone()),
             _ => None,

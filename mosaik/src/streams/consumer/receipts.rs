@@ -134,12 +134,12 @@ impl Ticket {
     }
 
     /// Whether the application has acknowledged the job in an earlier subscription.
-    pub(super) fn is_repeat(&self) -> bool {
+    pub(crate) fn is_repeat(&self) -> bool {
         let mut state = lock(&self.receipts.state);
         state.done_before.remove(&self.header.seq) && !self.header.is_abandoned
     }
 
-    pub(super) fn give_back(&self, outcome: Outcome) {
+    pub(crate) fn give_back(&self, outcome: Outcome) {
         let is_retried = !matches!(outcome, Outcome::Rejected(_) | Outcome::Fenced);
         let key = self.order.filter(|_| is_retried).map(|order| order.key);
         let receipt = Receipt::Unfinished(self.header.seq, outcome);
@@ -148,7 +148,7 @@ impl Ticket {
 
     /// Whether an earlier job of the key has gone back since the producer sent this job. Tickets must be
     /// checked in the order of their arrival.
-    pub(super) fn is_out_of_order(&self) -> bool {
+    pub(crate) fn is_out_of_order(&self) -> bool {
         self.order.is_some_and(|order| {
             let setbacks = &mut lock(&self.receipts.state).setbacks;
             let is_known = |setback: &mut KeyOrder| setback.receipts < order.receipts;

@@ -312,7 +312,7 @@ impl ReceiveQueue {
     }
 
     /// Counts datums that were dropped for their fencing token, and warns about the first ones.
-    pub(super) fn count_fenced(&self, peer: PeerId, token: u64, dropped: u64) {
+    pub(crate) fn count_fenced(&self, peer: PeerId, token: u64, dropped: u64) {
         metrics::fenced(dropped);
         if self.fenced.fetch_add(dropped, Ordering::Relaxed) == 0 {
             let (topic, peer, known) = (&self.topic.name, peer.short(), self.fence());
@@ -325,7 +325,7 @@ impl ReceiveQueue {
     }
 
     /// Queues the report that a producer's history lacks keys, and warns about the first one.
-    pub(super) fn report_incomplete_history(&self, peer: PeerId) {
+    pub(crate) fn report_incomplete_history(&self, peer: PeerId) {
         if !self.has_logged_history.swap(true, Ordering::Relaxed) {
             let (topic, peer) = (&self.topic.name, peer.short());
             warn!(topic, %peer, "a consumer may have missed the last value or the deletion of a key; raise `history_bytes`");
@@ -358,7 +358,7 @@ impl ReceiveQueue {
     }
 
     /// Registers the task that new items and the start of a drain wake.
-    pub(super) fn register(&self, cx: &Context<'_>) {
+    pub(crate) fn register(&self, cx: &Context<'_>) {
         self.waker.register(cx.waker());
     }
 
@@ -376,7 +376,7 @@ impl ReceiveQueue {
     }
 
     /// The position before the first queued datum or gap of each producer, departed producers first.
-    pub(super) fn positions(&self) -> Vec<(PeerId, Position)> {
+    pub(crate) fn positions(&self) -> Vec<(PeerId, Position)> {
         let state = self.state();
         let sources = state.sources.iter().filter_map(|(peer, source)| {
             let unread = source.queue.iter().find(|queued| {
@@ -413,7 +413,7 @@ impl ReceiveQueue {
     }
 
     /// Removes the queued jobs of a producer, and hands them back.
-    pub(super) fn drop_jobs(&self, peer: PeerId) {
+    pub(crate) fn drop_jobs(&self, peer: PeerId) {
         let mut state = self.state();
         let Some(source) = state.sources.get_mut(&peer) else {
             return;
@@ -490,12 +490,12 @@ impl ReceiveQueue {
         self.refresh();
     }
 
-    pub(super) fn set_negotiation(&self, peer: PeerId, negotiation: Negotiation) {
+    pub(crate) fn set_negotiation(&self, peer: PeerId, negotiation: Negotiation) {
         self.state().source(peer).negotiation = negotiation;
     }
 
     /// The negotiation of the last subscription, if its producer may still have datums.
-    pub(super) fn unfinished_negotiation(&self, peer: PeerId) -> Option<Negotiation> {
+    pub(crate) fn unfinished_negotiation(&self, peer: PeerId) -> Option<Negotiation> {
         let state = self.state();
         let source = state.sources.get(&peer)?;
         source.may_have_missed.then(|| source.negotiation.clone())

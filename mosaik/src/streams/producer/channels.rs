@@ -89,7 +89,7 @@ pub(crate) struct Channels {
     /// Whether these channels exist, and each consumer drops the datums for their fencing token.
     pub(super) is_fenced_by_all: bool,
     /// Whether that has become true since the last `flush`. The dropped datums count as received.
-    pub(super) was_fenced_by_all: bool,
+    pub(crate) was_fenced_by_all: bool,
     /// The channels that may still read the history as it was when their replay began.
     replaying: Vec<CursorId>,
     /// Whether a warning has said that the history lacks keys.
@@ -319,7 +319,7 @@ impl Channels {
     }
 
     /// Removes a share without workers. Returns the number of its open jobs, which are abandoned.
-    pub(super) fn remove_share(&mut self, name: &str) -> Result<u64, RemoveShareError> {
+    pub(crate) fn remove_share(&mut self, name: &str) -> Result<u64, RemoveShareError> {
         let (open, first) = self.shares.remove(name)?;
         self.losses.on_gone(first..self.ring.next(), 0..0);
         Ok(open)
@@ -399,7 +399,7 @@ impl Channels {
     }
 
     /// Asks each consumer with unacknowledged datums to acknowledge them without delay.
-    pub(super) fn request_acks(&mut self) {
+    pub(crate) fn request_acks(&mut self) {
         for (cursor, channel) in &mut self.channels {
             if self.ring.lag(*cursor) > 0 {
                 channel.wants_ack = true;

@@ -8,12 +8,12 @@ use crate::{declare::TopicOptions, streams::proto::share::Abandoned};
 
 /// The unread dead letters of a producer, each with the name of its share.
 #[derive(Debug)]
-pub(super) struct Letters {
+pub(crate) struct Letters {
     queue: VecDeque<(String, Abandoned)>,
     bytes: usize,
     /// The maximum number of letters, and of their bytes.
     limits: (usize, usize),
-    pub(super) missed: u64,
+    pub(crate) missed: u64,
     /// The value of `missed` at the last warning. `None` until the application reads letters.
     logged: Option<u64>,
 }

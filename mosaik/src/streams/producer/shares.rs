@@ -76,7 +76,7 @@ pub(crate) struct Shares {
     pub(crate) abandoned: u64,
     /// The abandoned jobs that no `flush` has reported. Successive producers of a topic share this count.
     unreported: Arc<AtomicU64>,
-    pub(super) letters: Letters,
+    pub(crate) letters: Letters,
 }
 
 #[derive(Debug)]
@@ -175,7 +175,7 @@ impl Shares {
         self.wakers.insert(member, wake);
     }
 
-    pub(super) fn names(&self) -> Vec<String> {
+    pub(crate) fn names(&self) -> Vec<String> {
         self.shares.keys().cloned().collect()
     }
 
@@ -195,7 +195,7 @@ impl Shares {
     }
 
     /// Returns the number of abandoned jobs that no `flush` has reported, and marks them as reported.
-    pub(super) fn take_unreported(&self) -> u64 {
+    pub(crate) fn take_unreported(&self) -> u64 {
         self.unreported.swap(0, Ordering::Relaxed)
     }
 

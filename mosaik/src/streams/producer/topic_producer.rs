@@ -156,7 +156,7 @@ impl TopicProducer {
     }
 
     /// Waits for an abandoned job and the name of its share. Returns `None` once no more can follow.
-    pub(super) async fn next_dead_letter(&self) -> Option<(String, Abandoned)> {
+    pub(crate) async fn next_dead_letter(&self) -> Option<(String, Abandoned)> {
         let mut letter = None;
         let has_news = || {
             let mut state = self.state();
@@ -174,7 +174,7 @@ impl TopicProducer {
     }
 
     /// How long a consumer may delay acknowledgements, without filling the ring or seeming stalled.
-    pub(super) fn ack_pace(&self) -> Control {
+    pub(crate) fn ack_pace(&self) -> Control {
         let options = &self.topic.options;
         Control::PaceAcks {
             millis: (options.stall.as_millis() / ACK_DIVISOR as u128).min(ACK_PACE) as u16,
@@ -188,7 +188,7 @@ impl TopicProducer {
 
     /// Counts a send, and returns the units of its task's budget that the send must pay.
     #[inline]
-    pub(super) fn budget_units(&self) -> u32 {
+    pub(crate) fn budget_units(&self) -> u32 {
         self.budget.units(|| self.state().pushed_bytes)
     }
 
@@ -268,7 +268,7 @@ impl TopicProducer {
         self.changed.notified()
     }
 
-    pub(super) fn wake_waiting(&self) {
+    pub(crate) fn wake_waiting(&self) {
         self.changed.notify_waiters();
     }
 

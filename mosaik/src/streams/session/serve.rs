@@ -14,12 +14,6 @@ use futures::FutureExt as _;
 use tokio::sync::OwnedSemaphorePermit;
 use tracing::{debug, warn};
 
-use super::{
-    channels::{Identity, SubscribeOptions},
-    closed_producers::ProducerLookup,
-    subscriber_slot::{Next, SubscriberSlot},
-    topic_producer::TopicProducer,
-};
 use crate::{
     id::TopicId,
     mesh::{Admission, Denied},
@@ -28,6 +22,12 @@ use crate::{
     streams::{
         info::obstacle,
         node::Node,
+        producer::{
+            channels::{Identity, SubscribeOptions},
+            closed_producers::ProducerLookup,
+            subscriber_slot::{Next, SubscriberSlot},
+            topic_producer::TopicProducer,
+        },
         proto::{
             credit::Sending,
             record::{Control, Piece},

@@ -18,19 +18,16 @@ use std::{
 use futures::{Sink, Stream, StreamExt as _, future::BoxFuture};
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{
-    dead_letters::DeadLetters,
-    topic_producer::{Refusal, TopicProducer},
-};
+use super::{condition::When, dead_letters::DeadLetters};
 use crate::{
     declare::DatumEncoder,
     rt::{self, Patience},
     streams::{
-        condition::When,
         error::{RemoveShareError, SendError, TrySendError},
         explanation::StreamExplanation,
         info::{ChannelInfo, ShareInfo},
         node::{Node, ProducerGuard},
+        producer::topic_producer::{Refusal, TopicProducer},
         reason::WatchedHandle,
     },
 };

@@ -6,20 +6,22 @@ use futures::future::join_all;
 use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
-use super::{
-    consumer::subscribe::LEAVE_TIMEOUT,
-    describe::{self, DescribeError, Description},
-    driver,
-    explanation::StreamsStatus,
-    facts::Facts,
-    node::Node,
-    proto::share::AbandonReason,
-    status::Report,
-};
 use crate::{
     id::{PeerId, TopicId},
     mesh::Mesh,
     rt,
+    streams::{
+        driver,
+        explanation::StreamsStatus,
+        facts::Facts,
+        node::Node,
+        proto::share::AbandonReason,
+        session::{
+            describe::{self, DescribeError, Description},
+            subscribe::LEAVE_TIMEOUT,
+        },
+        status::Report,
+    },
     transport::{Connection, tcp::TcpCarrier},
 };
 

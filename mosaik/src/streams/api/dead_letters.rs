@@ -9,10 +9,9 @@ use futures::{
 use serde::de::DeserializeOwned;
 use tracing::warn;
 
-use super::topic_producer::TopicProducer;
 use crate::{
     rt::wrapped_stream,
-    streams::proto::share::AbandonReason,
+    streams::{producer::topic_producer::TopicProducer, proto::share::AbandonReason},
     wire::{self, HEADER_LEN},
 };
 

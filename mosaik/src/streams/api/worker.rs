@@ -12,15 +12,17 @@ use futures::{Stream, stream::FusedStream};
 use serde::de::DeserializeOwned;
 
 use super::{
-    desk::Desk,
-    handle::{Consumer, Event},
+    condition::When,
+    consumer::{Consumer, Event},
     job::Job,
-    receipts::Ticket,
 };
 use crate::{
     rt::next_method,
     streams::{
-        condition::When, error::RecvError, explanation::StreamExplanation, info::ChannelInfo,
+        consumer::{desk::Desk, receipts::Ticket},
+        error::RecvError,
+        explanation::StreamExplanation,
+        info::ChannelInfo,
         proto::receipt::Outcome,
     },
 };

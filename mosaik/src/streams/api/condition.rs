@@ -1,13 +1,13 @@
 //! Waiting for a state of a producer or consumer.
 
-use super::{
-    node::Node,
-    reason::WatchedHandle,
-    subscribers::{Status, Subscriber},
-};
 use crate::{
     mesh::condition::{Wait, Watched, condition_methods},
     rt::{Tasks, watch},
+    streams::{
+        node::Node,
+        reason::WatchedHandle,
+        subscribers::{Status, Subscriber},
+    },
 };
 
 /// Creates futures that wait for a state of a producer or consumer. Returned by `when()`.

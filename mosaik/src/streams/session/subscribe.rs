@@ -7,9 +7,8 @@ use tracing::{debug, info, warn};
 
 use super::{
     ack_timer::AckTimer,
+    describe::{self, DescribeError},
     intake::Intake,
-    negotiation::Negotiation,
-    receive_queue::{ReceiveQueue, Start},
 };
 use crate::{
     id::PeerId,
@@ -18,7 +17,10 @@ use crate::{
     rt::{self, Tasks},
     schema::Lengths,
     streams::{
-        describe::{self, DescribeError},
+        consumer::{
+            negotiation::Negotiation,
+            receive_queue::{ReceiveQueue, Start},
+        },
         info::{ChannelState, obstacle},
         node::Node,
         producer::{

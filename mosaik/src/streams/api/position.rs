@@ -2,12 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::proto::subscription;
-use crate::id::PeerId;
+use crate::{id::PeerId, streams::proto::subscription};
 
 /// The place after the last datum that a consumer has returned, for each of its producers.
 ///
-/// Save it with any serde format, and pass it to [`resume`](super::ConsumerBuilder::resume) after a
+/// Save it with any serde format, and pass it to [`resume`](crate::streams::ConsumerBuilder::resume) after a
 /// restart. A position also holds the greatest fencing token that the consumer knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {

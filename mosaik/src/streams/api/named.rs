@@ -7,14 +7,14 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     builder::{ConsumerBuilder, ProducerBuilder},
-    consumer::handle::Consumer,
-    handle::Streams,
-    producer::handle::Producer,
-    topic::Topic,
+    consumer::Consumer,
+    producer::Producer,
+    streams::Streams,
 };
 use crate::{
     declare::{self, KeyOf, Lag, TopicOptions, topic_setters},
     discovery::Entry,
+    streams::topic::Topic,
     tickets::TicketValidator,
 };
 

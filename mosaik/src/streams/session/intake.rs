@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 
-use super::{
-    receipts::{Receipts, Ticket},
-    receive_queue::{Envelope, Item, ReceiveQueue, Start},
-};
 use crate::{
     id::PeerId,
     metrics,
     schema::Plan,
-    streams::proto::record::{Control, JobHeader, KeyOrder, Piece},
+    streams::{
+        consumer::{
+            receipts::{Receipts, Ticket},
+            receive_queue::{Envelope, Item, ReceiveQueue, Start},
+        },
+        proto::record::{Control, JobHeader, KeyOrder, Piece},
+    },
 };
 
 /// The receiving end of a local or remote subscription.

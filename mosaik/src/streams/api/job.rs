@@ -7,8 +7,10 @@ use std::{
     time::Duration,
 };
 
-use super::{desk::Desk, receipts::Ticket};
-use crate::streams::proto::receipt::Outcome;
+use crate::streams::{
+    consumer::{desk::Desk, receipts::Ticket},
+    proto::receipt::Outcome,
+};
 
 /// Longest reason of a rejection, in bytes.
 const MAX_REASON: usize = 256;

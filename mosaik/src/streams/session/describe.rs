@@ -4,21 +4,21 @@ use std::time::Duration;
 
 use tracing::debug;
 
-use super::{
-    node::Node,
-    proto::subscription::{ConsumerMessage, MAX_MESSAGE, ProducerMessage},
-};
 use crate::{
     id::{PeerId, TopicId},
     rt,
     schema::{Fingerprint, Schema, SchemaError},
+    streams::{
+        node::Node,
+        proto::subscription::{ConsumerMessage, MAX_MESSAGE, ProducerMessage},
+    },
     transport::{CloseCode, ConnectError, Connection, Link, LinkError},
 };
 
 /// How long a producer may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A topic's name and schema, returned by [`Streams::describe`](super::Streams::describe).
+/// A topic's name and schema, returned by [`Streams::describe`](crate::streams::Streams::describe).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Description {
@@ -28,7 +28,7 @@ pub struct Description {
     pub schema: Option<Schema>,
 }
 
-pub(super) async fn ask(
+pub(crate) async fn ask(
     node: &Node,
     peer: PeerId,
     topic: TopicId,

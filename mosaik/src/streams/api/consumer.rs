@@ -13,22 +13,21 @@ use futures::{Stream, future::poll_fn, stream::FusedStream};
 use serde::de::DeserializeOwned;
 use tracing::{debug, warn};
 
-use super::{
-    receipts::Ticket,
-    receive_queue::{Delivery, Envelope, Item, Taken},
-};
+use super::{condition::When, position::Position};
 use crate::{
     id::PeerId,
     metrics,
     rt::next_method,
     streams::{
-        condition::When,
         consumed::ConsumedBytes,
+        consumer::{
+            receipts::Ticket,
+            receive_queue::{Delivery, Envelope, Item, Taken},
+        },
         error::{RecvError, TryRecvError},
         explanation::StreamExplanation,
         info::ChannelInfo,
         node::Subscription,
-        position::Position,
         proto::{receipt::Receipt, record, subscription},
         reason::WatchedHandle,
     },

@@ -6,20 +6,22 @@ use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    consumer::{desk::Desk, handle::Consumer, receive_queue::ReceiveQueue, worker::Worker},
-    driver,
-    handle::Streams,
-    node::Subscription,
-    position::Position,
-    producer::handle::Producer,
-    proto::{
-        key::Key,
-        receipt::Terms,
-        subscription::{Extras, Filter},
-    },
-    topic::{self, Topic},
+    consumer::Consumer, position::Position, producer::Producer, streams::Streams, worker::Worker,
 };
-use crate::declare::{self, DatumEncoder, Declaration, Declared};
+use crate::{
+    declare::{self, DatumEncoder, Declaration, Declared},
+    streams::{
+        consumer::{desk::Desk, receive_queue::ReceiveQueue},
+        driver,
+        node::Subscription,
+        proto::{
+            key::Key,
+            receipt::Terms,
+            subscription::{Extras, Filter},
+        },
+        topic::{self, Topic},
+    },
+};
 
 /// The default limit on unconsumed bytes that each producer may send to a consumer: 2 MiB.
 pub const DEFAULT_WINDOW: usize = 2 * 1024 * 1024;
@@ -131,7 +133,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> ProducerBuilder<T> {
     /// Marks the datums with a fencing token, such as a lock's token or a leader's term.
     ///
     /// A consumer that knows a greater token drops them, and reports
-    /// [`Event::Fenced`](super::Event::Fenced). A producer without a token counts as token 0. A greater
+    /// [`Event::Fenced`](crate::streams::Event::Fenced). A producer without a token counts as token 0. A greater
     /// token closes the other producers of the topic, on any node. On one node, a smaller token is refused.
     pub fn fence(mut self, token: u64) -> Self {
         if let Ok(topic) = &mut self.topic {
@@ -194,13 +196,13 @@ impl<T: DeserializeOwned + Send + 'static> ConsumerBuilder<T> {
     /// Continues after a saved [`Consumer::position`].
     ///
     /// Each producer sends the later datums that its history or buffer still has. The others are
-    /// reported as [`Event::Lagged`](super::Event::Lagged). A position of another topic is refused.
+    /// reported as [`Event::Lagged`](crate::streams::Event::Lagged). A position of another topic is refused.
     pub fn resume(mut self, position: Position) -> Self {
         self.request.resume = position;
         self
     }
 
-    /// Reports [`Event::HistoryEnd`](super::Event::HistoryEnd) after the past datums of each subscription.
+    /// Reports [`Event::HistoryEnd`](crate::streams::Event::HistoryEnd) after the past datums of each subscription.
     /// A producer before mosaik 0.1.2 does not mark the end.
     pub fn mark_history_end(mut self) -> Self {
         self.request.extras.marks_history_end = true;
@@ -208,7 +210,7 @@ impl<T: DeserializeOwned + Send + 'static> ConsumerBuilder<T> {
     }
 
     /// Only looks at the topic. The consumer does not count for `online_when`, for conditions or for `flush`, and
-    /// `send` never waits for it. If it falls a full buffer behind, it sees [`Event::Lagged`](super::Event::Lagged).
+    /// `send` never waits for it. If it falls a full buffer behind, it sees [`Event::Lagged`](crate::streams::Event::Lagged).
     /// A producer before mosaik 0.1.2 treats it as any other consumer.
     pub fn passive(mut self) -> Self {
         self.request.extras.is_passive = true;
@@ -261,7 +263,7 @@ impl<T: DeserializeOwned + Send + 'static> WorkerBuilder<T> {
     }
 
     /// How long the application may spend on a job, from the moment that it takes the job. Then the try has
-    /// failed. Default 30 s. [`still_working`](super::JobControl::still_working) starts the time again.
+    /// failed. Default 30 s. [`still_working`](crate::streams::JobControl::still_working) starts the time again.
     pub fn ack_timeout(mut self, limit: Duration) -> Self {
         self.terms.timeout = limit;
         self
