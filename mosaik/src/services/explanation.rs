@@ -2,18 +2,61 @@
 
 use std::fmt;
 
+use super::facts::{ClientFacts, RouteFacts, ServerFacts};
+
 /// The state of a client or a server, for humans. The format may change.
 #[derive(Clone, Debug)]
 pub struct ServiceExplanation {
-    pub(super) heading: String,
-    pub(super) cause: Option<String>,
-    pub(super) lines: Vec<String>,
+    heading: String,
+    cause: Option<String>,
+    lines: Vec<String>,
 }
 
 impl ServiceExplanation {
     /// The reason why the handle is not online, in one sentence.
     pub fn cause(&self) -> Option<String> {
         self.cause.clone()
+    }
+
+    pub(super) fn of_server(server: ServerFacts) -> Self {
+        let ServerFacts {
+            service,
+            closed,
+            clients,
+            running,
+            queued,
+            streams,
+            ..
+        } = server;
+        Self {
+            heading: format!("server of `{service}`"),
+            cause: closed.map(|reason| format!("`{service}` is not served: {reason}")),
+            lines: vec![format!(
+                "{clients} client(s), {running} running call(s), {queued} queued call(s), {streams} open stream(s)"
+            )],
+        }
+    }
+
+    pub(super) fn of_client(client: ClientFacts) -> Self {
+        let mut lines = Vec::new();
+        for (peer, route) in client.routes {
+            let peer = peer.short();
+            match route {
+                RouteFacts::Connecting => lines.push(format!("{peer}: connecting")),
+                RouteFacts::NotAsked(why) => lines.push(format!("{peer}: not asked: {why}")),
+                RouteFacts::Ready { unfit } => {
+                    lines.push(format!("{peer}: ready"));
+                    for (method, why) in unfit {
+                        lines.push(format!("{peer}: not asked for `{method}`: {why}"));
+                    }
+                }
+            }
+        }
+        Self {
+            heading: format!("client of `{}`", client.service),
+            cause: client.waits.map(|it| it.cause),
+            lines,
+        }
     }
 }
 
@@ -27,7 +70,7 @@ impl fmt::Display for ServiceExplanation {
     }
 }
 
-/// A client or a server, as conditions and the node see it.
+/// A client or a server, as conditions see it.
 pub(super) trait Explained: fmt::Debug + Send + Sync {
     fn explain(&self) -> ServiceExplanation;
 }

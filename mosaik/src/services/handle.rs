@@ -18,6 +18,7 @@ use super::{
         handler::Handler,
         state::{Config, Server},
     },
+    status::{client_statuses, server_statuses},
 };
 use crate::{
     mesh::Mesh,
@@ -94,12 +95,21 @@ impl Services {
     }
 
     pub(crate) fn explain(&self) -> Vec<ServiceExplanation> {
-        self.0.explain()
+        let (servers, clients) = self.0.facts();
+        let servers = servers.into_iter().map(ServiceExplanation::of_server);
+        let clients = clients.into_iter().map(ServiceExplanation::of_client);
+        servers.chain(clients).collect()
     }
 
     /// One item for each service that this node serves, and for each service that it calls.
     pub(crate) fn status(&self) -> (Vec<status::Server>, Vec<status::Client>) {
-        (self.0.server_statuses(), self.0.client_statuses())
+        let (servers, clients) = self.0.facts();
+        let served = lock(&self.0.served).read();
+        let called = lock(&self.0.called).read();
+        (
+            server_statuses(servers, served),
+            client_statuses(clients, called),
+        )
     }
 
     /// Asks a server on another node for the methods of a service.

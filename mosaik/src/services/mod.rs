@@ -35,10 +35,12 @@
 
 // A client keeps one *session* with each server: two byte streams, which `pipe` drives. `proto` has the
 // messages and the decisions. `node` lists the servers of this node, and accepts sessions for them.
+// `explanation` and `status` render the `facts` of servers and clients.
 mod client;
 mod condition;
 mod error;
 mod explanation;
+mod facts;
 #[cfg(any(test, fuzzing))]
 #[path = "../../harnesses/services.rs"]
 mod fuzz;
@@ -49,6 +51,7 @@ mod pipe;
 mod proto;
 mod requirements;
 mod server;
+mod status;
 mod tallies;
 mod tests;
 

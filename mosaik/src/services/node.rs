@@ -12,7 +12,7 @@ use tokio_util::{sync::CancellationToken, task::task_tracker::TaskTrackerToken};
 use tracing::{debug, warn};
 
 use super::{
-    explanation::{Explained, ServiceExplanation},
+    facts::{ClientFacts, ServerFacts},
     method,
     pipe::Pipe,
     proto::message::{Description, Hello, Opening, Signature, Welcome},
@@ -25,7 +25,6 @@ use super::{
 use crate::{
     mesh::Mesh,
     rt::{self, lock},
-    status,
     transport::{Acceptor, Connection, Halves, Link, LinkError, tcp::TcpCarrier, within},
     wire::MAX_FRAME,
 };
@@ -62,9 +61,8 @@ struct State {
 }
 
 /// A client, as its node sees it. The clients use the node, so the node cannot name their type.
-pub(super) trait Calling: Explained {
-    /// The client's status without its calls. `None` once all handles are dropped.
-    fn status(&self) -> Option<status::Client>;
+pub(super) trait Calling: Send + Sync {
+    fn facts(&self) -> ClientFacts;
 }
 
 /// The sessions that one connection is opening or has opened.
@@ -187,55 +185,11 @@ impl Node {
         self.servers().iter().for_each(|it| it.clear());
     }
 
-    pub(super) fn explain(&self) -> Vec<ServiceExplanation> {
+    pub(super) fn facts(&self) -> (Vec<ServerFacts>, Vec<ClientFacts>) {
+        let servers = self.servers().iter().map(|it| it.facts()).collect();
         let clients = lock(&self.state).clients.clone();
-        let clients = clients
-            .iter()
-            .filter_map(|it| Some(it.upgrade()?.explain()));
-        (self.servers().iter().map(|it| it.explain()).chain(clients)).collect()
-    }
-
-    /// One item for each service that is offered, or that still has calls while it closes.
-    pub(super) fn server_statuses(&self) -> Vec<status::Server> {
-        let mut loads = BTreeMap::<_, (usize, usize)>::new();
-        for server in self.servers() {
-            let [running, queued, _] = server.counts();
-            if server.status.borrow().is_online || running > 0 {
-                let load = loads.entry(server.config.name.clone()).or_default();
-                *load = (load.0 + running, load.1 + queued);
-            }
-        }
-        let mut calls = lock(&self.served).read();
-        let status = |(service, (running, queued))| status::Server {
-            methods: calls.remove(&service).unwrap_or_default(),
-            service,
-            running,
-            queued,
-        };
-        loads.into_iter().map(status).collect()
-    }
-
-    /// One item for each service that has a client or was called.
-    pub(super) fn client_statuses(&self) -> Vec<status::Client> {
-        let clients = lock(&self.state).clients.clone();
-        let mut merged = BTreeMap::<_, status::Client>::new();
-        for client in clients.iter().filter_map(|it| it.upgrade()?.status()) {
-            let all = merged.entry(client.service).or_default();
-            all.servers.extend(client.servers);
-            all.waits = all.waits.take().or(client.waits);
-        }
-        let calls = lock(&self.called).read();
-        for (service, methods) in calls {
-            if merged.contains_key(&service) || methods.iter().any(|it| it.latency.count() > 0) {
-                merged.entry(service).or_default().methods = methods;
-            }
-        }
-        let status = |(service, mut client): (_, status::Client)| {
-            client.servers.sort_unstable();
-            client.servers.dedup();
-            status::Client { service, ..client }
-        };
-        merged.into_iter().map(status).collect()
+        let clients = clients.iter().filter_map(|it| Some(it.upgrade()?.facts()));
+        (servers, clients.collect())
     }
 
     /// Opens a session with a server on this node. Returns the client's end, and the methods of a `Welcome`.

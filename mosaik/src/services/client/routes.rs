@@ -17,12 +17,13 @@ use crate::{
     services::{
         condition::Status,
         explanation::{Explained, ServiceExplanation},
+        facts::{ClientFacts, RouteFacts},
         method::Declaration,
         node::{Calling, Node, OPEN_TIMEOUT},
         proto::repeat::Budget,
         requirements::Requirements,
     },
-    status::{self, Missing, Obstacle, Tally},
+    status::{Missing, Obstacle, Tally},
     wire,
 };
 
@@ -276,56 +277,44 @@ fn missing(obstacle: Obstacle, cause: String) -> Missing {
 }
 
 impl Calling for Routes {
-    fn status(&self) -> Option<status::Client> {
+    fn facts(&self) -> ClientFacts {
         let routes = self.by_peer.borrow().clone();
-        // A program that creates a client for each call would otherwise always seem to wait.
-        let is_starting = self.began.elapsed() < OPEN_TIMEOUT
-            && routes.values().any(|it| matches!(it, Route::Connecting));
-        let ready = routes.iter().filter(|(_, it)| it.session().is_some());
-        let status = status::Client {
+        let facts = |(peer, route): (&PeerId, &Route)| (*peer, route.facts(self.methods()));
+        ClientFacts {
             service: self.config.name.clone(),
-            servers: ready.map(|(peer, _)| *peer).collect(),
-            waits: self.waits(&routes).filter(|_| !is_starting),
-            methods: Vec::new(),
-        };
-        (!self.tasks.is_cancelled()).then_some(status)
+            is_starting: self.began.elapsed() < OPEN_TIMEOUT
+                && routes.values().any(|it| matches!(it, Route::Connecting)),
+            waits: self.waits(&routes),
+            has_ended: self.tasks.is_cancelled(),
+            routes: routes.iter().map(facts).collect(),
+        }
     }
 }
 
 impl Explained for Routes {
     fn explain(&self) -> ServiceExplanation {
-        let (name, routes) = (&self.config.name, self.by_peer.borrow().clone());
-        let methods = || self.methods().iter().map(|it| it.options.name).enumerate();
-        let cause = self.waits(&routes).map(|it| it.cause);
-        let mut lines = Vec::new();
-        for (peer, route) in &routes {
-            let peer = peer.short();
-            match route {
-                Route::Connecting => lines.push(format!("{peer}: connecting")),
-                Route::Unavailable(why) | Route::Denied(why) | Route::Excluded(why) => {
-                    lines.push(format!("{peer}: not asked: {why}"))
-                }
-                Route::Ready(_) => {
-                    lines.push(format!("{peer}: ready"));
-                    let unfit = |(at, method)| {
-                        Some(format!(
-                            "{peer}: not asked for `{method}`: {}",
-                            route.obstacle(at)?.1
-                        ))
-                    };
-                    lines.extend(methods().filter_map(unfit));
-                }
-            }
-        }
-        ServiceExplanation {
-            heading: format!("client of `{name}`"),
-            cause,
-            lines,
-        }
+        ServiceExplanation::of_client(self.facts())
     }
 }
 
 impl Route {
+    fn facts(&self, methods: &[Declaration]) -> RouteFacts {
+        match self {
+            Self::Connecting => RouteFacts::Connecting,
+            Self::Unavailable(why) | Self::Denied(why) | Self::Excluded(why) => {
+                RouteFacts::NotAsked(why.clone())
+            }
+            Self::Ready(_) => {
+                let names = methods.iter().map(|it| it.options.name).enumerate();
+                let unfit =
+                    names.filter_map(|(at, name)| Some((name, self.obstacle(at)?.1.into())));
+                RouteFacts::Ready {
+                    unfit: unfit.collect(),
+                }
+            }
+        }
+    }
+
     fn session(&self) -> Option<&Arc<Session>> {
         match self {
             Self::Ready(session) => Some(session),

@@ -15,6 +15,7 @@ use crate::{
     services::{
         condition::Status,
         explanation::{Explained, ServiceExplanation},
+        facts::ServerFacts,
         proto::{
             gate::{Demand, Gate, Limits},
             message::{Cause, Failure},
@@ -138,6 +139,20 @@ impl Server {
         lock(&self.gate).counts()
     }
 
+    pub(crate) fn facts(&self) -> ServerFacts {
+        let [running, queued, streams] = self.counts();
+        let Status { is_online, peers } = *self.status.borrow();
+        ServerFacts {
+            service: self.config.name.clone(),
+            is_online,
+            closed: lock(&self.closed).clone(),
+            clients: peers,
+            running,
+            queued,
+            streams,
+        }
+    }
+
     /// Refuses the queued calls of a peer, so that they move to another server.
     pub(super) fn refuse_queued(&self, peer: PeerId, reason: &str) {
         let queued = lock(&self.gate).take_queued(peer, |job| job.demand.bytes);
@@ -185,15 +200,6 @@ impl Server {
 
 impl Explained for Server {
     fn explain(&self) -> ServiceExplanation {
-        let (name, clients) = (&self.config.name, self.status.borrow().peers);
-        let [running, queued, streams] = self.counts();
-        let closed = lock(&self.closed).clone();
-        ServiceExplanation {
-            heading: format!("server of `{name}`"),
-            cause: closed.map(|reason| format!("`{name}` is not served: {reason}")),
-            lines: vec![format!(
-                "{clients} client(s), {running} running call(s), {queued} queued call(s), {streams} open stream(s)"
-            )],
-        }
+        ServiceExplanation::of_server(self.facts())
     }
 }

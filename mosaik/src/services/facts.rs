@@ -1,0 +1,39 @@
+//! Snapshots of servers and clients, from which `explanation` and `status` are rendered.
+
+use crate::{id::PeerId, status::Missing};
+
+#[derive(Debug)]
+pub(crate) struct ServerFacts {
+    pub(super) service: String,
+    pub(super) is_online: bool,
+    /// Why the server takes no calls.
+    pub(super) closed: Option<String>,
+    pub(super) clients: usize,
+    pub(super) running: usize,
+    pub(super) queued: usize,
+    pub(super) streams: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct ClientFacts {
+    pub(super) service: String,
+    /// Why the client is not online.
+    pub(super) waits: Option<Missing>,
+    /// Whether the client is new, and is still opening a session.
+    pub(super) is_starting: bool,
+    /// Whether all handles are dropped, or the network has stopped.
+    pub(super) has_ended: bool,
+    pub(super) routes: Vec<(PeerId, RouteFacts)>,
+}
+
+/// A client's view of one node that offers the service.
+#[derive(Debug)]
+pub(super) enum RouteFacts {
+    Connecting,
+    /// The server gets no calls, for this reason.
+    NotAsked(String),
+    Ready {
+        /// The methods that this server is not asked for, each with the reason.
+        unfit: Vec<(&'static str, String)>,
+    },
+}
