@@ -218,7 +218,7 @@ impl Routes {
             ),
             _ => return self.why_not_offered(),
         };
-        missing(obstacle, cause)
+        Missing::new(obstacle, cause)
     }
 
     fn why_not_offered(&self) -> Missing {
@@ -242,7 +242,7 @@ impl Routes {
             },
             None => {
                 let cause = discovery.alone();
-                missing(
+                Missing::new(
                     Obstacle::Absent,
                     cause.unwrap_or_else(|| unserved(other(&|_| true).as_ref())),
                 )
@@ -254,7 +254,7 @@ impl Routes {
     fn waits(&self, routes: &BTreeMap<PeerId, Route>) -> Option<Missing> {
         let name = &self.config.name;
         if let Err(reason) = &self.config.methods {
-            return Some(missing(
+            return Some(Missing::new(
                 Obstacle::Other,
                 format!("the client of `{name}` is refused: {reason}"),
             ));
@@ -265,14 +265,6 @@ impl Routes {
         let why = self.why_none(at, Target::Any);
         let cause = format!("`{name}.{method}` has no server: {}", why.cause);
         Some(Missing { cause, ..why })
-    }
-}
-
-fn missing(obstacle: Obstacle, cause: String) -> Missing {
-    Missing {
-        obstacle,
-        cause,
-        similar: None,
     }
 }
 
