@@ -86,6 +86,20 @@ const GROUP_LAYERS: [&str; 12] = [
 /// A route may end in the member of its own node, so these files of `groups/client` use `member`.
 const ROUTES: [&str; 2] = ["route", "via_member"];
 
+/// The folders and files of `streams`, from the top down, under the same rule as `GROUP_LAYERS`.
+const STREAM_LAYERS: [&str; 10] = [
+    "api",
+    "driver",
+    "session",
+    "explanation status",
+    "facts",
+    "reason",
+    "node",
+    "producer consumer",
+    "topic info error subscribers consumed",
+    "proto",
+];
+
 /// Modules that a `proto` may use besides its sibling protos and std.
 const PROTO_MODULES: [&str; 2] = ["id", "wire"];
 const PROTO_CRATES: [&str; 4] = ["bytes", "imbl", "serde", "thiserror"];
@@ -185,24 +199,34 @@ fn modules_use_only_lower_layers() {
 
 #[test]
 fn folders_of_groups_use_only_lower_folders() {
+    check_layers("groups", &GROUP_LAYERS, |file, used| {
+        let is_route = file[1] == "client" && ROUTES.contains(&file[file.len() - 1].as_str());
+        is_route && used[1] == "member"
+    });
+}
+
+#[test]
+fn parts_of_streams_use_only_lower_parts() {
+    check_layers("streams", &STREAM_LAYERS, |_, _| false);
+}
+
+/// Checks that no file of `module` imports from a higher row of `layers`, unless that import is exempt.
+#[track_caller]
+fn check_layers(module: &str, layers: &[&str], is_exempt: fn(&[String], &[String]) -> bool) {
     let row = |path: &[String]| {
-        let [top, folder, ..] = path else { return None };
-        let has = |row: &&str| top == "groups" && row.split(' ').any(|it| it == folder);
-        GROUP_LAYERS.iter().position(has)
+        let [top, part, ..] = path else { return None };
+        let has = |row: &&str| top == module && row.split(' ').any(|it| it == part);
+        layers.iter().position(has)
     };
-    let mut wrong = Violations::new("see the folders of `groups` in ARCHITECTURE.md");
+    let mut wrong = Violations::new("see the layers of this module in ARCHITECTURE.md");
     for (file, used) in cycles::import_graph(&shipped_files()) {
         let path = root().join("mosaik/src").join(file.join("/"));
-        if file.len() < 2 || file[0] != "groups" || file.iter().any(|it| it == "tests") {
+        if file.len() < 2 || file[0] != module || file.iter().any(|it| it == "tests") {
             continue;
         }
-        let own = row(&file).unwrap_or_else(|| panic!("{file:?} is not in `GROUP_LAYERS`"));
-        let is_route = file[1] == "client" && ROUTES.contains(&file[file.len() - 1].as_str());
-        for used in used
-            .iter()
-            .filter(|used| row(used).is_some_and(|it| it < own))
-        {
-            if !(is_route && used[1] == "member") {
+        let own = row(&file).unwrap_or_else(|| panic!("{file:?} is in no layer of `{module}`"));
+        for used in used {
+            if row(&used).is_some_and(|it| it < own) && !is_exempt(&file, &used) {
                 wrong.add(&path, 1, &format!("uses `{}`", used.join("::")));
             }
         }
