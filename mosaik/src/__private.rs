@@ -6,7 +6,6 @@ pub mod checks;
 
 use std::{
     any::{TypeId, type_name},
-    collections::BTreeMap,
     fmt::Display,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
@@ -33,6 +32,7 @@ pub use crate::network::{Joining, Nodes};
 pub use crate::services::Items;
 use crate::{
     collections::layout_of,
+    compact::VecMap,
     declare::{KeyOf, topic_setters},
     discovery::Entry,
     schema::{Schema, SchemaError},
@@ -92,7 +92,7 @@ pub fn trace_store<D: Replicated>() -> Result<Schema, SchemaError> {
 /// Each name is leaked once per type. The leak is bounded, because a binary has finitely many
 /// types.
 pub fn instance_name<T: 'static>(base: &'static str) -> &'static str {
-    static NAMES: Mutex<BTreeMap<(&str, TypeId), &'static str>> = Mutex::new(BTreeMap::new());
+    static NAMES: Mutex<VecMap<(&str, TypeId), &'static str>> = Mutex::new(VecMap::new());
     let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
     names.entry((base, TypeId::of::<T>())).or_insert_with(|| {
         let path = crate::declare::default_topic_name::<T>();

@@ -78,6 +78,7 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod collections;
+mod compact;
 pub mod declare;
 pub mod discovery;
 mod explain;

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-use futures::future::join_all;
 
 use super::{
     args::Beacon,
@@ -12,7 +11,11 @@ use super::{
     output::{Output, note},
     signal::{End, Interrupt},
 };
-use crate::{id::Ticket, network::Network, rt};
+use crate::{
+    id::Ticket,
+    network::Network,
+    rt::{self, join_all},
+};
 
 /// How often to check whether the node has an address yet.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -1,6 +1,6 @@
 //! Tracks which published lines reached enough consumers and which are lost.
 
-use crate::streams::ReceivedRange;
+use crate::{compact::Order as _, streams::ReceivedRange};
 
 /// The delivery state of a sequence of lines. Each line must reach `needed` consumers.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ impl Delivery {
             let line = self.settled;
             let begun = || places.iter().filter(|place| place.first <= line);
             let mut received: Vec<_> = begun().map(|place| place.received).collect();
-            received.sort_unstable_by(|a, b| b.cmp(a));
+            received.order_by(|a, b| b.cmp(a));
             match received.get(self.needed - 1) {
                 Some(received) if *received > line => {
                     self.settled = (*received).min(sent);

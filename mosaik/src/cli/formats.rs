@@ -1,7 +1,6 @@
 //! Fetches the schema of each producer of a topic, to decode its datums.
 
 use std::{
-    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
@@ -9,6 +8,7 @@ use std::{
 use tracing::{Span, debug};
 
 use crate::{
+    compact::VecMap,
     discovery::Catalog,
     id::{PeerId, TopicId},
     network::Network,
@@ -56,7 +56,7 @@ struct FormatCache {
     topic: String,
     /// The formats of `mosaik pub`, whose process may end before it can be asked.
     own: Vec<(Fingerprint, Arc<Format>)>,
-    known: Mutex<BTreeMap<PeerId, ProducerFormat>>,
+    known: Mutex<VecMap<PeerId, ProducerFormat>>,
     changes: watch::Sender<()>,
 }
 
@@ -196,7 +196,7 @@ impl FormatCache {
         }
     }
 
-    fn known(&self) -> MutexGuard<'_, BTreeMap<PeerId, ProducerFormat>> {
+    fn known(&self) -> MutexGuard<'_, VecMap<PeerId, ProducerFormat>> {
         rt::lock(&self.known)
     }
 }

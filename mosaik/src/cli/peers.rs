@@ -1,7 +1,6 @@
 //! `mosaik peers`: lists or watches the peers of a network.
 
 use std::{
-    collections::BTreeMap,
     fmt::Write as _,
     time::{Duration, UNIX_EPOCH},
 };
@@ -15,6 +14,7 @@ use super::{
     signal::{End, Interrupt},
 };
 use crate::{
+    compact::VecMap,
     discovery::{Catalog, Entry, Role},
     id::{PeerAddr, PeerId},
     network::Network,
@@ -88,7 +88,7 @@ pub(super) async fn settled(network: &Network) {
 
 async fn watch(network: &Network, args: &Peers) -> anyhow::Result<()> {
     let mut out = Output::new();
-    let mut shown = BTreeMap::new();
+    let mut shown = VecMap::new();
     let mut snapshots = network.discovery().watch();
     while let Some(catalog) = snapshots.next().await {
         for (change, peer, entry) in changes(&mut shown, &catalog) {
@@ -115,7 +115,7 @@ async fn watch(network: &Network, args: &Peers) -> anyhow::Result<()> {
 
 /// Updates `shown` to match `catalog` and returns the differences.
 fn changes(
-    shown: &mut BTreeMap<PeerId, Entry>,
+    shown: &mut VecMap<PeerId, Entry>,
     catalog: &Catalog,
 ) -> Vec<(&'static str, PeerId, Option<Entry>)> {
     let mut changes = Vec::new();

@@ -1,6 +1,6 @@
 //! `mosaik schema` and `mosaik group upgrade`: print, compare and switch schemas.
 
-use std::{collections::BTreeMap, path::Path};
+use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 
@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     collections::outline::Outline,
+    compact::{Order as _, VecMap},
     groups::{GroupReport, Upgrade, UpgradeError},
     id::TopicId,
     network::{Network, ProgramSchemas},
@@ -70,7 +71,7 @@ async fn of_group(network: &Network, report: &GroupReport) -> anyhow::Result<Vec
             let mut queries: Vec<_> = queries
                 .map(|it| method("query", it.name, it.takes, it.returns))
                 .collect();
-            queries.sort();
+            queries.order();
             texts.extend(queries);
             texts.extend(event.map(|event| format!("// the event\n{}", one_line(&event.schema))));
         }
@@ -116,7 +117,7 @@ fn one_line(text: &impl ToString) -> String {
 
 /// Describes each version of a topic's type, with its producers.
 async fn of_topic(network: &Network, name: &str) -> Vec<String> {
-    let mut versions = BTreeMap::<_, Vec<_>>::new();
+    let mut versions = VecMap::<_, Vec<_>>::new();
     let catalog = network.discovery().catalog();
     for entry in catalog
         .iter()

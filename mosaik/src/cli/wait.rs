@@ -1,11 +1,6 @@
 //! `mosaik group wait`: waits until a group's members have caught up, and shows their progress.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt::Write as _,
-    future,
-    time::Duration,
-};
+use std::{collections::BTreeSet, fmt::Write as _, future, time::Duration};
 
 use anyhow::bail;
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
@@ -19,6 +14,7 @@ use super::{
     signal::{End, Interrupt},
 };
 use crate::{
+    compact::VecMap,
     groups::{GroupReport, MemberReport, MemberRole, OTHER_STATE, RepairError, Verification},
     id::{GroupId, PeerId},
     network::Network,
@@ -232,8 +228,8 @@ async fn wait(
 struct CatchUp {
     goal: Option<Goal>,
     /// The version of each member when it was first seen.
-    from: BTreeMap<PeerId, u64>,
-    members: BTreeMap<PeerId, MemberProgress>,
+    from: VecMap<PeerId, u64>,
+    members: VecMap<PeerId, MemberProgress>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -356,7 +352,7 @@ impl CatchUp {
 #[derive(Default)]
 struct Bars {
     all: MultiProgress,
-    bars: BTreeMap<PeerId, ProgressBar>,
+    bars: VecMap<PeerId, ProgressBar>,
 }
 
 impl Bars {

@@ -13,6 +13,7 @@ use super::{
     signal::{End, Interrupt},
 };
 use crate::{
+    compact::Order as _,
     id::PeerId,
     insight::{self, Survey, WATCHER},
     network::{Builder, Network},
@@ -106,7 +107,7 @@ pub(super) fn find(survey: &Survey, given: &str) -> anyhow::Result<PeerId> {
     let by_id =
         known.filter(|peer| prefix.len() >= MIN_PREFIX && peer.to_string().starts_with(&prefix));
     let mut found: Vec<_> = named.map(|(node, _)| node.peer).chain(by_id).collect();
-    found.sort_unstable();
+    found.order();
     found.dedup();
     let given = printable(given);
     match found[..] {

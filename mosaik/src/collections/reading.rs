@@ -5,7 +5,6 @@
 //! therefore show one moment, and writers never wait. A watching reading continues with the change feed.
 
 use std::{
-    collections::BTreeMap,
     fmt, iter,
     sync::{Arc, Mutex, Weak},
     time::Duration,
@@ -20,6 +19,7 @@ use super::state::{
     rows::{Found, Row, Rows, Verb, Written},
 };
 use crate::{
+    compact::VecMap,
     groups::{GroupSchema, number},
     rt::{self, Instant, Tasks, lock},
     wire::Rules,
@@ -114,7 +114,7 @@ pub(super) struct Readings(Arc<Mutex<Table>>);
 
 #[derive(Default)]
 struct Table {
-    open: BTreeMap<u64, Reading>,
+    open: VecMap<u64, Reading>,
     /// Alive while a task ends idle readings.
     sweeper: Weak<()>,
 }
@@ -202,9 +202,7 @@ async fn sweep(table: Weak<Mutex<Table>>, _alive: Arc<()>) {
 impl Table {
     /// Ends the readings of clients that have left, because each may pin an old state.
     fn expire(&mut self) {
-        let idle = self
-            .open
-            .extract_if(.., |_, it| it.used.elapsed() >= MAX_IDLE);
+        let idle = self.open.extract_if(|_, it| it.used.elapsed() >= MAX_IDLE);
         idle.for_each(|reading| rt::drop_aside(Box::new(reading)));
     }
 

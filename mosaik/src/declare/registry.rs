@@ -2,12 +2,16 @@
 
 use std::{
     any::TypeId,
-    collections::{BTreeMap, HashMap},
+    collections::HashMap,
     sync::{LazyLock, Mutex},
 };
 
 use super::topic::{Declaration, GenericDecl, GroupDecl, Location, TopicDecl};
-use crate::{rt, schema::SchemaError};
+use crate::{
+    compact::{Order as _, VecMap},
+    rt,
+    schema::SchemaError,
+};
 
 /// An entry that a macro expansion submits to the link-time registry.
 #[derive(Debug)]
@@ -47,7 +51,7 @@ static DECLARED: LazyLock<HashMap<Key, Declaration>> = LazyLock::new(|| {
 });
 
 /// Instances of generic declarations, registered on first use.
-static INSTANCES: Mutex<BTreeMap<Key, Declaration>> = Mutex::new(BTreeMap::new());
+static INSTANCES: Mutex<VecMap<Key, Declaration>> = Mutex::new(VecMap::new());
 
 /// Returns all declarations of this binary, sorted by name. Instances of generic declarations are
 /// included once they have been used.
@@ -55,7 +59,7 @@ pub fn declarations() -> Vec<Declaration> {
     let instances = rt::lock(&INSTANCES);
     let declared = DECLARED.values().chain(instances.values());
     let mut all: Vec<_> = declared.cloned().collect();
-    all.sort_by_key(|decl| (decl.name(), decl.kind(), decl.type_name()));
+    all.order_by_key(|decl| (decl.name(), decl.kind(), decl.type_name()));
     all
 }
 
@@ -107,7 +111,7 @@ pub(crate) fn register_instance(decl: Declaration) -> Result<(), ConflictError> 
 /// # Errors
 /// Returns the first conflict, with the locations of both declarations.
 pub fn check_declarations() -> Result<(), ConflictError> {
-    let mut seen: BTreeMap<(bool, &str), Declaration> = BTreeMap::new();
+    let mut seen: VecMap<(bool, &str), Declaration> = VecMap::new();
     for decl in declarations().into_iter().filter(|decl| !is_previous(decl)) {
         match seen.get(&name(&decl)) {
             Some(first) => compare(first, &decl)?,

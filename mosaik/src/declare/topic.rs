@@ -1,11 +1,12 @@
 //! Topic and group declarations: name, location, schema source and options.
 
-use std::{any::TypeId, collections::BTreeMap, fmt, sync::Mutex, time::Duration};
+use std::{any::TypeId, fmt, sync::Mutex, time::Duration};
 
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::rules::{KeyOf, Predicates};
 use crate::{
+    compact::VecMap,
     rt::lock,
     schema::{Schema, SchemaError},
     tickets::RequiredTickets,
@@ -359,7 +360,7 @@ fn as_released(name: &'static str) -> &'static str {
             "mosaik::groups::admin::file::",
         ),
     ];
-    static NAMES: Mutex<BTreeMap<&str, &str>> = Mutex::new(BTreeMap::new());
+    static NAMES: Mutex<VecMap<&str, &str>> = Mutex::new(VecMap::new());
     if !MOVED.iter().any(|(now, _)| name.contains(now)) {
         return name;
     }

@@ -1,6 +1,6 @@
 //! The public `Discovery` handle.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use tokio::sync::{broadcast, mpsc, oneshot};
 
@@ -20,6 +20,7 @@ use super::{
     snapshot::Rtts,
 };
 use crate::{
+    compact::VecMap,
     id::{PeerAddr, PeerId},
     rt::{self, Tasks, watch},
     transport::{CloseCode, ConnectError, Connection, Endpoint, NotAdmitted, Pool},
@@ -88,7 +89,7 @@ impl Discovery {
         ));
         let driver = Driver::new(shared.clone(), snapshot_sender, event_sender);
         tasks.spawn(driver.run(input_receiver, connections));
-        let mut bootstrap = BTreeMap::<_, PeerAddr>::new();
+        let mut bootstrap = VecMap::<_, PeerAddr>::new();
         for addr in config.bootstrap {
             let known = bootstrap
                 .entry(addr.peer)

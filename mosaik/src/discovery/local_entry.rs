@@ -8,6 +8,7 @@ use std::{
 
 use super::proto::entry::{Body, EntryError, MAX_ADDRS, MAX_NAME, Record, Version};
 use crate::{
+    compact::Order as _,
     id::{PeerAddr, is_private},
     rt,
     transport::Identity,
@@ -166,7 +167,7 @@ pub(super) fn offered(
 ) -> BTreeSet<SocketAddr> {
     let mut ips: Vec<_> = ips.iter().copied().collect();
     let is_gateway = |ip| matches!(ip, IpAddr::V4(ip) if ip.octets()[3] == 1);
-    ips.sort_by_key(|addr| {
+    ips.order_by_key(|addr| {
         (
             !external.contains(addr),
             reach(addr.ip()),

@@ -1,12 +1,12 @@
 //! Limits the incoming traffic of each peer, across all its connections and streams.
 
 use std::{
-    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
 use crate::{
+    compact::VecMap,
     id::PeerId,
     rt::{self, Instant},
 };
@@ -29,7 +29,7 @@ const EXCHANGE_BURST: u32 = 16;
 /// The rate limiters of all peers.
 #[derive(Debug, Default)]
 pub(super) struct RateLimits {
-    peers: Mutex<BTreeMap<PeerId, Arc<PeerLimiter>>>,
+    peers: Mutex<VecMap<PeerId, Arc<PeerLimiter>>>,
 }
 
 impl RateLimits {
@@ -45,7 +45,7 @@ impl RateLimits {
             .retain(|_, limiter| Arc::strong_count(limiter) > 1 || !limiter.is_full(now));
     }
 
-    fn peers(&self) -> MutexGuard<'_, BTreeMap<PeerId, Arc<PeerLimiter>>> {
+    fn peers(&self) -> MutexGuard<'_, VecMap<PeerId, Arc<PeerLimiter>>> {
         rt::lock(&self.peers)
     }
 }

@@ -1,15 +1,13 @@
 //! The status of discovery, as `explain` reports it.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    path::PathBuf,
-};
+use std::{collections::VecDeque, path::PathBuf};
 
 use super::{
     Refusal,
     rendezvous::{SourceStatus, Unreached},
 };
 use crate::{
+    compact::VecMap,
     id::PeerId,
     rt::{self, Instant},
 };
@@ -19,7 +17,7 @@ pub(super) const MAX_REFUSALS: usize = 16;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DiscoveryStatus {
-    pub(crate) bootstrap: BTreeMap<PeerId, BootstrapStatus>,
+    pub(crate) bootstrap: VecMap<PeerId, BootstrapStatus>,
     /// Gossip neighbours.
     pub(crate) neighbours: Vec<PeerId>,
     /// Other live peers in the catalog.

@@ -1,9 +1,6 @@
 //! Asks peers for their status, and answers them. Each question has its own stream.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
 use futures::{
     FutureExt as _, StreamExt as _,
@@ -20,6 +17,7 @@ use super::{
     survey::{Node, Offers, Silence, Survey},
 };
 use crate::{
+    compact::{Order as _, VecMap},
     discovery::{Entry, Role},
     mesh::Mesh,
     rt,
@@ -163,7 +161,7 @@ pub(crate) async fn survey(
     }
     // A node that has left in the meantime is not silent.
     nodes.retain(|node: &Node| node.status.is_some() || mesh.is_live(&node.peer));
-    nodes.sort_by(|a, b| (&a.name, a.peer).cmp(&(&b.name, b.peer)));
+    nodes.order_by(|a, b| (&a.name, a.peer).cmp(&(&b.name, b.peer)));
     make_names_unique(&mut nodes);
     Survey { nodes }
 }
@@ -215,7 +213,7 @@ fn node(entry: &Entry, answer: Result<Status, Silence>) -> Node {
 }
 
 fn make_names_unique(nodes: &mut [Node]) {
-    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+    let mut counts: VecMap<String, usize> = VecMap::new();
     for node in &*nodes {
         *counts.entry(node.name.clone()).or_default() += 1;
     }

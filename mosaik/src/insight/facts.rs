@@ -2,14 +2,11 @@
 //!
 //! Streams and services gather their own facts.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::PathBuf,
-    sync::Arc,
-};
+use std::{collections::BTreeSet, path::PathBuf, sync::Arc};
 
 use super::readiness::Readiness;
 use crate::{
+    compact::VecMap,
     discovery::{DiscoveryStatus, Entry},
     groups::{self, Groups},
     id::{NetworkId, PeerAddr, PeerId},
@@ -82,7 +79,7 @@ impl Sources {
     }
 
     pub(super) fn links(&self, over_tcp: &BTreeSet<PeerId>) -> Vec<Link> {
-        let mut links = BTreeMap::new();
+        let mut links = VecMap::new();
         for connection in self.pools.iter().flat_map(Pool::connections) {
             let peer = connection.peer();
             links.entry(peer).or_insert_with(|| Link {

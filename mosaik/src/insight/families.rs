@@ -1,8 +1,9 @@
 //! The labelled metrics of a status. The Prometheus text and the `metrics` facade both publish them.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use crate::status::{Calls, Channel, Group, Kind, Latency, Role, Route, Severity, Status};
+use crate::{
+    compact::{VecMap, VecSet},
+    status::{Calls, Channel, Group, Kind, Latency, Role, Route, Severity, Status},
+};
 
 /// The number of values that each of the labels `topic`, `share`, `group` and `service` can have at a time.
 pub(super) const MAX_NAMES: usize = 200;
@@ -16,7 +17,7 @@ pub(super) type Labels = Vec<(&'static str, String)>;
 pub(super) struct Family {
     pub(super) name: &'static str,
     pub(super) help: &'static str,
-    pub(super) series: BTreeMap<Labels, Value>,
+    pub(super) series: VecMap<Labels, Value>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -35,12 +36,11 @@ use Value::{Counter, Greatest, Histogram, Least, Sum};
 
 /// The names that have their own label value. A name keeps its value for as long as its handle exists.
 #[derive(Debug, Default)]
-pub(super) struct Names(BTreeMap<&'static str, BTreeSet<String>>);
+pub(super) struct Names(VecMap<&'static str, VecSet<String>>);
 
 impl Names {
     fn update<'a>(&mut self, label: &'static str, present: impl Iterator<Item = &'a String>) {
-        let (present, own): (BTreeSet<_>, _) =
-            (present.collect(), self.0.entry(label).or_default());
+        let (present, own): (VecSet<_>, _) = (present.collect(), self.0.entry(label).or_default());
         own.retain(|name| present.contains(name));
         for name in present {
             if own.len() < MAX_NAMES {
@@ -75,7 +75,7 @@ pub(super) fn of(status: &Status, names: &mut Names) -> Vec<Family> {
     let mut all = Families {
         network: &status.network,
         names,
-        families: BTreeMap::new(),
+        families: VecMap::new(),
         labels: Vec::new(),
     };
     all.node(status);
@@ -90,7 +90,7 @@ pub(super) fn of(status: &Status, names: &mut Names) -> Vec<Family> {
 struct Families<'a> {
     network: &'a str,
     names: &'a Names,
-    families: BTreeMap<&'static str, Family>,
+    families: VecMap<&'static str, Family>,
     /// The labels of the next values.
     labels: Labels,
 }
@@ -453,7 +453,7 @@ impl Families<'_> {
     }
 
     fn add(&mut self, name: &'static str, help: &'static str, value: Value) {
-        let series = BTreeMap::new();
+        let series = VecMap::new();
         let family = self
             .families
             .entry(name)

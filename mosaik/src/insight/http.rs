@@ -1,6 +1,6 @@
 //! A small read-only HTTP server, and the probes and metrics that a node serves with it.
 
-use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{
@@ -25,7 +25,7 @@ use tokio::{
 use tracing::{debug, warn};
 
 use super::node::Insight;
-use crate::{rt, status::text::escaped_lines};
+use crate::{compact::VecMap, rt, status::text::escaped_lines};
 
 /// The number of open connections. A further connection replaces the oldest, so idle clients cannot lock a probe out.
 const MAX_CONNECTIONS: usize = 64;
@@ -126,7 +126,7 @@ pub(crate) async fn serve(
     answer: impl Fn(Parts) -> Answer + Send + Sync + 'static,
 ) {
     let mut connections = FuturesUnordered::new();
-    let mut open: BTreeMap<u64, AbortHandle> = BTreeMap::new();
+    let mut open: VecMap<u64, AbortHandle> = VecMap::new();
     let mut is_failing = false;
     for number in 0_u64.. {
         let accepted = tokio::select! {

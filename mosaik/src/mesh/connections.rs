@@ -1,10 +1,11 @@
 //! The connections of one subsystem to the peers of the catalog.
 
-use std::{collections::BTreeMap, future::pending};
+use std::future::pending;
 
 use tokio::sync::mpsc;
 
 use crate::{
+    compact::VecMap,
     discovery::{Catalog, Discovery, Entry},
     id::PeerId,
     rt::Tasks,
@@ -97,7 +98,7 @@ impl Mesh {
     /// lives: a second node with the same key must not cut a voter off.
     pub(crate) async fn close_dead_incarnations(self) {
         let mut catalogs = self.discovery.snapshots();
-        let mut boots = BTreeMap::new();
+        let mut boots = VecMap::new();
         loop {
             let catalog = catalogs.borrow_and_update().clone();
             boots.retain(|peer, _| catalog.contains(peer));

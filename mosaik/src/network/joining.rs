@@ -3,7 +3,10 @@
 use futures::FutureExt as _;
 
 use super::{BuildError, Network};
-use crate::declare::{self, GroupDecl};
+use crate::{
+    compact::Order as _,
+    declare::{self, GroupDecl},
+};
 
 /// The options `join` and `observe` of one declaration.
 #[derive(Debug)]
@@ -57,7 +60,7 @@ impl Network {
             .filter(|(group, _)| !declare::is_previous_type(group.type_id))
             .collect();
         // The linker's order would make simulations differ between builds.
-        wanted.sort_by_key(|(group, _)| (group.name, group.type_name));
+        wanted.order_by_key(|(group, _)| (group.name, group.type_name));
         if let Some([(a, _), (b, _)]) = wanted.windows(2).find(|it| it[0].0.name == it[1].0.name) {
             let reason = format!(
                 "both `{}` and `{}` are declared for this node; keep `join` and `observe` on one of them",

@@ -1,11 +1,12 @@
 //! The schemas of a whole program, for a check before a deployment.
 
-use std::{any::TypeId, collections::BTreeMap, fmt, sync::Arc};
+use std::{any::TypeId, fmt, sync::Arc};
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::Network;
 use crate::{
+    compact::VecMap,
     declare,
     groups::GroupTypes,
     schema::{FullSchema, Schema, SchemaError, Transcoder},
@@ -21,8 +22,8 @@ const MAGIC: &[u8] = b"mosaik-schemas-1";
 /// then say whether the next release can be deployed node by node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ProgramSchemas {
-    groups: BTreeMap<String, GroupTypes>,
-    topics: BTreeMap<String, Arc<FullSchema>>,
+    groups: VecMap<String, GroupTypes>,
+    topics: VecMap<String, Arc<FullSchema>>,
 }
 
 impl ProgramSchemas {
@@ -30,7 +31,7 @@ impl ProgramSchemas {
     pub fn of(network: &Network) -> Self {
         Self {
             groups: network.groups().types(),
-            topics: BTreeMap::new(),
+            topics: VecMap::new(),
         }
     }
 
@@ -107,8 +108,8 @@ impl SchemaDiff {
     fn add<T>(
         &mut self,
         kind: &str,
-        old: &BTreeMap<String, T>,
-        new: &BTreeMap<String, T>,
+        old: &VecMap<String, T>,
+        new: &VecMap<String, T>,
         compare: fn(&T, &T) -> Result<String, String>,
     ) {
         for name in old

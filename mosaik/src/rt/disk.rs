@@ -9,7 +9,7 @@
 //! Until that crash, such writes stay readable unless the cache of the file is dropped.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     io,
     ops::Range,
     path::{Path, PathBuf},
@@ -21,6 +21,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::sync::Notify;
 
 use super::{Instant, now, timeout_at};
+use crate::compact::VecMap;
 
 /// The default duration of a sync.
 const SYNC_LATENCY: Duration = Duration::from_millis(1);
@@ -37,18 +38,18 @@ pub(crate) struct Disk {
 #[derive(Debug)]
 struct State {
     /// The directory entries that readers see.
-    names: BTreeMap<PathBuf, u64>,
+    names: VecMap<PathBuf, u64>,
     /// The directory entries that survive a crash.
-    durable_names: BTreeMap<PathBuf, u64>,
+    durable_names: VecMap<PathBuf, u64>,
     /// The explicitly created directories. Files may also be in implicit directories, which are
     /// never lost.
     dirs: BTreeSet<PathBuf>,
     /// The subset of `dirs` that survives a crash.
     durable_dirs: BTreeSet<PathBuf>,
-    files: BTreeMap<u64, File>,
+    files: VecMap<u64, File>,
     next: u64,
     /// The targets of unsynced renames between directories. A crash never loses both names.
-    moved: BTreeMap<u64, PathBuf>,
+    moved: VecMap<u64, PathBuf>,
     /// Incremented by each crash, which invalidates older handles.
     generation: u64,
     random: StdRng,
@@ -86,7 +87,7 @@ pub enum Damage {
 /// A snapshot of a disk's durable contents.
 #[derive(Clone, Debug)]
 pub(crate) struct Image {
-    files: BTreeMap<PathBuf, Vec<u8>>,
+    files: VecMap<PathBuf, Vec<u8>>,
 }
 
 /// A change to a file.
@@ -137,13 +138,13 @@ impl Default for Faults {
 impl Disk {
     pub(crate) fn new(seed: u64) -> Self {
         let state = State {
-            names: BTreeMap::new(),
-            durable_names: BTreeMap::new(),
+            names: VecMap::new(),
+            durable_names: VecMap::new(),
             dirs: BTreeSet::new(),
             durable_dirs: BTreeSet::new(),
-            files: BTreeMap::new(),
+            files: VecMap::new(),
             next: 0,
-            moved: BTreeMap::new(),
+            moved: VecMap::new(),
             generation: 0,
             random: StdRng::seed_from_u64(seed),
             faults: Faults::default(),

@@ -12,6 +12,7 @@ use super::{
     disk::{Disk, Handle},
     machine::Machine,
 };
+use crate::compact::Order as _;
 
 /// The disk of the simulated machine that this runs on.
 #[cfg(any(test, feature = "sim"))]
@@ -141,7 +142,7 @@ pub(crate) fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
     }
     let found = fs::read_dir(dir)?.map(|found| found.map(|found| found.path()));
     let mut found = found.collect::<io::Result<Vec<_>>>()?;
-    found.sort();
+    found.order();
     Ok(found)
 }
 

@@ -14,6 +14,7 @@ mod deadline;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod disk;
 pub(crate) mod fs;
+mod join;
 mod kernel;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod machine;
@@ -29,6 +30,7 @@ mod testing;
 pub(crate) mod watch;
 
 use std::{
+    any::Any,
     convert::Infallible,
     future::Future,
     sync::{Mutex, MutexGuard, PoisonError},
@@ -40,6 +42,7 @@ use rand::{Rng as _, RngExt as _, TryRng, rngs::SysRng};
 pub(crate) use awake::timeout_awake;
 pub(crate) use backoff::Backoff;
 pub(crate) use deadline::{inherited_deadline, with_deadline};
+pub(crate) use join::join_all;
 pub(crate) use kernel::{host_name, kernel_boot_id};
 #[cfg(any(test, feature = "sim"))]
 use machine::Machine;
@@ -215,6 +218,12 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
         sleep(disk.take_cost()).await;
         return done;
     }
+    let output = on_thread(Box::new(move || Box::new(work()))).await;
+    *output.downcast().expect("`work` returns this type")
+}
+
+/// Boxing lets tokio's task machinery compile once instead of per closure.
+async fn on_thread(work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> Box<dyn Any + Send> {
     match tokio::task::spawn_blocking(work).await {
         Ok(value) => value,
         Err(error) => match error.try_into_panic() {

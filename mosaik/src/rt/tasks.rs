@@ -5,7 +5,7 @@
 
 use std::future::Future;
 
-use futures::future::BoxFuture;
+use futures::{FutureExt as _, future::BoxFuture};
 use tokio::{
     runtime::Handle,
     task::{JoinHandle, futures::TaskLocalFuture},
@@ -112,7 +112,7 @@ impl Tasks {
         &self,
         future: impl Future<Output = ()> + Send + 'static,
     ) -> JoinHandle<()> {
-        self.start(Box::pin(future))
+        self.start(future.boxed())
     }
 
     fn start(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {

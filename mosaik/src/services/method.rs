@@ -13,6 +13,7 @@ use super::proto::{
     message::{Cause, Failure, MAX_MESSAGE, Outcome, Signature},
 };
 use crate::{
+    compact::Order as _,
     declare::{self, DatumEncoder},
     rt,
     schema::{Lengths, Plan, Schema, SchemaError},
@@ -303,7 +304,7 @@ pub(super) fn check_name(name: &str) -> Result<(), String> {
 /// Checks the number of a service's methods, and that their names differ.
 pub(super) fn check_methods<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), String> {
     let mut names: Vec<_> = names.collect();
-    names.sort_unstable();
+    names.order();
     match names.windows(2).find(|pair| pair[0] == pair[1]) {
         Some(pair) => Err(format!("the method `{}` is declared twice", pair[0])),
         None if names.is_empty() => Err("no method is declared".into()),

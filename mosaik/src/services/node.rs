@@ -1,12 +1,10 @@
 //! The servers and clients of one node. Accepts the sessions that peers open.
 
 use std::{
-    collections::BTreeMap,
     sync::{Arc, Mutex, Once, Weak},
     time::Duration,
 };
 
-use futures::future::join_all;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_util::{sync::CancellationToken, task::task_tracker::TaskTrackerToken};
 use tracing::{debug, warn};
@@ -23,8 +21,9 @@ use super::{
     tallies::Tallies,
 };
 use crate::{
+    compact::VecMap,
     mesh::Mesh,
-    rt::{self, lock},
+    rt::{self, join_all, lock},
     transport::{Acceptor, Connection, Halves, Link, LinkError, tcp::TcpCarrier, within},
     wire::MAX_FRAME,
 };
@@ -54,7 +53,7 @@ pub(super) struct Node {
 #[derive(Debug, Default)]
 struct State {
     /// The servers that are announced.
-    offered: BTreeMap<String, Arc<Server>>,
+    offered: VecMap<String, Arc<Server>>,
     /// All servers, including those that are closing or were refused.
     servers: Vec<Weak<Server>>,
     clients: Vec<Weak<dyn Calling>>,
@@ -70,7 +69,7 @@ struct Accepted {
     connection: Connection,
     sessions: Arc<Semaphore>,
     /// The sessions that wait for their bulk lane.
-    halfway: Mutex<BTreeMap<u64, oneshot::Sender<Halves>>>,
+    halfway: Mutex<VecMap<u64, oneshot::Sender<Halves>>>,
 }
 
 impl Node {

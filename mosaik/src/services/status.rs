@@ -1,16 +1,17 @@
 //! The part of a node's status that describes servers and clients.
 
-use std::collections::BTreeMap;
-
 use super::facts::{ClientFacts, RouteFacts, ServerFacts};
-use crate::status::{Calls, Client, Server};
+use crate::{
+    compact::{Order as _, VecMap},
+    status::{Calls, Client, Server},
+};
 
 /// One item for each service that is offered, or that still has calls while it closes.
 pub(super) fn server_statuses(
     servers: Vec<ServerFacts>,
-    mut calls: BTreeMap<String, Vec<Calls>>,
+    mut calls: VecMap<String, Vec<Calls>>,
 ) -> Vec<Server> {
-    let mut loads = BTreeMap::<_, (usize, usize)>::new();
+    let mut loads = VecMap::<_, (usize, usize)>::new();
     for server in servers {
         if server.is_online || server.running > 0 {
             let load = loads.entry(server.service).or_default();
@@ -29,9 +30,9 @@ pub(super) fn server_statuses(
 /// One item for each service that has a client or was called.
 pub(super) fn client_statuses(
     clients: Vec<ClientFacts>,
-    calls: BTreeMap<String, Vec<Calls>>,
+    calls: VecMap<String, Vec<Calls>>,
 ) -> Vec<Client> {
-    let mut merged = BTreeMap::<_, Client>::new();
+    let mut merged = VecMap::<_, Client>::new();
     for client in clients.into_iter().filter(|it| !it.has_ended) {
         let all = merged.entry(client.service).or_default();
         let routes = client.routes.iter();
@@ -47,7 +48,7 @@ pub(super) fn client_statuses(
         }
     }
     let status = |(service, mut client): (_, Client)| {
-        client.servers.sort_unstable();
+        client.servers.order();
         client.servers.dedup();
         Client { service, ..client }
     };

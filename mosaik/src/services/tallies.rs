@@ -1,9 +1,12 @@
 //! The counters of a node's servers, or of its clients. They outlive the handles, which a program may create for each call.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use super::proto::message::{Cause, Failure};
-use crate::status::{Calls, Tally, Verdict};
+use crate::{
+    compact::VecMap,
+    status::{Calls, Tally, Verdict},
+};
 
 /// The number of services from which a new service replaces the counters of a service without a handle.
 const MAX_SERVICES: usize = 1024;
@@ -11,13 +14,13 @@ const MAX_SERVICES: usize = 1024;
 /// The tallies by service and method. Only the node's own declarations add to the table, never the names that peers send.
 #[derive(Debug, Default)]
 pub(super) struct Tallies {
-    services: BTreeMap<String, Service>,
+    services: VecMap<String, Service>,
     lookups: u64,
 }
 
 #[derive(Debug, Default)]
 struct Service {
-    methods: BTreeMap<String, Arc<Tally>>,
+    methods: VecMap<String, Arc<Tally>>,
     last_lookup: u64,
 }
 
@@ -34,7 +37,7 @@ impl Tallies {
     }
 
     /// The calls of each service.
-    pub(super) fn read(&self) -> BTreeMap<String, Vec<Calls>> {
+    pub(super) fn read(&self) -> VecMap<String, Vec<Calls>> {
         let calls = |it: &Service| it.methods.iter().map(|(name, it)| it.read(name)).collect();
         let services = self.services.iter();
         services

@@ -1,14 +1,12 @@
 //! Fault schedules, which can be generated, written by hand, printed and shrunk.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt, io,
-    path::PathBuf,
-    time::Duration,
-};
+use std::{collections::BTreeSet, fmt, io, path::PathBuf, time::Duration};
 
 use super::{Conditions, DiskImage, Host, World};
-use crate::rt::{self, disk::Damage};
+use crate::{
+    compact::{Order as _, VecMap},
+    rt::{self, disk::Damage},
+};
 
 /// Longer than any schedule.
 const FOR_EVER: Duration = Duration::from_secs(1 << 32);
@@ -110,7 +108,7 @@ impl Schedule {
     #[must_use]
     pub fn with(mut self, at: Duration, lasts: Duration, fault: Fault) -> Self {
         self.steps.push(Step { at, lasts, fault });
-        self.steps.sort_by_key(|step| step.at);
+        self.steps.order_by_key(|step| step.at);
         self
     }
 
@@ -159,7 +157,7 @@ impl Schedule {
     }
 
     /// Copies the disks on which a file is rolled back at `time`.
-    fn images(&self, world: &World, time: Duration) -> BTreeMap<String, DiskImage> {
+    fn images(&self, world: &World, time: Duration) -> VecMap<String, DiskImage> {
         let hosts = world.hosts().into_iter().filter(|host| {
             let mut steps = self.steps.iter().filter(|step| step.at == time);
             steps.any(
@@ -172,7 +170,7 @@ impl Schedule {
     }
 
     /// Damages the files of the faults that begin at `time`.
-    fn damage(&self, world: &World, time: Duration, images: &BTreeMap<String, DiskImage>) {
+    fn damage(&self, world: &World, time: Duration, images: &VecMap<String, DiskImage>) {
         for step in self.steps.iter().filter(|step| step.at == time) {
             for host in world.hosts() {
                 let found = match (&step.fault, images.get(host.name())) {
@@ -217,7 +215,7 @@ impl AppliedFaults {
             .hosts()
             .into_iter()
             .map(|host| (host.name().to_owned(), host));
-        let hosts: BTreeMap<String, Host> = hosts.collect();
+        let hosts: VecMap<String, Host> = hosts.collect();
         self.links(world, &hosts, active);
         self.clocks(&hosts, active);
         self.disks(&hosts, active);
@@ -225,9 +223,9 @@ impl AppliedFaults {
         self.crashes(&hosts, active).await;
     }
 
-    fn links(&mut self, world: &World, hosts: &BTreeMap<String, Host>, active: &[&Fault]) {
+    fn links(&mut self, world: &World, hosts: &VecMap<String, Host>, active: &[&Fault]) {
         let names: Vec<_> = hosts.keys().cloned().collect();
-        let (mut cut, mut degraded) = (BTreeSet::new(), BTreeMap::new());
+        let (mut cut, mut degraded) = (BTreeSet::new(), VecMap::new());
         for from in &names {
             for to in &names {
                 let link = (from.clone(), to.clone());
@@ -266,7 +264,7 @@ impl AppliedFaults {
         self.degraded = degraded.into_keys().collect();
     }
 
-    fn clocks(&mut self, hosts: &BTreeMap<String, Host>, active: &[&Fault]) {
+    fn clocks(&mut self, hosts: &VecMap<String, Host>, active: &[&Fault]) {
         for host in std::mem::take(&mut self.clocks) {
             hosts[&host].set_clock(0);
         }
@@ -280,7 +278,7 @@ impl AppliedFaults {
         }
     }
 
-    fn disks(&mut self, hosts: &BTreeMap<String, Host>, active: &[&Fault]) {
+    fn disks(&mut self, hosts: &VecMap<String, Host>, active: &[&Fault]) {
         for host in std::mem::take(&mut self.disks) {
             hosts[&host].disk().repair();
         }
@@ -305,7 +303,7 @@ impl AppliedFaults {
         }
     }
 
-    fn pauses(&mut self, hosts: &BTreeMap<String, Host>, active: &[&Fault]) {
+    fn pauses(&mut self, hosts: &VecMap<String, Host>, active: &[&Fault]) {
         let pauses = active.iter().filter_map(|fault| match fault {
             Fault::Pause(host) if hosts.contains_key(host) => Some(host.clone()),
             _ => None,
@@ -320,7 +318,7 @@ impl AppliedFaults {
         self.paused = paused;
     }
 
-    async fn crashes(&mut self, hosts: &BTreeMap<String, Host>, active: &[&Fault]) {
+    async fn crashes(&mut self, hosts: &VecMap<String, Host>, active: &[&Fault]) {
         let mut down = BTreeSet::new();
         for fault in active {
             let (Fault::Crash(name)

@@ -1,7 +1,6 @@
 //! A world: hosts, the network between them, and virtual time.
 
 use std::{
-    collections::BTreeMap,
     fmt,
     net::{IpAddr, Ipv4Addr},
     ops::Range,
@@ -19,6 +18,7 @@ use tokio::{runtime::Runtime, sync::mpsc};
 
 use super::{Conditions, Host};
 use crate::{
+    compact::VecMap,
     rt::{
         self, Instant, lock,
         machine::{Machine, Panic},
@@ -56,7 +56,7 @@ struct Inner {
     began: Instant,
     limit: Mutex<Duration>,
     compares_replicas: AtomicBool,
-    hosts: Mutex<BTreeMap<String, Host>>,
+    hosts: Mutex<VecMap<String, Host>>,
     random: Mutex<StdRng>,
     panics: Mutex<mpsc::Receiver<Panic>>,
     panic_sender: mpsc::Sender<Panic>,

@@ -2,7 +2,7 @@
 
 use std::{
     any::Any,
-    collections::{BTreeMap, BTreeSet, btree_map},
+    collections::BTreeSet,
     sync::{Arc, Mutex, MutexGuard, Weak},
 };
 
@@ -20,6 +20,7 @@ use super::{
     topic::{self, Topic},
 };
 use crate::{
+    compact::VecMap,
     discovery::{Discovery, Entry, Role},
     id::{PeerId, TopicId},
     mesh::Mesh,
@@ -55,12 +56,12 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct State {
-    topic_producers: BTreeMap<TopicId, (Arc<TopicProducer>, Weak<ProducerGuard>)>,
+    topic_producers: VecMap<TopicId, (Arc<TopicProducer>, Weak<ProducerGuard>)>,
     closed_producers: ClosedProducers,
-    receive_queues: BTreeMap<u64, (Weak<ReceiveQueue>, Arc<Topic>, Tasks)>,
+    receive_queues: VecMap<u64, (Weak<ReceiveQueue>, Arc<Topic>, Tasks)>,
     former_shares: FormerShares,
     /// The totals of the consumers of each topic and share.
-    totals: BTreeMap<(TopicId, Option<String>), Weak<Totals>>,
+    totals: VecMap<(TopicId, Option<String>), Weak<Totals>>,
     /// The number of closed producers with open jobs at the last sweep.
     with_jobs: usize,
     refusals: Vec<Refused>,
@@ -205,10 +206,10 @@ impl Node {
     /// Closes a live producer because `by` has a greater fencing token.
     pub(super) fn fence(&self, topic: &Arc<Topic>, by: PeerId) {
         let mut state = self.state();
-        if let btree_map::Entry::Occupied(live) = state.topic_producers.entry(topic.id)
-            && Arc::ptr_eq(live.get().0.topic(), topic)
+        if let Some((live, _)) = state.topic_producers.get(&topic.id)
+            && Arc::ptr_eq(live.topic(), topic)
+            && let Some((topic_producer, _)) = state.topic_producers.remove(&topic.id)
         {
-            let (topic_producer, _) = live.remove();
             warn!(topic = topic.name, by = %by.short(), "a producer with a greater fencing token has taken over");
             topic_producer.fence();
             state.former_shares.keep(&topic_producer);
@@ -284,7 +285,7 @@ impl Node {
 
     /// The locally consumed topics.
     pub(super) fn consumed(&self) -> Vec<Arc<Topic>> {
-        let mut consumed: BTreeMap<_, _> = BTreeMap::new();
+        let mut consumed: VecMap<_, _> = VecMap::new();
         for (_, topic, _) in self.state().receive_queues.values() {
             consumed.entry(topic.id).or_insert_with(|| topic.clone());
         }
@@ -295,7 +296,7 @@ impl Node {
     pub(super) fn topics_with_jobs(&self) -> Vec<Arc<Topic>> {
         let state = self.state();
         let topics = state.closed_producers.with_jobs().map(|it| it.topic());
-        let topics: BTreeMap<_, _> = topics.map(|topic| (topic.id, topic.clone())).collect();
+        let topics: VecMap<_, _> = topics.map(|topic| (topic.id, topic.clone())).collect();
         topics.into_values().collect()
     }
 

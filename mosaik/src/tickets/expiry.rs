@@ -1,11 +1,10 @@
 //! Finds the node's own tickets that expire soon. Only JSON Web Tokens reveal their expiry without a validator.
 
-use std::collections::BTreeMap;
-
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
 use serde::Deserialize;
 
 use super::AccessTicket;
+use crate::compact::VecMap;
 
 /// A token expires soon in the last tenth of its life, but at most for this many seconds.
 const LONGEST_WARNING: f64 = 24.0 * 3600.0;
@@ -20,7 +19,7 @@ struct Times {
 
 /// Lists each class whose last ticket expires soon, and whether that ticket has expired. `now` is in Unix seconds.
 pub(crate) fn expiring(tickets: &[AccessTicket], now: f64) -> Vec<(&str, bool)> {
-    let mut last: BTreeMap<&str, Times> = BTreeMap::new();
+    let mut last: VecMap<&str, Times> = VecMap::new();
     for ticket in tickets {
         let times = times(&ticket.data).unwrap_or(Times {
             iat: None,

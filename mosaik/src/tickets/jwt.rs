@@ -12,7 +12,6 @@ mod pem;
 mod token;
 
 use std::{
-    collections::BTreeMap,
     fmt,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -27,7 +26,7 @@ use self::{
     token::{Fault, Unverified},
 };
 use super::{AccessTicket, Rejection, TicketValidator, Validity};
-use crate::{discovery::Entry, id::PeerId, rt};
+use crate::{compact::VecMap, discovery::Entry, id::PeerId, rt};
 
 /// The default ticket class.
 const CLASS: &str = "jwt";
@@ -50,7 +49,7 @@ pub struct Jwt {
     key_sets: Vec<JwtKeySet>,
     issuer: Option<String>,
     audience: Option<String>,
-    claims: BTreeMap<String, Value>,
+    claims: VecMap<String, Value>,
     leeway: Duration,
     unlimited: bool,
 }
@@ -65,7 +64,7 @@ struct Claims {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     nbf: Option<f64>,
     #[serde(flatten)]
-    more: BTreeMap<String, Value>,
+    more: VecMap<String, Value>,
 }
 
 /// The claims that identify the holder, issuer and audience.
@@ -112,7 +111,7 @@ impl Jwt {
             key_sets,
             issuer: None,
             audience: None,
-            claims: BTreeMap::new(),
+            claims: VecMap::new(),
             leeway: LEEWAY,
             unlimited: false,
         }
@@ -299,7 +298,7 @@ pub struct JwtIssuer {
     class: String,
     key: SigningKey,
     key_id: Option<String>,
-    claims: BTreeMap<String, Value>,
+    claims: VecMap<String, Value>,
 }
 
 impl JwtIssuer {
@@ -327,7 +326,7 @@ impl JwtIssuer {
             class: CLASS.into(),
             key,
             key_id: None,
-            claims: BTreeMap::new(),
+            claims: VecMap::new(),
         }
     }
 

@@ -3,7 +3,7 @@
 //! iroh sends a handshake only to the selected path of a peer, and any open connection keeps that
 //! selection alive. A dial therefore closes the connections that keep a dead path selected.
 
-use std::{collections::BTreeMap, convert::Infallible, sync::Mutex, time::Duration};
+use std::{convert::Infallible, sync::Mutex, time::Duration};
 
 use ::iroh::{PublicKey, endpoint::Connection};
 use tracing::debug;
@@ -13,6 +13,7 @@ use super::{
     tracked::{Tracked, WeakTracked},
 };
 use crate::{
+    compact::VecMap,
     id::PeerAddr,
     rt::{self, Instant, lock},
 };
@@ -29,11 +30,11 @@ pub(super) struct Connections(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    connections: BTreeMap<PublicKey, Vec<WeakTracked>>,
+    connections: VecMap<PublicKey, Vec<WeakTracked>>,
     /// The number of connections until the closed ones are removed again.
     until_pruning: usize,
     /// The start of the first dial to each peer that no connection has followed.
-    unanswered: BTreeMap<PublicKey, Instant>,
+    unanswered: VecMap<PublicKey, Instant>,
     /// When a connection was last seen to run through a relay.
     last_relayed: Option<Instant>,
 }

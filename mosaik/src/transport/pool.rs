@@ -1,7 +1,6 @@
 //! Keeps at most one connection per peer and protocol.
 
 use std::{
-    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
@@ -14,6 +13,7 @@ use super::{
     Alpn, CloseCode, ConnectError, Connection, Endpoint, Incoming, NotAdmitted, admission::Gate,
 };
 use crate::{
+    compact::VecMap,
     id::{PeerAddr, PeerId},
     rt::{self, Tasks, watch},
 };
@@ -57,7 +57,7 @@ struct Inner {
     endpoint: Endpoint,
     alpn: Alpn,
     tasks: Tasks,
-    slots: Mutex<BTreeMap<PeerId, Slot>>,
+    slots: Mutex<VecMap<PeerId, Slot>>,
     fresh: mpsc::Sender<Connection>,
     installed: Notify,
 }
@@ -192,7 +192,7 @@ impl Pool {
 }
 
 impl Inner {
-    fn slots(&self) -> MutexGuard<'_, BTreeMap<PeerId, Slot>> {
+    fn slots(&self) -> MutexGuard<'_, VecMap<PeerId, Slot>> {
         rt::lock(&self.slots)
     }
 

@@ -9,7 +9,6 @@
 //!   can stop all relays, so such dials get a [`Ration`].
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -28,6 +27,7 @@ use super::{
     tracked::Tracked,
 };
 use crate::{
+    compact::{VecMap, VecSet},
     id::{PeerAddr, PeerId},
     rt::{self, Instant, Tasks, lock},
 };
@@ -51,7 +51,7 @@ pub(super) struct Routes {
     pub(super) home_reached: Notify,
 }
 
-type Relays = BTreeMap<RelayUrl, Relay>;
+type Relays = VecMap<RelayUrl, Relay>;
 
 #[derive(Debug)]
 struct Relay {
@@ -169,12 +169,12 @@ impl Routes {
         endpoint: &Endpoint,
         addr: &PeerAddr,
         was_silent: bool,
-    ) -> BTreeSet<RelayUrl> {
+    ) -> VecSet<RelayUrl> {
         if !self.reach.has_relays() {
-            return BTreeSet::new();
+            return VecSet::new();
         }
         let is_usable = |relay: &RelayUrl| self.is_usable(endpoint, relay);
-        let mut relays: BTreeSet<_> = self.reach.relays_of(addr).filter(is_usable).collect();
+        let mut relays: VecSet<_> = self.reach.relays_of(addr).filter(is_usable).collect();
         let own = match &self.reach.relays {
             _ if !was_silent && !relays.is_empty() => Vec::new(),
             Some(given) => given.clone(),

@@ -8,9 +8,8 @@
 //! samples do not prove that the rules suffice, values are also read back: see
 //! `read_back`.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use super::read_back::ReadBack;
+use crate::compact::{VecMap, VecSet};
 
 /// A named field: (type name, variant name or `""`, field name).
 pub(crate) type Field = (&'static str, &'static str, &'static str);
@@ -56,18 +55,18 @@ pub struct Rules {
     enums: Vec<Numbering>,
     tuples: Vec<Tuple>,
     /// Fields that are omitted when they are empty.
-    omissible: BTreeSet<Field>,
+    omissible: VecSet<Field>,
     /// Fields that `Serialize` may omit even if they are not empty. Omitting them is an error.
-    required: BTreeSet<Field>,
+    required: VecSet<Field>,
     /// Whether the samples fail to prove that values round-trip under these rules.
     partial: bool,
     /// Enums of types with partial rules: they may have variants that are not listed.
-    open: BTreeSet<&'static str>,
+    open: VecSet<&'static str>,
     /// Whether an omitted field is encoded as no bytes, as in the released version.
     omits: bool,
     /// The round-trip checks, keyed by a number that the caller assigns to each type that needs
     /// one.
-    read_back: BTreeMap<u64, ReadBack>,
+    read_back: VecMap<u64, ReadBack>,
 }
 
 /// How readers number the variants of an enum.
@@ -103,12 +102,12 @@ impl Rules {
             arity: [MIXED; BUCKETS],
             enums: Vec::new(),
             tuples: Vec::new(),
-            omissible: BTreeSet::new(),
-            required: BTreeSet::new(),
+            omissible: VecSet::new(),
+            required: VecSet::new(),
             partial: true,
-            open: BTreeSet::new(),
+            open: VecSet::new(),
             omits: false,
-            read_back: BTreeMap::new(),
+            read_back: VecMap::new(),
         }
     }
 

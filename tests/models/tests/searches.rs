@@ -3,6 +3,8 @@
 
 #![allow(dead_code, unreachable_pub, unexpected_cfgs, unused_imports)]
 
+#[path = "../../../mosaik/src/compact/mod.rs"]
+pub(crate) mod compact;
 #[path = "../../../mosaik/src/id/mod.rs"]
 pub mod id;
 #[path = "../../../mosaik/src/groups/proto/mod.rs"]

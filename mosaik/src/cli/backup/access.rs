@@ -1,12 +1,13 @@
 //! Finds the key and an online member of each group.
 
-use std::{collections::BTreeMap, fs, path::Path, time::Duration};
+use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Context as _, anyhow};
 
 use super::{args::Target, manifest::without_bom};
 use crate::{
     cli::output::{note, printable},
+    compact::VecMap,
     id::PeerId,
     network::Network,
     rt,
@@ -17,7 +18,7 @@ pub(super) const RETRY: Duration = Duration::from_millis(250);
 
 /// The keys of the groups, and the time to wait for each group.
 pub(super) struct Access {
-    keys: BTreeMap<String, Option<String>>,
+    keys: VecMap<String, Option<String>>,
     default_key: Option<String>,
     timeout: Duration,
 }
@@ -101,7 +102,7 @@ async fn round<T>(
     Err(Failure::Passing(why))
 }
 
-fn read_keys(path: &Path) -> anyhow::Result<BTreeMap<String, Option<String>>> {
+fn read_keys(path: &Path) -> anyhow::Result<VecMap<String, Option<String>>> {
     let bytes = fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
     // The parser's own message may quote a key.
     serde_json::from_slice(without_bom(&bytes)).map_err(|error| {

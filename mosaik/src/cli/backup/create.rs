@@ -1,7 +1,5 @@
 //! `mosaik backup`: exports each group into a directory.
 
-use std::collections::BTreeMap;
-
 use anyhow::{Context as _, anyhow, ensure};
 
 use super::{
@@ -18,6 +16,7 @@ use crate::{
         peers::settled,
         signal::{End, Interrupt},
     },
+    compact::VecMap,
     groups::{ExportError, Exporting, MemberRole},
     id::GroupId,
     network::Network,
@@ -57,7 +56,7 @@ async fn save_all(
     args: &Backup,
     access: &Access,
 ) -> anyhow::Result<(Vec<Saved>, Gaps)> {
-    let (mut search, mut saved) = (Search::new(network, args), BTreeMap::new());
+    let (mut search, mut saved) = (Search::new(network, args), VecMap::new());
     loop {
         let wanted = search.wanted().await?;
         let Some(group) = wanted.iter().find(|group| !saved.contains_key(*group)) else {

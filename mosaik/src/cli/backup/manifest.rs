@@ -7,11 +7,7 @@
 #[path = "../../../harnesses/manifest.rs"]
 mod fuzz;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fs, io,
-    path::Path,
-};
+use std::{collections::BTreeSet, fs, io, path::Path};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use data_encoding::HEXLOWER;
@@ -20,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     cli::output::{note, print, printable},
+    compact::VecMap,
     groups::ExportHeader,
 };
 
@@ -66,7 +63,7 @@ pub(super) struct Gaps {
     /// The groups that `--skip` has left out.
     pub(super) skipped: BTreeSet<String>,
     /// The nodes that could not list all groups that they know, each with the reason.
-    pub(super) unchecked: BTreeMap<String, String>,
+    pub(super) unchecked: VecMap<String, String>,
 }
 
 impl Gaps {

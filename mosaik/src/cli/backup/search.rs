@@ -2,10 +2,7 @@
 //!
 //! The catalog lists only the groups with a running member. Each node is therefore asked for its evidence of others.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::ensure;
 use futures::{StreamExt as _, stream};
@@ -13,6 +10,7 @@ use futures::{StreamExt as _, stream};
 use super::{access::RETRY, args::Backup, manifest::Gaps};
 use crate::{
     cli::output::{note, printable},
+    compact::VecMap,
     id::{GroupId, PeerId},
     insight::{self, Inventory, WATCHER},
     network::Network,
@@ -29,8 +27,8 @@ pub(super) struct Search<'a> {
     network: &'a Network,
     args: &'a Backup,
     /// A group that has left the catalog stays in this map.
-    announced: BTreeMap<GroupId, String>,
-    evidence: BTreeMap<GroupId, Evidence>,
+    announced: VecMap<GroupId, String>,
+    evidence: VecMap<GroupId, Evidence>,
     /// The nodes whose entries have had all their pages once.
     fully_read: BTreeSet<PeerId>,
     asked: BTreeSet<PeerId>,
@@ -49,8 +47,8 @@ impl<'a> Search<'a> {
         Self {
             network,
             args,
-            announced: BTreeMap::new(),
-            evidence: BTreeMap::new(),
+            announced: VecMap::new(),
+            evidence: VecMap::new(),
             fully_read: BTreeSet::new(),
             asked: BTreeSet::new(),
             gaps: Gaps::default(),

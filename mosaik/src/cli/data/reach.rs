@@ -13,6 +13,7 @@ use crate::{
         peers::settled,
         signal::{End, Interrupt},
     },
+    compact::Order as _,
     groups::{DynamicClient, GroupError, GroupSchema, Refusal, Unavailable},
     id::{GroupId, PeerId},
     network::Network,
@@ -105,7 +106,7 @@ pub(in crate::cli) async fn methods_of(
 /// Lists names for an error, in order.
 pub(super) fn listed<'a>(names: impl Iterator<Item = &'a str>) -> String {
     let mut names: Vec<_> = names.map(|name| format!("`{name}`")).collect();
-    names.sort();
+    names.order();
     match names.is_empty() {
         true => "none".into(),
         false => names.join(", "),

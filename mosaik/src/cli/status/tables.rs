@@ -1,11 +1,10 @@
 //! The tables of nodes, topics, services and groups that `status` prints and `top` draws. All cells are escaped.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use indicatif::HumanBytes;
 use ratatui::text::Span;
 
 use crate::{
+    compact::{Order as _, VecMap, VecSet},
     id::PeerId,
     insight::{Calls, Finding, Kind, Node, Offers, Role, Severity, Silence, Status, Survey},
     status::text::escaped,
@@ -41,7 +40,7 @@ pub(super) enum Order {
 
 impl Table {
     pub(super) fn sort(&mut self, order: Order) {
-        self.rows.sort_by(|a, b| match order {
+        self.rows.order_by(|a, b| match order {
             Order::Urgency => {
                 (a.worst.is_none(), a.worst, &a.cells).cmp(&(b.worst.is_none(), b.worst, &b.cells))
             }
@@ -120,7 +119,7 @@ pub(super) fn all(now: &Survey, before: Option<&Survey>) -> [Table; 4] {
 
 struct View<'a> {
     now: &'a Survey,
-    before: Option<BTreeMap<PeerId, &'a Status>>,
+    before: Option<VecMap<PeerId, &'a Status>>,
     problems: Vec<Finding>,
 }
 
@@ -230,7 +229,7 @@ impl View<'_> {
         self.table(
             "Topics",
             &headers,
-            BTreeSet::from_iter(names).into_iter().map(row).collect(),
+            VecSet::from_iter(names).into_iter().map(row).collect(),
         )
     }
 
@@ -266,7 +265,7 @@ impl View<'_> {
         self.table(
             "Services",
             &headers,
-            BTreeSet::from_iter(names).into_iter().map(row).collect(),
+            VecSet::from_iter(names).into_iter().map(row).collect(),
         )
     }
 
@@ -318,7 +317,7 @@ impl View<'_> {
         self.table(
             "Groups",
             &headers,
-            BTreeSet::from_iter(names).into_iter().map(row).collect(),
+            VecSet::from_iter(names).into_iter().map(row).collect(),
         )
     }
 

@@ -1,11 +1,10 @@
 //! The flow of data: programs, and the topics, services and groups between them.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use serde::Serialize;
 
 use super::tracker::{Reading, Readings, Tracker, Verb};
 use crate::{
+    compact::{Order as _, VecMap, VecSet},
     id::PeerId,
     insight::{Finding, Node, Survey},
     status::{Kind, Missing, Obstacle, Producer, Severity},
@@ -85,11 +84,11 @@ struct Folder<'a> {
     tracker: &'a Tracker,
     problems: &'a [Finding],
     /// The producers of each topic.
-    producers: BTreeMap<&'a str, Vec<&'a Producer>>,
+    producers: VecMap<&'a str, Vec<&'a Producer>>,
     /// The topics, services and groups that a node provides.
-    provided: BTreeSet<(Kind, String)>,
+    provided: VecSet<(Kind, String)>,
     /// The index of the box of each topic, service and group.
-    hubs: BTreeMap<(Kind, String), usize>,
+    hubs: VecMap<(Kind, String), usize>,
     flow: Flow,
 }
 
@@ -100,16 +99,16 @@ impl Flow {
             survey,
             tracker,
             problems,
-            producers: BTreeMap::new(),
-            provided: BTreeSet::new(),
-            hubs: BTreeMap::new(),
+            producers: VecMap::new(),
+            provided: VecSet::new(),
+            hubs: VecMap::new(),
             flow: Self::default(),
         };
         for producer in survey.statuses().flat_map(|(_, status)| &status.producers) {
             let producers = folder.producers.entry(&producer.topic).or_default();
             producers.push(producer);
         }
-        let mut programs: BTreeMap<_, Replicas<'_>> = BTreeMap::new();
+        let mut programs: VecMap<_, Replicas<'_>> = VecMap::new();
         for node in &survey.nodes {
             let readings = tracker.readings(node);
             let handles: Vec<_> = readings.keys().cloned().collect();
@@ -160,7 +159,7 @@ impl Folder<'_> {
             };
             self.flow.edges.push(edge);
         }
-        nodes.sort_by_key(|replica| std::cmp::Reverse(replica.state));
+        nodes.order_by_key(|replica| std::cmp::Reverse(replica.state));
         let known = (replicas.iter()).filter_map(|(node, _)| self.tracker.known(node.peer));
         let names: Vec<_> = known.map(|known| known.own_name.as_str()).collect();
         let name = match (&nodes[..], program) {
@@ -240,7 +239,8 @@ impl Folder<'_> {
             Some(it) if !self.provided.contains(&own) && self.provided.contains(&it) => it,
             _ => own,
         };
-        *self.hubs.entry(key).or_insert_with_key(|(_, name)| {
+        let name = &key.1;
+        *self.hubs.entry(key.clone()).or_insert_with(|| {
             self.flow.boxes.push(Block {
                 kind,
                 name: name.clone(),

@@ -1,11 +1,12 @@
 //! The events of a network, found as the differences between consecutive surveys.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use serde::Serialize;
 
 use super::{flow::State, tracker::Tracker};
 use crate::{
+    compact::VecMap,
     id::PeerId,
     insight::{Node, Survey},
     status::{Group, Role},
@@ -59,8 +60,7 @@ impl Timeline {
 }
 
 fn compare_nodes(before: &Survey, now: &Survey, changes: &mut Changes) {
-    let mut earlier: BTreeMap<PeerId, &Node> =
-        before.nodes.iter().map(|it| (it.peer, it)).collect();
+    let mut earlier: VecMap<PeerId, &Node> = before.nodes.iter().map(|it| (it.peer, it)).collect();
     let uptime = |node: &Node| node.status.as_ref().map(|status| status.uptime_ms);
     for node in &now.nodes {
         let (state, what) = match earlier.remove(&node.peer) {

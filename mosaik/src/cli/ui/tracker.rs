@@ -1,10 +1,11 @@
 //! The recent statuses of each node, and the rates that follow from their counters.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 use serde::Serialize;
 
 use crate::{
+    compact::VecMap,
     id::PeerId,
     insight::{Node, Survey},
     status::{Calls, Consumer, Kind, Missing, Role, Status},
@@ -16,7 +17,7 @@ const WINDOW: usize = 4;
 /// Remembers each node that is live or a voter, in the latest survey or in the survey before.
 #[derive(Debug, Default)]
 pub(super) struct Tracker {
-    nodes: BTreeMap<PeerId, Known>,
+    nodes: VecMap<PeerId, Known>,
     /// The live nodes and the voters of the latest survey.
     present: BTreeSet<PeerId>,
 }
@@ -47,7 +48,7 @@ pub(super) enum Verb {
 }
 
 /// The readings of a node, for each verb and the name of its object.
-pub(super) type Readings = BTreeMap<(Verb, String), Reading>;
+pub(super) type Readings = VecMap<(Verb, String), Reading>;
 
 /// The state of all handles of one node that have the same verb and object.
 #[derive(Clone, Debug, Default)]

@@ -1,8 +1,8 @@
 //! Tracks recent actions so that they are not repeated too soon.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
-use crate::rt::Instant;
+use crate::{compact::VecMap, rt::Instant};
 
 /// Maximum number of keys. The oldest key is evicted first.
 const MAX_RECENT: usize = 4096;
@@ -11,14 +11,14 @@ const MAX_RECENT: usize = 4096;
 #[derive(Debug)]
 pub(super) struct Cooldown<K> {
     span: Duration,
-    at: BTreeMap<K, Instant>,
+    at: VecMap<K, Instant>,
 }
 
 impl<K: Ord + Copy> Cooldown<K> {
     pub(super) fn new(span: Duration) -> Self {
         Self {
             span,
-            at: BTreeMap::new(),
+            at: VecMap::new(),
         }
     }
 

@@ -1,6 +1,6 @@
 //! The links that carry this node's gossip messages, one for each recipient.
 
-use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use metrics::counter;
@@ -8,6 +8,7 @@ use tokio::sync::mpsc;
 
 use super::context::Context;
 use crate::{
+    compact::VecMap,
     discovery::outbound::{self, Target},
     id::PeerId,
     metrics as names,
@@ -15,7 +16,7 @@ use crate::{
 
 #[derive(Default)]
 pub(super) struct Links {
-    links: BTreeMap<PeerId, GossipLink>,
+    links: VecMap<PeerId, GossipLink>,
     next_link: u64,
     /// Recipients without a known address. The loop reports them to gossip as disconnected.
     unaddressed: BTreeSet<PeerId>,
@@ -87,12 +88,12 @@ impl Links {
     }
 
     pub(super) fn on_ended(&mut self, peer: PeerId, number: u64) -> Ended {
-        match self.links.entry(peer) {
-            Entry::Occupied(link) if link.get().number == number => {
-                Ended::Broken(link.remove().target)
-            }
-            Entry::Occupied(_) => Ended::Replaced,
-            Entry::Vacant(_) => Ended::Released,
+        if (self.links.get(&peer)).is_some_and(|link| link.number != number) {
+            return Ended::Replaced;
+        }
+        match self.links.remove(&peer) {
+            Some(link) => Ended::Broken(link.target),
+            None => Ended::Released,
         }
     }
 }

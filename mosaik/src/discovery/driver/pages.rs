@@ -1,12 +1,10 @@
 //! Fetches the pages of entries that are too large for one message.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
 use super::context::Context;
 use crate::{
+    compact::VecMap,
     discovery::{outbound, proto::pages::PageId},
     id::PeerId,
     rt,
@@ -23,7 +21,7 @@ pub(super) struct Pages {
     /// Peers whose pages are being fetched.
     paging: BTreeSet<PeerId>,
     /// Peers queued for a page fetch, each with the sender of its entry.
-    unpaged: BTreeMap<PeerId, Option<PeerId>>,
+    unpaged: VecMap<PeerId, Option<PeerId>>,
 }
 
 impl Pages {

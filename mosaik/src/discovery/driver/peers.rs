@@ -1,9 +1,10 @@
 //! Tracks the open connections, and the addresses of peers that the catalog does not list.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use super::cooldown::Cooldown;
 use crate::{
+    compact::VecMap,
     discovery::{outbound::PROBE_TIMEOUT, proto::silence::Silence},
     id::{PeerAddr, PeerId},
     rt,
@@ -20,9 +21,9 @@ const KEEP_ALIVE_GRACE: Duration = Duration::from_millis(400);
 const MAX_INTRODUCED: usize = 1024;
 
 pub(super) struct Peers {
-    connected: BTreeMap<PeerId, Connected>,
+    connected: VecMap<PeerId, Connected>,
     /// Addresses from gossip introductions, for peers whose entries have not arrived yet.
-    introduced: BTreeMap<PeerId, PeerAddr>,
+    introduced: VecMap<PeerId, PeerAddr>,
     /// Peers that were dialed only for a probe or a fetch.
     asking: Cooldown<PeerId>,
 }
@@ -40,8 +41,8 @@ struct Connected {
 impl Peers {
     pub(super) fn new() -> Self {
         Self {
-            connected: BTreeMap::new(),
-            introduced: BTreeMap::new(),
+            connected: VecMap::new(),
+            introduced: VecMap::new(),
             // The driver may learn of a connection only after the request on it has finished.
             asking: Cooldown::new(PROBE_TIMEOUT * 2),
         }

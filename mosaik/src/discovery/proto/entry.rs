@@ -4,11 +4,7 @@
 //! it. A [`Record`] is an entry that was decoded, checked against every limit and verified. Only
 //! records enter a catalog.
 
-use std::{
-    cmp::Ordering,
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{cmp::Ordering, sync::Arc};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -21,6 +17,7 @@ use super::{
     pages::{self, MAX_GROUPS, MAX_LISTED, MAX_PAGES, MAX_TOPICS, Page, PageId},
 };
 use crate::{
+    compact::{Order as _, VecMap, VecSet},
     id::{GroupId, PeerAddr, PeerId, SecretKey, TopicId},
     wire::{self, PROTOCOL_VERSION},
 };
@@ -74,7 +71,7 @@ pub(crate) struct Body {
     pub(crate) network: [u8; 32],
     /// The peer's id and addresses.
     pub(crate) addr: PeerAddr,
-    pub(crate) tags: BTreeSet<String>,
+    pub(crate) tags: VecSet<String>,
     pub(crate) produces: Vec<TopicInfo>,
     pub(crate) consumes: Vec<TopicInfo>,
     pub(crate) groups: Vec<GroupInfo>,
@@ -95,7 +92,7 @@ impl Body {
             protocol: PROTOCOL_VERSION,
             network,
             addr,
-            tags: BTreeSet::new(),
+            tags: VecSet::new(),
             produces: Vec::new(),
             consumes: Vec::new(),
             groups: Vec::new(),
@@ -272,7 +269,7 @@ pub(crate) struct Record {
     body: Body,
     signed: SignedEntry,
     /// The pages that belong to the entry.
-    references: BTreeSet<PageId>,
+    references: VecSet<PageId>,
     /// The pages that are available locally.
     pages: Vec<Arc<Page>>,
     /// Indexes of the body's topics and groups by id, because lookups are frequent.
@@ -352,7 +349,7 @@ impl Record {
     fn new(
         body: Body,
         signed: SignedEntry,
-        references: BTreeSet<PageId>,
+        references: VecSet<PageId>,
         pages: Vec<Arc<Page>>,
     ) -> Self {
         let topics = |topics: &[TopicInfo]| {
@@ -380,7 +377,7 @@ impl Record {
             return self.clone();
         };
         let known = self.pages.iter().chain(known);
-        let known: BTreeMap<_, _> = known.map(|page| (page.id(), page.clone())).collect();
+        let known: VecMap<_, _> = known.map(|page| (page.id(), page.clone())).collect();
         let (mut pages, others): (Vec<_>, Vec<_>) = known
             .into_values()
             .partition(|page| self.references.contains(page.id()));
@@ -466,7 +463,7 @@ struct Index<T>(Vec<(T, usize)>);
 impl<T: Ord> Index<T> {
     fn new(ids: impl Iterator<Item = T>) -> Self {
         let mut places: Vec<_> = ids.enumerate().map(|(at, id)| (id, at)).collect();
-        places.sort();
+        places.order();
         Self(places)
     }
 

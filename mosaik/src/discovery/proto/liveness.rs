@@ -11,10 +11,10 @@
 //! refutation. So a node with first-hand evidence and an unanswered probe waits and probes once
 //! more before it decides.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use super::entry::Version;
-use crate::id::PeerId;
+use crate::{compact::VecMap, id::PeerId};
 
 /// Maximum number of suspects. Further failures are left to anti-entropy and expiry.
 pub(crate) const MAX_SUSPECTS: usize = 1024;
@@ -94,7 +94,7 @@ pub(crate) struct Timer {
 /// The failure detector's table of suspects.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Liveness {
-    suspects: BTreeMap<PeerId, Suspect>,
+    suspects: VecMap<PeerId, Suspect>,
     next: u64,
 }
 

@@ -4,9 +4,8 @@
 //! consumed topic with a reserved name. Older versions take it for a topic that nobody produces. A reference to a
 //! [page](super::pages) travels as a produced topic without a name.
 
-use std::collections::BTreeSet;
-
 use super::{info::TopicInfo, pages::PageId};
+use crate::compact::VecSet;
 
 const FENCE: &str = "mosaik/fence/";
 const JOBS: &str = "mosaik/jobs/";
@@ -92,7 +91,7 @@ pub(super) fn page_reference(page: PageId) -> TopicInfo {
 }
 
 /// Removes the page references from an entry's produced topics and returns them.
-pub(crate) fn take_page_references(produces: &mut Vec<TopicInfo>) -> BTreeSet<PageId> {
+pub(crate) fn take_page_references(produces: &mut Vec<TopicInfo>) -> VecSet<PageId> {
     let references = produces.extract_if(.., |topic| topic.name.is_empty());
     references.filter_map(|topic| topic.fingerprint).collect()
 }

@@ -17,6 +17,7 @@ use super::{
     offer::page_reference,
 };
 use crate::{
+    compact::Order as _,
     id::{TopicId, digest},
     wire,
 };
@@ -185,10 +186,10 @@ impl Lists {
 
     /// Removes items with duplicate names.
     pub(crate) fn dedup(&mut self) {
-        self.groups.sort();
+        self.groups.order();
         self.groups.dedup_by(|a, b| a.name == b.name);
         for topics in [&mut self.produces, &mut self.consumes] {
-            topics.sort();
+            topics.order();
             topics.dedup_by(|a, b| a.name == b.name);
         }
     }

@@ -1,7 +1,6 @@
 //! Collects the peers that sources find, and tracks the status of each source.
 
 use std::{
-    collections::BTreeMap,
     fmt::{self, Display},
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
@@ -10,6 +9,7 @@ use std::{
 use tokio::sync::Notify;
 
 use crate::{
+    compact::VecMap,
     discovery::{
         proto::{
             Time,
@@ -101,7 +101,7 @@ pub(in crate::discovery) struct Rendezvous {
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) candidates: Candidates,
-    sources: BTreeMap<Source, SourceState>,
+    sources: VecMap<Source, SourceState>,
 }
 
 #[derive(Debug)]
@@ -115,7 +115,7 @@ impl Rendezvous {
     pub(in crate::discovery) fn new(me: PeerId) -> Self {
         let state = State {
             candidates: Candidates::new(me),
-            sources: BTreeMap::new(),
+            sources: VecMap::new(),
         };
         Self {
             state: Mutex::new(state),

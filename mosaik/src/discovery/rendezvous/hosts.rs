@@ -7,14 +7,13 @@
 mod question;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     io,
     net::{SocketAddr, ToSocketAddrs as _},
     sync::Arc,
     time::Duration,
 };
 
-use futures::future::join_all;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},
@@ -26,9 +25,10 @@ use question::{Answer, Question};
 
 use super::Finder;
 use crate::{
+    compact::{Order as _, VecMap},
     discovery::{proto::candidates::Source, shared::DiscoveryInner},
     id::{PeerAddr, PeerId},
-    rt,
+    rt::{self, join_all},
 };
 
 /// Timeout for resolving a name. The C library waits 5 s for each dead name server, in each search domain.
@@ -119,7 +119,7 @@ async fn find(key: &Key, name: &str) -> io::Result<Vec<PeerAddr>> {
         let answer = answer.unwrap_or_else(|_| Err(silent("no answer on its TCP port")));
         (addr, answer)
     });
-    let (mut peers, mut errors) = (BTreeMap::new(), Vec::new());
+    let (mut peers, mut errors) = (VecMap::new(), Vec::new());
     for (addr, answer) in join_all(asked).await {
         match answer {
             Ok(peer) => {
@@ -155,7 +155,7 @@ async fn ask(key: &Key, addr: SocketAddr) -> io::Result<PeerId> {
 async fn answer(shared: Arc<DiscoveryInner>, keys: Arc<[Key]>) {
     let mut sockets = shared.endpoint.sockets();
     // On most machines an IPv6 wildcard socket also accepts IPv4.
-    sockets.sort_by_key(SocketAddr::is_ipv4);
+    sockets.order_by_key(SocketAddr::is_ipv4);
     let mut listeners: Vec<TcpListener> = Vec::new();
     let mut ports = BTreeSet::new();
     for addr in sockets {

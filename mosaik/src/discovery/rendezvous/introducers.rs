@@ -4,9 +4,10 @@
 //! each other, the dials would saturate them. So a node without peers reports only a few at a time,
 //! and all nodes choose the same few. A node that already has peers lets the newcomers dial.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use crate::{
+    compact::VecMap,
     id::{PeerAddr, PeerId},
     rt::Instant,
 };
@@ -20,7 +21,7 @@ const NEWCOMER: Duration = Duration::from_secs(3);
 
 /// The unknown peers that a source sees, and when each was reported.
 #[derive(Debug, Default)]
-pub(super) struct Introducers(BTreeMap<PeerId, Stranger>);
+pub(super) struct Introducers(VecMap<PeerId, Stranger>);
 
 /// A peer that the catalog does not list.
 #[derive(Clone, Copy, Debug)]

@@ -10,11 +10,7 @@ mod daemons;
 mod fuzz;
 mod seal;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use data_encoding::BASE64URL_NOPAD;
 use mdns_sd::{ResolvedService, ScopedIp, ServiceEvent};
@@ -25,6 +21,7 @@ pub(crate) use seal::{Key, Keys};
 
 use super::{Finder, introducers::Introducers};
 use crate::{
+    compact::VecMap,
     discovery::shared::DiscoveryInner,
     id::{PeerAddr, PeerId},
     rt,
@@ -101,7 +98,7 @@ async fn listen(shared: &DiscoveryInner, finder: &Finder, keys: &Keys) -> mdns_s
 #[derive(Debug, Default)]
 struct LanPeers {
     /// The peers of this network, by the names of their services.
-    members: BTreeMap<String, PeerAddr>,
+    members: VecMap<String, PeerAddr>,
     /// The services whose announcements this node cannot open.
     others: BTreeSet<String>,
 }
@@ -130,7 +127,7 @@ impl LanPeers {
 
     /// Returns the announced peers that are not known. A peer with many interfaces has several services.
     fn strangers(&self, is_known: impl Fn(&PeerId) -> bool) -> Vec<PeerAddr> {
-        let mut strangers = BTreeMap::new();
+        let mut strangers = VecMap::new();
         for addr in self.members.values().filter(|addr| !is_known(&addr.peer)) {
             let known = strangers.entry(addr.peer).or_insert_with(|| addr.clone());
             known.ips.extend(&addr.ips);

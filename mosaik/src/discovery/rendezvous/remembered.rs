@@ -15,6 +15,7 @@ use std::{
 
 use super::Finder;
 use crate::{
+    compact::Order as _,
     discovery::{Catalog, shared::DiscoveryInner},
     id::{PeerAddr, Ticket},
     rt::{self, fs},
@@ -73,7 +74,7 @@ pub(crate) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, dir: PathBu
 /// remembered peers.
 fn update(remembered: &[PeerAddr], catalog: &Catalog) -> Vec<PeerAddr> {
     let mut live: Vec<_> = catalog.iter().collect();
-    live.sort_by_key(|entry| (entry.started(), entry.peer()));
+    live.order_by_key(|entry| (entry.started(), entry.peer()));
     let live = live.iter().map(|entry| entry.addr());
     let live = live.filter(|addr| !addr.is_empty());
     let mut peers = BTreeSet::new();

@@ -2,10 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::{
-    FutureExt as _,
-    future::{BoxFuture, join_all},
-};
+use futures::{FutureExt as _, future::BoxFuture};
 
 use super::{
     message::{
@@ -17,6 +14,7 @@ use super::{
     serve,
 };
 use crate::{
+    compact::Order as _,
     groups::{
         Groups,
         common::{error::Refusal, options},
@@ -27,7 +25,7 @@ use crate::{
         message::peer::Header,
     },
     id::{GroupId, PeerId},
-    rt,
+    rt::{self, join_all},
     transport::{CloseCode, Link, LinkError, within},
 };
 
@@ -145,7 +143,7 @@ pub(super) async fn report(
         })
         .collect();
     // Nodes that hold the state come first.
-    found.sort_unstable();
+    found.order();
     let asking = found
         .iter()
         .enumerate()
@@ -166,7 +164,7 @@ pub(super) async fn report(
         writer,
         answer: Ok(report.printable()),
     }));
-    parts.sort_by_key(|part| part.peer);
+    parts.order_by_key(|part| part.peer);
     if parts.is_empty() {
         return Err(ReportError::NotFound { name });
     }

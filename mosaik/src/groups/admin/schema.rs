@@ -3,7 +3,6 @@
 use std::fmt;
 
 use data_encoding::HEXLOWER;
-use futures::future::join_all;
 use tracing::{debug, warn};
 
 use super::{
@@ -21,7 +20,7 @@ use crate::{
         schema::{Count, EarlyValues},
     },
     id::{GroupId, PeerId},
-    rt,
+    rt::{self, join_all},
 };
 
 #[cfg(feature = "cli")]

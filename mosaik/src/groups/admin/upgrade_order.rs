@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -11,7 +10,7 @@ use crate::{
         member::{local_member::LocalMember, schema_status::SchemaStatus},
         proto::upgrade::Wait,
     },
-    rt,
+    rt::{self, join_all},
 };
 
 /// Time limit for an order. The switch converts the whole state twice.

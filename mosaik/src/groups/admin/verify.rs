@@ -7,6 +7,7 @@ use super::{
     report::{MemberRole, ReportError},
 };
 use crate::{
+    compact::Order as _,
     groups::{api::handle::Groups, common::error::Refusal, member::local_member::LocalMember},
     id::{GroupId, PeerId},
 };
@@ -93,7 +94,7 @@ impl Groups {
                 members.push((place.peer, Err("is not connected".into())));
             }
         }
-        members.sort();
+        members.order();
         Ok(Verification {
             version: verified.index,
             has_states: verified.has_states,

@@ -2,7 +2,6 @@
 
 use std::{
     any::Any,
-    collections::BTreeMap,
     io,
     marker::PhantomData,
     sync::{Arc, Weak},
@@ -16,6 +15,7 @@ use super::{
     caller::Caller, condition::When, group::Group, group_client::GroupClient, lead::LeadTask,
 };
 use crate::{
+    compact::VecMap,
     groups::{
         admin,
         client::group_inner::GroupInner,
@@ -118,7 +118,7 @@ impl Groups {
     }
 
     /// The types of every group that this node has joined or connected to.
-    pub(crate) fn types(&self) -> BTreeMap<String, GroupTypes> {
+    pub(crate) fn types(&self) -> VecMap<String, GroupTypes> {
         let mut all = self.inner.clients();
         all.extend(
             lock(&self.inner.state)

@@ -1,9 +1,6 @@
 //! The state that a group's handles share with its driver.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, OnceLock},
-};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use super::{
     charter_requests::{CharterRequests, RECOVERY},
@@ -12,6 +9,7 @@ use super::{
     via_member::ViaMember,
 };
 use crate::{
+    compact::VecMap,
     discovery::Discovery,
     groups::{
         common::{
@@ -58,7 +56,7 @@ pub(crate) struct GroupInner {
     charter_requests: CharterRequests,
     pub(crate) commands: Tally,
     pub(crate) queries: Tally,
-    pub(crate) task_failures: Mutex<BTreeMap<u64, TaskFailures>>,
+    pub(crate) task_failures: Mutex<VecMap<u64, TaskFailures>>,
 }
 
 /// Recovery requests from operators to the driver.

@@ -9,12 +9,12 @@
 //! fastest reply is an upper bound on the round-trip time.
 
 use std::{
-    collections::BTreeMap,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
 use crate::{
+    compact::VecMap,
     groups::{
         message::peer::{ClockMessage, Control},
         proto::clock::{Offset, Reading},
@@ -36,7 +36,7 @@ const MAX_PEERS: usize = 4096;
 /// The clock readings of other nodes. Clones share the state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Clocks {
-    known: Arc<Mutex<BTreeMap<PeerId, PeerClock>>>,
+    known: Arc<Mutex<VecMap<PeerId, PeerClock>>>,
 }
 
 #[derive(Debug)]

@@ -2,7 +2,6 @@
 
 use std::{
     cell::Cell,
-    collections::BTreeMap,
     sync::{Arc, MutexGuard},
     time::Duration,
 };
@@ -22,6 +21,7 @@ use super::{
     used_commands::UsedCommands,
 };
 use crate::{
+    compact::VecMap,
     groups::{
         proto::{
             blob::Blob,
@@ -61,7 +61,7 @@ pub(crate) struct Applier {
     state: State,
     /// Items that panicked in entries that may still be replayed. Maps (entry index, item position)
     /// to (command position, panic message).
-    panicked: BTreeMap<(u64, u32), (u32, String)>,
+    panicked: VecMap<(u64, u32), (u32, String)>,
     /// The number of timers that have panicked, and a description of the latest.
     timer_panics: (u32, String),
     /// The metadata that belongs to the in-memory checkpoint of the user's state.
@@ -144,7 +144,7 @@ impl Applier {
             machine,
             charter_id,
             state: State::default(),
-            panicked: BTreeMap::new(),
+            panicked: VecMap::new(),
             timer_panics: Default::default(),
             kept: None,
             recorder: Arc::default(),

@@ -3,7 +3,6 @@
 use std::{
     any::{TypeId, type_name},
     borrow::Cow,
-    collections::BTreeMap,
     sync::Arc,
 };
 
@@ -11,6 +10,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{StateMachine, emitter::EventType};
 use crate::{
+    compact::VecMap,
     declare::SchemaSource,
     groups::{
         proto::{
@@ -37,8 +37,8 @@ const SIGNATURE_CONTEXT: &str = "mosaik/group/signature/1";
 pub struct Interface {
     /// Digests of everything except the named methods, in order.
     layout: Vec<[u8; 32]>,
-    commands: BTreeMap<u64, Method>,
-    queries: BTreeMap<u64, Method>,
+    commands: VecMap<u64, Method>,
+    queries: VecMap<u64, Method>,
     /// A stated version that replaces the schema of the state, and any schema that cannot be
     /// traced.
     stated: Option<&'static str>,
@@ -173,8 +173,8 @@ impl Interface {
     pub(super) fn empty() -> Self {
         Self {
             layout: Vec::new(),
-            commands: BTreeMap::new(),
-            queries: BTreeMap::new(),
+            commands: VecMap::new(),
+            queries: VecMap::new(),
             stated: None,
             is_searched: false,
             fault: None,
@@ -379,7 +379,7 @@ impl Interface {
         if let Some(fault) = &self.fault {
             return Err(fault.clone());
         }
-        let methods = |what, of: &BTreeMap<u64, Method>| {
+        let methods = |what, of: &VecMap<u64, Method>| {
             let signatures = of
                 .iter()
                 .map(|(number, method)| (*number, method.signature));
@@ -397,7 +397,7 @@ impl Interface {
     }
 
     /// Maps method numbers to names.
-    pub(crate) fn names(&self) -> BTreeMap<u64, Cow<'static, str>> {
+    pub(crate) fn names(&self) -> VecMap<u64, Cow<'static, str>> {
         let methods = self.commands.iter().chain(&self.queries);
         methods
             .map(|(number, method)| (*number, method.name.into()))

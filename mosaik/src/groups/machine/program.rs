@@ -3,7 +3,6 @@
 use std::{
     any::TypeId,
     borrow::Cow,
-    collections::BTreeMap,
     sync::{Arc, LazyLock, Mutex},
 };
 
@@ -15,6 +14,7 @@ use super::{
     interface::{Interface, InterfaceError},
 };
 use crate::{
+    compact::VecMap,
     declare::{TypeCache, once},
     groups::{
         common::error::Refusal,
@@ -35,7 +35,7 @@ pub(crate) struct Program {
     /// commands.
     named: bool,
     announced: Arc<Announced>,
-    names: BTreeMap<u64, Cow<'static, str>>,
+    names: VecMap<u64, Cow<'static, str>>,
     rules: Arc<Rules>,
     previous_rules: Arc<Rules>,
     schemas: Arc<Selector>,

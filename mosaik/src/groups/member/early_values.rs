@@ -4,7 +4,6 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{
     StreamExt as _,
-    future::join_all,
     stream::{self, BoxStream},
 };
 use tracing::warn;
@@ -17,7 +16,7 @@ use crate::{
         schema::{ADVICE, Count, EarlyCounts},
     },
     id::GroupId,
-    rt,
+    rt::{self, join_all},
     schema::Losses,
     transport::{Connection, Halves, Link, LinkError, within},
     wire,

@@ -11,7 +11,7 @@ mod steering;
 mod ticket_admission;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeSet, VecDeque},
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
@@ -31,6 +31,7 @@ use super::{
     snapshot_copy,
 };
 use crate::{
+    compact::VecMap,
     discovery::Entry,
     groups::{
         client::group_inner::GroupInner,
@@ -110,19 +111,19 @@ struct MemberState {
     may_found: bool,
     outputs: VecDeque<Output>,
     notices: VecDeque<Notice>,
-    peer_sessions: BTreeMap<PeerId, PeerSession>,
+    peer_sessions: VecMap<PeerId, PeerSession>,
     /// When each disconnected member lost its peer session.
-    lost: BTreeMap<MemberId, Instant>,
-    deaths: BTreeMap<MemberId, Death>,
+    lost: VecMap<MemberId, Instant>,
+    deaths: VecMap<MemberId, Death>,
     /// The last memberships reported by members whose logs were lost when they stopped.
-    last_memberships: BTreeMap<MemberId, LastMembership>,
+    last_memberships: VecMap<MemberId, LastMembership>,
     /// The last admitted incarnation of each peer. All its other incarnations are dead.
-    latest: BTreeMap<PeerId, u64>,
+    latest: VecMap<PeerId, u64>,
     /// Members that announced that they are leaving permanently.
     left: BTreeSet<MemberId>,
-    refusals: BTreeMap<PeerId, PeerRefusal>,
+    refusals: VecMap<PeerId, PeerRefusal>,
     /// Pending and admitted peers, if the group requires tickets.
-    join_requests: BTreeMap<PeerId, JoinRequest>,
+    join_requests: VecMap<PeerId, JoinRequest>,
     /// The state of the local disk at startup.
     found: Option<DiskState>,
     /// Whether a peer has detected that the local disk was rolled back.
@@ -130,7 +131,7 @@ struct MemberState {
     /// The data that other members have acknowledged and must still have on disk.
     promises: DurabilityRecord,
     /// Peers whose disks were rolled back, with their connections.
-    rolled_back_peers: BTreeMap<PeerId, (MemberId, PeerConnection)>,
+    rolled_back_peers: VecMap<PeerId, (MemberId, PeerConnection)>,
     /// Peers that have sent a founding message.
     founding_senders: BTreeSet<PeerId>,
     /// The claim with which this member announces its established charter.
@@ -139,10 +140,10 @@ struct MemberState {
     announcements: u64,
     /// The peers that were refused only because they have another base schema, each with the value of
     /// `announcements` at that time.
-    strangers: BTreeMap<PeerId, (u64, Connection)>,
+    strangers: VecMap<PeerId, (u64, Connection)>,
 
     /// The peers whose digests match but prove nothing, and whether their bases are known to be equal.
-    doubted: BTreeMap<PeerId, (Connection, bool)>,
+    doubted: VecMap<PeerId, (Connection, bool)>,
     /// The operators that wait for a switch. The admin permits limit their number.
     switch_orders: Vec<SwitchOrder>,
     /// The goals that wait for the driver. The admin permits and this node's own calls limit their number.
@@ -150,7 +151,7 @@ struct MemberState {
     attendances: Attendances,
     standing: Standing,
     /// The last standing of each peer.
-    standings: BTreeMap<PeerId, Standing>,
+    standings: VecMap<PeerId, Standing>,
 }
 
 /// Receives the result of an ordered switch.
@@ -247,28 +248,28 @@ impl LocalMember {
             may_found: true,
             outputs: VecDeque::new(),
             notices: VecDeque::new(),
-            peer_sessions: BTreeMap::new(),
-            lost: BTreeMap::new(),
-            deaths: BTreeMap::new(),
-            last_memberships: BTreeMap::new(),
-            latest: BTreeMap::new(),
+            peer_sessions: VecMap::new(),
+            lost: VecMap::new(),
+            deaths: VecMap::new(),
+            last_memberships: VecMap::new(),
+            latest: VecMap::new(),
             left: BTreeSet::new(),
-            refusals: BTreeMap::new(),
-            join_requests: BTreeMap::new(),
+            refusals: VecMap::new(),
+            join_requests: VecMap::new(),
             found,
             rolled_back: false,
             promises: DurabilityRecord::default(),
-            rolled_back_peers: BTreeMap::new(),
+            rolled_back_peers: VecMap::new(),
             founding_senders: BTreeSet::new(),
             claim: None,
             announcements: 0,
-            strangers: BTreeMap::new(),
-            doubted: BTreeMap::new(),
+            strangers: VecMap::new(),
+            doubted: VecMap::new(),
             switch_orders: Vec::new(),
             goal_orders: VecDeque::new(),
             attendances: Attendances::default(),
             standing: Standing::new(&resolved, *shared.wishes().borrow()),
-            standings: BTreeMap::new(),
+            standings: VecMap::new(),
         };
         let local_member = Self {
             shared,
@@ -386,7 +387,7 @@ impl LocalMember {
     }
 
     /// The peers with another base schema, each with a number that changes with the peer's presence.
-    pub(crate) fn strangers(&self) -> BTreeMap<PeerId, (u64, Connection)> {
+    pub(crate) fn strangers(&self) -> VecMap<PeerId, (u64, Connection)> {
         self.core().strangers.clone()
     }
 
@@ -656,7 +657,7 @@ impl LocalMember {
         &self,
         (charter_id, term): (CharterId, u64),
         commit: LogId,
-        matched: &BTreeMap<MemberId, Option<u64>>,
+        matched: &VecMap<MemberId, Option<u64>>,
     ) {
         let mut core = self.core();
         for (member, index) in matched {

@@ -1,8 +1,8 @@
 //! Decides when the absence of a voter is logged: one warning, and one line when the voter is back.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
-use crate::id::PeerId;
+use crate::{compact::VecMap, id::PeerId};
 
 /// How long a connection may be missing without a goodbye. Two nodes that dial each other at once replace
 /// their connection.
@@ -38,7 +38,7 @@ pub(crate) enum Line {
 #[derive(Debug, Default)]
 pub(crate) struct Absences {
     /// The start of each absence, and whether it was logged.
-    absent: BTreeMap<PeerId, (Duration, bool)>,
+    absent: VecMap<PeerId, (Duration, bool)>,
 }
 
 impl Absences {

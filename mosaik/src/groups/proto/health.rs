@@ -7,14 +7,14 @@
 //! A verdict only decides whether a handle is online. It never fails a call, and never begins a recovery.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeSet, VecDeque},
     time::Duration,
 };
 
 use serde::{Deserialize, Serialize};
 
 use super::{log_id::LogId, membership::Membership, timing::Timing};
-use crate::id::MemberId;
+use crate::{compact::VecMap, id::MemberId};
 
 /// The number of leases after which a member without contact has failed: 1 s on one site.
 const SILENT_AFTER: u32 = 4;
@@ -49,7 +49,7 @@ pub(crate) struct Health {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Verdict {
     /// The members that do not work.
-    pub(crate) failing: BTreeMap<MemberId, Fault>,
+    pub(crate) failing: VecMap<MemberId, Fault>,
     /// Whether the leader lacks a majority of working voters.
     pub(crate) lacks_majority: bool,
 }
@@ -124,7 +124,7 @@ pub(crate) struct Facts<'a> {
     /// The index of the last entry that this member has applied.
     pub(crate) applied: Option<u64>,
     /// On the leader, the index of the last entry that each member has stored.
-    pub(crate) stored: &'a BTreeMap<MemberId, Option<u64>>,
+    pub(crate) stored: &'a VecMap<MemberId, Option<u64>>,
     /// Returns the time of the last Raft message from a member.
     pub(crate) contact: &'a dyn Fn(&MemberId) -> Option<Duration>,
 }
@@ -144,7 +144,7 @@ pub(crate) struct Judgement {
 pub(crate) struct Monitor {
     led: Option<(u64, MemberId)>,
     /// Boxed, because a map reserves room for eleven values in each idle group.
-    tracks: BTreeMap<MemberId, Box<Track>>,
+    tracks: VecMap<MemberId, Box<Track>>,
 }
 
 #[derive(Debug, Default)]
@@ -205,7 +205,7 @@ impl Monitor {
             judged.deadline = Some(judged.deadline.map_or(next, |known| known.min(next)));
             time <= now
         };
-        let (mut failing, mut late) = (BTreeMap::new(), BTreeSet::new());
+        let (mut failing, mut late) = (VecMap::new(), BTreeSet::new());
         for member in &watched {
             let track = self.tracks.entry(*member).or_insert_with(|| {
                 Box::new(Track {
@@ -317,7 +317,7 @@ mod tests {
             voters: (1..=3).map(n).collect(),
             learners: BTreeSet::new(),
         };
-        let members: BTreeMap<_, _> = (1..).map(n).zip(members).collect();
+        let members: VecMap<_, _> = (1..).map(n).zip(members).collect();
         monitor.judge(&Facts {
             now: Duration::from_millis(now),
             me: n(me),

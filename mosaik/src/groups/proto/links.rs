@@ -1,12 +1,12 @@
 //! Draws conclusions from the links that the members of a group lack.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::{
     health::Health,
     membership::{Membership, Reach, quorum},
 };
-use crate::id::MemberId;
+use crate::{compact::VecMap, id::MemberId};
 
 /// Compares the links of a voter with the links of the leader.
 ///
@@ -25,7 +25,7 @@ pub(crate) fn reach(voter: &BTreeSet<MemberId>, leader: &BTreeSet<MemberId>) -> 
 pub(crate) fn describe(
     me: MemberId,
     membership: &Membership,
-    known: &BTreeMap<MemberId, &Health>,
+    known: &VecMap<MemberId, &Health>,
 ) -> Vec<String> {
     // A voter that nobody reaches is absent, and no link is at fault.
     let is_reached = |voter: &MemberId| known.values().any(|it| !it.unreached.contains(voter));

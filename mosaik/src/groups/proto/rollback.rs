@@ -15,12 +15,12 @@
 //! records are lost when their process ends. A member's entries are known only to its leaders and
 //! to members that received its own report.
 
-use std::{collections::BTreeMap, fmt};
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use super::founding::charter::CharterId;
-use crate::id::MemberId;
+use crate::{compact::VecMap, id::MemberId};
 
 /// Maximum number of members in the record.
 const MAX_MEMBERS: usize = 1024;
@@ -52,7 +52,7 @@ pub(crate) struct Extent {
 /// The minimum state that each other member's disk must hold.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DurabilityRecord {
-    known: BTreeMap<MemberId, Promise>,
+    known: VecMap<MemberId, Promise>,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -3,10 +3,12 @@
 //! All times are group times, in milliseconds since 1970. Timers fire by due time, then by method name,
 //! then by key. That order is part of the log's meaning, so no version may change it.
 
-use std::{collections::BTreeMap, fmt, num::NonZeroU64, sync::Arc};
+use std::{fmt, num::NonZeroU64, sync::Arc};
 
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::compact::VecMap;
 
 /// The key of a timer, without its type. The encoding is part of the disk format.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -68,7 +70,7 @@ impl fmt::Display for TimerMethod {
 
 /// The pending timers, by method name. A clone shares their memory.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Timers(BTreeMap<String, Table>);
+pub(crate) struct Timers(VecMap<String, Table>);
 
 impl Timers {
     /// Sets a timer, or moves it.
@@ -216,7 +218,7 @@ mod tests {
             steps in prop::collection::vec((0..5, 0..2_usize, 0..6_u64, 0..20_u64), 0..60)
         ) {
             let methods = methods(["timer b(u64)", "timer a(u64)"]);
-            let (mut timers, mut model) = (Timers::default(), BTreeMap::new());
+            let (mut timers, mut model) = (Timers::default(), VecMap::new());
             for (step, method, key, time) in steps {
                 let id = (methods[method].name.as_str(), AnyKey::Number(key));
                 match step {

@@ -14,15 +14,11 @@
 //! announced all used commands, whatever it supported when it was added. And no command is used
 //! unless all voters support it. So a leader can proceed without an unreachable voter, as usual.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-    sync::Arc,
-};
+use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::id::MemberId;
+use crate::{compact::VecMap, id::MemberId};
 
 /// Maximum number of commands in a program, and of queries. A presence message holds 256 of each.
 pub(crate) const MAX_METHODS: usize = 256;
@@ -60,7 +56,7 @@ pub(crate) struct Methods {
 
 impl Methods {
     /// Returns `None` if there are more than `MAX_METHODS` methods.
-    pub(crate) fn new(methods: &BTreeMap<u64, Signature>) -> Option<Self> {
+    pub(crate) fn new(methods: &VecMap<u64, Signature>) -> Option<Self> {
         (methods.len() <= MAX_METHODS).then(|| Self {
             numbers: methods.keys().copied().collect(),
             signatures: methods.values().copied().collect(),
@@ -129,7 +125,7 @@ impl<'de> Deserialize<'de> for Methods {
 /// The commands that each member last announced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MemberVersions {
-    members: BTreeMap<MemberId, Arc<[u64]>>,
+    members: VecMap<MemberId, Arc<[u64]>>,
 }
 
 impl MemberVersions {
@@ -154,7 +150,7 @@ impl MemberVersions {
         &mut self,
         announcements: impl IntoIterator<Item = (MemberId, &'a Announced)>,
     ) {
-        let announcements: BTreeMap<_, _> = announcements.into_iter().collect();
+        let announcements: VecMap<_, _> = announcements.into_iter().collect();
         let new = announcements
             .keys()
             .filter(|one| !self.members.contains_key(one));
@@ -192,7 +188,7 @@ impl MemberVersions {
     /// Converts to the stored form, which must be small because it is written with each change of a
     /// log. Most members support the same commands, so they are grouped.
     pub(crate) fn kept(&self) -> StoredVersions {
-        let mut kept: BTreeMap<&[u64], Vec<MemberId>> = BTreeMap::new();
+        let mut kept: VecMap<&[u64], Vec<MemberId>> = VecMap::new();
         for (member, numbers) in &self.members {
             kept.entry(numbers).or_default().push(*member);
         }
@@ -227,7 +223,7 @@ impl From<StoredVersions> for MemberVersions {
 /// The local program's commands that some voter lacks, each with one such voter.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Gaps {
-    lacking: BTreeMap<u64, MemberId>,
+    lacking: VecMap<u64, MemberId>,
 }
 
 impl Gaps {
@@ -239,7 +235,7 @@ impl Gaps {
         versions: &MemberVersions,
         used: impl Fn(u64) -> bool,
     ) -> Self {
-        let mut lacking = BTreeMap::new();
+        let mut lacking = VecMap::new();
         for voter in voters {
             let known = versions.members.get(voter);
             if known.is_some_and(|known| known[..] == *own) {
@@ -421,12 +417,10 @@ mod tests {
 
     #[test]
     fn methods_are_bounded_and_in_order() {
-        let most: BTreeMap<u64, Signature> =
-            (0..MAX_METHODS as u64).map(|n| (n, [0; 16])).collect();
+        let most: VecMap<u64, Signature> = (0..MAX_METHODS as u64).map(|n| (n, [0; 16])).collect();
         let encoded = wire::encode(&most.iter().collect::<Vec<_>>()).unwrap();
         assert_eq!(wire::decode(&encoded), Ok(Methods::new(&most).unwrap()));
-        let more: BTreeMap<u64, Signature> =
-            (0..=MAX_METHODS as u64).map(|n| (n, [0; 16])).collect();
+        let more: VecMap<u64, Signature> = (0..=MAX_METHODS as u64).map(|n| (n, [0; 16])).collect();
         assert_eq!(Methods::new(&more), None);
         let refused = [
             more.into_iter().collect(),
@@ -446,7 +440,7 @@ mod tests {
             of in proptest::collection::btree_map(any::<u64>(), any::<[u8; 16]>(), 0..=MAX_METHODS),
             bytes: Vec<u8>,
         ) {
-            let methods = Methods::new(&of).unwrap();
+            let methods = Methods::new(&VecMap::from_iter(of)).unwrap();
             let encoded = wire::encode(&methods).unwrap();
             prop_assert_eq!(wire::decode(&encoded), Ok(methods));
             drop(wire::decode::<Announced>(&bytes));

@@ -5,13 +5,10 @@
 //! only after all earlier entries. A slow disk must not look like a failed member. Each follower
 //! therefore confirms receipt immediately, and sends the result when the request is done.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Mutex,
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Mutex, time::Duration};
 
 use crate::{
+    compact::VecMap,
     groups::proto::membership::{Membership, quorum},
     id::MemberId,
     rt::{Instant, lock},
@@ -20,7 +17,7 @@ use crate::{
 /// The time of the latest contact with each other member.
 #[derive(Debug)]
 pub(super) struct LastContact<T = Instant> {
-    last: Mutex<BTreeMap<MemberId, T>>,
+    last: Mutex<VecMap<MemberId, T>>,
 }
 
 /// The term and time at which a leader sent a request.

@@ -1,20 +1,17 @@
 //! Serves only the latest of several streams with the same key, once the earlier streams have
 //! ended.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-};
+use std::sync::{Arc, Mutex};
 
 use tokio::sync::OwnedMutexGuard;
 use tokio_util::sync::CancellationToken;
 
-use crate::rt::lock;
+use crate::{compact::VecMap, rt::lock};
 
 /// A lock per key, where each new request supersedes all earlier requests.
 #[derive(Debug)]
 pub(super) struct LatestWins<K> {
-    all: Mutex<BTreeMap<K, Arc<Slot>>>,
+    all: Mutex<VecMap<K, Arc<Slot>>>,
 }
 
 /// The lock of one key, with at most one holder and one waiter. Earlier waiters are cancelled.

@@ -17,13 +17,11 @@ use std::{
     time::Duration,
 };
 
-use futures::future::join_all;
-
 use super::status::Status;
 use crate::{
     groups::proto::{log_id::LogId, membership::quorum},
     id::MemberId,
-    rt::{self, Instant, lock, watch},
+    rt::{self, Instant, join_all, lock, watch},
 };
 
 /// How long the member waits for the other voters, from the time that an election is possible.
@@ -101,7 +99,7 @@ impl Caution {
 
 /// Asks the voters until the restriction ends. `ask` returns the end of a voter's log, or `None` if
 /// the voter does not answer.
-pub(super) async fn survey<F: Future<Output = Option<Option<LogId>>>>(
+pub(super) async fn survey<F: Future<Output = Option<Option<LogId>>> + Send>(
     caution: Arc<Caution>,
     me: MemberId,
     status: watch::Receiver<Status>,

@@ -1,6 +1,6 @@
 //! The published Raft status of a member.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use openraft::{
     ServerState,
@@ -15,6 +15,7 @@ use super::{
     types::{self, RaftMembership, Types},
 };
 use crate::{
+    compact::VecMap,
     groups::{proto::membership::Membership, storage::LogId},
     id::MemberId,
     rt::{self, Instant, watch},
@@ -41,9 +42,9 @@ pub(crate) struct Status {
     /// The latest membership in the log, if any.
     pub(crate) membership: Option<Membership>,
     /// On a leader: the match index of each member.
-    pub(crate) replication: BTreeMap<MemberId, Option<u64>>,
+    pub(crate) replication: VecMap<MemberId, Option<u64>>,
     /// On a leader: the send time of the last request that each member acknowledged.
-    pub(crate) last_contact: BTreeMap<MemberId, Instant>,
+    pub(crate) last_contact: VecMap<MemberId, Instant>,
     /// On a leader with other voters: the send time of the last request that a majority
     /// acknowledged.
     pub(crate) confirmed: Option<Instant>,

@@ -1,6 +1,6 @@
 //! Keeps a client connected to a member.
 
-use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use tracing::{debug, info};
@@ -10,6 +10,7 @@ use super::{
     pinned_charter::PinnedCharter,
 };
 use crate::{
+    compact::VecMap,
     groups::{
         client::{
             group_inner::GroupInner,
@@ -150,7 +151,7 @@ struct ConnectorState {
     members: Vec<PeerId>,
     /// The client's own node, if it is a member.
     own: Option<PeerId>,
-    refusals: BTreeMap<PeerId, Refusal>,
+    refusals: VecMap<PeerId, Refusal>,
     served: Option<Served>,
     /// The charter that served the client last.
     pinned: Option<PinnedCharter>,

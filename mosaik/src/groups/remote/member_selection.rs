@@ -10,9 +10,10 @@
 //! If an attempt is slow, the next attempt starts in parallel. This follows
 //! D. Schinazi and T. Pauly, *Happy Eyeballs* (RFC 8305).
 
-use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
+use std::{cmp::Reverse, time::Duration};
 
 use crate::{
+    compact::{Order as _, VecMap},
     groups::proto::founding::{charter::CharterId, verdict::rank},
     id::PeerId,
     rt::{Backoff, Instant},
@@ -30,12 +31,12 @@ const STAGGER: Duration = Duration::from_millis(300);
 /// Sorts the nodes into the order in which a client tries them, with the holders of the best
 /// charter first.
 pub(crate) fn ordered(mut holders: Vec<(PeerId, CharterId)>) -> Vec<(PeerId, CharterId)> {
-    let mut counts: BTreeMap<CharterId, usize> = BTreeMap::new();
+    let mut counts: VecMap<CharterId, usize> = VecMap::new();
     for (_, held) in &holders {
         *counts.entry(*held).or_default() += 1;
     }
     let count = |held: &CharterId| counts.get(held).copied().unwrap_or_default();
-    holders.sort_by_key(|(peer, held)| (Reverse(rank(count(held), *held)), *peer));
+    holders.order_by_key(|(peer, held)| (Reverse(rank(count(held), *held)), *peer));
     holders
 }
 
@@ -43,10 +44,10 @@ pub(crate) fn ordered(mut holders: Vec<(PeerId, CharterId)>) -> Vec<(PeerId, Cha
 #[derive(Debug, Default)]
 pub(crate) struct MemberSelection {
     /// The start time of each connection attempt in progress.
-    dialing: BTreeMap<PeerId, Instant>,
-    failures: BTreeMap<PeerId, Failure>,
+    dialing: VecMap<PeerId, Instant>,
+    failures: VecMap<PeerId, Failure>,
     /// The time of the last attempt for each member. The least recently tried member comes first.
-    tried: BTreeMap<PeerId, Instant>,
+    tried: VecMap<PeerId, Instant>,
 }
 
 /// The back-off of a member that failed.

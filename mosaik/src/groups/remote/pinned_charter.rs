@@ -4,9 +4,8 @@
 //! still serve another charter. So a pin ends only after a timeout, or when a successor replaces
 //! the pinned charter.
 
-use std::collections::BTreeSet;
-
 use crate::{
+    compact::VecSet,
     groups::proto::founding::{charter::CharterId, verdict::KEEPS_CHARTER},
     id::PeerId,
     rt::Instant,
@@ -19,7 +18,7 @@ pub(crate) struct PinnedCharter {
     /// The time at which the charter lost its leader, if it has none.
     lost: Option<Instant>,
     /// The nodes that last held the charter.
-    holders: BTreeSet<PeerId>,
+    holders: VecSet<PeerId>,
 }
 
 impl PinnedCharter {
@@ -27,7 +26,7 @@ impl PinnedCharter {
         Self {
             charter,
             lost: None,
-            holders: BTreeSet::new(),
+            holders: VecSet::new(),
         }
     }
 
@@ -50,12 +49,12 @@ impl PinnedCharter {
     /// While any node holds the pinned charter, no other charter qualifies. Otherwise, the charters
     /// that its former holders now hold qualify too. If the pinned charter's log was in memory, the
     /// log is gone, and every later charter also qualifies.
-    pub(crate) fn eligible(&mut self, held: &[(PeerId, CharterId)]) -> BTreeSet<CharterId> {
+    pub(crate) fn eligible(&mut self, held: &[(PeerId, CharterId)]) -> VecSet<CharterId> {
         let holds = held.iter().filter(|(_, charter)| *charter == self.charter);
-        let holders: BTreeSet<PeerId> = holds.map(|(peer, _)| *peer).collect();
+        let holders: VecSet<PeerId> = holds.map(|(peer, _)| *peer).collect();
         if !holders.is_empty() {
             self.holders = holders;
-            return BTreeSet::from([self.charter]);
+            return VecSet::from([self.charter]);
         }
         let follows = |(peer, charter): &&(PeerId, CharterId)| {
             self.holders.contains(peer) || (self.charter.is_in_memory() && *charter > self.charter)

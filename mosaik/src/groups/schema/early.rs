@@ -3,9 +3,9 @@
 //! Only the members that applied a command with the newer program have its early values. A snapshot
 //! cannot hold them, and the switch resets the fields. So they hold the automatic switch back.
 
-use std::{collections::BTreeMap, fmt};
+use std::fmt;
 
-use crate::{id::PeerId, schema::Losses};
+use crate::{compact::VecMap, id::PeerId, schema::Losses};
 
 /// What to do about early values.
 pub(crate) const ADVICE: &str = "ask `Ctx::schema_has` before a command stores a new field or variant; a restart or \
@@ -51,7 +51,7 @@ impl fmt::Display for EarlyValues {
 
 /// The last count of each member that has early values, or whose count has failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct EarlyCounts(BTreeMap<PeerId, Count>);
+pub(crate) struct EarlyCounts(VecMap<PeerId, Count>);
 
 impl EarlyCounts {
     pub(crate) fn is_empty(&self) -> bool {

@@ -1,10 +1,11 @@
 //! The schemas of all types that a group writes.
 
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{fmt, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    compact::{Order as _, VecMap},
     groups::proto::{timers::TimerMethod, versions::Signature},
     schema::FullSchema,
 };
@@ -50,8 +51,8 @@ pub(crate) struct GroupSchema {
     /// Version 0.1.1 holds no replica unless this list equals its own. So it never misses a group's timers.
     pub(crate) collections: Vec<String>,
     /// The signature of each named command.
-    pub(crate) signatures: BTreeMap<u64, Signature>,
-    pub(super) parts: BTreeMap<Key, Part>,
+    pub(crate) signatures: VecMap<u64, Signature>,
+    pub(super) parts: VecMap<Key, Part>,
 }
 
 /// One type of a group.
@@ -87,12 +88,12 @@ impl GroupSchema {
 
     pub(crate) fn add_timer(&mut self, method: &TimerMethod) {
         self.collections.push(method.to_string());
-        self.collections.sort();
+        self.collections.order();
     }
 
     /// The digest of the state's type and the timer methods.
     pub(super) fn timers_id(&self) -> SchemaId {
-        let mut hasher = hashed(self.parts.get_key_value(&STATE));
+        let mut hasher = hashed(self.parts.get(&STATE).map(|part| (&STATE, part)));
         self.hash_timers(hasher.update(b"timers"));
         finished(&hasher)
     }
@@ -258,7 +259,7 @@ impl fmt::Display for GroupSchema {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut parts: Vec<_> = self.parts.iter().collect();
         parts.retain(|(key, _)| !self.is_store() || **key == STATE);
-        parts.sort_by_key(|((role, number), _)| (!role.is_replicated(), *number, *role));
+        parts.order_by_key(|((role, number), _)| (!role.is_replicated(), *number, *role));
         for (at, (_, part)) in parts.into_iter().enumerate() {
             let gap = if at == 0 { "" } else { "\n\n" };
             write!(

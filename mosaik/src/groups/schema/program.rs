@@ -1,18 +1,19 @@
 //! The schema of the local program, with the code that only this program has.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 
 use super::model::{GroupSchema, Key, Part, Role};
 use crate::{
+    compact::VecMap,
     groups::proto::versions::Methods,
     schema::FullSchema,
     wire::{self, DecodeError},
 };
 
 /// The paths of a program's fields and variants, and whether the group's schema has each of them.
-pub(crate) type Members = BTreeMap<String, bool>;
+pub(crate) type Members = VecMap<String, bool>;
 
 /// Returns the bytes after the first value.
 pub(super) type Skip = fn(&[u8]) -> Result<&[u8], DecodeError>;
@@ -52,7 +53,7 @@ pub(crate) struct ProgramSchema {
     pub(crate) compound: Option<(u64, Compound)>,
     pub(super) members: Arc<Members>,
     /// Finds the end of each unchanged value. A stated schema cannot do that.
-    pub(super) skips: BTreeMap<Key, Skip>,
+    pub(super) skips: VecMap<Key, Skip>,
 }
 
 impl ProgramSchema {

@@ -1,6 +1,6 @@
 //! Converts commands, queries and their results between a program's types and a group's schema.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use super::{
     model::{GroupSchema, Key, Role, STATE},
@@ -8,12 +8,13 @@ use super::{
     switch::SchemaTag,
 };
 use crate::{
+    compact::VecMap,
     rt,
     schema::{Dropped, Transcoder},
 };
 
 /// The conversion of each changed type in one direction, or the reason why there is none.
-type Transcoders = BTreeMap<Key, Result<Arc<Transcoder>, String>>;
+type Transcoders = VecMap<Key, Result<Arc<Transcoder>, String>>;
 
 /// The conversions between the local program and one schema of a group.
 #[derive(Debug)]
@@ -43,7 +44,7 @@ pub(crate) struct Untranslatable {
 
 impl Translation {
     pub(crate) fn new(program: &Arc<ProgramSchema>, group: &GroupSchema, tag: SchemaTag) -> Self {
-        let (mut inbound, mut outbound) = (BTreeMap::new(), BTreeMap::new());
+        let (mut inbound, mut outbound) = (VecMap::new(), VecMap::new());
         for (key, own, written) in program.schema.differences(group) {
             let plan = |from, to| {
                 Transcoder::new(from, to)

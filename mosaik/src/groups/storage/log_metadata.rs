@@ -3,12 +3,10 @@
 //! A value is set by `Op::SetMetadata`, atomically with the other
 //! operations of the same write.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 
 use super::Op;
-use crate::groups::proto::founding::charter::CharterId;
+use crate::{compact::VecMap, groups::proto::founding::charter::CharterId};
 
 /// The persistent state of the founding protocol.
 pub(crate) const FOUNDING_KEY: u8 = 1;
@@ -36,7 +34,7 @@ pub(crate) const NAME_KEY: u8 = 24;
 pub(crate) const LEFT_KEY: u8 = 25;
 
 /// Returns the id of the charter that the log belongs to, if recorded.
-pub(crate) fn charter_id(metadata: &BTreeMap<u8, Bytes>) -> Option<CharterId> {
+pub(crate) fn charter_id(metadata: &VecMap<u8, Bytes>) -> Option<CharterId> {
     let name = metadata.get(&CHARTER_KEY)?;
     let name = <[u8; 16]>::try_from(&name[..]).ok()?;
     Some(CharterId::from_bytes(name))
@@ -49,7 +47,7 @@ pub(crate) fn yields(ours: CharterId, other: CharterId) -> Op {
 }
 
 /// Returns the charter that yielded and the charter that it yielded to, if recorded.
-pub(crate) fn yielded(metadata: &BTreeMap<u8, Bytes>) -> Option<(CharterId, CharterId)> {
+pub(crate) fn yielded(metadata: &VecMap<u8, Bytes>) -> Option<(CharterId, CharterId)> {
     let both = metadata.get(&YIELD_KEY)?;
     let (ours, other) = both.split_first_chunk::<16>()?;
     let other = <[u8; 16]>::try_from(other).ok()?;
@@ -100,6 +98,6 @@ mod tests {
             panic!("expected a metadata write");
         };
         assert_eq!(yielded(&[(number, bytes)].into()), Some((ours, other)));
-        assert_eq!(yielded(&BTreeMap::new()), None);
+        assert_eq!(yielded(&VecMap::new()), None);
     }
 }

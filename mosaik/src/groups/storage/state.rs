@@ -3,8 +3,6 @@
 //! Handles and engines share this code. The handle applies a write to the state that readers see.
 //! The engine applies the same write to the stored state.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +10,7 @@ use super::{
     error::Refusal,
     record::{LogId, MAX_PAYLOAD, Record, Vote},
 };
+use crate::compact::VecMap;
 
 /// One operation of a write. All operations of a write reach the disk atomically.
 /// The WAL stores this type, so new variants go last.
@@ -75,7 +74,7 @@ pub(crate) struct GroupState {
     /// Index of the first entry, if there is one.
     pub(crate) first: u64,
     /// Log metadata, by the keys in `log_metadata`.
-    pub(crate) metadata: BTreeMap<u8, Bytes>,
+    pub(crate) metadata: VecMap<u8, Bytes>,
 }
 
 impl GroupState {
@@ -89,7 +88,7 @@ impl GroupState {
             purged: None,
             last: None,
             first: 0,
-            metadata: BTreeMap::new(),
+            metadata: VecMap::new(),
         }
     }
 

@@ -1,11 +1,6 @@
 //! The in-memory engine. Its logs are lost when the process exits.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    ops::Range,
-    path::Path,
-    sync::Mutex,
-};
+use std::{collections::VecDeque, ops::Range, path::Path, sync::Mutex};
 
 use super::{
     engine::{Change, ChangeResult, LogEngine},
@@ -13,12 +8,12 @@ use super::{
     record::Record,
     state::{GroupState, Op},
 };
-use crate::{groups::proto::log_size_index::LogSizeIndex, id::GroupId, rt};
+use crate::{compact::VecMap, groups::proto::log_size_index::LogSizeIndex, id::GroupId, rt};
 
 #[derive(Debug, Default)]
 pub(super) struct Volatile {
     /// `None` once the engine is closed.
-    logs: Mutex<Option<BTreeMap<GroupId, Log>>>,
+    logs: Mutex<Option<VecMap<GroupId, Log>>>,
 }
 
 #[derive(Debug, Default)]
@@ -31,11 +26,11 @@ struct Log {
 impl Volatile {
     pub(super) fn new() -> Self {
         Self {
-            logs: Mutex::new(Some(BTreeMap::new())),
+            logs: Mutex::new(Some(VecMap::new())),
         }
     }
 
-    fn with<T>(&self, work: impl FnOnce(&mut BTreeMap<GroupId, Log>) -> T) -> Result<T, Failure> {
+    fn with<T>(&self, work: impl FnOnce(&mut VecMap<GroupId, Log>) -> T) -> Result<T, Failure> {
         let mut logs = rt::lock(&self.logs);
         logs.as_mut().map(work).ok_or(Failure::Closed)
     }

@@ -3,7 +3,7 @@
 //! `explain()`, the node's status and a member's report are rendered from these copies. A new fact is added
 //! here, and reaches all three. Each source is read under its own lock, so the facts are no atomic snapshot.
 
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
+use std::{path::PathBuf, sync::Arc};
 
 use super::{
     disk::Disk,
@@ -11,6 +11,7 @@ use super::{
     unjoined::Unjoined,
 };
 use crate::{
+    compact::VecMap,
     discovery::Catalog,
     groups::{
         client::group_inner::{CloseReason, GroupInner},
@@ -186,7 +187,7 @@ pub(crate) struct LogPosition {
     pub(crate) leads: bool,
     pub(crate) committed: Option<u64>,
     /// On a leader, the match index of each member.
-    pub(crate) matched: BTreeMap<MemberId, Option<u64>>,
+    pub(crate) matched: VecMap<MemberId, Option<u64>>,
 }
 
 impl LogPosition {

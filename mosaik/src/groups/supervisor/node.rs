@@ -1,13 +1,12 @@
 //! The groups and clients of one node, and the storage that they share.
 
 use std::{
-    collections::BTreeMap,
     path::PathBuf,
     sync::{Arc, Mutex, OnceLock, Weak},
     time::Duration,
 };
 
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument as _, info_span, warn};
 
@@ -17,6 +16,7 @@ use super::{
     unjoined::Unjoined,
 };
 use crate::{
+    compact::VecMap,
     groups::{
         client::group_inner::{CloseReason, GroupInner},
         common::{
@@ -33,7 +33,7 @@ use crate::{
         storage::Storage,
     },
     id::{GroupId, PeerId},
-    rt::{self, Tasks, lock, watch},
+    rt::{self, Tasks, join_all, lock, watch},
 };
 
 /// How long a graceful stop waits for groups to hand over.
@@ -71,7 +71,7 @@ pub(crate) struct Node {
     pub(crate) tasks: Tasks,
     pub(crate) state: Mutex<State>,
     /// The members and clients that were refused or have stopped for good, until the program makes another.
-    pub(super) failed: Mutex<BTreeMap<(GroupId, Side), Arc<GroupInner>>>,
+    pub(super) failed: Mutex<VecMap<(GroupId, Side), Arc<GroupInner>>>,
     /// Notified once the handle of a failed member shows the reason.
     pub(crate) has_failed: watch::Sender<()>,
     /// The node that leader tasks get, whose type belongs to a higher layer.
@@ -100,7 +100,7 @@ pub(crate) enum Side {
 
 #[derive(Debug, Default)]
 pub(crate) struct State {
-    pub(crate) joined: BTreeMap<GroupId, JoinedGroup>,
+    pub(crate) joined: VecMap<GroupId, JoinedGroup>,
     pub(super) unjoined: Unjoined,
     /// Whether the program has joined a durable group.
     needs_disk: bool,

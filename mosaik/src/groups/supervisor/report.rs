@@ -1,9 +1,6 @@
 //! Renders the groups of a node's status, and their problems, from the [facts](super::facts).
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::PathBuf,
-};
+use std::{collections::BTreeSet, path::PathBuf};
 
 use super::{
     facts::{GroupFacts, NodeFacts, lag},
@@ -11,6 +8,7 @@ use super::{
     unjoined::Unjoined,
 };
 use crate::{
+    compact::VecMap,
     groups::{
         client::group_inner::CloseReason,
         common::{
@@ -30,7 +28,7 @@ const JOIN_OR_LEAVE: &str = "start a program that joins it as a durable group; t
 /// The groups of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
-    pub(crate) groups: BTreeMap<String, Group>,
+    pub(crate) groups: VecMap<String, Group>,
     pub(crate) problems: Vec<Problem>,
     /// The problems that describe past events, and would otherwise never end.
     pub(crate) incidents: Vec<Problem>,

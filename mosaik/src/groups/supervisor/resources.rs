@@ -2,17 +2,18 @@
 
 use std::{
     any::{Any, TypeId},
-    collections::BTreeMap,
     panic::AssertUnwindSafe,
     sync::Arc,
 };
+
+use crate::compact::VecMap;
 
 /// `Builder` is unwind-safe, and never looks into a resource.
 type Resource = Arc<AssertUnwindSafe<Box<dyn Any + Send + Sync>>>;
 
 /// At most one value of each type. Clones share the values.
 #[derive(Clone, Debug, Default)]
-pub struct Resources(BTreeMap<TypeId, Resource>);
+pub struct Resources(VecMap<TypeId, Resource>);
 
 impl Resources {
     pub(crate) fn insert<T: Send + Sync + 'static>(&mut self, value: T) {

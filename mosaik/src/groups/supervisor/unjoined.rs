@@ -1,8 +1,10 @@
 //! The groups whose logs an earlier run has left on disk, and which the program has not joined since its start.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use crate::{groups::member::peers::Stored, id::GroupId};
+use crate::{
+    compact::{VecMap, VecSet},
+    groups::member::peers::Stored,
+    id::GroupId,
+};
 
 /// A node's knowledge of those groups. Only a joined group changes its log, so the disk is listed once.
 #[derive(Clone, Debug)]
@@ -10,11 +12,11 @@ pub(crate) enum Unjoined {
     /// The directory holds logs, which are not listed yet.
     Unknown {
         /// The groups that the program has joined meanwhile.
-        joined: BTreeSet<GroupId>,
+        joined: VecSet<GroupId>,
         /// Why the logs cannot be listed, or `None` during the first attempt.
         failure: Option<String>,
     },
-    Listed(BTreeMap<GroupId, UnjoinedLog>),
+    Listed(VecMap<GroupId, UnjoinedLog>),
 }
 
 #[derive(Clone, Debug)]
@@ -26,13 +28,13 @@ pub(crate) struct UnjoinedLog {
 
 impl Default for Unjoined {
     fn default() -> Self {
-        Self::Listed(BTreeMap::new())
+        Self::Listed(VecMap::new())
     }
 }
 
 impl Unjoined {
     pub(super) const UNKNOWN: Self = Self::Unknown {
-        joined: BTreeSet::new(),
+        joined: VecSet::new(),
         failure: None,
     };
 
@@ -53,7 +55,7 @@ impl Unjoined {
         if let Self::Unknown { joined, .. } = self {
             stored.groups.retain(|(id, _)| !joined.contains(id));
         }
-        let charters = BTreeMap::from_iter(stored.charters);
+        let charters = VecMap::from_iter(stored.charters);
         let logs = stored.groups.into_iter().map(|(id, name)| {
             let charter = charters.get(&id).copied();
             (id, UnjoinedLog { name, charter })

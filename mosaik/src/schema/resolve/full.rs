@@ -1,17 +1,16 @@
 //! A schema together with the facts that only its type knows, such as the defaults of fields.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ops::Range,
-    sync::Arc,
-};
+use std::{ops::Range, sync::Arc};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use super::input::{FieldId, Owner, Spans, spans};
-use crate::schema::{
-    Kind, Lengths, Schema,
-    model::{Body, Field, OR, Table, Type},
+use crate::{
+    compact::{VecMap, VecSet},
+    schema::{
+        Kind, Lengths, Schema,
+        model::{Body, Field, OR, Table, Type},
+    },
 };
 
 /// The keys in `defaults` of the fixed lengths and of an attachment. No table has such a type, so
@@ -27,11 +26,11 @@ pub(crate) struct FullSchema {
     #[serde(serialize_with = "encode", deserialize_with = "decode")]
     pub(crate) schema: Schema,
     /// The encoded value that each field gets if a writer lacks the field.
-    pub(super) defaults: BTreeMap<FieldId, Vec<u8>>,
+    pub(super) defaults: VecMap<FieldId, Vec<u8>>,
     /// The structs that deny unknown fields.
-    pub(super) closed: BTreeSet<Owner>,
+    pub(super) closed: VecSet<Owner>,
     /// The fields that plain postcard omits when they are empty.
-    pub(super) omitted: BTreeSet<FieldId>,
+    pub(super) omitted: VecSet<FieldId>,
     /// Whether plain postcard differs in more than `omitted`, as it does after a skipped variant.
     pub(crate) is_irregular: bool,
 }
@@ -60,8 +59,8 @@ impl FullSchema {
         Self {
             schema: schema.with_aliases(),
             defaults: lengths.into_iter().collect(),
-            closed: BTreeSet::new(),
-            omitted: BTreeSet::new(),
+            closed: VecSet::new(),
+            omitted: VecSet::new(),
             is_irregular: false,
         }
     }

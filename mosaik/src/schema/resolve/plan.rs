@@ -1,12 +1,13 @@
 //! Plans how a type of this program reads the values of another schema.
 
-use std::collections::BTreeSet;
-
 use super::pairing::{Pair, Pairing, Shape, StepId, widens};
-use crate::schema::{
-    model::{Body, Field, OR, Ref, Table, Type, Variant},
-    render::expression,
-    trace::{StructId, Trial},
+use crate::{
+    compact::VecSet,
+    schema::{
+        model::{Body, Field, OR, Ref, Table, Type, Variant},
+        render::expression,
+        trace::{StructId, Trial},
+    },
 };
 
 /// The instructions for reading one schema as another. The first step reads the root.
@@ -45,10 +46,10 @@ pub(super) enum VariantId {
 
 impl Plan {
     /// Returns the plan, and the trials that the reader's type must pass before the plan is used.
-    pub(super) fn new(reader: &Table, writer: Table) -> Result<(Self, BTreeSet<Trial>), String> {
+    pub(super) fn new(reader: &Table, writer: Table) -> Result<(Self, VecSet<Trial>), String> {
         let mut planner = Planner {
             pairs: Pairing::new(&writer, reader),
-            trials: BTreeSet::new(),
+            trials: VecSet::new(),
         };
         while let Some(pair) = planner.pairs.next_pair()? {
             let step = planner.step(&pair)?;
@@ -61,7 +62,7 @@ impl Plan {
 
 struct Planner<'a> {
     pairs: Pairing<'a, Step>,
-    trials: BTreeSet<Trial>,
+    trials: VecSet<Trial>,
 }
 
 impl Planner<'_> {

@@ -1,7 +1,5 @@
 //! Finds the defaults of a type's fields by reading samples that lack one field each.
 
-use std::collections::BTreeMap;
-
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
@@ -11,6 +9,7 @@ use super::{
     plan::{Plan, Step, VariantId},
 };
 use crate::{
+    compact::VecMap,
     rt,
     schema::{
         Schema,
@@ -55,7 +54,7 @@ impl FullSchema {
         let Some(table) = self.table().cloned() else {
             return;
         };
-        let mut unprobed = BTreeMap::new();
+        let mut unprobed = VecMap::new();
         for (owner, name, variant, fields) in owners(&table) {
             unprobed.insert(owner, fields);
             for (index, field) in fields.iter().enumerate() {
@@ -97,7 +96,7 @@ struct Prober<'a> {
     /// The step of each type has the type's position.
     plan: Plan,
     /// The steps that read each struct and variant. Each newtype around a struct adds one.
-    steps: BTreeMap<Owner, Vec<StepId>>,
+    steps: VecMap<Owner, Vec<StepId>>,
     /// A step that reads nothing.
     nothing: StepId,
     rewrite: Rewrite<'a>,
@@ -113,7 +112,7 @@ impl<'a> Prober<'a> {
         };
         let mut prober = Self {
             plan,
-            steps: BTreeMap::new(),
+            steps: VecMap::new(),
             nothing,
             rewrite,
         };

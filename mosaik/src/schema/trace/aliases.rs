@@ -5,7 +5,6 @@
 //! compares the resulting members.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     hash::{DefaultHasher, Hash, Hasher},
     mem,
 };
@@ -13,7 +12,10 @@ use std::{
 use serde::de::{DeserializeSeed, IntoDeserializer, MapAccess, Visitor};
 
 use super::{TraceError, Tracer};
-use crate::schema::model::OR;
+use crate::{
+    compact::{VecMap, VecSet},
+    schema::model::OR,
+};
 
 /// All names that a type announces for its members, in the order of the members.
 pub(super) type Names = &'static [&'static str];
@@ -22,9 +24,9 @@ pub(super) type Names = &'static [&'static str];
 #[derive(Default)]
 pub(super) struct Aliases {
     /// Lists that contain aliases, because they have more names than the type has members.
-    found: BTreeSet<Names>,
+    found: VecSet<Names>,
     /// For each list being probed, the member mark of each name probed so far.
-    marks: BTreeMap<Names, Vec<u64>>,
+    marks: VecMap<Names, Vec<u64>>,
 }
 
 impl Aliases {
@@ -33,7 +35,7 @@ impl Aliases {
     pub(super) fn asking(&self) -> Option<Self> {
         let marks = self.found.iter().map(|names| (*names, Vec::new()));
         (!self.found.is_empty()).then(|| Self {
-            found: BTreeSet::new(),
+            found: VecSet::new(),
             marks: marks.collect(),
         })
     }

@@ -10,10 +10,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
-    ops::Range,
-};
+use std::{collections::HashMap, ops::Range};
 
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -23,6 +20,7 @@ use super::{
     samples::{Choice, ODD, PLACE_BITS},
 };
 use crate::{
+    compact::{Order as _, VecMap, VecSet},
     rt,
     schema::model::{Body, Type},
     wire::{self, Field, Numbering, Rules, SampleParts, Tuple, Unwritable, Written},
@@ -172,29 +170,29 @@ impl Read {
 #[derive(Default)]
 struct Lessons {
     /// For each variant that was written, the indices that it was read by.
-    variants: HashMap<Key, BTreeMap<(u32, &'static str), BTreeSet<u32>>>,
+    variants: HashMap<Key, VecMap<(u32, &'static str), VecSet<u32>>>,
     /// Fields that were written, or left out.
-    fields: BTreeSet<Field>,
+    fields: VecSet<Field>,
     /// The first value seen in each field.
     first: HashMap<Field, Vec<u8>>,
     /// Fields that are empty or whose value varied. These fields are read, perhaps under another
     /// name, because an unread field always has the same value.
-    varied: BTreeSet<Field>,
+    varied: VecSet<Field>,
     /// Fields that were omitted when their value was encoded as a zero.
-    omissible: BTreeSet<Field>,
+    omissible: VecSet<Field>,
     /// The `omissible` fields as readers identify them.
-    left_out: BTreeSet<FieldId>,
+    left_out: VecSet<FieldId>,
     /// Fields that were omitted with a nonzero value, or written with a zero value. If such a field
     /// is omitted, its value is unknown.
-    required: BTreeSet<Field>,
+    required: VecSet<Field>,
     /// Tuple structs and tuple variants that were written.
-    tuples: BTreeSet<Tuple>,
+    tuples: VecSet<Tuple>,
     /// Variants that were written without a field, or with one that has no name.
-    short: BTreeSet<Tuple>,
+    short: VecSet<Tuple>,
     /// The entries of `tuples` and `short` seen in samples that round-tripped.
-    even: BTreeSet<Tuple>,
+    even: VecSet<Tuple>,
     /// Structs and struct variants seen in samples that did not round-trip.
-    uneven: BTreeSet<(&'static str, &'static str)>,
+    uneven: VecSet<(&'static str, &'static str)>,
     /// Whether any sample was written with different bytes or names than it was read with.
     differs: bool,
     /// Whether there are samples that `Serialize` refuses.
@@ -280,7 +278,8 @@ impl Lessons {
         }
         self.differs |= !is_alike;
         if is_even {
-            self.even.extend(parts.tuples.iter().chain(&parts.short));
+            self.even
+                .extend(parts.tuples.iter().chain(&parts.short).copied());
         }
         if !is_alike {
             let types = parts
@@ -325,7 +324,7 @@ impl Lessons {
     ) -> (Result<Traced, TraceError>, Rules) {
         let expected = Expected::of(&tracer.types);
         let mut named: Vec<_> = tracer.named.iter().collect();
-        named.sort_by_key(|(_, named)| named.at);
+        named.order_by_key(|(_, named)| named.at);
         let enums = named.into_iter();
         let enums = enums.filter_map(|(key, named)| self.numbering(key, named));
         let tuples = self.tuples.iter().copied();
@@ -351,7 +350,7 @@ impl Lessons {
         let sampled = self.variants.get(key).into_iter().flatten();
         let sampled = sampled.filter_map(|((index, variant), read)| {
             // Several indices may decode to one variant. Prefer the index that `Serialize` uses.
-            let read = read.get(index).or(read.first())?;
+            let read = read.contains(index).then_some(index).or(read.first())?;
             Some((*index, *variant, *read))
         });
         Some(Numbering {
@@ -391,7 +390,7 @@ impl Lessons {
             let read = expected.fields.get(&(*name, *variant))?;
             let written = self.fields.iter();
             let written = written.filter(|field| (field.0, field.1) == (*name, *variant));
-            let written: BTreeSet<&str> = written.map(|(.., field)| *field).collect();
+            let written: VecSet<&str> = written.map(|(.., field)| *field).collect();
             // Fields with aliases have no names in a schema.
             if read.contains("0") {
                 let (written, read) = (written.len(), read.len());
@@ -440,16 +439,16 @@ fn compare<T: Serialize + DeserializeOwned>(
 /// The fields that readers expect.
 struct Expected<'a> {
     /// Named fields, by type name and variant name (empty for a struct).
-    fields: HashMap<(&'a str, &'a str), BTreeSet<&'a str>>,
+    fields: HashMap<(&'a str, &'a str), VecSet<&'a str>>,
     /// The type name, variant name and number of unnamed fields.
-    tuples: BTreeSet<(&'a str, &'a str, usize)>,
+    tuples: VecSet<(&'a str, &'a str, usize)>,
 }
 
 impl<'a> Expected<'a> {
     fn of(types: &'a [Type]) -> Self {
         let mut expected = Self {
             fields: HashMap::new(),
-            tuples: BTreeSet::new(),
+            tuples: VecSet::new(),
         };
         for ty in types {
             match ty {

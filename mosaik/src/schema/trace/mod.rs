@@ -31,10 +31,7 @@ mod search;
 mod site;
 mod trial;
 
-use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
-    fmt,
-};
+use std::{collections::HashMap, fmt};
 
 use serde::{
     Serialize,
@@ -45,7 +42,10 @@ use super::{
     Lengths, SchemaError,
     model::{Body, Field, Ref, Table, Type, Variant},
 };
-use crate::rt;
+use crate::{
+    compact::{VecMap, VecSet},
+    rt,
+};
 use aliases::{Aliases, Names};
 use lessons::{FieldId, Read};
 use samples::{Choice, Pick};
@@ -250,7 +250,7 @@ struct Tracer {
     named: HashMap<Key, Named>,
     aliases: Aliases,
     /// The trials that have not run yet.
-    trials: BTreeSet<Trial>,
+    trials: VecSet<Trial>,
     /// The reason why the first failed trial failed.
     failed_trial: Option<String>,
     /// How many samples each Rust type has refused.
@@ -274,7 +274,7 @@ struct Tracer {
     explored: Vec<(Key, u32)>,
     choice: Choice,
     /// Fields that may be left out, for which odd values are tried.
-    omissible: BTreeSet<FieldId>,
+    omissible: VecSet<FieldId>,
     /// Whether the current position is inside an `omissible` field.
     is_omissible: bool,
     /// Options, sequences and maps at this nesting depth are empty.
@@ -304,17 +304,17 @@ struct Variants {
     /// Whether some of the names are aliases.
     aliased: bool,
     /// Explored variants whose contents are incomplete.
-    incomplete: BTreeSet<u32>,
+    incomplete: VecSet<u32>,
     /// A variant known to have a finite value.
     base: Option<u32>,
     /// All variants that have been fully deserialized.
-    ended: BTreeSet<u32>,
+    ended: VecSet<u32>,
     /// The stack of variants being deserialized.
     open: Vec<u32>,
     /// The number of failed rounds that explored each variant.
-    failures: BTreeMap<u32, u32>,
+    failures: VecMap<u32, u32>,
     /// The variants of which a sample was compared.
-    sampled: BTreeSet<u32>,
+    sampled: VecSet<u32>,
 }
 
 impl Tracer {
@@ -644,12 +644,12 @@ impl Tracer {
         let variants = self.named(key).variants.get_or_insert_with(|| Variants {
             bodies: vec![None; names.len()],
             aliased: false,
-            incomplete: BTreeSet::new(),
+            incomplete: VecSet::new(),
             base: None,
-            ended: BTreeSet::new(),
+            ended: VecSet::new(),
             open: Vec::new(),
-            failures: BTreeMap::new(),
-            sampled: BTreeSet::new(),
+            failures: VecMap::new(),
+            sampled: VecSet::new(),
         });
         let index = variants.choose(explore, turn).ok_or_else(|| {
             let name = key.rust_name;

@@ -4,7 +4,7 @@
 //! a trace reaches a changed struct, the struct gets a map of the writer's fields with sample
 //! values. The trace then continues in the next round.
 
-use std::{collections::BTreeSet, slice};
+use std::slice;
 
 use serde::de::{
     DeserializeOwned, DeserializeSeed, MapAccess, Visitor,
@@ -12,7 +12,7 @@ use serde::de::{
 };
 
 use super::{MAX_TOTAL_VALUES, TraceError, Tracer, aliases::Names, search::Position, site::Site};
-use crate::schema::model::OR;
+use crate::{compact::VecSet, schema::model::OR};
 
 /// The name of a struct, or the name of an enum and the index of a struct variant.
 pub(crate) type StructId = (String, Option<u32>);
@@ -30,7 +30,7 @@ pub(crate) struct Trial {
 }
 
 /// Runs all trials on `T`. An error gives the reason for the first failure.
-pub(crate) fn run_trials<T: DeserializeOwned>(trials: BTreeSet<Trial>) -> Result<(), String> {
+pub(crate) fn run_trials<T: DeserializeOwned>(trials: VecSet<Trial>) -> Result<(), String> {
     if trials.is_empty() {
         return Ok(());
     }
@@ -64,7 +64,8 @@ impl Trial {
                     .eq(names.iter().copied().chain(names.is_empty().then_some("")))
         };
         let trial = tracer.trials.iter().find(is_due)?.clone();
-        tracer.trials.take(&trial)
+        tracer.trials.remove(&trial);
+        Some(trial)
     }
 
     /// Runs the trial, and returns the error that ends the round.

@@ -1,7 +1,6 @@
 //! The state that a client's handles share: the known servers, and the choice among them.
 
 use std::{
-    collections::BTreeMap,
     sync::{
         Arc, Mutex,
         atomic::{AtomicU64, Ordering},
@@ -11,6 +10,7 @@ use std::{
 
 use super::session::Session;
 use crate::{
+    compact::VecMap,
     discovery::is_similar,
     id::PeerId,
     rt::{self, Instant, Tasks, lock, watch},
@@ -88,7 +88,7 @@ pub(super) struct Routes {
     pub(super) node: Arc<Node>,
     /// Cancelled when the last handle is dropped, or the network stops.
     pub(super) tasks: Tasks,
-    pub(super) by_peer: watch::Sender<BTreeMap<PeerId, Route>>,
+    pub(super) by_peer: watch::Sender<VecMap<PeerId, Route>>,
     pub(super) status: watch::Sender<Status>,
     /// One tally for each method.
     pub(super) tallies: Vec<Arc<Tally>>,
@@ -119,7 +119,7 @@ impl Routes {
     }
 
     /// Changes the routes, and with them the status.
-    pub(super) fn update(&self, change: impl FnOnce(&mut BTreeMap<PeerId, Route>)) {
+    pub(super) fn update(&self, change: impl FnOnce(&mut VecMap<PeerId, Route>)) {
         self.by_peer.send_modify(|routes| {
             change(routes);
             if self.tasks.is_cancelled() {
@@ -251,7 +251,7 @@ impl Routes {
     }
 
     /// Says why the client is not online.
-    fn waits(&self, routes: &BTreeMap<PeerId, Route>) -> Option<Missing> {
+    fn waits(&self, routes: &VecMap<PeerId, Route>) -> Option<Missing> {
         let name = &self.config.name;
         if let Err(reason) = &self.config.methods {
             return Some(Missing::new(

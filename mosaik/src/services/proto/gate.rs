@@ -4,12 +4,9 @@
 //! room. This is the dynamic threshold of A. Choudhury and E. Hahne, *Dynamic Queue Length Thresholds for
 //! Shared-Memory Packet Switches*. The callers with queued calls take turns.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    time::Duration,
-};
+use std::{collections::VecDeque, time::Duration};
 
-use crate::id::PeerId;
+use crate::{compact::VecMap, id::PeerId};
 
 /// The limits of a server, for all its callers together.
 #[derive(Clone, Copy, Debug)]
@@ -45,7 +42,7 @@ pub(crate) struct Gate<J> {
     limits: Limits,
     running: usize,
     total: Usage,
-    callers: BTreeMap<PeerId, Usage>,
+    callers: VecMap<PeerId, Usage>,
     /// The queue of each caller that has queued calls, in the order of their turns.
     queues: VecDeque<(PeerId, VecDeque<J>)>,
     /// The moving average of the handlers' run time since the queue was last empty.
@@ -65,7 +62,7 @@ impl<J> Gate<J> {
             limits,
             running: 0,
             total: Usage::default(),
-            callers: BTreeMap::new(),
+            callers: VecMap::new(),
             queues: VecDeque::new(),
             run_time: Duration::ZERO,
         }

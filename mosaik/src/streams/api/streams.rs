@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
 use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
 use crate::{
     id::{PeerId, TopicId},
     mesh::Mesh,
-    rt,
+    rt::{self, join_all},
     streams::{
         driver,
         explanation::StreamsStatus,

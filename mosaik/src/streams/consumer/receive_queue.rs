@@ -4,7 +4,7 @@
 //! round-robin, so that a fast producer cannot starve a slow producer.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeSet, VecDeque},
     sync::{
         Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -22,6 +22,7 @@ use super::{
     receipts::{Receipts, Ticket},
 };
 use crate::{
+    compact::VecMap,
     discovery::{Entry, TopicInfo},
     id::PeerId,
     metrics,
@@ -79,7 +80,7 @@ pub(crate) struct ReceiveQueue {
 
 #[derive(Debug, Default)]
 struct State {
-    sources: BTreeMap<PeerId, Source>,
+    sources: VecMap<PeerId, Source>,
     /// Sources with queued items, in round-robin order.
     turns: VecDeque<PeerId>,
     /// Departed producers, oldest first. An unreachable producer may return, and the gap must then

@@ -1,16 +1,13 @@
 //! A topic's ring and the producer-side state of each consumer's channel.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use tokio::sync::Notify;
 use tracing::{info, warn};
 
 use super::shares::Shares;
 use crate::{
+    compact::VecMap,
     declare::Lag,
     id::PeerId,
     metrics,
@@ -81,7 +78,7 @@ pub(crate) struct Channels {
     keys: RingKeys,
     history: History,
     pub(crate) shares: Shares,
-    channels: BTreeMap<CursorId, Channel>,
+    channels: VecMap<CursorId, Channel>,
     /// The number of connected channels.
     pub(crate) connected: usize,
     /// The number of connected channels that are not passive.
@@ -190,7 +187,7 @@ impl Channels {
             history: History::new(options.history, options.history_bytes),
             shares: Shares::new(topic.clone()),
             topic,
-            channels: BTreeMap::new(),
+            channels: VecMap::new(),
             connected: 0,
             counted: 0,
             is_fenced_by_all: false,

@@ -4,7 +4,6 @@
 //! `capacity_bytes` limit the open jobs of each share.
 
 use std::{
-    collections::BTreeMap,
     ops::Range,
     sync::{
         Arc,
@@ -18,6 +17,7 @@ use tracing::warn;
 
 use super::letters::Letters;
 use crate::{
+    compact::VecMap,
     metrics,
     rt::{self, Instant},
     streams::{
@@ -70,8 +70,8 @@ pub(crate) struct Shares {
     topic: Arc<Topic>,
     /// The origin of the shares' clock.
     began: Instant,
-    shares: BTreeMap<String, Attached>,
-    wakers: BTreeMap<CursorId, Arc<Notify>>,
+    shares: VecMap<String, Attached>,
+    wakers: VecMap<CursorId, Arc<Notify>>,
     /// The number of jobs that all shares have abandoned.
     pub(crate) abandoned: u64,
     /// The abandoned jobs that no `flush` has reported. Successive producers of a topic share this count.
@@ -124,8 +124,8 @@ impl Shares {
             letters: Letters::new(&topic.options),
             topic,
             began: rt::now(),
-            shares: BTreeMap::new(),
-            wakers: BTreeMap::new(),
+            shares: VecMap::new(),
+            wakers: VecMap::new(),
             unreported: Arc::default(),
             abandoned: 0,
         }

@@ -8,12 +8,12 @@
 //! Only *pinned* cursors block the writer. Datums needed only by unpinned cursors are kept while
 //! there is room.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 
 use super::record;
-use crate::wire::EncodeError;
+use crate::{compact::VecMap, wire::EncodeError};
 
 /// Size in bytes at which the tail is frozen even if no cursor reads it.
 const CHUNK_SIZE: usize = 64 * 1024;
@@ -46,7 +46,7 @@ pub(crate) struct Ring {
     low: u64,
     /// Total size of the chunks and the tail.
     bytes: usize,
-    cursors: BTreeMap<CursorId, Cursor>,
+    cursors: VecMap<CursorId, Cursor>,
     next_cursor: u64,
 }
 
@@ -114,7 +114,7 @@ impl Ring {
             floor: 0,
             low: 0,
             bytes: 0,
-            cursors: BTreeMap::new(),
+            cursors: VecMap::new(),
             next_cursor: 0,
         }
     }

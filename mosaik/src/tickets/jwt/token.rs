@@ -1,8 +1,6 @@
 //! Signed tokens in their compact form, `header.claims.signature`, each part in base64
 //! ([RFC 7515, section 7.1](https://www.rfc-editor.org/rfc/rfc7515#section-7.1)).
 
-use std::collections::BTreeMap;
-
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -12,6 +10,7 @@ use super::{
     error::JwtError,
     key::{SigningKey, VerifyingKey},
 };
+use crate::compact::VecMap;
 
 /// Why a token is rejected. The message is shown to the token's holder.
 #[derive(Debug, thiserror::Error)]
@@ -77,7 +76,7 @@ struct Header {
     url: Option<String>,
     nonce: Option<String>,
     #[serde(flatten)]
-    more: BTreeMap<String, Value>,
+    more: VecMap<String, Value>,
 }
 
 /// Makes a token of `claims`.

@@ -2,7 +2,6 @@
 
 use std::{
     cell::RefCell,
-    collections::{BTreeMap, BTreeSet},
     fmt,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::{Arc, Mutex, MutexGuard, Weak},
@@ -17,6 +16,7 @@ use super::{
     connection::{End, Wire},
 };
 use crate::{
+    compact::{VecMap, VecSet},
     id::PeerId,
     rt::{self, Instant, machine::Process},
     transport::{Alpn, BindError},
@@ -42,14 +42,14 @@ struct State {
     random: StdRng,
     /// Digest of everything that was sent, in order.
     trace: blake3::Hasher,
-    endpoints: BTreeMap<SocketAddr, Bound>,
-    next_port: BTreeMap<IpAddr, u16>,
+    endpoints: VecMap<SocketAddr, Bound>,
+    next_port: VecMap<IpAddr, u16>,
     /// The hosts of peers that run on no simulated machine.
-    hosts: BTreeMap<PeerId, IpAddr>,
+    hosts: VecMap<PeerId, IpAddr>,
     conditions: Conditions,
-    routes: BTreeMap<(IpAddr, IpAddr), Route>,
+    routes: VecMap<(IpAddr, IpAddr), Route>,
     /// Suspended hosts, which send no packets.
-    paused: BTreeSet<IpAddr>,
+    paused: VecSet<IpAddr>,
     wires: Vec<Weak<Wire>>,
 }
 
@@ -74,12 +74,12 @@ impl Fabric {
             began: rt::now(),
             random: StdRng::seed_from_u64(seed),
             trace: blake3::Hasher::new(),
-            endpoints: BTreeMap::new(),
-            next_port: BTreeMap::new(),
-            hosts: BTreeMap::new(),
+            endpoints: VecMap::new(),
+            next_port: VecMap::new(),
+            hosts: VecMap::new(),
             conditions: Conditions::default(),
-            routes: BTreeMap::new(),
-            paused: BTreeSet::new(),
+            routes: VecMap::new(),
+            paused: VecSet::new(),
             wires: Vec::new(),
         };
         Self {
@@ -135,7 +135,7 @@ impl Fabric {
         let _endpoints: Vec<_> = {
             let mut state = self.state();
             let here = |socket: &SocketAddr, _: &mut Bound| socket.ip() == host;
-            state.endpoints.extract_if(.., here).collect()
+            state.endpoints.extract_if(here).collect()
         };
         for wire in self.wires() {
             wire.die(host);

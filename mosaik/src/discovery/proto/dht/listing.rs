@@ -1,12 +1,10 @@
 //! Schedules a node's reads and writes of its network's DHT slots.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
 use super::record::{MAX_RECORDS, Page, Record, Slot};
 use crate::{
+    compact::{Order as _, VecMap},
     discovery::proto::Time,
     id::{PeerAddr, PeerId},
 };
@@ -68,7 +66,7 @@ pub(crate) struct Listing {
     live: BTreeSet<PeerId>,
     /// The listed peers that have left the catalog, each with the renewal time of its obsolete
     /// record.
-    departed: BTreeMap<PeerId, Option<u64>>,
+    departed: VecMap<PeerId, Option<u64>>,
 }
 
 /// The node's local state at the time of a read.
@@ -109,7 +107,7 @@ impl Listing {
             retry: FIRST_RETRY,
             attempts: 0,
             live: BTreeSet::new(),
-            departed: BTreeMap::new(),
+            departed: VecMap::new(),
         }
     }
 
@@ -172,7 +170,7 @@ impl Listing {
     pub(crate) fn on_read(
         &mut self,
         context: ReadContext<'_>,
-        pages: &BTreeMap<Slot, Page>,
+        pages: &VecMap<Slot, Page>,
         is_live: impl Fn(&PeerId) -> bool,
         is_alone: bool,
     ) -> Option<Write> {
@@ -182,7 +180,7 @@ impl Listing {
         self.departed.retain(|peer, _| is_listed(peer));
         let minute = context.minute;
         let records = pages.values().flat_map(|page| &page.records);
-        let others: BTreeMap<PeerId, &Record> = records
+        let others: VecMap<PeerId, &Record> = records
             .filter(|(_, record)| record.is_of_other(&self.me, minute))
             .map(|(peer, record)| (*peer, record))
             .collect();
@@ -231,7 +229,7 @@ impl Listing {
         }
         let mut others = self.valid(page, context.minute);
         others.retain(|record| record.addr.peer != self.me);
-        others.sort_by_key(|record| std::cmp::Reverse(record.renewed));
+        others.order_by_key(|record| std::cmp::Reverse(record.renewed));
         let own = Record {
             addr: context.addr.clone(),
             renewed: context.minute,

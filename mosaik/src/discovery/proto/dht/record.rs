@@ -1,10 +1,11 @@
 //! The content and encoding of a DHT slot.
 
-use std::{collections::BTreeMap, net::SocketAddr};
+use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    compact::VecMap,
     id::{PeerAddr, PeerId},
     wire::{self, DecodeError, EncodeError},
 };
@@ -85,7 +86,7 @@ pub(crate) struct Page {
     /// The highest sequence number of a version, if there is any.
     pub(crate) seq: Option<i64>,
     /// The latest record of each peer.
-    pub(crate) records: BTreeMap<PeerId, Record>,
+    pub(crate) records: VecMap<PeerId, Record>,
     /// Number of versions that cannot be read.
     pub(crate) unreadable: usize,
 }

@@ -1,10 +1,6 @@
 //! Nodes that meet through a DHT whose nodes hold different versions, in virtual time.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
-    time::Duration,
-};
+use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 
 use proptest::prelude::*;
 
@@ -14,6 +10,7 @@ use super::{
     *,
 };
 use crate::{
+    compact::VecMap,
     discovery::proto::{EPOCH, Time},
     id::{PeerAddr, PeerId},
 };
@@ -77,11 +74,11 @@ struct World {
     now: u64,
     draw: Draw,
     nodes: Vec<Node>,
-    numbers: BTreeMap<PeerId, usize>,
+    numbers: VecMap<PeerId, usize>,
     /// The partition of each node, or `None` if it is dead. Nodes in one partition know each other.
     parts: Vec<Option<usize>>,
     /// The version of each slot on each DHT node.
-    stored: BTreeMap<(Slot, usize), (i64, Vec<Record>)>,
+    stored: VecMap<(Slot, usize), (i64, Vec<Record>)>,
     queue: BTreeSet<(u64, usize, Step)>,
     writes: usize,
 }
@@ -103,7 +100,7 @@ impl World {
             nodes: nodes.collect(),
             numbers: (0..starts.len()).map(|n| (peer(n), n)).collect(),
             parts: (0..starts.len()).map(Some).collect(),
-            stored: BTreeMap::new(),
+            stored: VecMap::new(),
             queue: wakes.collect(),
             writes: 0,
         }
@@ -174,7 +171,7 @@ impl World {
 
     fn read(&mut self, n: usize) {
         let (minute, is_alone) = ((self.now + self.nodes[n].skew) / 60_000, self.is_alone(n));
-        let mut pages: BTreeMap<Slot, Page> = BTreeMap::new();
+        let mut pages: VecMap<Slot, Page> = VecMap::new();
         for slot in slots(minute) {
             let page = pages.entry(slot).or_default();
             for replica in 0..REPLICAS {
@@ -391,7 +388,7 @@ impl Alone {
         });
         let mut page = Page::default();
         page.add(7, Some(records.collect()));
-        let pages = BTreeMap::from([(Slot::of(&peer(0), minute), page)]);
+        let pages = VecMap::from([(Slot::of(&peer(0), minute), page)]);
         let context = ReadContext {
             now: self.now,
             minute,
@@ -517,13 +514,13 @@ struct LookupResult {
 fn look_up(
     listing: &mut Listing,
     context: ReadContext<'_>,
-    pages: &BTreeMap<Slot, Page>,
+    pages: &VecMap<Slot, Page>,
     is_live: impl Fn(&PeerId) -> bool,
     is_alone: bool,
 ) -> LookupResult {
     let records = pages.values().flat_map(|page| &page.records);
     let others = records.filter(|(_, it)| it.is_of_other(&context.addr.peer, context.minute));
-    let others: BTreeMap<_, _> = others.collect();
+    let others: VecMap<_, _> = others.collect();
     LookupResult {
         found: others.values().map(|record| record.addr.clone()).collect(),
         write: listing.on_read(context, pages, is_live, is_alone),

@@ -5,9 +5,9 @@
 //!
 //! In a small DHT, the requests keep to a [`Budget`], unless a group waits for the lookup.
 
-use std::{collections::BTreeMap, sync::Mutex, time::Duration};
+use std::{sync::Mutex, time::Duration};
 
-use futures::future::{join, join_all};
+use futures::future::join;
 
 use super::{
     super::Finder,
@@ -15,6 +15,7 @@ use super::{
     keys::Keys,
 };
 use crate::{
+    compact::VecMap,
     discovery::{
         local_entry::offered,
         proto::dht::{
@@ -25,7 +26,7 @@ use crate::{
         shared::DiscoveryInner,
     },
     id::PeerAddr,
-    rt::{self, lock},
+    rt::{self, join_all, lock},
 };
 
 /// How long a hurried lookup lets the own slot go first. A DHT that takes longer is large, or far away.
@@ -54,7 +55,7 @@ pub(super) struct Lookup<'a> {
     pub(super) is_hurried: bool,
 }
 
-type Pages = BTreeMap<Slot, Page>;
+type Pages = VecMap<Slot, Page>;
 type SharedBudget<'a> = Mutex<&'a mut Budget>;
 
 impl Lookup<'_> {

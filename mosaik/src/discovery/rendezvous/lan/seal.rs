@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, net::SocketAddr};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    compact::Order as _,
     discovery::{
         local_entry::widest,
         rendezvous::cipher::{Cipher, NONCE, Secret},
@@ -37,7 +38,7 @@ impl Listed {
     ) -> Self {
         let port = |is_wanted: fn(&SocketAddr) -> bool| {
             let mut wanted: Vec<_> = sockets.iter().filter(|addr| is_wanted(addr)).collect();
-            wanted.sort_by_key(|addr| addr.ip().is_loopback());
+            wanted.order_by_key(|addr| addr.ip().is_loopback());
             wanted.first().map_or(0, |addr| addr.port())
         };
         Self {

@@ -4,7 +4,6 @@
 //! changed, and files are read only after a listing. Each version of an entry is verified once.
 
 use std::{
-    collections::BTreeMap,
     ffi::OsStr,
     fs::{self, File, TryLockError},
     io::{self, Read as _},
@@ -16,6 +15,7 @@ use data_encoding::HEXLOWER;
 
 use super::{directory::MAX_NAMES, post::is_at};
 use crate::{
+    compact::VecMap,
     discovery::proto::{
         entry::{MAX_ENTRY, SignedEntry},
         millis,
@@ -42,7 +42,7 @@ pub(super) struct Files {
     is_settled: bool,
     /// Scans since the latest listing.
     unlisted: u32,
-    known: BTreeMap<PeerId, CachedFile>,
+    known: VecMap<PeerId, CachedFile>,
 }
 
 #[derive(Debug, Default)]

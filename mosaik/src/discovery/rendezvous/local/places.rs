@@ -6,7 +6,6 @@
 //! isolation, and only that directory is used.
 
 use std::{
-    collections::BTreeMap,
     env,
     ffi::OsString,
     io,
@@ -20,6 +19,7 @@ use super::{
     post::{Board, TakeDown},
 };
 use crate::{
+    compact::VecMap,
     discovery::{
         proto::entry::{Record, SignedEntry},
         status::RendezvousStatus,
@@ -78,7 +78,7 @@ impl RendezvousDirs {
         verify: impl Fn(SignedEntry) -> Option<PeerAddr>,
     ) -> ScanResult {
         let (mut watched, mut failed) = (Vec::new(), None);
-        let mut found = BTreeMap::new();
+        let mut found = VecMap::new();
         for place in &mut self.0 {
             let scanned = place.scan(own, &skip, &verify);
             place.report(scanned.as_ref().err());

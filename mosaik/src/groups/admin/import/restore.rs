@@ -2,6 +2,7 @@
 
 use super::{ImportError, ImportOffer, ImportRefused, Importing, Mode};
 use crate::{
+    compact::Order as _,
     groups::{
         Groups,
         admin::report::GroupReport,
@@ -15,7 +16,7 @@ impl GroupReport {
     /// The online members that two majorities confirm, the most up-to-date member first.
     pub(crate) fn online_members(&self) -> Vec<PeerId> {
         let mut members: Vec<_> = self.agreed().filter(|member| member.online).collect();
-        members.sort_by_key(|member| std::cmp::Reverse(member.version));
+        members.order_by_key(|member| std::cmp::Reverse(member.version));
         members.iter().map(|member| member.peer).collect()
     }
 }

@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeSet, future::ready, time::Duration};
 
-use futures::future::join_all;
 use tokio::sync::oneshot;
 
 use super::message::{Answer, Failure, Outcome};
@@ -13,7 +12,7 @@ use crate::{
         raft::Node,
     },
     id::MemberId,
-    rt,
+    rt::{self, join_all},
 };
 
 /// Time limit for one attempt.

@@ -1,6 +1,6 @@
 //! The operator's methods that move a lead, remove a member and drain a node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use futures::{StreamExt as _, future::BoxFuture, stream};
 
@@ -11,6 +11,7 @@ use super::{
     seal::seal,
 };
 use crate::{
+    compact::VecMap,
     groups::{
         Groups,
         admin::{
@@ -104,7 +105,7 @@ pub enum SteerError {
 }
 
 /// The groups of a node, with their derived keys.
-type Keys = BTreeMap<String, [u8; 32]>;
+type Keys = VecMap<String, [u8; 32]>;
 
 impl Groups {
     /// Moves the lead of the named group to the voter `to`, or else to the best other voter. Returns once the

@@ -3,12 +3,13 @@
 //! A member opens one short stream to each peer when its report changes, and the peer answers with its
 //! own report. An idle group therefore has no stream open.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use tracing::debug;
 
 use super::shared::{Comparison, Peer, Stamp};
 use crate::{
+    compact::VecMap,
     groups::{
         message::peer::{GroupHeader, Header},
         proto::comparison::Report,
@@ -30,7 +31,7 @@ const RETRIES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(
 #[derive(Debug, Default)]
 pub(crate) struct Informers {
     /// Each task with the serial number of its peer session.
-    tasks: BTreeMap<MemberId, (u64, Tasks)>,
+    tasks: VecMap<MemberId, (u64, Tasks)>,
 }
 
 impl Informers {
@@ -42,11 +43,11 @@ impl Informers {
         peers: Vec<(GroupHeader, u64, Connection)>,
         tasks: &Tasks,
     ) {
-        let serials: BTreeMap<_, _> = peers.iter().map(|peer| (peer.0.to, peer.1)).collect();
+        let serials: VecMap<_, _> = peers.iter().map(|peer| (peer.0.to, peer.1)).collect();
         let is_gone = |member: &MemberId, (serial, _): &mut (u64, Tasks)| {
             serials.get(member) != Some(&*serial)
         };
-        for (member, (_, task)) in self.tasks.extract_if(.., is_gone) {
+        for (member, (_, task)) in self.tasks.extract_if(is_gone) {
             task.cancel();
             comparison.change_peers(|peers| drop(peers.remove(&member)));
         }
@@ -125,7 +126,7 @@ impl Comparison {
         });
     }
 
-    fn change_peers(&self, change: impl FnOnce(&mut BTreeMap<MemberId, Peer>)) {
+    fn change_peers(&self, change: impl FnOnce(&mut VecMap<MemberId, Peer>)) {
         self.peers.send_modify(change);
         self.recorder.wake();
     }

@@ -1,13 +1,14 @@
 //! The state that a replica's comparison shares with the driver, the peers and operators.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     sync::{Arc, Mutex},
 };
 
 use tokio::sync::oneshot;
 
 use crate::{
+    compact::VecMap,
     groups::{
         machine::recorder::Recorder,
         proto::{
@@ -27,7 +28,7 @@ pub(crate) struct Comparison {
     /// The local report.
     pub(super) report: watch::Sender<(Stamp, Report)>,
     /// The peers that take part. A peer has no report before its first exchange.
-    pub(super) peers: watch::Sender<BTreeMap<MemberId, Peer>>,
+    pub(super) peers: watch::Sender<VecMap<MemberId, Peer>>,
     pub(super) finding: watch::Sender<Finding>,
     pub(super) inbox: Mutex<Inbox>,
     /// Held during a comparison on request.

@@ -1,12 +1,13 @@
 //! Keeps the timers of the [founding protocol](crate::groups::proto::founding), and the peers that it
 //! waits for.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use tracing::warn;
 
 use super::{host::Host, types::base::BaseSchema};
 use crate::{
+    compact::VecMap,
     groups::{
         common::error::Refusal,
         proto::{
@@ -23,7 +24,7 @@ use crate::{
 /// The driver's state for founding or joining a charter.
 #[derive(Default)]
 pub(super) struct Founding {
-    timers: BTreeMap<(Instant, u64), Timer>,
+    timers: VecMap<(Instant, u64), Timer>,
     timers_set: u64,
     /// The peers whose answers founding waits for.
     awaited: Vec<Awaited>,
@@ -55,10 +56,10 @@ impl Founding {
 
     pub(super) fn fire_timers(&mut self, host: &Host) {
         let now = rt::now();
-        while let Some(entry) = self.timers.first_entry()
-            && entry.key().0 <= now
+        while let Some(((due, _), _)) = self.timers.first_key_value()
+            && *due <= now
+            && let Some((_, timer)) = self.timers.pop_first()
         {
-            let timer = entry.remove();
             let charter_id = new_charter_id(host.resolved().durable, 0);
             let timing = host.member().timing();
             host.member().send(Input::TimerFired {

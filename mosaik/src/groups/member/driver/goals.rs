@@ -1,9 +1,10 @@
 //! Pursues the [goals](crate::groups::proto::membership::Goal) of operators on the leader, one at a time.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use super::host::Host;
 use crate::{
+    compact::VecMap,
     groups::{
         member::local_member::{GoalOrder, Progress},
         proto::membership::{Course, Goal, Role, Step, View, steer},
@@ -21,7 +22,7 @@ pub(super) struct Goals {
     /// The order whose change is in flight, or that waits for the planner.
     order: Option<GoalOrder>,
     /// The peers that have asked for their removal and still present themselves as writers.
-    released: BTreeMap<PeerId, Instant>,
+    released: VecMap<PeerId, Instant>,
 }
 
 impl Goals {

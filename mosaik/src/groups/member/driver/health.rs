@@ -2,16 +2,13 @@
 //! with the other members. The roll call tracks which voters are missing, and logs their
 //! [absences](crate::groups::proto::absence).
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use tracing::{info, warn};
 
 use super::{host::Host, quiesce::Quiescence, repair::Repair, timing::Measured};
 use crate::{
+    compact::VecMap,
     groups::{
         common::{error::Unavailable, status::GroupStatus},
         message::peer::Control,
@@ -63,7 +60,7 @@ struct RollCall {
     /// The voters to which this member has no connection, unless they are sick.
     unreached: BTreeSet<MemberId>,
     /// The voters whose replicas do not run, with the reasons.
-    sick: BTreeMap<PeerId, String>,
+    sick: VecMap<PeerId, String>,
 }
 
 impl Checkup {
@@ -305,7 +302,7 @@ impl Checkup {
     /// The other voters that are not connected or do not work, each with the reason.
     fn missing(&self, host: &Host, membership: &Membership) -> Vec<(PeerId, String)> {
         let (roll, me, leads) = (&self.roll_call, host.me(), host.leads());
-        let mut missing = BTreeMap::new();
+        let mut missing = VecMap::new();
         for voter in membership.configs().flatten() {
             // A follower cannot tell whether the leader is silent, or its own disk is stuck.
             let fault = self.judged.verdict.failing.get(voter).filter(|_| leads);

@@ -1,12 +1,7 @@
 //! Manages the membership on the leader: gathers facts about the members and executes planned
 //! changes.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    future::pending,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeSet, future::pending, sync::Arc, time::Duration};
 
 use tracing::{debug, info};
 
@@ -20,6 +15,7 @@ use super::{
     types::versions::{Change, Programs, Versions},
 };
 use crate::{
+    compact::VecMap,
     groups::{
         member::{local_member::PeerSession, replica::Replica},
         message::peer::Control,
@@ -234,7 +230,7 @@ impl MembershipChanges {
         let now = self.millis(rt::now());
         let silence = self.silence.as_ref();
         let me = host.me();
-        let mut facts = BTreeMap::new();
+        let mut facts = VecMap::new();
         let members = membership.members();
         let charter_id = host.charter_id();
         // A peer that announces another charter is not a candidate for this charter.
@@ -244,7 +240,7 @@ impl MembershipChanges {
         let sessions = host.member().peer_sessions().into_iter();
         let sessions =
             sessions.filter(|session| members.contains(&session.member) || !apart(session));
-        let connected: BTreeMap<MemberId, _> =
+        let connected: VecMap<MemberId, _> =
             sessions.map(|session| (session.member, session)).collect();
         for member in members.iter().chain(connected.keys()) {
             let session = connected.get(member);

@@ -1,16 +1,12 @@
 //! Shares this member's standing. On the leader, also gathers the facts for placement, and guards its moves.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    future::ready,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeSet, future::ready, sync::Arc, time::Duration};
 
-use futures::{FutureExt as _, future::join_all};
+use futures::FutureExt as _;
 
 use super::{host::Host, types::versions::Change};
 use crate::{
+    compact::VecMap,
     groups::{
         member::replica::Replica,
         message::peer::Standing,
@@ -18,7 +14,7 @@ use crate::{
         raft::ChangeError,
     },
     id::{GroupId, MemberId, PeerId},
-    rt::{self, Instant},
+    rt::{self, Instant, join_all},
 };
 
 /// How long a transfer may keep the node's other groups from moving their leads.
@@ -46,7 +42,7 @@ pub(super) fn share_standing(host: &Host) -> bool {
 #[derive(Default)]
 pub(super) struct Placement {
     /// The members that work, each since when.
-    working: BTreeMap<MemberId, (Stint, Instant)>,
+    working: VecMap<MemberId, (Stint, Instant)>,
     /// Stays set, because the member that has made the transfer forgets it in a restart.
     is_pinned: bool,
     /// When the member that a move waits for becomes steady.

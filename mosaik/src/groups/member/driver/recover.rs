@@ -21,10 +21,7 @@
 //! A descendant starts from a snapshot of the founder's whole log, with a new membership and an
 //! empty log. No entry of the ancestor can therefore be mistaken for an entry of the descendant.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
 use tracing::{info, warn};
 
@@ -35,6 +32,7 @@ use super::{
     rivals::Rivals,
 };
 use crate::{
+    compact::VecMap,
     groups::{
         client::group_inner::RecoveryRequests,
         common::{
@@ -308,7 +306,7 @@ impl Recovery {
         host: &Host,
         lost: &LostCharter,
         since: Instant,
-        reports: &BTreeMap<MemberId, Report>,
+        reports: &VecMap<MemberId, Report>,
     ) -> Loss {
         let durable = lost.charter.terms.durable;
         let others = reports.iter().map(|(member, report)| {
@@ -322,7 +320,7 @@ impl Recovery {
         });
         let voters = lost.membership.configs().flatten();
         let dead = voters.filter_map(|voter| Some((*voter, host.member().departure(voter).1?)));
-        let dead: BTreeMap<MemberId, _> = dead.collect();
+        let dead: VecMap<MemberId, _> = dead.collect();
         let last_membership = |(member, _): (&MemberId, _)| {
             let last_membership = host.member().last_membership(member)?;
             (last_membership.charter_id == lost.charter.charter_id)
@@ -591,7 +589,7 @@ fn lost(host: &Host, is_leaving: bool) -> Result<LostCharter, RecoverError> {
 }
 
 /// Returns the valid reports of the charter's other connected members.
-fn reports(host: &Host, lost: &LostCharter) -> BTreeMap<MemberId, Report> {
+fn reports(host: &Host, lost: &LostCharter) -> VecMap<MemberId, Report> {
     let (now, members) = (rt::now(), lost.membership.members());
     let sessions = host.member().peer_sessions();
     let reports = sessions.iter().filter_map(|peer_session| {
@@ -610,7 +608,7 @@ fn step(
     host: &Host,
     lost: &LostCharter,
     loss: &Loss,
-    reports: &BTreeMap<MemberId, Report>,
+    reports: &VecMap<MemberId, Report>,
 ) -> (Option<MemberId>, Option<String>) {
     let me = host.me();
     let wait = |names, waits| (names, Some(waits));

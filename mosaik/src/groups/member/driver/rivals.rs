@@ -3,12 +3,13 @@
 //! A member's claim about its charter is valid while the member is connected. The
 //! [arbiter](super::arbiter) ends the local charter in favour of a rival.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use tracing::{info, warn};
 
 use super::{founding::Founding, host::Host, running::Request};
 use crate::{
+    compact::VecMap,
     groups::{
         common::status::OtherCharter,
         proto::founding::{
@@ -33,9 +34,9 @@ pub(super) struct Rivals {
     /// The charters that are currently announced.
     rivals: Vec<Rival>,
     /// The time since which each charter has continuously claimed a quorum.
-    serving: BTreeMap<CharterId, Instant>,
+    serving: VecMap<CharterId, Instant>,
     /// Known descendants of the local charter, connected or not.
-    descendants: BTreeMap<CharterId, Charter>,
+    descendants: VecMap<CharterId, Charter>,
 }
 
 impl Rivals {

@@ -7,12 +7,13 @@
 //! A member stores its last round trip to each voter. These values give the timing after a restart, and
 //! stand in for a voter that is absent. If fresh round trips are much longer, a follower slows down again.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use tracing::{info, warn};
 
 use super::{host::Host, parts::DriverExit, running::Request};
 use crate::{
+    compact::VecMap,
     groups::{
         proto::{
             founding::charter::{Charter, CharterId},
@@ -36,7 +37,7 @@ pub(super) struct Measured {
     /// A timing that overrides the given charter's own timing.
     faster: Option<(CharterId, Timing)>,
     /// The round trip to each other voter, as the log metadata has it.
-    stored: BTreeMap<PeerId, Duration>,
+    stored: VecMap<PeerId, Duration>,
 }
 
 impl Measured {
@@ -113,7 +114,7 @@ impl Measured {
 
     /// Returns the fresh or else the stored round trip to each other voter. Returns `None` if the timing
     /// cannot change.
-    fn round_trips(&self, host: &Host) -> Option<BTreeMap<PeerId, Option<Duration>>> {
+    fn round_trips(&self, host: &Host) -> Option<VecMap<PeerId, Option<Duration>>> {
         let running = host.running()?;
         let is_declared = host.resolved().timing.is_some();
         let stops = host.is_stopping();
@@ -135,7 +136,7 @@ impl Measured {
     async fn store_round_trips(
         &mut self,
         host: &mut Host,
-        now: BTreeMap<PeerId, Duration>,
+        now: VecMap<PeerId, Duration>,
     ) -> Result<(), DriverExit> {
         let stored = &self.stored;
         let is_near = |(a, b): (&Duration, &Duration)| *a.max(b) <= NEGLIGIBLE.max(*a.min(b) * 2);

@@ -1,11 +1,12 @@
 //! Remembers the processes of a group's peers, and the health that they report.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     sync::{Arc, LazyLock},
 };
 
 use crate::{
+    compact::VecMap,
     groups::proto::{absence::Attendance, founding::charter::CharterId, health::Health},
     id::{MemberId, PeerId},
 };
@@ -22,12 +23,12 @@ pub(super) type Process = (u64, Option<u64>);
 #[derive(Debug, Default)]
 pub(super) struct Attendances {
     /// The writers that have had a session and have sent no goodbye.
-    processes: BTreeMap<PeerId, Process>,
+    processes: VecMap<PeerId, Process>,
     /// The peers that have come back with another process, without a goodbye.
     restarted: BTreeSet<PeerId>,
     /// The last report of each connected peer, with its incarnation and its charter. A report can arrive
     /// before the session opens.
-    healths: BTreeMap<PeerId, (u64, CharterId, Arc<Health>)>,
+    healths: VecMap<PeerId, (u64, CharterId, Arc<Health>)>,
 }
 
 impl Attendances {

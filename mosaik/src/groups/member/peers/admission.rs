@@ -5,7 +5,6 @@
 //! groups, without the group that required the ticket.
 
 use std::{
-    collections::BTreeMap,
     sync::{Arc, Mutex},
     time::SystemTime,
 };
@@ -13,6 +12,7 @@ use std::{
 use tokio::sync::Notify;
 
 use crate::{
+    compact::VecMap,
     discovery::Catalog,
     groups::common::error::Refusal,
     id::{GroupId, PeerId},
@@ -27,7 +27,7 @@ pub(crate) struct Admissions {
     peer: PeerId,
     mesh: Mesh,
     news: Arc<Notify>,
-    held: Mutex<BTreeMap<GroupId, Authorization>>,
+    held: Mutex<VecMap<GroupId, Authorization>>,
 }
 
 impl Admissions {

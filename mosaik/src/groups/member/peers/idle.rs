@@ -2,12 +2,12 @@
 //!
 //! These connections would otherwise stay open forever. Connections between members are kept.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use tracing::debug;
 
 use super::PeerTable;
-use crate::{id::PeerId, rt, transport::CloseCode};
+use crate::{compact::VecMap, id::PeerId, rt, transport::CloseCode};
 
 /// The interval between sweeps. A connection that is unused between two sweeps is closed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
@@ -15,7 +15,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 /// Closes idle connections that this node dialed, until the network stops. Accepted connections are
 /// left to the dialer, which may still want them.
 pub(super) async fn run(peer_table: PeerTable) {
-    let mut before = BTreeMap::new();
+    let mut before = VecMap::new();
     loop {
         rt::sleep(SWEEP_INTERVAL).await;
         before = sweep(&peer_table, &before);
@@ -28,11 +28,8 @@ type UseCount = (u64, u64);
 
 /// Closes the connections that were unused since the previous sweep. Returns the remaining idle
 /// connections.
-fn sweep(
-    peer_table: &PeerTable,
-    before: &BTreeMap<PeerId, UseCount>,
-) -> BTreeMap<PeerId, UseCount> {
-    let mut idle = BTreeMap::new();
+fn sweep(peer_table: &PeerTable, before: &VecMap<PeerId, UseCount>) -> VecMap<PeerId, UseCount> {
+    let mut idle = VecMap::new();
     for conn in peer_table.unshared() {
         let peer = conn.connection.peer();
         let Some(begun) = conn.uses.idle().filter(|_| conn.connection.dialed()) else {
@@ -71,7 +68,7 @@ mod tests {
     /// connections.
     async fn count_after_sweeps(world: &World, network: &Network) -> usize {
         let peer_table = network.groups().peer_table();
-        let mut before = BTreeMap::new();
+        let mut before = VecMap::new();
         for _ in 0..5 {
             before = sweep(peer_table, &before);
             world.sleep(Duration::from_secs(1)).await;

@@ -8,7 +8,7 @@
 //! quiesce even between two commands.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     sync::{
         Arc, Mutex,
         atomic::{AtomicU64, Ordering},
@@ -20,6 +20,7 @@ use tokio::sync::Notify;
 
 use super::PeerTable;
 use crate::{
+    compact::VecMap,
     groups::{member::local_member::LocalMember, message::peer::Control, proto::quiesce::millis},
     id::{GroupId, PeerId},
     rt::{self, Instant, lock},
@@ -46,7 +47,7 @@ pub(crate) struct WatchGuard {
 /// Tracks a node's quiesced groups and the heartbeat rate of its awake groups.
 #[derive(Debug, Default)]
 pub(crate) struct NodeHeartbeats {
-    watched: Mutex<BTreeMap<GroupId, WatchGuard>>,
+    watched: Mutex<VecMap<GroupId, WatchGuard>>,
     changed: Notify,
     /// The total heartbeats per second of all awake groups.
     rate: Arc<AtomicU64>,
@@ -115,7 +116,7 @@ impl NodeHeartbeats {
 
     /// Returns the groups in which a peer has timed out, given each peer's last contact. Each watch
     /// fires only once.
-    fn missing(&self, last_contact: &BTreeMap<PeerId, Instant>) -> Vec<Arc<LocalMember>> {
+    fn missing(&self, last_contact: &VecMap<PeerId, Instant>) -> Vec<Arc<LocalMember>> {
         let now = rt::now();
         let mut local_members = Vec::new();
         for watched in lock(&self.watched).values_mut() {
@@ -143,7 +144,7 @@ pub(crate) async fn run(peer_table: PeerTable) {
             continue;
         };
         let peers = beats.peers();
-        let mut last_contact = BTreeMap::new();
+        let mut last_contact = VecMap::new();
         for conn in peer_table.peer_connections() {
             let peer = conn.connection.peer();
             if peers.contains(&peer) {

@@ -1,8 +1,9 @@
 //! Which groups a peer takes part in, whether or not this node does.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use crate::{
+    compact::VecMap,
     groups::{
         message::peer::{Control, Presence},
         proto::versions::Announced,
@@ -21,7 +22,7 @@ const MAX_PROGRAMS: usize = 64;
 /// most.
 #[derive(Debug, Default)]
 pub(super) struct Presences {
-    groups: BTreeMap<GroupId, Presence>,
+    groups: VecMap<GroupId, Presence>,
     /// The distinct programs of the groups that this node is not in.
     programs: Vec<Arc<Announced>>,
     forgot: bool,
@@ -105,7 +106,7 @@ mod tests {
     /// The peer takes part in a group, with a program that has one command.
     fn present(n: usize, command: usize) -> Control {
         let digest = Digest([0; 32]);
-        let commands: BTreeMap<u64, Signature> = [(command as u64, [0; 16])].into();
+        let commands: VecMap<u64, Signature> = [(command as u64, [0; 16])].into();
         Control::Present(Presence {
             group: group(n),
             boot: 1,

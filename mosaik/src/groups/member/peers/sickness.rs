@@ -3,9 +3,7 @@
 //! A sick member stays in the catalog, answers requests for its report, and names its sickness to its
 //! peers. It does not end its peer sessions, because a missing session counts towards a lost quorum.
 
-use std::collections::BTreeMap;
-
-use crate::{groups::message::peer::Control, id::GroupId};
+use crate::{compact::VecMap, groups::message::peer::Control, id::GroupId};
 
 /// Maximum length of a reason, in bytes.
 const MAX_REASON: usize = 512;
@@ -41,7 +39,7 @@ impl Sickness {
 
 /// The sick members of one peer.
 #[derive(Debug, Default)]
-pub(super) struct Sicknesses(BTreeMap<GroupId, String>);
+pub(super) struct Sicknesses(VecMap<GroupId, String>);
 
 impl Sicknesses {
     pub(super) fn set(&mut self, group: GroupId, why: Option<&str>) {

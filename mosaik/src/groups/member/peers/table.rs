@@ -1,12 +1,10 @@
 //! The table of a node's peer connections and local members.
 
 use std::{
-    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, Weak},
     time::Duration,
 };
 
-use futures::future::join_all;
 use tokio::sync::{Notify, mpsc};
 use tracing::{debug, warn};
 
@@ -23,6 +21,7 @@ use super::{
     writers::Writers,
 };
 use crate::{
+    compact::VecMap,
     discovery::{Catalog, Discovery, EntryError, GroupInfo},
     groups::{
         leader::peer_clocks::{self, Clocks},
@@ -31,7 +30,7 @@ use crate::{
     },
     id::{GroupId, PeerId},
     mesh::Mesh,
-    rt::{self, Tasks, lock, watch},
+    rt::{self, Tasks, join_all, lock, watch},
     transport::{CloseCode, Connection, LinkError, tcp::TcpCarrier},
 };
 
@@ -78,11 +77,11 @@ struct Inner {
 
 #[derive(Debug, Default)]
 struct State {
-    local_members: BTreeMap<GroupId, Arc<LocalMember>>,
+    local_members: VecMap<GroupId, Arc<LocalMember>>,
     /// The members that a fatal error has stopped. They only serve exports.
-    stopped: BTreeMap<GroupId, Arc<Stopped>>,
-    sick: BTreeMap<GroupId, Sickness>,
-    links: BTreeMap<PeerId, Link>,
+    stopped: VecMap<GroupId, Arc<Stopped>>,
+    sick: VecMap<GroupId, Sickness>,
+    links: VecMap<PeerId, Link>,
 }
 
 /// The control stream of a connection.

@@ -1,7 +1,6 @@
 //! The groups in which this node may vote, and whether the node is drained.
 
 use std::{
-    collections::BTreeMap,
     sync::{Arc, Mutex, Weak},
     time::Duration,
 };
@@ -9,6 +8,7 @@ use std::{
 use futures::future::BoxFuture;
 
 use crate::{
+    compact::VecMap,
     id::GroupId,
     rt::{self, Instant, lock},
 };
@@ -22,7 +22,7 @@ pub(crate) struct Writers(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    names: BTreeMap<GroupId, String>,
+    names: VecMap<GroupId, String>,
     /// The number of drains in flight.
     drains: usize,
     /// Whether a drain has completed. The node then only observes the groups that it joins.

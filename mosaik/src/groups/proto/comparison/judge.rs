@@ -1,11 +1,12 @@
 //! Compares the local digests with the stored digests and with the reports of other members.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
 use super::report::{Aspect, Point, Report, Reports, Stability};
 use crate::{
+    compact::{Order as _, VecMap},
     groups::proto::membership::{Membership, quorum},
     id::MemberId,
 };
@@ -169,7 +170,7 @@ impl Judge {
         });
         points.retain(|held| held.index != index);
         points.push(Point { state, ..point });
-        points.sort_by_key(|held| held.index);
+        points.order_by_key(|held| held.index);
         if points.len() > MAX_POINTS {
             let states = points.iter().filter(|held| held.state.is_some()).count();
             let is_spare = |held: &Point| held.state.is_none() || states > KEPT_STATES;
@@ -338,7 +339,7 @@ impl Judge {
         membership: &Membership,
     ) -> Option<Difference> {
         let counts = |it: &Report| aspect != Aspect::State || it.stability == Stability::Stable;
-        let differing: BTreeMap<_, _> = peers
+        let differing: VecMap<_, _> = peers
             .iter()
             .filter(|(_, report)| counts(&self.report) && counts(report))
             .filter_map(|(member, report)| {
@@ -348,7 +349,7 @@ impl Judge {
         let ranges = differing.values().map(|(_, range)| *range);
         let (first, last) = ranges.min_by_key(|(first, last)| (*last, last - first))?;
         let majority = self.report.points.iter().rev().find_map(|point| {
-            let mut groups = BTreeMap::<_, BTreeSet<_>>::new();
+            let mut groups = VecMap::<_, BTreeSet<_>>::new();
             for (member, (report, _)) in differing.iter().filter(|(_, it)| it.0.has_voice) {
                 if let Some(theirs) = report.at(point.index)
                     && aspect.is_equal(point, theirs) == Some(false)

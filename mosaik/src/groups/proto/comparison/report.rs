@@ -1,19 +1,17 @@
 //! The digests that members exchange. The encodings are part of the protocol and of the disk format.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-};
+use std::{collections::BTreeSet, fmt};
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    compact::VecMap,
     groups::proto::membership::{Membership, quorum},
     id::MemberId,
 };
 
 /// The latest report of each connected member.
-pub(crate) type Reports = BTreeMap<MemberId, Report>;
+pub(crate) type Reports = VecMap<MemberId, Report>;
 
 /// A member's latest digests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

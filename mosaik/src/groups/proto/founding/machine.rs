@@ -1,9 +1,6 @@
 //! The state machine of the founding protocol.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
 use super::{
     accepted_charter::{AcceptedCharter, Release},
@@ -12,6 +9,7 @@ use super::{
     verdict::Claim,
 };
 use crate::{
+    compact::VecMap,
     groups::proto::timing::Timing,
     id::{MemberId, PeerId},
 };
@@ -31,7 +29,7 @@ pub(crate) const MAX_ROUND_STEP: u64 = 1 << 32;
 pub(crate) struct Founding {
     pub(super) config: Config,
     /// Connected writers.
-    pub(super) peers: BTreeMap<PeerId, Peer>,
+    pub(super) peers: VecMap<PeerId, Peer>,
     pub(super) awaited: BTreeSet<Awaited>,
     /// The highest round that this member has accepted or pledged against.
     pub(super) round: u64,
@@ -45,7 +43,7 @@ pub(crate) struct Founding {
     /// Whether this member may be a founder. Otherwise it only joins established charters.
     may_found: bool,
     /// Refusals to send once they are persisted; only the latest per peer.
-    pub(super) owed: BTreeMap<MemberId, Charter>,
+    pub(super) owed: VecMap<MemberId, Charter>,
     /// The abandoned charter whose Raft stops once the record is persisted.
     stopping: Option<CharterId>,
     /// Whether this member's state must be sent to all peers.
@@ -102,7 +100,7 @@ impl Founding {
         let saved = record.clone();
         let mut founding = Self {
             config,
-            peers: BTreeMap::new(),
+            peers: VecMap::new(),
             awaited: awaited.into_iter().take(MAX_AWAITED).collect(),
             round: record.round,
             bound: record
@@ -113,7 +111,7 @@ impl Founding {
             superseded: record.superseded,
             gathering: Gathering::default(),
             may_found: true,
-            owed: BTreeMap::new(),
+            owed: VecMap::new(),
             stopping: None,
             changed: false,
             resending: false,
@@ -217,7 +215,7 @@ impl Founding {
     }
 
     /// The eligible members and their rounds, including this member if it is free.
-    pub(super) fn eligible(&self) -> BTreeMap<MemberId, u64> {
+    pub(super) fn eligible(&self) -> VecMap<MemberId, u64> {
         let others = self.peers.iter().filter_map(|(peer, state)| {
             let boot = state.boot;
             state
@@ -599,7 +597,7 @@ impl Founding {
         let me = self.config.me;
         let eligible = self.eligible();
         let others = eligible.iter().filter(|(member, _)| **member != me);
-        let others: BTreeMap<_, _> = others.take(self.config.founders - 1).collect();
+        let others: VecMap<_, _> = others.take(self.config.founders - 1).collect();
         let highest = others.values().copied().max().copied().unwrap_or(0);
         let ceiling = self.round.saturating_add(MAX_ROUND_STEP);
         let charter = Charter {

@@ -9,12 +9,9 @@
 //! ([`FailureDetector::new`]). Time after the last confirmation never counts. Silence may be
 //! underestimated by at most one such gap, and is never overestimated.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
-use crate::id::MemberId;
+use crate::{compact::VecMap, id::MemberId};
 
 /// An event for the failure detector. Times are milliseconds on one monotonic clock.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -41,7 +38,7 @@ pub(crate) struct FailureDetector {
     confirmed_at: u64,
     /// Milliseconds counted so far.
     counted: u64,
-    members: BTreeMap<MemberId, LastAck>,
+    members: VecMap<MemberId, LastAck>,
 }
 
 /// The time of a member's latest acknowledgement.
@@ -60,7 +57,7 @@ impl FailureDetector {
             gap: u64::try_from(gap.as_millis()).unwrap_or(u64::MAX),
             confirmed_at: at,
             counted: 0,
-            members: BTreeMap::new(),
+            members: VecMap::new(),
         };
         detector.handle(Input::Members(members));
         detector

@@ -13,11 +13,7 @@
 //! Every step has its own precondition and no step undoes another. So without new events the
 //! membership converges.
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 
 use super::{
     placement::{self, Move},
@@ -25,7 +21,10 @@ use super::{
     reason::Reason,
     view::{HAND_OVER_PAUSE, HAND_OVER_TIME, LogId, MemberHealth, Program, Role, SPARES, View},
 };
-use crate::id::{MemberId, PeerId};
+use crate::{
+    compact::{Order as _, VecMap},
+    id::{MemberId, PeerId},
+};
 
 /// A planned change. Valid only while the membership is unchanged and the planner still leads in
 /// the same term.
@@ -213,7 +212,7 @@ impl RemovableVoters {
             removable.collect::<Vec<_>>()
         };
         let mut silent = with(MemberHealth::Silent);
-        silent.sort_by_key(|m| (Reverse(silent_for(view, m)), *m));
+        silent.order_by_key(|m| (Reverse(silent_for(view, m)), *m));
         for member in with(MemberHealth::Quiet) {
             let silent_for = silent_for(view, &member);
             reasons.push(if view.facts.get(&member).is_some_and(|f| f.departed) {
@@ -338,7 +337,7 @@ fn ready(view: &View, removable: &RemovableVoters, reasons: &mut Vec<Reason>) ->
         }
     }
     ready.dedup_by_key(|m| m.peer);
-    ready.sort_by_key(|m| (Reverse(view.preference(m)), *m));
+    ready.order_by_key(|m| (Reverse(view.preference(m)), *m));
     placement::order(view, view.membership.voters.iter().copied(), &mut ready);
     ready
 }
@@ -464,7 +463,7 @@ fn lower(view: &View, excess: usize, draft: &mut Draft) {
     let stay = |m: &&MemberId| **m != view.leader && !draft.remove.contains(m);
     let voters = view.membership.voters.iter().filter(stay);
     let mut voters = voters.copied().collect::<Vec<_>>();
-    voters.sort_by_key(|m| {
+    voters.order_by_key(|m| {
         let gone = Reverse(view.health(m));
         (gone, view.preference(m), Reverse(*m))
     });
@@ -508,9 +507,9 @@ fn add_learners(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     }
     candidates.dedup_by_key(|m| m.peer);
     let peers = boots(&membership.voters);
-    candidates.sort_by_key(|m| (Reverse(view.preference(m)), *m));
+    candidates.order_by_key(|m| (Reverse(view.preference(m)), *m));
     placement::order(view, members.iter().copied(), &mut candidates);
-    candidates.sort_by_key(|m| Reverse(peers.contains_key(&m.peer)));
+    candidates.order_by_key(|m| Reverse(peers.contains_key(&m.peer)));
     let mut add = BTreeSet::new();
     for electable in [true, false] {
         let learners = membership.learners.iter();
@@ -530,7 +529,7 @@ fn add_learners(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
 }
 
 /// Maps each member's peer to its incarnation.
-fn boots<'a>(members: impl IntoIterator<Item = &'a MemberId>) -> BTreeMap<PeerId, u64> {
+fn boots<'a>(members: impl IntoIterator<Item = &'a MemberId>) -> VecMap<PeerId, u64> {
     let boots = members.into_iter().map(|m| (m.peer, m.boot));
     boots.collect()
 }

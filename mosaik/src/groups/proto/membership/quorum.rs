@@ -1,12 +1,9 @@
 //! Quorum arithmetic, and the proof that a quorum is lost for good.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-};
+use std::{collections::BTreeSet, fmt};
 
 use super::view::Membership;
-use crate::id::MemberId;
+use crate::{compact::VecMap, id::MemberId};
 
 /// How far a membership is from a quorum. For a joint membership, describes the voter set with the
 /// larger shortfall.
@@ -77,7 +74,7 @@ pub(crate) fn provably_dead(
     volatile: bool,
     membership: &Membership,
     reachable: &BTreeSet<MemberId>,
-    evidence: &BTreeMap<MemberId, Death>,
+    evidence: &VecMap<MemberId, Death>,
 ) -> bool {
     let has_lost_quorum = |config: &BTreeSet<MemberId>| {
         let left = config.iter().filter(|voter| !evidence.contains_key(voter));

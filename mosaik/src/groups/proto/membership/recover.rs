@@ -19,12 +19,7 @@
 //! see different survivors may choose different founders. The founding protocol and the precedence
 //! between charters then resolve the conflict.
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-    time::Duration,
-};
+use std::{cmp::Reverse, collections::BTreeSet, fmt, time::Duration};
 
 use super::{
     plan::useful,
@@ -32,7 +27,10 @@ use super::{
     reason::Up,
     view::{LogId, Membership, Options},
 };
-use crate::id::MemberId;
+use crate::{
+    compact::{Order as _, VecMap},
+    id::MemberId,
+};
 
 /// How long a volatile group in development mode (one founder) waits after losing its quorum before
 /// it re-forms.
@@ -58,11 +56,11 @@ pub(crate) struct Loss {
     /// The last membership in the log of any survivor.
     pub(crate) membership: Membership,
     /// The members that are reachable and hold the state.
-    pub(crate) survivors: BTreeMap<MemberId, Replica>,
+    pub(crate) survivors: VecMap<MemberId, Replica>,
     /// The members known to be dead, whose logs are lost.
-    pub(crate) evidence: BTreeMap<MemberId, Death>,
+    pub(crate) evidence: VecMap<MemberId, Death>,
     /// The last membership in each departed member's log, if its signed departure names one.
-    pub(crate) last_memberships: BTreeMap<MemberId, LogId>,
+    pub(crate) last_memberships: VecMap<MemberId, LogId>,
     /// Reachable writers without the state that may also be founders: newer incarnations and future
     /// learners.
     pub(crate) newcomers: BTreeSet<MemberId>,
@@ -234,7 +232,7 @@ pub(crate) fn refound(loss: &Loss) -> Result<Descendant, RecoveryBlocked> {
 }
 
 /// The most up-to-date replica: greatest last log id, then lowest id.
-fn best(survivors: &BTreeMap<MemberId, Replica>) -> Option<(MemberId, Replica)> {
+fn best(survivors: &VecMap<MemberId, Replica>) -> Option<(MemberId, Replica)> {
     let replicas = survivors
         .iter()
         .map(|(member, replica)| (*member, *replica));
@@ -315,7 +313,7 @@ fn founders(loss: &Loss, founder: MemberId) -> BTreeSet<MemberId> {
         .filter(|(member, replica)| **member != founder && fit(replica))
         .map(|(member, _)| (!loss.membership.votes(member), *member))
         .collect::<Vec<_>>();
-    others.sort_unstable();
+    others.order();
     let others = others.into_iter().map(|(_, member)| member);
     let mut peers = BTreeSet::new();
     let all = [founder]

@@ -1,16 +1,11 @@
 //! The planner's input: the membership, facts about each member, and the options.
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
 pub(crate) use crate::groups::proto::log_id::LogId;
-use crate::id::MemberId;
+use crate::{compact::VecMap, id::MemberId};
 
 /// Maximum number of voters. With more, each commit would wait for more copies than fault tolerance
 /// warrants.
@@ -251,7 +246,7 @@ pub(crate) struct View {
     /// The effective membership.
     pub(crate) membership: Membership,
     /// Facts about each member of the membership, and each connected member outside it.
-    pub(crate) facts: BTreeMap<MemberId, Facts>,
+    pub(crate) facts: VecMap<MemberId, Facts>,
     /// When this leader last proposed a change that [evicts](super::Change::evicts); `None` if it
     /// has not since its election.
     pub(crate) last_eviction: Option<u64>,

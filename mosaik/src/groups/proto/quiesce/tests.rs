@@ -1,15 +1,15 @@
 //! Tests of quiescence with a leader and two followers.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
 use super::{
     super::log_id::LogId,
     machine::{Event, Facts, LONGEST, Message, Output, Quiesce, QuiescePoint, Timing},
 };
-use crate::id::{MemberId, PeerId};
+use crate::{
+    compact::VecMap,
+    id::{MemberId, PeerId},
+};
 
 const AFTER: u64 = 1000;
 const PATIENCE: u64 = 400;
@@ -41,7 +41,7 @@ struct Member {
 /// Members with instant message delivery.
 struct Group {
     now: u64,
-    members: BTreeMap<MemberId, Member>,
+    members: VecMap<MemberId, Member>,
     /// Messages to these members are dropped.
     unreachable: BTreeSet<MemberId>,
 }

@@ -7,7 +7,7 @@ mod hostile;
 mod snapshots;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     io,
     panic::AssertUnwindSafe,
     sync::{
@@ -26,6 +26,7 @@ use openraft::{
 
 use super::*;
 use crate::{
+    compact::VecMap,
     groups::{
         machine::StateImage,
         raft::{OpenStreamError, Purpose, Slots, serve},
@@ -57,7 +58,7 @@ struct StreamHeader {
     purpose: Purpose,
 }
 
-type Book = Arc<Mutex<BTreeMap<PeerId, PeerAddr>>>;
+type Book = Arc<Mutex<VecMap<PeerId, PeerAddr>>>;
 
 /// Members that can reach each other.
 struct World {

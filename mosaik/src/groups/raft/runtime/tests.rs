@@ -5,7 +5,7 @@
 )]
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     net::Ipv4Addr,
     sync::{Arc, Mutex},
     time::Duration,
@@ -36,6 +36,7 @@ use super::{
     JoinError, Runtime, text,
 };
 use crate::{
+    compact::VecMap,
     groups::storage::Storage,
     id::{GroupId, MemberId},
     rt::{
@@ -148,7 +149,7 @@ fn tasks_are_gone_when_their_process_is_killed() {
 /// The members by id, and a trace of their messages.
 #[derive(Clone, Default)]
 struct Cluster {
-    members: Arc<Mutex<BTreeMap<MemberId, Member>>>,
+    members: Arc<Mutex<VecMap<MemberId, Member>>>,
     trace: Arc<Mutex<Vec<String>>>,
 }
 

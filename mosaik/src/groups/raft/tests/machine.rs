@@ -1,12 +1,7 @@
 //! Tests of a replica under openraft: writes, compaction and restarts.
 
 use std::{
-    any::type_name,
-    collections::{BTreeMap, BTreeSet},
-    future::Future,
-    path::Path,
-    sync::Arc,
-    time::Duration,
+    any::type_name, collections::BTreeSet, future::Future, path::Path, sync::Arc, time::Duration,
 };
 
 use futures::FutureExt as _;
@@ -22,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::*;
 use crate::{
+    compact::VecMap,
     groups::{
         machine::{
             Ctx, DIGEST_EVERY, ENTRY_FORMAT, Entry, ErasedMachine, FatalError, Item, ItemReply,
@@ -44,7 +40,7 @@ const CHARTER_ID: CharterId = CharterId::from_bytes([3; 16]);
 const LIMIT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-struct Sums(BTreeMap<u8, u64>);
+struct Sums(VecMap<u8, u64>);
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Command {
@@ -276,7 +272,7 @@ async fn first_run(member: &Member) -> SessionId {
         assert_eq!(matches!(replies[0], ItemReply::Panicked { .. }), n == 25);
     }
     let sums = member.sums();
-    assert_eq!(sums.0, BTreeMap::from([(1, 190), (2, 245 - 25)]));
+    assert_eq!(sums.0, VecMap::from([(1, 190), (2, 245 - 25)]));
     session
 }
 
@@ -289,7 +285,7 @@ async fn second_run(member: &Member, session: SessionId) {
     assert_eq!(membership.voters, BTreeSet::from([me()]));
     assert_eq!(progress.halted, None);
     assert!(member.log.ends().0.is_some(), "the log was purged");
-    assert_eq!(member.sums().0, BTreeMap::from([(1, 190), (2, 220)]));
+    assert_eq!(member.sums().0, VecMap::from([(1, 190), (2, 220)]));
     let again = vec![
         batch(session, 29, &[Command::Add(2, 29)]),
         batch(session, 25, &[Command::Panic]),
@@ -342,7 +338,7 @@ async fn restart_on_disk_restores_state() {
         if life == 0 {
             second_run(&member, session).await;
         } else {
-            assert_eq!(member.sums().0, BTreeMap::from([(1, 200), (2, 220)]));
+            assert_eq!(member.sums().0, VecMap::from([(1, 200), (2, 220)]));
         }
         member.raft.shutdown().await.unwrap();
         storage.close().await;
@@ -513,7 +509,7 @@ async fn rolled_back_state_is_never_visible() {
     whole.apply_items(0, items).await.unwrap();
     assert_eq!(whole.applied.index(), Some(39));
     let sums = whole.local.read(Clone::clone).unwrap();
-    assert_eq!(sums.0, BTreeMap::from([(1, 780)]));
+    assert_eq!(sums.0, VecMap::from([(1, 780)]));
     // A panic triggers a rollback, but the log lacks the entries that must be replayed.
     let mut halted = BareReplica::new().await;
     let panics = batch(SessionId(0), 3, &[Command::Panic]);

@@ -17,7 +17,6 @@ mod wal;
 
 use std::{
     any::Any,
-    collections::{BTreeMap, BTreeSet},
     ops::Range,
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
@@ -39,6 +38,7 @@ use super::{
     state::{GroupState, Op},
 };
 use crate::{
+    compact::{VecMap, VecSet},
     groups::proto::log_size_index::LogSizeIndex,
     id::GroupId,
     rt::{self, lock},
@@ -60,7 +60,7 @@ pub(super) struct Redb {
 
 /// For each log, the first index at which the database may differ from the committed entries. It
 /// has its own lock, so that a read of older entries waits for no sync.
-type FirstStale = Arc<Mutex<BTreeMap<GroupId, u64>>>;
+type FirstStale = Arc<Mutex<VecMap<GroupId, u64>>>;
 
 /// The writing side of the engine.
 #[derive(Debug)]
@@ -68,7 +68,7 @@ struct Commits {
     /// Sequence number of the last commit.
     sequence: u64,
     /// The state of each log, including the `pending` changes.
-    states: BTreeMap<GroupId, GroupState>,
+    states: VecMap<GroupId, GroupState>,
     /// The accepted changes since the last checkpoint.
     pending: Vec<Change>,
     first_stale: FirstStale,
@@ -247,7 +247,7 @@ impl Commits {
         let txn = database.begin_write()?;
         {
             let mut records = txn.open_table(tables::RECORDS)?;
-            let mut changed = BTreeSet::new();
+            let mut changed = VecSet::new();
             for change in &self.pending {
                 changed.insert(change.group());
                 for op in change.ops() {

@@ -1,10 +1,11 @@
 //! The database tables, and the invariants between them.
 
-use std::{collections::BTreeMap, path::Path};
+use std::path::Path;
 
 use ::redb::{ReadTransaction, ReadableTable as _, ReadableTableMetadata as _, TableDefinition};
 
 use crate::{
+    compact::VecMap,
     groups::storage::{error::OpenError, record::Record, state::GroupState},
     id::GroupId,
     wire,
@@ -69,7 +70,7 @@ pub(super) struct Contents {
     pub(super) format: Format,
     pub(super) id: u64,
     pub(super) sequence: u64,
-    pub(super) states: BTreeMap<GroupId, GroupState>,
+    pub(super) states: VecMap<GroupId, GroupState>,
 }
 
 /// Loads everything except the entries, and checks that the stored entries match the group states.
@@ -92,7 +93,7 @@ pub(super) fn load(path: &Path, txn: &ReadTransaction) -> Result<Contents, OpenE
             });
         }
     };
-    let mut states = BTreeMap::new();
+    let mut states = VecMap::new();
     let table = txn.open_table(STATES).map_err(|e| damaged(e.into()))?;
     for row in table.iter().map_err(|e| damaged(e.into()))? {
         let (group, bytes) = row.map_err(|e| damaged(e.into()))?;
@@ -130,7 +131,7 @@ fn decode_state(path: &Path, bytes: &[u8]) -> Result<GroupState, OpenError> {
 fn verify(
     path: &Path,
     txn: &ReadTransaction,
-    states: &BTreeMap<GroupId, GroupState>,
+    states: &VecMap<GroupId, GroupState>,
 ) -> Result<(), OpenError> {
     let damaged = |error: ::redb::Error| OpenError::damaged(path, error);
     let records = txn.open_table(RECORDS).map_err(|e| damaged(e.into()))?;

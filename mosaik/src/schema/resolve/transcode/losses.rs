@@ -1,18 +1,19 @@
 //! Counts the values that the target of a conversion cannot hold.
 
-use std::collections::BTreeMap;
-
 use serde::de::{Error as _, value::Error};
 
 use super::plan::Step;
-use crate::schema::{
-    model::{Table, Type},
-    resolve::{full::paths, input::Input, pairing::StepId},
+use crate::{
+    compact::VecMap,
+    schema::{
+        model::{Table, Type},
+        resolve::{full::paths, input::Input, pairing::StepId},
+    },
 };
 
 /// The number of values of each field and variant that the target lacks, by its path, such as
 /// `Order.memo` or `Side::Short`. A field with its default does not count.
-pub(crate) type Losses = BTreeMap<String, u64>;
+pub(crate) type Losses = VecMap<String, u64>;
 
 /// Walks one encoded value of the type `source` along the steps of a conversion.
 pub(super) fn count(steps: &[Step], source: &Table, bytes: &[u8]) -> Result<Losses, Error> {

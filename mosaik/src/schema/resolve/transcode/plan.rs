@@ -1,14 +1,17 @@
 //! Plans the conversion between two schemas, and records how they differ.
 
-use std::{collections::BTreeSet, slice};
+use std::slice;
 
-use crate::schema::{
-    model::{Body, Field, Ref, Table, Type, Variant},
-    render::expression,
-    resolve::{
-        full::{FullSchema, paths},
-        input::Owner,
-        pairing::{Match, Pair, Pairing, Shape, StepId, widens},
+use crate::{
+    compact::VecSet,
+    schema::{
+        model::{Body, Field, Ref, Table, Type, Variant},
+        render::expression,
+        resolve::{
+            full::{FullSchema, paths},
+            input::Owner,
+            pairing::{Match, Pair, Pairing, Shape, StepId, widens},
+        },
     },
 };
 
@@ -240,7 +243,7 @@ fn check_distinct<'a>(
     matches: &[Match<'_>],
     name: impl Fn(usize) -> &'a str,
 ) -> Result<(), String> {
-    let mut taken = BTreeSet::new();
+    let mut taken = VecSet::new();
     match matches.iter().flatten().find(|(at, _)| !taken.insert(*at)) {
         Some((at, _)) => Err(format!("`{}` matches two members of `{owner}`", name(*at))),
         None => Ok(()),

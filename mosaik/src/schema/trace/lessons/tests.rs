@@ -1,6 +1,7 @@
 //! Tests that values with serde attributes either round-trip or fail at the writer.
 
 use std::{
+    collections::BTreeMap,
     fmt::Debug,
     num::NonZeroU32,
     sync::atomic::{AtomicU64, Ordering},

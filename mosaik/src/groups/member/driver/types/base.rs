@@ -3,7 +3,7 @@
 //! Members with different bases refuse each other. A member whose log holds no values may take the
 //! base of such a peer. Any member may add commands that its own base lacks.
 
-use std::{cmp::Ordering, collections::BTreeMap, sync::Arc};
+use std::{cmp::Ordering, sync::Arc};
 
 use tracing::{info, warn};
 
@@ -13,6 +13,7 @@ use super::{
     survey::Survey,
 };
 use crate::{
+    compact::VecMap,
     groups::{
         member::schema_status::{SchemaStatus, StoredSchemas},
         schema::{GroupSchema, Runs, Selection, runs},
@@ -30,7 +31,7 @@ pub(crate) struct BaseSchema {
     /// The schemas of the peers that have another base.
     strangers: Survey,
     /// Why this program cannot read the types of such a peer.
-    misfits: BTreeMap<PeerId, String>,
+    misfits: VecMap<PeerId, String>,
 }
 
 /// A request to stop the replica, to call [`BaseSchema::adopt`], and to start the replica again.
@@ -45,7 +46,7 @@ impl BaseSchema {
             stored,
             has_copied_types: false,
             strangers: Survey::default(),
-            misfits: BTreeMap::new(),
+            misfits: VecMap::new(),
         }
     }
 

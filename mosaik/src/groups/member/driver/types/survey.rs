@@ -1,11 +1,12 @@
 //! Asks a changing set of peers for their schemas.
 
-use std::{collections::BTreeMap, future::pending, time::Duration};
+use std::{future::pending, time::Duration};
 
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use tracing::debug;
 
 use crate::{
+    compact::VecMap,
     groups::member::schema_status::SchemaStatus,
     id::{GroupId, PeerId},
     rt::{self, Instant},
@@ -21,7 +22,7 @@ type Answered = (PeerId, u64, Result<SchemaStatus, LinkError>);
 /// The schema status of each peer in a set.
 #[derive(Default)]
 pub(super) struct Survey {
-    peers: BTreeMap<PeerId, Asked>,
+    peers: VecMap<PeerId, Asked>,
     requests: FuturesUnordered<BoxFuture<'static, Answered>>,
 }
 
@@ -41,7 +42,7 @@ impl Survey {
     pub(super) fn ask(
         &mut self,
         group: GroupId,
-        peers: BTreeMap<PeerId, (u64, Connection)>,
+        peers: VecMap<PeerId, (u64, Connection)>,
         is_full: bool,
         repeats: bool,
     ) {
@@ -101,7 +102,7 @@ impl Survey {
         self.peers.get(peer).is_some_and(|asked| asked.is_dropped)
     }
 
-    pub(super) fn serials(&self) -> BTreeMap<PeerId, u64> {
+    pub(super) fn serials(&self) -> VecMap<PeerId, u64> {
         self.peers
             .iter()
             .map(|(peer, asked)| (*peer, asked.serial))

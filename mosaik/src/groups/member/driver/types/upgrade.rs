@@ -1,6 +1,6 @@
 //! Surveys the programs of a group's members, and proposes the switch to newer types.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, stream::BoxStream};
 use tokio::sync::oneshot;
@@ -12,6 +12,7 @@ use super::{
     versions::Versions,
 };
 use crate::{
+    compact::VecMap,
     groups::{
         leader::{proposer::MAX_ITEM, supported_commands::Pause},
         machine::{Item, ItemReply},
@@ -225,7 +226,7 @@ async fn try_switch(
     local_member: &LocalMember,
     replica: &Arc<Replica>,
     switch: Switch,
-    surveyed: BTreeMap<PeerId, u64>,
+    surveyed: VecMap<PeerId, u64>,
 ) -> Result<(), String> {
     let item = Item::Switch(Box::new(switch.clone()));
     if item.size() > MAX_ITEM {

@@ -1,15 +1,13 @@
 //! Tracks and persists the commands that each member supports, and restricts proposals accordingly.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use futures::{FutureExt as _, future::BoxFuture};
 use tracing::{info, warn};
 
 use super::super::{host::Host, parts::DriverExit};
 use crate::{
+    compact::VecMap,
     groups::{
         machine::UsedCommands,
         member::replica::Replica,
@@ -33,7 +31,7 @@ const MAX_OUTDATED: usize = 1024;
 pub(crate) type Change = BoxFuture<'static, Result<(), ChangeError>>;
 
 /// The program status of each member and candidate member.
-pub(crate) type Programs = BTreeMap<MemberId, Program>;
+pub(crate) type Programs = VecMap<MemberId, Program>;
 
 /// The commands that the members support.
 #[derive(Default)]
@@ -48,7 +46,7 @@ pub(crate) struct Versions {
     news: bool,
     /// Peers that were not admitted, each with its member id and a command that it lacks. They may
     /// have stopped since.
-    outdated: BTreeMap<PeerId, (MemberId, u64)>,
+    outdated: VecMap<PeerId, (MemberId, u64)>,
 }
 
 /// The inputs that determine the supported commands.

@@ -3,10 +3,7 @@
 //! The rest of the run is simulated with the protocol's own timers. Messages in flight are lost,
 //! all machines are up, and every pair reconnects.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
 use super::{
     super::{
@@ -18,7 +15,7 @@ use super::{
     charter_id, fired,
     model::State,
 };
-use crate::id::MemberId;
+use crate::{compact::VecMap, id::MemberId};
 
 /// Time limit for the simulated run.
 const DEADLINE: Duration = Duration::from_secs(120);
@@ -35,9 +32,9 @@ enum Event {
 
 struct Run {
     nodes: Vec<Founding>,
-    runs: Vec<BTreeMap<CharterId, Charter>>,
+    runs: Vec<VecMap<CharterId, Charter>>,
     holds: Vec<BTreeSet<CharterId>>,
-    queue: BTreeMap<(Duration, usize), Event>,
+    queue: VecMap<(Duration, usize), Event>,
     next: usize,
     next_charter: usize,
     now: Duration,
@@ -48,9 +45,9 @@ pub(super) fn establishes(state: &State) -> bool {
     let machines = 0..state.nodes.len();
     let mut run = Run {
         nodes: state.nodes.iter().map(|n| n.founding.clone()).collect(),
-        runs: vec![BTreeMap::new(); machines.len()],
+        runs: vec![VecMap::new(); machines.len()],
         holds: state.nodes.iter().map(|n| n.holds.clone()).collect(),
-        queue: BTreeMap::new(),
+        queue: VecMap::new(),
         next: 0,
         next_charter: state.charters.len(),
         now: Duration::ZERO,
@@ -182,7 +179,7 @@ impl Run {
     /// runs the charter, they all append. If a majority has appended, they learn that the entry is
     /// committed.
     fn raft(&mut self) {
-        let charters: BTreeMap<CharterId, Charter> = self
+        let charters: VecMap<CharterId, Charter> = self
             .runs
             .iter()
             .flatten()

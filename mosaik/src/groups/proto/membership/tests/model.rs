@@ -8,14 +8,12 @@
 //! leader. Time advances in steps of silence, and a crash goes unnoticed until time passes. There
 //! is one new command that some members lack, and it is used once all voters support it.
 
-use std::{
-    collections::BTreeMap,
-    hash::{DefaultHasher, Hash, Hasher},
-};
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use stateright::{Checker, Model, Property};
 
 use super::*;
+use crate::compact::VecMap;
 
 /// A member's silence in seconds, indexed by the number of time steps.
 const SILENCE: [u64; 4] = [0, 5, 30, 60];
@@ -54,7 +52,7 @@ struct Pending {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct State {
-    nodes: BTreeMap<MemberId, Node>,
+    nodes: VecMap<MemberId, Node>,
     leader: Option<MemberId>,
     membership: Membership,
     pending: Option<Pending>,
@@ -561,7 +559,7 @@ fn check(name: &str, group: &Group) {
 /// The states from which no sequence of benign actions leads to a settled state.
 fn unsettled(group: &Group) -> Vec<State> {
     let mut states = group.init_states();
-    let mut index = BTreeMap::from([(fingerprint(&states[0]), 0)]);
+    let mut index = VecMap::from([(fingerprint(&states[0]), 0)]);
     let (mut before, mut good) = (vec![Vec::new()], Vec::new());
     let mut from = 0;
     while from < states.len() {

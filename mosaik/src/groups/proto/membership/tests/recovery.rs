@@ -1,8 +1,7 @@
 //! Tests of quorum loss and of the conditions for founding a descendant.
 
-use std::collections::BTreeMap;
-
 use super::*;
+use crate::compact::VecMap;
 
 #[track_caller]
 fn check_quorum(membership: &Membership, live: &[u8], have: usize, need: usize, missing: &[u8]) {
@@ -65,8 +64,8 @@ fn loss(voters: &[u8], survivors: &[u8]) -> Loss {
     Loss {
         membership,
         survivors: survivors.iter().map(|&peer| (n(peer), replica)).collect(),
-        evidence: BTreeMap::new(),
-        last_memberships: BTreeMap::new(),
+        evidence: VecMap::new(),
+        last_memberships: VecMap::new(),
         newcomers: BTreeSet::new(),
         lost_for: secs(5),
         recover_after: None,

@@ -1,0 +1,19 @@
+//! A map, a set and a sort that compile to little machine code.
+//!
+//! The compiler copies about 150 functions of `BTreeMap` for each pair of key and value type, and 30 functions of
+//! `slice::sort` for each comparison. The library has some 200 kinds of maps, and most of them hold a few entries.
+//!
+//! [`VecMap`] and [`VecSet`] are sorted vectors. They iterate, compare, print and serialize as the B-trees do. An insertion
+//! or removal moves all later entries. So they suit tables of peers, members, groups and names. A table that grows with
+//! the calls, datums or keys of an application needs a B-tree.
+
+mod iter;
+mod map;
+mod order;
+mod set;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use map::VecMap;
+pub(crate) use order::Order;
+pub(crate) use set::VecSet;
