@@ -9,7 +9,7 @@ use std::{
 
 use crate::DEADLINE;
 
-/// A running program of this package. Killed when dropped.
+/// A running program. Killed when dropped.
 #[derive(Debug)]
 pub struct Child {
     process: std::process::Child,
@@ -17,7 +17,7 @@ pub struct Child {
 }
 
 impl Child {
-    /// Starts the program of this package called `name`.
+    /// Starts the program of the running test's package called `name`.
     ///
     /// # Panics
     /// Panics if the program cannot be started.

@@ -92,7 +92,7 @@ async fn declared_topic_is_found_by_type() -> Result<()> {
         assert_eq!((got.symbol.as_str(), got.cents), ("ETH", 123));
     }
     within(producer.when().subscribed().at_least(1).with_tag("trusted")).await;
-    assert_eq!(producer.topic(), "mosaik-tests/Price");
+    assert_eq!(producer.topic(), "mosaik-end-to-end/Price");
     Ok(())
 }
 

@@ -6,7 +6,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use mosaik::collections::{Cell, Lock, LockChange, LockWriter, Vec as List};
 use mosaik_tests::{node, unique, within};
 
-use crate::three;
+use super::three;
 
 /// A lease that outlasts every test.
 const LEASE: Duration = Duration::from_secs(3600);

@@ -14,7 +14,7 @@ use mosaik::{
 };
 use mosaik_tests::{DEADLINE, unique, within};
 
-use crate::three;
+use super::three;
 
 /// Accounts and their transfer history.
 #[mosaik::replicated(founders = 3)]

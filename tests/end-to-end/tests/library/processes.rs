@@ -135,7 +135,7 @@ fn ticket_of(_producer: &Child, consumer: &Child) -> String {
 
 #[test]
 fn conflicting_declarations_are_both_named() {
-    let source = include_str!("../src/bin/conflict.rs").lines();
+    let source = include_str!("../../src/bin/conflict.rs").lines();
     let numbered = source.enumerate();
     let declared = numbered.filter(|(_, line)| line.contains("#[mosaik::stream"));
     let places: Vec<_> = declared

@@ -1,6 +1,5 @@
 //! Streams between nodes: order, backpressure, conditions, joining and leaving.
 
-#[path = "streams/tcp.rs"]
 mod tcp;
 
 use bytes::Bytes;

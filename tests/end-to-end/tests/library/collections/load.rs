@@ -15,7 +15,7 @@ use mosaik::{
 use mosaik_tests::{node, unique, within};
 use serde::{Deserialize, Serialize};
 
-use crate::three;
+use super::three;
 
 /// The size in bytes of a filler value that grows the log.
 const BALLAST: usize = 512 * 1024;

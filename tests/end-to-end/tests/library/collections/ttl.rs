@@ -9,7 +9,7 @@ use mosaik::{
 };
 use mosaik_tests::{loopback, node, unique, within};
 
-use crate::three;
+use super::three;
 
 /// A TTL that expires during a test.
 const SHORT: Duration = Duration::from_secs(4);

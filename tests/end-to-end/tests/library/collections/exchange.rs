@@ -73,7 +73,7 @@ async fn documented(x: ExchangeWriter, r: ExchangeReader) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn documented_exchange_works() -> Result<()> {
     let name = unique("exchange");
-    let networks = crate::three(&name).await;
+    let networks = super::three(&name).await;
     let [x, two, three] = networks.each_ref().map(Exchange::writer);
     let reading = node(&name, &[&networks[0]]).await;
     let r = Exchange::reader(&reading);

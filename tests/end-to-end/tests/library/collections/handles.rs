@@ -19,7 +19,7 @@ use mosaik::{
 };
 use mosaik_tests::{loopback, node, unique, within};
 
-use crate::three;
+use super::three;
 
 /// The map `name` of three nodes, online on each.
 async fn maps(networks: &[Network; 3], name: &str) -> [MapWriter<String, u64>; 3] {

@@ -24,7 +24,7 @@ use tokio::{
 use crate::{operating::run, terminal::World, value};
 
 const HOSTILE: &str = "<b>\"a\\b\"\n\u{1b}[2J\r";
-const ALERTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../book/src/alerts.yml");
+const ALERTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../book/src/alerts.yml");
 
 /// Starts a durable node that serves HTTP.
 async fn probed(world: &World, name: &str, peers: &[&Network]) -> Network {
@@ -402,7 +402,7 @@ async fn promtool_accepts_metrics_and_alerts() {
     for name in words.filter(|word| word.starts_with("mosaik_")) {
         assert!(metrics.contains(&format!("\n{name}{{")), "no metric {name}");
     }
-    let book = include_str!("../../../book/src/metrics.md");
+    let book = include_str!("../../../../book/src/metrics.md");
     for line in metrics
         .lines()
         .filter_map(|line| line.strip_prefix("# TYPE "))

@@ -1,12 +1,8 @@
 //! Groups whose members are processes and nodes on loopback.
 
-#[path = "groups/damaged_snapshot.rs"]
 mod damaged_snapshot;
-#[path = "groups/log.rs"]
 mod log;
-#[path = "groups/stored.rs"]
 mod stored;
-#[path = "groups/tcp.rs"]
 mod tcp;
 
 use std::time::Duration;

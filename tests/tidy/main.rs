@@ -315,7 +315,7 @@ fn functions_stay_small() {
     for file in rust_files(&SOURCES) {
         let source = read(&file);
         // Test scenarios are exempt from the function length limit.
-        let stories = ["tests/tests", "tests/simulations"];
+        let stories = ["tests/end-to-end/tests", "tests/simulations"];
         if stories.iter().any(|dir| file.starts_with(root().join(dir))) {
             continue;
         }
@@ -497,7 +497,11 @@ impl Violations {
 /// The workspace root.
 fn root() -> PathBuf {
     let member = Path::new(env!("CARGO_MANIFEST_DIR"));
-    member.parent().expect("a member is in a workspace").into()
+    member
+        .ancestors()
+        .nth(2)
+        .expect("a member is in a workspace")
+        .into()
 }
 
 #[track_caller]

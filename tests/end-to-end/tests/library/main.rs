@@ -1,0 +1,14 @@
+//! The library as programs use it, with real nodes and processes on loopback.
+//!
+//! These tests share one executable, so they are linked once and wait at the same time.
+
+mod clients;
+mod collections;
+mod dht;
+mod groups;
+mod network;
+mod processes;
+mod services;
+mod streams;
+mod tickets;
+mod upgrade;

@@ -1,1 +1,0 @@
-//! An empty crate that hosts `tests/searches.rs`.
