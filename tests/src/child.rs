@@ -2,7 +2,6 @@
 
 use std::{
     io::{BufRead as _, BufReader, Write as _},
-    path::{Path, PathBuf},
     process::{Command, Stdio},
     sync::mpsc,
 };
@@ -22,7 +21,7 @@ impl Child {
     /// # Panics
     /// Panics if the program cannot be started.
     pub fn start(name: &str, args: &[&str]) -> Self {
-        Self::run(&program(name), args)
+        Self::run(program(name), args)
     }
 
     /// Starts another instance of the current executable.
@@ -31,11 +30,10 @@ impl Child {
     /// Panics if the program cannot be started.
     pub fn again(args: &[&str]) -> Self {
         let program = std::env::current_exe().expect("a running program");
-        Self::run(&program, args)
+        Self::run(Command::new(program), args)
     }
 
-    fn run(program: &Path, args: &[&str]) -> Self {
-        let mut command = Command::new(program);
+    fn run(mut command: Command, args: &[&str]) -> Self {
         command.args(args);
         Self::command(command)
     }
@@ -120,10 +118,14 @@ impl Drop for Child {
     }
 }
 
-/// Cargo puts the programs of a package beside the `deps` folder that its tests run from.
-fn program(name: &str) -> PathBuf {
+/// Returns a command that runs the program `name` of the running test's package.
+///
+/// # Panics
+/// Panics if the path of the test is unknown.
+pub fn program(name: &str) -> Command {
+    // Cargo puts the programs of a package beside the `deps` folder that its tests run from.
     let test = std::env::current_exe().expect("a running test");
     let folder = test.parent().and_then(|deps| deps.parent());
     let folder = folder.expect("a folder of programs");
-    folder.join(format!("{name}{}", std::env::consts::EXE_SUFFIX))
+    Command::new(folder.join(format!("{name}{}", std::env::consts::EXE_SUFFIX)))
 }

@@ -27,7 +27,7 @@ use std::{
     time::Duration,
 };
 
-pub use child::Child;
+pub use child::{Child, program};
 use mosaik::{
     Builder, Network,
     sim::{Host, World},

@@ -1,6 +1,6 @@
 //! A member for the process tests: replicates a counter and a ledger, controlled by standard input.
 //!
-//! Usage: `member NETWORK DIR FOUNDERS BOOTSTRAP…`, with `-` as DIR for a volatile member. The
+//! Usage: `member NETWORK DIR BOOTSTRAP…`, with `-` as DIR for a volatile member. The
 //! input lines are `add N`, `deposit ACCOUNT CENTS`, `transfer FROM TO CENTS`, `break`, `count`,
 //! `balance ACCOUNT`, `total`, `leader`, `explain`, `load N` (`N` concurrent increments) and
 //! `stop`. If `MEMBER_LOG` names a file, the log goes there.
@@ -12,8 +12,8 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let [network, dir, founders, bootstrap @ ..] = args.as_slice() else {
-        anyhow::bail!("at least three arguments, not {}", args.len());
+    let [network, dir, bootstrap @ ..] = args.as_slice() else {
+        anyhow::bail!("at least two arguments, not {}", args.len());
     };
     if let Some(path) = std::env::var_os("MEMBER_LOG") {
         let file = std::fs::File::options()
@@ -26,18 +26,19 @@ async fn main() -> anyhow::Result<()> {
             .init();
     }
     let mut builder = mosaik_tests::loopback(network)
-        .founders(founders.parse()?)
+        .founders(3)
         .bootstrap(bootstrap);
     if dir != "-" {
         builder = builder.data_dir(dir);
     }
     let network = builder.build().await?;
     println!("ticket {}", network.local().ticket());
+    println!("id {}", network.local().id());
     let counter: Group<Counter> = network.groups().join("counter");
     let ledger: Group<Ledger> = network.groups().join("ledger");
     counter.when().online().await;
     ledger.when().online().await;
-    println!("online {}", network.local().id());
+    println!("online");
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
         let words: Vec<&str> = line.split(' ').collect();

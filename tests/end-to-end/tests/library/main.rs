@@ -3,6 +3,7 @@
 //! These tests share one executable, so they are linked once and wait at the same time.
 
 mod clients;
+mod cluster;
 mod collections;
 mod dht;
 mod groups;

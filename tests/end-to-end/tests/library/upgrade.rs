@@ -3,186 +3,102 @@
 use std::time::Instant;
 
 use mosaik::groups::GroupError;
-use mosaik_tests::{Child, DEADLINE, loopback, unique, within};
-use tempfile::TempDir;
+use mosaik_tests::{DEADLINE, loopback, within};
 
-/// A running member process.
-struct Member {
-    child: Child,
-    ticket: String,
-    id: String,
+use crate::cluster::Cluster;
+
+/// Starts an additional member with an empty data directory.
+fn add(cluster: &mut Cluster, program: &str) {
+    cluster.start(cluster.members.len(), program);
 }
 
-impl Member {
-    /// Sends a command and returns the reply line.
-    fn ask(&mut self, command: &str) -> String {
-        self.child.tell(command);
-        self.child.line().expect("a running process")
-    }
+/// Starts continuous deposits on a member.
+fn load(cluster: &mut Cluster, at: usize) {
+    cluster.member(at).child.tell("load");
+}
 
-    /// Repeats `command` until `wanted` accepts the reply.
-    fn ask_until(&mut self, command: &str, wanted: impl Fn(&str) -> bool) {
-        let began = Instant::now();
-        loop {
-            let line = self.ask(command);
-            if wanted(&line) {
-                return;
-            }
-            let late = began.elapsed() > DEADLINE;
-            assert!(!late, "after {DEADLINE:?}, `{command}` still got: {line}");
+/// Stops the deposits, asserts that none failed, and returns their number.
+fn unload(cluster: &mut Cluster, at: usize) -> u64 {
+    let line = cluster.member(at).ask("unload");
+    let loaded = line.strip_prefix("loaded ").unwrap_or_else(|| {
+        panic!("member {at} {line}");
+    });
+    loaded.parse().unwrap()
+}
+
+/// Restarts a member under load with `program`, and resumes the load. Returns the deposits of the old process.
+fn replace(cluster: &mut Cluster, at: usize, program: &str) -> u64 {
+    let loaded = unload(cluster, at);
+    cluster.stop(at);
+    cluster.start(at, program);
+    cluster.member(at).child.expect("online");
+    load(cluster, at);
+    loaded
+}
+
+/// Transfers leadership to member `at`.
+fn lead(cluster: &mut Cluster, at: usize) {
+    let command = format!("lead {}", cluster.id(at));
+    let began = Instant::now();
+    loop {
+        let members = cluster.members.values_mut();
+        let answers: Vec<String> = members.map(|member| member.ask(&command)).collect();
+        if answers.iter().any(|answer| answer == "led Ok(())") {
+            return;
         }
+        assert!(
+            began.elapsed() < DEADLINE,
+            "{at} does not lead: {answers:?}"
+        );
     }
 }
 
-/// Members of a bank, and the data that outlives them.
-struct Cluster {
-    name: String,
-    dirs: Vec<TempDir>,
-    members: Vec<Option<Member>>,
-    /// Deposits that were acknowledged.
-    loaded: u64,
-}
-
-impl Cluster {
-    fn new(name: &str) -> Self {
-        Self {
-            name: unique(name),
-            dirs: Vec::new(),
-            members: Vec::new(),
-            loaded: 0,
-        }
-    }
-
-    /// Three members of one version that have founded the bank.
-    fn founded(name: &str, program: &str) -> Self {
-        let mut cluster = Self::new(name);
-        for _ in 0..3 {
-            cluster.add(program);
-        }
-        for at in 0..3 {
-            cluster.member(at).child.expect("online");
-        }
-        cluster
-    }
-
-    /// Starts an additional member with an empty data directory.
-    fn add(&mut self, program: &str) {
-        self.dirs.push(tempfile::tempdir().unwrap());
-        self.members.push(None);
-        self.start(self.dirs.len() - 1, program);
-    }
-
-    /// Starts a version of the program on the data of a member.
-    fn start(&mut self, at: usize, program: &str) {
-        let mut args = vec![&*self.name, self.dirs[at].path().to_str().unwrap()];
-        args.extend(self.members.iter().flatten().map(|known| &*known.ticket));
-        let child = Child::start(program, &args);
-        let after = |line: String| line.split_once(' ').expect("two words").1.to_owned();
-        let ticket = after(child.expect("ticket "));
-        let id = after(child.expect("id "));
-        self.members[at] = Some(Member { child, ticket, id });
-    }
-
-    fn stop(&mut self, at: usize) {
-        let mut member = self.members[at].take().expect("a member that runs");
-        member.child.tell("stop");
-        member.child.expect("stopped");
-    }
-
-    fn member(&mut self, at: usize) -> &mut Member {
-        self.members[at].as_mut().expect("a member that runs")
-    }
-
-    fn id(&mut self, at: usize) -> String {
-        self.member(at).id.clone()
-    }
-
-    /// Starts continuous deposits on a member.
-    fn load(&mut self, at: usize) {
-        self.member(at).child.tell("load");
-    }
-
-    /// Stops the deposits and asserts that none failed.
-    fn unload(&mut self, at: usize) {
-        let line = self.member(at).ask("unload");
-        let loaded = line.strip_prefix("loaded ").unwrap_or_else(|| {
-            panic!("member {at} {line}");
-        });
-        self.loaded += loaded.parse::<u64>().unwrap();
-    }
-
-    /// Restarts a member under load with `program`, and resumes the load.
-    fn replace(&mut self, at: usize, program: &str) {
-        self.unload(at);
-        self.stop(at);
-        self.start(at, program);
-        self.member(at).child.expect("online");
-        self.load(at);
-    }
-
-    /// Transfers leadership to member `at`.
-    fn lead(&mut self, at: usize) {
-        let command = format!("lead {}", self.id(at));
-        let began = Instant::now();
-        loop {
-            let members = self.members.iter_mut().flatten();
-            let answers: Vec<String> = members.map(|member| member.ask(&command)).collect();
-            if answers.iter().any(|answer| answer == "led Ok(())") {
-                return;
-            }
-            assert!(
-                began.elapsed() < DEADLINE,
-                "{at} does not lead: {answers:?}"
-            );
-        }
-    }
-
-    fn unsupported(&mut self, by: usize) -> String {
-        format!("unsupported withdraw {}", self.id(by))
-    }
+fn unsupported(cluster: &Cluster, by: usize) -> String {
+    format!("unsupported withdraw {}", cluster.id(by))
 }
 
 #[test]
 #[ignore = "long"]
 fn rolling_upgrade_succeeds_under_load() {
-    let mut cluster = Cluster::founded("rolling", "bank_v1");
+    let mut cluster = Cluster::durable("rolling").with_three("bank_v1");
+    let mut loaded = 0;
     for at in 0..3 {
-        cluster.load(at);
+        load(&mut cluster, at);
     }
-    cluster.replace(0, "bank_v2");
+    loaded += replace(&mut cluster, 0, "bank_v2");
     // A new command is unsupported until the other members are upgraded, whichever version leads.
-    cluster.lead(1);
-    let lacks = [1, 2].map(|at| cluster.unsupported(at));
+    lead(&mut cluster, 1);
+    let lacks = [1, 2].map(|at| unsupported(&cluster, at));
     assert_eq!(cluster.member(0).ask("special"), lacks[0]);
-    cluster.lead(0);
+    lead(&mut cluster, 0);
     let said = cluster.member(0).ask("special");
     assert!(lacks.contains(&said), "{said}");
     cluster.member(0).ask_until("explain", |line| {
         line.contains("`withdraw` is not known to")
     });
-    cluster.replace(1, "bank_v2");
+    loaded += replace(&mut cluster, 1, "bank_v2");
     cluster
         .member(1)
         .ask_until("special", |line| line == lacks[1]);
-    cluster.replace(2, "bank_v2");
-    cluster.lead(0);
+    loaded += replace(&mut cluster, 2, "bank_v2");
+    lead(&mut cluster, 0);
     cluster.member(0).ask_until("explain", |line| {
         !line.contains("`withdraw` is not known to")
     });
     // An offline voter counts with its last announced commands, even if the leader has restarted
     // since.
-    cluster.unload(1);
+    loaded += unload(&mut cluster, 1);
     cluster.stop(1);
-    cluster.replace(0, "bank_v2");
-    cluster.lead(0);
+    loaded += replace(&mut cluster, 0, "bank_v2");
+    lead(&mut cluster, 0);
     let line = cluster.member(0).ask("special");
     assert!(line.starts_with("special "), "{line}");
     cluster.start(1, "bank_v2");
     cluster.member(1).child.expect("online");
     for at in [0, 2] {
-        cluster.unload(at);
+        loaded += unload(&mut cluster, at);
     }
-    let left = format!("balance Some({})", cluster.loaded - 1);
+    let left = format!("balance Some({})", loaded - 1);
     for at in 0..3 {
         assert_eq!(cluster.member(at).ask("balance load"), left);
     }
@@ -190,12 +106,12 @@ fn rolling_upgrade_succeeds_under_load() {
 
 #[test]
 fn old_version_votes_and_blocks_unused_command() {
-    let mut cluster = Cluster::founded("unused", "bank_v2");
-    cluster.lead(0);
+    let mut cluster = Cluster::durable("unused").with_three("bank_v2");
+    lead(&mut cluster, 0);
     let gap = |line: &str| line.contains("is not known to");
     // Replace a leaving voter with the same version, then another voter with the older version.
     for (leaves, comes, program) in [(2, 3, "bank_v2"), (1, 4, "bank_v1")] {
-        cluster.add(program);
+        add(&mut cluster, program);
         cluster.member(comes).child.expect("online");
         cluster.member(leaves).child.tell("leave");
         cluster.member(leaves).child.expect("left");
@@ -206,7 +122,7 @@ fn old_version_votes_and_blocks_unused_command() {
         let explained = |line: &str| gap(line) == knows_less;
         cluster.member(0).ask_until("explain", explained);
     }
-    let lacks = cluster.unsupported(4);
+    let lacks = unsupported(&cluster, 4);
     assert_eq!(cluster.member(3).ask("special"), lacks);
     assert_eq!(cluster.member(4).ask("deposit load"), "deposited 1");
     cluster.stop(4);
@@ -218,14 +134,14 @@ fn old_version_votes_and_blocks_unused_command() {
 
 #[test]
 fn old_version_is_refused_after_command_is_used() {
-    let mut cluster = Cluster::founded("used", "bank_v2");
+    let mut cluster = Cluster::durable("used").with_three("bank_v2");
     assert_eq!(cluster.member(0).ask("deposit load"), "deposited 1");
     cluster
         .member(1)
         .ask_until("special", |line| line == "special 0");
-    cluster.lead(0);
+    lead(&mut cluster, 0);
     // A newcomer with the old version is refused.
-    cluster.add("bank_v1");
+    add(&mut cluster, "bank_v1");
     let closed = cluster.member(3).child.expect("closed ");
     assert!(closed.contains("update this member"), "{closed}");
     for command in ["explain", "deposit load"] {
@@ -233,7 +149,7 @@ fn old_version_is_refused_after_command_is_used() {
         assert!(said.contains("update this member"), "{said}");
     }
     // The leader admits only the newcomer that knows the command.
-    cluster.add("bank_v2");
+    add(&mut cluster, "bank_v2");
     let [newcomer, taken] = [3, 4].map(|at| cluster.id(at));
     let members = |line: &str| line.contains(&taken);
     cluster.member(0).ask_until("members", members);
@@ -260,9 +176,9 @@ fn old_version_is_refused_after_command_is_used() {
 
 #[test]
 fn changed_command_types_are_refused_with_reason() {
-    let mut cluster = Cluster::new("changed");
-    cluster.add("bank_v1");
-    cluster.add("bank_changed");
+    let mut cluster = Cluster::durable("changed");
+    add(&mut cluster, "bank_v1");
+    add(&mut cluster, "bank_changed");
     for at in 0..2 {
         cluster.member(at).ask_until("explain", |line| {
             line.contains("`deposit` takes or returns other types on the peer (9)")
@@ -308,7 +224,7 @@ mod later {
 /// Clients may be upgraded before or after the members. The group ignores a client's state type.
 #[test]
 fn newer_client_learns_which_member_is_outdated() {
-    let mut cluster = Cluster::founded("later client", "bank_v1");
+    let mut cluster = Cluster::durable("later client").with_three("bank_v1");
     let ids: Vec<String> = (0..3).map(|at| cluster.id(at)).collect();
     let ticket = cluster.member(0).ticket.clone();
     let name = cluster.name.clone();

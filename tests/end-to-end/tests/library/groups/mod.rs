@@ -13,7 +13,6 @@ use mosaik::{
     groups::{Event, GroupError, Refusal, Unavailable},
 };
 use mosaik_tests::{
-    Child,
     bank::{Bank, BankGroup},
     loopback,
     machines::{Booking, Counter, Ledger, Overdrawn},
@@ -21,6 +20,8 @@ use mosaik_tests::{
     values::{Client, Desk, Dynamic, Side},
     within,
 };
+
+use crate::cluster::{Cluster, Member};
 
 /// Starts three nodes that bootstrap from the first.
 async fn three(name: &str) -> [Network; 3] {
@@ -362,86 +363,59 @@ async fn mismatched_member_is_refused_with_reason() {
     within(counted).await;
 }
 
-/// Starts one member process per directory and waits until all are online.
-fn members(name: &str, dirs: &[String]) -> Vec<Child> {
-    let mut tickets: Vec<String> = Vec::new();
-    let mut children = Vec::new();
-    for dir in dirs {
-        let mut args = vec![name, dir, "3"];
-        args.extend(tickets.iter().map(String::as_str));
-        let child = Child::start("member", &args);
-        let ticket = child.expect("ticket ");
-        tickets.push(ticket.trim_start_matches("ticket ").to_owned());
-        children.push(child);
-    }
-    for child in &children {
-        child.expect("online ");
-    }
-    children
-}
-
-fn ask(child: &mut Child, command: &str, answer: &str) {
-    child.tell(command);
-    let line = child.line().expect("a running process");
-    assert_eq!(line, answer, "to `{command}`");
+fn ask(member: &mut Member, command: &str, answer: &str) {
+    assert_eq!(member.ask(command), answer, "to `{command}`");
 }
 
 #[test]
 fn processes_share_a_counter_and_a_ledger_in_memory() {
-    let dirs = vec!["-".to_owned(); 3];
-    let mut children = members(&unique("processes"), &dirs);
-    ask(&mut children[0], "add 5", "counted 5");
-    ask(&mut children[1], "add 5", "counted 10");
-    ask(&mut children[2], "count", "count 10");
-    ask(&mut children[0], "deposit alice 100", "booked 100");
-    ask(&mut children[1], "transfer alice bob 30", "booked 30");
-    ask(&mut children[2], "transfer bob alice 31", "overdrawn 30");
+    let mut cluster = Cluster::volatile("processes").with_three("member");
+    ask(cluster.member(0), "add 5", "counted 5");
+    ask(cluster.member(1), "add 5", "counted 10");
+    ask(cluster.member(2), "count", "count 10");
+    ask(cluster.member(0), "deposit alice 100", "booked 100");
+    ask(cluster.member(1), "transfer alice bob 30", "booked 30");
+    ask(cluster.member(2), "transfer bob alice 31", "overdrawn 30");
     ask(
-        &mut children[2],
+        cluster.member(2),
         "break",
         "error command 0 of the batch panicked: broken on purpose",
     );
-    ask(&mut children[0], "total", "total 100");
+    ask(cluster.member(0), "total", "total 100");
     // Kill one member. The other two continue.
-    children[2].kill();
-    ask(&mut children[0], "add 1", "counted 11");
-    ask(&mut children[1], "balance alice", "balance Some(70)");
-    ask(&mut children[1], "stop", "stopped");
+    cluster.kill(2);
+    ask(cluster.member(0), "add 1", "counted 11");
+    ask(cluster.member(1), "balance alice", "balance Some(70)");
+    ask(cluster.member(1), "stop", "stopped");
 }
 
 #[test]
 fn durable_state_survives_killing_all_processes() {
-    let name = unique("durable");
-    let dirs: Vec<tempfile::TempDir> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
-    let paths: Vec<String> = dirs
-        .iter()
-        .map(|dir| dir.path().to_str().unwrap().to_owned())
-        .collect();
-    let mut children = members(&name, &paths);
-    ask(&mut children[0], "deposit alice 100", "booked 100");
-    children[1].tell("load 1000000");
-    let line = children[1].expect("acknowledged 2000");
+    let mut cluster = Cluster::durable("durable").with_three("member");
+    ask(cluster.member(0), "deposit alice 100", "booked 100");
+    cluster.member(1).child.tell("load 1000000");
+    let line = cluster.member(1).child.expect("acknowledged 2000");
     assert_eq!(line, "acknowledged 2000");
-    for child in &mut children {
-        child.kill();
-    }
+    let killed = [0, 1, 2].map(|at| cluster.kill(at));
     let mut acknowledged = 2000;
-    while let Some(line) = children[1].line() {
+    while let Some(line) = killed[1].line() {
         if let Some(count) = line.strip_prefix("acknowledged ") {
             acknowledged = count.parse().unwrap();
         }
     }
-    drop(children);
-    let mut children = members(&name, &paths);
-    ask(&mut children[0], "balance alice", "balance Some(100)");
-    children[2].tell("count");
-    let line = children[2].line().unwrap();
+    let mut cluster = cluster.with_three("member");
+    ask(cluster.member(0), "balance alice", "balance Some(100)");
+    let line = cluster.member(2).ask("count");
     let count: u64 = line.strip_prefix("count ").unwrap().parse().unwrap();
     assert!(
         count >= acknowledged,
         "{count} of {acknowledged} acknowledged"
     );
-    ask(&mut children[1], "add 1", &format!("counted {}", count + 1));
+    ask(
+        cluster.member(1),
+        "add 1",
+        &format!("counted {}", count + 1),
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
