@@ -15,7 +15,7 @@ use crate::{Running, example, unique};
 const DEADLINE: Duration = Duration::from_secs(90);
 
 /// The processes of one example, by number, and the lines that they have printed.
-struct Cluster {
+struct Processes {
     example: &'static str,
     network: String,
     running: BTreeMap<usize, Running>,
@@ -25,7 +25,7 @@ struct Cluster {
     lines: Vec<(usize, String)>,
 }
 
-impl Cluster {
+impl Processes {
     fn new(example: &'static str) -> Self {
         let (sender, receiver) = sync_channel(1 << 16);
         Self {
@@ -123,7 +123,7 @@ async fn read_feed(network: &str) -> Vec<Vec<u64>> {
 
 #[test]
 fn order_flow_keeps_one_chain_when_leaders_are_killed() {
-    let mut flow = Cluster::new("order_flow");
+    let mut flow = Processes::new("order_flow");
     (0..3).for_each(|at| flow.start(at, "sequencer,simulator"));
     flow.start(3, "gateway");
     // The feed has no consumer yet, so the leader dies with blocks that are sealed and not published.
@@ -161,7 +161,7 @@ fn order_flow_keeps_one_chain_when_leaders_are_killed() {
 
 #[test]
 fn auction_hands_over_and_exits_cleanly_on_signals() {
-    let mut auction = Cluster::new("auction");
+    let mut auction = Processes::new("auction");
     (0..3).for_each(|at| auction.start(at, "auctioneer"));
     let mut stopped = None;
     for signal in ["TERM", "INT"] {

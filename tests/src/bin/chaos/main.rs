@@ -21,10 +21,10 @@
 //! run, and further arguments select phases by name. Set `RUST_LOG` to see the members' logs.
 
 mod bank;
-mod cluster;
 mod member;
 mod phases;
 mod record;
+mod testbed;
 mod verdict;
 
 use std::env;

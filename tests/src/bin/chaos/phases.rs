@@ -6,8 +6,8 @@ use anyhow::{Context as _, bail, ensure};
 use rustix::process::Signal;
 
 use super::{
-    cluster::{Cluster, HOSTS, MEMBERS},
     record::now,
+    testbed::{HOSTS, MEMBERS, Testbed},
     verdict::{self, Window},
 };
 
@@ -16,7 +16,7 @@ const FAULT: Duration = Duration::from_secs(8);
 
 /// A cluster and the time window of each phase.
 struct Run {
-    cluster: Cluster,
+    testbed: Testbed,
     windows: Vec<Window>,
     /// The names of the phases to run. If empty, all phases run.
     only: Vec<String>,
@@ -31,20 +31,20 @@ pub(crate) fn run(mode: &str, only: &[&str]) -> anyhow::Result<()> {
     };
     let dir = tempfile::tempdir()?;
     let mut run = Run {
-        cluster: Cluster::start(dir.path(), durable)?,
+        testbed: Testbed::start(dir.path(), durable)?,
         windows: Vec::new(),
         only: only.iter().map(|name| (*name).to_owned()).collect(),
     };
     let result = run.inject(durable);
-    result.with_context(|| format!("{mode}\n{}", run.cluster.explain()))?;
-    let states = run.cluster.finish()?;
-    verdict::check(mode, &run.cluster, &run.windows, &states)
+    result.with_context(|| format!("{mode}\n{}", run.testbed.explain()))?;
+    let states = run.testbed.finish()?;
+    verdict::check(mode, &run.testbed, &run.windows, &states)
 }
 
 impl Run {
     fn inject(&mut self, durable: bool) -> anyhow::Result<()> {
         let all: Vec<usize> = (0..HOSTS).collect();
-        self.phase("nothing", |run, _| run.cluster.progress(&all))?;
+        self.phase("nothing", |run, _| run.testbed.progress(&all))?;
         self.phase("leader killed", Self::kill_leader)?;
         self.phase("leader killed again", Self::kill_leader)?;
         self.phase("leader's cable pulled", Self::unplug_leader)?;
@@ -75,8 +75,8 @@ impl Run {
             run.break_links(leader, &[(0, 2), (0, 3), (1, 3), (1, 4), (2, 4)], &[2, 3])
         })?;
         self.phase("client killed, and started again", |run, _| {
-            run.cluster.kill(&[MEMBERS])?;
-            run.cluster.boot(&[MEMBERS])
+            run.testbed.kill(&[MEMBERS])?;
+            run.testbed.boot(&[MEMBERS])
         })?;
         self.phase("client stopped, and continued", |run, _| {
             run.freeze(MEMBERS)
@@ -88,8 +88,8 @@ impl Run {
             self.phase("leader's disk full", Self::fill_disk)?;
             self.phase("all killed at once", |run, _| {
                 let members: Vec<usize> = (0..MEMBERS).collect();
-                run.cluster.kill(&members)?;
-                run.cluster.boot(&members)
+                run.testbed.kill(&members)?;
+                run.testbed.boot(&members)
             })?;
         }
         self.phase("each restarted in turn", Self::restart_each)
@@ -105,13 +105,13 @@ impl Run {
         if !self.only.is_empty() && !self.only.iter().any(|only| only == name) {
             return Ok(());
         }
-        let leader = self.cluster.leader(MEMBERS, &[])?;
+        let leader = self.testbed.leader(MEMBERS, &[])?;
         self.windows.push(Window::new(name));
         inject(self, leader).context(name)?;
         let all: Vec<usize> = (0..HOSTS).collect();
-        self.cluster.progress(&all).context(name)?;
+        self.testbed.progress(&all).context(name)?;
         for host in all {
-            self.cluster.whole(host).context(name)?;
+            self.testbed.whole(host).context(name)?;
         }
         self.window().end = now();
         Ok(())
@@ -128,24 +128,24 @@ impl Run {
     }
 
     fn kill_leader(&mut self, leader: usize) -> anyhow::Result<()> {
-        self.cluster.kill(&[leader])?;
+        self.testbed.kill(&[leader])?;
         self.replaced(&[leader])?;
-        self.cluster.boot(&[leader])
+        self.testbed.boot(&[leader])
     }
 
     fn unplug_leader(&mut self, leader: usize) -> anyhow::Result<()> {
-        self.cluster.plug(leader, false)?;
+        self.testbed.plug(leader, false)?;
         self.cut_off(&[leader])?;
-        self.cluster.plug(leader, true)
+        self.testbed.plug(leader, true)
     }
 
     fn split(&mut self, smaller: &[usize]) -> anyhow::Result<()> {
         let larger = Self::others(smaller);
-        self.cluster.mute(smaller, &larger, true)?;
-        self.cluster.mute(&larger, smaller, true)?;
+        self.testbed.mute(smaller, &larger, true)?;
+        self.testbed.mute(&larger, smaller, true)?;
         self.cut_off(smaller)?;
-        self.cluster.mute(smaller, &larger, false)?;
-        self.cluster.mute(&larger, smaller, false)
+        self.testbed.mute(smaller, &larger, false)?;
+        self.testbed.mute(&larger, smaller, false)
     }
 
     /// Breaks links between members, which are counted from the leader. All hosts but the `stranded`
@@ -157,26 +157,26 @@ impl Run {
         stranded: &[usize],
     ) -> anyhow::Result<()> {
         let host = |n: &usize| (leader + n) % MEMBERS;
-        let set = |cluster: &Cluster, mute| {
+        let set = |testbed: &Testbed, mute| {
             links.iter().try_for_each(|(a, b)| {
-                cluster.mute(&[host(a)], &[host(b)], mute)?;
-                cluster.mute(&[host(b)], &[host(a)], mute)
+                testbed.mute(&[host(a)], &[host(b)], mute)?;
+                testbed.mute(&[host(b)], &[host(a)], mute)
             })
         };
         let served = Self::others(&stranded.iter().map(host).collect::<Vec<_>>());
-        set(&self.cluster, true)?;
+        set(&self.testbed, true)?;
         let broken = now();
-        self.cluster.progress(&served)?;
-        let settled = self.cluster.leader(leader, &[])?;
+        self.testbed.progress(&served)?;
+        let settled = self.testbed.leader(leader, &[])?;
         sleep(FAULT);
-        self.cluster.progress(&served)?;
-        let last = self.cluster.leader(settled, &[])?;
+        self.testbed.progress(&served)?;
+        let last = self.testbed.leader(settled, &[])?;
         ensure!(
             last == settled,
             "the lead has moved again, from {settled} to {last}"
         );
         self.window().served = Some((served, broken, now()));
-        set(&self.cluster, false)
+        set(&self.testbed, false)
     }
 
     /// Records that `smaller` is isolated and must acknowledge nothing, while the other hosts
@@ -196,49 +196,49 @@ impl Run {
         } else {
             (&others, &leader)
         };
-        self.cluster.mute(from, to, true)?;
+        self.testbed.mute(from, to, true)?;
         self.replaced(&leader)?;
         sleep(FAULT);
-        self.cluster.mute(from, to, false)
+        self.testbed.mute(from, to, false)
     }
 
     fn freeze_leader(&mut self, leader: usize) -> anyhow::Result<()> {
-        self.cluster.signal(leader, Signal::STOP)?;
+        self.testbed.signal(leader, Signal::STOP)?;
         self.replaced(&[leader])?;
         sleep(FAULT);
-        self.cluster.signal(leader, Signal::CONT)
+        self.testbed.signal(leader, Signal::CONT)
     }
 
     fn freeze(&mut self, host: usize) -> anyhow::Result<()> {
-        self.cluster.signal(host, Signal::STOP)?;
-        self.cluster.progress(&Self::others(&[host]))?;
+        self.testbed.signal(host, Signal::STOP)?;
+        self.testbed.progress(&Self::others(&[host]))?;
         sleep(FAULT);
-        self.cluster.signal(host, Signal::CONT)
+        self.testbed.signal(host, Signal::CONT)
     }
 
     /// Waits until the hosts outside `gone` have their own leader and make progress.
     fn replaced(&mut self, gone: &[usize]) -> anyhow::Result<()> {
         let others = Self::others(gone);
         let seen_by = *others.first().context("nobody is left")?;
-        self.cluster.leader(seen_by, gone)?;
-        self.cluster.progress(&others)
+        self.testbed.leader(seen_by, gone)?;
+        self.testbed.progress(&others)
     }
 
     fn fill_disk(&mut self, host: usize) -> anyhow::Result<()> {
-        self.cluster.fill(host, true)?;
-        self.cluster.wait_for_storage_error(host)?;
-        self.cluster.progress(&Self::others(&[host]))?;
+        self.testbed.fill(host, true)?;
+        self.testbed.wait_for_storage_error(host)?;
+        self.testbed.progress(&Self::others(&[host]))?;
         sleep(FAULT);
-        self.cluster.progress(&Self::others(&[host]))?;
-        self.cluster.fill(host, false)
+        self.testbed.progress(&Self::others(&[host]))?;
+        self.testbed.fill(host, false)
     }
 
     fn restart_each(&mut self, _: usize) -> anyhow::Result<()> {
         self.window().flawless = true;
         for host in 0..MEMBERS {
-            self.cluster.shut_down(host)?;
-            self.cluster.progress(&Self::others(&[host]))?;
-            self.cluster.boot(&[host])?;
+            self.testbed.shut_down(host)?;
+            self.testbed.progress(&Self::others(&[host]))?;
+            self.testbed.boot(&[host])?;
         }
         Ok(())
     }

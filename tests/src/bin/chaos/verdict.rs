@@ -8,8 +8,8 @@ use mosaik_tests::groups::{Op, Sequential};
 
 use super::{
     bank,
-    cluster::Cluster,
     record::{self, RecordedOp, now},
+    testbed::Testbed,
 };
 
 /// Maximum time without an acknowledgement, in milliseconds. The limit tolerates a busy machine but
@@ -125,12 +125,12 @@ fn silence<'a>(asked: impl Iterator<Item = &'a RecordedOp>, span: Range<u64>) ->
 /// Checks all guarantees and prints each phase's longest time without an acknowledgement.
 pub(crate) fn check(
     mode: &str,
-    cluster: &Cluster,
+    testbed: &Testbed,
     windows: &[Window],
     states: &[String],
 ) -> anyhow::Result<()> {
     let mut asked = Vec::new();
-    for (host, record) in cluster.records() {
+    for (host, record) in testbed.records() {
         asked.extend(record::read(*host, record)?);
     }
     let unknown = asked.iter().filter(|asked| asked.unknown);
@@ -176,8 +176,8 @@ pub(crate) fn check(
         applied.len(),
         operations.len() - changes.len(),
     )?;
-    let records = cluster.records().iter().map(|(_, path)| path.as_path());
-    let summary = bank::verdict(records, cluster.states())?;
+    let records = testbed.records().iter().map(|(_, path)| path.as_path());
+    let summary = bank::verdict(records, testbed.states())?;
     writeln!(text, "  {summary}")?;
     print!("{text}");
     Ok(())

@@ -148,7 +148,7 @@ fn tasks_are_gone_when_their_process_is_killed() {
 
 /// The members by id, and a trace of their messages.
 #[derive(Clone, Default)]
-struct Cluster {
+struct DirectGroup {
     members: Arc<Mutex<VecMap<MemberId, Member>>>,
     trace: Arc<Mutex<Vec<String>>>,
 }
@@ -159,7 +159,7 @@ struct Member {
     tasks: Tasks,
 }
 
-impl Cluster {
+impl DirectGroup {
     async fn start(storage: &Storage, tasks: &Tasks, size: u64) -> Self {
         let cluster = Self::default();
         let config = Config {
@@ -233,7 +233,7 @@ fn run_cluster(seed: u64) -> Vec<String> {
     let program = async {
         let tasks = tasks();
         let storage = Storage::open("d".as_ref(), &tasks).await.unwrap();
-        let cluster = Cluster::start(&storage, &tasks, 3).await;
+        let cluster = DirectGroup::start(&storage, &tasks, 3).await;
         cluster.write(20).await;
 
         let leader = cluster.leader().await;
@@ -273,13 +273,13 @@ fn same_seed_gives_same_trace() {
 /// A network that calls the other members directly, after a short delay.
 struct DirectNetwork {
     from: MemberId,
-    cluster: Cluster,
+    cluster: DirectGroup,
 }
 
 struct DirectClient {
     from: MemberId,
     to: MemberId,
-    cluster: Cluster,
+    cluster: DirectGroup,
 }
 
 impl DirectClient {

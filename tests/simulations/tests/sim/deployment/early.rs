@@ -93,7 +93,7 @@ version!(late, "early 6", { at: Option<u64> }, { Open, Closed }, |id| Order {
 version!(middle, "early 4", {}, { Open, Held, Closed }, |id| Order { id, status: Status::Held });
 version!(last, "early 5", {}, { Open, Closed, Held }, |id| Order { id, status: Status::Held });
 
-impl Cluster {
+impl Deployment {
     /// Checks that the switch does not come, and that each member explains the reason with `words`.
     async fn check_held(&self, words: &str) {
         self.world.sleep(Duration::from_secs(11 * 60)).await;
@@ -108,22 +108,22 @@ impl Cluster {
 #[ignore = "long"]
 fn early_field_on_one_member_holds_switch_until_order() {
     capture(|log| {
-        simulate(7, true, [old::PROGRAMS[0]; 3], async |cluster| {
-            cluster.deploy(quiet::PROGRAMS[0]).await;
+        simulate(7, true, [old::PROGRAMS[0]; 3], async |deployment| {
+            deployment.deploy(quiet::PROGRAMS[0]).await;
             // A member that has just restarted follows. Only this member fills the field.
-            cluster.start(2, field::PROGRAMS[0]).await;
-            cluster.place(2).await;
-            let peer = cluster.hosts[2].peer();
+            deployment.start(2, field::PROGRAMS[0]).await;
+            deployment.place(2).await;
+            let peer = deployment.hosts[2].peer();
             let values = format!("5 early values of `Order.at` on {}", peer.short());
-            cluster.check_held(&values).await;
-            assert_eq!(cluster.memos(2).await, 5);
-            check_words(&cluster.schema(0).await.to_string(), &values);
+            deployment.check_held(&values).await;
+            assert_eq!(deployment.memos(2).await, 5);
+            check_words(&deployment.schema(0).await.to_string(), &values);
             let warnings = log.warnings("`Order.at`");
             assert_eq!(warnings.len(), 1, "{warnings:?}");
             check_words(&warnings[0], "Ctx::schema_has");
 
-            assert_eq!(cluster.upgrade(0, Upgrade::Now).await, Ok(1));
-            assert_eq!(cluster.memos(2).await, 0);
+            assert_eq!(deployment.upgrade(0, Upgrade::Now).await, Ok(1));
+            assert_eq!(deployment.memos(2).await, 0);
             assert_eq!(log.warnings(&format!("has reset {values}")).len(), 1);
             assert_eq!(
                 log.warnings("has reset the early values of `Order.at`")
@@ -138,21 +138,23 @@ fn early_field_on_one_member_holds_switch_until_order() {
 #[ignore = "long"]
 fn early_variant_holds_switch_until_program_is_corrected() {
     for program in [middle::PROGRAMS[0], last::PROGRAMS[0]] {
-        simulate(8, true, [old::PROGRAMS[0]; 3], async |cluster| {
+        simulate(8, true, [old::PROGRAMS[0]; 3], async |deployment| {
             // After a restart of all members, an appended variant otherwise switches at once.
             for at in 0..3 {
-                cluster.stop(at).await;
+                deployment.stop(at).await;
             }
             for at in 0..3 {
-                cluster.start(at, program).await;
+                deployment.start(at, program).await;
             }
-            cluster.place(0).await;
-            cluster.check_held("2 early values of `Status::Held`").await;
+            deployment.place(0).await;
+            deployment
+                .check_held("2 early values of `Status::Held`")
+                .await;
 
-            cluster.deploy(quiet::PROGRAMS[0]).await;
-            cluster.world.sleep(Duration::from_secs(11 * 60)).await;
-            assert_eq!(cluster.schema(0).await.number, 1);
-            assert_eq!(cluster.memos(0).await, 0);
+            deployment.deploy(quiet::PROGRAMS[0]).await;
+            deployment.world.sleep(Duration::from_secs(11 * 60)).await;
+            assert_eq!(deployment.schema(0).await.number, 1);
+            assert_eq!(deployment.memos(0).await, 0);
         });
     }
 }
@@ -161,22 +163,22 @@ fn early_variant_holds_switch_until_program_is_corrected() {
 fn early_value_just_before_the_switch_is_kept() {
     let numbers = [0, 30, 1000].map(|delay| {
         let mut number = 0;
-        simulate(10, false, [old::PROGRAMS[0]; 3], async |cluster| {
-            cluster.upgrade(0, Upgrade::Hold).await.unwrap();
+        simulate(10, false, [old::PROGRAMS[0]; 3], async |deployment| {
+            deployment.upgrade(0, Upgrade::Hold).await.unwrap();
             for at in 0..3 {
-                cluster.start(at, late::PROGRAMS[2]).await;
-                cluster.until_all_vote(at).await;
+                deployment.start(at, late::PROGRAMS[2]).await;
+                deployment.until_all_vote(at).await;
             }
-            cluster.upgrade(0, Upgrade::Release).await.unwrap();
-            cluster.world.sleep(Duration::from_millis(delay)).await;
-            cluster.place(0).await;
+            deployment.upgrade(0, Upgrade::Release).await.unwrap();
+            deployment.world.sleep(Duration::from_millis(delay)).await;
+            deployment.place(0).await;
             let is_decided = async || {
-                let schema = cluster.schema(0).await;
+                let schema = deployment.schema(0).await;
                 schema.number == 1 || schema.to_string().contains("early value")
             };
-            cluster.until("switched or held", 0, is_decided).await;
-            assert_eq!(cluster.memos(0).await, 1, "after {delay} ms");
-            number = cluster.schema(0).await.number;
+            deployment.until("switched or held", 0, is_decided).await;
+            assert_eq!(deployment.memos(0).await, 1, "after {delay} ms");
+            number = deployment.schema(0).await.number;
         });
         number
     });
@@ -185,14 +187,14 @@ fn early_value_just_before_the_switch_is_kept() {
 
 #[test]
 fn store_refuses_early_field_and_variant() {
-    simulate(9, true, [old::PROGRAMS[1]; 3], async |cluster| {
+    simulate(9, true, [old::PROGRAMS[1]; 3], async |deployment| {
         for (program, words) in [
             (field::PROGRAMS[1], "`Order.at` has a value"),
             (last::PROGRAMS[1], "lacks `Status::Held`"),
         ] {
-            cluster.start(2, program).await;
-            cluster.until_all_vote(2).await;
-            let refused = cluster.on(2, |(_, desk)| desk.place(9, None)).await;
+            deployment.start(2, program).await;
+            deployment.until_all_vote(2).await;
+            let refused = deployment.on(2, |(_, desk)| desk.place(9, None)).await;
             check_words(&refused.unwrap_err().to_string(), words);
         }
     });

@@ -43,7 +43,7 @@ const BOOK_2: Program = |network| Arc::new(v2::book(network));
 type Node = (Network, Arc<dyn Desk>);
 
 /// Hosts 0 to 2 are the members.
-struct Cluster {
+struct Deployment {
     world: World,
     hosts: Vec<Host>,
     is_durable: bool,
@@ -56,11 +56,11 @@ fn simulate(
     seed: u64,
     is_durable: bool,
     first: [Program; 3],
-    scenario: impl AsyncFnOnce(&Cluster),
+    scenario: impl AsyncFnOnce(&Deployment),
 ) {
     println!("seed {seed}, durable: {is_durable}");
     let world = World::new(seed);
-    let cluster = Cluster {
+    let deployment = Deployment {
         hosts: world.make_hosts(5),
         world: world.clone(),
         is_durable,
@@ -69,15 +69,15 @@ fn simulate(
     };
     world.run(async move {
         for (at, program) in first.into_iter().enumerate() {
-            cluster.start(at, program).await;
+            deployment.start(at, program).await;
         }
-        cluster.place(0).await;
-        cluster.until_all_vote(0).await;
-        scenario(&cluster).await;
+        deployment.place(0).await;
+        deployment.until_all_vote(0).await;
+        scenario(&deployment).await;
     });
 }
 
-impl Cluster {
+impl Deployment {
     fn node(&self, at: usize) -> Node {
         self.nodes.lock().unwrap()[&at].clone()
     }
@@ -237,46 +237,46 @@ fn check_words(text: &str, words: &str) {
 #[test]
 fn new_field_rolls_out_back_and_out_without_failed_call() {
     for is_durable in [true, false] {
-        simulate(1, is_durable, [V1; 3], async |cluster| {
-            cluster
+        simulate(1, is_durable, [V1; 3], async |deployment| {
+            deployment
                 .under_load(async {
-                    cluster.deploy(V2).await;
+                    deployment.deploy(V2).await;
                     for at in [0, 4] {
-                        check_words(&cluster.refusal(at).await, "`Order.memo` has a value");
+                        check_words(&deployment.refusal(at).await, "`Order.memo` has a value");
                     }
-                    cluster.deploy(V1).await;
-                    cluster.deploy(V2).await;
-                    assert_eq!(cluster.upgrade(4, Upgrade::Now).await, Ok(1));
+                    deployment.deploy(V1).await;
+                    deployment.deploy(V2).await;
+                    assert_eq!(deployment.upgrade(4, Upgrade::Now).await, Ok(1));
                     for at in [4, 0, 1, 2] {
-                        cluster.place_with(at, Some("memo")).await;
+                        deployment.place_with(at, Some("memo")).await;
                     }
-                    cluster.deploy(V2).await;
+                    deployment.deploy(V2).await;
                 })
                 .await;
             for (at, memos) in [4, 4, 4, 0, 4].into_iter().enumerate() {
-                assert_eq!(cluster.memos(at).await, memos);
+                assert_eq!(deployment.memos(at).await, memos);
             }
-            cluster.start(2, V1).await;
-            check_words(&cluster.refusal(2).await, "has switched to schema 1");
+            deployment.start(2, V1).await;
+            check_words(&deployment.refusal(2).await, "has switched to schema 1");
         });
     }
 }
 
 #[test]
 fn mixed_founders_agree_on_digests() {
-    simulate(2, false, [V2, V1, V2], async |cluster| {
+    simulate(2, false, [V2, V1, V2], async |deployment| {
         // Replicas compare a digest every 1,024 entries.
         for n in 0..1100 {
-            cluster.place(n % 3).await;
+            deployment.place(n % 3).await;
         }
         for at in 0..3 {
-            assert_eq!(cluster.memos(at).await, 0);
+            assert_eq!(deployment.memos(at).await, 0);
         }
-        let older = cluster.hosts[1].peer();
-        assert_eq!(cluster.schema(1).await.waits_for, [older]);
-        check_words(&cluster.refusal(0).await, &older.short().to_string());
+        let older = deployment.hosts[1].peer();
+        assert_eq!(deployment.schema(1).await.waits_for, [older]);
+        check_words(&deployment.refusal(0).await, &older.short().to_string());
         check_words(
-            &cluster
+            &deployment
                 .upgrade(0, Upgrade::Now)
                 .await
                 .unwrap_err()
@@ -288,21 +288,24 @@ fn mixed_founders_agree_on_digests() {
 
 #[test]
 fn switch_waits_for_readers_hold_and_ten_minutes() {
-    simulate(3, true, [V1; 3], async |cluster| {
-        let minutes = |n: u64| cluster.world.sleep(Duration::from_secs(60 * n));
-        cluster.start(3, READER_1).await;
-        cluster.upgrade(0, Upgrade::Hold).await.unwrap();
-        cluster.deploy(V2).await;
-        assert_eq!(cluster.schema(0).await.waits_for, [cluster.hosts[3].peer()]);
-        cluster.stop(3).await;
+    simulate(3, true, [V1; 3], async |deployment| {
+        let minutes = |n: u64| deployment.world.sleep(Duration::from_secs(60 * n));
+        deployment.start(3, READER_1).await;
+        deployment.upgrade(0, Upgrade::Hold).await.unwrap();
+        deployment.deploy(V2).await;
+        assert_eq!(
+            deployment.schema(0).await.waits_for,
+            [deployment.hosts[3].peer()]
+        );
+        deployment.stop(3).await;
         minutes(11).await;
-        check_words(&cluster.refusal(0).await, "is held back");
-        cluster.start(1, V2).await;
-        cluster.until_all_vote(0).await;
-        cluster.upgrade(0, Upgrade::Release).await.unwrap();
+        check_words(&deployment.refusal(0).await, "is held back");
+        deployment.start(1, V2).await;
+        deployment.until_all_vote(0).await;
+        deployment.upgrade(0, Upgrade::Release).await.unwrap();
         minutes(9).await;
         let member = |network: &Network| v2::StateGroup::from(desk(network).join());
-        let early = cluster
+        let early = deployment
             .on(0, async move |(network, _)| {
                 member(&network).take_counts().await
             })
@@ -312,15 +315,17 @@ fn switch_waits_for_readers_hold_and_ten_minutes() {
             "{early:?}"
         );
         let counts = |at| {
-            cluster.on(at, async move |(network, _)| {
+            deployment.on(at, async move |(network, _)| {
                 member(&network).counts().await.unwrap()
             })
         };
         assert_eq!(counts(0).await, 0);
-        cluster
-            .until("switched", 0, async || cluster.schema(0).await.number == 1)
+        deployment
+            .until("switched", 0, async || {
+                deployment.schema(0).await.number == 1
+            })
             .await;
-        cluster.place(0).await;
+        deployment.place(0).await;
         for at in 0..3 {
             assert_eq!(counts(at).await, 1);
         }
@@ -329,23 +334,23 @@ fn switch_waits_for_readers_hold_and_ten_minutes() {
 
 #[test]
 fn member_away_over_switch_takes_snapshot() {
-    simulate(4, true, [V1; 3], async |cluster| {
-        cluster.stop(2).await;
+    simulate(4, true, [V1; 3], async |deployment| {
+        deployment.stop(2).await;
         for (number, program) in [(1, V2), (2, V3)] {
             for at in 0..2 {
-                cluster.start(at, program).await;
-                cluster.place(at).await;
+                deployment.start(at, program).await;
+                deployment.place(at).await;
             }
-            assert_eq!(cluster.upgrade(0, Upgrade::Now).await, Ok(number));
-            cluster.place_with(0, Some("memo")).await;
-            cluster.start(2, program).await;
-            assert_eq!(cluster.memos(2).await, number as usize);
-            cluster.stop(2).await;
+            assert_eq!(deployment.upgrade(0, Upgrade::Now).await, Ok(number));
+            deployment.place_with(0, Some("memo")).await;
+            deployment.start(2, program).await;
+            assert_eq!(deployment.memos(2).await, number as usize);
+            deployment.stop(2).await;
         }
-        cluster.start(3, V3).await;
-        assert_eq!(cluster.memos(3).await, 2);
-        cluster.start(4, V2).await;
-        check_words(&cluster.refusal(4).await, "has switched to schema 2");
+        deployment.start(3, V3).await;
+        assert_eq!(deployment.memos(3).await, 2);
+        deployment.start(4, V2).await;
+        check_words(&deployment.refusal(4).await, "has switched to schema 2");
     });
 }
 
@@ -355,55 +360,55 @@ fn lose_leader_at_switch(seed: u64) {
     } else {
         (V1, V2)
     };
-    simulate(seed, true, [old; 3], async |cluster| {
-        cluster
+    simulate(seed, true, [old; 3], async |deployment| {
+        deployment
             .under_load(async {
-                cluster.deploy(new).await;
-                let report = cluster
+                deployment.deploy(new).await;
+                let report = deployment
                     .on(3, async |(network, _)| {
                         network.groups().report("desk").await
                     })
                     .await
                     .unwrap();
                 let leader = report.best().unwrap().leader;
-                let at = cluster
+                let at = deployment
                     .hosts
                     .iter()
                     .position(|host| Some(host.peer()) == leader)
                     .unwrap();
                 let fault = async {
-                    cluster
+                    deployment
                         .world
-                        .sleep(cluster.world.random_duration(Duration::from_millis(25)))
+                        .sleep(deployment.world.random_duration(Duration::from_millis(25)))
                         .await;
                     match seed % 2 {
-                        0 => cluster.hosts[at].crash().await,
-                        _ => cluster
+                        0 => deployment.hosts[at].crash().await,
+                        _ => deployment
                             .world
-                            .partition(&cluster.hosts[at..=at], &cluster.hosts),
+                            .partition(&deployment.hosts[at..=at], &deployment.hosts),
                     }
                 };
                 let calls = async {
                     for _ in 0..10 {
-                        cluster.place((at + 1) % 3).await;
+                        deployment.place((at + 1) % 3).await;
                     }
                 };
-                let (first, ..) = futures::join!(cluster.upgrade(3, Upgrade::Now), fault, calls);
+                let (first, ..) = futures::join!(deployment.upgrade(3, Upgrade::Now), fault, calls);
                 println!("the first order gave {first:?}");
-                cluster
+                deployment
                     .until("switched", 3, async || {
-                        cluster.upgrade(3, Upgrade::Now).await == Ok(1)
+                        deployment.upgrade(3, Upgrade::Now).await == Ok(1)
                     })
                     .await;
-                cluster.place_with(4, Some("memo")).await;
-                cluster.world.heal_all();
-                if !cluster.hosts[at].is_up() {
-                    cluster.start(at, new).await;
+                deployment.place_with(4, Some("memo")).await;
+                deployment.world.heal_all();
+                if !deployment.hosts[at].is_up() {
+                    deployment.start(at, new).await;
                 }
             })
             .await;
         for at in 0..3 {
-            assert_eq!(cluster.memos(at).await, 1);
+            assert_eq!(deployment.memos(at).await, 1);
         }
     });
 }
@@ -421,52 +426,52 @@ fn leader_lost_at_switch_with_many_seeds() {
 
 #[test]
 fn panic_in_from_leaves_way_back() {
-    simulate(5, true, [V2; 3], async |cluster| {
-        cluster.deploy(V3).await;
-        assert_eq!(cluster.memos(1).await, 0);
-        cluster
+    simulate(5, true, [V2; 3], async |deployment| {
+        deployment.deploy(V3).await;
+        assert_eq!(deployment.memos(1).await, 0);
+        deployment
             .on(0, |(_, desk)| desk.place(0, None))
             .await
             .unwrap();
         check_words(
-            &cluster
+            &deployment
                 .upgrade(0, Upgrade::Now)
                 .await
                 .unwrap_err()
                 .to_string(),
             "an order has no id",
         );
-        cluster.deploy(V2).await;
-        assert_eq!(cluster.schema(0).await.number, 0);
+        deployment.deploy(V2).await;
+        assert_eq!(deployment.schema(0).await.number, 0);
     });
 }
 
 #[test]
 fn switch_that_fails_on_one_member_loses_no_order() {
     const FRAGILE: Program = |network| Arc::new(fragile::StateGroup::from(desk(network).join()));
-    simulate(11, true, [V2; 3], async |cluster| {
-        cluster.deploy(V3).await;
+    simulate(11, true, [V2; 3], async |deployment| {
+        deployment.deploy(V3).await;
         // A member that has just restarted follows.
-        cluster.start(2, FRAGILE).await;
-        cluster.until_all_vote(2).await;
-        assert_eq!(cluster.upgrade(0, Upgrade::Now).await, Ok(1));
-        cluster.place_with(2, Some("memo")).await;
-        cluster.place(0).await;
+        deployment.start(2, FRAGILE).await;
+        deployment.until_all_vote(2).await;
+        assert_eq!(deployment.upgrade(0, Upgrade::Now).await, Ok(1));
+        deployment.place_with(2, Some("memo")).await;
+        deployment.place(0).await;
         for at in 0..3 {
-            assert_eq!(cluster.memos(at).await, 1);
+            assert_eq!(deployment.memos(at).await, 1);
         }
-        let explained = cluster.node(2).0.explain().to_string();
+        let explained = deployment.node(2).0.explain().to_string();
         check_words(&explained, "failed on this member, and succeeded on others");
     });
 }
 
 #[test]
 fn store_translates_writes_transactions_and_snapshots() {
-    simulate(6, true, [BOOK_1; 3], async |cluster| {
-        cluster.deploy(BOOK_2).await;
-        check_words(&cluster.refusal(0).await, "`Order.memo` has a value");
+    simulate(6, true, [BOOK_1; 3], async |deployment| {
+        deployment.deploy(BOOK_2).await;
+        check_words(&deployment.refusal(0).await, "`Order.memo` has a value");
         // An export and an import pass the whole state through the old schema.
-        let export = cluster
+        let export = deployment
             .on(0, async |(network, _)| {
                 network
                     .groups()
@@ -478,9 +483,9 @@ fn store_translates_writes_transactions_and_snapshots() {
                     .unwrap()
             })
             .await;
-        cluster.start(1, BOOK_1).await;
-        cluster.until_all_vote(1).await;
-        cluster
+        deployment.start(1, BOOK_1).await;
+        deployment.until_all_vote(1).await;
+        deployment
             .on(1, async |(network, _)| {
                 let mut import = network
                     .groups()
@@ -491,15 +496,15 @@ fn store_translates_writes_transactions_and_snapshots() {
             })
             .await;
         for at in 0..3 {
-            cluster.place(at).await;
-            assert_eq!(cluster.memos(at).await, 0);
+            deployment.place(at).await;
+            assert_eq!(deployment.memos(at).await, 0);
         }
-        cluster.deploy(BOOK_2).await;
-        assert_eq!(cluster.upgrade(0, Upgrade::Now).await, Ok(1));
-        cluster.place_with(2, Some("memo")).await;
-        cluster.start(3, BOOK_2).await;
+        deployment.deploy(BOOK_2).await;
+        assert_eq!(deployment.upgrade(0, Upgrade::Now).await, Ok(1));
+        deployment.place_with(2, Some("memo")).await;
+        deployment.start(3, BOOK_2).await;
         for at in 0..4 {
-            assert_eq!(cluster.memos(at).await, 1);
+            assert_eq!(deployment.memos(at).await, 1);
         }
     });
 }
@@ -508,16 +513,19 @@ fn store_translates_writes_transactions_and_snapshots() {
 #[ignore = "long"]
 fn reads_see_acknowledged_writes_across_switch_and_faults() {
     for seed in 0..12 {
-        simulate(seed, true, [V2; 3], async |cluster| {
-            let world = &cluster.world;
-            cluster.upgrade(0, Upgrade::Hold).await.unwrap();
-            cluster.deploy(V3).await;
+        simulate(seed, true, [V2; 3], async |deployment| {
+            let world = &deployment.world;
+            deployment.upgrade(0, Upgrade::Hold).await.unwrap();
+            deployment.deploy(V3).await;
             let done = AtomicBool::new(false);
             let write_then_read = async |writer, reader| {
                 while !done.load(Relaxed) {
-                    let id = cluster.placed.load(Relaxed) + 1;
-                    cluster.place(writer).await;
-                    let orders = cluster.on(reader, |(_, desk)| desk.orders()).await.unwrap();
+                    let id = deployment.placed.load(Relaxed) + 1;
+                    deployment.place(writer).await;
+                    let orders = deployment
+                        .on(reader, |(_, desk)| desk.orders())
+                        .await
+                        .unwrap();
                     assert!(orders.iter().any(|order| order.0 == id), "{id} is missing");
                     world.sleep(Duration::from_millis(2)).await;
                 }
@@ -526,7 +534,7 @@ fn reads_see_acknowledged_writes_across_switch_and_faults() {
                 let delay = world.random_duration(Duration::from_millis(150));
                 world.sleep(delay).await;
                 let at = seed as usize % 3;
-                let [victim, a, b] = [0, 1, 2].map(|n| cluster.hosts[(at + n) % 3].clone());
+                let [victim, a, b] = [0, 1, 2].map(|n| deployment.hosts[(at + n) % 3].clone());
                 match seed % 2 {
                     0 => victim.pause(),
                     _ => world.partition(std::slice::from_ref(&victim), &[a, b]),
@@ -536,14 +544,14 @@ fn reads_see_acknowledged_writes_across_switch_and_faults() {
                 victim.resume();
                 world.heal_all();
             };
-            let is_switched = async || cluster.upgrade(0, Upgrade::Now).await == Ok(1);
+            let is_switched = async || deployment.upgrade(0, Upgrade::Now).await == Ok(1);
             let switch = async {
-                futures::join!(fault, cluster.until("switched", 0, is_switched));
+                futures::join!(fault, deployment.until("switched", 0, is_switched));
                 world.sleep(Duration::from_millis(200)).await;
                 done.store(true, Relaxed);
             };
             futures::join!(write_then_read(1, 2), write_then_read(2, 0), switch);
-            assert_eq!(cluster.memos(1).await, 0);
+            assert_eq!(deployment.memos(1).await, 0);
         });
     }
 }

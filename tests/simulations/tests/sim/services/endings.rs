@@ -8,20 +8,20 @@ use super::*;
 fn departed_caller_stops_only_idempotent_handler() {
     for is_killed in [false, true] {
         simulate(async |world| {
-            let cluster = Cluster::start(world, 1).await;
-            let (buy, quote) = (cluster.client.buy(1, 8000), cluster.client.quote(2, 8000));
+            let venues = Venues::start(world, 1).await;
+            let (buy, quote) = (venues.client.buy(1, 8000), venues.client.quote(2, 8000));
             let calls = tokio::spawn(async { tokio::join!(biased; buy, quote) });
-            join_all([1, 2].map(|id| cluster.begun(id))).await;
+            join_all([1, 2].map(|id| venues.begun(id))).await;
             match is_killed {
-                true => cluster.hosts[1].kill().await,
+                true => venues.hosts[1].kill().await,
                 false => calls.abort(),
             }
             world.sleep(SECOND * 30).await;
             assert_eq!(
-                cluster.log.steps(1),
+                venues.log.steps(1),
                 [Step::Began, Step::Ended, Step::SawCancel]
             );
-            assert_eq!(cluster.log.steps(2), [Step::Began]);
+            assert_eq!(venues.log.steps(2), [Step::Began]);
         });
     }
 }
@@ -63,31 +63,31 @@ fn only_idempotent_handler_passes_its_deadline_on() {
 #[test]
 fn shutdown_answers_calls_and_breaks_open_streams() {
     simulate(async |world| {
-        let mut cluster = Cluster::start(world, 1).await;
-        let mut unread = cluster.client.depth(1, 100_000);
+        let mut venues = Venues::start(world, 1).await;
+        let mut unread = venues.client.depth(1, 100_000);
         unread.recv().await.unwrap();
-        let bought = tokio::spawn(cluster.client.buy(2, 1000));
-        cluster.begun(2).await;
+        let bought = tokio::spawn(venues.client.buy(2, 1000));
+        venues.begun(2).await;
         let began = Instant::now();
-        cluster.shut_down(0).await;
+        venues.shut_down(0).await;
         assert!(began.elapsed() < SECOND * 2, "{:?}", began.elapsed());
         assert_eq!(bought.await.unwrap(), Ok(0));
         let mut rest: Vec<_> = unread.collect().await;
         check(rest.pop().unwrap(), Outcome::Ran, Cause::Closing);
-        assert!(rest.iter().all(Result::is_ok) && !cluster.client.is_online());
+        assert!(rest.iter().all(Result::is_ok) && !venues.client.is_online());
     });
 }
 
 #[test]
 fn close_ends_after_grace_and_handler_continues() {
     simulate(async |world| {
-        let cluster = Cluster::start(world, 1).await;
-        let bought = tokio::spawn(cluster.client.buy(1, 9000));
-        cluster.begun(1).await;
-        let ((network, serving), began) = (cluster.servers[0].as_ref().unwrap(), Instant::now());
+        let venues = Venues::start(world, 1).await;
+        let bought = tokio::spawn(venues.client.buy(1, 9000));
+        venues.begun(1).await;
+        let ((network, serving), began) = (venues.servers[0].as_ref().unwrap(), Instant::now());
         let venue = Venue {
             number: 7,
-            log: cluster.log.clone(),
+            log: venues.log.clone(),
             is_broken: false,
         };
         let rival = venue.clone().serve(network);
@@ -107,9 +107,9 @@ fn close_ends_after_grace_and_handler_continues() {
             Cause::Disconnected,
         );
         let _next = venue.serve(network);
-        assert_eq!(cluster.client.buy(2, 5000).await, Ok(7));
+        assert_eq!(venues.client.buy(2, 5000).await, Ok(7));
         assert_eq!(
-            cluster.log.steps(1),
+            venues.log.steps(1),
             [Step::Began, Step::Ended, Step::SawCancel]
         );
     });
@@ -118,17 +118,17 @@ fn close_ends_after_grace_and_handler_continues() {
 #[test]
 fn no_call_outlives_its_own_network() {
     simulate(async |world| {
-        let cluster = Cluster::start(world, 1).await;
-        let running = tokio::spawn(cluster.client.buy(1, 15_000));
-        let waiting = tokio::spawn(cluster.at(1).buy(2, 0));
-        cluster.begun(1).await;
-        cluster.node.shutdown().await;
+        let venues = Venues::start(world, 1).await;
+        let running = tokio::spawn(venues.client.buy(1, 15_000));
+        let waiting = tokio::spawn(venues.at(1).buy(2, 0));
+        venues.begun(1).await;
+        venues.node.shutdown().await;
         assert_eq!(
             running.await.unwrap().unwrap_err().outcome(),
             Outcome::MayHaveRun
         );
         check(waiting.await.unwrap(), Outcome::DidNotRun, Cause::ShutDown);
-        for client in [cluster.client.clone(), Venue::client(&cluster.node)] {
+        for client in [venues.client.clone(), Venue::client(&venues.node)] {
             check(client.buy(3, 0).await, Outcome::DidNotRun, Cause::ShutDown);
             assert!(!client.is_online());
         }
@@ -138,12 +138,12 @@ fn no_call_outlives_its_own_network() {
 #[test]
 fn unmet_requirement_excludes_peer() {
     simulate(async |world| {
-        let mut cluster = Cluster::empty(world, 2).await;
-        cluster
+        let mut venues = Venues::empty(world, 2).await;
+        venues
             .serve_with(0, false, |it| it.require(|peer| peer.has_tag("trader")))
             .await;
         let text = check(
-            cluster.client.buy(1, 0).await,
+            venues.client.buy(1, 0).await,
             Outcome::DidNotRun,
             Cause::NoServer,
         );
@@ -151,24 +151,24 @@ fn unmet_requirement_excludes_peer() {
             text.contains("does not meet a `require` of the service"),
             "{text}"
         );
-        cluster.node.discovery().add_tags(["trader"]).unwrap();
-        let mut levels = cluster.client.depth(2, 100_000);
+        venues.node.discovery().add_tags(["trader"]).unwrap();
+        let mut levels = venues.client.depth(2, 100_000);
         levels.recv().await.unwrap();
-        let bought = tokio::spawn(cluster.client.buy(3, 3000));
-        cluster.begun(3).await;
-        cluster.node.discovery().remove_tags(["trader"]);
+        let bought = tokio::spawn(venues.client.buy(3, 3000));
+        venues.begun(3).await;
+        venues.node.discovery().remove_tags(["trader"]);
         assert_eq!(bought.await.unwrap(), Ok(0));
         check(
             levels.collect::<Vec<_>>().await.pop().unwrap(),
             Outcome::Ran,
             Cause::Closing,
         );
-        assert!(!cluster.client.is_online());
+        assert!(!venues.client.is_online());
 
-        cluster.serve(1).await;
-        cluster.client.when().online().await;
-        let chosen = cluster.peer(1);
-        let picky = VenueClient::builder(&cluster.node)
+        venues.serve(1).await;
+        venues.client.when().online().await;
+        let chosen = venues.peer(1);
+        let picky = VenueClient::builder(&venues.node)
             .require(move |it| it.peer() == chosen)
             .build();
         assert_eq!(
@@ -183,16 +183,16 @@ fn close_during_opening_of_session_fails_no_call() {
     // The session opens within a few round trips of 2 to 4 ms.
     for delay in 0..16 {
         simulate(async |world| {
-            let cluster = Cluster::start(world, 2).await;
-            let key = (0..).map(|key| cluster.client.by_key(key).quote(0, 0));
+            let venues = Venues::start(world, 2).await;
+            let key = (0..).map(|key| venues.client.by_key(key).quote(0, 0));
             let key = stream::iter(key)
                 .then(|it| it)
                 .take_while(|it| std::future::ready(*it != Ok(0)))
                 .count()
                 .await;
-            let bought = tokio::spawn(Venue::client(&cluster.node).by_key(key).buy(1, 0));
+            let bought = tokio::spawn(Venue::client(&venues.node).by_key(key).buy(1, 0));
             sleep(MS * delay).await;
-            cluster.servers[0].as_ref().unwrap().1.close().await;
+            venues.servers[0].as_ref().unwrap().1.close().await;
             assert!(bought.await.unwrap().is_ok(), "after {delay} ms");
         });
     }
@@ -201,27 +201,25 @@ fn close_during_opening_of_session_fails_no_call() {
 #[test]
 fn ordinary_method_that_returns_stream_runs_to_its_end() {
     simulate(async |world| {
-        let cluster = Cluster::start(world, 1).await;
-        let mut fills = cluster.client.with_timeout(SECOND).buy_and_watch(1, 2000);
+        let venues = Venues::start(world, 1).await;
+        let mut fills = venues.client.with_timeout(SECOND).buy_and_watch(1, 2000);
         check(fills.recv().await, Outcome::MayHaveRun, Cause::TimedOut);
         world.sleep(SECOND * 5).await;
-        assert_eq!(cluster.log.steps(1), [Step::Began, Step::Ended]);
+        assert_eq!(venues.log.steps(1), [Step::Began, Step::Ended]);
     });
 }
 
 #[test]
 fn queued_calls_of_closing_server_move_to_another() {
     simulate(async |world| {
-        let mut cluster = Cluster::empty(world, 2).await;
-        cluster
-            .serve_with(0, false, |it| it.max_concurrent(1))
-            .await;
+        let mut venues = Venues::empty(world, 2).await;
+        venues.serve_with(0, false, |it| it.max_concurrent(1)).await;
         let calls: Vec<_> = (0..8)
-            .map(|id| tokio::spawn(cluster.client.buy(id, 4000)))
+            .map(|id| tokio::spawn(venues.client.buy(id, 4000)))
             .collect();
-        cluster.begun(0).await;
-        cluster.serve(1).await;
-        cluster.shut_down(0).await;
+        venues.begun(0).await;
+        venues.serve(1).await;
+        venues.shut_down(0).await;
         let servers: Vec<_> = join_all(calls)
             .await
             .into_iter()
@@ -234,8 +232,8 @@ fn queued_calls_of_closing_server_move_to_another() {
 #[test]
 fn handler_in_shutdown_waits_only_for_own_node() {
     simulate(async |world| {
-        let mut cluster = Cluster::start(world, 1).await;
-        let network = &cluster.servers[0].as_ref().unwrap().0;
+        let mut venues = Venues::start(world, 1).await;
+        let network = &venues.servers[0].as_ref().unwrap().0;
         let (venue, absent) = (
             Venue::client(network),
             network.services().client::<(), ()>("absent"),
@@ -250,13 +248,13 @@ fn handler_in_shutdown_waits_only_for_own_node() {
                 )
             }
         });
-        let front = cluster
+        let front = venues
             .node
             .services()
             .client::<(), (bool, bool, Cause)>("front");
         let paid = tokio::spawn(front.call(()));
-        cluster.begun(1).await;
-        cluster.shut_down(0).await;
+        venues.begun(1).await;
+        venues.shut_down(0).await;
         assert_eq!(paid.await.unwrap(), Ok((true, true, Cause::ShutDown)));
     });
 }
@@ -264,11 +262,11 @@ fn handler_in_shutdown_waits_only_for_own_node() {
 #[test]
 fn short_grace_starts_after_other_handlers() {
     simulate(async |world| {
-        let mut cluster = Cluster::empty(world, 1).await;
-        cluster
+        let mut venues = Venues::empty(world, 1).await;
+        venues
             .serve_with(0, false, |it| it.grace(SECOND * 60))
             .await;
-        let services = cluster.servers[0].as_ref().unwrap().0.services().clone();
+        let services = venues.servers[0].as_ref().unwrap().0.services().clone();
         let _short = services.serve("short", |()| sleep(MS * 300));
         let short = services.client::<(), ()>("short");
         let looping = tokio::spawn(async move {
@@ -276,9 +274,9 @@ fn short_grace_starts_after_other_handlers() {
                 short.call(()).await?;
             }
         });
-        let bought = tokio::spawn(cluster.client.buy(1, 10_000));
-        cluster.begun(1).await;
-        cluster.shut_down(0).await;
+        let bought = tokio::spawn(venues.client.buy(1, 10_000));
+        venues.begun(1).await;
+        venues.shut_down(0).await;
         assert_eq!(bought.await.unwrap(), Ok(0));
         let ended: Result<(), CallError> = looping.await.unwrap();
         assert_eq!(ended.unwrap_err().outcome(), Outcome::DidNotRun);

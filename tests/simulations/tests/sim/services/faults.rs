@@ -7,10 +7,10 @@ use super::*;
 #[test]
 fn rolling_restart_under_load_fails_no_call() {
     simulate(async |world| {
-        let mut cluster = Cluster::start(world, 3).await;
+        let mut venues = Venues::start(world, 3).await;
         let (client, log, ids, is_done) = (
-            cluster.client.clone(),
-            cluster.log.clone(),
+            venues.client.clone(),
+            venues.log.clone(),
             Cell::new(0),
             Cell::new(false),
         );
@@ -29,8 +29,8 @@ fn rolling_restart_under_load_fails_no_call() {
         let roll = async {
             for number in 0..3 {
                 sleep(MS * 200).await;
-                cluster.shut_down(number).await;
-                cluster.serve(number).await;
+                venues.shut_down(number).await;
+                venues.serve(number).await;
                 client.when().at_least(3).await;
             }
             is_done.set(true);
@@ -44,12 +44,12 @@ fn rolling_restart_under_load_fails_no_call() {
 fn lost_server_moves_only_idempotent_call() {
     for fault in ["killed", "paused", "deaf", "mute"] {
         simulate(async |world| {
-            let cluster = Cluster::start(world, 2).await;
-            let (owned, caller) = (cluster.client.by_key("key"), &cluster.hosts[2]);
+            let venues = Venues::start(world, 2).await;
+            let (owned, caller) = (venues.client.by_key("key"), &venues.hosts[2]);
             let owner = owned.quote(0, 0).await.unwrap();
             let strike = async {
-                join_all([1, 2].map(|id| cluster.begun(id))).await;
-                let host = &cluster.hosts[owner];
+                join_all([1, 2].map(|id| venues.begun(id))).await;
+                let host = &venues.hosts[owner];
                 match fault {
                     "killed" => host.kill().await,
                     "paused" => host.pause(),
@@ -60,7 +60,7 @@ fn lost_server_moves_only_idempotent_call() {
             let (bought, quoted, ()) =
                 tokio::join!(biased; owned.buy(1, 9000), owned.quote(2, 9000), strike);
             check(bought, Outcome::MayHaveRun, Cause::Disconnected);
-            assert_eq!((cluster.log.runs(1), quoted), (1, Ok(1 - owner)), "{fault}");
+            assert_eq!((venues.log.runs(1), quoted), (1, Ok(1 - owner)), "{fault}");
         });
     }
 }
@@ -68,10 +68,10 @@ fn lost_server_moves_only_idempotent_call() {
 #[test]
 fn hedge_hides_paused_server() {
     simulate(async |world| {
-        let cluster = Cluster::start(world, 2).await;
-        cluster.hosts[0].pause();
+        let venues = Venues::start(world, 2).await;
+        venues.hosts[0].pause();
         let began = Instant::now();
-        let answers = join_all((0..20).map(|id| cluster.client.hedged(id, 1))).await;
+        let answers = join_all((0..20).map(|id| venues.client.hedged(id, 1))).await;
         assert!(answers.iter().all(|it| *it == Ok(1)), "{answers:?}");
         assert!(
             (MS * 20..MS * 50).contains(&began.elapsed()),
@@ -84,21 +84,21 @@ fn hedge_hides_paused_server() {
 #[test]
 fn server_that_fails_fast_attracts_few_calls() {
     simulate(async |world| {
-        let mut cluster = Cluster::empty(world, 3).await;
+        let mut venues = Venues::empty(world, 3).await;
         for number in 0..3 {
-            cluster.serve_with(number, number == 0, |it| it).await;
+            venues.serve_with(number, number == 0, |it| it).await;
         }
-        cluster.client.when().at_least(3).await;
-        let quotes = stream::iter(0..1000).map(|id| cluster.client.quote(id, 50));
+        venues.client.when().at_least(3).await;
+        let quotes = stream::iter(0..1000).map(|id| venues.client.quote(id, 50));
         let quotes: Vec<_> = quotes.buffer_unordered(10).collect().await;
         assert!(quotes.iter().all(Result::is_ok));
         assert!(
-            (1..30).contains(&cluster.log.runs_on(0)),
+            (1..30).contains(&venues.log.runs_on(0)),
             "{}",
-            cluster.log.runs_on(0)
+            venues.log.runs_on(0)
         );
         let text = check(
-            cluster.at(0).buy(1000, 0).await,
+            venues.at(0).buy(1000, 0).await,
             Outcome::MayHaveRun,
             Cause::Panicked,
         );
@@ -112,24 +112,24 @@ fn server_that_fails_fast_attracts_few_calls() {
 #[test]
 fn late_server_gets_its_share_and_takes_keys_only_for_itself() {
     simulate(async |world| {
-        let mut cluster = Cluster::empty(world, 3).await;
-        let early = tokio::spawn(cluster.client.buy(0, 0));
-        cluster.serve(0).await;
+        let mut venues = Venues::empty(world, 3).await;
+        let early = tokio::spawn(venues.client.buy(0, 0));
+        venues.serve(0).await;
         assert_eq!(early.await.unwrap(), Ok(0));
-        cluster.serve(1).await;
-        let client = cluster.client.clone();
+        venues.serve(1).await;
+        let client = venues.client.clone();
         client.when().at_least(2).await;
         let owners = async |client: &VenueClient| {
             join_all((0..90).map(|key| client.by_key(key).quote(0, 0))).await
         };
         let before = owners(&client).await;
 
-        cluster.serve(2).await;
+        venues.serve(2).await;
         client.when().at_least(3).await;
         stream::iter(1..=600)
             .for_each_concurrent(12, async |id| assert!(client.buy(id, 20).await.is_ok()))
             .await;
-        assert!(cluster.log.runs_on(2) > 150, "{}", cluster.log.runs_on(2));
+        assert!(venues.log.runs_on(2) > 150, "{}", venues.log.runs_on(2));
         let after = owners(&client).await;
         let moved: Vec<_> = before.iter().zip(&after).filter(|(a, b)| a != b).collect();
         assert!(
@@ -137,16 +137,16 @@ fn late_server_gets_its_share_and_takes_keys_only_for_itself() {
             "{moved:?}"
         );
         // A client that is still connecting chooses the same owners.
-        assert_eq!(owners(&Venue::client(&cluster.node)).await, after);
+        assert_eq!(owners(&Venue::client(&venues.node)).await, after);
     });
 }
 
 #[test]
 fn all_yields_one_result_for_each_server() {
     simulate(async |world| {
-        let cluster = Cluster::start(world, 3).await;
-        cluster.hosts[1].kill().await;
-        let replies: Vec<_> = Venue::client(&cluster.node).all().buy(1, 0).collect().await;
+        let venues = Venues::start(world, 3).await;
+        venues.hosts[1].kill().await;
+        let replies: Vec<_> = Venue::client(&venues.node).all().buy(1, 0).collect().await;
         let results: BTreeSet<_> = replies
             .iter()
             .map(|(peer, it)| (*peer, it.clone().ok()))
@@ -154,11 +154,11 @@ fn all_yields_one_result_for_each_server() {
         let expected = [Some(0), None, Some(2)]
             .into_iter()
             .enumerate()
-            .map(|(n, it)| (cluster.peer(n), it));
+            .map(|(n, it)| (venues.peer(n), it));
         assert_eq!((replies.len(), results), (3, expected.collect()));
         assert_eq!(
-            cluster.at(2).all().buy(2, 0).collect::<Vec<_>>().await,
-            [(cluster.peer(2), Ok(2))]
+            venues.at(2).all().buy(2, 0).collect::<Vec<_>>().await,
+            [(venues.peer(2), Ok(2))]
         );
     });
 }
@@ -166,16 +166,16 @@ fn all_yields_one_result_for_each_server() {
 #[test]
 fn call_without_server_names_the_cause() {
     simulate(async |world| {
-        let mut cluster = Cluster::empty(world, 2).await;
-        let _other = simulated(world, &cluster.hosts[1]).await;
+        let mut venues = Venues::empty(world, 2).await;
+        let _other = simulated(world, &venues.hosts[1]).await;
         let text = check(
-            cluster.client.buy(1, 0).await,
+            venues.client.buy(1, 0).await,
             Outcome::DidNotRun,
             Cause::NoServer,
         );
         assert!(text.contains("no node serves `venue`"), "{text}");
         assert!(
-            cluster
+            venues
                 .node
                 .explain()
                 .to_string()
@@ -183,7 +183,7 @@ fn call_without_server_names_the_cause() {
         );
 
         let (impatient, began) = (
-            VenueClient::builder(&cluster.node).fail_fast(true).build(),
+            VenueClient::builder(&venues.node).fail_fast(true).build(),
             Instant::now(),
         );
         check(
@@ -193,15 +193,15 @@ fn call_without_server_names_the_cause() {
         );
         assert_eq!(began.elapsed(), Duration::ZERO);
 
-        cluster.serve(0).await;
-        cluster.client.when().online().await;
+        venues.serve(0).await;
+        venues.client.when().online().await;
         let text = check(
-            cluster.at(1).buy(1, 0).await,
+            venues.at(1).buy(1, 0).await,
             Outcome::DidNotRun,
             Cause::NoServer,
         );
         assert!(
-            text.contains("does not serve `venue`") && cluster.log.runs(1) == 0,
+            text.contains("does not serve `venue`") && venues.log.runs(1) == 0,
             "{text}"
         );
     });
@@ -211,9 +211,9 @@ fn call_without_server_names_the_cause() {
 fn clocks_an_hour_apart_change_no_deadline() {
     for ahead in [3_600_000, -3_600_000] {
         simulate(async |world| {
-            let cluster = Cluster::start(world, 1).await;
-            cluster.hosts[0].set_clock(ahead);
-            let client = cluster.client.with_timeout(SECOND);
+            let venues = Venues::start(world, 1).await;
+            venues.hosts[0].set_clock(ahead);
+            let client = venues.client.with_timeout(SECOND);
             assert_eq!(client.quote(1, 900).await, Ok(0));
             check(
                 client.quote(2, 1100).await,

@@ -120,7 +120,7 @@ impl Venue {
 }
 
 /// Servers on the first hosts, and a client on the last host.
-struct Cluster<'a> {
+struct Venues<'a> {
     world: &'a World,
     hosts: Vec<Host>,
     servers: Vec<Option<(Network, Serving)>>,
@@ -129,7 +129,7 @@ struct Cluster<'a> {
     log: Log,
 }
 
-impl<'a> Cluster<'a> {
+impl<'a> Venues<'a> {
     /// Starts only the client.
     async fn empty(world: &'a World, servers: usize) -> Self {
         world.set_conditions(Conditions::lan());
@@ -146,12 +146,12 @@ impl<'a> Cluster<'a> {
     }
 
     async fn start(world: &'a World, servers: usize) -> Self {
-        let mut cluster = Self::empty(world, servers).await;
+        let mut venues = Self::empty(world, servers).await;
         for number in 0..servers {
-            cluster.serve(number).await;
+            venues.serve(number).await;
         }
-        cluster.client.when().at_least(servers).await;
-        cluster
+        venues.client.when().at_least(servers).await;
+        venues
     }
 
     async fn serve(&mut self, number: usize) {

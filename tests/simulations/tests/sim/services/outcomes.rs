@@ -31,12 +31,12 @@ fn campaign(seeds: Range<u64>) {
 
 /// Returns the outcome of each call, or `None` for an answer.
 async fn scenario(world: &World) -> Vec<Option<Outcome>> {
-    let mut cluster = Cluster::empty(world, SERVERS).await;
+    let mut venues = Venues::empty(world, SERVERS).await;
     for number in 0..SERVERS {
-        serve(&mut cluster, number).await;
+        serve(&mut venues, number).await;
     }
-    let peers: Vec<_> = (0..SERVERS).map(|it| cluster.peer(it)).collect();
-    let (client, calls) = (cluster.client.clone(), RefCell::new(Vec::new()));
+    let peers: Vec<_> = (0..SERVERS).map(|it| venues.peer(it)).collect();
+    let (client, calls) = (venues.client.clone(), RefCell::new(Vec::new()));
     let load = join_all((0..8).map(async |worker| {
         for id in (worker * 1000..).take(50) {
             let client = match world.random(0..4) {
@@ -59,7 +59,7 @@ async fn scenario(world: &World) -> Vec<Option<Outcome>> {
     }));
     let faults = async {
         for _ in 0..8 {
-            strike(&mut cluster).await;
+            strike(&mut venues).await;
         }
     };
     tokio::join!(biased; load, faults);
@@ -68,7 +68,7 @@ async fn scenario(world: &World) -> Vec<Option<Outcome>> {
     client.when().at_least(SERVERS).await;
     let check = |(id, is_idempotent, error): (u64, bool, Option<CallError>)| {
         let outcome = error.as_ref().map(CallError::outcome);
-        let (runs, most) = (cluster.log.runs(id), if is_idempotent { 3 } else { 1 });
+        let (runs, most) = (venues.log.runs(id), if is_idempotent { 3 } else { 1 });
         let expected = match outcome {
             Some(Outcome::DidNotRun) => 0..=0,
             Some(Outcome::MayHaveRun) => 0..=most,
@@ -84,9 +84,9 @@ async fn scenario(world: &World) -> Vec<Option<Outcome>> {
     calls.take().into_iter().map(check).collect()
 }
 
-async fn serve(cluster: &mut Cluster<'_>, number: usize) {
-    let is_broken = cluster.world.random(0..6) == 0;
-    cluster
+async fn serve(venues: &mut Venues<'_>, number: usize) {
+    let is_broken = venues.world.random(0..6) == 0;
+    venues
         .serve_with(number, is_broken, |it| {
             it.max_concurrent(2).max_queued(2).grace(MS * 200)
         })
@@ -94,18 +94,15 @@ async fn serve(cluster: &mut Cluster<'_>, number: usize) {
 }
 
 /// Injects one fault, and mends it after a while.
-async fn strike(cluster: &mut Cluster<'_>) {
+async fn strike(venues: &mut Venues<'_>) {
     let (world, number) = (
-        cluster.world,
-        cluster.world.random(0..SERVERS as u64) as usize,
+        venues.world,
+        venues.world.random(0..SERVERS as u64) as usize,
     );
-    let (server, client) = (
-        cluster.hosts[number].clone(),
-        cluster.hosts[SERVERS].clone(),
-    );
+    let (server, client) = (venues.hosts[number].clone(), venues.hosts[SERVERS].clone());
     let fault = world.random(0..6);
     match fault {
-        0 => cluster.shut_down(number).await,
+        0 => venues.shut_down(number).await,
         1 => server.kill().await,
         2 => server.pause(),
         3 => world.cut_one_way(&server, &client),
@@ -120,7 +117,7 @@ async fn strike(cluster: &mut Cluster<'_>) {
     world.heal_all();
     world.set_conditions(Conditions::lan());
     if fault < 2 {
-        serve(cluster, number).await;
+        serve(venues, number).await;
     }
     world.sleep(world.random_duration(SECOND)).await;
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use mosaik::groups::Durability;
 
-use super::openraft::{Client, Cluster, Timing};
+use super::openraft::{BareRaft, Client, Timing};
 use crate::{
     counters::Counters,
     measure::{self, median, median_duration},
@@ -31,7 +31,7 @@ pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
         plan,
         counters: Counters::start(&nodes, Durability::Volatile).await?,
         reference: Reference {
-            cluster: Cluster::start(Timing::Calm).await?,
+            cluster: BareRaft::start(Timing::Calm).await?,
             acknowledged: 0,
         },
     };
@@ -151,7 +151,7 @@ impl Bench<'_> {
 
 /// An in-memory openraft cluster and its number of acknowledged commands.
 struct Reference {
-    cluster: Cluster,
+    cluster: BareRaft,
     acknowledged: u64,
 }
 

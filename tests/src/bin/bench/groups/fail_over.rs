@@ -9,7 +9,7 @@ use mosaik_tests::{DEADLINE, loopback, machines::Counter, unique};
 use super::{
     SUBJECT,
     child::MEMBER,
-    openraft::{Cluster, Timing},
+    openraft::{BareRaft, Timing},
 };
 use crate::{
     child,
@@ -28,7 +28,7 @@ const BEFORE: u64 = 100;
 pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     let (mut reference, mut ours) = (vec![], vec![]);
     for _ in 0..plan.rounds() {
-        let cluster = Cluster::start(Timing::Default).await?;
+        let cluster = BareRaft::start(Timing::Default).await?;
         reference.push(cluster.fail_over().await?);
         ours.push(kill().await?);
     }

@@ -46,7 +46,7 @@ pub(super) enum Timing {
 }
 
 /// A running group.
-pub(super) struct Cluster {
+pub(super) struct BareRaft {
     members: Vec<Member>,
     peers: Peers,
     leader: usize,
@@ -86,7 +86,7 @@ impl Client {
     }
 }
 
-impl Cluster {
+impl BareRaft {
     /// Starts three members and waits for a leader.
     pub(super) async fn start(timing: Timing) -> anyhow::Result<Self> {
         let config = Arc::new(config(timing).validate()?);

@@ -10,7 +10,7 @@ use anyhow::ensure;
 use mosaik::{Group, groups::Durability};
 use mosaik_tests::machines::Counter;
 
-use super::openraft::{Cluster, Timing};
+use super::openraft::{BareRaft, Timing};
 use crate::{
     counters::Counters,
     measure::{self, median, median_duration},
@@ -76,7 +76,7 @@ async fn read(group: Group<Counter>, expected: u64) -> anyhow::Result<()> {
 async fn concurrent(plan: &Plan, counters: &Counters) -> anyhow::Result<()> {
     let (mut reference, mut ours) = (vec![], vec![]);
     let expected = counters.acknowledged();
-    let cluster = Cluster::start(Timing::Calm).await?;
+    let cluster = BareRaft::start(Timing::Calm).await?;
     for _ in 0..plan.rounds() {
         let client = cluster.client();
         let load = measure::load(READERS, plan.span(), |until| {

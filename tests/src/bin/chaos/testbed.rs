@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const PROGRESS: u64 = 20;
 
 /// A group of processes.
-pub(crate) struct Cluster {
+pub(crate) struct Testbed {
     net: Net,
     dir: PathBuf,
     durable: bool,
@@ -34,10 +34,10 @@ pub(crate) struct Cluster {
     records: Vec<(usize, PathBuf)>,
 }
 
-impl Cluster {
+impl Testbed {
     /// Starts all processes and waits until they are online.
     pub(crate) fn start(dir: &Path, durable: bool) -> anyhow::Result<Self> {
-        let mut cluster = Self {
+        let mut testbed = Self {
             net: Net::new(HOSTS)?,
             dir: dir.to_owned(),
             durable,
@@ -46,15 +46,15 @@ impl Cluster {
         };
         if durable {
             for host in 0..MEMBERS {
-                let disk = cluster.disk(host);
+                let disk = testbed.disk(host);
                 fs::create_dir_all(&disk)?;
                 let mut mount = std::process::Command::new("mount");
                 let args = format!("-t tmpfs -o size={DISK} tmpfs {}", disk.display());
                 namespaces::run(&mut mount, &args)?;
             }
         }
-        cluster.boot(&(0..HOSTS).collect::<Vec<_>>())?;
-        Ok(cluster)
+        testbed.boot(&(0..HOSTS).collect::<Vec<_>>())?;
+        Ok(testbed)
     }
 
     /// Collects the `explain()` output of all running hosts.
@@ -260,7 +260,7 @@ impl Cluster {
     }
 }
 
-impl Drop for Cluster {
+impl Drop for Testbed {
     /// Kills the processes and unmounts the disks, so that the directory can be removed.
     fn drop(&mut self) {
         self.children.clear();
