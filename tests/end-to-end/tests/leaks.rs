@@ -1,5 +1,6 @@
 //! A stopped network leaks no tasks, descriptors or files. This test has its own binary because it
 //! counts process-wide resources.
+#![cfg(target_os = "linux")]
 
 use std::{
     collections::BTreeSet,
@@ -103,7 +104,6 @@ async fn refused(name: &str, first: &Network) {
     }
 }
 
-#[cfg(target_os = "linux")]
 #[test]
 #[ignore = "long"]
 fn shutdown_and_drop_leak_nothing_after_faults() {

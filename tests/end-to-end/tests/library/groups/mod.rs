@@ -3,6 +3,7 @@
 mod damaged_snapshot;
 mod log;
 mod stored;
+#[cfg(target_os = "linux")]
 mod tcp;
 
 use std::time::Duration;
