@@ -7,7 +7,7 @@ use crate::{
     groups::GroupExplanation,
     id::{NetworkId, PeerAddr},
     services::ServiceExplanation,
-    streams::StreamsStatus,
+    streams::StreamsExplanation,
 };
 
 /// The warning about a public network. Logged at startup and included in the explanation.
@@ -28,7 +28,7 @@ pub struct Explanation {
     pub(crate) relay_faults: Vec<String>,
     pub(crate) stopped: bool,
     pub(crate) discovery: DiscoveryStatus,
-    pub(crate) streams: StreamsStatus,
+    pub(crate) streams: StreamsExplanation,
     pub(crate) groups: Vec<GroupExplanation>,
     pub(crate) services: Vec<ServiceExplanation>,
 }

@@ -15,7 +15,7 @@ use super::{
 /// If the handle is not online, the first line of the `Display` output gives the reason. The other lines
 /// show the handle's channels. The format is meant for humans and may change.
 #[derive(Clone, Debug)]
-pub struct StreamExplanation(StreamsStatus);
+pub struct StreamExplanation(StreamsExplanation);
 
 impl StreamExplanation {
     pub(super) fn of_producer(node: &Node, producer: &TopicProducer) -> Self {
@@ -27,7 +27,7 @@ impl StreamExplanation {
     }
 
     fn new(node: &Node, facts: Facts) -> Self {
-        let mut text = StreamsStatus::new(facts);
+        let mut text = StreamsExplanation::new(facts);
         // After a shutdown, no other reason matters.
         if node.tasks().is_cancelled() {
             text.waits = vec!["the network is shut down".into()];
@@ -47,13 +47,13 @@ impl fmt::Display for StreamExplanation {
 
 /// The state of all producers and consumers of a node.
 #[derive(Clone, Debug)]
-pub(crate) struct StreamsStatus {
+pub(crate) struct StreamsExplanation {
     facts: Facts,
     /// Why producers and consumers wait.
     pub(crate) waits: Vec<String>,
 }
 
-impl StreamsStatus {
+impl StreamsExplanation {
     pub(super) fn new(facts: Facts) -> Self {
         let producers = facts.producers.iter().map(|it| &it.waits);
         let consumers = facts.consumers.iter().map(|it| &it.waits);
@@ -63,7 +63,7 @@ impl StreamsStatus {
     }
 }
 
-impl fmt::Display for StreamsStatus {
+impl fmt::Display for StreamsExplanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for producer in &self.facts.producers {
             let connected = connected(&producer.channels);

@@ -85,7 +85,7 @@ pub use session::describe::{DescribeError, Description};
 
 pub use crate::{declare::Lag, rt::StreamEnded};
 
-pub(crate) use explanation::StreamsStatus;
+pub(crate) use explanation::StreamsExplanation;
 #[cfg(any(feature = "cli", test))]
 pub(crate) use producer::channels::ReceivedRange;
 #[cfg(feature = "cli")]

@@ -11,7 +11,7 @@ use crate::{
     rt::{self, join_all},
     streams::{
         driver,
-        explanation::StreamsStatus,
+        explanation::StreamsExplanation,
         facts::Facts,
         node::Node,
         proto::share::AbandonReason,
@@ -42,12 +42,12 @@ impl Streams {
         Self { node }
     }
 
-    pub(crate) fn status(&self) -> StreamsStatus {
-        StreamsStatus::new(Facts::of_node(&self.node))
+    pub(crate) fn explain(&self) -> StreamsExplanation {
+        StreamsExplanation::new(Facts::of_node(&self.node))
     }
 
     /// The producers and consumers as a node's status shows them.
-    pub(crate) fn report(&self) -> Report {
+    pub(crate) fn status(&self) -> Report {
         Report::new(Facts::of_node(&self.node))
     }
 
