@@ -11,23 +11,21 @@
 //! 3.6 attempts instead of 13.
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
 use tokio::sync::{Mutex as Queue, OwnedMutexGuard};
 
-use crate::{
-    compact::VecMap,
-    rt::{self, Instant, lock},
-};
+use crate::rt::{self, Instant, lock};
 
 /// The longest wait for a turn before an attempt. The program may have stopped polling the transaction that has the turn.
 const MAX_WAIT: Duration = Duration::from_millis(100);
 
 /// The queues of one store, by footprint. A queue exists only while a transaction has a place in it.
 #[derive(Debug, Default)]
-pub(super) struct Contention(Mutex<VecMap<u64, Arc<Queue<()>>>>);
+pub(super) struct Contention(Mutex<BTreeMap<u64, Arc<Queue<()>>>>);
 
 /// A transaction's place in a queue.
 #[derive(Debug)]

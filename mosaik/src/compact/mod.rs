@@ -5,7 +5,7 @@
 //!
 //! [`VecMap`] and [`VecSet`] are sorted vectors. They iterate, compare, print and serialize as the B-trees do. An insertion
 //! or removal moves all later entries. So they suit tables of peers, members, groups and names. A table that grows with
-//! the calls, datums or keys of an application needs a B-tree.
+//! the calls, datums, topics or keys of an application needs a B-tree.
 
 mod iter;
 mod map;

@@ -57,10 +57,6 @@ impl<T: Ord> VecSet<T> {
     {
         self.0.remove(item).is_some()
     }
-
-    pub(crate) fn difference<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a T> {
-        self.iter().filter(|item| !other.contains(*item))
-    }
 }
 
 impl<T> Default for VecSet<T> {

@@ -47,12 +47,12 @@ proptest! {
     fn set_matches_btree_after_each_step(steps in pairs()) {
         let (mut ours, mut model) = (VecSet::new(), BTreeSet::new());
         for (item, choice) in steps {
-            let before = (ours.clone(), model.clone());
             match choice % 3 {
                 0 => assert_eq!(ours.remove(&item), model.remove(&item)),
                 _ => assert_eq!(ours.insert(item), model.insert(item)),
             }
-            assert!(ours.difference(&before.0).eq(model.difference(&before.1)));
+            assert_eq!(ours.contains(&item), model.contains(&item));
+            assert_eq!(ours.first(), model.first());
         }
         assert_eq!(format!("{ours:?}"), format!("{model:?}"));
     }

@@ -1,11 +1,10 @@
 //! The groups that a node knows to exist, even while none of their members runs. A backup must not miss them.
 
-use std::{sync::Mutex, time::Duration};
+use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    compact::VecMap,
     discovery::{Catalog, Discovery},
     groups::Groups,
     id::{GroupId, PeerId},
@@ -51,7 +50,7 @@ impl Inventory {
 
 /// The founded groups that the catalog has listed, by name.
 #[derive(Debug, Default)]
-pub(super) struct Sightings(VecMap<String, Sighting>);
+pub(super) struct Sightings(BTreeMap<String, Sighting>);
 
 #[derive(Clone, Copy, Debug)]
 struct Sighting {

@@ -2,7 +2,7 @@
 
 use std::{
     any::Any,
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, Weak},
 };
 
@@ -20,7 +20,6 @@ use super::{
     topic::{self, Topic},
 };
 use crate::{
-    compact::VecMap,
     discovery::{Discovery, Entry, Role},
     id::{PeerId, TopicId},
     mesh::Mesh,
@@ -56,12 +55,12 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct State {
-    topic_producers: VecMap<TopicId, (Arc<TopicProducer>, Weak<ProducerGuard>)>,
+    topic_producers: BTreeMap<TopicId, (Arc<TopicProducer>, Weak<ProducerGuard>)>,
     closed_producers: ClosedProducers,
-    receive_queues: VecMap<u64, (Weak<ReceiveQueue>, Arc<Topic>, Tasks)>,
+    receive_queues: BTreeMap<u64, (Weak<ReceiveQueue>, Arc<Topic>, Tasks)>,
     former_shares: FormerShares,
     /// The totals of the consumers of each topic and share.
-    totals: VecMap<(TopicId, Option<String>), Weak<Totals>>,
+    totals: BTreeMap<(TopicId, Option<String>), Weak<Totals>>,
     /// The number of closed producers with open jobs at the last sweep.
     with_jobs: usize,
     refusals: Vec<Refused>,
@@ -285,7 +284,7 @@ impl Node {
 
     /// The locally consumed topics.
     pub(super) fn consumed(&self) -> Vec<Arc<Topic>> {
-        let mut consumed: VecMap<_, _> = VecMap::new();
+        let mut consumed: BTreeMap<_, _> = BTreeMap::new();
         for (_, topic, _) in self.state().receive_queues.values() {
             consumed.entry(topic.id).or_insert_with(|| topic.clone());
         }
@@ -296,7 +295,7 @@ impl Node {
     pub(super) fn topics_with_jobs(&self) -> Vec<Arc<Topic>> {
         let state = self.state();
         let topics = state.closed_producers.with_jobs().map(|it| it.topic());
-        let topics: VecMap<_, _> = topics.map(|topic| (topic.id, topic.clone())).collect();
+        let topics: BTreeMap<_, _> = topics.map(|topic| (topic.id, topic.clone())).collect();
         topics.into_values().collect()
     }
 

@@ -1,6 +1,6 @@
 //! The part of a node's status that describes producers and consumers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     facts::{ConsumerFacts, Facts, ProducerFacts},
@@ -8,7 +8,6 @@ use super::{
     producer::channels::Blocker,
 };
 use crate::{
-    compact::VecMap,
     id::PeerId,
     status::{Channel, Consumer, Obstacle, Producer, Share},
 };
@@ -16,8 +15,8 @@ use crate::{
 /// The producers and consumers of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
-    pub(crate) producers: VecMap<String, Producer>,
-    pub(crate) consumers: VecMap<(String, Option<String>), Consumer>,
+    pub(crate) producers: BTreeMap<String, Producer>,
+    pub(crate) consumers: BTreeMap<(String, Option<String>), Consumer>,
     /// The topics for which this node has refused a handle of its own program, each with the reason.
     pub(crate) refused: Vec<(String, String)>,
     /// The peers with which a subscription uses TCP.

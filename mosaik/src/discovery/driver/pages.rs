@@ -1,10 +1,12 @@
 //! Fetches the pages of entries that are too large for one message.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use super::context::Context;
 use crate::{
-    compact::VecMap,
     discovery::{outbound, proto::pages::PageId},
     id::PeerId,
     rt,
@@ -21,7 +23,7 @@ pub(super) struct Pages {
     /// Peers whose pages are being fetched.
     paging: BTreeSet<PeerId>,
     /// Peers queued for a page fetch, each with the sender of its entry.
-    unpaged: VecMap<PeerId, Option<PeerId>>,
+    unpaged: BTreeMap<PeerId, Option<PeerId>>,
 }
 
 impl Pages {

@@ -3,20 +3,19 @@
 //! The node's next producer of a topic begins these shares at once, so that no datum passes their workers by. Its
 //! `flush` also reports the abandoned jobs that no earlier `flush` has reported.
 
+use std::collections::BTreeMap;
+
 use tracing::warn;
 
 use super::{shares::Inheritance, topic_producer::TopicProducer};
-use crate::{
-    compact::VecMap,
-    rt::{self, Instant},
-};
+use crate::rt::{self, Instant};
 
 /// The number of topics with kept shares at which a producer of a further topic needs an idle topic to give way.
 const MAX_TOPICS: usize = 16_384;
 
 /// The shares by the topic's name.
 #[derive(Debug, Default)]
-pub(crate) struct FormerShares(VecMap<String, Kept>);
+pub(crate) struct FormerShares(BTreeMap<String, Kept>);
 
 #[derive(Debug)]
 struct Kept {
