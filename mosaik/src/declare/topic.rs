@@ -352,7 +352,11 @@ pub fn default_topic_name<T: ?Sized>() -> &'static str {
 
 /// Spells the library's own types in a type name with their paths in version 0.1.1, so that the topic keeps its name.
 fn as_released(name: &'static str) -> &'static str {
-    const MOVED: [(&str, &str); 3] = [
+    const MOVED: [(&str, &str); 4] = [
+        (
+            "mosaik::streams::api::position::",
+            "mosaik::streams::position::",
+        ),
         ("mosaik::schema::", "mosaik::declare::schema::"),
         ("mosaik::groups::common::", "mosaik::groups::api::"),
         (
@@ -389,6 +393,10 @@ mod tests {
             )>(),
             "(mosaik::declare::schema::Fingerprint, mosaik::groups::api::error::Refusal, \
              mosaik::groups::admin::file::ExportHeader, mosaik::groups::api::group::Version)"
+        );
+        assert_eq!(
+            default_topic_name::<crate::streams::Position>(),
+            "mosaik::streams::position::Position"
         );
         let foreign = "Vec<(my_mosaik::schema::A, app::mosaik::schema::B)>";
         assert_eq!(as_released(foreign), foreign);
