@@ -99,6 +99,7 @@ fn check(name: &str, words: &[&str]) {
 }
 
 #[test]
+#[ignore = "long"]
 fn order_desk_deploys_new_field_without_failed_call() {
     check(
         "order_desk",

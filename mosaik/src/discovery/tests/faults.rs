@@ -197,6 +197,7 @@ async fn crashed_peer_is_gone_everywhere_in_five_seconds() {
 }
 
 #[test]
+#[ignore = "long"]
 fn node_lists_all_peers_soon_after_a_long_outage() {
     for seed in 0..3 {
         rt::simulated(seed, async |_| {

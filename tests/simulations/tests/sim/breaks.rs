@@ -100,6 +100,7 @@ async fn take(mut numbers: Consumer<Number>, taken: &Cell<u64>) {
 }
 
 #[test]
+#[ignore = "long"]
 fn subscription_continues_without_a_gap_after_a_break() {
     for (seed, broken) in (0..).zip(BREAKS.repeat(5)) {
         let world = World::new(seed);

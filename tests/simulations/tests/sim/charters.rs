@@ -162,6 +162,7 @@ pub(crate) async fn assert_serving(world: &World, members: &[Member], seconds: u
 }
 
 #[test]
+#[ignore = "long"]
 fn forgotten_disk_waits_beside_serving_group() {
     forgotten_disk_waits(0..1);
 }

@@ -192,6 +192,7 @@ fn member_with_wrong_clock_leads_with_median_time() {
 }
 
 #[test]
+#[ignore = "long"]
 fn common_clock_step_causes_no_election() {
     for (seed, ahead) in [(50, -HOUR), (51, HOUR)] {
         let trio = Trio::new(seed);

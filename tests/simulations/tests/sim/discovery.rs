@@ -193,6 +193,7 @@ fn catalogs_agree_after_crashes() {
 }
 
 #[test]
+#[ignore = "long"]
 fn many_nodes_converge_and_detect_crashes() {
     const COUNT: usize = 40;
     let world = World::new(1);

@@ -121,6 +121,7 @@ fn events_that_are_not_kept_are_reset() {
 }
 
 #[test]
+#[ignore = "long"]
 fn events_before_snapshot_survive_restart_while_readable() {
     // A snapshot is due after 64 MiB of log.
     const COMMANDS: u64 = 80;

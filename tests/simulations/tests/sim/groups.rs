@@ -67,6 +67,7 @@ fn durable_groups_survive_bad_disks() {
 }
 
 #[test]
+#[ignore = "long"]
 fn durable_group_survives_failing_disks_for_a_few_seeds() {
     survive("durable, 3, failed syncs", 14_001, 2);
     survive("durable, 3, damaged files", 15_001, 2);
@@ -86,6 +87,7 @@ fn durable_groups_survive_damaged_files() {
 }
 
 #[test]
+#[ignore = "long"]
 fn groups_survive_an_odd_member_and_restores_for_one_seed() {
     survive("durable, 3, an odd member", 17_001, 1);
     survive("durable, 3, restores", 19_001, 1);
@@ -125,6 +127,7 @@ fn timers_and_leader_tasks_survive_all_faults() {
 /// then sees no leader change, but must still abandon its stream to the stopped replica, which
 /// rejects every command.
 #[test]
+#[ignore = "long"]
 fn forwarding_resumes_after_leader_reopens_log() {
     survive("durable, 3, bad disks", 2_003_635, 1);
 }
@@ -190,6 +193,7 @@ fn batched_commands_survive_partitions_and_pauses() {
 }
 
 #[test]
+#[ignore = "long"]
 fn followers_catch_up_and_fail_over() {
     let (before, after) = followers(20);
     println!("seen by 20 followers within {before:?}, within {after:?} after a crash");

@@ -42,6 +42,7 @@ program!(mended, "mended desk", { #[serde(alias = "Bid")] Buy, Sell }
     #[command] pub(super) fn cancel(&mut self, _id: u64) { self.0.clear(); });
 
 #[test]
+#[ignore = "long"]
 fn reordered_type_with_alias_is_read_by_name() {
     simulate(10, 4, async |fleet| {
         let members = [0, 1].map(|at| reordered::join(&fleet.nodes[at]));

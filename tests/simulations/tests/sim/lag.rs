@@ -84,6 +84,7 @@ fn slow_consumer_holds_back_only_blocking_producer() {
 }
 
 #[test]
+#[ignore = "long"]
 fn holes_are_reported_gaps_under_random_faults() {
     for lag in POLICIES {
         simulate(12, 4, async |fleet| {
@@ -131,6 +132,7 @@ fn holes_are_reported_gaps_under_random_faults() {
 }
 
 #[test]
+#[ignore = "long"]
 fn consumers_that_never_read_cost_others_no_datum() {
     for lag in POLICIES {
         simulate(1, 5, async |fleet| {

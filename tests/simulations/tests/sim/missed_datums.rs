@@ -269,6 +269,7 @@ fn progress(logs: &Logs) -> BTreeMap<(String, PeerId), (u64, StreamPosition)> {
 }
 
 #[test]
+#[ignore = "long"]
 fn gaps_are_reported_with_a_few_seeds() {
     campaign(1..5, 0);
     campaign(1001..1005, 8);

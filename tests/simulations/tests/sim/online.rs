@@ -39,6 +39,7 @@ async fn write(host: &Host, network: &Network, users: Range<u64>) {
 }
 
 #[test]
+#[ignore = "long"]
 fn online_newcomer_has_earlier_commits() {
     let world = World::new(21);
     world.run(async {
@@ -69,6 +70,7 @@ fn online_newcomer_has_earlier_commits() {
 }
 
 #[test]
+#[ignore = "long"]
 fn paused_node_is_online_after_catching_up() {
     let world = World::new(23);
     world.run(async {

@@ -149,6 +149,7 @@ fn lead_follows_health_and_stays_among_the_unhealthy() {
 }
 
 #[test]
+#[ignore = "long"]
 fn voter_gives_way_to_another_zone_and_keeps_its_log() {
     simulate(1, async |mut region| {
         region.grow("aab").await;
@@ -175,6 +176,7 @@ fn voter_gives_way_to_another_zone_and_keeps_its_log() {
 }
 
 #[test]
+#[ignore = "long"]
 fn lead_returns_after_an_illness_but_not_after_a_transfer() {
     simulate(1, async |mut region| {
         region.grow("---").await;

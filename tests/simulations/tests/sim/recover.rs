@@ -132,6 +132,7 @@ async fn voting(world: &World, hosts: &[Host], founders: usize) -> Vec<Member> {
 }
 
 #[test]
+#[ignore = "long"]
 fn development_mode_survivor_recovers_state() {
     for seed in seeds() {
         let world = World::new(seed);

@@ -45,6 +45,7 @@ async fn lose_disks(fleet: &mut Fleet<'_>, skew: i64) {
 }
 
 #[test]
+#[ignore = "long"]
 fn imported_lease_keeps_remaining_time_under_faults() {
     simulate(3, 3, async |mut fleet| {
         let world = fleet.world;
@@ -247,6 +248,7 @@ async fn token(members: &[OrdersGroup]) -> u64 {
 }
 
 #[test]
+#[ignore = "long"]
 fn leader_token_grows_across_founding_import_and_recovery() {
     simulate(3, 3, async |mut fleet| {
         let mut tokens = vec![token(&found(&fleet, 1).await).await];

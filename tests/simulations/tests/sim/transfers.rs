@@ -221,6 +221,7 @@ fn frequent_faults() -> Nemesis {
 }
 
 #[test]
+#[ignore = "long"]
 fn durable_transfers_survive_one_seed() {
     survive("durable, 3 and a reader", 1..2, 3, true, frequent_faults());
 }

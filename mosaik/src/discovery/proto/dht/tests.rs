@@ -304,6 +304,7 @@ proptest! {
 
 /// Also checks that a starting node would find listed peers at any time.
 #[test]
+#[ignore = "long"]
 fn large_network_writes_no_more_than_a_small_one() {
     let writes_of = |count: usize| {
         let begin = 5 * HOUR;

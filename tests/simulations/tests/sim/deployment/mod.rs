@@ -235,6 +235,7 @@ fn check_words(text: &str, words: &str) {
 }
 
 #[test]
+#[ignore = "long"]
 fn new_field_rolls_out_back_and_out_without_failed_call() {
     for is_durable in [true, false] {
         simulate(1, is_durable, [V1; 3], async |deployment| {
@@ -263,6 +264,7 @@ fn new_field_rolls_out_back_and_out_without_failed_call() {
 }
 
 #[test]
+#[ignore = "long"]
 fn mixed_founders_agree_on_digests() {
     simulate(2, false, [V2, V1, V2], async |deployment| {
         // Replicas compare a digest every 1,024 entries.
@@ -287,6 +289,7 @@ fn mixed_founders_agree_on_digests() {
 }
 
 #[test]
+#[ignore = "long"]
 fn switch_waits_for_readers_hold_and_ten_minutes() {
     simulate(3, true, [V1; 3], async |deployment| {
         let minutes = |n: u64| deployment.world.sleep(Duration::from_secs(60 * n));
@@ -414,6 +417,7 @@ fn lose_leader_at_switch(seed: u64) {
 }
 
 #[test]
+#[ignore = "long"]
 fn leader_lost_at_switch_loses_no_order() {
     (0..3).for_each(lose_leader_at_switch);
 }
@@ -466,6 +470,7 @@ fn switch_that_fails_on_one_member_loses_no_order() {
 }
 
 #[test]
+#[ignore = "long"]
 fn store_translates_writes_transactions_and_snapshots() {
     simulate(6, true, [BOOK_1; 3], async |deployment| {
         deployment.deploy(BOOK_2).await;

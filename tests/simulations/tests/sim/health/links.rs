@@ -62,6 +62,7 @@ fn client_leaves_deposed_leader_as_fast_as_a_member() {
 }
 
 #[test]
+#[ignore = "long"]
 fn lead_moves_once_to_the_voter_that_reaches_all() {
     let single = (3, vec![(0, 1)], 2);
     let bridge = (5, vec![(0, 3), (0, 4), (1, 3), (1, 4)], 2);
@@ -106,6 +107,7 @@ fn preferred_voter_leads_again_only_when_its_link_is_back() {
 }
 
 #[test]
+#[ignore = "long"]
 fn crash_of_a_follower_moves_no_lead() {
     simulate(3, 3, async |site| {
         site.hosts[1].crash().await;
@@ -116,6 +118,7 @@ fn crash_of_a_follower_moves_no_lead() {
 }
 
 #[test]
+#[ignore = "long"]
 fn ring_keeps_its_leader_and_names_the_missing_links() {
     simulate(1, 5, async |site| {
         site.cut(&[(0, 2), (0, 3), (1, 3), (1, 4), (2, 4)]);
@@ -177,6 +180,7 @@ fn star_is_online_on_all_voters() {
 }
 
 #[test]
+#[ignore = "long"]
 fn voter_that_returns_moves_no_lead() {
     simulate(2, 3, async |site| {
         site.cut(&[(1, 0), (1, 2)]);

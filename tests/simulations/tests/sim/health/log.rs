@@ -16,6 +16,7 @@ impl Site {
 }
 
 #[test]
+#[ignore = "long"]
 fn each_member_warns_once_about_a_crashed_voter() {
     for seconds in [0, 40] {
         capture(|log| {

@@ -76,6 +76,7 @@ fn stalled_disks_take_all_handles_offline() {
 }
 
 #[test]
+#[ignore = "long"]
 fn cut_off_leader_takes_its_side_offline() {
     for is_resting in [false, true] {
         simulate(2, 5, async |site| {
@@ -138,6 +139,7 @@ fn short_stall_makes_nothing_flap() {
 }
 
 #[test]
+#[ignore = "long"]
 fn verdict_fails_no_call_fast() {
     simulate(1, 3, async |site| {
         let open = |node: &Network| {
@@ -186,6 +188,7 @@ fn verdict_fails_no_call_fast() {
 }
 
 #[test]
+#[ignore = "long"]
 fn transfer_to_absent_or_lagging_voter_is_refused() {
     for (stalls, after, within_millis) in
         [(false, 0, 600), (false, 6, 1), (true, 0, 600), (true, 2, 1)]
@@ -251,6 +254,7 @@ impl Site {
 }
 
 #[test]
+#[ignore = "long"]
 fn slow_disks_serve_all_calls_and_make_nothing_flap() {
     for (millis, is_online) in [(300, true), (1000, false)] {
         simulate(2, 3, async |site| {

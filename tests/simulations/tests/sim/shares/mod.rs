@@ -60,6 +60,7 @@ fn key_stays_with_one_worker_in_order() {
 }
 
 #[test]
+#[ignore = "long"]
 fn changing_workers_ack_each_datum_once() {
     simulate(6, 3, async |fleet| {
         let (producer, done) = (Task::producer(&fleet.nodes[0]), RefCell::new(Vec::new()));

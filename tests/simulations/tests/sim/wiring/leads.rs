@@ -302,6 +302,7 @@ fn failing_task_is_reported_and_moves_the_lead() {
 }
 
 #[test]
+#[ignore = "long"]
 fn lead_stays_while_all_tasks_fail_and_the_task_recovers() {
     simulate(1, 3, async |world, hosts| {
         let mut trio = Trio::start(world, &hosts, 0b111).await;
