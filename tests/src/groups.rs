@@ -43,6 +43,8 @@ const COMMANDS: u64 = 150;
 const CLIENTS: u64 = 1000;
 /// Number of concurrent operations per client in a crowded campaign.
 const CROWD: u64 = 40;
+/// How long a call waits for its result.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(3);
 /// Idle time after which a lazy group quiesces.
 const QUIESCE_AFTER: Duration = Duration::from_millis(100);
 /// One-way latency between distant hosts.
@@ -701,7 +703,7 @@ impl Run {
             .builder(name)
             .founders(self.plan.founders)
             .evict_after(Duration::from_secs(10))
-            .command_timeout(Duration::from_secs(3))
+            .command_timeout(COMMAND_TIMEOUT)
             .durable(durable);
         match self.plan.lazy {
             true => builder.quiesce_after(QUIESCE_AFTER),
@@ -760,7 +762,7 @@ impl Run {
             result = if self.world.random(0..2) == 0 {
                 pending.outcome().await
             } else {
-                Err(GroupError::SessionExpired)
+                Err(GroupError::Timeout(pending))
             };
         }
         match &result {
@@ -771,7 +773,13 @@ impl Run {
             Err(GroupError::Unavailable(_) | GroupError::Busy) => pending.failed(),
             Err(_) => pending.unknown(),
         }
-        result.map(drop)
+        // A `Timeout` would keep the command's retries alive, and the client has given up.
+        result.map(drop).map_err(|error| match error {
+            GroupError::Timeout(_) => {
+                GroupError::Stopped("the client has given up after a timeout".into())
+            }
+            error => error,
+        })
     }
 
     /// Waits until every host applies the same commands.

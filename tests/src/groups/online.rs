@@ -7,7 +7,7 @@ use mosaik::{
     sim::{Fault, Schedule},
 };
 
-use super::{Handle, Run};
+use super::{COMMAND_TIMEOUT, Handle, Run};
 
 /// A call must be served if its handle stays online for this long.
 const SERVED_WITHIN: Duration = Duration::from_secs(2);
@@ -30,7 +30,11 @@ impl Run {
         let (mut call, mut stays) = (Box::pin(call), pin!(self.stays_online(handle)));
         let (has_stayed, result) = tokio::select! {
             biased;
-            result = &mut call => (result.is_err() && stays.await, Some(result)),
+            result = &mut call => {
+                // With a slow timing, or across a pause, a call can time out within the bound.
+                let may_repeat = self.world.elapsed() >= began + COMMAND_TIMEOUT;
+                (result.is_err() && self.stays_unserved(handle, may_repeat, stays).await, Some(result))
+            }
             has_stayed = &mut stays => (has_stayed, None),
         };
         assert!(
@@ -42,6 +46,25 @@ impl Run {
         if result.is_none() {
             // The history has the outcome.
             drop(call.await);
+        }
+    }
+
+    /// Awaits `stays` after a call has failed. If the call `may_repeat`, a query that is served in time makes up for it.
+    async fn stays_unserved(
+        &self,
+        handle: &Handle,
+        may_repeat: bool,
+        stays: impl Future<Output = bool>,
+    ) -> bool {
+        let served = Box::pin(async {
+            while handle.query(0).await.is_err() {
+                self.world.sleep(STEP).await;
+            }
+        });
+        tokio::select! {
+            biased;
+            () = served, if may_repeat => false,
+            has_stayed = stays => has_stayed,
         }
     }
 
