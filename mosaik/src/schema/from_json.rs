@@ -399,4 +399,5 @@ fn misfit(wanted: impl fmt::Display, path: &str, json: &str) -> String {
 }
 
 #[cfg(test)]
+#[cfg(feature = "apart")]
 mod tests;

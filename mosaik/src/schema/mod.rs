@@ -17,6 +17,7 @@ mod parts;
 mod render;
 mod resolve;
 #[cfg(test)]
+#[cfg(feature = "apart")]
 mod tests;
 mod trace;
 

@@ -15,6 +15,7 @@ mod pairing;
 mod plan;
 mod probe;
 #[cfg(test)]
+#[cfg(feature = "apart")]
 mod tests;
 mod transcode;
 

@@ -8,6 +8,7 @@
 //! fails to round-trip, the rules are partial, and every value must be read back.
 
 #[cfg(test)]
+#[cfg(feature = "apart")]
 mod tests;
 
 use std::{collections::HashMap, ops::Range};

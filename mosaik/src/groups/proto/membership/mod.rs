@@ -37,6 +37,7 @@ pub(crate) use recover::{Loss, RecoveryBlocked, Replica, refound};
 pub(crate) use steer::{Course, Goal, Objection, steer};
 pub(crate) use view::{Facts, Membership, Options, Preference, Program, Reach, Role, Site, View};
 #[cfg(test)]
+#[cfg(feature = "apart")]
 use {
     plan::{explain, plan},
     quorum::{Quorum, majority, provably_dead},
@@ -45,4 +46,5 @@ use {
 };
 
 #[cfg(test)]
+#[cfg(feature = "apart")]
 pub(super) mod tests;

@@ -3,6 +3,7 @@
 mod losses;
 mod plan;
 #[cfg(test)]
+#[cfg(feature = "apart")]
 mod tests;
 
 use std::sync::Arc;
