@@ -1,24 +1,29 @@
 //! One process: a member or client of the group, with workers that use the group continuously.
 //!
-//! Usage: `chaos member HOST HOSTS BOOT RECORD DIR`. DIR is `-` for an in-memory log, and `client`
-//! for no log. The process reads these lines, and answers each with a line that starts with the
-//! same word:
+//! Usage: `chaos member HOST HOSTS BOOT RECORD DIR WORKLOAD`. DIR is `-` for an in-memory log, and
+//! `client` for no log. WORKLOAD is a [`Workload`] in JSON. The process reads these lines, and
+//! answers each with a line that starts with the same word:
 //! - `go` and `stop` start and stop the workers.
 //! - `count` prints the number of commands acknowledged to this process.
 //! - `leader` prints the leader's host.
 //! - `voters N` waits for `N` voters.
+//! - `roles` prints the [`Roles`] in JSON.
+//! - `probe HOST` prints the round trip to a host, in milliseconds.
+//! - `stamp HOST` prints the result of [`stamps::take`] in JSON.
+//! - `clock` prints the time of this process.
 //! - `state FILE` writes the state to a file.
 //! - `explain` prints the group's status.
 //! - `shutdown` exits gracefully.
 
 use std::{
     fmt::Write as _,
+    io::ErrorKind,
     net::SocketAddr,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 
 use anyhow::{Context as _, bail};
@@ -32,14 +37,20 @@ use mosaik_tests::{
     namespaces::address,
 };
 use rand::RngExt as _;
+use serde::{Deserialize, Serialize};
 use tokio::{
     io::{AsyncBufReadExt as _, BufReader},
+    net::TcpStream,
     sync::{RwLock, watch},
 };
 
 use tracing_subscriber::EnvFilter;
 
-use super::{bank::Teller, record::Recorder};
+use super::{
+    bank::Teller,
+    record::Recorder,
+    stamps::{self, Stamps},
+};
 
 /// A majority of the five members, so that the group is founded only once.
 const FOUNDERS: usize = 3;
@@ -51,7 +62,32 @@ const KEYS: u64 = 64;
 const PAUSE: Duration = Duration::from_millis(60);
 /// Maximum pause when replies are slow.
 const LONG_PAUSE: Duration = Duration::from_secs(1);
+/// Replaces [`WORKERS`] under a light workload.
+const LIGHT_WORKERS: u64 = 2;
+/// Under a light workload, each host adds this time to the maximum pause, so the total load is constant.
+const PAUSE_PER_HOST: Duration = Duration::from_millis(150);
 const PORT: u16 = 7077;
+/// A TCP port on which no host listens.
+const CLOSED_PORT: u16 = 9;
+
+/// The calls that a process makes.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Workload {
+    /// Frequent calls and transactions. The process prints `online`, and then waits for `go`.
+    Full,
+    /// Occasional calls from the start of the process, even while the group is offline.
+    Light,
+    /// Like `Light`, but members also join the [`stamps`] group.
+    Stamped,
+}
+
+/// The hosts in the membership, as one member sees them.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Roles {
+    pub(crate) online: bool,
+    pub(crate) voters: Vec<usize>,
+    pub(crate) learners: Vec<usize>,
+}
 
 pub(crate) fn key(host: usize) -> SecretKey {
     SecretKey::from_bytes([u8::try_from(host + 1).unwrap_or(u8::MAX); 32])
@@ -89,8 +125,11 @@ impl Handle {
 /// State shared by the workers.
 struct Work {
     handle: Handle,
-    /// `None` on the client.
+    /// `None` on the client, and under a light workload.
     teller: Option<Teller>,
+    stamps: Option<Group<Stamps>>,
+    /// Maximum pause between a worker's operations when replies are fast.
+    pause: Duration,
     recorder: Recorder,
     ids: AtomicU64,
     acknowledged: AtomicU64,
@@ -102,14 +141,66 @@ struct Work {
 
 #[tokio::main]
 pub(crate) async fn run(args: &[&str]) -> anyhow::Result<()> {
-    let [host, hosts, boot, record, dir] = args else {
-        bail!("five arguments, not {}", args.len());
+    let [host, hosts, boot, record, dir, workload] = args else {
+        bail!("six arguments, not {}", args.len());
     };
     let log = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("off"));
     let log = tracing_subscriber::fmt().with_env_filter(log);
     log.with_writer(std::io::stderr).init();
     let (host, hosts): (usize, usize) = (host.parse()?, hosts.parse()?);
     let boot: u64 = boot.parse()?;
+    let workload: Workload = serde_json::from_str(workload)?;
+    let full = workload == Workload::Full;
+    let durable = !matches!(*dir, "-" | "client");
+    let network = network(host, hosts, durable.then_some(dir)).await?;
+    let group = network.groups().builder::<Registers>("registers");
+    let group = group
+        .founders(FOUNDERS)
+        .evict_after(Duration::from_secs(12))
+        .command_timeout(Duration::from_secs(6));
+    let handle = match *dir {
+        "client" => Handle::Client(group.connect()),
+        "-" => Handle::Member(group.durable(Durability::Volatile).join()),
+        _ => Handle::Member(group.durable(Durability::Required).join()),
+    };
+    let is_member = *dir != "client";
+    let teller = (is_member && full).then(|| Teller::new(&network, durable, record));
+    let stamps = (is_member && workload == Workload::Stamped).then(|| {
+        let group = network.groups().builder::<Stamps>("stamps");
+        group.founders(FOUNDERS).join()
+    });
+    let (workers, pause) = if full {
+        (WORKERS, PAUSE)
+    } else {
+        (LIGHT_WORKERS, PAUSE_PER_HOST * u32::try_from(hosts)?)
+    };
+    let work = Arc::new(Work {
+        handle: handle.clone(),
+        teller: teller.transpose()?,
+        stamps,
+        pause,
+        recorder: Recorder::new(record)?,
+        ids: AtomicU64::new(boot << 32),
+        acknowledged: AtomicU64::new(0),
+        running: watch::Sender::new(!full),
+        busy: RwLock::new(()),
+    });
+    for worker in 0..workers {
+        let working = work.clone().work(boot * WORKERS + worker, worker == 0);
+        tokio::spawn(or_exit(working));
+    }
+    if full {
+        handle.when().online().await;
+        if let Some(teller) = &work.teller {
+            teller.online().await;
+            tokio::spawn(or_exit(work.clone().run_teller()));
+        }
+        println!("online");
+    }
+    handle_input(&network, &work, hosts).await
+}
+
+async fn network(host: usize, hosts: usize, dir: Option<&str>) -> anyhow::Result<Network> {
     let socket =
         |host| -> anyhow::Result<SocketAddr> { Ok((format!("{}:{PORT}", address(host))).parse()?) };
     let mut others = Vec::new();
@@ -122,45 +213,10 @@ pub(crate) async fn run(args: &[&str]) -> anyhow::Result<()> {
         .secret_key(key(host))
         .bind(socket(host)?)
         .bootstrap(others);
-    let durable = !matches!(*dir, "-" | "client");
-    if durable {
+    if let Some(dir) = dir {
         builder = builder.data_dir(dir);
     }
-    let network = builder.build().await?;
-    let group = network.groups().builder::<Registers>("registers");
-    let group = group
-        .founders(FOUNDERS)
-        .evict_after(Duration::from_secs(12))
-        .command_timeout(Duration::from_secs(6));
-    let handle = match *dir {
-        "client" => Handle::Client(group.connect()),
-        "-" => Handle::Member(group.durable(Durability::Volatile).join()),
-        _ => Handle::Member(group.durable(Durability::Required).join()),
-    };
-    let teller = match *dir {
-        "client" => None,
-        _ => Some(Teller::new(&network, durable, record)?),
-    };
-    let work = Arc::new(Work {
-        handle: handle.clone(),
-        teller,
-        recorder: Recorder::new(record)?,
-        ids: AtomicU64::new(boot << 32),
-        acknowledged: AtomicU64::new(0),
-        running: watch::Sender::new(false),
-        busy: RwLock::new(()),
-    });
-    for worker in 0..WORKERS {
-        let working = work.clone().work(boot * WORKERS + worker, worker == 0);
-        tokio::spawn(or_exit(working));
-    }
-    handle.when().online().await;
-    if let Some(teller) = &work.teller {
-        teller.online().await;
-        tokio::spawn(or_exit(work.clone().run_teller()));
-    }
-    println!("online");
-    handle_input(&network, &work, hosts).await
+    Ok(builder.build().await?)
 }
 
 /// Exits the process if `working` fails.
@@ -203,6 +259,15 @@ async fn handle_input(network: &Network, work: &Work, hosts: usize) -> anyhow::R
                 work.handle.when().voters(count.parse()?).await;
                 println!("voters {count}");
             }
+            ["roles"] => println!("roles {}", roles(&work.handle, hosts)?),
+            ["probe", host] => println!("probe {}", probe(host.parse()?).await?.as_millis()),
+            ["stamp", leader] => {
+                let group = work.stamps.as_ref().context("no stamps in this workload")?;
+                let leader = key(leader.parse()?).peer();
+                let stamp = stamps::take(group, leader).await?;
+                println!("stamp {}", serde_json::to_string(&stamp)?);
+            }
+            ["clock"] => println!("clock {}", stamps::millis(SystemTime::now())),
             ["state", path] => {
                 std::fs::write(path, state(&work.handle).await?)?;
                 if let Some(teller) = &work.teller {
@@ -223,6 +288,34 @@ async fn handle_input(network: &Network, work: &Work, hosts: usize) -> anyhow::R
     network.shutdown().await;
     println!("shutdown");
     Ok(())
+}
+
+/// Formats the [`Roles`] that this member sees.
+fn roles(handle: &Handle, hosts: usize) -> anyhow::Result<String> {
+    let Handle::Member(group) = handle else {
+        bail!("a client holds no membership");
+    };
+    let members = group.members();
+    let select = |voter| {
+        let members = members.iter().filter(|member| member.voter == voter);
+        members
+            .filter_map(|member| (0..hosts).find(|host| key(*host).peer() == member.peer))
+            .collect()
+    };
+    Ok(serde_json::to_string(&Roles {
+        online: group.is_online(),
+        voters: select(true),
+        learners: select(false),
+    })?)
+}
+
+/// Measures one round trip: the time that the kernel of `host` takes to refuse a connection.
+async fn probe(host: usize) -> anyhow::Result<Duration> {
+    let began = Instant::now();
+    match TcpStream::connect((address(host), CLOSED_PORT)).await {
+        Err(error) if error.kind() == ErrorKind::ConnectionRefused => Ok(began.elapsed()),
+        other => bail!("host {host} did not refuse the probe: {other:?}"),
+    }
 }
 
 /// Formats the state of this member's replica, including all acknowledged commands.
@@ -275,7 +368,7 @@ impl Work {
             drop(busy);
             // Pause for longer than the call took. Under constant load, a slow machine would time
             // out.
-            let pause = (4 * asked.elapsed()).clamp(PAUSE, LONG_PAUSE);
+            let pause = (4 * asked.elapsed()).min(LONG_PAUSE).max(self.pause);
             let pause = pause.mul_f64(rand::rng().random());
             tokio::time::sleep(pause).await;
         }

@@ -1,49 +1,29 @@
-//! The sequence of faults.
+//! The sequence of faults in the modes `durable` and `volatile`.
 
 use std::{thread::sleep, time::Duration};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::ensure;
 use rustix::process::Signal;
 
-use super::{
-    record::now,
-    testbed::{HOSTS, MEMBERS, Testbed},
-    verdict::{self, Window},
-};
+use super::{member::Workload, record::now, run::Run, testbed::Testbed};
 
+/// Number of members, and the host of the client.
+const MEMBERS: usize = 5;
 /// Duration of a fault: longer than a lease, an election and a command timeout combined.
 const FAULT: Duration = Duration::from_secs(8);
 
-/// A cluster and the time window of each phase.
-struct Run {
-    testbed: Testbed,
-    windows: Vec<Window>,
-    /// The names of the phases to run. If empty, all phases run.
-    only: Vec<String>,
-}
-
 /// Runs all phases, or the phases named in `only`, with logs on disk or in memory.
 pub(crate) fn run(mode: &str, only: &[&str]) -> anyhow::Result<()> {
-    let durable = match mode {
-        "durable" => true,
-        "volatile" => false,
-        other => bail!("`durable` or `volatile`, not `{other}`"),
-    };
-    let dir = tempfile::tempdir()?;
-    let mut run = Run {
-        testbed: Testbed::start(dir.path(), durable)?,
-        windows: Vec::new(),
-        only: only.iter().map(|name| (*name).to_owned()).collect(),
-    };
-    let result = run.inject(durable);
-    result.with_context(|| format!("{mode}\n{}", run.testbed.explain()))?;
-    let states = run.testbed.finish()?;
-    verdict::check(mode, &run.testbed, &run.windows, &states)
+    let durable = mode == "durable";
+    let mut run = Run::new(MEMBERS, durable, Workload::Full)?;
+    run.only = only.iter().map(|name| (*name).to_owned()).collect();
+    run.testbed.boot(&run.others(&[]))?;
+    run.check(mode, |run| run.inject(durable))
 }
 
 impl Run {
     fn inject(&mut self, durable: bool) -> anyhow::Result<()> {
-        let all: Vec<usize> = (0..HOSTS).collect();
+        let all = self.others(&[]);
         self.phase("nothing", |run, _| run.testbed.progress(&all))?;
         self.phase("leader killed", Self::kill_leader)?;
         self.phase("leader killed again", Self::kill_leader)?;
@@ -95,44 +75,6 @@ impl Run {
         self.phase("each restarted in turn", Self::restart_each)
     }
 
-    /// Calls `inject` with the leader of a healthy group, then waits until the group is healthy
-    /// again.
-    fn phase(
-        &mut self,
-        name: &'static str,
-        inject: impl FnOnce(&mut Self, usize) -> anyhow::Result<()>,
-    ) -> anyhow::Result<()> {
-        if !self.only.is_empty() && !self.only.iter().any(|only| only == name) {
-            return Ok(());
-        }
-        let leader = self.testbed.leader(MEMBERS, &[])?;
-        self.windows.push(Window::new(name));
-        inject(self, leader).context(name)?;
-        let all: Vec<usize> = (0..HOSTS).collect();
-        self.testbed.progress(&all).context(name)?;
-        for host in all {
-            self.testbed.whole(host).context(name)?;
-        }
-        self.window().end = now();
-        Ok(())
-    }
-
-    fn window(&mut self) -> &mut Window {
-        let last = self.windows.len() - 1;
-        &mut self.windows[last]
-    }
-
-    /// Returns all hosts that are not in `without`.
-    fn others(without: &[usize]) -> Vec<usize> {
-        (0..HOSTS).filter(|host| !without.contains(host)).collect()
-    }
-
-    fn kill_leader(&mut self, leader: usize) -> anyhow::Result<()> {
-        self.testbed.kill(&[leader])?;
-        self.replaced(&[leader])?;
-        self.testbed.boot(&[leader])
-    }
-
     fn unplug_leader(&mut self, leader: usize) -> anyhow::Result<()> {
         self.testbed.plug(leader, false)?;
         self.cut_off(&[leader])?;
@@ -140,7 +82,7 @@ impl Run {
     }
 
     fn split(&mut self, smaller: &[usize]) -> anyhow::Result<()> {
-        let larger = Self::others(smaller);
+        let larger = self.others(smaller);
         self.testbed.mute(smaller, &larger, true)?;
         self.testbed.mute(&larger, smaller, true)?;
         self.cut_off(smaller)?;
@@ -163,7 +105,7 @@ impl Run {
                 testbed.mute(&[host(b)], &[host(a)], mute)
             })
         };
-        let served = Self::others(&stranded.iter().map(host).collect::<Vec<_>>());
+        let served = self.others(&stranded.iter().map(host).collect::<Vec<_>>());
         set(&self.testbed, true)?;
         let broken = now();
         self.testbed.progress(&served)?;
@@ -190,7 +132,7 @@ impl Run {
     }
 
     fn one_way(&mut self, leader: usize, mute: bool) -> anyhow::Result<()> {
-        let (leader, others) = (vec![leader], Self::others(&[leader]));
+        let (leader, others) = (vec![leader], self.others(&[leader]));
         let (from, to) = if mute {
             (&leader, &others)
         } else {
@@ -211,25 +153,17 @@ impl Run {
 
     fn freeze(&mut self, host: usize) -> anyhow::Result<()> {
         self.testbed.signal(host, Signal::STOP)?;
-        self.testbed.progress(&Self::others(&[host]))?;
+        self.testbed.progress(&self.others(&[host]))?;
         sleep(FAULT);
         self.testbed.signal(host, Signal::CONT)
-    }
-
-    /// Waits until the hosts outside `gone` have their own leader and make progress.
-    fn replaced(&mut self, gone: &[usize]) -> anyhow::Result<()> {
-        let others = Self::others(gone);
-        let seen_by = *others.first().context("nobody is left")?;
-        self.testbed.leader(seen_by, gone)?;
-        self.testbed.progress(&others)
     }
 
     fn fill_disk(&mut self, host: usize) -> anyhow::Result<()> {
         self.testbed.fill(host, true)?;
         self.testbed.wait_for_storage_error(host)?;
-        self.testbed.progress(&Self::others(&[host]))?;
+        self.testbed.progress(&self.others(&[host]))?;
         sleep(FAULT);
-        self.testbed.progress(&Self::others(&[host]))?;
+        self.testbed.progress(&self.others(&[host]))?;
         self.testbed.fill(host, false)
     }
 
@@ -237,7 +171,7 @@ impl Run {
         self.window().flawless = true;
         for host in 0..MEMBERS {
             self.testbed.shut_down(host)?;
-            self.testbed.progress(&Self::others(&[host]))?;
+            self.testbed.progress(&self.others(&[host]))?;
             self.testbed.boot(&[host])?;
         }
         Ok(())

@@ -13,21 +13,27 @@ use mosaik_tests::{
 };
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Number of members. The client runs on the host after the last member.
-pub(crate) const MEMBERS: usize = 5;
-pub(crate) const HOSTS: usize = MEMBERS + 1;
+use super::member::{Roles, Workload};
+
+/// The default number of voters in a group.
+pub(crate) const VOTERS: usize = 5;
 /// Size of each member's disk.
 const DISK: &str = "96m";
 /// Timeout for each step, far above the time needed even on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Number of acknowledged commands that count as progress for a host.
 const PROGRESS: u64 = 20;
+/// Replaces [`PROGRESS`] under a light workload.
+const LIGHT_PROGRESS: u64 = 3;
 
 /// A group of processes.
 pub(crate) struct Testbed {
     net: Net,
     dir: PathBuf,
+    /// Number of members. The client runs on the host after the last member.
+    pub(crate) members: usize,
+    pub(crate) workload: Workload,
     durable: bool,
     children: Vec<Option<Child>>,
     /// The host and the history file of every process that was started.
@@ -35,17 +41,24 @@ pub(crate) struct Testbed {
 }
 
 impl Testbed {
-    /// Starts all processes and waits until they are online.
-    pub(crate) fn start(dir: &Path, durable: bool) -> anyhow::Result<Self> {
-        let mut testbed = Self {
-            net: Net::new(HOSTS)?,
+    /// Creates the hosts and their disks, without any process.
+    pub(crate) fn new(
+        dir: &Path,
+        members: usize,
+        durable: bool,
+        workload: Workload,
+    ) -> anyhow::Result<Self> {
+        let testbed = Self {
+            net: Net::new(members + 1)?,
+            members,
+            workload,
             dir: dir.to_owned(),
             durable,
-            children: (0..HOSTS).map(|_| None).collect(),
+            children: (0..=members).map(|_| None).collect(),
             records: Vec::new(),
         };
         if durable {
-            for host in 0..MEMBERS {
+            for host in 0..members {
                 let disk = testbed.disk(host);
                 fs::create_dir_all(&disk)?;
                 let mut mount = std::process::Command::new("mount");
@@ -53,14 +66,13 @@ impl Testbed {
                 namespaces::run(&mut mount, &args)?;
             }
         }
-        testbed.boot(&(0..HOSTS).collect::<Vec<_>>())?;
         Ok(testbed)
     }
 
     /// Collects the `explain()` output of all running hosts.
     pub(crate) fn explain(&mut self) -> String {
         let mut text = String::new();
-        for host in 0..HOSTS {
+        for host in 0..=self.members {
             if let Ok(message) = self.ask(host, "explain") {
                 text += &format!("host {host}: {message}\n");
             }
@@ -77,40 +89,72 @@ impl Testbed {
         self.dir.join(format!("disk-{host}"))
     }
 
-    /// Starts the processes of these hosts, and waits until they are online and all members vote.
+    /// Starts the processes of these hosts, and waits until they are online and no voter is lacking.
     pub(crate) fn boot(&mut self, hosts: &[usize]) -> anyhow::Result<()> {
         for host in hosts {
-            let boot = self.records.len() + 1;
-            let record = self.dir.join(format!("record-{boot}"));
-            self.records.push((*host, record.clone()));
-            let dir = if *host >= MEMBERS {
-                PathBuf::from("client")
-            } else if self.durable {
-                self.disk(*host).join("data")
-            } else {
-                PathBuf::from("-")
-            };
-            let mut command = self.net.on(*host);
-            command.arg(std::env::current_exe()?).args([
-                "member",
-                &host.to_string(),
-                &HOSTS.to_string(),
-                &boot.to_string(),
-            ]);
-            command.arg(record).arg(dir);
-            self.children[*host] = Some(Child::command(command));
+            self.launch(*host, &[])?;
         }
         for host in hosts {
-            self.child(*host)?.expect("online");
+            if self.workload == Workload::Full {
+                self.child(*host)?.expect("online");
+            }
             self.whole(*host)?;
             self.ask(*host, "go")?;
         }
         Ok(())
     }
 
-    /// Waits until `host` sees all members as voters.
+    /// Starts the process of a host with additional environment variables, and does not wait.
+    pub(crate) fn launch(&mut self, host: usize, env: &[(&str, &str)]) -> anyhow::Result<()> {
+        let boot = self.records.len() + 1;
+        let record = self.dir.join(format!("record-{boot}"));
+        self.records.push((host, record.clone()));
+        let dir = if host >= self.members {
+            PathBuf::from("client")
+        } else if self.durable {
+            self.disk(host).join("data")
+        } else {
+            PathBuf::from("-")
+        };
+        let mut command = self.net.on(host);
+        command.arg(std::env::current_exe()?).args([
+            "member",
+            &host.to_string(),
+            &(self.members + 1).to_string(),
+            &boot.to_string(),
+        ]);
+        command.arg(record).arg(dir);
+        command.arg(serde_json::to_string(&self.workload)?);
+        command.envs(env.iter().copied());
+        self.children[host] = Some(Child::command(command));
+        Ok(())
+    }
+
+    /// Waits until `host` is online and sees the full number of voters.
     pub(crate) fn whole(&mut self, host: usize) -> anyhow::Result<()> {
-        self.ask(host, &format!("voters {MEMBERS}")).map(drop)
+        let voters = self.members.min(VOTERS);
+        if self.workload == Workload::Full || host == self.members {
+            return self.ask(host, &format!("voters {voters}")).map(drop);
+        }
+        self.roles(host, |roles| roles.voters.len() == voters)
+            .map(drop)
+    }
+
+    /// Waits until the member on `host` is online and sees roles that satisfy `wanted`.
+    pub(crate) fn roles(
+        &mut self,
+        host: usize,
+        wanted: impl Fn(&Roles) -> bool,
+    ) -> anyhow::Result<Roles> {
+        let began = Instant::now();
+        loop {
+            let roles: Roles = serde_json::from_str(&self.ask(host, "roles")?)?;
+            if roles.online && wanted(&roles) {
+                return Ok(roles);
+            }
+            ensure!(began.elapsed() < LIMIT, "host {host} still sees {roles:?}");
+            std::thread::sleep(POLL_INTERVAL);
+        }
     }
 
     fn child(&mut self, host: usize) -> anyhow::Result<&mut Child> {
@@ -158,13 +202,17 @@ impl Testbed {
 
     /// Waits until commands of all these hosts are acknowledged again.
     pub(crate) fn progress(&mut self, hosts: &[usize]) -> anyhow::Result<()> {
+        let needed = match self.workload {
+            Workload::Full => PROGRESS,
+            Workload::Light | Workload::Stamped => LIGHT_PROGRESS,
+        };
         let mut before = Vec::new();
         for host in hosts {
             before.push(self.count(*host)?);
         }
         let began = Instant::now();
         for (host, before) in hosts.iter().zip(before) {
-            while self.count(*host)? < before + PROGRESS {
+            while self.count(*host)? < before + needed {
                 if began.elapsed() > LIMIT {
                     bail!("host {host} makes no progress\n{}", self.explain());
                 }
@@ -241,16 +289,16 @@ impl Testbed {
 
     /// The paths of all members' state files.
     pub(crate) fn states(&self) -> impl Iterator<Item = PathBuf> + '_ {
-        (0..MEMBERS).map(|host| self.state(host))
+        (0..self.members).map(|host| self.state(host))
     }
 
     /// Stops all workers and returns each member's state.
     pub(crate) fn finish(&mut self) -> anyhow::Result<Vec<String>> {
-        for host in 0..HOSTS {
+        for host in 0..=self.members {
             self.ask(host, "stop")?;
         }
         let mut states = Vec::new();
-        for host in 0..MEMBERS {
+        for host in 0..self.members {
             let path = self.state(host);
             self.ask(host, &format!("state {}", path.display()))?;
             states.push(fs::read_to_string(path)?);
@@ -264,7 +312,7 @@ impl Drop for Testbed {
     /// Kills the processes and unmounts the disks, so that the directory can be removed.
     fn drop(&mut self) {
         self.children.clear();
-        for host in (0..MEMBERS).filter(|_| self.durable) {
+        for host in (0..self.members).filter(|_| self.durable) {
             let mut unmount = std::process::Command::new("umount");
             let disk = self.disk(host);
             if let Err(error) = namespaces::run(&mut unmount, &format!("{}", disk.display())) {

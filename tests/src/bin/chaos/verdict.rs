@@ -8,6 +8,7 @@ use mosaik_tests::groups::{Op, Sequential};
 
 use super::{
     bank,
+    member::Workload,
     record::{self, RecordedOp, now},
     testbed::Testbed,
 };
@@ -35,6 +36,8 @@ pub(crate) struct Window {
     pub(crate) served: Option<(Vec<usize>, u64, u64)>,
     /// Whether every operation started in this window must succeed.
     pub(crate) flawless: bool,
+    /// The maximum time without an acknowledged command, in milliseconds. Queries do not count.
+    pub(crate) command_pause: Option<u64>,
 }
 
 impl Window {
@@ -47,6 +50,7 @@ impl Window {
             cut_off: None,
             served: None,
             flawless: false,
+            command_pause: None,
         }
     }
 
@@ -69,6 +73,23 @@ impl Window {
             self.name
         );
         Ok(longest)
+    }
+
+    /// If `command_pause` is set, checks and returns the longest time without an acknowledged command.
+    fn check_commands(&self, asked: &[RecordedOp]) -> anyhow::Result<Option<u64>> {
+        let Some(limit) = self.command_pause else {
+            return Ok(None);
+        };
+        let commands = asked
+            .iter()
+            .filter(|it| matches!(it.operation.op(), Op::Change(_)));
+        let millis = silence(commands, self.begin..self.end);
+        ensure!(
+            millis <= limit,
+            "{}: commands paused for {millis} ms",
+            self.name
+        );
+        Ok(Some(millis))
     }
 
     /// Checks that no operation both started and succeeded on a host while it was isolated.
@@ -147,9 +168,12 @@ pub(crate) fn check(
         if let Some(millis) = window.check_served(&asked)? {
             writeln!(text, "    {:<40} {millis:>19} ms", "on one host")?;
         }
+        if let Some(millis) = window.check_commands(&asked)? {
+            writeln!(text, "    {:<40} {millis:>19} ms", "commands only")?;
+        }
         window.check_cut_off(&asked)?;
         window.check_flawless(&asked)?;
-        ensure!(millis < LONGEST, "{}: too long", window.name);
+        ensure!(millis < LONGEST, "{}: paused for {millis} ms", window.name);
     }
     let first = states.first().context("no state")?;
     let same = states.iter().all(|state| state == first);
@@ -176,9 +200,11 @@ pub(crate) fn check(
         applied.len(),
         operations.len() - changes.len(),
     )?;
-    let records = testbed.records().iter().map(|(_, path)| path.as_path());
-    let summary = bank::verdict(records, testbed.states())?;
-    writeln!(text, "  {summary}")?;
+    if testbed.workload == Workload::Full {
+        let records = testbed.records().iter().map(|(_, path)| path.as_path());
+        let summary = bank::verdict(records, testbed.states())?;
+        writeln!(text, "  {summary}")?;
+    }
     print!("{text}");
     Ok(())
 }
