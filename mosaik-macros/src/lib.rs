@@ -129,7 +129,7 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | `founders = N` | the network's, which is 1 | members that found the group together, 1 to 9; 1 is *development mode* |
 /// | `voters = N` | 5 | target number of voters: odd, up to 9 |
 /// | `durable = required` | `if_possible` | whether the log is on disk: `required`, `if_possible`, `volatile` |
-/// | `evict_after = "…"` | `"30s"` | how long a voter must be silent before it may be replaced |
+/// | `evict_after = "…"` | `"30s"` | how long a voter must be silent before it may be replaced; by default, a volatile group with a learner waits 3 s |
 /// | `recover_after = "…"`, or `recover = after("…")` | never | how long the quorum must be lost before the remaining members found the group again |
 /// | `command_timeout = "…"` | `"10s"` | how long a command or query waits for its answer |
 /// | `fail_fast`, or `fail_fast = true` | `false` | calls fail immediately while too few voters are connected |

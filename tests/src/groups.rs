@@ -4,6 +4,7 @@ mod auction;
 mod odd;
 mod online;
 mod restores;
+mod scripts;
 
 use std::{
     cell::Cell,
@@ -29,6 +30,7 @@ use mosaik::{
     },
 };
 
+pub use self::scripts::Script;
 use self::{
     odd::Odd,
     restores::{Restores, Standby},
@@ -86,6 +88,8 @@ pub struct Plan {
     pub restores: bool,
     /// Whether the group has timers and a leader task, and gets a new program meanwhile. All hosts are writers.
     pub has_timers: bool,
+    /// The faults that are added to those of the nemesis.
+    pub script: Script,
 }
 
 /// A kind of campaign: a group and the faults to inject.
@@ -121,9 +125,8 @@ fn no_crash() -> Nemesis {
 
 /// The campaigns that groups have to survive.
 ///
-/// Each campaign has fewer writers than twice the founders. With more writers, both sides of a
-/// partition could found a charter. One charter would later be abandoned, along with its
-/// acknowledged commands.
+/// With twice as many writers as founders, faults begin after the founding. Otherwise both sides of a
+/// partition might never learn of each other, and each found a charter.
 pub fn kinds() -> Vec<Kind> {
     let lazy = |plan| Plan { lazy: true, ..plan };
     let far = |plan| Plan { far: true, ..plan };
@@ -184,7 +187,36 @@ pub fn kinds() -> Vec<Kind> {
             .chain(broken_links()),
     );
     kinds.extend(with_timers(&kinds));
+    kinds.extend(scripted());
     kinds
+}
+
+/// The campaigns with a [`Script`].
+fn scripted() -> [Kind; 4] {
+    let with = |script, writers| Plan {
+        script,
+        lazy: script == Script::Crowd,
+        has_timers: script == Script::WrongClock,
+        restores: script == Script::WrongClock,
+        ..plan(writers, 0, 3, true)
+    };
+    let rare = Nemesis {
+        every: Duration::from_secs(15),
+        duration: Duration::from_secs(45),
+        degrade: 0,
+        clock: 0,
+        ..hasty()
+    };
+    [
+        kind("durable, 10", with(Script::Crowd, 10), rare.clone()),
+        kind("durable, 20", with(Script::Crowd, 20), rare.clone()),
+        kind(
+            "steps in the round trip",
+            with(Script::Steps, 3),
+            rare.clone(),
+        ),
+        kind("timers, a wrong clock", with(Script::WrongClock, 3), rare),
+    ]
 }
 
 /// The campaigns with timers and leader tasks. Each has the faults of another campaign.
@@ -334,6 +366,7 @@ fn plan(writers: usize, observers: usize, founders: usize, durable: bool) -> Pla
         has_odd_member: false,
         restores: false,
         has_timers: false,
+        script: Script::None,
     }
 }
 
@@ -348,10 +381,6 @@ fn kind(name: &'static str, plan: Plan, nemesis: Nemesis) -> Kind {
 
 /// Runs a campaign and returns the number of seeds run and the operation counts.
 pub fn campaign(kind: &Kind, seeds: Range<u64>) -> (u64, Seen) {
-    let Plan {
-        writers, founders, ..
-    } = kind.plan;
-    assert!(writers < 2 * founders, "{writers} may found twice");
     let seen = Cell::new(Seen::default());
     let hosts = kind.plan.writers + kind.plan.observers + kind.plan.clients;
     let campaign = Campaign::new(hosts)
@@ -546,6 +575,7 @@ pub fn run(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
             ..Conditions::default()
         });
     }
+    let schedule = &plan.script.extend(world, schedule);
     match plan.has_timers {
         true => auction::run(world, schedule, plan),
         false => run_registers(world, schedule, plan),
@@ -567,11 +597,15 @@ fn run_registers(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
     };
     let hosts = world.hosts();
     world.run(async {
-        for (n, host) in hosts.iter().enumerate() {
+        join_all(hosts.iter().enumerate().map(async |(n, host)| {
+            if let Some(delay) = plan.script.start(world) {
+                world.sleep(delay).await;
+            }
             let run = run.clone();
             host.start(move |host| run.clone().run_process(host, n));
-        }
-        if has_damage(schedule) {
+        }))
+        .await;
+        if has_damage(schedule) || plan.writers >= 2 * plan.founders {
             run.healed(&hosts).await;
         }
         let is_over = Cell::new(false);

@@ -1,6 +1,6 @@
 //! The operations that all handles of a store share.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc};
 
 use super::published::Published;
 use crate::{
@@ -143,11 +143,6 @@ impl Store {
     /// The encoding rules for the store's types.
     pub(super) fn rules(&self) -> &Arc<Rules> {
         self.group.rules()
-    }
-
-    /// How long a write waits for its result, and how long a transaction retries.
-    pub(super) fn command_timeout(&self) -> Duration {
-        self.group.command_timeout()
     }
 }
 

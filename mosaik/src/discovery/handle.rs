@@ -4,7 +4,6 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::sync::{broadcast, mpsc, oneshot};
 
-use super::proto::offer;
 use super::{
     Catalog, Config, Dial, DialError, DiscoveryStatus, Entry, EntryError, Events, Offer, Refusal,
     RendezvousStatus, Snapshots, SyncError,
@@ -19,6 +18,7 @@ use super::{
     shared::{DiscoveryInner, INPUT_BACKLOG, Input, empty_snapshot},
     snapshot::Rtts,
 };
+use super::{proto::offer, rendezvous::SEARCH};
 use crate::{
     compact::VecMap,
     id::{PeerAddr, PeerId},
@@ -295,6 +295,34 @@ impl Discovery {
         let catalog = self.catalog();
         let is_known = |peer: &PeerId| catalog.contains(peer);
         self.shared.rendezvous.has_looked(is_known)
+    }
+
+    /// Probes a peer that another subsystem cannot reach. A peer that has died with all its neighbours is otherwise
+    /// listed for minutes.
+    pub(crate) async fn suspect(&self, entry: &Entry) {
+        self.shared
+            .send_input(Input::Missed(entry.peer(), entry.boot()))
+            .await;
+    }
+
+    /// Names a bootstrap peer, a source or a found peer for which a founding must still wait.
+    pub(crate) fn unanswered(&self) -> Option<String> {
+        if self.shared.started.elapsed() >= SEARCH {
+            return None;
+        }
+        let catalog = self.catalog();
+        let found = self
+            .shared
+            .rendezvous
+            .unanswered(|peer| catalog.contains(peer));
+        let status = self.shared.status();
+        let given = status
+            .bootstrap
+            .iter()
+            .find(|(peer, it)| !it.myself && !catalog.contains(peer));
+        given
+            .map(|(peer, _)| format!("bootstrap peer {}", peer.short()))
+            .or(found)
     }
 
     /// The source that discovered a peer. `None` if another peer introduced it, or if it dialed

@@ -105,7 +105,7 @@ pub(super) struct DiscoveryInner {
     /// The sources, and the peers that they have found.
     pub(super) rendezvous: Rendezvous,
     pub(super) apart: Mutex<apart::Peers>,
-    started: Instant,
+    pub(super) started: Instant,
     own: Mutex<LocalEntry>,
     status: Mutex<DiscoveryStatus>,
 }

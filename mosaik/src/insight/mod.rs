@@ -42,7 +42,7 @@ pub use crate::status::{
 pub(crate) use driver::start;
 pub(crate) use exchange::survey;
 pub(crate) use facts::Sources;
-pub(crate) use node::Insight;
+pub(crate) use node::{Insight, default_name};
 pub use readiness::Readiness;
 pub use survey::{Finding, Node, Offers, Silence, Survey};
 #[cfg(feature = "cli")]

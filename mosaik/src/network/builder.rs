@@ -72,6 +72,7 @@ pub struct Builder {
     #[cfg(feature = "lan")]
     pub(super) lan: Option<bool>,
     founders: usize,
+    pub(super) founded_by: Option<Vec<String>>,
     heal_damaged_logs: bool,
 }
 
@@ -110,6 +111,7 @@ impl Builder {
             #[cfg(feature = "lan")]
             lan: None,
             founders: 1,
+            founded_by: None,
             heal_damaged_logs: true,
         }
     }
@@ -127,7 +129,7 @@ impl Builder {
     ///   `MOSAIK_NO_LAN`, `MOSAIK_DHT_BOOTSTRAP`, `MOSAIK_SHARED_SECRET`, `MOSAIK_SHARED_SECRET_FILE`,
     ///   `MOSAIK_ALSO_ACCEPT_SECRET`, `MOSAIK_SECRET_KEY` and `MOSAIK_ACCESS_TICKET`.
     /// - Single values: `MOSAIK_NAME`, `MOSAIK_ZONE`, `MOSAIK_DATA_DIR` and `MOSAIK_HTTP`.
-    /// - Lists with commas: `MOSAIK_TAGS`, `MOSAIK_BIND` and `MOSAIK_RELAYS`.
+    /// - Lists with commas: `MOSAIK_TAGS`, `MOSAIK_FOUNDED_BY`, `MOSAIK_BIND` and `MOSAIK_RELAYS`.
     ///
     /// A bad value makes [`build`](Self::build) fail with [`BuildError::Variable`]. A simulated node reads no variable.
     pub fn env(mut self) -> Self {
@@ -395,6 +397,15 @@ impl Builder {
         self
     }
 
+    /// Lets only nodes with one of these [names](Self::name) found a group. Default: any writer may be a founder.
+    ///
+    /// Give all nodes the same list. If it names fewer than `2 × founders` nodes, no partition can found a group
+    /// twice, unless those nodes lose their disks. With an empty list, the node only joins groups that exist.
+    pub fn founded_by(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.founded_by = Some(names.into_iter().map(Into::into).collect());
+        self
+    }
+
     /// Sets whether a node with damaged logs moves them aside and rejoins its groups as a new member.
     /// Default: true.
     ///
@@ -483,6 +494,14 @@ impl Builder {
         {
             return Err(BuildError::Name);
         }
+        if self
+            .founded_by
+            .iter()
+            .flatten()
+            .any(|name| name.is_empty() || name.len() > MAX_NAME)
+        {
+            return Err(BuildError::FoundedBy);
+        }
         match &self.zone {
             Some(zone) if zone.is_empty() || zone.len() > MAX_ZONE => Err(BuildError::Zone),
             _ => Ok(()),
@@ -565,6 +584,14 @@ impl Builder {
         groups::Config {
             resources: self.resources.clone(),
             founders: self.founders,
+            names: groups::Names {
+                own: self
+                    .name
+                    .clone()
+                    .unwrap_or_else(insight::default_name)
+                    .into(),
+                founded_by: self.founded_by.as_deref().map(Into::into),
+            },
             heal: self.heal_damaged_logs,
             dir: data_dir.map(DataDir::groups),
             bootstrap: bootstrap.iter().map(|addr| addr.peer).collect(),
@@ -857,6 +884,9 @@ pub enum BuildError {
     /// The node's name is empty or too long.
     #[error("the node's name must have 1 to {MAX_NAME} bytes; give another, or leave `name` out")]
     Name,
+    /// A name in [`founded_by`](Builder::founded_by) is empty or too long.
+    #[error("each name in `founded_by` must have 1 to {MAX_NAME} bytes")]
+    FoundedBy,
     /// The node's zone is empty or too long.
     #[error("the zone must have 1 to {MAX_ZONE} bytes; give another, or leave `zone` out")]
     Zone,

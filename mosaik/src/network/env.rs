@@ -13,6 +13,8 @@ type Setter = fn(&mut Builder, &str) -> Result<(), String>;
 
 const SECRET: &str = "MOSAIK_SHARED_SECRET";
 const SECRET_FILE: &str = "MOSAIK_SHARED_SECRET_FILE";
+/// An empty value is an empty list, with which the node founds nothing.
+const FOUNDED_BY: &str = "MOSAIK_FOUNDED_BY";
 
 /// The variables that must not be empty. A gap in a template would else open the network, or lose the data.
 const NEVER_EMPTY: [&str; 6] = [
@@ -68,6 +70,10 @@ const VARIABLES: &[(&str, Setter)] = &[
     ("MOSAIK_NAME", |it, text| {
         set(&mut it.name, Some(word(text, MAX_NAME)?))
     }),
+    (FOUNDED_BY, |it, text| {
+        let names = list(text).map(|name| word(name, MAX_NAME));
+        set(&mut it.founded_by, Some(names.collect::<Result<_, _>>()?))
+    }),
     ("MOSAIK_ZONE", |it, text| {
         set(&mut it.zone, Some(word(text, MAX_ZONE)?))
     }),
@@ -106,7 +112,7 @@ pub(super) fn apply(
             Some("") if NEVER_EMPTY.contains(&variable) => {
                 Err("it is empty; give a value, or unset it".into())
             }
-            Some("") => Ok(()),
+            Some("") if variable != FOUNDED_BY => Ok(()),
             Some(_) if variable == SECRET_FILE && var(SECRET).is_some() => {
                 Err(format!("{SECRET} is set too; unset one of them"))
             }
@@ -196,6 +202,8 @@ mod tests {
         );
         check(new().tags(["a"]), "TAGS", "b, c,", new().tags(["b", "c"]));
         check(new().name("a"), "NAME", "b", new().name("b"));
+        check(new(), "FOUNDED_BY", "a, b", new().founded_by(["a", "b"]));
+        check(new(), "FOUNDED_BY", "", new().founded_by([""; 0]));
         check(new().zone("a"), "ZONE", "b\n", new().zone("b"));
         check(
             new().bind(old),

@@ -132,7 +132,8 @@ pub(super) async fn transact<T>(
     store: &Store,
     mut attempt: impl FnMut(&StoreSnapshot) -> (Option<T>, Proposal),
 ) -> Result<Option<T>, GroupError> {
-    let deadline = rt::now() + store.command_timeout();
+    let began = rt::now();
+    let deadline = || store.group().deadline(began);
     // Whether the published snapshot includes every write acknowledged before this call.
     let mut is_fresh = false;
     let (mut has_lost, mut has_waited, mut place) = (false, false, None::<Place<'_>>);
@@ -147,7 +148,7 @@ pub(super) async fn transact<T>(
                 place = (place.filter(|held| held.is_for(footprint)))
                     .or_else(|| contention.join(footprint?, has_lost));
                 if let Some(waiting) = place.as_mut().filter(|place| !place.has_turn()) {
-                    waiting.wait(deadline).await;
+                    waiting.wait(deadline()).await;
                     if !proposal.reads_still_valid(&store.published().load()) {
                         has_waited = true;
                         continue;
@@ -172,7 +173,7 @@ pub(super) async fn transact<T>(
         }
         // A result arrives only after this node has applied the entries that the result depends on.
         is_fresh = true;
-        if rt::now() >= deadline {
+        if rt::now() >= deadline() {
             return Err(GroupError::Contended);
         }
     }

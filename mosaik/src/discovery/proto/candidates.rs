@@ -193,6 +193,15 @@ impl Candidates {
         peers.all(|(peer, candidate)| candidate.tried || is_known(peer))
     }
 
+    /// A candidate that is not in the catalog. The DHT lists dead peers for long, so one failed dial settles those.
+    pub(crate) fn unanswered(&self, is_known: impl Fn(&PeerId) -> bool) -> Option<PeerId> {
+        let is_stale = |it: &Candidate| it.error.is_some() && it.addrs.keys().eq([&Source::Dht]);
+        let mut peers = self.peers.iter();
+        peers
+            .find(|(peer, it)| !is_stale(it) && !is_known(peer))
+            .map(|(peer, _)| *peer)
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.peers.is_empty()
     }

@@ -23,6 +23,8 @@ use crate::{
 
 /// How long a group with one founder waits for the first lookup of every source: 5 s.
 pub(super) const FIRST_LOOKUP: Duration = Duration::from_secs(5);
+/// How long after the start a founding waits for an address or a peer that does not answer: 10 s.
+pub(in crate::discovery) const SEARCH: Duration = Duration::from_secs(10);
 /// Maximum number of unreachable candidates in the status.
 const MAX_UNREACHED: usize = 3;
 
@@ -43,6 +45,7 @@ impl Finder {
         let state = SourceState {
             since,
             has_looked: false,
+            expects_more: false,
             last_error: None,
         };
         shared.rendezvous.state().sources.insert(source, state);
@@ -73,6 +76,13 @@ impl Finder {
     /// Reports a successful lookup. Call after each lookup, even if it found no peers.
     pub(in crate::discovery) fn looked(&self) {
         self.update(None);
+    }
+
+    /// Reports whether the source knows of addresses or peers that have not answered. A founding waits for them.
+    pub(super) fn expect_more(&self, expects_more: bool) {
+        if let Some(state) = self.shared.rendezvous.state().sources.get_mut(&self.source) {
+            state.expects_more = expects_more;
+        }
     }
 
     /// Whether a lookup has finished, so that groups no longer wait for this source.
@@ -108,6 +118,7 @@ pub(super) struct State {
 struct SourceState {
     since: Instant,
     has_looked: bool,
+    expects_more: bool,
     last_error: Option<String>,
 }
 
@@ -150,6 +161,32 @@ impl Rendezvous {
             self.awaited.send_replace(Some(now));
         }
         now >= asked.unwrap_or(now) + FIRST_LOOKUP
+    }
+
+    /// Names a source or a found peer that has not answered yet. Starts the lookups that are postponed.
+    pub(in crate::discovery) fn unanswered(
+        &self,
+        is_known: impl Fn(&PeerId) -> bool,
+    ) -> Option<String> {
+        let state = self.state();
+        let looks = |it: &SourceState| !it.has_looked && it.since.elapsed() < FIRST_LOOKUP;
+        if state.sources.values().any(looks) {
+            self.awaited
+                .send_if_modified(|it| it.is_none() && it.replace(rt::now()).is_none());
+        }
+        let source = state
+            .sources
+            .iter()
+            .find(|(_, it)| looks(it) || it.expects_more);
+        let peer = || {
+            Some(format!(
+                "peer {}",
+                state.candidates.unanswered(is_known)?.short()
+            ))
+        };
+        source
+            .map(|(source, _)| format!("the source `{source}`"))
+            .or_else(peer)
     }
 
     /// When a caller started to wait for the first lookups. A source that has postponed its lookup

@@ -10,7 +10,10 @@ use std::{
     collections::BTreeSet,
     io,
     net::{SocketAddr, ToSocketAddrs as _},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -80,9 +83,11 @@ pub(in crate::discovery) fn start(shared: &Arc<DiscoveryInner>, config: Option<C
 /// Periodically reports the peers at these hosts, until dropped.
 async fn look_up(finder: Finder, key: Key, names: Vec<String>) {
     let (mut backoff, mut is_first) = (BACKOFF, true);
+    finder.expect_more(true);
     loop {
+        let is_silent = AtomicBool::new(false);
         let lookups = names.iter().map(async |name| {
-            let found = find(&key, name).await;
+            let found = find(&key, name, &is_silent).await;
             let peers = found.map_err(|error| format!("{name}: {error}"))?;
             peers.into_iter().for_each(|addr| finder.found(addr));
             Ok::<_, String>(())
@@ -99,19 +104,24 @@ async fn look_up(finder: Finder, key: Key, names: Vec<String>) {
             Some(error) => finder.failed(error),
             None => finder.looked(),
         }
+        finder.expect_more(is_silent.into_inner());
         is_first = false;
         rt::sleep(backoff.delay()).await;
     }
 }
 
 /// Returns the peers at the addresses of a host. Fails if no peer answers.
-async fn find(key: &Key, name: &str) -> io::Result<Vec<PeerAddr>> {
+///
+/// Sets `is_silent` if a node may run at an address that does not answer. A closed port is an answer: a node that starts there
+/// later asks by itself.
+async fn find(key: &Key, name: &str, is_silent: &AtomicBool) -> io::Result<Vec<PeerAddr>> {
     let host = name.to_owned();
     let resolve = move || {
         host.to_socket_addrs()
             .map(|addrs| addrs.collect::<BTreeSet<_>>())
     };
     let addrs = rt::timeout(RESOLVE_LIMIT, rt::run_on_thread(resolve)).await;
+    is_silent.fetch_or(!matches!(addrs, Ok(Ok(Ok(_)))), Ordering::Relaxed);
     let addrs = addrs.map_err(|_| silent("the DNS does not answer"))?;
     let addrs = addrs.flatten()?.into_iter().take(MAX_ADDRS);
     let asked = addrs.map(|addr| async move {
@@ -126,7 +136,15 @@ async fn find(key: &Key, name: &str) -> io::Result<Vec<PeerAddr>> {
                 let known = peers.entry(peer).or_insert_with(|| PeerAddr::new(peer));
                 known.ips.insert(addr);
             }
-            Err(error) => errors.push(format!("{}: {error}", addr.ip())),
+            Err(error) => {
+                use io::ErrorKind::{HostUnreachable, NetworkUnreachable, TimedOut};
+                let is_unreached = matches!(
+                    error.kind(),
+                    TimedOut | HostUnreachable | NetworkUnreachable
+                );
+                is_silent.fetch_or(is_unreached, Ordering::Relaxed);
+                errors.push(format!("{}: {error}", addr.ip()));
+            }
         }
     }
     if peers.is_empty() {

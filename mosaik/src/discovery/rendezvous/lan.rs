@@ -44,6 +44,7 @@ const MAX_LAN_PEERS: usize = 1024;
 pub(in crate::discovery) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, keys: Keys) {
     loop {
         if let Err(error) = listen(&shared, &finder, &keys).await {
+            finder.expect_more(false);
             finder.failed(error);
         }
         rt::sleep(RETRY).await;
@@ -66,10 +67,11 @@ async fn listen(shared: &DiscoveryInner, finder: &Finder, keys: &Keys) -> mdns_s
         }
         let strangers = lan_peers.strangers(|peer| catalog.contains(peer));
         let is_busy = first_lookup.is_some() || !strangers.is_empty();
+        let has_looked = first_lookup.take_if(|end| now >= *end).is_some();
+        finder.expect_more(first_lookup.is_some() || !strangers.is_empty());
         for addr in introducers.choose(strangers, catalog.is_empty(), now) {
             finder.found(addr);
         }
-        let has_looked = first_lookup.take_if(|end| now >= *end).is_some();
         if !lan_peers.members.is_empty() {
             silent = now;
             finder.looked();
@@ -89,7 +91,7 @@ async fn listen(shared: &DiscoveryInner, finder: &Finder, keys: &Keys) -> mdns_s
             biased;
             event = daemons.next() => lan_peers.on_event(event?, keys, shared.me()),
             Ok(()) = snapshots.changed() => {}
-            () = rt::sleep(wait) => {}
+            () = rt::sleep_until(first_lookup.unwrap_or(now + wait)) => {}
         }
     }
 }

@@ -53,6 +53,7 @@ pub(crate) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, dir: Option
         })
         .await;
         let alone = shared.snapshots.borrow().is_empty();
+        finder.expect_more(!looked.found.is_empty());
         for addr in introducers.choose(looked.found, alone, rt::now()) {
             finder.found(addr);
         }

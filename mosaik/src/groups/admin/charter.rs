@@ -68,7 +68,7 @@ impl Groups {
     /// **If the charter has no quorum, each of its members that answers erases its replica.** The
     /// member then joins another charter, or founds the group again if there is none. Members
     /// refuse the request during the first seconds after the quorum is lost. If you need the state,
-    /// [export](Self::export) it first.
+    /// [export](Self::export) it first. The other writers that answer forget the charter too.
     ///
     /// # Errors
     /// See [`CharterOrderError`].
@@ -109,20 +109,29 @@ impl Groups {
         key: Option<&str>,
     ) -> Result<(), CharterOrderError> {
         let report = self.report(name).await?;
-        let recipients = recipients(order, members(&report, charter));
-        if recipients.is_empty() {
-            return Err(CharterOrderError::NoMember);
+        let mut recipients = recipients(order, members(&report, charter));
+        let is_lost = |it: &&MemberReport| !it.online && it.role != MemberRole::Superseded;
+        if order == CharterRequest::End && recipients.iter().all(is_lost) {
+            recipients.extend(
+                report
+                    .answers()
+                    .filter(|it| it.charter == Some(charter) && is_outside(it)),
+            );
         }
+        let mut result = Err(CharterOrderError::NoMember);
         let what = match order {
             CharterRequest::End => AdminAction::EndCharter(charter),
             CharterRequest::Resume => AdminAction::ResumeCharter(charter),
         };
-        for peer in recipients.into_iter().map(|view| view.peer) {
+        for view in recipients {
+            let peer = view.peer;
             let answer = self
                 .send_order((report.id, peer), what, key, RECOVERY + TIMEOUT)
                 .await;
             match answer.map_err(|why| CharterOrderError::Unanswered { peer, why })? {
-                AdminResponse::Charter(Ok(())) => {}
+                AdminResponse::Charter(Ok(())) => result = Ok(()),
+                // An observer remembers no charter.
+                AdminResponse::Charter(Err(CharterError::NotMember)) if is_outside(view) => {}
                 AdminResponse::Charter(Err(why)) => {
                     return Err(CharterOrderError::Failed { peer, why });
                 }
@@ -136,7 +145,7 @@ impl Groups {
                 }
             }
         }
-        Ok(())
+        result
     }
 }
 
@@ -159,4 +168,9 @@ fn members(report: &GroupReport, charter: [u8; 16]) -> Vec<&MemberReport> {
         view.charter == Some(charter) && matches!(view.role, Voter | Learner | Superseded)
     });
     members.collect()
+}
+
+/// Whether a node is neither voter nor learner.
+fn is_outside(view: &MemberReport) -> bool {
+    matches!(view.role, MemberRole::Follower | MemberRole::Founding)
 }

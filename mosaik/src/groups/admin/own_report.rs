@@ -56,7 +56,12 @@ fn render(me: MemberId, facts: &GroupFacts) -> MemberReport {
         online: status.online,
         leader: status.leader.map(|leader| leader.peer),
         term: status.term,
-        charter: facts.replica.as_ref().map(|it| *it.charter.as_bytes()),
+        charter: facts
+            .replica
+            .as_ref()
+            .map(|it| it.charter)
+            .or(status.held)
+            .map(|it| *it.as_bytes()),
         version,
         behind: match facts.position().and_then(|it| it.committed) {
             Some(committed) => lag(committed, version),

@@ -253,7 +253,12 @@ impl GroupReport {
     pub(super) fn agreed(&self) -> impl Iterator<Item = &MemberReport> {
         let living = |view: &&MemberReport| {
             let role = view.role;
-            view.charter.is_some() && !matches!(role, MemberRole::Superseded | MemberRole::Ended)
+            // A writer without a replica only remembers its charter.
+            view.charter.is_some()
+                && !matches!(
+                    role,
+                    MemberRole::Superseded | MemberRole::Ended | MemberRole::Founding
+                )
         };
         let is_agreed = move |member: &&MemberReport| {
             let knows = |view: &MemberReport| {

@@ -127,9 +127,9 @@ impl Caller {
             let mut outcome = pin!(pending_command.outcome());
             let executed = rt::timeout(timeout.min(PATIENCE), outcome.as_mut()).await;
             match executed {
-                Err(_) if timeout > PATIENCE => {
-                    keep_waiting(&shared, outcome, timeout - PATIENCE).await
-                }
+                Err(elapsed) => keep_waiting(&shared, outcome, began, timeout)
+                    .await
+                    .ok_or(elapsed),
                 executed => executed,
             }
         };
@@ -155,7 +155,7 @@ impl Caller {
     pub(crate) async fn read(&self) -> Result<u64, GroupError> {
         let began = rt::now();
         let mut timing = begin(&self.shared, &self.shared.queries, began)?;
-        let ready = self.answered(self.catch_up()).await;
+        let ready = self.answered(began, self.catch_up()).await;
         let result = ready.unwrap_or_else(|_| Err(unanswered(&self.shared, began)));
         metrics::query_ended(timing.end(verdict(result.as_ref().err())));
         result
@@ -174,14 +174,18 @@ impl Caller {
     }
 
     /// Waits for an answer until the timeout. If the wait is long, logs the obstacle.
-    async fn answered<T>(&self, answer: impl Future<Output = T>) -> Result<T, Elapsed> {
+    async fn answered<T>(
+        &self,
+        began: Instant,
+        answer: impl Future<Output = T>,
+    ) -> Result<T, Elapsed> {
         let mut answer = pin!(answer);
-        let answered = rt::timeout(self.timeout.min(PATIENCE), answer.as_mut()).await;
-        if answered.is_ok() || self.timeout <= PATIENCE {
-            return answered;
+        match rt::timeout(self.timeout.min(PATIENCE), answer.as_mut()).await {
+            Err(elapsed) => wait_longer(&self.shared, answer, began, self.timeout)
+                .await
+                .ok_or(elapsed),
+            answered => answered,
         }
-        self.shared.report_wait();
-        rt::timeout(self.timeout - PATIENCE, answer).await
     }
 
     /// Asks a member for the answer to an encoded query.
@@ -193,7 +197,7 @@ impl Caller {
         let began = rt::now();
         let mut timing = begin(&self.shared, &self.shared.queries, began)?;
         let result = match self
-            .answered(ClientSession::query(&self.shared, query))
+            .answered(began, ClientSession::query(&self.shared, query))
             .await
         {
             Ok(answered) => answered.and_then(|answer| match answer {
@@ -252,15 +256,34 @@ fn verdict(error: Option<&GroupError>) -> Verdict {
     }
 }
 
-/// Logs the obstacle, then waits for the rest of the timeout. The future is boxed so that crates
-/// that send commands do not compile it.
+/// Logs the obstacle, then waits for the rest of the timeout, which a founding may extend.
+async fn wait_longer<F: Future + Unpin>(
+    shared: &GroupInner,
+    mut answer: F,
+    began: Instant,
+    timeout: Duration,
+) -> Option<F::Output> {
+    if timeout > PATIENCE {
+        shared.report_wait();
+    }
+    while let Some(rest) = timeout.checked_sub(shared.timeout_start(began).elapsed())
+        && !rest.is_zero()
+    {
+        if let Ok(answer) = rt::timeout(rest, &mut answer).await {
+            return Some(answer);
+        }
+    }
+    None
+}
+
+/// Boxes [`wait_longer`], so that crates that send commands do not compile it.
 fn keep_waiting<'a>(
     shared: &'a GroupInner,
     outcome: Pin<&'a mut (dyn Future<Output = Result<Blob, GroupError>> + Send + 'a)>,
-    rest: Duration,
-) -> BoxFuture<'a, Result<Result<Blob, GroupError>, Elapsed>> {
-    shared.report_wait();
-    Box::pin(rt::timeout(rest, outcome))
+    began: Instant,
+    timeout: Duration,
+) -> BoxFuture<'a, Option<Result<Blob, GroupError>>> {
+    Box::pin(wait_longer(shared, outcome, began, timeout))
 }
 
 /// The error for a command that timed out before it was sent.

@@ -392,6 +392,11 @@ impl<M> Group<M> {
         self.joined.options.command_timeout
     }
 
+    /// The end of the timeout of a call, which a founding may postpone.
+    pub(crate) fn deadline(&self, began: rt::Instant) -> rt::Instant {
+        self.joined.shared.timeout_start(began) + self.command_timeout()
+    }
+
     pub(crate) fn caller(&self) -> Caller {
         Caller {
             shared: self.joined.shared.clone(),

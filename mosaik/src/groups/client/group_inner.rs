@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use super::{
     charter_requests::{CharterRequests, RECOVERY},
+    founding_delay::{FoundingDelay, founded_at},
     route::LeaderRoute,
     session::ClientSession,
     via_member::ViaMember,
@@ -54,6 +55,7 @@ pub(crate) struct GroupInner {
     /// The time of the last warning about a wait, and whether that warning included a cause.
     reported: Mutex<Option<(Instant, bool)>>,
     charter_requests: CharterRequests,
+    founding_delay: FoundingDelay,
     pub(crate) commands: Tally,
     pub(crate) queries: Tally,
     pub(crate) task_failures: Mutex<VecMap<u64, TaskFailures>>,
@@ -165,6 +167,7 @@ impl GroupInner {
             fail_fast: OnceLock::new(),
             reported: Mutex::default(),
             charter_requests: CharterRequests::default(),
+            founding_delay: FoundingDelay::default(),
             commands: Tally::default(),
             queries: Tally::default(),
             task_failures: Mutex::default(),
@@ -276,6 +279,18 @@ impl GroupInner {
             peer: peer.unwrap_or(asked),
             schema: Some(format!("{why}; {wait}")),
         }))
+    }
+
+    pub(crate) fn founding_delay(&self) -> &FoundingDelay {
+        &self.founding_delay
+    }
+
+    /// The instant from which the timeout of a call counts. The first founding may postpone it.
+    pub(crate) fn timeout_start(&self, began: Instant) -> Instant {
+        self.founding_delay.start_of(began, || {
+            let discovery = self.discovery().filter(|_| self.progress.get().is_none())?;
+            founded_at(&discovery.catalog(), self.id)
+        })
     }
 
     pub(crate) fn awaited(&self) -> Vec<Awaited> {

@@ -6,6 +6,7 @@
 pub(crate) mod call_batcher;
 pub(crate) mod charter_requests;
 mod encoded;
+mod founding_delay;
 pub(crate) mod group_inner;
 pub(crate) mod leader_client;
 mod leader_watch;

@@ -200,8 +200,11 @@ impl PendingCommand {
                     };
                 }
                 Stage::Sent(in_flight) => {
-                    let result = in_flight.await;
-                    self.on_result(result)?
+                    let result = (&mut *in_flight).await;
+                    match in_flight.confirm(result, self.shared.progress()) {
+                        Some(result) => self.on_result(result)?,
+                        None => true,
+                    }
                 }
                 Stage::Due | Stage::Batched(_) => {
                     let route = match self.permitted(current_route(&mut routes))? {

@@ -1,6 +1,6 @@
 //! The options of a group, and how members compare them.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use super::error::Refusal;
 use crate::{
@@ -31,6 +31,8 @@ pub struct Options {
     /// Whether the log is kept on disk. Default: if the network has a data directory.
     pub durable: Durability,
     /// How long a voter must be silent before it may be replaced. Default 30 s.
+    ///
+    /// If a volatile group does not set this, a learner replaces a silent voter after 3 s.
     pub evict_after: Duration,
     /// How long the quorum must be lost before the survivors recover automatically.
     ///
@@ -106,6 +108,18 @@ pub struct Options {
     /// for one start if you know that the bytes mean the same. Also set it if mosaik 0.1.0 was the last
     /// to write the data, with this program's types. After a switch, the option has no effect.
     pub ignore_stored_types: bool,
+    /// Whether a setter has set `evict_after`, perhaps to its default.
+    pub(crate) declares_evict_after: Uncompared,
+}
+
+/// A flag that does not make two sets of options unequal.
+#[derive(Clone, Copy, Debug, Eq)]
+pub(crate) struct Uncompared(pub(crate) bool);
+
+impl PartialEq for Uncompared {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 impl Default for Options {
@@ -126,6 +140,7 @@ impl Default for Options {
             preference: Preference::Neutral,
             upgrade_after: Duration::from_secs(600),
             ignore_stored_types: false,
+            declares_evict_after: Uncompared(false),
         }
     }
 }
@@ -167,6 +182,23 @@ pub(crate) struct ResolvedOptions {
     pub(crate) voter_options: membership::Options,
     pub(crate) key: [u8; 32],
     pub(crate) options: Options,
+    pub(crate) names: Names,
+}
+
+/// This node's name, and the names that founders must have.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Names {
+    pub(crate) own: Arc<str>,
+    pub(crate) founded_by: Option<Arc<[String]>>,
+}
+
+impl Names {
+    /// Whether a node of this name may be a founder. `None` is an unknown name.
+    pub(crate) fn allows(&self, name: Option<&str>) -> bool {
+        self.founded_by
+            .as_ref()
+            .is_none_or(|names| names.iter().any(|it| Some(&**it) == name))
+    }
 }
 
 impl Options {
@@ -225,6 +257,7 @@ impl Options {
             voter_options,
             key,
             options: self,
+            names: Names::default(),
         })
     }
 
@@ -255,6 +288,12 @@ impl Options {
 }
 
 impl ResolvedOptions {
+    /// Whether a silent voter is replaced before `evict_after`. A process that has lost its memory never returns.
+    pub(crate) fn replaces_soon(&self) -> bool {
+        let is_default = self.options.evict_after == membership::Options::default().evict_after;
+        !self.durable && is_default && !self.options.declares_evict_after.0
+    }
+
     /// Checks that another member's terms match ours. Durability may differ.
     pub(crate) fn compare(&self, theirs: &Terms) -> Result<(), Refusal> {
         let ours = &self.terms;
@@ -336,6 +375,7 @@ macro_rules! setters {
         /// How long a voter must be silent before it may be replaced. Default 30 s.
         pub fn evict_after(mut self, silence: ::std::time::Duration) -> Self {
             self.options.evict_after = silence;
+            self.options.declares_evict_after.0 = true;
             self
         }
 

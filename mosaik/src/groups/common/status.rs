@@ -7,7 +7,11 @@ use super::{
     task_failures::TaskFailures,
 };
 use crate::{
-    groups::proto::{founding::verdict::Rival, membership::Membership, timing::Timing},
+    groups::proto::{
+        founding::{charter::CharterId, verdict::Rival},
+        membership::Membership,
+        timing::Timing,
+    },
     id::{GroupId, MemberId, PeerId},
 };
 
@@ -18,6 +22,15 @@ pub(crate) const CHANGED: &str = "changed by its restart";
 
 /// Begins the note of a member whose replica does not run.
 pub(crate) const SICK: &str = "sick: ";
+
+/// Describes [`GroupStatus::awaits_vote`].
+pub(crate) const AWAITS_VOTE: &str = "a voter is missing, so this new node is not ready until it or another learner has replaced that voter";
+/// Describes [`GroupStatus::is_younger`].
+pub(crate) const YOUNGER: &str =
+    "an older charter of the group also serves commands, so the nodes of the younger are not ready";
+/// Describes [`GroupStatus::has_low_tokens`].
+pub(crate) const LOW_TOKENS: &str =
+    "a charter with greater fencing tokens has ended, so consumers may refuse the leader tasks";
 
 /// This node's view of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,6 +56,14 @@ pub(crate) struct GroupStatus {
     pub(crate) behind: u64,
     /// Whether this member has yet to apply entries that were committed when it joined.
     pub(crate) joining: bool,
+    /// Whether this writer could replace a missing voter, and has never been ready.
+    pub(crate) awaits_vote: bool,
+    /// The charter that this writer has held, while no replica runs.
+    pub(crate) held: Option<CharterId>,
+    /// Whether an older charter also serves commands, so that this node is not ready.
+    pub(crate) is_younger: bool,
+    /// Whether an ended charter had greater fencing tokens, and a member of an earlier version keeps them from rising.
+    pub(crate) has_low_tokens: bool,
     /// The reasons for the current membership. Only the leader knows them.
     pub(crate) membership_notes: Vec<String>,
     /// The peers that this member refuses, or that refuse this member.
@@ -280,6 +301,7 @@ impl GroupStatus {
     fn forget_peers(&mut self) {
         (self.resting, self.joining, self.behind) = (false, false, 0);
         (self.recovery, self.sickness) = (None, None);
+        (self.awaits_vote, self.is_younger, self.has_low_tokens) = (false, false, false);
         self.missing.clear();
     }
 
@@ -296,6 +318,14 @@ impl GroupStatus {
 
     fn notes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for note in self.clock.iter().chain(&self.full) {
+            writeln!(f, "  {note}")?;
+        }
+        let flags = [
+            (self.awaits_vote, AWAITS_VOTE),
+            (self.is_younger, YOUNGER),
+            (self.has_low_tokens, LOW_TOKENS),
+        ];
+        for (_, note) in flags.iter().filter(|(is_set, _)| *is_set) {
             writeln!(f, "  {note}")?;
         }
         if let Some(timing) = self.timing.filter(|timing| *timing != Timing::default()) {

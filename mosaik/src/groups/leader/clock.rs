@@ -10,7 +10,7 @@ use super::peer_clocks::Clocks;
 use crate::{
     groups::{
         proto::{
-            clock::{Judge, Offset, Verdict, is_known},
+            clock::{Judge, LIMIT, MajorityTimes, Offset, Verdict, is_known, majority_times},
             group_time::{GroupTime, Source, TimeSample},
         },
         raft::Status,
@@ -18,6 +18,9 @@ use crate::{
     id::MemberId,
     rt::{self, Instant, lock, watch},
 };
+
+/// How long a new leader waits for the clocks of a majority, and how often it looks.
+const MEASURING: (Duration, Duration) = (Duration::from_secs(2), Duration::from_millis(10));
 
 /// This member's clock, checked against the voters' clocks on every read. Clones share it.
 #[derive(Clone, Debug)]
@@ -60,23 +63,59 @@ impl Clock {
     /// The timestamp for a new entry, in milliseconds since 1970. `applied` holds the timestamp of
     /// an applied entry, and an instant by which that time had been reached.
     pub(crate) fn stamp(&self, applied: Option<(u64, Instant)>) -> u64 {
-        let (clock, applied) = self.samples(applied);
-        lock(&self.state).time.next_timestamp(clock, applied)
+        let (_, clock, voters) = self.read();
+        self.next(&mut lock(&self.state).time, clock, voters, applied)
     }
 
     /// The timestamp that an entry would get now. Later timestamps may be smaller.
     pub(crate) fn peek(&self, applied: Option<(u64, Instant)>) -> u64 {
-        let (clock, applied) = self.samples(applied);
+        let (_, clock, voters) = self.read();
         let mut time = lock(&self.state).time;
+        self.next(&mut time, clock, voters, applied)
+    }
+
+    fn next(
+        &self,
+        time: &mut GroupTime,
+        clock: TimeSample,
+        voters: Option<MajorityTimes>,
+        applied: Option<(u64, Instant)>,
+    ) -> u64 {
+        // The time is 0 until the first timestamp.
+        let applied = applied
+            .filter(|(time, _)| *time > 0)
+            .map(|(time, at)| TimeSample {
+                time,
+                at: self.moment(at),
+            });
+        let clock = time.confirm(clock, voters, applied);
         time.next_timestamp(clock, applied)
     }
 
-    fn samples(&self, applied: Option<(u64, Instant)>) -> (TimeSample, Option<TimeSample>) {
-        let applied = applied.map(|(time, at)| TimeSample {
-            time,
-            at: self.moment(at),
-        });
-        (self.read().1, applied)
+    /// Waits a short time until a majority of the clocks is measured. Before that, a timestamp would continue from
+    /// the last entry, which may be days old.
+    pub(crate) async fn measured(&self) {
+        let (until, pause) = (rt::now() + MEASURING.0, MEASURING.1);
+        while self.status.borrow().leader == Some(self.me)
+            && self.read().2.is_none()
+            && rt::now() < until
+        {
+            rt::sleep(pause).await;
+        }
+    }
+
+    /// Describes a group time that most clocks do not confirm.
+    pub(crate) fn doubt(&self, applied: Option<(u64, Instant)>) -> Option<&'static str> {
+        let voters = self.read().2?;
+        if voters.is_disputed() {
+            return Some(
+                "the voters' clocks differ by more than 10 s and no majority agrees, so the group's time runs on from its last entry",
+            );
+        }
+        let follows_wall_clock = lock(&self.state).time.follows_wall_clock();
+        let is_ahead =
+            follows_wall_clock && self.peek(applied).saturating_sub(voters.reached) > LIMIT;
+        is_ahead.then_some("the group's time is more than 10 s ahead of most voters' clocks, and runs 10 % slower until they catch up")
     }
 
     /// Checks whether the clock is correct. The clock of a non-voter is not checked.
@@ -84,8 +123,8 @@ impl Clock {
         self.read().0
     }
 
-    /// Checks the clock, and returns the verdict and the corrected time.
-    fn read(&self) -> (Verdict, TimeSample) {
+    /// Checks the clock, and returns the verdict, the corrected time and the voters' times.
+    fn read(&self) -> (Verdict, TimeSample, Option<MajorityTimes>) {
         let now = rt::unix_millis();
         let (voters, offsets) = self.voters(now);
         let votes = voters.contains(&self.me);
@@ -100,10 +139,11 @@ impl Clock {
             time: verdict.correct(now),
             at: self.moment(rt::now()),
         };
+        let times = majority_times(&offsets, now);
         if votes && is_known(&offsets) {
             state.time.observe(clock);
         }
-        (verdict, clock)
+        (verdict, clock, times)
     }
 
     fn moment(&self, at: Instant) -> Duration {

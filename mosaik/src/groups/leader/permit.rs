@@ -34,9 +34,12 @@ impl Permits {
     }
 
     /// Whether `item` may be the next item of the log in `term`. The last step of an import revokes all
-    /// permits, because their tasks have read the state that the import replaces.
+    /// permits, because their tasks have read the state that the import replaces. So does a new floor, which
+    /// changes their token.
     pub(super) fn pass(&self, item: &Item, permit: Option<&Permit>, term: u64) -> bool {
-        if matches!(item, Item::Import(step) if matches!(**step, Step::Finish { .. })) {
+        if matches!(item, Item::Import(step) if matches!(**step, Step::Finish { .. }))
+            || item.floor().is_some()
+        {
             std::mem::take(&mut *lock(&self.0)).cancel();
         }
         permit.is_none_or(|permit| {

@@ -33,7 +33,10 @@ use super::{
 };
 use crate::{
     groups::{
-        machine::{ENTRY_FORMAT, Entry, Item, ItemReply, local_results::ResultFuture},
+        machine::{
+            ENTRY_FORMAT, Entry, Item, ItemReply, applied_index::AppliedIndex,
+            local_results::ResultFuture,
+        },
         message::{
             result::{ResultReceiver, SubmitError, SubmitResult},
             traces::Traces,
@@ -60,8 +63,36 @@ pub(crate) enum InFlight {
     Proposed(ResultReceiver),
     /// Sent to another member. The local replica may produce the result first.
     Forwarded(ResultReceiver, ResultFuture),
-    /// Sent to a member that forwards the item.
+    /// Sent to a member that forwards the item, or waiting for the local replica.
     Passed(BoxFuture<'static, SubmitResult>),
+}
+
+impl InFlight {
+    /// Takes the result of this future. If the leader has computed the result, this future waits again, for the
+    /// result of the local replica. The leader may run a faulty build.
+    pub(crate) fn confirm(
+        &mut self,
+        result: SubmitResult,
+        progress: &Arc<AppliedIndex>,
+    ) -> Option<SubmitResult> {
+        let (
+            Self::Forwarded(_, local),
+            Ok((at, ItemReply::Applied(_) | ItemReply::Panicked { .. })),
+        ) = (&mut *self, &result)
+        else {
+            return Some(result);
+        };
+        let Some(local) = local.take_pending() else {
+            return Some(result);
+        };
+        let (index, progress) = (at.index, progress.clone());
+        *self = Self::Passed(Box::pin(async move {
+            progress.wait_for(index).await;
+            // A replica that has installed a snapshot has no result.
+            local.delivered().map_or(result, Ok)
+        }));
+        None
+    }
 }
 
 impl Future for InFlight {
@@ -321,6 +352,12 @@ impl BatchSource for ProposerTask {
 
     /// Proposes an entry. The returned future delivers the result of each item.
     async fn send(&mut self, mut batch: Vec<Submission>) -> BatchFuture {
+        if self
+            .stamped
+            .is_none_or(|(term, _)| term != self.node.term())
+        {
+            Box::pin(self.clock.measured()).await;
+        }
         let term = self.check_permits(&mut batch);
         let calls = Self::count(&batch);
         let (items, reply_targets) =

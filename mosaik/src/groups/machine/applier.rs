@@ -277,6 +277,9 @@ impl Applier {
         let form = item.batch().map(|batch| (batch.schema, batch.independent));
         let (schema, independent) = form.unwrap_or_default();
         let state = &mut self.state;
+        if let Some(floor) = item.floor() {
+            state.imports.raise_floor(floor);
+        }
         let reply = match item {
             Item::Open { .. } if state.superseded.is_some() => ItemReply::Superseded,
             Item::Open { peer } => self.open(id.index, place, peer),
@@ -747,10 +750,7 @@ impl Applier {
 
     /// Identifies the last import in a cursor.
     fn import_tag(&self) -> u64 {
-        self.state
-            .imports
-            .done()
-            .map_or(0, |id| fencing::number(&id[8..]))
+        self.state.imports.done().map_or(0, fencing::import_tag)
     }
 
     /// The [floor](fencing) of the last import.

@@ -29,6 +29,9 @@ pub(crate) const MAX_COMMANDS: u32 = 65_536;
 /// applied. An output must therefore have the same encoded length on all replicas.
 pub(crate) const MAX_CALLS_OUTPUT: usize = 256 * 1024;
 
+/// No session has an id with this bit.
+const FLOOR_BIT: u64 = 1 << 63;
+
 /// A log entry in the format [`ENTRY_FORMAT`]. `B` is the buffer type of the encoded commands.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound(deserialize = "B: Deserialize<'de>"))]
@@ -58,7 +61,7 @@ pub(crate) struct Check {
 pub(crate) enum Item<B = Bytes> {
     /// A client of `peer` opens a session.
     Open { peer: PeerId },
-    /// The client of a session is gone.
+    /// The client of a session is gone. Also see [`Item::raising_floor`].
     Close { session: SessionId },
     /// A batch of commands that is applied contiguously, atomically and once.
     Commands {
@@ -102,6 +105,24 @@ pub(crate) enum Item<B = Bytes> {
     /// Runs up to `most` timers that are due. Only a group with timers logs this item, and versions before
     /// 0.1.2 cannot hold a replica of such a group.
     Fire { leader: PeerId, most: u32 },
+}
+
+impl<B> Item<B> {
+    /// The item that raises the floor of fencing tokens. It closes a session that cannot exist, so a version
+    /// before 0.1.3 can still apply the log.
+    pub(crate) fn raising_floor(floor: u64) -> Self {
+        Self::Close {
+            session: SessionId(FLOOR_BIT | floor),
+        }
+    }
+
+    /// The floor that this item sets, if any.
+    pub(crate) fn floor(&self) -> Option<u64> {
+        match self {
+            Self::Close { session } => session.0.checked_sub(FLOOR_BIT),
+            _ => None,
+        }
+    }
 }
 
 /// The contents of any item with commands.

@@ -13,6 +13,8 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::groups::proto::fencing;
+
 /// Maximum size of an imported state: 32 GiB. That is half the limit of a snapshot, which holds the
 /// partial import beside the current state.
 pub(crate) const MAX_IMPORT: u64 = 32 << 30;
@@ -144,6 +146,12 @@ impl Imports {
     /// The last completed import.
     pub(super) fn done(&self) -> Option<ImportId> {
         self.done
+    }
+
+    /// Raises the floor of fencing tokens, which the id of the last import holds.
+    pub(super) fn raise_floor(&mut self, floor: u64) {
+        let id = self.done.unwrap_or_default();
+        self.done = Some(fencing::import_id(floor.max(fencing::floor(id)), id));
     }
 
     /// Drops the partial import.

@@ -2,7 +2,7 @@
 //!
 //! Every replica computes the same reply to an item. A caller must wait for the entry to be applied
 //! locally anyway, so it need not also wait for the leader's response. The leader's response is
-//! still used if the replica installs a snapshot instead of applying the entry.
+//! only used if the replica installs a snapshot instead of applying the entry.
 //!
 //! Gain in `bench groups`, row "one after another, follower, p50": 183 µs with local results, 240
 //! µs without.
@@ -130,8 +130,25 @@ pub(crate) struct ResultFuture {
     inner: Arc<Inner>,
     key: Key,
     number: u64,
-    /// `None` once the channel has completed.
+    /// `None` once the channel has completed or has moved. This future then has no registration.
     result: Option<oneshot::Receiver<Reply>>,
+}
+
+impl ResultFuture {
+    /// Moves the registration into a new future, unless this future has completed.
+    pub(crate) fn take_pending(&mut self) -> Option<Self> {
+        Some(Self {
+            result: Some(self.result.take()?),
+            inner: self.inner.clone(),
+            key: self.key,
+            number: self.number,
+        })
+    }
+
+    /// The reply, if it has arrived.
+    pub(crate) fn delivered(mut self) -> Option<Reply> {
+        self.result.as_mut()?.try_recv().ok()
+    }
 }
 
 impl Future for ResultFuture {
@@ -149,6 +166,9 @@ impl Future for ResultFuture {
 
 impl Drop for ResultFuture {
     fn drop(&mut self) {
+        if self.result.is_none() {
+            return;
+        }
         let mut waiting = lock(&self.inner.waiting);
         if let Some((number, _)) = waiting.replies.get(&self.key)
             && *number == self.number

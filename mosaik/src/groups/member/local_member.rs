@@ -6,6 +6,7 @@
 mod attendance;
 mod charters;
 mod receive;
+mod stance;
 mod standing;
 mod steering;
 mod ticket_admission;
@@ -31,7 +32,7 @@ use super::{
     snapshot_copy,
 };
 use crate::{
-    compact::VecMap,
+    compact::{Order as _, VecMap},
     discovery::Entry,
     groups::{
         client::group_inner::GroupInner,
@@ -39,7 +40,7 @@ use crate::{
         leader::request_server,
         machine::recorder::Gates,
         message::peer::{
-            Control, GroupHeader, Header, Kind, LastMembership, Presence, Report, Standing,
+            Control, GroupHeader, Header, Kind, LastMembership, Presence, Report, Stance, Standing,
         },
         proto::{
             absence::Attendance,
@@ -107,7 +108,7 @@ struct MemberState {
     retirements: usize,
     /// `None` for observers, which never found a charter.
     founding: Option<Founding>,
-    /// False after the node has lost its logs to damage.
+    /// False while the driver forbids this member to be a founder.
     may_found: bool,
     outputs: VecDeque<Output>,
     notices: VecDeque<Notice>,
@@ -152,6 +153,9 @@ struct MemberState {
     standing: Standing,
     /// The last standing of each peer.
     standings: VecMap<PeerId, Standing>,
+    stance: Arc<Stance>,
+    /// The last stance of each peer, with the id of its connection.
+    stances: VecMap<PeerId, (u64, Arc<Stance>)>,
 }
 
 /// Receives the result of an ordered switch.
@@ -194,8 +198,8 @@ impl PeerSession {
 /// An event for the driver that is not an output of the founding protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Notice {
-    /// A peer opened a Raft stream for this charter.
-    RaftCalled(CharterId),
+    /// A peer opened a Raft stream for this charter and this incarnation.
+    RaftCalled(CharterId, MemberId),
     /// The given member is reachable again.
     PeerConnected(MemberId),
     /// The set of peers or their status has changed.
@@ -270,6 +274,8 @@ impl LocalMember {
             attendances: Attendances::default(),
             standing: Standing::new(&resolved, *shared.wishes().borrow()),
             standings: VecMap::new(),
+            stance: Arc::default(),
+            stances: VecMap::new(),
         };
         let local_member = Self {
             shared,
@@ -312,6 +318,9 @@ impl LocalMember {
             };
             core.founding = Some(founding);
             core.outputs.extend(out);
+            if self.resolved.founders > 1 {
+                core.send(Input::Backed(BTreeSet::new()));
+            }
             if !core.may_found {
                 core.send(Input::MayFound(false));
             }
@@ -370,7 +379,7 @@ impl LocalMember {
     }
 
     /// The terms that members compare, with the fingerprint of the base schema.
-    fn terms(&self) -> Terms {
+    pub(crate) fn terms(&self) -> Terms {
         Terms {
             fingerprint: Digest(self.shared.program().schemas().get().base.fingerprint()),
             ..self.resolved.terms
@@ -455,14 +464,17 @@ impl LocalMember {
     }
 
     /// Returns the timing for a new charter: the declared timing, or one derived from the round
-    /// trips to connected writers.
+    /// trips to the nearest writers that could fill the seats. Among many writers, some always answer late.
     pub(crate) fn timing(&self) -> Timing {
         self.resolved.timing.unwrap_or_else(|| {
             let peer_sessions = self.peer_sessions();
             let writers = peer_sessions
                 .iter()
                 .filter(|peer_session| peer_session.writer);
-            Timing::measured(writers.filter_map(|peer_session| peer_session.conn.round_trip()))
+            let mut round_trips: Vec<_> = writers.filter_map(|it| it.conn.round_trip()).collect();
+            round_trips.order();
+            round_trips.truncate(self.resolved.voter_options.target().max(2) - 1);
+            Timing::measured(round_trips)
         })
     }
 
@@ -683,6 +695,13 @@ impl LocalMember {
         core.found = core.found.map(DiskState::forgotten);
     }
 
+    /// Makes this member's presence pass the check that has found `rollback`. Returns `false` if it cannot.
+    pub(crate) fn excuse(&self, rollback: Rollback) -> bool {
+        let mut core = self.core();
+        let found = core.found.as_mut().filter(|it| it.charter_id.is_some());
+        found.map(|it| *it = it.excused(rollback)).is_some()
+    }
+
     /// Records that a peer detected a rollback of the local disk.
     pub(crate) fn set_rolled_back(&self) {
         self.core().rolled_back = true;
@@ -733,7 +752,7 @@ impl LocalMember {
         let replica = if header.to != self.me() {
             Err(CloseCode::Superseded)
         } else if let Kind::Raft(_) = kind {
-            Box::pin(self.raft_replica(from, charter_id)).await
+            Box::pin(self.raft_replica(from, header.to, charter_id)).await
         } else {
             let serving = self.serving.borrow().clone();
             let replica = serving.filter(|replica| replica.charter_id() == charter_id);
@@ -807,6 +826,7 @@ impl LocalMember {
     async fn raft_replica(
         &self,
         from: MemberId,
+        to: MemberId,
         charter_id: CharterId,
     ) -> Result<Arc<Replica>, CloseCode> {
         let may_answer = {
@@ -815,7 +835,7 @@ impl LocalMember {
             let founding = core.founding.as_ref();
             let may_answer = founding.is_some_and(|founding| founding.may_answer_raft(charter_id));
             if may_answer {
-                core.notices.push_back(Notice::RaftCalled(charter_id));
+                core.notices.push_back(Notice::RaftCalled(charter_id, to));
             }
             may_answer
         };
@@ -835,9 +855,9 @@ impl LocalMember {
             Ok(Ok(replica)) => replica.clone(),
             _ => return Err(CloseCode::TimedOut),
         };
-        // This member may have taken another base schema during the wait.
+        // This member may have taken another base schema or incarnation during the wait.
         replica
-            .filter(|_| self.peer_session(&from).is_some())
+            .filter(|it| it.me() == to && self.peer_session(&from).is_some())
             .ok_or(CloseCode::NotFound)
     }
 

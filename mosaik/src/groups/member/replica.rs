@@ -239,6 +239,11 @@ impl Replica {
         self.raft.as_ref().map(|raft| &raft.clock)
     }
 
+    /// Describes a group time that most clocks do not confirm.
+    pub(crate) fn time_doubt(&self) -> Option<&'static str> {
+        self.clock()?.doubt(self.applied.time())
+    }
+
     /// The commands that this replica may propose.
     pub(crate) fn gate(&self) -> &SupportedCommands {
         &self.gate
@@ -275,6 +280,7 @@ impl Replica {
             | Item::Switch(_)
             | Item::Fire { .. }
             | Item::Hold(_) => Err(SubmitError::Malformed),
+            _ if item.floor().is_some() => Err(SubmitError::Malformed),
             _ => self.admit(item, SupportedCommands::admit),
         };
         match admitted {

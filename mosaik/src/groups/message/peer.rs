@@ -1,6 +1,6 @@
 //! The stream headers and control messages of a peer connection.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -9,6 +9,7 @@ use crate::{
         common::{error::Refusal, options::ResolvedOptions, wishes::Wishes},
         proto::{
             founding::{
+                assent::Ballot,
                 charter::{Charter, CharterId, Terms},
                 message::Message,
             },
@@ -235,12 +236,21 @@ pub(crate) enum Control {
     Sick { group: GroupId, why: Option<String> },
     /// Answers each presence, and follows each change. Needs a receiver that has sent [`Control::GREETING`].
     Standing { group: GroupId, standing: Standing },
+    /// Answers each presence, and follows each change. Needs a receiver that has sent [`Control::KNOWS_STANCE`].
+    Stance { group: GroupId, stance: Arc<Stance> },
 }
 
 impl Control {
     /// The first message of a node of version 0.1.2 or later. An earlier version ignores this message,
     /// because no ping has the number 0. It would close the connection after a message that it does not know.
     pub(crate) const GREETING: Self = Self::Echoed { question: 0 };
+
+    /// The second message of a node of version 0.1.3 or later. An earlier version ignores this message, because no
+    /// clock probe has the number 0.
+    pub(crate) const KNOWS_STANCE: Self = Self::Clock(ClockMessage::Tell {
+        question: 0,
+        now: 0,
+    });
 
     pub(crate) fn group(&self) -> Option<GroupId> {
         match self {
@@ -259,6 +269,7 @@ impl Control {
             | Self::Health { group, .. }
             | Self::Sick { group, .. }
             | Self::Standing { group, .. }
+            | Self::Stance { group, .. }
             | Self::Verdict { group, .. } => Some(*group),
         }
     }
@@ -339,6 +350,30 @@ impl Standing {
     pub(crate) fn is_valid(&self) -> bool {
         self.zone.as_ref().is_none_or(|it| it.len() <= MAX_ZONE)
     }
+}
+
+/// The facts that a writer shares with all other writers, whichever charter they hold.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Stance {
+    /// The writer's incarnation.
+    pub(crate) boot: u64,
+    /// The node's name, which `founded_by` may require.
+    pub(crate) name: Arc<str>,
+    pub(crate) ballot: Ballot,
+    pub(crate) stranded: Option<Stranded>,
+    /// The last charter that has ended on this node, and the epoch of its fencing tokens.
+    pub(crate) ended: Option<(CharterId, u64)>,
+    /// The round trip to a majority, if it has lengthened the writer's timeouts.
+    pub(crate) distance: Duration,
+}
+
+/// The log of a writer that is neither voter nor learner, and reaches no voter or learner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Stranded {
+    pub(crate) charter_id: CharterId,
+    pub(crate) last: LogId,
+    /// Whether an operator has asked the writer to recover.
+    pub(crate) is_asked: bool,
 }
 
 /// The last membership known to a member whose log is lost. The member has stopped, so it cannot

@@ -99,6 +99,36 @@ fn median(voters: &[Option<Offset>]) -> Offset {
     }
 }
 
+/// Returns the latest time that a majority of the voters' clocks may have reached, and the earliest time that a
+/// majority may not have passed. Returns `None` unless a majority is measured. `now` is the local time.
+pub(crate) fn majority_times(voters: &[Option<Offset>], now: u64) -> Option<MajorityTimes> {
+    let (mut least, mut most): (Vec<i64>, Vec<i64>) = voters
+        .iter()
+        .flatten()
+        .map(|it| (it.least, it.most))
+        .unzip();
+    least.sort_unstable();
+    most.sort_unstable();
+    Some(MajorityTimes {
+        reached: now.saturating_add_signed(*most.iter().rev().nth(voters.len() / 2)?),
+        not_passed: now.saturating_add_signed(*least.get(voters.len() / 2)?),
+    })
+}
+
+/// The result of [`majority_times`], in milliseconds since 1970.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct MajorityTimes {
+    pub(crate) reached: u64,
+    pub(crate) not_passed: u64,
+}
+
+impl MajorityTimes {
+    /// Whether no majority of the clocks agrees on the time.
+    pub(crate) fn is_disputed(self) -> bool {
+        self.not_passed.saturating_sub(self.reached) > LIMIT
+    }
+}
+
 /// Whether the voters' median is bounded, which requires measurements of a majority.
 pub(crate) fn is_known(voters: &[Option<Offset>]) -> bool {
     voters.iter().flatten().count() > voters.len() / 2

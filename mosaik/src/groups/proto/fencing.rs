@@ -4,6 +4,8 @@
 //! milliseconds, unless an import has set a higher *floor*. A descendant is dated after the epoch of
 //! its ancestor, and an import sets the floor above the epoch of the export.
 //!
+//! If a charter ends in favour of another, the survivor raises its floor above the epoch of the ended charter.
+//!
 //! Older versions must replicate both numbers unchanged. So the time is part of the charter id, and
 //! the floor is part of the import id. A marker tells such ids from the random ids of older versions.
 
@@ -14,7 +16,7 @@ const TERM_BITS: u32 = 20;
 /// The distance to the next epoch. A term may overflow its bits, so this leaves room for 2^28 terms.
 const GAP: u64 = 256;
 /// The greatest epoch, with which tokens stay below 2^63.
-const MAX_EPOCH: u64 = (1 << 43) - GAP;
+pub(crate) const MAX_EPOCH: u64 = (1 << 43) - GAP;
 const MARKER: [u8; 4] = *b"fnc1";
 
 pub(crate) fn token(epoch: u64, term: u64) -> u64 {
@@ -67,6 +69,14 @@ pub(crate) fn floor(import: [u8; 16]) -> u64 {
     match import[6..10] == MARKER {
         true => number(&import[..6]),
         false => 0,
+    }
+}
+
+/// Identifies an import in a cursor. An id that only holds a floor stands for no import.
+pub(crate) fn import_tag(import: [u8; 16]) -> u64 {
+    match import == import_id(floor(import), [0; 16]) {
+        true => 0,
+        false => number(&import[8..]),
     }
 }
 

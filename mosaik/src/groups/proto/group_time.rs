@@ -5,6 +5,8 @@
 //!
 //! - Group time never stops. If clocks are set back, it runs at 90% of their rate until they catch
 //!   up.
+//! - Group time jumps ahead only as far as a majority of all voters' clocks have reached. While no majority
+//!   agrees, it runs on by the leader's monotonic clock.
 //! - [Steady](Source::Steady) time ignores clock steps, so a lifetime of one minute really lasts
 //!   one minute.
 //!
@@ -13,7 +15,7 @@
 
 use std::time::Duration;
 
-use super::clock::LIMIT;
+use super::clock::{LIMIT, MajorityTimes};
 
 /// The maximum group time in milliseconds since 1970: the end of the year 9999. Some systems cannot
 /// represent later times.
@@ -39,6 +41,12 @@ pub(crate) struct TimeSample {
 }
 
 impl TimeSample {
+    /// Extrapolates at the full rate.
+    fn run_on(self, now: Duration) -> u64 {
+        self.time
+            .saturating_add(millis(now.saturating_sub(self.at)))
+    }
+
     /// Extrapolates the lower bound to `now`.
     fn least_at(self, now: Duration) -> u64 {
         let passed = now.saturating_sub(self.at);
@@ -56,6 +64,8 @@ pub(crate) struct GroupTime {
     skipped: i64,
     /// The sample behind the latest timestamp issued.
     issued: Option<TimeSample>,
+    /// The sample from which the time runs on while the voters do not confirm the clock.
+    unconfirmed_since: Option<TimeSample>,
 }
 
 impl GroupTime {
@@ -76,6 +86,40 @@ impl GroupTime {
                 self.skipped = self.skipped.saturating_add(step);
             }
         }
+    }
+
+    /// Limits a reading of the clock to the times that the voters confirm.
+    pub(crate) fn confirm(
+        &mut self,
+        clock: TimeSample,
+        voters: Option<MajorityTimes>,
+        applied: Option<TimeSample>,
+    ) -> TimeSample {
+        let own = clock.time.saturating_sub_signed(self.skipped);
+        // One sample serves for as long as possible, because each new sample loses a fraction of a millisecond.
+        let earlier = [self.issued, applied, self.unconfirmed_since.take()]
+            .into_iter()
+            .flatten();
+        let latest = earlier.max_by_key(|it| it.run_on(clock.at));
+        let running = latest.map(|it| it.run_on(clock.at));
+        let time = match (voters, running) {
+            (None, running) => running.unwrap_or(own),
+            (Some(voters), None) => own.min(voters.reached),
+            (Some(voters), Some(running)) if voters.is_disputed() => {
+                running.max(own.min(voters.reached))
+            }
+            (Some(voters), Some(running)) => own.min(running.max(voters.reached)),
+        };
+        self.unconfirmed_since = latest.filter(|_| time != own && Some(time) == running);
+        TimeSample {
+            time: time.saturating_add_signed(self.skipped),
+            ..clock
+        }
+    }
+
+    /// Whether group time is meant to match the wall clock.
+    pub(crate) fn follows_wall_clock(&self) -> bool {
+        self.source == Source::Wall
     }
 
     /// Returns the timestamp for a new entry. `clock` is the current reading, and `applied` is the

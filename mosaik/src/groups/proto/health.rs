@@ -125,6 +125,8 @@ pub(crate) struct Facts<'a> {
     pub(crate) applied: Option<u64>,
     /// On the leader, the index of the last entry that each member has stored.
     pub(crate) stored: &'a VecMap<MemberId, Option<u64>>,
+    /// On a leader with other voters, when a majority last confirmed it in time. Raft takes no entry without that.
+    pub(crate) confirmed: Option<Duration>,
     /// Returns the time of the last Raft message from a member.
     pub(crate) contact: &'a dyn Fn(&MemberId) -> Option<Duration>,
 }
@@ -220,6 +222,10 @@ impl Monitor {
             let is_silent = *member != me && has_passed(track.contact + lease * SILENT_AFTER);
             let slowness = track.judge_pace(now, lease, &mut has_passed);
             let fault = is_silent.then_some(Fault::Silent).or(slowness);
+            let is_unconfirmed = *member == me
+                && facts.confirmed.is_some()
+                && has_passed(track.contact + lease * BEHIND_AFTER);
+            let fault = fault.or(is_unconfirmed.then_some(Fault::Stalled));
             failing.extend(fault.map(|fault| (*member, fault)));
         }
         let works = |member: &MemberId| *member == me || !failing.contains_key(member);
@@ -263,6 +269,11 @@ impl Track {
 
     fn update(&mut self, member: &MemberId, facts: &Facts<'_>, lease: Duration) {
         let position = if *member == facts.me {
+            // While entries are pending, the pace shows whether the leader commits.
+            let is_idle = facts.applied >= facts.last && facts.applied == self.position;
+            self.contact = self
+                .contact
+                .max(facts.confirmed.filter(|_| is_idle).unwrap_or(facts.now));
             facts.applied
         } else {
             let contact = (facts.contact)(member).unwrap_or_default();
@@ -293,6 +304,7 @@ impl Track {
 }
 
 #[cfg(test)]
+#[cfg(feature = "apart")]
 mod tests {
     use super::{Fault::*, *};
     use crate::groups::proto::membership::tests::n;
@@ -328,6 +340,8 @@ mod tests {
             last: Some(last),
             applied: Some(members[&n(me)].1),
             stored: &members.iter().map(|(it, at)| (*it, Some(at.1))).collect(),
+            confirmed: Some(Duration::from_millis(members[&n(1)].0))
+                .filter(|at| me == 1 && !at.is_zero()),
             contact: &|member| Some(Duration::from_millis(members[member].0)),
         })
     }
@@ -467,5 +481,21 @@ mod tests {
                 .lacks_majority
         };
         assert_eq!([lacks(60_999), lacks(61_000)], [false, true]);
+    }
+
+    /// The followers answer, but too late for Raft. The leader's own time stands for its last confirmation.
+    #[test]
+    fn idle_leader_without_confirmation_is_not_online() {
+        for (confirmed, is_out) in [(1900, false), (100, true)] {
+            let mut monitor = Monitor::default();
+            judge(&mut monitor, 1, 0, [(0, 9); 3]);
+            let judged = judge(
+                &mut monitor,
+                1,
+                2000,
+                [(confirmed, 9), (1990, 9), (1990, 9)],
+            );
+            assert_eq!(judged.verdict.obstacle(n(1), n(1)).is_some(), is_out);
+        }
     }
 }

@@ -11,6 +11,9 @@
 //! The disk must hold the highest term in which the member responded, and the committed entries
 //! that it acknowledged. Truncating other entries is not a rollback.
 //!
+//! A member that has since followed a leader of a later term than the record stays. That leader decides the
+//! history, and the member with the record may have to step out itself.
+//!
 //! This is a safety net, not a proof. Only members that have a record can detect a rollback, and
 //! records are lost when their process ends. A member's entries are known only to its leaders and
 //! to members that received its own report.
@@ -74,6 +77,18 @@ pub(crate) struct Rollback {
 }
 
 impl DiskState {
+    /// The state that passes the check which has found `rollback`.
+    pub(crate) fn excused(self, rollback: Rollback) -> Self {
+        let (found, least) = (self.extent, rollback.acknowledged);
+        Self {
+            extent: Extent {
+                term: found.term.max(least.term),
+                entries: found.entries.max(least.entries),
+            },
+            ..self
+        }
+    }
+
     /// The state of the same process after it has erased its log.
     pub(crate) fn forgotten(self) -> Self {
         Self {

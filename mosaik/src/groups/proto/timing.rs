@@ -27,10 +27,10 @@ const FARTHEST: Duration = Duration::from_secs(2);
 
 /// How long round trips must stay shorter before a member adopts a faster timing.
 const STABLE_FOR: Duration = Duration::from_secs(2);
-/// Extra delay for each further follower, so that followers do not restart Raft at the same time.
+/// Extra delay for each further follower, so that not all followers change their timeouts at once.
 const STAGGER: Duration = Duration::from_millis(500);
 
-/// The heartbeat and election timing of a group. The same on all members.
+/// The heartbeat and election timing of a group. Each member may [stretch](super::stretch) it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct Timing {
     /// Interval between the leader's heartbeats. Default 60 ms.

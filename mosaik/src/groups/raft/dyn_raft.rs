@@ -22,7 +22,7 @@ use openraft::{
 };
 
 use super::{
-    log_filter::Quiet,
+    clock::Scope,
     types::{Proposal, RaftVote, Types},
 };
 use crate::{
@@ -147,21 +147,21 @@ pub(super) trait DynRaft: fmt::Debug + Send + Sync + 'static {
 }
 
 /// A Raft whose methods run under the [log filter](super::log_filter).
-pub(super) struct QuietRaft<SM>
+pub(super) struct ScopedRaft<SM>
 where
     SM: RaftStateMachine<Types>,
 {
     pub(super) raft: Raft<Types, SM>,
-    pub(super) quiet: Quiet,
+    pub(super) scope: Scope,
 }
 
-impl<SM: RaftStateMachine<Types>> fmt::Debug for QuietRaft<SM> {
+impl<SM: RaftStateMachine<Types>> fmt::Debug for ScopedRaft<SM> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("QuietRaft").finish_non_exhaustive()
+        f.debug_struct("ScopedRaft").finish_non_exhaustive()
     }
 }
 
-impl<SM> DynRaft for QuietRaft<SM>
+impl<SM> DynRaft for ScopedRaft<SM>
 where
     SM: RaftStateMachine<Types, SnapshotData = Snapshot> + SnapshotSource,
 {
@@ -169,10 +169,10 @@ where
         &self,
         requests: BoxStream<'static, AppendEntriesRequest<Types>>,
     ) -> BoxStream<'static, Result<StreamAppendResult<Types>, Fatal<Types>>> {
-        let quiet = self.quiet.clone();
-        let mut answers = boxed(quiet.run(|| self.raft.stream_append(requests)));
+        let scope = self.scope.clone();
+        let mut answers = boxed(scope.run(|| self.raft.stream_append(requests)));
         boxed(stream::poll_fn(move |cx| {
-            quiet.run(|| answers.poll_next_unpin(cx))
+            scope.run(|| answers.poll_next_unpin(cx))
         }))
     }
 
@@ -180,21 +180,21 @@ where
         &self,
         request: VoteRequest<Types>,
     ) -> BoxFuture<'_, Result<VoteResponse<Types>, RaftError<Types>>> {
-        self.quiet.boxed(self.raft.vote(request))
+        self.scope.boxed(self.raft.vote(request))
     }
 
     fn pre_vote(
         &self,
         request: VoteRequest<Types>,
     ) -> BoxFuture<'_, Result<VoteResponse<Types>, RaftError<Types>>> {
-        self.quiet.boxed(self.raft.pre_vote(request))
+        self.scope.boxed(self.raft.pre_vote(request))
     }
 
     fn transfer(
         &self,
         request: TransferLeaderRequest<Types>,
     ) -> BoxFuture<'_, Result<TransferLeaderResponse<Types>, Fatal<Types>>> {
-        self.quiet.boxed(self.raft.handle_transfer_leader(request))
+        self.scope.boxed(self.raft.handle_transfer_leader(request))
     }
 
     fn install(
@@ -202,7 +202,7 @@ where
         vote: RaftVote,
         snapshot: SnapshotOf<Types, Snapshot>,
     ) -> BoxFuture<'_, Result<SnapshotResponse<Types>, Fatal<Types>>> {
-        self.quiet
+        self.scope
             .boxed(self.raft.install_full_snapshot(vote, snapshot))
     }
 
@@ -211,7 +211,7 @@ where
         term: Option<u64>,
         proposal: Proposal,
     ) -> BoxFuture<'_, Result<Proposed, Fatal<Types>>> {
-        self.quiet.boxed(async move {
+        self.scope.boxed(async move {
             let (responder, proposed) = ProgressResponder::complete_only();
             let write = self.raft.write(proposal).responder(responder);
             match term.map(openraft::vote::leader_id_std::CommittedLeaderId::new) {
@@ -223,14 +223,14 @@ where
     }
 
     fn read(&self, option: LinearizerOption) -> BoxFuture<'_, Read> {
-        self.quiet.boxed(async move {
+        self.scope.boxed(async move {
             let (read, _applied) = self.raft.get_read_log_id(option).await?;
             Ok(read)
         })
     }
 
     fn heartbeat(&self) -> BoxFuture<'_, Result<(), Fatal<Types>>> {
-        self.quiet
+        self.scope
             .boxed(async move { self.raft.trigger().heartbeat().await })
     }
 
@@ -238,7 +238,7 @@ where
         &self,
         members: std::collections::BTreeSet<MemberId>,
     ) -> BoxFuture<'_, Result<(), RaftError<Types, InitializeError<Types>>>> {
-        self.quiet.boxed(self.raft.initialize(members))
+        self.scope.boxed(self.raft.initialize(members))
     }
 
     fn change(
@@ -247,7 +247,7 @@ where
         demotes: bool,
         preconditions: Vec<Precondition<Types>>,
     ) -> BoxFuture<'_, Result<(), RaftError<Types, ClientWriteError<Types>>>> {
-        self.quiet.boxed(async move {
+        self.scope.boxed(async move {
             let changed = self
                 .raft
                 .change_membership_if(members, demotes, preconditions);
@@ -256,38 +256,38 @@ where
     }
 
     fn hand_over(&self, to: MemberId) -> BoxFuture<'_, Result<(), Fatal<Types>>> {
-        self.quiet
+        self.scope
             .boxed(async move { self.raft.trigger().transfer_leader(to).await })
     }
 
     fn retry(&self, member: MemberId) -> BoxFuture<'_, Result<(), Fatal<Types>>> {
-        self.quiet
+        self.scope
             .boxed(async move { self.raft.trigger().reset_backoff([member]).await })
     }
 
     fn image(&self) -> BoxFuture<'_, Result<Option<Image>, Fatal<Types>>> {
-        self.quiet.boxed(
+        self.scope.boxed(
             self.raft
                 .with_state_machine(|machine| ready(machine.image()).boxed()),
         )
     }
 
     fn snapshot(&self) -> BoxFuture<'_, Result<(), Fatal<Types>>> {
-        self.quiet
+        self.scope
             .boxed(async move { self.raft.trigger().snapshot().await })
     }
 
     fn purge(&self, upto: u64) -> BoxFuture<'_, Result<(), Fatal<Types>>> {
-        self.quiet
+        self.scope
             .boxed(async move { self.raft.trigger().purge_log(upto).await })
     }
 
     fn tick(&self, on: bool) {
-        self.quiet.run(|| self.raft.runtime_config().tick(on));
+        self.scope.run(|| self.raft.runtime_config().tick(on));
     }
 
     fn elect(&self, on: bool) {
-        self.quiet.run(|| self.raft.runtime_config().elect(on));
+        self.scope.run(|| self.raft.runtime_config().elect(on));
     }
 
     fn metrics(&self) -> WatchReceiverOf<Types, RaftMetrics<Types>> {
@@ -303,7 +303,7 @@ where
     }
 
     fn stop(&self) -> BoxFuture<'_, ()> {
-        self.quiet.boxed(async move {
+        self.scope.boxed(async move {
             if let Err(error) = self.raft.shutdown().await {
                 tracing::warn!(?error, "raft did not shut down cleanly");
             }
@@ -311,7 +311,7 @@ where
     }
 
     fn why_stopped(&self) -> BoxFuture<'_, Fatal<Types>> {
-        self.quiet.boxed(async move {
+        self.scope.boxed(async move {
             match self.raft.with_raft_state(|_| ()).await {
                 Ok(()) => Fatal::Stopped,
                 Err(fatal) => fatal,

@@ -26,6 +26,7 @@ use openraft::{LinearizerOption, errors::RaftError};
 use tokio::sync::Notify;
 
 use super::{
+    clock::RaftClock,
     early_commit::EarlyCommit,
     favourite::{Candidate, Favourite},
     last_contact::{LastContact, SentAt},
@@ -62,8 +63,9 @@ pub(super) struct Heartbeat {
     favourite: Favourite,
     /// Notified when an unreachable member becomes reachable.
     reachable: Notify,
-    /// A shorter heartbeat interval in milliseconds, or 0 to use the configured interval.
-    interval: AtomicU64,
+    pub(super) clock: Arc<RaftClock>,
+    /// The last term in which the member has asked for votes after a timeout.
+    campaigned_in: AtomicU64,
     led: Mutex<LeaderContact>,
     /// Whether any message has arrived from a leader.
     has_leader_contact: watch::Sender<bool>,
@@ -89,6 +91,12 @@ struct LeaderContact {
 
 impl Default for Heartbeat {
     fn default() -> Self {
+        Self::new(Timing::default())
+    }
+}
+
+impl Heartbeat {
+    pub(super) fn new(timing: Timing) -> Self {
         Self {
             awake: watch::Sender::new(true),
             lease_intact: AtomicBool::new(true),
@@ -97,7 +105,8 @@ impl Default for Heartbeat {
             campaigned: Notify::new(),
             favourite: Favourite::default(),
             reachable: Notify::new(),
-            interval: AtomicU64::new(0),
+            clock: Arc::new(RaftClock::new(timing)),
+            campaigned_in: AtomicU64::new(0),
             led: Mutex::default(),
             has_leader_contact: watch::Sender::new(false),
             last_contact: LastContact::default(),
@@ -106,9 +115,7 @@ impl Default for Heartbeat {
             early_commit: EarlyCommit::default(),
         }
     }
-}
 
-impl Heartbeat {
     pub(super) fn is_awake(&self) -> bool {
         *self.awake.borrow()
     }
@@ -220,17 +227,16 @@ impl Heartbeat {
         Some(std::mem::take(&mut led.longest_pause).max(pause))
     }
 
-    /// Shortens the heartbeat interval below the configured value.
-    pub(super) fn beat_every(&self, interval: Duration) {
-        let millis = u64::try_from(interval.as_millis()).unwrap_or(0);
-        self.interval.store(millis, Ordering::Relaxed);
+    pub(super) fn timing(&self) -> Timing {
+        self.clock.timing()
     }
 
-    fn interval(&self, timing: &Timing) -> Duration {
-        match self.interval.load(Ordering::Relaxed) {
-            0 => timing.heartbeat,
-            millis => timing.heartbeat.min(Duration::from_millis(millis)),
-        }
+    pub(super) fn note_campaign(&self, term: u64) {
+        self.campaigned_in.store(term, Ordering::Relaxed);
+    }
+
+    pub(super) fn campaigned_in(&self) -> u64 {
+        self.campaigned_in.load(Ordering::Relaxed)
     }
 
     /// Watches whether any message has arrived from a leader since the member started.
@@ -250,7 +256,6 @@ impl Heartbeat {
 /// Sends heartbeats while the member leads and is awake, and checks that a majority answers.
 pub(super) async fn run_heartbeats(
     server: Arc<Server>,
-    timing: Timing,
     mut status: watch::Receiver<Status>,
     heartbeat: Arc<Heartbeat>,
 ) {
@@ -266,7 +271,7 @@ pub(super) async fn run_heartbeats(
         let term = status.borrow().term;
         let (mut began, mut last) = (rt::now(), rt::now());
         loop {
-            let now = rt::now();
+            let (now, timing) = (rt::now(), heartbeat.timing());
             // A leader that has stalled has asked nobody, so the missing answers prove nothing.
             if now.duration_since(std::mem::replace(&mut last, now)) > timing.election_min {
                 began = now;
@@ -288,7 +293,7 @@ pub(super) async fn run_heartbeats(
             if !silent && !send_heartbeat(&server, &timing, &heartbeat, alone).await {
                 return;
             }
-            let next = now + heartbeat.interval(&timing);
+            let next = now + timing.heartbeat;
             let continues = tokio::select! {
                 biased;
                 lost = status.wait_for(|status| !status.leads_in(term)) => lost.is_ok().then_some(false),
@@ -318,7 +323,7 @@ async fn send_heartbeat(
         return server.core.heartbeat().await.is_ok();
     }
     let confirm = LinearizerOption::new(Some(Duration::ZERO), true);
-    let confirm = confirm.with_wait_timeout(timing.heartbeat);
+    let confirm = confirm.with_wait_timeout(heartbeat.clock.raft_duration(timing.heartbeat));
     match server.core.read(confirm).await {
         Ok(_) => {
             heartbeat.confirmed();
@@ -344,15 +349,14 @@ fn keeps_silent(age: Duration, lease: Duration) -> bool {
 /// Suspends campaigning for increasing periods while elections keep failing.
 pub(super) async fn run_election_backoff(
     server: Arc<Server>,
-    timing: Timing,
     mut status: watch::Receiver<Status>,
     heartbeat: Arc<Heartbeat>,
 ) {
-    let window = timing.election_max.saturating_mul(2);
     let (mut failed, mut last) = (0_u32, rt::now());
     loop {
         let term = status.borrow().term;
         heartbeat.campaigned.notified().await;
+        let window = heartbeat.timing().election_max.saturating_mul(2);
         let now = rt::now();
         if now.duration_since(last) > MAX_PAUSE + window {
             failed = 0;

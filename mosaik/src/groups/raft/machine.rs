@@ -311,14 +311,15 @@ impl RaftMachine {
             // The callers retry, and their sessions give them the results of a sound replica.
             return;
         }
+        // A caller that sees the index without its result takes the leader's result.
+        for outcome in unpublished_results.outcomes {
+            outcome.deliver();
+        }
         if let Some(index) = visible {
             self.applied.shared.index.advance(index);
         }
         for (responder, reply) in unpublished_results.answers {
             responder.send(reply);
-        }
-        for outcome in unpublished_results.outcomes {
-            outcome.deliver();
         }
     }
 
@@ -624,7 +625,12 @@ impl RaftSnapshotBuilder<Types> for Builder {
 impl Applied {
     /// Publishes the replica's progress to watchers.
     fn publish(&self, applier: &Applier) {
-        *lock(&self.shared.time) = Some((applier.now(), rt::now()));
+        let mut time = lock(&self.shared.time);
+        // An entry without a timestamp, such as a leader's first, must not restart the time since the last.
+        if time.is_none_or(|(known, _)| known != applier.now()) {
+            *time = Some((applier.now(), rt::now()));
+        }
+        drop(time);
         self.shared.progress.send_if_modified(|progress| {
             let (membership, at) = applier.membership();
             let known = progress.membership.as_ref().map(|known| known.log_id);

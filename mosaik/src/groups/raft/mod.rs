@@ -3,6 +3,7 @@
 //! - [`node`] is the interface for the rest of the crate. [`dyn_raft`] erases the state machine
 //!   type.
 //! - [`types`] and [`runtime`] supply openraft's type configuration and async runtime.
+//! - [`clock`] changes openraft's timeouts while it runs.
 //! - [`log`] and [`machine`] adapt a group's log and replica.
 //! - [`network`] sends requests over a node's connections, and `serve` answers them.
 //! - [`pipeline`] carries entries, and [`snapshot`] carries snapshots. [`latest_stream`] chooses
@@ -14,6 +15,7 @@
 //! - [`power_cut`] restricts votes after a power cut, and [`contradiction`] notices lost entries.
 //! - [`log_filter`] keeps openraft's messages out of the application's log.
 
+mod clock;
 mod commit_delay;
 mod compact;
 mod contradiction;

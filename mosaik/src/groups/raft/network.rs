@@ -41,7 +41,6 @@ use super::{
 };
 use crate::{
     groups::{
-        proto::timing::Timing,
         snapshot::{format::Snapshot, store::SnapshotStore},
         storage::{LogId, Vote},
     },
@@ -123,7 +122,7 @@ impl Default for Slots {
 #[derive(Debug)]
 pub(super) struct NetworkContext {
     pub(super) me: MemberId,
-    pub(super) timing: Timing,
+
     pub(super) connections: Arc<dyn MemberConnections>,
     pub(super) slots: Slots,
     pub(super) heartbeat: Arc<Heartbeat>,
@@ -137,7 +136,7 @@ impl NetworkContext {
         let rtt = self.connections.rtt(to).unwrap_or_default();
         MIN_IDLE_TIMEOUT
             .max(rtt.saturating_mul(4))
-            .max(self.timing.election_max)
+            .max(self.heartbeat.timing().election_max)
     }
 }
 
@@ -163,8 +162,8 @@ impl Network {
             committed: false,
         };
         let client = self.client(member, Purpose::Call);
-        let option = RPCOption::new(self.shared.idle_timeout(member));
-        let answer = client.ask_vote(Call::PreVote { vote, last: None }, option);
+        let limit = self.shared.idle_timeout(member);
+        let answer = client.ask_vote(Call::PreVote { vote, last: None }, limit);
         Some(ours(answer.await.ok()?.last_log_id.as_ref()))
     }
 
@@ -237,6 +236,10 @@ impl Client {
         answer
     }
 
+    fn limit(&self, option: &RPCOption) -> Duration {
+        self.shared.heartbeat.clock.real_duration(option.hard_ttl())
+    }
+
     /// Makes a call on a stream of its own.
     async fn call(
         &self,
@@ -265,9 +268,8 @@ impl Client {
     async fn ask_vote(
         &self,
         call: Call,
-        option: RPCOption,
+        limit: Duration,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let limit = option.hard_ttl();
         let answer = self.call(call, RPCTypes::Vote, limit).await?;
         let checked = match answer {
             CallAnswer::Vote {
@@ -308,7 +310,7 @@ impl RaftNetworkV2<Types> for Client {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let (shared, target) = (self.shared.clone(), self.target);
-        let limit = option.hard_ttl();
+        let limit = self.limit(&option);
         let asked = rt::timeout(limit, self.ask(rpc)).await;
         let asked = asked.unwrap_or(Err(CallError::Late(limit)));
         asked
@@ -385,12 +387,15 @@ impl RaftNetworkV2<Types> for Client {
         let last = ours(rpc.last_log_id.as_ref());
         let checked = self.check_caution(last);
         checked.map_err(|error| error.of(&self.shared, self.target, RPCTypes::Vote))?;
+        if !rpc.leadership_transfer {
+            self.shared.heartbeat.note_campaign(rpc.vote.leader_id.term);
+        }
         let call = Call::Vote {
             vote: types::vote(&rpc.vote),
             last,
             transfer: rpc.leadership_transfer,
         };
-        self.ask_vote(call, option).await
+        self.ask_vote(call, self.limit(&option)).await
     }
 
     async fn pre_vote(
@@ -406,7 +411,10 @@ impl RaftNetworkV2<Types> for Client {
             last,
             member: self.shared.me,
         };
-        let (heartbeat, lease) = (&self.shared.heartbeat, self.shared.timing.election_max);
+        let (heartbeat, lease) = (
+            &self.shared.heartbeat,
+            self.shared.heartbeat.timing().election_max,
+        );
         let outrun = || CallError::Outrun.of(&self.shared, self.target, RPCTypes::Vote);
         heartbeat.campaigns();
         if !heartbeat.may_campaign(me, lease) {
@@ -417,7 +425,7 @@ impl RaftNetworkV2<Types> for Client {
             return Err(error.of(&self.shared, self.target, RPCTypes::Vote));
         };
         let call = Call::PreVote { vote, last };
-        let answer = self.ask_vote(call, option).await?;
+        let answer = self.ask_vote(call, self.limit(&option)).await?;
         // This member may have granted a pre-vote to a better candidate meanwhile.
         if answer.vote_granted && !heartbeat.may_campaign(me, lease) {
             return Err(outrun());
@@ -445,7 +453,7 @@ impl RaftNetworkV2<Types> for Client {
             to: *req.to_node_id(),
             last: ours(req.last_log_id()),
         };
-        let (action, limit) = (RPCTypes::TransferLeader, option.hard_ttl());
+        let (action, limit) = (RPCTypes::TransferLeader, self.limit(&option));
         match self.call(call, action, limit).await? {
             CallAnswer::Accepted => Ok(Ok(())),
             CallAnswer::VoteChanged(actual) => Ok(Err(TransferLeaderError::VoteChanged {
@@ -464,8 +472,11 @@ impl RaftNetworkV2<Types> for Client {
     }
 
     fn backoff(&self) -> Option<Backoff> {
-        let mut backoff = rt::Backoff::new(self.shared.timing.heartbeat.min(MAX_PAUSE), MAX_PAUSE);
-        Some(Backoff::new(std::iter::repeat_with(move || backoff.step())))
+        let clock = self.shared.heartbeat.clock.clone();
+        let mut backoff = rt::Backoff::new(clock.timing().heartbeat.min(MAX_PAUSE), MAX_PAUSE);
+        Some(Backoff::new(std::iter::repeat_with(move || {
+            clock.raft_duration(backoff.step())
+        })))
     }
 }
 

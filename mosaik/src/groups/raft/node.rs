@@ -23,8 +23,9 @@ use openraft::{
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{
+    clock::Scope,
     compact,
-    dyn_raft::{self, DynRaft, Members, QuietRaft, SnapshotSource},
+    dyn_raft::{self, DynRaft, Members, ScopedRaft, SnapshotSource},
     heartbeat::{Heartbeat, run_election_backoff, run_heartbeats},
     last_contact::SentAt,
     latest_stream::LatestWins,
@@ -103,6 +104,8 @@ impl Config {
             // controls the real interval.
             heartbeat_interval: min.saturating_sub(1),
             enable_pre_vote: Some(true),
+            // A follower that has lost an entry gets it again, and its lost copy counts for no commit.
+            allow_log_reversion: Some(true),
             // A restored leader could use a log id of its own term again.
             enable_leader_restore: Some(false),
             // The `heartbeat` module sends heartbeats and decides when to go silent.
@@ -138,18 +141,17 @@ struct Inner {
     status: watch::Receiver<Status>,
     heartbeat: Arc<Heartbeat>,
     pending: Arc<Semaphore>,
-    timing: Timing,
     tasks: Tasks,
 }
 
 /// Starts the tasks that publish the status, time heartbeats and elections, and keep the snapshot sound.
-fn spawn_upkeep(server: &Arc<Server>, timing: Timing, tasks: &Tasks) -> watch::Receiver<Status> {
+fn spawn_upkeep(server: &Arc<Server>, tasks: &Tasks) -> watch::Receiver<Status> {
     let (published, status) = watch::channel(Status::default());
     let heartbeat = &server.heartbeat;
     tasks.spawn(status::publish(server.clone(), published));
-    let sending = run_heartbeats(server.clone(), timing, status.clone(), heartbeat.clone());
+    let sending = run_heartbeats(server.clone(), status.clone(), heartbeat.clone());
     tasks.spawn(sending);
-    let backoff = run_election_backoff(server.clone(), timing, status.clone(), heartbeat.clone());
+    let backoff = run_election_backoff(server.clone(), status.clone(), heartbeat.clone());
     tasks.spawn(backoff);
     if !server.log.is_volatile() {
         tasks.spawn(rewrite::run(server.clone()));
@@ -176,11 +178,10 @@ impl Node {
         let (me, timing) = (config.me, config.timing);
         let may_lack_entries = config.is_after_power_cut && log.last().is_some();
         let caution = Arc::new(Caution::new(may_lack_entries));
-        let heartbeat = Arc::new(Heartbeat::default());
-        let quiet = slots.log_filter.current();
+        let heartbeat = Arc::new(Heartbeat::new(timing));
+        let scope = Scope::new(heartbeat.clock.clone(), slots.log_filter.current());
         let network = Network::new(NetworkContext {
             me,
-            timing,
             connections: connections.clone(),
             slots,
             heartbeat: heartbeat.clone(),
@@ -189,7 +190,7 @@ impl Node {
         });
         let switched_at = machine.switched_at();
         let raft = Raft::new(me, raft_config, network.clone(), log.clone(), machine);
-        let raft = quiet.boxed(raft).await;
+        let raft = scope.boxed(raft).await;
         let raft = raft.map_err(|error| StartError::Storage(error.to_string()))?;
         if log.is_volatile() {
             heartbeat.early_commit.begin(raft.server_metrics());
@@ -198,18 +199,18 @@ impl Node {
             me,
             group: config.group,
             charter_id: config.charter_id,
-            core: Box::new(QuietRaft { raft, quiet }),
+            core: Box::new(ScopedRaft { raft, scope }),
             log,
             store,
             turns: LatestWins::default(),
             heartbeat: heartbeat.clone(),
             connections,
-            lease: timing.election_max,
+
             caution: caution.clone(),
             contradiction: watch::Sender::new(None),
         });
         let tasks = tasks.child();
-        let status = spawn_upkeep(&server, timing, &tasks);
+        let status = spawn_upkeep(&server, &tasks);
         let compaction = Compaction::new(config.limits);
         let compacting = compact::compact(server.clone(), compaction, status.clone(), switched_at);
         tasks.spawn(compacting);
@@ -220,7 +221,6 @@ impl Node {
             status,
             heartbeat,
             pending: Arc::new(Semaphore::new(MAX_PENDING as usize)),
-            timing,
             tasks,
         };
         Ok(Self {
@@ -281,7 +281,7 @@ impl Node {
     /// Whether the last confirmation by a majority is older than the lease. openraft then refuses proposals.
     fn lacks_lease(&self) -> bool {
         let confirmed = self.inner.status.borrow().confirmed;
-        confirmed.is_some_and(|at| at.elapsed() >= self.inner.timing.election_max)
+        confirmed.is_some_and(|at| at.elapsed() >= self.timing().election_max)
     }
 
     /// Waits while slow disks delay the next confirmation. The lease then holds only between two syncs, and
@@ -291,11 +291,11 @@ impl Node {
         let mut positions = self.core().positions();
         loop {
             let confirmed = positions.borrow_and_update().last_quorum_acked;
-            let age = confirmed.map(|at| openraft::Instant::elapsed(&*at));
-            if age.is_none_or(|age| age < self.inner.timing.election_max) || !self.is_answered() {
+            let age = confirmed.map(|at| self.inner.heartbeat.clock.real_instant(*at).elapsed());
+            if age.is_none_or(|age| age < self.timing().election_max) || !self.is_answered() {
                 return;
             }
-            let changed = rt::timeout(self.inner.timing.heartbeat, positions.changed()).await;
+            let changed = rt::timeout(self.timing().heartbeat, positions.changed()).await;
             if matches!(changed, Ok(Err(_))) {
                 return;
             }
@@ -334,7 +334,7 @@ impl Node {
 
     /// How long a majority may take to confirm that this member leads.
     fn confirmation_limit(&self) -> Duration {
-        self.inner.timing.election_max.saturating_mul(2)
+        self.timing().election_max.saturating_mul(2)
     }
 
     /// Returns the leader's commit index, after a majority has confirmed its leadership.
@@ -345,6 +345,7 @@ impl Node {
         }
         let (since, limit) = (rt::now(), self.confirmation_limit());
         let longest = limit.saturating_mul(SLOW_CONFIRMATION);
+        let longest = self.inner.heartbeat.clock.raft_duration(longest);
         let option = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(longest);
         loop {
             let mut read = self.core().read(option.clone());
@@ -383,7 +384,7 @@ impl Node {
 
     /// Whether this member leads, and a majority has answered within the lease, if only to say that it works.
     fn is_answered(&self) -> bool {
-        let (status, lease) = (self.inner.status.borrow(), self.inner.timing.election_max);
+        let (status, lease) = (self.inner.status.borrow(), self.timing().election_max);
         let answers = |member: &MemberId| {
             *member == self.server().me
                 || self
@@ -497,9 +498,9 @@ impl Node {
         rewrite::if_damaged(self.server()).await;
     }
 
-    /// Describes how a power cut restricts this member's votes, until the restriction ends.
+    /// Describes how a power cut or a lost entry restricts this member's votes, until the restriction ends.
     pub(crate) fn caution(&self) -> Option<String> {
-        self.server().caution.describe()
+        self.server().caution.describe(self.server().log.last())
     }
 
     /// Starts a leadership transfer to a voter. The status shows whether the transfer succeeded.
@@ -556,14 +557,18 @@ impl Node {
         self.inner.heartbeat.is_awake()
     }
 
-    /// The timing that the member was started with.
     pub(crate) fn timing(&self) -> Timing {
-        self.inner.timing
+        self.inner.heartbeat.timing()
     }
 
-    /// Shortens the heartbeat interval below the configured value.
-    pub(crate) fn beat_every(&self, interval: Duration) {
-        self.inner.heartbeat.beat_every(interval);
+    /// Changes the timing at once. The two election timeouts must keep their ratio.
+    pub(crate) fn set_timing(&self, timing: Timing) {
+        self.inner.heartbeat.clock.set_timing(timing);
+    }
+
+    /// The last term in which this member has campaigned after a timeout, or 0.
+    pub(crate) fn campaigned_in(&self) -> u64 {
+        self.inner.heartbeat.campaigned_in()
     }
 
     /// Returns the longest gap between leader messages since the last call, or `None` if no such

@@ -86,6 +86,7 @@ impl AppendStream {
         &mut self,
         request: AppendEntriesRequest<Types>,
     ) -> Result<StreamAppendResult<Types>, CallError> {
+        let heartbeat = request.entries.is_empty().then(|| request.clone());
         let mut append = encode(request)?;
         let mut out = Outgoing::default();
         let mut sent = VecDeque::new();
@@ -98,14 +99,14 @@ impl AppendStream {
                 break;
             }
         }
-        let before = self.asked;
+        let (before, mut last_sent) = (self.asked, sent_at.at);
         self.asked += sent.len() as u64;
         while let Some(mut step) = out.step() {
             self.tx.write_chunks(&mut step).await?;
         }
         self.busy = false;
         loop {
-            let answer = self.rx.next().await?;
+            let answer = self.next_answer(heartbeat.as_ref(), &mut last_sent).await?;
             if answer == Answer::Working {
                 continue;
             }
@@ -130,6 +131,34 @@ impl AppendStream {
                 Answer::Conflict | Answer::Working => return Err(LinkError::Truncated.into()),
             }
         }
+    }
+
+    /// Waits for an answer, and repeats a `heartbeat` meanwhile. openraft sends only one heartbeat in each round trip,
+    /// and a follower may have kept a timeout that is shorter.
+    async fn next_answer(
+        &mut self,
+        heartbeat: Option<&AppendEntriesRequest<Types>>,
+        last_sent: &mut Instant,
+    ) -> Result<Answer, CallError> {
+        while let Some(request) =
+            heartbeat.filter(|_| self.asked - self.answered < MAX_UNANSWERED / 2)
+        {
+            let pause = self.rx.heartbeat.timing().heartbeat * 5 / 2;
+            if let Ok(answer) = rt::timeout_at(*last_sent + pause, self.rx.next()).await {
+                return Ok(answer?);
+            }
+            if self.rx.heartbeat.is_silent() || !self.rx.heartbeat.is_awake() {
+                break;
+            }
+            let mut out = Outgoing::default();
+            out.append(&mut encode(request.clone())?)?;
+            (self.busy, self.asked, *last_sent) = (true, self.asked + 1, rt::now());
+            while let Some(mut step) = out.step() {
+                self.tx.write_chunks(&mut step).await?;
+            }
+            self.busy = false;
+        }
+        Ok(self.rx.next().await?)
     }
 }
 

@@ -7,6 +7,8 @@
 //!
 //! The question is a pre-vote that no member grants, so released versions answer it too. The member
 //! follows a leader all the while.
+//!
+//! A member whose leader names an acknowledged entry that the log lacks is restricted in the same way.
 
 use std::{
     collections::BTreeSet,
@@ -36,6 +38,8 @@ const RETRY: Duration = Duration::from_millis(50);
 #[derive(Debug, Default)]
 pub(super) struct Caution {
     stance: Mutex<Stance>,
+    /// The last entry that the member has acknowledged and then lost.
+    lost: Mutex<Option<LogId>>,
     /// Whether another member has campaigned.
     has_candidate: AtomicBool,
 }
@@ -60,17 +64,27 @@ impl Caution {
         };
         Self {
             stance: Mutex::new(stance),
+            lost: Mutex::default(),
             has_candidate: AtomicBool::new(false),
         }
     }
 
     /// Whether the member may support a candidate whose log ends at `last`, itself included.
     pub(super) fn allows(&self, last: Option<LogId>) -> bool {
+        if last < *lock(&self.lost) {
+            return false;
+        }
         match self.stance() {
             Stance::Abstains => false,
             Stance::Requires(least) => last >= Some(least),
             Stance::Unrestricted => true,
         }
+    }
+
+    /// Records that the leader counts on an entry which the log lacks. The member then votes as if it had the entry.
+    pub(super) fn note_lost(&self, entry: Option<LogId>) {
+        let mut lost = lock(&self.lost);
+        *lost = entry.max(*lost);
     }
 
     /// Records a campaign. The local membership may be so old that its majority never answers.
@@ -82,8 +96,13 @@ impl Caution {
         *lock(&self.stance)
     }
 
-    /// Describes the restriction, if there is one.
-    pub(super) fn describe(&self) -> Option<String> {
+    /// Describes the restriction, if there is one. `own` is the end of the local log.
+    pub(super) fn describe(&self, own: Option<LogId>) -> Option<String> {
+        if let Some(lost) = lock(&self.lost).filter(|it| own < Some(*it)) {
+            return Some(format!(
+                "this member has lost entry {lost}, and votes only for a log that reaches it"
+            ));
+        }
         match self.stance() {
             Stance::Abstains => Some(format!(
                 "after a power cut, this member votes once all voters have answered, or {} s after a majority has",

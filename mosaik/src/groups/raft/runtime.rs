@@ -29,7 +29,10 @@ use openraft::{
 use openraft_rt_tokio::TokioRuntime as Tokio;
 use tokio::sync::oneshot;
 
-use super::{log_filter::Quiet, queues::Queues};
+use super::{
+    clock::{self, RaftInstant, Scope},
+    queues::Queues,
+};
 use crate::rt::{self, Tasks, watch};
 
 /// The runtime of all Rafts.
@@ -44,7 +47,7 @@ impl AsyncRuntime for Runtime {
     type JoinError = JoinError;
     type JoinHandle<T: OptionalSend + 'static> = JoinHandle<T>;
     type Sleep = <Tokio as AsyncRuntime>::Sleep;
-    type Instant = <Tokio as AsyncRuntime>::Instant;
+    type Instant = RaftInstant;
     type TimeoutError = <Tokio as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <Tokio as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = rt::Random;
@@ -64,30 +67,30 @@ impl AsyncRuntime for Runtime {
         let caught = AssertUnwindSafe(future).catch_unwind();
         // An `async` block would hold the future twice.
         let task = caught.map(|outcome| report(outcome, result_tx));
-        tasks.spawn_boxed(Quiet::inherited().boxed(task));
+        tasks.spawn_boxed(Scope::inherited().boxed(task));
         JoinHandle(joined)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
-        Tokio::sleep(duration)
+        Tokio::sleep(clock::real_duration(duration))
     }
 
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        Tokio::sleep_until(deadline)
+        Tokio::sleep(clock::real_instant(deadline) - rt::now())
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
         limit: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        Tokio::timeout(limit, future)
+        Tokio::timeout(clock::real_duration(limit), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
         deadline: Self::Instant,
         future: F,
     ) -> Self::Timeout<R, F> {
-        Tokio::timeout_at(deadline, future)
+        Tokio::timeout(clock::real_instant(deadline) - rt::now(), future)
     }
 
     fn is_panic(error: &JoinError) -> bool {

@@ -96,14 +96,18 @@ pub(super) struct Server {
     pub(super) turns: LatestWins<(Purpose, MemberId)>,
     pub(super) heartbeat: Arc<Heartbeat>,
     pub(super) connections: Arc<dyn MemberConnections>,
-    /// The duration of a leader's lease.
-    pub(super) lease: Duration,
+
     pub(super) caution: Arc<Caution>,
     /// Set once a leader has contradicted a committed entry.
     pub(super) contradiction: watch::Sender<Option<Contradiction>>,
 }
 
 impl Server {
+    /// The duration of a leader's lease.
+    fn lease(&self) -> Duration {
+        self.heartbeat.timing().election_max
+    }
+
     /// Returns this member's current term and commit index.
     pub(super) fn held(&self) -> TermAndCommit {
         let metrics = self.core.metrics();
@@ -135,7 +139,7 @@ impl Server {
         let metrics = metrics.borrow_watched();
         let leader = metrics.current_leader?;
         let last_contact = self.connections.last_contact(leader);
-        let shows = last_contact.is_some_and(|at| rt::now().duration_since(at) < self.lease);
+        let shows = last_contact.is_some_and(|at| rt::now().duration_since(at) < self.lease());
         (leader == self.me || shows).then(|| CallAnswer::Vote {
             vote: types::vote(&metrics.vote),
             granted: false,
@@ -249,6 +253,8 @@ struct Entries<'s> {
     purpose: Purpose,
     /// Whether the latest request came from the current term or a later term.
     follows: bool,
+    /// Whether no request has arrived yet.
+    is_new: bool,
     /// openraft reads the receiver in its own task, which ends when this sender is dropped. The boxes keep an
     /// empty channel small.
     feed: Option<mpsc::Sender<Box<AppendEntriesRequest<Types>>>>,
@@ -293,6 +299,7 @@ impl<'s> Entries<'s> {
             from,
             purpose,
             follows: true,
+            is_new: true,
             feed: Some(feed),
             answers: server.core.append(requests.boxed()).fuse(),
             waiting: VecDeque::new(),
@@ -307,8 +314,9 @@ impl<'s> Entries<'s> {
         rx: &mut LinkReceiver<()>,
     ) -> Result<(), ServeError> {
         let mut open = true;
-        let pause = self.server.lease / WORKING;
-        let mut working = pin!(rt::sleep(pause));
+        let server = self.server;
+        let pause = || server.lease() / WORKING;
+        let mut working = pin!(rt::sleep(pause()));
         let mut frames = Vec::new();
         while open || !self.waiting.is_empty() {
             let room = self.waiting.len() < MAX_IN_FLIGHT && self.bytes < MAX_IN_FLIGHT_BYTES;
@@ -327,7 +335,7 @@ impl<'s> Entries<'s> {
                 frame = async { rx.if_room(room).await.recv_frame().await }, if open => match frame? {
                     Some(frame) => {
                         if self.waiting.is_empty() {
-                            working.set(rt::sleep(pause));
+                            working.set(rt::sleep(pause()));
                         }
                         self.hand_over(&frame)?;
                         if self.follows && self.purpose == Purpose::Heartbeat {
@@ -338,7 +346,7 @@ impl<'s> Entries<'s> {
                 },
                 () = &mut working, if self.follows && !self.waiting.is_empty() => {
                     tx.write_all(&still_working()?).await?;
-                    working.set(rt::sleep(pause));
+                    working.set(rt::sleep(pause()));
                 }
                 error = tx.upkeep() => return Err(error.into()),
             }
@@ -353,6 +361,18 @@ impl<'s> Entries<'s> {
         checked.inspect_err(|violation| self.server.notice_loss(append.vote, held, violation))?;
         self.follows = append.vote.term >= held.term;
         self.server.heartbeat.led(self.from);
+        // A heartbeat names the last entry that this member has acknowledged to its sender. So does the first request
+        // of a stream of entries, unless the leader still searches among the entries of earlier terms.
+        let resumes = std::mem::take(&mut self.is_new)
+            && append
+                .prev
+                .is_some_and(|it| it.term == append.vote.term && it.term == held.term);
+        if (self.purpose == Purpose::Heartbeat || resumes)
+            && self.follows
+            && append.prev > self.server.log.last()
+        {
+            self.server.caution.note_lost(append.prev);
+        }
         let waiting = PendingAppend {
             size: frame.len(),
             reply_to: Requester::Leader,
@@ -556,7 +576,7 @@ async fn answer_call(
             let request = VoteRequest::new(types::raft_vote(vote), last);
             let mut answer = voted(server.core.pre_vote(request).await)?;
             if let CallAnswer::Vote { granted, .. } = &mut answer {
-                *granted = *granted && server.heartbeat.grants_pre_vote(candidate, server.lease);
+                *granted = *granted && server.heartbeat.grants_pre_vote(candidate, server.lease());
             }
             Ok(answer)
         }

@@ -6,10 +6,10 @@ use openraft::{
     ServerState,
     errors::Fatal,
     metrics::{RaftDataMetrics, RaftServerMetrics},
-    type_config::alias::InstantOf,
 };
 
 use super::{
+    clock::{RaftClock, RaftInstant},
     contradiction::Contradiction,
     serve::Server,
     types::{self, RaftMembership, Types},
@@ -76,8 +76,9 @@ pub(super) async fn publish(server: Arc<Server>, status: watch::Sender<Status>) 
     let mut positions = server.core.positions();
     let mut has_leader_contact = server.heartbeat.has_leader_contact();
     let mut contradiction = server.contradiction.subscribe();
-    let clock = Clock::new();
+
     let mut fresh_until = rt::now();
+    let mut instants = RealInstants::default();
     loop {
         let changed = tokio::select! {
             biased;
@@ -101,11 +102,14 @@ pub(super) async fn publish(server: Arc<Server>, status: watch::Sender<Status>) 
             build_status(
                 &role_metrics,
                 &positions,
-                &clock,
+                |member, at| instants.convert(&server.heartbeat.clock, member, at),
                 *has_leader_contact.borrow_and_update(),
             )
         };
         now.contradiction = *contradiction.borrow_and_update();
+        instants
+            .0
+            .retain(|it, _| *it == server.me || now.last_contact.contains_key(it));
         fresh_until = rt::now() + STALE;
         status.send_if_modified(|held| {
             let changed = *held != now;
@@ -125,33 +129,24 @@ pub(super) async fn publish(server: Arc<Server>, status: watch::Sender<Status>) 
     });
 }
 
-/// Converts openraft's instants to `rt` instants.
-struct Clock {
-    theirs: InstantOf<Types>,
-    ours: Instant,
-}
+/// The last converted instant of each member. After a change of the timing, a second conversion would give a later
+/// time, which would look like a new answer.
+#[derive(Default)]
+struct RealInstants(VecMap<MemberId, (RaftInstant, Instant)>);
 
-impl Clock {
-    fn new() -> Self {
-        Self {
-            theirs: openraft::Instant::now(),
-            ours: rt::now(),
-        }
-    }
-
-    fn moment(&self, at: InstantOf<Types>) -> Instant {
-        if at < self.theirs {
-            self.ours - (self.theirs - at)
-        } else {
-            self.ours + (at - self.theirs)
-        }
+impl RealInstants {
+    fn convert(&mut self, clock: &RaftClock, member: MemberId, at: RaftInstant) -> Instant {
+        let known = self.0.get(&member).filter(|(raft, _)| *raft == at);
+        let real = known.map_or_else(|| clock.real_instant(at), |(_, real)| *real);
+        self.0.insert(member, (at, real));
+        real
     }
 }
 
 fn build_status(
     role_metrics: &RaftServerMetrics<Types>,
     positions: &RaftDataMetrics<Types>,
-    clock: &Clock,
+    mut real: impl FnMut(MemberId, RaftInstant) -> Instant,
     has_leader_contact: bool,
 ) -> Status {
     let id = |id: &types::RaftLogId| types::log_id(id);
@@ -187,13 +182,13 @@ fn build_status(
             .map(|(member, matched)| (*member, matched.map(|matched| matched.index)))
             .collect(),
         last_contact: last_contact
-            .filter_map(|(member, at)| Some((*member, clock.moment(**at.as_ref()?))))
+            .filter_map(|(member, at)| Some((*member, real(*member, **at.as_ref()?))))
             .collect(),
         // For a single voter, openraft does not update this time after the election.
         confirmed: positions
             .last_quorum_acked
             .filter(|_| !votes_alone(role_metrics))
-            .map(|at| clock.moment(*at)),
+            .map(|at| real(role_metrics.id, *at)),
         contradiction: None,
         stopped: None,
     }

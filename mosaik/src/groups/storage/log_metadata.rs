@@ -32,12 +32,21 @@ pub(crate) const ROUND_TRIPS_KEY: u8 = 18;
 pub(crate) const NAME_KEY: u8 = 24;
 /// Set once the member has left the group. Holds 1 if other members may still count on its vote, or else 0.
 pub(crate) const LEFT_KEY: u8 = 25;
+/// The id of the last durable charter that this writer has joined. An erased log keeps it.
+pub(crate) const HELD_KEY: u8 = 26;
 
 /// Returns the id of the charter that the log belongs to, if recorded.
 pub(crate) fn charter_id(metadata: &VecMap<u8, Bytes>) -> Option<CharterId> {
-    let name = metadata.get(&CHARTER_KEY)?;
-    let name = <[u8; 16]>::try_from(&name[..]).ok()?;
-    Some(CharterId::from_bytes(name))
+    decode_id(metadata.get(&CHARTER_KEY)?)
+}
+
+pub(crate) fn decode_id(bytes: &[u8]) -> Option<CharterId> {
+    bytes.try_into().ok().map(CharterId::from_bytes)
+}
+
+/// Returns the operation which records that this writer has held a charter.
+pub(crate) fn holds(charter_id: CharterId) -> Op {
+    Op::SetMetadata(HELD_KEY, Some(charter_id.as_bytes().to_vec().into()))
 }
 
 /// Returns the operation which records that a member of charter `ours` yielded to `other`.

@@ -175,7 +175,10 @@ impl MemberTask {
         let dir = node.config.dir.as_ref().map(|dir| dir.join(SNAPSHOTS));
         let parts = DriverParts {
             shared: self.shared.clone(),
-            resolved: self.resolved.clone(),
+            resolved: ResolvedOptions {
+                names: node.config.names.clone(),
+                ..self.resolved.clone()
+            },
             writer: self.is_writer(),
             machine: self.hosted.clone(),
             separate_machine: self.separate.clone(),

@@ -21,7 +21,7 @@ use crate::{
         client::group_inner::{CloseReason, GroupInner},
         common::{
             error::Unavailable,
-            options::{Options, ResolvedOptions},
+            options::{Names, Options, ResolvedOptions},
             status::{GroupStatus, Phase},
         },
         machine::Program,
@@ -49,6 +49,7 @@ pub(crate) struct Config {
     pub(crate) resources: Resources,
     /// The number of founders for groups that declare none.
     pub(crate) founders: usize,
+    pub(crate) names: Names,
     /// The directory for logs and snapshots, if they are kept on disk.
     pub(crate) dir: Option<PathBuf>,
     /// Whether damaged logs are replaced from the peers.

@@ -13,7 +13,7 @@ use crate::{
         client::group_inner::CloseReason,
         common::{
             error::{Refusal, Unavailable},
-            status::{GroupStatus, PeerRefusal, Phase},
+            status::{AWAITS_VOTE, GroupStatus, LOW_TOKENS, PeerRefusal, Phase, YOUNGER},
         },
         proto::membership::Membership,
     },
@@ -127,6 +127,7 @@ impl Report {
             let fault = subject.fault(&waits.cause, remedy(status, waits.obstacle));
             self.problems.push(fault.blocking());
         }
+        self.problems.extend(reservations(&subject, status));
         self.problems.extend(risks(&subject, status, &group));
         for failures in &facts.tasks {
             self.problems.push(failures.problem(&subject));
@@ -288,12 +289,38 @@ fn remedy(status: &GroupStatus, obstacle: Obstacle) -> &'static str {
         (Some(Unavailable::NoQuorum { .. }), _) => {
             "bring the missing voters back, or see `mosaik group recover` if they are lost"
         }
+        _ if matches!(&status.phase, Phase::Founding(waits) if waits.contains("`founded_by`")) => {
+            "start the nodes that found the group, or correct `founded_by`"
+        }
+        _ if status.held.is_some() => {
+            "bring the voters back, or see `mosaik group recover` and `mosaik group end` if they are lost"
+        }
         (_, Obstacle::Absent) => "start the other members",
         (_, Obstacle::Name) => "correct the name",
         (_, Obstacle::Type) => Obstacle::TYPE_REMEDY,
         (_, Obstacle::Ticket) => "give the node the group's key and a valid ticket",
         _ => "if this lasts, ask the members with `mosaik group show`",
     }
+}
+
+/// The reasons not to rely on a member that is online.
+fn reservations(subject: &Subject, status: &GroupStatus) -> Vec<Problem> {
+    let mut found = Vec::new();
+    if status.awaits_vote {
+        let remedy =
+            "wait for `evict_after`, bring the voter back, or retire it with `mosaik group remove`";
+        found.push(subject.risk(AWAITS_VOTE, remedy).blocking());
+    }
+    if status.is_younger {
+        let remedy =
+            "export the charter that shall not continue, and end it with `mosaik group end`";
+        found.push(subject.fault(YOUNGER, remedy).blocking());
+    }
+    if status.has_low_tokens {
+        let remedy = "run mosaik 0.1.3 or later on all voters and learners, and the tokens rise by themselves";
+        found.push(subject.fault(LOW_TOKENS, remedy));
+    }
+    found
 }
 
 /// The problems that do not take the group offline. All members use the same words, so that a survey lists each once.

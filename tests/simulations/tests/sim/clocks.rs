@@ -19,7 +19,7 @@ const SLACK: u64 = 200;
 
 /// A state machine that returns the time each command sees, in milliseconds since 1970.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Moments {
+pub(crate) struct Moments {
     last: u64,
 }
 

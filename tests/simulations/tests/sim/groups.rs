@@ -248,3 +248,12 @@ fn groups_survive_broken_links() {
     survive("broken links, 3, an observer and a client", 30_000, 4);
     survive("broken links, lazy, 5", 31_000, 3);
 }
+
+#[test]
+#[ignore = "long"]
+fn groups_survive_many_writers_slow_links_and_a_wrong_clock() {
+    survive("durable, 10", 60_000, 2);
+    survive("durable, 20", 61_000, 1);
+    survive("steps in the round trip", 62_000, 4);
+    survive("timers, a wrong clock", 63_000, 2);
+}

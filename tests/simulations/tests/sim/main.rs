@@ -28,6 +28,7 @@ mod locks;
 mod lost_entries;
 mod missed_datums;
 mod named_options;
+mod one_group;
 mod one_way_partition;
 mod online;
 mod peers_of_topics;

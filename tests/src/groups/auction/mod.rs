@@ -192,6 +192,13 @@ impl Run {
             for book in &books {
                 let is_sound = book.timer_faults.is_empty() && book.lead_faults.is_empty();
                 assert!(is_sound, "{books:?}");
+                let has_leapt = book
+                    .span
+                    .is_some_and(|(first, last)| last > first + self.world.elapsed() * 2);
+                assert!(
+                    !has_leapt || self.plan.script != super::Script::WrongClock,
+                    "one clock has moved the time: {books:?}"
+                );
             }
             ensure!(holds(&books), "{} has {books:?}", host.name());
         }

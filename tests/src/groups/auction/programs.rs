@@ -22,6 +22,8 @@ pub(super) struct Book {
     /// The due time of each lot whose timer must still fire.
     pub(super) open: BTreeMap<u64, SystemTime>,
     pub(super) closed: u64,
+    /// The group's time at the first and at the last change of a lot.
+    pub(super) span: Option<(SystemTime, SystemTime)>,
     pub(super) periods: u64,
     /// The number of steps that leader tasks have made.
     pub(super) steps: u64,
@@ -33,6 +35,7 @@ pub(super) struct Book {
 impl Book {
     /// Sets, moves or cancels the timer of a lot.
     fn change(&mut self, ctx: &Ctx, timer: &Timer<'_>, lot: u64, delay: Option<Duration>) {
+        self.span.get_or_insert((ctx.now(), ctx.now())).1 = ctx.now();
         let is_kept = !lot.is_multiple_of(PANICKING);
         if is_kept && timer.due() != self.open.remove(&lot) {
             self.timer_faults.push(format!("{lot} has another timer"));

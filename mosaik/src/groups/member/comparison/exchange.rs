@@ -115,7 +115,7 @@ impl Comparison {
             let Some(peer) = peers.get_mut(&from) else {
                 return;
             };
-            peer.is_mute = report.is_none();
+            (peer.is_mute, peer.is_earlier) = (report.is_none(), false);
             let held = peer.report.as_ref().map(|(stamp, _)| *stamp);
             let is_new = |((start, count), _): &(Stamp, Report)| {
                 held.is_none_or(|held| held.0 != *start || held.1 < *count)

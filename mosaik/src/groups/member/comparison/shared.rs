@@ -44,6 +44,8 @@ pub(super) struct Peer {
     pub(super) report: Option<(Stamp, Report)>,
     /// Whether the last exchange has failed, as it does with a version before 0.1.2.
     pub(super) is_mute: bool,
+    /// Whether the report is from before the comparison on request.
+    pub(super) is_earlier: bool,
 }
 
 /// The facts and requests for the review.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::shared::Comparison;
+use super::shared::{Comparison, Peer};
 use crate::{
     groups::proto::comparison::{Aspect, Report, Stability},
     id::PeerId,
@@ -57,6 +57,10 @@ impl Comparison {
             rt::sleep(SAMPLE).await;
             // Under load, choose an index that no member has reached by the time it is asked.
             let index = position() + (position() - before) * u64::from(4 * attempt);
+            if attempt == 1 {
+                self.peers
+                    .send_modify(|peers| peers.values_mut().for_each(|it| it.is_earlier = true));
+            }
             self.ask_for(Some(index));
             let cost = self.recorder.cost();
             let cost = if cost == Duration::MAX {
@@ -128,8 +132,16 @@ impl Comparison {
             }
         };
         let is_suspect = has_states && reports().any(|report| is_equal(report) == Some(false));
-        // The report of a member that is out of service may be from before its repair.
+        let is_doubted = |peer: &Peer| {
+            peer.is_earlier
+                && peer
+                    .report
+                    .as_ref()
+                    .is_some_and(|(_, it)| digest(Some(it)) != digest(Some(&own)))
+        };
+        // A report that differs, or is of a member that is out of service, may be from before a repair.
         let is_complete = reports().all(|report| point(report).is_some() && !report.is_out)
+            && !peers.values().any(is_doubted)
             && !(is_suspect && own.stability == Stability::Unchecked);
         let members = all.iter();
         let members = members.map(|(peer, report)| (*peer, digest(*report).map_err(String::from)));

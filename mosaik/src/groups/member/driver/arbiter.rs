@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 use tracing::{info, warn};
 
-use super::{host::Host, rivals::Rivals};
+use super::{host::Host, memory, rivals::Rivals};
 use crate::groups::{
     client::charter_requests::{CharterRequest, QueuedRequest},
     common::error::CharterError,
@@ -70,6 +70,13 @@ impl Arbiter {
         self.commit(host, Item::End { winner, empty }, None);
     }
 
+    /// Proposes an item that follows from the end of another charter, unless a proposal is in flight.
+    pub(super) fn propose(&mut self, host: &Host, item: Item) {
+        if self.committing.is_none() {
+            self.commit(host, item, None);
+        }
+    }
+
     /// Serves the operators' requests. If a request needs the replica to be discarded, returns its
     /// operator, who waits for the answer.
     pub(super) fn serve_requests(&mut self, host: &Host, rivals: &Rivals) -> Option<Operator> {
@@ -121,7 +128,15 @@ fn judge(host: &Host, rivals: &Rivals, ordered: &QueuedRequest) -> RequestAction
     let refuse = |why| RequestAction::Done(Err(why));
     let is_ours = host.charter_id() == Some(ordered.charter);
     let Some(running) = host.running().filter(|it| is_ours && it.has_raft()) else {
-        return refuse(CharterError::NotMember);
+        let held = memory::followed(host)
+            .map(|it| it.charter_id)
+            .or_else(|| host.held());
+        let is_spare = held == Some(ordered.charter) && !host.member().record().is_bound();
+        return match is_spare && ordered.order == CharterRequest::End {
+            true if host.is_online() => refuse(CharterError::JustLost),
+            true => RequestAction::GivesUp,
+            false => refuse(CharterError::NotMember),
+        };
     };
     let machine = running.machine();
     let ended = machine.superseded.is_some();

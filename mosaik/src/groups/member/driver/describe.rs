@@ -68,7 +68,7 @@ fn phase(host: &Host, data_loss: &DataLoss, repair: &Repair, votes: bool) -> Pha
         Some(Founding::Superseded { .. }) => return Phase::Superseded,
         Some(Founding::Established { .. } | Founding::Joining { .. }) | None => {}
         Some(status) => {
-            let ban = host.founding_ban();
+            let ban = host.founding_ban().or_else(|| host.parts().name_ban());
             return Phase::Founding(ban.unwrap_or_else(|| status.to_string()));
         }
     }

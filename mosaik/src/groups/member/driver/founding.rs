@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tracing::warn;
 
-use super::{host::Host, types::base::BaseSchema};
+use super::{host::Host, memory, types::base::BaseSchema};
 use crate::{
     compact::VecMap,
     groups::{
@@ -60,6 +60,9 @@ impl Founding {
             && *due <= now
             && let Some((_, timer)) = self.timers.pop_first()
         {
+            if timer == Timer::Forget && memory::followed(host).is_some() {
+                continue;
+            }
             let charter_id = new_charter_id(host.resolved().durable, 0);
             let timing = host.member().timing();
             host.member().send(Input::TimerFired {
@@ -77,8 +80,10 @@ impl Founding {
     /// Tells the founding protocol whether it may found, and which peers and lookups it no longer needs to
     /// wait for.
     pub(super) fn update(&mut self, host: &Host, base: &BaseSchema) {
-        let may_found = host.founding_ban().is_none();
-        host.member().set_may_found(may_found);
+        // A running replica ties the member to its charter anyway.
+        if host.running().is_none() {
+            host.member().set_may_found(host.may_found());
+        }
         if self.awaited.is_empty() {
             return;
         }

@@ -18,6 +18,7 @@ use crate::{
             links,
             log_id::LogId,
             membership::{Membership, Reach},
+            stretch::is_much_longer,
             timing::Timing,
         },
     },
@@ -199,6 +200,7 @@ impl Checkup {
             last: status.last.map(|last| last.index),
             applied: applied.max(status.applied.map(|last| last.index)),
             stored: &status.replication,
+            confirmed: status.confirmed.map(time),
             contact: &contact,
         }))
     }
@@ -261,11 +263,15 @@ impl Checkup {
     /// On the leader, compares the links of a voter with its own links. Better links count only once they
     /// have lasted.
     pub(super) fn reach(&self, host: &Host, repair: &Repair, voter: &MemberId) -> Reach {
-        let is_due = self.moves_at.is_some_and(|at| at <= rt::now());
         match self.current_reach(host, repair, voter) {
-            Reach::Better if !is_due => Reach::Equal,
+            Reach::Better if !self.is_move_due() => Reach::Equal,
             reach => reach,
         }
+    }
+
+    /// Whether a voter has had better links than this leader for long enough.
+    pub(super) fn is_move_due(&self) -> bool {
+        self.moves_at.is_some_and(|at| at <= rt::now())
     }
 
     fn current_reach(&self, host: &Host, repair: &Repair, voter: &MemberId) -> Reach {
@@ -273,15 +279,22 @@ impl Checkup {
         if is_failing || repair.is_out(voter) || !host.member().is_connected(voter) {
             return Reach::Worse;
         }
-        host.health_of(voter).map_or(Reach::Equal, |it| {
+        let by_links = host.health_of(voter).map_or(Reach::Equal, |it| {
             links::reach(&it.unreached, &self.roll_call.unreached)
-        })
+        });
+        let own = host.member().stance().distance;
+        match (by_links, host.member().stance_of(voter)) {
+            (Reach::Equal, Some(theirs)) if is_much_longer(own, theirs.distance) => Reach::Better,
+            (Reach::Equal, Some(theirs)) if is_much_longer(theirs.distance, own) => Reach::Worse,
+            _ => by_links,
+        }
     }
 
     /// Returns the time at which the lead may move, if this member leads and a voter has better links.
     fn plan_move(&self, host: &Host, repair: &Repair) -> Option<Instant> {
         let (running, unreached) = (host.running()?, &self.roll_call.unreached);
-        if unreached.is_empty() || running.leader() != Some(running.replica().me()) {
+        let is_well_linked = unreached.is_empty() && host.member().stance().distance.is_zero();
+        if is_well_linked || running.leader() != Some(running.replica().me()) {
             return None;
         }
         let voters = running.membership()?.voters;

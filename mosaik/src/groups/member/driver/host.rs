@@ -8,6 +8,7 @@ use std::{collections::BTreeSet, path::PathBuf, sync::Arc, time::Duration};
 use tracing::warn;
 
 use super::{
+    orphan,
     parts::{DriverExit, DriverParts, Stop},
     power_cut,
     running::{Request, Running},
@@ -32,7 +33,7 @@ use crate::{
         raft::{Node, RaftMachine, Status},
         schema::Selector,
         snapshot::store::SnapshotStore,
-        storage::{GroupLog, GroupState, LogId, Op, OpenError, log_metadata},
+        storage::{GroupLog, GroupState, LogId, Op, OpenError, Vote, log_metadata},
     },
     id::{GroupId, MemberId},
     rt::{self, watch},
@@ -61,6 +62,10 @@ pub(super) struct Host {
     kept: Option<CharterId>,
     /// The file that shows that this node has retired from the group before its last start.
     retired: Option<PathBuf>,
+    /// The charter of a log that this writer keeps without a replica.
+    dormant: Option<CharterId>,
+    /// The charter that an operator has ended on this node. The node may follow it again, but does not remember it.
+    forgotten: Option<CharterId>,
     announced: Option<CharterId>,
     /// The number of rebuilds since the replica last made progress, and the applied index at that
     /// time.
@@ -223,6 +228,7 @@ impl Host {
         log: GroupLog,
         record: Option<Record>,
         retired: Option<PathBuf>,
+        dormant: Option<CharterId>,
     ) -> Self {
         let state = log.state();
         let me = MemberId {
@@ -232,9 +238,7 @@ impl Host {
         let (shared, resolved) = (parts.shared.clone(), parts.resolved.clone());
         let found = resolved.durable.then(|| found(&state));
         let member = LocalMember::new(shared, resolved, parts.writer, me, record, found);
-        member.set_may_found(parts.founding_ban().is_none() && retired.is_none());
-        parts.peer_table.add(&member);
-        Self {
+        let host = Self {
             parts,
             member,
             log,
@@ -243,10 +247,15 @@ impl Host {
             snapshots: None,
             kept: None,
             retired,
+            dormant,
+            forgotten: None,
             announced: None,
             rebuilds: (0, None),
             all_rebuilds: 0,
-        }
+        };
+        host.member.set_may_found(host.may_found());
+        host.peer_table().add(&host.member);
+        host
     }
 
     pub(super) fn running_mut(&mut self) -> Option<&mut Running> {
@@ -260,6 +269,7 @@ impl Host {
 
     pub(super) fn keep(&mut self, charter_id: Option<CharterId>) {
         self.kept = charter_id;
+        self.forgotten.take_if(|it| Some(*it) == charter_id);
     }
 
     /// Takes a new replica, calls `prepare`, and then lets the replica serve requests.
@@ -328,6 +338,9 @@ impl Host {
         if running.report(&self.member, &machine) {
             self.kept = None;
         }
+        if running.is_abandoned(&self.member) {
+            return Ok(Some(Request::Rejoin(running.charter().charter_id)));
+        }
         let claim = running.claim(self.member.me(), &machine);
         self.announce(claim);
         if let Some(running) = &self.running {
@@ -381,6 +394,59 @@ impl Host {
     }
 }
 
+/// The memory of a charter, which keeps a writer from founding the group again.
+impl Host {
+    /// The durable charter that this writer holds or has held.
+    pub(super) fn held(&self) -> Option<CharterId> {
+        if !self.parts.remembers() {
+            return None;
+        }
+        let known = [
+            orphan::logged_charter(&self.log),
+            orphan::noted_charter(&self.log),
+        ];
+        known
+            .into_iter()
+            .flatten()
+            .find(|it| !self.has_forgotten(*it))
+    }
+
+    pub(super) fn may_found(&self) -> bool {
+        self.held().is_none() && self.founding_ban().is_none() && self.parts.name_ban().is_none()
+    }
+
+    /// Records that this writer joins an established charter, before it can serve a call.
+    pub(super) async fn remember(&mut self, charter: &Charter) -> Result<(), DriverExit> {
+        let id = charter.charter_id;
+        let is_new = orphan::noted_charter(&self.log) != Some(id) && !self.has_forgotten(id);
+        match self.parts.remembers() && charter.terms.durable && is_new {
+            true => self.write(vec![log_metadata::holds(id)]).await,
+            false => Ok(()),
+        }
+    }
+
+    /// Ends the memory at an operator's request. The caller must erase the log next.
+    pub(super) async fn forget(&mut self) -> Result<(), DriverExit> {
+        self.forgotten = self.log_charter().or(self.held());
+        self.write(vec![Op::SetMetadata(log_metadata::HELD_KEY, None)])
+            .await
+    }
+
+    pub(super) fn has_forgotten(&self, charter_id: CharterId) -> bool {
+        self.forgotten == Some(charter_id)
+    }
+
+    pub(super) fn dormant(&self) -> Option<CharterId> {
+        self.dormant
+    }
+
+    /// Keeps the log of the stopped replica, if it is of a remembered charter. Returns whether it is.
+    pub(super) fn make_dormant(&mut self) -> bool {
+        self.dormant = orphan::logged_charter(&self.log).filter(|it| self.held() == Some(*it));
+        self.dormant.is_some()
+    }
+}
+
 /// The log and the snapshots.
 impl Host {
     pub(super) async fn write(&mut self, ops: Vec<Op>) -> Result<(), DriverExit> {
@@ -426,7 +492,11 @@ impl Host {
             boot: rt::random_u64(),
             ..before
         };
-        self.write(vec![Op::Erase { boot: me.boot }]).await?;
+        self.write(orphan::erasure(me.boot, self.held())).await?;
+        if self.dormant.take().is_some() {
+            self.schemas().upgrade().has_values = false;
+        }
+        self.member.set_may_found(self.may_found());
         self.snapshots = None;
         self.member.set_claim(None);
         self.member.forgive();
@@ -483,7 +553,7 @@ impl Host {
         self.snapshots = None;
         self.member.erased();
         self.member.forgive();
-        let mut ops = vec![Op::Erase { boot }];
+        let mut ops = orphan::erasure(boot, orphan::noted_charter(&self.log));
         if self.parts.resolved.durable {
             ops.push(founding_note(&self.member.record())?);
         }
@@ -514,6 +584,17 @@ impl Host {
         };
         let name = charter.charter_id.as_bytes().to_vec().into();
         also.push(Op::SetMetadata(log_metadata::CHARTER_KEY, Some(name)));
+        // A writer outside the membership has no vote, and the descendant's terms must follow those of the log.
+        let (purged, last) = self.log.ends();
+        let term = last.or(purged).map_or(0, |it| it.term);
+        if self.log.vote().map_or(0, |it| it.term) < term {
+            also.push(Op::Vote(Vote {
+                term,
+                candidate: self.me(),
+                committed: false,
+            }));
+        }
+        self.dormant = None;
         let descended = machine.descend(&charter.founders, &store, also).await;
         descended.map_err(DriverExit::halted)
     }

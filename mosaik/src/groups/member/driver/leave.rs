@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use tracing::{debug, info, warn};
 
-use super::{host::Host, parts::Stop};
+use super::{host::Host, orphan, parts::Stop};
 use crate::{
     groups::{
         message::peer::{Control, LastMembership, LeaveReason},
         proto::membership::quorum,
         storage::{
-            Kind, LogId, Op,
+            Kind, LogId,
             log_metadata::{self, UNRECORDED_DEPARTURE},
         },
     },
@@ -77,7 +77,7 @@ pub(super) async fn renew_empty_log(host: &Host) {
         return;
     }
     let boot = rt::random_u64();
-    if let Err(error) = log.write(vec![Op::Erase { boot }]).await {
+    if let Err(error) = log.write(orphan::erasure(boot, host.held())).await {
         warn!(%error, "if this node joins the group again, it gets a vote only after a restart");
     }
 }

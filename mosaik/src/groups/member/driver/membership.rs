@@ -116,6 +116,9 @@ impl MembershipChanges {
             self.members = members.clone();
             self.update_detector(membership::Input::Members(members));
         }
+        if let Some(silence) = &mut self.silence {
+            silence.set_gap(gap);
+        }
         for (&member, at) in &status.last_contact {
             let at = self.millis(*at);
             self.update_detector(membership::Input::Acked { member, at });
@@ -155,7 +158,8 @@ impl MembershipChanges {
             return;
         };
         let (replica, timing) = (running.replica(), running.charter().timing);
-        let gap = timing.election_max.max(timing.heartbeat * 4);
+        let lease = host.node().map_or(timing, raft::Node::timing).election_max;
+        let gap = lease.max(timing.election_max).max(timing.heartbeat * 4);
         if !self.lead(&status, host.me(), gap) {
             return self.goals.abandon(host);
         }
@@ -171,6 +175,12 @@ impl MembershipChanges {
         let mut view = self.view(host, health, repair, &status, membership, &programs);
         self.placement.complete(host, status.term, &mut view);
         evict(host, &view);
+        if host.resolved().replaces_soon() && !running.charter().terms.durable {
+            let answered = |it: &MemberId| replica.node()?.last_answer(it);
+            view.replace_soon(lease, |it| {
+                answered(it).map_or(Duration::MAX, |at| at.elapsed())
+            });
+        }
         let based_on = view.membership.log_id;
         let ordered = self.goals.next_step(host, &mut view);
         let ordered = ordered.map(|step| membership::Change { based_on, step });
@@ -242,6 +252,7 @@ impl MembershipChanges {
             sessions.filter(|session| members.contains(&session.member) || !apart(session));
         let connected: VecMap<MemberId, _> =
             sessions.map(|session| (session.member, session)).collect();
+        let rolled_back = host.member().rolled_back_peers();
         for member in members.iter().chain(connected.keys()) {
             let session = connected.get(member);
             let (lost, death, left) = host.member().departure(member);
@@ -258,7 +269,7 @@ impl MembershipChanges {
                 silent_for,
                 superseded: death == Some(membership::Death::Superseded),
                 departed: death == Some(membership::Death::Departed),
-                leaving: left,
+                leaving: left || rolled_back.iter().any(|(it, _)| it == member),
                 preference: session.map_or(Preference::Neutral, |it| it.preference),
                 is_unfit: repair.is_out(member),
                 site: None,
@@ -299,10 +310,9 @@ fn evict(host: &Host, view: &View) {
         from: view.leader.boot,
         to: to.boot,
     };
-    // A rolled-back disk still holds some data, so discard it only if the other members form a
-    // quorum.
-    if host.has_quorum(&view.membership) {
-        for (member, conn) in host.member().rolled_back_peers() {
+    // A rolled-back disk still holds some data, so it is discarded only once the removal of its member is committed.
+    for (member, conn) in host.member().rolled_back_peers() {
+        if !members.contains(&member) {
             conn.send(removed(member));
         }
     }

@@ -9,6 +9,7 @@
 //! replica. Most other files hold one concern each.
 
 mod arbiter;
+mod assent;
 mod catch_up;
 mod data_loss;
 mod describe;
@@ -18,9 +19,12 @@ mod health;
 mod host;
 mod leave;
 mod membership;
+mod memory;
+mod orphan;
 mod parts;
 mod placement;
 mod power_cut;
+mod promotion;
 mod quiesce;
 mod quorum_contact;
 mod recover;
@@ -33,6 +37,7 @@ mod running;
 mod save_state;
 mod start;
 mod timing;
+mod tokens;
 mod types;
 
 pub(crate) use parts::{DriverExit, DriverParts, MakeMachine, Stop};

@@ -12,9 +12,9 @@ use crate::{
         member::{comparison::Turns, peers::PeerTable},
         proto::founding::message::Record,
         raft::Slots,
-        storage::{GroupLog, Op, Storage, log_metadata},
+        storage::{GroupLog, Storage, log_metadata},
     },
-    rt::{self, Tasks, watch},
+    rt::{Tasks, watch},
     wire,
 };
 
@@ -46,26 +46,26 @@ pub(crate) struct DriverParts {
 impl DriverParts {
     /// Opens the log that the member starts from, and returns it with the founding record.
     ///
-    /// A reader does not touch the log that a member has left on the disk: the log may be the last copy of its charter.
+    /// A reader does not touch the log that a writer has left on the disk: the log may be the last copy of its charter.
     pub(super) async fn open_log(&mut self) -> Result<(GroupLog, Option<Record>), DriverExit> {
-        let (mut log, mut record) = self.open().await?;
-        if !self.writer && record.as_ref().is_some_and(Record::is_bound) {
+        let (log, record) = self.open().await?;
+        let is_of_writer = record.as_ref().is_some_and(Record::is_bound)
+            || log.metadata(log_metadata::HELD_KEY).is_some();
+        if !self.writer && is_of_writer {
             info!("the disk holds the log of a member, so this reader keeps its own in memory");
             self.leave_disk();
-            (log, record) = self.open().await?;
-        }
-        if is_orphan(&log, record.as_ref()) {
-            // No founding record names this log, and the member that knew of it in memory is gone.
-            let boot = rt::random_u64();
-            let erased = log.write(vec![Op::Erase { boot }]).await;
-            erased.map_err(DriverExit::storage)?;
-            (log, _) = self.open().await?;
+            return self.open().await;
         }
         Ok((log, record))
     }
 
+    /// Whether this member remembers on disk that it has held the group.
+    pub(super) fn remembers(&self) -> bool {
+        self.writer && self.resolved.durable && self.resolved.founders > 1
+    }
+
     /// Opens the group's log and reads the persisted founding record.
-    async fn open(&self) -> Result<(GroupLog, Option<Record>), DriverExit> {
+    pub(super) async fn open(&self) -> Result<(GroupLog, Option<Record>), DriverExit> {
         let opened = self.storage.open_group(self.shared.id()).await;
         let log = opened.map_err(DriverExit::storage)?;
         let state = log.state();
@@ -90,6 +90,12 @@ impl DriverParts {
              all its groups are online, remove {}",
             marker.display()
         ))
+    }
+
+    /// Says so if `founded_by` keeps this node from being a founder.
+    pub(super) fn name_ban(&self) -> Option<String> {
+        let names = &self.resolved.names;
+        (self.writer && !names.allows(Some(&names.own))).then(|| format!("`founded_by` does not name `{}`, so this node joins the group once other nodes have founded it", names.own))
     }
 
     /// Switches to in-memory storage, even if the network has a disk.
@@ -135,21 +141,4 @@ impl DriverExit {
     pub(super) fn halted(error: impl Display) -> Self {
         Self::Halted(error.to_string())
     }
-}
-
-/// Whether the log belongs to a charter that the founding record does not name.
-fn is_orphan(log: &GroupLog, record: Option<&Record>) -> bool {
-    let state = log.state();
-    let Some(charter_id) = state.metadata.get(&log_metadata::CHARTER_KEY) else {
-        return state.last.is_some();
-    };
-    let named = |record: &Record| {
-        let bound = record.bound.as_ref().map(|binding| &binding.charter);
-        let established = record.established.as_ref();
-        [bound, established]
-            .into_iter()
-            .flatten()
-            .any(|charter| charter.charter_id.as_bytes() == &charter_id[..])
-    };
-    !record.is_some_and(named)
 }

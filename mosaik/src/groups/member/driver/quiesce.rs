@@ -109,6 +109,10 @@ impl Quiescence {
             return;
         };
         let facts = facts(host, &status, node, content);
+        let raft = node.timing();
+        self.heartbeat = raft.heartbeat;
+        self.quiesce
+            .set_patience(raft.election_min + raft.election_max);
         let outputs = self.quiesce.handle(self.now(), &facts, event);
         self.has_rested |= outputs.contains(&Output::Pause);
         self.count(host.peer_table());

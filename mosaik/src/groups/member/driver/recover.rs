@@ -513,17 +513,7 @@ impl Recovery {
         // orphaned log.
         let mut also = Vec::new();
         if charter.terms.durable {
-            let binding = Binding {
-                charter: charter.clone(),
-                pledged: false,
-                sealed: true,
-            };
-            also.push(founding_note(&Record {
-                round: charter.round,
-                bound: Some(binding),
-                established: None,
-                superseded: None,
-            })?);
+            also.push(founding_note(&sealed(charter))?);
         }
         host.descend(charter, also).await?;
         host.member().set_claim(None);
@@ -533,7 +523,7 @@ impl Recovery {
     }
 
     /// Whether an operator has requested recovery.
-    fn is_asked(&self) -> bool {
+    pub(super) fn is_asked(&self) -> bool {
         self.asked.borrow().waiting > 0
     }
 
@@ -550,6 +540,20 @@ impl Recovery {
         });
         // The driver's own update must not wake it.
         self.asked.mark_unchanged();
+    }
+}
+
+/// The founding record of the only founder of a descendant.
+pub(super) fn sealed(charter: &Charter) -> Record {
+    let binding = Binding {
+        charter: charter.clone(),
+        pledged: false,
+        sealed: true,
+    };
+    Record {
+        round: charter.round,
+        bound: Some(binding),
+        ..Record::default()
     }
 }
 

@@ -12,10 +12,15 @@ use crate::{
     compact::VecMap,
     groups::{
         common::status::OtherCharter,
-        proto::founding::{
-            charter::{Charter, CharterId},
-            message::Input,
-            verdict::{KEEPS_CHARTER, Rival, ends_for, joins_instead, may_end_for, waits_next_to},
+        proto::{
+            fencing,
+            founding::{
+                charter::{Charter, CharterId},
+                message::Input,
+                verdict::{
+                    KEEPS_CHARTER, Rival, ends_for, joins_instead, may_end_for, waits_next_to,
+                },
+            },
         },
     },
     rt::{self, Instant},
@@ -79,6 +84,30 @@ impl Rivals {
 
     pub(super) fn is_empty(&self) -> bool {
         self.rivals.is_empty()
+    }
+
+    /// Whether the local charter and an older charter both serve commands, and the local one does not descend from it.
+    pub(super) fn is_younger(&self, host: &Host) -> bool {
+        let running = host.running().filter(|_| host.resolved().founders > 1);
+        running.is_some_and(|ours| {
+            self.rivals.iter().any(|other| {
+                let (charter, other_id) = (ours.charter(), other.charter.charter_id);
+                // A charter names only its parent, so the generations must tell of further ancestors.
+                let may_descend = charter.succeeds(other_id)
+                    || charter.generation.saturating_sub(other.charter.generation) > 1;
+                let date = |id| (fencing::epoch_of_id(id), id);
+                let is_older = date(other_id) < date(charter.charter_id) && !may_descend;
+                is_older && other.commands && self.is_confirmed(other) && ours.machine().commands
+            })
+        })
+    }
+
+    /// The charters that have ended, or have neither a quorum nor commands. Their claims look alike.
+    pub(super) fn ended(&self) -> impl Iterator<Item = &Charter> {
+        self.rivals
+            .iter()
+            .filter(|it| !it.serves() && !it.commands)
+            .map(|it| &it.charter)
     }
 
     /// Describes the other announced charters for the status.
@@ -179,7 +208,7 @@ fn keeps_to(host: &mut Host, ours: CharterId) -> bool {
 }
 
 /// Whether the catalog lists a node that holds the charter.
-fn is_held(host: &Host, charter: CharterId) -> bool {
+pub(super) fn is_held(host: &Host, charter: CharterId) -> bool {
     let (catalog, group) = (host.peer_table().catalog(), host.group());
     let mut entries = catalog.iter();
     entries.any(|entry| {

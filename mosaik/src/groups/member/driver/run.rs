@@ -28,12 +28,12 @@
 //! | 10 | Update the rivals. | Steps 11 to 13 decide by them. Recovery must not miss a descendant, or it founds a second. |
 //! | 11 | Serve operators' requests to end or resume the charter. | One such proposal is in flight at a time, and an operator goes before step 13. |
 //! | 12 | Recover from a lost quorum, and adapt the timing. | These are the last steps that wait or restart the replica, so all later steps see one replica. |
-//! | 13 | Judge the clock, and end the charter in favour of a rival. | After steps 9 to 11. |
+//! | 13 | Judge the clock, end the charter in favour of a rival, or raise its fencing tokens. | After steps 9 to 11. |
 //! | 14 | Call the roll, and share this member's standing. | Steps 15 and 17 read which voters are not reached. A successor that lacked the standing would return the lead. |
 //! | 15 | Plan a membership change or serve an operator's goal, unless the group is quiesced. | The group may quiesce only if the plan has found nothing to do. The plan reads the health of the last turn. |
 //! | 16 | Quiesce or wake. | Step 17 skips a quiesced group, and must not count its rest as silence. |
 //! | 17 | Judge the health. | The judgement decides whether step 18 reports the member as online. |
-//! | 18 | Publish the status. | The status describes all earlier steps. |
+//! | 18 | Ask for assent or give it, and publish the stance and the status. | They describe all earlier steps. A proposal needs a timer, which fires before the next turn changes anything. |
 //! | 19 | Leave, if a stop is requested. | Step 15 begins the hand-over, a turn later if the group was quiesced, and step 18 has named the missing voters. |
 
 use std::time::Duration;
@@ -43,6 +43,7 @@ use tracing::{info, warn};
 
 use super::{
     arbiter::Arbiter,
+    assent::Canvass,
     catch_up::CatchUp,
     data_loss::{DataLoss, Rescue},
     describe,
@@ -51,16 +52,20 @@ use super::{
     host::{Host, founding_note},
     leave,
     membership::MembershipChanges,
+    memory::{self, Memory, MemoryRequest},
+    orphan,
     parts::{DriverExit, DriverParts, Stop},
     placement, power_cut,
+    promotion::Promotion,
     quiesce::{self, Quiescence},
-    recover::{Recovery, RecoveryRequest},
+    recover::{self, Recovery, RecoveryRequest},
     repair::{Repair, RepairRequest},
     retired,
     rivals::Rivals,
     running::{Request, Running},
     start,
     timing::Measured,
+    tokens::Tokens,
     types::{self, base::BaseSchema, upgrade::Upgrading, versions::Versions},
 };
 use crate::{
@@ -68,7 +73,7 @@ use crate::{
         client::group_inner::CloseReason,
         common::{status::PeerRefusal, wishes::Wishes},
         member::local_member::Notice,
-        message::peer::Control,
+        message::peer::{Control, Stance},
         proto::{
             founding::{
                 charter::{Charter, CharterId},
@@ -100,6 +105,8 @@ const RESCUE_RETRY: Duration = Duration::from_secs(10);
 pub(crate) struct Driver {
     host: Host,
     founding: Founding,
+    canvass: Canvass,
+    memory: Memory,
     catch_up: CatchUp,
     changes: MembershipChanges,
     base: BaseSchema,
@@ -112,6 +119,8 @@ pub(crate) struct Driver {
     data_loss: DataLoss,
     health: Checkup,
     measured: Measured,
+    promotion: Promotion,
+    tokens: Tokens,
     wishes: watch::Receiver<Wishes>,
     /// Exists while a replica runs.
     quiescence: Option<Quiescence>,
@@ -126,15 +135,18 @@ impl Driver {
     /// Opens the group's log and registers the local member.
     pub(crate) async fn start(mut parts: DriverParts) -> Result<Self, DriverExit> {
         parts.peer_table.set_stopped(parts.shared.id(), None);
-        let (log, record) = parts.open_log().await?;
-        let state = log.state();
-        let stored = types::file::open(&parts, &log, record.as_ref()).await?;
+        let (mut log, record) = parts.open_log().await?;
         let has_charter = record.as_ref().is_some_and(|it| it.is_bound());
         let retired = retired::find(&parts, has_charter).await?;
-        let host = Host::new(parts, log, record, retired);
+        let dormant = orphan::settle(&parts, &mut log, record.as_ref(), retired.is_some()).await?;
+        let state = log.state();
+        let stored = types::file::open(&parts, &log, record.as_ref()).await?;
+        let host = Host::new(parts, log, record, retired, dormant);
         let sickness = host.peer_table().sickness(&host.group());
         Ok(Self {
             founding: Founding::new(host.shared().awaited()),
+            canvass: Canvass::new(),
+            memory: Memory::new(),
             catch_up: CatchUp::default(),
             changes: MembershipChanges::default(),
             base: BaseSchema::new(stored),
@@ -147,6 +159,8 @@ impl Driver {
             data_loss: DataLoss::default(),
             health: Checkup::new(sickness.map(|it| it.why)),
             measured: Measured::restore(&state),
+            promotion: Promotion::default(),
+            tokens: Tokens::default(),
             wishes: host.shared().wishes().subscribe(),
             quiescence: None,
             leaving: None,
@@ -217,8 +231,14 @@ impl Driver {
             running.judge_clock();
         }
         self.arbiter.arbitrate(&self.host, &self.rivals);
+        if let Some(item) = self.tokens.update(&self.host, &self.rivals) {
+            self.arbiter.propose(&self.host, item);
+        }
         self.health.call_roll(&self.host, self.has_new_peers);
-        if placement::share_standing(&self.host) || self.changes.take_due() {
+        if placement::share_standing(&self.host)
+            || self.changes.take_due()
+            || self.health.is_move_due()
+        {
             self.quiesce(Event::Activity);
         }
         // The membership needed no change when the group quiesced, and nothing has happened since.
@@ -232,6 +252,8 @@ impl Driver {
         let (host, rest, is_new) = (&self.host, self.quiescence.as_mut(), self.has_new_peers);
         self.health
             .check(host, &self.measured, &self.repair, rest, is_new);
+        self.canvass.update(&self.host, &self.base, &self.memory);
+        self.share_stance();
         self.publish_status();
         self.has_new_peers = false;
         if self.host.is_stopping()
@@ -247,14 +269,22 @@ impl Driver {
         let is_due = self.host.shared().is_led() && self.host.schemas().upgrade().is_imminent;
         let tick = if self.leaving.is_some() || self.founding.awaits_peers() || is_due {
             FAST_TICK
-        } else if self.is_quiesced() && !self.recovery.is_lost() {
+        } else if self.is_quiesced()
+            && !self.recovery.is_lost()
+            && !self.measured.stretch().is_active()
+        {
             QUIET_TICK
         } else {
             TICK
         };
         let tick = rt::now() + tick;
         let refresh = self.quiescence.as_ref().and_then(Quiescence::deadline);
-        let deadlines = [self.founding.deadline(), refresh, self.health.deadline()];
+        let deadlines = [
+            self.founding.deadline(),
+            refresh,
+            self.health.deadline(),
+            self.canvass.deadline(),
+        ];
         let until = deadlines.into_iter().flatten().fold(tick, Instant::min);
         let mut failure = self.host.parts().storage.failure();
         let member = self.host.member().clone();
@@ -373,14 +403,29 @@ impl Driver {
                 self.stop_charter(charter_id).await;
                 self.host.erase_keeping_boot().await?;
             }
+            Output::Join { .. } if self.host.dormant().is_some() => {}
             Output::Join {
                 charter,
                 fresh_boot,
             } => self.join(charter, fresh_boot).await?,
+            // A dormant log keeps the writer from joining, so there is nothing to leave.
+            Output::Leave(_) if self.host.dormant().is_some() => {}
             Output::Leave(charter_id) => {
-                info!(%charter_id, "no longer joining the charter");
+                match self
+                    .memory
+                    .stranded()
+                    .filter(|_| !self.host.resolved().durable)
+                {
+                    Some(_) => {
+                        warn!(%charter_id, "no member of the charter is left, so its state in memory is dropped")
+                    }
+                    None => info!(%charter_id, "no longer joining the charter"),
+                }
                 self.stop_charter(charter_id).await;
-                self.replace_boot(self.host.kept()).await?;
+                match self.host.make_dormant() {
+                    true => self.memory = Memory::after_leaving(&self.host),
+                    false => self.replace_boot(self.host.kept()).await?,
+                }
             }
             Output::Supersede { winner } => {
                 warn!(winner = %winner.charter_id, "the charter is superseded: no more commands");
@@ -416,7 +461,8 @@ impl Driver {
                     node.reachable(member).await;
                 }
             }
-            Notice::RaftCalled(charter_id) => {
+            Notice::RaftCalled(_, to) if to != self.host.me() => {}
+            Notice::RaftCalled(charter_id, _) => {
                 let is_ours =
                     self.host.charter_id() == Some(charter_id) && self.host.member().writer();
                 if let Some(running) = self.host.running().filter(|it| is_ours && !it.has_raft()) {
@@ -489,6 +535,22 @@ impl Driver {
     /// Stops the replica after a peer detected that this member's disk was rolled back.
     async fn on_rollback(&mut self, from: PeerId, rollback: Rollback) {
         let why = format!("{} says that {rollback}", from.short());
+        let (vote, (purged, last)) = (self.host.log().vote(), self.host.log().ends());
+        let followed = vote
+            .filter(|it| it.committed)
+            .map(|it| it.term)
+            .max(last.or(purged).map(|it| it.term));
+        let is_outdated = followed > Some(rollback.acknowledged.term);
+        if is_outdated && !self.data_loss.is_excluded() && self.host.member().excuse(rollback) {
+            warn!(
+                why,
+                "disk rolled back, but a later leader relies on this member, so it stays"
+            );
+            return self
+                .host
+                .peer_table()
+                .renew_session(self.host.member(), &from);
+        }
         if !self.data_loss.is_excluded() {
             warn!(why, "disk rolled back, waiting to be readmitted");
             self.stop_replica().await;
@@ -533,6 +595,18 @@ impl Driver {
 
     async fn serve_charter_requests(&mut self) -> Result<(), DriverExit> {
         while let Some(operator) = self.arbiter.serve_requests(&self.host, &self.rivals) {
+            self.tokens.note_end(&self.host);
+            let is_spare = self.host.node().is_none();
+            self.stop_replica().await;
+            // An operator cannot export a dormant log beforehand.
+            if let Some(charter_id) = self
+                .host
+                .log_charter()
+                .filter(|_| is_spare && self.host.parts().remembers())
+            {
+                Box::pin(memory::export(&mut self.host, charter_id)).await?;
+            }
+            self.host.forget().await?;
             self.rivals = Rivals::default();
             self.replace_boot(None).await?;
             // An operator that has disconnected can check the group's status later.
@@ -541,7 +615,35 @@ impl Driver {
         Ok(())
     }
 
+    /// Lets a writer outside the membership join a charter again, or found a descendant.
+    async fn rejoin(&mut self) -> Result<(), DriverExit> {
+        let has_stranger =
+            self.host.dormant().is_some() && self.base.has_readable_stranger(&self.host);
+        match self
+            .memory
+            .advance(&mut self.host, &mut self.recovery, has_stranger)
+            .await?
+        {
+            Some(MemoryRequest::Join(charter_id)) => self.replace_boot(charter_id).await?,
+            Some(MemoryRequest::Refound(charter, unfenced)) => {
+                self.stop_replica().await;
+                Box::pin(self.recovery.refound(&mut self.host, &charter, unfenced)).await?;
+                self.founding.clear_timers();
+                self.host
+                    .member()
+                    .begin(self.host.me(), Some(recover::sealed(&charter)), None);
+                self.recovery.answer(&self.host, None);
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
     async fn recover(&mut self) -> Result<(), DriverExit> {
+        self.rejoin().await?;
+        if self.memory.stranded().is_some() {
+            return Ok(());
+        }
         let (host, is_leaving) = (&mut self.host, self.leaving.is_some());
         let request = self.recovery.advance(host, &self.rivals, is_leaving);
         match request.await? {
@@ -583,6 +685,22 @@ impl Driver {
         (self.quiescence.as_ref()).is_some_and(Quiescence::is_quiesced)
     }
 
+    /// Sends this writer's stance to its peers if it has changed.
+    fn share_stance(&self) {
+        let (host, ballot) = (&self.host, self.canvass.ballot());
+        let stance = Stance {
+            boot: host.me().boot,
+            name: host.resolved().names.own.clone(),
+            ballot,
+            stranded: self.memory.stranded(),
+            ended: self.tokens.ended(),
+            distance: self.measured.stretch().distance(),
+        };
+        if host.member().set_stance(stance) {
+            host.peer_table().send_stance(host.member());
+        }
+    }
+
     /// Publishes the group's status if it has changed. The notes appear in the order of these calls.
     fn publish_status(&mut self) {
         let (host, repair, health) = (&self.host, &self.repair, &self.health);
@@ -597,9 +715,14 @@ impl Driver {
         self.data_loss.describe(&mut status);
         status.membership_notes.extend(host.founding_ban());
         self.recovery.describe(&mut status);
+        self.canvass.describe(&mut status);
+        self.memory.describe(host, &mut status);
         let refused = self.founding.refused().cloned();
         (status.refusals).extend(refused.map(|why| (host.me().peer, PeerRefusal::Sent(why))));
         status.conflicts = self.rivals.others();
+        status.is_younger = status.online && self.rivals.is_younger(host);
+        status.has_low_tokens = self.tokens.is_blocked();
+        self.promotion.describe(host, &mut status);
         status.resting = self.is_quiesced();
         status.timing = host.running().map(|it| self.measured.timing(it.charter()));
         if let Some(charter_id) = host.charter_id().filter(|_| status.online) {
@@ -686,6 +809,7 @@ impl Driver {
         info!(charter_id = %charter.charter_id, "joining the charter");
         self.stop_replica().await;
         self.host.name_log(charter.charter_id).await?;
+        self.host.remember(&charter).await?;
         let store = self.host.open_store(charter.charter_id).await;
         let store = store.map_err(DriverExit::halted)?;
         let is_replacing = self.repair.take_replacing();

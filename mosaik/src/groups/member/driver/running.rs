@@ -34,6 +34,8 @@ use crate::{
 /// How long the leader stays in an empty charter that has ended, so that the other members learn of
 /// the end.
 const LEAVES_LAST: Duration = Duration::from_secs(1);
+/// How long a new learner gets no message from a leader before it joins again.
+const ABANDONED_AFTER: Duration = Duration::from_secs(10);
 /// Minimum time between two comparisons of the clock. A leader also compares its clock before each entry.
 const CLOCK_PACE: Duration = Duration::from_millis(500);
 
@@ -60,6 +62,7 @@ pub(super) struct Running {
     news: ReplicaEvents,
     tasks: Tasks,
     informers: Informers,
+    started: Instant,
     committed: bool,
     verdict: bool,
     /// When the driver first saw that the charter had ended.
@@ -69,6 +72,7 @@ pub(super) struct Running {
     announced: Instant,
     /// The last result of comparing the local clock with the voters' clocks.
     clock_verdict: Verdict,
+    time_doubt: Option<&'static str>,
     /// When the clock is compared again.
     clock_due: Instant,
 }
@@ -89,12 +93,14 @@ impl Running {
             replica: Replica::new(parts, node, &tasks),
             tasks,
             informers: Informers::default(),
+            started: rt::now(),
             committed: false,
             verdict: false,
             ended: None,
             served: QuorumContact::No(rt::now()),
             announced: rt::now(),
             clock_verdict: Verdict::default(),
+            time_doubt: None,
             clock_due: rt::now(),
         }
     }
@@ -184,17 +190,20 @@ impl Running {
             return;
         };
         self.clock_due = now + CLOCK_PACE;
+        self.time_doubt = self.replica.time_doubt();
         let verdict = clock.judge();
         if std::mem::replace(&mut self.clock_verdict, verdict).is_sound() != verdict.is_sound() {
             warn!("{verdict}");
         }
     }
 
-    /// Returns a status message if this member's clock is wrong.
+    /// Returns a status message if this member's clock or the group's time is wrong.
     pub(super) fn clock_trouble(&self) -> Option<String> {
         let verdict = self.clock_verdict;
         let wrong = matches!(verdict, Verdict::Wrong { .. });
-        wrong.then(|| format!("{verdict}; while it leads, commands see the median"))
+        wrong
+            .then(|| format!("{verdict}; while it leads, commands see the median"))
+            .or(self.time_doubt.map(Into::into))
     }
 
     /// Records whether this member is connected to a quorum.
@@ -243,6 +252,20 @@ impl Running {
             member.shared().resume();
         }
         has_ended
+    }
+
+    /// Whether the leader seems to have dropped this learner before it has applied its admission. Such a learner
+    /// announces no charter, so the leader does not notify it.
+    pub(super) fn is_abandoned(&self, member: &LocalMember) -> bool {
+        let Some(node) = self.replica.node().filter(|_| !self.committed) else {
+            return false;
+        };
+        let contact = self.leader().and_then(|leader| node.last_led(&leader));
+        contact.unwrap_or(self.started).elapsed()
+            >= ABANDONED_AFTER.max(node.timing().election_max * 4)
+            && !member.record().is_bound()
+            && !self.membership().is_some_and(|it| it.votes(&member.me()))
+            && !member.served(self.charter.charter_id).is_zero()
     }
 
     /// The claim with which a listed member announces its committed charter.

@@ -1,8 +1,7 @@
-//! Switches to a faster Raft timing if round trips are shorter than they were when the charter was
-//! founded.
+//! Fits a member's Raft timing to the round trips.
 //!
-//! The leader shortens its heartbeat interval immediately. A follower restarts Raft, because
-//! openraft reads its timing only at startup. The follower keeps its log, state and membership.
+//! The *base* timing is the charter's, or a faster one if round trips are shorter than at the founding. While
+//! the base is too fast, its timeouts are [stretched](stretch).
 //!
 //! A member stores its last round trip to each voter. These values give the timing after a restart, and
 //! stand in for a voter that is absent. If fresh round trips are much longer, a follower slows down again.
@@ -17,6 +16,7 @@ use crate::{
     groups::{
         proto::{
             founding::charter::{Charter, CharterId},
+            stretch::{self, Stretch},
             timing::{Remeasure, Timing},
         },
         raft::Role,
@@ -30,10 +30,15 @@ use crate::{
 /// A change between two round trips below this length is not stored.
 const NEGLIGIBLE: Duration = Duration::from_millis(10);
 
+/// The shortest time between two updates of the stretch.
+const PACE: Duration = Duration::from_millis(200);
+
 /// The timing measurements since the group was founded.
 pub(super) struct Measured {
     began: Instant,
     remeasure: Remeasure,
+    stretch: Stretch,
+    stretch_due: Instant,
     /// A timing that overrides the given charter's own timing.
     faster: Option<(CharterId, Timing)>,
     /// The round trip to each other voter, as the log metadata has it.
@@ -52,6 +57,8 @@ impl Measured {
             stored: stored.unwrap_or_default(),
             began: rt::now(),
             remeasure: Remeasure::default(),
+            stretch: Stretch::default(),
+            stretch_due: rt::now(),
             faster: None,
         }
     }
@@ -68,6 +75,14 @@ impl Measured {
 
     /// Returns the effective timing.
     pub(super) fn timing(&self, charter: &Charter) -> Timing {
+        self.stretch.apply(self.base(charter))
+    }
+
+    pub(super) fn stretch(&self) -> &Stretch {
+        &self.stretch
+    }
+
+    fn base(&self, charter: &Charter) -> Timing {
         let faster = self.faster.filter(|(of, _)| *of == charter.charter_id);
         faster.map_or(charter.timing, |(_, timing)| timing)
     }
@@ -76,17 +91,43 @@ impl Measured {
     pub(super) fn leader_timing(&self, host: &Host, leader: MemberId) -> Option<Timing> {
         let running = host.running()?;
         let (charter, own) = (running.charter(), self.timing(running.charter()));
-        if leader == running.replica().me() || charter.timing <= Timing::default() {
+        if leader == running.replica().me() {
             return Some(own);
         }
         let health = host.health_of(&leader);
-        Some(health.map_or(charter.timing, |it| own.max(it.timing.unwrap_or_default())))
+        let theirs = health.map_or(charter.timing, |it| it.timing.unwrap_or(own));
+        Some(std::cmp::max_by_key(own, theirs, |it| it.election_max))
     }
 
-    /// Switches to another timing if round trips have been much shorter or longer for a while.
+    /// Gives Raft the timing that the round trips call for.
     pub(super) async fn update(&mut self, host: &mut Host) -> Result<Option<Request>, DriverExit> {
-        let Some(round_trips) = self.round_trips(host) else {
+        self.update_base(host).await?;
+        let Some((running, node)) = host.running().zip(host.node()) else {
             return Ok(None);
+        };
+        // A quiesced group sends no pings, unless its timeouts have yet to shrink.
+        if (node.is_awake() || self.stretch.is_active()) && self.stretch_due <= rt::now() {
+            self.stretch_due = rt::now() + PACE;
+            if let Some(round_trip) = probe_majority(host) {
+                let base = self.base(running.charter());
+                self.stretch
+                    .update(self.began.elapsed(), base, round_trip, node.campaigned_in());
+            }
+        }
+        let timing = self.timing(running.charter());
+        if timing == node.timing() {
+            return Ok(None);
+        }
+        info!(%timing, "adjusting the timing");
+        node.set_timing(timing);
+        // The node heartbeats of a quiesced group follow the old timing.
+        Ok(Some(Request::Wake))
+    }
+
+    /// Switches to another base if round trips have been much shorter or longer for a while.
+    async fn update_base(&mut self, host: &mut Host) -> Result<(), DriverExit> {
+        let Some(round_trips) = self.round_trips(host) else {
+            return Ok(());
         };
         let measured = round_trips.values().copied().collect::<Option<Vec<_>>>();
         if measured.is_some() {
@@ -96,20 +137,8 @@ impl Measured {
             self.store_round_trips(host, known.collect()).await?;
         }
         let timing = self.next_timing(host, measured.map(Timing::measured));
-        let Some((timing, running)) = timing.zip(host.running()) else {
-            return Ok(None);
-        };
-        let charter = running.charter().clone();
-        info!(%timing, "adjusting the timing to changed round trips");
-        self.faster = Some((charter.charter_id, timing));
-        if running.leader() != Some(running.replica().me()) {
-            return Ok(Some(Request::StartRaft(charter)));
-        }
-        if let Some(node) = running.replica().node() {
-            node.beat_every(timing.heartbeat);
-        }
-        // The followers must observe the faster heartbeats.
-        Ok(Some(Request::Wake))
+        self.faster = host.charter_id().zip(timing).or(self.faster);
+        Ok(())
     }
 
     /// Returns the fresh or else the stored round trip to each other voter. Returns `None` if the timing
@@ -155,10 +184,7 @@ impl Measured {
         let (node, me) = (running.replica().node()?, running.replica().me());
         let status = running.raft()?;
         let leads = status.role == Role::Leader;
-        let current = match leads {
-            true => self.timing(running.charter()),
-            false => node.timing(),
-        };
+        let current = self.base(running.charter());
         let membership = status.membership.as_ref()?;
         let measured = measured.map(|timing| timing.min(running.charter().timing));
         if leads {
@@ -179,4 +205,13 @@ impl Measured {
         let measured = measured.filter(beats);
         self.remeasure.measured(now, current, measured, turn)
     }
+}
+
+/// Pings the voters, and returns the time within which a majority answers.
+fn probe_majority(host: &Host) -> Option<Duration> {
+    let me = host.me();
+    stretch::to_majority(&host.membership()?, |voter| match *voter == me {
+        true => Some(Duration::ZERO),
+        false => host.member().peer_session(voter)?.conn.probe(),
+    })
 }

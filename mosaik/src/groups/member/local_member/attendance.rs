@@ -42,6 +42,11 @@ impl Attendances {
         }
     }
 
+    /// Whether the peer has had a session as a writer, and has sent no goodbye.
+    pub(super) fn is_expected(&self, peer: &PeerId) -> bool {
+        self.processes.contains_key(peer)
+    }
+
     /// Records a goodbye.
     pub(super) fn departed(&mut self, peer: &PeerId) {
         self.processes.remove(peer);

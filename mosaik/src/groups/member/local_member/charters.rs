@@ -86,6 +86,11 @@ impl LocalMember {
         }
     }
 
+    /// The announced charters that this node may join, or else all announced charters.
+    pub(crate) fn candidates(&self) -> Vec<Rival> {
+        self.core().candidates(&self.resolved)
+    }
+
     /// Chooses the announced charter that a fresh node joins, preferring `kept`.
     pub(crate) fn joins_first(&self, kept: Option<CharterId>) -> Option<Charter> {
         let candidates = self.core().candidates(&self.resolved);

@@ -68,6 +68,7 @@ impl LocalMember {
                 self.news.notify_one();
             }
             Control::Standing { standing, .. } => self.record_standing(peer, standing),
+            Control::Stance { stance, .. } => self.record_stance(conn, stance),
             // The peer table holds the reason.
             Control::Sick { .. } => {
                 self.core().notices.push_back(Notice::PeersChanged);
@@ -85,6 +86,7 @@ impl LocalMember {
         let peer = conn.connection.peer();
         self.core().strangers.remove(&peer);
         self.send_standing(conn);
+        self.send_stance(conn);
         if let Err(why) = self.compare(conn, presence) {
             // A session exists if one side has changed its base schema.
             self.lost(&conn.connection);
@@ -307,6 +309,9 @@ impl LocalMember {
         let Some(from) = core.sender(conn, from, to) else {
             return;
         };
+        if matches!(&message, Message::Accepted(charter) if self.ignores(&core, charter)) {
+            return;
+        }
         let peer = from.peer;
         if let (Message::Established(claim), Some(peer_session)) =
             (&message, core.peer_sessions.get_mut(&peer))

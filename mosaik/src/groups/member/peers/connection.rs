@@ -11,7 +11,7 @@ use std::{
 use tokio::sync::mpsc;
 use tracing::debug;
 
-use super::{admission::Admissions, ping::PingTracker};
+use super::{admission::Admissions, ping::PingTracker, round_trip::RoundTrips};
 use crate::{
     groups::{
         leader::peer_clocks::Clocks,
@@ -37,7 +37,10 @@ pub(crate) struct PeerConnection {
     last_contact: Arc<Mutex<Instant>>,
     /// Whether the peer has sent [`Control::GREETING`].
     pub(crate) has_greeted: Arc<AtomicBool>,
-    pub(super) pings: PingTracker,
+    /// Whether the peer has sent [`Control::KNOWS_STANCE`].
+    knows_stance: Arc<AtomicBool>,
+    pings: PingTracker,
+    round_trips: Arc<Mutex<RoundTrips>>,
     /// The groups that the peer's tickets authorize.
     pub(crate) admissions: Arc<Admissions>,
     pub(super) uses: Uses,
@@ -62,7 +65,9 @@ impl PeerConnection {
             tcp,
             last_contact: Arc::new(Mutex::new(rt::now())),
             has_greeted: Arc::default(),
+            knows_stance: Arc::default(),
             pings: PingTracker::default(),
+            round_trips: Arc::default(),
             admissions: Arc::new(admissions),
             uses: Uses::default(),
             in_use: None,
@@ -96,6 +101,29 @@ impl PeerConnection {
         answered.into_iter().chain(self.connection.rtt()).min()
     }
 
+    /// The present round trip, if the peer answers. Each call may send a ping, which keeps the value current.
+    pub(crate) fn probe(&self) -> Option<Duration> {
+        let mut round_trips = lock(&self.round_trips);
+        if round_trips.is_due() {
+            self.ping(&mut round_trips);
+        }
+        round_trips.current()
+    }
+
+    pub(super) fn on_echo(&self, question: u64) {
+        self.pings.acknowledge(question);
+        let mut round_trips = lock(&self.round_trips);
+        if round_trips.on_answer(question) {
+            self.ping(&mut round_trips);
+        }
+    }
+
+    fn ping(&self, round_trips: &mut RoundTrips) {
+        let question = self.pings.ask();
+        round_trips.on_sent(question);
+        self.send(Control::Echo { question });
+    }
+
     /// When the last control message arrived.
     pub(crate) fn last_contact(&self) -> Instant {
         *lock(&self.last_contact)
@@ -112,6 +140,15 @@ impl PeerConnection {
 
     pub(super) fn record_greeting(&self) {
         self.has_greeted.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the peer runs version 0.1.3 or later.
+    pub(crate) fn knows_stance(&self) -> bool {
+        self.knows_stance.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn record_knows_stance(&self) {
+        self.knows_stance.store(true, Ordering::Relaxed);
     }
 
     /// Queues a control message. Closes the connection if the queue is full.

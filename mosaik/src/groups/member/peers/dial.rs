@@ -40,12 +40,24 @@ fn is_wanted(peer_table: &PeerTable, entry: &Entry) -> bool {
     peer_table.local_members().iter().any(|it| it.wants(entry))
 }
 
+/// Whether the entry's charter keeps a local writer from founding or recovering its group.
+fn is_awaited(peer_table: &PeerTable, entry: &Entry) -> bool {
+    peer_table.local_members().iter().any(|it| {
+        let holds = entry
+            .group(it.group())
+            .is_some_and(|info| info.charter.is_some());
+        holds && it.writer() && !it.record().is_bound() && it.candidates().is_empty()
+    })
+}
+
 /// Maintains a connection to a peer while a group needs it.
 async fn keep(peer_table: PeerTable, claim: Claim) {
     let (mesh, peer) = (peer_table.mesh(), claim.peer);
+    let mut has_suspected = false;
     while claim.keep_if(|| (mesh.entry(&peer)).is_some_and(|it| is_wanted(&peer_table, &it))) {
         match mesh.connect(&peer).await {
             Ok(connection) => {
+                has_suspected = false;
                 let closed = connection.closed().await;
                 debug!(peer = %peer.short(), %closed, "peer connection closed");
                 if closed.code == CloseCode::TicketExpired {
@@ -56,6 +68,12 @@ async fn keep(peer_table: PeerTable, claim: Claim) {
             }
             Err(error) => {
                 debug!(peer = %peer.short(), %error, "a peer that shares a group cannot be reached");
+                if !has_suspected
+                    && let Some(entry) = mesh.entry(&peer).filter(|it| is_awaited(&peer_table, it))
+                {
+                    has_suspected = true;
+                    peer_table.discovery().suspect(&entry).await;
+                }
             }
         }
         rt::sleep(rt::jitter(REDIAL)).await;

@@ -15,6 +15,7 @@ mod idle;
 mod node_heartbeat;
 mod ping;
 mod presences;
+mod round_trip;
 mod serve;
 mod sickness;
 mod spreading;

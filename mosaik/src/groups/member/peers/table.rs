@@ -379,6 +379,22 @@ impl PeerTable {
         }
     }
 
+    /// Sends a local member's changed stance.
+    pub(crate) fn send_stance(&self, local_member: &LocalMember) {
+        for link in self.state().links.values() {
+            if link.presences.has(&local_member.group()) {
+                local_member.send_stance(&link.conn);
+            }
+        }
+    }
+
+    /// Makes a peer check a local member's presence again.
+    pub(crate) fn renew_session(&self, local_member: &LocalMember, peer: &PeerId) {
+        if let Some(link) = self.state().links.get(peer) {
+            local_member.renew_session(&link.conn, link.own_presence(local_member));
+        }
+    }
+
     /// The other live peers.
     pub(crate) fn catalog(&self) -> Catalog {
         self.inner.mesh.discovery.catalog()
@@ -466,6 +482,7 @@ impl PeerTable {
             sick: Sicknesses::default(),
         };
         conn.send(Control::GREETING);
+        conn.send(Control::KNOWS_STANCE);
         // Send the clock probe before the presences, so that the peer's clock is known for its sessions.
         conn.send(self.inner.clocks.meet(conn.connection.peer()));
         let mut state = self.state();
@@ -526,6 +543,7 @@ impl PeerTable {
             link.sick.set(*group, why.as_deref());
         }
         match message {
+            _ if message == Control::KNOWS_STANCE => conn.record_knows_stance(),
             Control::Clock(message) => {
                 let answer = self.inner.clocks.received(conn.connection.peer(), message);
                 if let Some(answer) = answer {
@@ -539,7 +557,7 @@ impl PeerTable {
                     conn.send(Sickness::message(*group, Some(sickness)));
                 }
             }
-            Control::Echoed { question } => conn.pings.acknowledge(question),
+            Control::Echoed { question } => conn.on_echo(question),
             message => {
                 if let Some(local_member) =
                     message.group().and_then(|group| local_members.get(&group))

@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use super::{
     accepted_charter::{AcceptedCharter, Release},
+    assent::{Candidacy, Tie},
     charter::{Charter, CharterId, MAX_FOUNDERS, Terms},
     message::{AnnouncedCharter, Awaited, Config, Input, Message, Output, Peer, Record, Timer},
     verdict::Claim,
@@ -42,6 +43,8 @@ pub(crate) struct Founding {
     pub(super) gathering: Gathering,
     /// Whether this member may be a founder. Otherwise it only joins established charters.
     may_found: bool,
+    /// The members from which this member may pick founders, once `Input::Backed` has limited them.
+    backers: Option<BTreeSet<MemberId>>,
     /// Refusals to send once they are persisted; only the latest per peer.
     pub(super) owed: VecMap<MemberId, Charter>,
     /// The abandoned charter whose Raft stops once the record is persisted.
@@ -111,6 +114,7 @@ impl Founding {
             superseded: record.superseded,
             gathering: Gathering::default(),
             may_found: true,
+            backers: None,
             owed: VecMap::new(),
             stopping: None,
             changed: false,
@@ -162,6 +166,7 @@ impl Founding {
             Input::MayFound(may_found) => {
                 self.changed |= std::mem::replace(&mut self.may_found, may_found) != may_found;
             }
+            Input::Backed(backers) => self.backers = Some(backers),
             Input::Resumed => self.superseded = None,
             Input::Prefers { from, claim } => self.on_preferred(from, claim, out),
             Input::TimerFired {
@@ -191,6 +196,27 @@ impl Founding {
         self.config.terms = terms;
     }
 
+    /// Whether this member could propose a charter if the other writers assented.
+    pub(crate) fn candidacy(&self) -> Candidacy {
+        match self.has_enough() {
+            true if self.is_lowest() => Candidacy::First,
+            true => Candidacy::Second,
+            false => Candidacy::No,
+        }
+    }
+
+    /// The charter that this member holds, joins, or may yet establish.
+    pub(crate) fn tie(&self) -> Option<Tie> {
+        let known = self
+            .established
+            .as_ref()
+            .or(self.announced.as_ref().map(|it| &it.claim.charter));
+        let bound = self.bound.as_ref().filter(|it| !it.pledged);
+        known
+            .map(|it| Tie::Holds(it.charter_id))
+            .or(bound.map(|_| Tie::Bound))
+    }
+
     /// Whether the established charter has ended.
     pub(crate) fn is_superseded(&self) -> bool {
         self.superseded.is_some()
@@ -207,7 +233,7 @@ impl Founding {
     }
 
     /// Whether this member may found, knows no established charter and is bound to no charter.
-    pub(super) fn is_free(&self) -> bool {
+    pub(crate) fn is_free(&self) -> bool {
         self.may_found
             && self.bound.is_none()
             && self.announced.is_none()
@@ -585,17 +611,37 @@ impl Founding {
         self.eligible().keys().next() == Some(&self.config.me)
     }
 
-    /// Proposes a charter if this member has the lowest eligible id, or if the lowest member is
-    /// `late`.
+    /// The eligible members that this member may pick as founders.
+    fn pickable(&self) -> VecMap<MemberId, u64> {
+        let mut eligible = self.eligible();
+        eligible.retain(|it, _| {
+            self.backers
+                .as_ref()
+                .is_none_or(|backers| backers.contains(it))
+        });
+        eligible
+    }
+
+    /// Whether this member has enough backers. Without assent, it must have the lowest id, unless that member is `late`.
+    fn is_proposer(&self, late: bool) -> bool {
+        match &self.backers {
+            Some(backers) => {
+                backers.contains(&self.config.me) && self.pickable().len() >= self.config.founders
+            }
+            None => late || self.is_lowest(),
+        }
+    }
+
+    /// Proposes a charter if this member is the proposer.
     fn propose(&mut self, fresh: Fresh, late: bool, out: &mut Vec<Output>) {
         if !self.awaited.is_empty() || !self.has_enough() {
             return;
         }
-        if !late && !self.is_lowest() {
+        if !self.is_proposer(late) {
             return;
         }
         let me = self.config.me;
-        let eligible = self.eligible();
+        let eligible = self.pickable();
         let others = eligible.iter().filter(|(member, _)| **member != me);
         let others: VecMap<_, _> = others.take(self.config.founders - 1).collect();
         let highest = others.values().copied().max().copied().unwrap_or(0);
@@ -717,7 +763,7 @@ impl Founding {
     /// Tracks how long enough members have been eligible, and sets the proposal timers.
     fn gather(&mut self, out: &mut Vec<Output>) {
         let enough = self.has_enough();
-        let turn = self.awaited.is_empty() && self.is_lowest();
+        let turn = self.awaited.is_empty() && self.is_proposer(false);
         let gathering = &mut self.gathering;
         if !enough {
             gathering.settled = false;

@@ -122,6 +122,9 @@ pub(crate) enum Input {
     Gone(MemberId),
     /// Whether this member may be a founder; initially true. Forbid it before any peer is connected.
     MayFound(bool),
+    /// From now on, this member proposes only if it is in this set, and picks the founders from the set. It then
+    /// need not have the lowest id.
+    Backed(BTreeSet<MemberId>),
     /// An awaited source has answered, or is known never to answer.
     Answered(Awaited),
     /// A member has sent a message.

@@ -7,7 +7,8 @@
 //!   that hold the charter's state announce it, and announcements are never relayed.
 //! - **Propose.** Enough eligible members must stay connected for a while, and all awaited sources
 //!   must answer. The member with the lowest id then accepts a charter whose founders are the
-//!   lowest ids. The proposer's acceptance is the proposal.
+//!   lowest ids. The proposer's acceptance is the proposal. With several founders, the [`assent`] of
+//!   the other writers chooses the proposer, and the members among which it picks.
 //! - **Accept** one charter at a time, and notify all its founders. The member is now *bound*.
 //! - **Pledge** never to hold an entry of the charter. A founder pledges when acceptances time out,
 //!   when it receives another pledge, or immediately if it is bound elsewhere. A founder never
@@ -52,6 +53,7 @@
 //! returns, restarts as a new incarnation, or departs.
 
 mod accepted_charter;
+pub(crate) mod assent;
 pub(crate) mod charter;
 mod machine;
 pub(crate) mod message;

@@ -63,6 +63,11 @@ impl FailureDetector {
         detector
     }
 
+    /// Follows a change of the leader's lease.
+    pub(crate) fn set_gap(&mut self, gap: Duration) {
+        self.gap = u64::try_from(gap.as_millis()).unwrap_or(u64::MAX);
+    }
+
     pub(crate) fn handle(&mut self, input: Input) {
         match input {
             Input::Members(members) => {

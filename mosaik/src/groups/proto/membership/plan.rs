@@ -26,6 +26,9 @@ use crate::{
     id::{MemberId, PeerId},
 };
 
+/// The number of leases after which [`View::replace_soon`] replaces a voter that no longer counts as live.
+const REPLACE_AFTER: u32 = 4;
+
 /// A planned change. Valid only while the membership is unchanged and the planner still leads in
 /// the same term.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -542,6 +545,30 @@ fn silent_for(view: &View, member: &MemberId) -> Duration {
 }
 
 impl View {
+    /// Lets a learner replace a silent voter before `evict_after`, and frees the seats of silent learners
+    /// for that. `lease` is the leader's. `unanswered_for` also counts late answers.
+    pub(crate) fn replace_soon(
+        &mut self,
+        lease: Duration,
+        unanswered_for: impl Fn(&MemberId) -> Duration,
+    ) {
+        let (late, mut overdue) = (self.options.evict_after, self.membership.members());
+        let soon = late.min(self.options.live_within + lease * REPLACE_AFTER);
+        overdue.retain(|it| silent_for(self, it) >= soon && unanswered_for(it) >= soon);
+        if overdue.is_disjoint(&self.membership.voters) {
+            return;
+        }
+        let has_learner = !promotable(self).is_empty();
+        for (member, facts) in &mut self.facts {
+            if overdue.contains(member) && (has_learner || !self.membership.votes(member)) {
+                facts.silent_for = facts.silent_for.max(late);
+            }
+        }
+        if has_learner {
+            self.last_eviction = self.last_eviction.filter(|at| self.since(*at) < soon);
+        }
+    }
+
     fn is_writer(&self, member: &MemberId) -> bool {
         self.facts
             .get(member)

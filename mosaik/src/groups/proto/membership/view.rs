@@ -104,11 +104,11 @@ pub(crate) enum Program {
 /// How the voters that a member reaches compare with the voters that the leader reaches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Reach {
-    /// The member lacks a link that the leader has, or does not work.
+    /// The member lacks a link that the leader has, is much farther from a majority, or does not work.
     Worse,
     #[default]
     Equal,
-    /// The member reaches the same voters, and a voter that the leader has not reached for a while.
+    /// The member reaches the same voters, and for a while also a further voter, or a majority much faster.
     Better,
 }
 

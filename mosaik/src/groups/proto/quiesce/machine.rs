@@ -150,6 +150,10 @@ impl Quiesce {
         self.timing.after = idle;
     }
 
+    pub(crate) fn set_patience(&mut self, patience: Duration) {
+        self.timing.patience = patience;
+    }
+
     /// Whether this member is quiesced.
     pub(crate) fn is_quiesced(&self) -> bool {
         matches!(self.state, State::Quiesced { .. })

@@ -3,7 +3,7 @@
 //! Members with different bases refuse each other. A member whose log holds no values may take the
 //! base of such a peer. Any member may add commands that its own base lacks.
 
-use std::{cmp::Ordering, sync::Arc};
+use std::{cmp::Ordering, collections::BTreeSet, sync::Arc};
 
 use tracing::{info, warn};
 
@@ -32,6 +32,8 @@ pub(crate) struct BaseSchema {
     strangers: Survey,
     /// Why this program cannot read the types of such a peer.
     misfits: VecMap<PeerId, String>,
+    /// The peers with another base that this program can read.
+    readable: BTreeSet<PeerId>,
 }
 
 /// A request to stop the replica, to call [`BaseSchema::adopt`], and to start the replica again.
@@ -47,6 +49,7 @@ impl BaseSchema {
             has_copied_types: false,
             strangers: Survey::default(),
             misfits: VecMap::new(),
+            readable: BTreeSet::new(),
         }
     }
 
@@ -66,6 +69,7 @@ impl BaseSchema {
         self.copy_types(host).await?;
         let strangers = host.member().strangers();
         self.misfits.retain(|peer, _| strangers.contains_key(peer));
+        self.readable.retain(|peer| strangers.contains_key(peer));
         for peer in strangers.keys() {
             // The first release sends no schema, so its digests must do. A later version ends the stream
             // in the same way if its answer times out.
@@ -185,6 +189,8 @@ impl BaseSchema {
             info!(peer = %peer.short(), "adopting the schema of a peer");
             let base = joined.extended_base(|_| false);
             return Ok(adoption(base, theirs.state.clone(), true));
+        } else {
+            self.readable.insert(peer);
         }
         Ok(None)
     }
@@ -206,6 +212,18 @@ impl BaseSchema {
     /// Whether this member may still take the base of a refused peer.
     pub(crate) fn is_examining(&self, host: &Host, peer: &PeerId) -> bool {
         host.member().strangers().contains_key(peer) && self.strangers.answer(peer).is_none()
+    }
+
+    /// Whether a member of an established charter has another base, which this program could take without its log.
+    pub(crate) fn has_readable_stranger(&self, host: &Host) -> bool {
+        let catalog = host.peer_table().catalog();
+        let is_member = |peer| {
+            catalog.get(peer).is_some_and(|it| {
+                it.group(host.group())
+                    .is_some_and(|it| it.charter.is_some())
+            })
+        };
+        self.readable.iter().any(is_member)
     }
 
     /// Returns status messages about the peers' types and the next switch.

@@ -123,6 +123,14 @@ pub(crate) async fn open(
     Ok(stored)
 }
 
+/// Whether the schemas of a log are stored. Version 0.1.0 has stored none.
+pub(crate) async fn is_stored(parts: &DriverParts, log: &GroupLog) -> Result<bool, DriverExit> {
+    let Some(path) = path(parts) else {
+        return Ok(false);
+    };
+    Ok(log.metadata(log_metadata::TYPES_KEY).is_some() || read(path, false).await?.is_ok())
+}
+
 fn path(parts: &DriverParts) -> Option<PathBuf> {
     let name = format!("{}.types", parts.shared.id());
     Some(parts.dir.as_ref()?.join(name))
@@ -194,7 +202,7 @@ fn by_fingerprint(
 }
 
 /// Whether the log, or a snapshot of it, holds a value of the program's types.
-pub(super) async fn holds_values(log: &GroupLog) -> Result<bool, DriverExit> {
+pub(crate) async fn holds_values(log: &GroupLog) -> Result<bool, DriverExit> {
     let state = log.state();
     if state.purged.is_some() || state.metadata.contains_key(&log_metadata::SNAPSHOT_KEY) {
         return Ok(true);

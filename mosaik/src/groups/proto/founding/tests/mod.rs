@@ -1,6 +1,7 @@
 //! Tests of founding: individual rules, arbitrary input, and exhaustive models.
 
 mod arbitrary;
+mod assent;
 mod charters;
 mod counterexamples;
 mod fair;

@@ -1,0 +1,355 @@
+//! Looks after the state of a writer that is neither voter nor learner, while its charter is out of reach.
+//!
+//! Such a writer is *stranded*. It founds nothing, and keeps its state until one of these events:
+//!
+//! - The charter or a descendant has a quorum again.
+//! - Another charter has a quorum, and the pin has ended. The state is first saved as an export.
+//! - An operator recovers the group. The stranded writer with the longest log then founds a descendant.
+//! - An operator ends the charter.
+
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
+
+use tracing::{error, warn};
+
+use super::{
+    founding::new_charter_id, host::Host, parts::DriverExit, recover::Recovery, rivals::is_held,
+    types::file,
+};
+use crate::{
+    groups::{
+        common::{
+            error::RecoverError,
+            status::{GroupStatus, Phase},
+        },
+        message::peer::Stranded,
+        proto::{
+            fencing,
+            founding::{
+                assent::Tie,
+                charter::{Charter, CharterId},
+                status::Status,
+                verdict::{KEEPS_CHARTER, joins_first},
+            },
+            log_id::LogId,
+        },
+        raft::{MachineStatus, RaftMachine},
+        storage::OpenError,
+    },
+    id::MemberId,
+    rt::{self, Instant},
+};
+
+/// How long a writer is stranded before it recovers. By then it has met the members and writers that run.
+const RECOVERS_AFTER: Duration = Duration::from_secs(10);
+
+/// The number of attempts after which files that cannot be read count as damaged.
+const MAX_READS: u32 = 6;
+/// The time between two such attempts.
+const READ_PAUSE: Duration = Duration::from_secs(1);
+
+/// The driver's state for a writer outside the membership.
+pub(super) struct Memory {
+    /// Until this time, a dormant log yields only to its own charter or a descendant.
+    pinned_until: Instant,
+    /// The charter in whose favour the writer has left the charter of its dormant log.
+    next: Option<CharterId>,
+    /// The log, and the time since which the writer is stranded.
+    stranded: Option<(Stranded, Instant)>,
+    /// Describes the wait of a requested recovery.
+    waits: Option<String>,
+}
+
+/// The change that a writer outside the membership asks for.
+pub(super) enum MemoryRequest {
+    /// Erase the dormant log, and join this charter or any.
+    Join(Option<CharterId>),
+    /// Found this descendant, which does not fence these voters.
+    Refound(Box<Charter>, BTreeSet<MemberId>),
+}
+
+impl Memory {
+    pub(super) fn new() -> Self {
+        Self {
+            pinned_until: rt::now() + KEEPS_CHARTER,
+            next: None,
+            stranded: None,
+            waits: None,
+        }
+    }
+
+    /// The state after the founding protocol has left the charter of a log that is now dormant.
+    pub(super) fn after_leaving(host: &Host) -> Self {
+        let next = match host.member().status() {
+            Some(Status::Joining { charter, .. }) => Some(charter),
+            _ => None,
+        };
+        Self {
+            next,
+            ..Self::new()
+        }
+    }
+
+    pub(super) fn stranded(&self) -> Option<Stranded> {
+        self.stranded.map(|(log, _)| log)
+    }
+
+    /// Adds this writer's memory to the tie that the founding protocol knows. A charter in memory may be lost for
+    /// good, so it stops other founders only during the pin.
+    pub(super) fn tie(&self, host: &Host, known: Option<Tie>) -> Option<Tie> {
+        let is_unpinned = self
+            .stranded
+            .is_some_and(|(_, since)| is_volatile(host) && since.elapsed() >= KEEPS_CHARTER);
+        known
+            .filter(|_| !is_unpinned)
+            .or_else(|| host.held().map(Tie::Holds))
+    }
+
+    /// Says what the writer waits for, and what an operator can do.
+    pub(super) fn describe(&self, host: &Host, status: &mut GroupStatus) {
+        let is_idle = host.running().is_none() && matches!(status.phase, Phase::Founding(_));
+        let idle = || (is_idle && !host.member().record().is_bound()).then(|| host.held())?;
+        status.held = self.stranded().map(|it| it.charter_id).or_else(idle);
+        let Some(charter) = status.held else {
+            return;
+        };
+        if is_idle {
+            status.phase = Phase::Founding(format!(
+                "this node has held charter {charter}, so it founds no other, and waits for a quorum of its voters"
+            ));
+        }
+        let recover = match self.stranded {
+            Some(_) => "`mosaik group recover` continues from this node's state, and ",
+            None => "",
+        };
+        let mut advice = format!(
+            "waiting for the voters of charter {charter}; if they are gone for good, {recover}`mosaik group end` starts the group afresh"
+        );
+        if is_volatile(host) {
+            advice += "; after a minute, new writers may found an empty group, and this state is then lost";
+        }
+        status.recovery = self.waits.clone().or(Some(advice));
+    }
+
+    /// Updates whether the writer is stranded, and returns the next change.
+    pub(super) async fn advance(
+        &mut self,
+        host: &mut Host,
+        recovery: &mut Recovery,
+        has_readable_stranger: bool,
+    ) -> Result<Option<MemoryRequest>, DriverExit> {
+        if let Some(log) = self.stranded()
+            && has_descendant(host, log.charter_id)
+        {
+            recovery.answer(host, None);
+        }
+        let since = self.stranded.map_or_else(rt::now, |(_, since)| since);
+        self.stranded = stranded(host, recovery.is_asked()).map(|log| (log, since));
+        self.waits = None;
+        if let Some(ours) = host.dormant() {
+            let next = self.successor(host, ours);
+            // The log ties this writer to its types, so members with another base cannot announce their charter.
+            if next.is_some() || (self.pinned_until <= rt::now() && has_readable_stranger) {
+                if next != Some(ours) {
+                    Box::pin(export(host, ours)).await?;
+                }
+                self.stranded = None;
+                return Ok(Some(MemoryRequest::Join(next)));
+            }
+        }
+        let Some(log) = self
+            .stranded()
+            .filter(|log| self.is_founder(host, *log, since))
+        else {
+            return Ok(None);
+        };
+        let state = Box::pin(final_state(host, log.charter_id)).await?;
+        if state.superseded.is_some() {
+            recovery.answer(host, Some(RecoverError::Superseded));
+            return Ok(None);
+        }
+        self.stranded = None;
+        let voters = state
+            .membership
+            .iter()
+            .flat_map(|it| it.configs().flatten());
+        let unfenced = voters
+            .filter(|it| host.member().departure(it).1.is_none())
+            .copied()
+            .collect();
+        let charter = descendant(host, log.charter_id, state.floor);
+        warn!(charter_id = %charter.charter_id, ancestor = %log.charter_id, ?unfenced, "no voter is left, founding a descendant charter");
+        Ok(Some(MemoryRequest::Refound(Box::new(charter), unfenced)))
+    }
+
+    /// The announced charter that replaces the dormant log of `ours`.
+    fn successor(&mut self, host: &Host, ours: CharterId) -> Option<CharterId> {
+        let (mut announced, now) = (host.member().candidates(), rt::now());
+        if let Some(own) = announced.iter().find(|it| it.charter.charter_id == ours) {
+            // A charter that has ended claims no commands.
+            self.pinned_until = if own.commands {
+                now + KEEPS_CHARTER
+            } else {
+                now
+            };
+        }
+        announced.retain(|it| {
+            let id = it.charter.charter_id;
+            let is_due = id == ours
+                || it.charter.succeeds(ours)
+                || self.next == Some(id)
+                || self.pinned_until <= now;
+            is_due && it.serves() && host.resolved().joins(&it.charter.terms).is_ok()
+        });
+        joins_first(&announced, self.next.or(Some(ours))).map(|it| it.charter.charter_id)
+    }
+
+    /// Whether an operator has asked a stranded writer to recover, and this writer must found the descendant now.
+    fn is_founder(&mut self, host: &Host, own: Stranded, since: Instant) -> bool {
+        let (member, me) = (host.member(), host.me());
+        let sessions = member.peer_sessions();
+        let others = sessions
+            .iter()
+            .filter_map(|it| Some((it.member, member.stance_of(&it.member)?)));
+        let others: Vec<_> = others.collect();
+        let logs = others
+            .iter()
+            .filter_map(|(it, stance)| Some((*it, stance.stranded?)))
+            .chain([(me, own)]);
+        let logs = logs.filter(|(_, log)| log.charter_id == own.charter_id);
+        if !logs.clone().any(|(_, log)| log.is_asked) {
+            return false;
+        }
+        let best = logs
+            .max_by_key(|(it, log)| (log.last, Reverse(*it)))
+            .map_or(me, |(it, _)| it);
+        // A writer that has founded is no longer stranded, and announces its charter a little later.
+        let founds = |tie| match tie {
+            Tie::Bound => true,
+            Tie::Holds(id) => id > own.charter_id && !member.is_announced(id),
+        };
+        let is_founded = others
+            .iter()
+            .any(|(_, it)| it.stranded.is_none() && it.ballot.tie.is_some_and(founds));
+        self.waits = if is_founded || has_descendant(host, own.charter_id) {
+            Some("another writer has founded a charter".into())
+        } else if best != me {
+            Some(format!(
+                "{best} has the latest log, and will found the new charter"
+            ))
+        } else if since.elapsed() < RECOVERS_AFTER || is_held(host, own.charter_id) {
+            Some("a voter or learner may still run".into())
+        } else {
+            None
+        };
+        self.waits.is_none()
+    }
+}
+
+/// The charter whose state this writer holds in a running replica, outside the membership.
+pub(super) fn followed(host: &Host) -> Option<&Charter> {
+    let running = host
+        .running()
+        .filter(|it| !it.has_raft() && host.resolved().founders > 1)?;
+    let (charter, machine) = (running.charter(), running.machine());
+    let holds = machine.is_established()
+        && machine.superseded.is_none()
+        && !host.has_forgotten(charter.charter_id);
+    (holds && host.member().writer()).then_some(charter)
+}
+
+fn is_volatile(host: &Host) -> bool {
+    followed(host).is_some_and(|it| !it.terms.durable)
+}
+
+fn stranded(host: &Host, is_asked: bool) -> Option<Stranded> {
+    let charter_id = host.dormant().or(followed(host).map(|it| it.charter_id))?;
+    let (purged, last) = host.log().ends();
+    // A log in memory must not become the only copy of a durable charter.
+    let is_fit = host.resolved().durable || is_volatile(host);
+    (is_fit && !host.member().is_announced(charter_id)).then_some(Stranded {
+        charter_id,
+        last: last.or(purged)?,
+        is_asked,
+    })
+}
+
+fn has_descendant(host: &Host, of: CharterId) -> bool {
+    host.member()
+        .rivals(of)
+        .iter()
+        .any(|it| it.charter.succeeds(of))
+}
+
+/// Makes a descendant from the id alone, because a dormant log does not store its charter.
+fn descendant(host: &Host, parent: CharterId, floor: u64) -> Charter {
+    let (member, known) = (host.member(), followed(host));
+    let epoch = known
+        .map_or(fencing::epoch_of_id(parent), fencing::epoch)
+        .max(floor);
+    Charter {
+        charter_id: new_charter_id(host.resolved().durable, fencing::next_epoch(epoch)),
+        group: host.group(),
+        founders: BTreeSet::from([host.me()]),
+        parent: Some(parent),
+        generation: known.map_or(0, |it| it.generation).saturating_add(1),
+        round: member.record().round.saturating_add(1),
+        timing: member.timing(),
+        terms: member.terms(),
+    }
+}
+
+/// The facts about the state at the end of the log.
+async fn final_state(host: &mut Host, charter_id: CharterId) -> Result<MachineStatus, DriverExit> {
+    if let Some(running) = host.running() {
+        return Ok(running.machine());
+    }
+    let store = host
+        .open_store(charter_id)
+        .await
+        .map_err(DriverExit::halted)?;
+    let opened = RaftMachine::new(
+        (host.parts().separate_machine)(),
+        store,
+        host.log().clone(),
+        Arc::default(),
+    );
+    let (mut machine, applied) = opened.map_err(DriverExit::halted)?;
+    machine.replay(u64::MAX).await.map_err(DriverExit::halted)?;
+    Ok(applied.watch().borrow().clone())
+}
+
+/// Saves the state of a dormant log as an export file. If the disk fails, the log must stay.
+pub(super) async fn export(host: &mut Host, charter_id: CharterId) -> Result<(), DriverExit> {
+    if !file::holds_values(host.log()).await? {
+        return Ok(());
+    }
+    let store = match host.open_store(charter_id).await {
+        Err(error @ OpenError::Damaged { .. }) => Err(error.to_string()),
+        opened => Ok(opened.map_err(DriverExit::storage)?),
+    };
+    let end = LogId::behind(host.log().ends().1);
+    let files = host.files(charter_id, store);
+    let mut image = files.image_before(end).await;
+    for _ in 1..MAX_READS {
+        if image.is_err() {
+            rt::sleep(READ_PAUSE).await;
+            image = files.image_before(end).await;
+        }
+    }
+    match image {
+        Ok(Some(image)) => {
+            let saved = host.parts().save_state(charter_id, image).await;
+            let path = saved.map_err(|error| {
+                DriverExit::storage(format!(
+                    "the state of charter {charter_id} cannot be saved: {error}"
+                ))
+            })?;
+            warn!(%charter_id, path = %path.unwrap_or_default().display(), "leaving the charter; its state is saved");
+        }
+        Ok(None) => {}
+        Err(why) => {
+            error!(%charter_id, why, "leaving the charter; its state is damaged, and cannot be saved")
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,256 @@
+//! A model of assent and memory: four writers that know of each other, and two founders.
+//!
+//! The search covers every set of working links, and every order in which the writers learn the others'
+//! ballots. The patience may end at any point. Links do not break, so no lease ends.
+
+use std::time::Duration;
+
+use stateright::{Checker as _, Model, Property};
+
+use super::{
+    super::assent::{
+        ATTEMPT, Assent, Ballot, Candidacy, Facts, LEASE, PATIENCE, Tie, Wait, Writer,
+    },
+    charter_id, member,
+};
+use crate::{compact::VecMap, id::PeerId};
+
+const WRITERS: usize = 4;
+const LINKS: [(usize, usize); 6] = [(0, 1), (0, 2), (0, 3), (1, 2), (1, 3), (2, 3)];
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Node {
+    at: usize,
+    assent: Assent,
+    tie: Option<Tie>,
+    writers: VecMap<PeerId, Writer>,
+}
+
+impl Node {
+    /// A writer that knows of all others, and reaches none.
+    fn new(at: usize) -> Self {
+        let others = (0..WRITERS).filter(|it| *it != at);
+        Self {
+            at,
+            assent: Assent::new(0),
+            tie: None,
+            writers: others
+                .map(|it| (member(it, 0).peer, Writer::default()))
+                .collect(),
+        }
+    }
+
+    fn learn(&mut self, from: usize, ballot: Option<Ballot>) {
+        self.writers.insert(
+            member(from, 0).peer,
+            Writer {
+                boot: ballot.map(|_| 0),
+                ballot: ballot.unwrap_or_default(),
+            },
+        );
+    }
+
+    /// Returns the number of backers, if this writer may propose.
+    fn update(&mut self, now: Duration) -> Result<usize, Wait> {
+        let me = member(self.at, 0);
+        let candidacy = match self.writers.iter().find(|(_, it)| it.boot.is_some()) {
+            None => Candidacy::No,
+            Some((lowest, _)) if *lowest < me.peer => Candidacy::Second,
+            Some(_) => Candidacy::First,
+        };
+        let facts = Facts {
+            now,
+            me,
+            founders: 2,
+            candidacy,
+            tie: self.tie,
+            is_searching: false,
+            has_named_founders: false,
+            writers: &self.writers,
+        };
+        self.assent.update(&facts).map(|backers| backers.len())
+    }
+}
+
+/// The writer that remembers a charter, if any.
+struct Writers(Option<usize>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct State {
+    now: Duration,
+    nodes: Vec<Node>,
+}
+
+impl State {
+    fn proposers(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(|it| it.tie == Some(Tie::Bound))
+    }
+}
+
+#[derive(Clone, Debug, PartialEq)]
+enum Action {
+    Learn { at: usize, from: usize },
+    LosePatience,
+}
+
+impl Model for Writers {
+    type State = State;
+    type Action = Action;
+
+    fn init_states(&self) -> Vec<State> {
+        let tie = |at| (self.0 == Some(at)).then(|| Tie::Holds(charter_id(1)));
+        let with_links = |set: usize| {
+            let mut nodes: Vec<_> = (0..WRITERS)
+                .map(|at| Node {
+                    tie: tie(at),
+                    ..Node::new(at)
+                })
+                .collect();
+            for (_, &(a, b)) in LINKS
+                .iter()
+                .enumerate()
+                .filter(|(bit, _)| set >> bit & 1 == 1)
+            {
+                for (at, from) in [(a, b), (b, a)] {
+                    nodes[at].learn(
+                        from,
+                        Some(Ballot {
+                            tie: tie(from),
+                            ..Ballot::default()
+                        }),
+                    );
+                }
+            }
+            assert!(
+                nodes
+                    .iter_mut()
+                    .all(|it| it.update(Duration::ZERO).is_err())
+            );
+            State {
+                now: Duration::ZERO,
+                nodes,
+            }
+        };
+        (0..1 << LINKS.len()).map(with_links).collect()
+    }
+
+    fn actions(&self, state: &State, actions: &mut Vec<Action>) {
+        let pairs = LINKS.into_iter().flat_map(|(a, b)| [(a, b), (b, a)]);
+        let linked = pairs.filter(|(at, from)| {
+            state.nodes[*at].writers[&member(*from, 0).peer]
+                .boot
+                .is_some()
+        });
+        actions.extend(linked.map(|(at, from)| Action::Learn { at, from }));
+        actions.extend(state.now.is_zero().then_some(Action::LosePatience));
+    }
+
+    fn next_state(&self, state: &State, action: Action) -> Option<State> {
+        let mut next = state.clone();
+        let Action::Learn { at, from } = action else {
+            return Some(State {
+                now: PATIENCE,
+                ..next
+            });
+        };
+        let node = &mut next.nodes[at];
+        node.learn(from, Some(state.nodes[from].assent.ballot()));
+        if node.update(state.now).is_ok() {
+            node.tie = Some(Tie::Bound);
+        }
+        Some(next)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        vec![
+            Property::always("one proposer", |_, state: &State| {
+                state.proposers().count() <= 1
+            }),
+            Property::always(
+                "no proposer is or reaches a holder",
+                |model: &Self, state: &State| {
+                    let is_apart = |it: &Node, holder| {
+                        it.at != holder && it.writers[&member(holder, 0).peer].boot.is_none()
+                    };
+                    model
+                        .0
+                        .is_none_or(|holder| state.proposers().all(|it| is_apart(it, holder)))
+                },
+            ),
+            Property::sometimes("a proposal", |_, state: &State| {
+                state.proposers().count() == 1
+            }),
+        ]
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn writers_that_know_of_each_other_have_one_proposer() {
+    for holder in [None, Some(0), Some(3)] {
+        Writers(holder)
+            .checker()
+            .spawn_dfs()
+            .join()
+            .assert_properties();
+    }
+}
+
+fn asks() -> Option<Ballot> {
+    Some(Ballot {
+        asks: Some(1),
+        ..Ballot::default()
+    })
+}
+
+#[test]
+fn backer_of_lost_proposer_waits_for_lease_and_bound_founders() {
+    let (mut node, bound) = (
+        Node::new(3),
+        Some(Ballot {
+            tie: Some(Tie::Bound),
+            ..Ballot::default()
+        }),
+    );
+    for (now, from, ballot, backs) in [
+        (Duration::ZERO, 1, asks(), 1),
+        (Duration::ZERO, 0, asks(), 1),
+        (LEASE / 2, 1, None, 1),
+        (LEASE / 2, 2, bound, 1),
+        (LEASE * 5, 2, bound, 1),
+        (LEASE * 5, 2, None, 1),
+        (LEASE * 6, 2, None, 0),
+    ] {
+        node.learn(from, ballot);
+        assert!(node.update(now).is_err());
+        assert_eq!(
+            node.assent.ballot().backs,
+            Some((member(backs, 0), 1)),
+            "at {now:?}"
+        );
+    }
+}
+
+#[test]
+fn proposer_needs_majority_after_patience_and_then_pauses() {
+    let (mut node, backs) = (
+        Node::new(0),
+        Some(Ballot {
+            backs: Some((member(0, 0), 1)),
+            ..Ballot::default()
+        }),
+    );
+    node.learn(1, backs);
+    assert!(node.update(Duration::ZERO).is_err());
+    let mut half = node.clone();
+    assert!(
+        matches!(half.update(PATIENCE), Err(Wait::Assent { missing, .. }) if missing.len() == 2)
+    );
+    assert_eq!(
+        (half.update(ATTEMPT), half.assent.ballot().asks),
+        (Err(Wait::Idle), None)
+    );
+    node.learn(2, backs);
+    assert!(node.update(PATIENCE / 2).is_err());
+    assert_eq!(node.update(PATIENCE), Ok(3));
+}
