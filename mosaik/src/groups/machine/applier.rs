@@ -245,6 +245,9 @@ impl Applier {
             // A corrected reply exists only if the item repeats a request.
             let request = item.request();
             let corrected = request.and_then(|request| self.state.sessions.corrected(*request));
+            if let Some(floor) = item.floor() {
+                self.state.imports.raise_floor(floor);
+            }
             let reply = self.apply_item(id, place, item)?;
             let compared = DigestOverrides {
                 mark: self.machine.mark(),
@@ -277,9 +280,7 @@ impl Applier {
         let form = item.batch().map(|batch| (batch.schema, batch.independent));
         let (schema, independent) = form.unwrap_or_default();
         let state = &mut self.state;
-        if let Some(floor) = item.floor() {
-            state.imports.raise_floor(floor);
-        }
+
         let reply = match item {
             Item::Open { .. } if state.superseded.is_some() => ItemReply::Superseded,
             Item::Open { peer } => self.open(id.index, place, peer),
