@@ -101,10 +101,13 @@ fn median(voters: &[Option<Offset>]) -> Offset {
 
 /// Returns the latest time that a majority of the voters' clocks may have reached, and the earliest time that a
 /// majority may not have passed. Returns `None` unless a majority is measured. `now` is the local time.
+///
+/// The reading of a voter that is down grows wider. A reading wider than [`LIMIT`] confirms nothing.
 pub(crate) fn majority_times(voters: &[Option<Offset>], now: u64) -> Option<MajorityTimes> {
     let (mut least, mut most): (Vec<i64>, Vec<i64>) = voters
         .iter()
         .flatten()
+        .filter(|it| it.most.abs_diff(it.least) <= LIMIT)
         .map(|it| (it.least, it.most))
         .unzip();
     least.sort_unstable();
@@ -112,6 +115,7 @@ pub(crate) fn majority_times(voters: &[Option<Offset>], now: u64) -> Option<Majo
     Some(MajorityTimes {
         reached: now.saturating_add_signed(*most.iter().rev().nth(voters.len() / 2)?),
         not_passed: now.saturating_add_signed(*least.get(voters.len() / 2)?),
+        is_complete: most.len() == voters.len(),
     })
 }
 
@@ -120,6 +124,8 @@ pub(crate) fn majority_times(voters: &[Option<Offset>], now: u64) -> Option<Majo
 pub(crate) struct MajorityTimes {
     pub(crate) reached: u64,
     pub(crate) not_passed: u64,
+    /// Whether all voters are measured.
+    pub(crate) is_complete: bool,
 }
 
 impl MajorityTimes {

@@ -64,6 +64,8 @@ pub(crate) struct GroupTime {
     skipped: i64,
     /// The sample behind the latest timestamp issued.
     issued: Option<TimeSample>,
+    /// The latest timestamp issued. While the time runs slower, `issued` is older.
+    stamped: Option<TimeSample>,
     /// The sample from which the time runs on while the voters do not confirm the clock.
     unconfirmed_since: Option<TimeSample>,
 }
@@ -97,13 +99,15 @@ impl GroupTime {
     ) -> TimeSample {
         let own = clock.time.saturating_sub_signed(self.skipped);
         // One sample serves for as long as possible, because each new sample loses a fraction of a millisecond.
-        let earlier = [self.issued, applied, self.unconfirmed_since.take()]
+        let earlier = [self.stamped, applied, self.unconfirmed_since.take()]
             .into_iter()
             .flatten();
         let latest = earlier.max_by_key(|it| it.run_on(clock.at));
         let running = latest.map(|it| it.run_on(clock.at));
         let time = match (voters, running) {
             (None, running) => running.unwrap_or(own),
+            // A new group starts from the leader's clock, unless a missing voter could still outvote that clock.
+            (Some(voters), None) if voters.is_complete => own,
             (Some(voters), None) => own.min(voters.reached),
             (Some(voters), Some(running)) if voters.is_disputed() => {
                 running.max(own.min(voters.reached))
@@ -128,7 +132,7 @@ impl GroupTime {
         let time = clock.time.saturating_sub_signed(self.skipped);
         let earlier = self.issued.into_iter().chain(applied);
         let latest = earlier.max_by_key(|sample| sample.least_at(clock.at));
-        match latest {
+        let time = match latest {
             Some(latest) if latest.least_at(clock.at) >= time => {
                 self.issued = Some(latest);
                 latest.least_at(clock.at)
@@ -137,7 +141,9 @@ impl GroupTime {
                 self.issued = Some(TimeSample { time, ..clock });
                 time
             }
-        }
+        };
+        self.stamped = Some(TimeSample { time, ..clock });
+        time
     }
 }
 
@@ -220,6 +226,35 @@ mod tests {
             group.next_timestamp(ahead, Some(sample(BEGAN, 58))),
             BEGAN + HOUR
         );
+    }
+
+    /// Two voters whose clocks show these times.
+    fn disputed(reached: u64, not_passed: u64, is_complete: bool) -> Option<MajorityTimes> {
+        Some(MajorityTimes {
+            reached,
+            not_passed,
+            is_complete,
+        })
+    }
+
+    #[test]
+    fn dispute_during_slow_time_causes_no_jump() {
+        let mut group = GroupTime::new(Source::Wall);
+        group.next_timestamp(sample(BEGAN + 24 * HOUR, 0), None);
+        let right = sample(BEGAN + 10 * HOUR, 36_000);
+        let slowed = group.next_timestamp(right, None);
+        assert_eq!(slowed, BEGAN + 33 * HOUR);
+        let clock = group.confirm(right, disputed(BEGAN, right.time, true), None);
+        assert_eq!(group.next_timestamp(clock, None), slowed);
+    }
+
+    #[test]
+    fn first_timestamp_follows_leader_unless_a_voter_is_missing() {
+        for (is_complete, expected) in [(true, BEGAN), (false, BEGAN - HOUR)] {
+            let voters = disputed(BEGAN - HOUR, BEGAN, is_complete);
+            let clock = GroupTime::new(Source::Wall).confirm(sample(BEGAN, 0), voters, None);
+            assert_eq!(clock.time, expected);
+        }
     }
 
     #[test]

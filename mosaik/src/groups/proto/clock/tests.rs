@@ -230,3 +230,16 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn voter_that_is_down_for_a_day_confirms_no_time() {
+    let (day, now) = (Duration::from_secs(86_400), 1_000_000_000);
+    // The local clock is a day ahead of both other clocks.
+    let ahead_of = |age| {
+        let then = now - millis(day + age);
+        Some(Reading::new(then, Duration::ZERO).ahead_of(now, age))
+    };
+    let voters = [Some(Offset::OWN), ahead_of(Duration::ZERO), ahead_of(day)];
+    let reached = majority_times(&voters, now).unwrap().reached;
+    assert!(reached.abs_diff(now - millis(day)) < 10, "{reached}");
+}
