@@ -9,7 +9,10 @@
 
 use std::time::Duration;
 
-use super::{membership::Membership, timing::Timing};
+use super::{
+    membership::Membership,
+    timing::{MAX_ELECTION, Timing},
+};
 use crate::{compact::Order as _, id::MemberId};
 
 /// The shortest election timeout of a stretched timing, in round trips.
@@ -63,7 +66,7 @@ impl Stretch {
             .mul_f64(election_min.div_duration_f64(base.election_min));
         Timing {
             election_min,
-            election_max: whole_millis(election_max),
+            election_max: whole_millis(election_max.min(MAX_ELECTION)),
             ..base
         }
     }
@@ -122,7 +125,7 @@ pub(crate) fn to_majority(
 
 /// Whether one round trip is so much longer than another that it matters.
 pub(crate) fn is_much_longer(one: Duration, other: Duration) -> bool {
-    one >= other.max(NEAR) * 3
+    one / 3 >= other.max(NEAR)
 }
 
 fn whole_millis(time: Duration) -> Duration {
@@ -167,6 +170,15 @@ mod tests {
             (2, 3000, 0, 12_000),
             (5, 1, 0, 12_000),
         ]);
+    }
+
+    #[test]
+    fn extreme_values_give_valid_results() {
+        assert!(!is_much_longer(NEAR, Duration::MAX) && is_much_longer(Duration::MAX, NEAR));
+        let (mut stretch, mut base) = (Stretch::default(), Timing::default());
+        base.election_max = MAX_ELECTION;
+        stretch.update(Duration::ZERO, base, Duration::MAX, 0);
+        assert_eq!(stretch.apply(base).check(), Ok(()));
     }
 
     #[test]

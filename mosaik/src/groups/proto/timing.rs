@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 /// elections.
 const MIN_HEARTBEAT: Duration = Duration::from_millis(10);
 /// Longest election timeout.
-const MAX_ELECTION: Duration = Duration::from_secs(600);
+pub(super) const MAX_ELECTION: Duration = Duration::from_secs(600);
 /// Round trips up to this length are typical of one site or a busy machine, and get the default
 /// timing.
 const NEAR: Duration = Duration::from_millis(40);

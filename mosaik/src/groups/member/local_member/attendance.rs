@@ -70,7 +70,8 @@ impl Attendances {
         health: Arc<Health>,
     ) {
         self.forget_health(&from.peer);
-        if health != *HEALTHY && self.healths.len() < MAX_PEERS {
+        let is_valid = health.timing.is_none_or(|it| it.check().is_ok());
+        if is_valid && health != *HEALTHY && self.healths.len() < MAX_PEERS {
             self.healths
                 .insert(from.peer, (from.boot, charter_id, health));
         }
