@@ -280,7 +280,6 @@ impl Applier {
         let form = item.batch().map(|batch| (batch.schema, batch.independent));
         let (schema, independent) = form.unwrap_or_default();
         let state = &mut self.state;
-
         let reply = match item {
             Item::Open { .. } if state.superseded.is_some() => ItemReply::Superseded,
             Item::Open { peer } => self.open(id.index, place, peer),

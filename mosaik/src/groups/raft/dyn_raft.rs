@@ -146,7 +146,7 @@ pub(super) trait DynRaft: fmt::Debug + Send + Sync + 'static {
     fn why_stopped(&self) -> BoxFuture<'_, Fatal<Types>>;
 }
 
-/// A Raft whose methods run under the [log filter](super::log_filter).
+/// A Raft whose methods run in its [`Scope`].
 pub(super) struct ScopedRaft<SM>
 where
     SM: RaftStateMachine<Types>,

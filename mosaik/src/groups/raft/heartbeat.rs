@@ -89,6 +89,7 @@ struct LeaderContact {
     longest_pause: Duration,
 }
 
+#[cfg(test)]
 impl Default for Heartbeat {
     fn default() -> Self {
         Self::new(Timing::default())

@@ -122,7 +122,6 @@ impl Default for Slots {
 #[derive(Debug)]
 pub(super) struct NetworkContext {
     pub(super) me: MemberId,
-
     pub(super) connections: Arc<dyn MemberConnections>,
     pub(super) slots: Slots,
     pub(super) heartbeat: Arc<Heartbeat>,

@@ -205,7 +205,6 @@ impl Node {
             turns: LatestWins::default(),
             heartbeat: heartbeat.clone(),
             connections,
-
             caution: caution.clone(),
             contradiction: watch::Sender::new(None),
         });

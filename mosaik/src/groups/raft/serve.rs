@@ -96,7 +96,6 @@ pub(super) struct Server {
     pub(super) turns: LatestWins<(Purpose, MemberId)>,
     pub(super) heartbeat: Arc<Heartbeat>,
     pub(super) connections: Arc<dyn MemberConnections>,
-
     pub(super) caution: Arc<Caution>,
     /// Set once a leader has contradicted a committed entry.
     pub(super) contradiction: watch::Sender<Option<Contradiction>>,
@@ -116,6 +115,15 @@ impl Server {
             term: metrics.current_term,
             committed: metrics.local_committed.as_ref().map(types::log_id),
         }
+    }
+
+    fn is_voter(&self) -> bool {
+        let metrics = self.core.metrics();
+        let metrics = metrics.borrow_watched();
+        metrics
+            .membership_config
+            .voter_ids()
+            .any(|it| it == self.me)
     }
 
     /// This member's persisted vote.
@@ -362,11 +370,13 @@ impl<'s> Entries<'s> {
         self.follows = append.vote.term >= held.term;
         self.server.heartbeat.led(self.from);
         // A heartbeat names the last entry that this member has acknowledged to its sender. So does the first request
-        // of a stream of entries, unless the leader still searches among the entries of earlier terms.
+        // of a stream of entries, unless the leader still searches: among the entries of earlier terms, or for the
+        // end of a learner's log.
         let resumes = std::mem::take(&mut self.is_new)
             && append
                 .prev
-                .is_some_and(|it| it.term == append.vote.term && it.term == held.term);
+                .is_some_and(|it| it.term == append.vote.term && it.term == held.term)
+            && self.server.is_voter();
         if (self.purpose == Purpose::Heartbeat || resumes)
             && self.follows
             && append.prev > self.server.log.last()

@@ -76,7 +76,6 @@ pub(super) async fn publish(server: Arc<Server>, status: watch::Sender<Status>) 
     let mut positions = server.core.positions();
     let mut has_leader_contact = server.heartbeat.has_leader_contact();
     let mut contradiction = server.contradiction.subscribe();
-
     let mut fresh_until = rt::now();
     let mut instants = RealInstants::default();
     loop {

@@ -16,7 +16,6 @@ use crate::groups::{
 async fn pre_vote(host: &Host, to: MemberId) -> Result<bool, RPCError<Types>> {
     let mut network = Network::new(NetworkContext {
         me: host.me,
-
         connections: host.connections.clone(),
         slots: Slots::default(),
         heartbeat: Arc::default(),
