@@ -317,7 +317,7 @@ fn reservations(subject: &Subject, status: &GroupStatus) -> Vec<Problem> {
         found.push(subject.fault(YOUNGER, remedy).blocking());
     }
     if status.has_low_tokens {
-        let remedy = "run mosaik 0.1.3 or later on all voters and learners, and the tokens rise by themselves";
+        let remedy = "run mosaik 0.1.3 or later on all writers, and bring back or remove missing members; the tokens then rise";
         found.push(subject.fault(LOW_TOKENS, remedy));
     }
     found

@@ -22,7 +22,7 @@ impl Tokens {
         self.ended
     }
 
-    /// Whether a member of an earlier version keeps the tokens from rising.
+    /// Whether a writer that may run an earlier version keeps the tokens from rising.
     pub(super) fn is_blocked(&self) -> bool {
         self.is_blocked
     }
@@ -58,11 +58,11 @@ impl Tokens {
             return None;
         }
         // An earlier version ignores the item, and would hand out smaller tokens as the next leader.
-        self.is_blocked = !running
-            .membership()?
-            .members()
-            .iter()
-            .all(|it| member.knows_stance(&it.peer));
+        let writers = member.peer_sessions().into_iter().filter(|it| it.writer);
+        let mut writers = writers
+            .map(|it| it.member)
+            .chain(running.membership()?.members());
+        self.is_blocked = writers.any(|it| !member.knows_stance(&it.peer));
         (!self.is_blocked).then(|| Item::raising_floor(fencing::next_epoch(epoch)))
     }
 }
