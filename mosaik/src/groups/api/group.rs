@@ -343,8 +343,8 @@ impl<M> Group<M> {
     /// [`Event::Refounded`](crate::groups::Event::Refounded).
     ///
     /// # Errors
-    /// If a quorum is connected, this node is not a member, or no charter is founded within 30
-    /// seconds. See [`RecoverError`].
+    /// If a quorum is connected, or no charter is founded within 30 seconds. Also if this node is no
+    /// writer, or is neither voter nor learner while a voter or learner runs. See [`RecoverError`].
     pub async fn recover(&self) -> Result<(), RecoverError> {
         self.joined.shared.recover().await
     }

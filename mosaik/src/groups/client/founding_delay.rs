@@ -15,26 +15,29 @@ use crate::{
 const MAX_DELAY: Duration = Duration::from_secs(20);
 
 /// The waits of one group's founding.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct FoundingDelay(Mutex<State>);
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 enum State {
-    /// This node takes no part in the founding.
-    #[default]
-    Unknown,
+    /// This node takes no part in the founding, and has opened the group at this instant.
+    Unknown(Instant),
     Never,
     Waiting,
     Ended(Instant),
 }
 
 impl FoundingDelay {
+    pub(crate) fn new() -> Self {
+        Self(Mutex::new(State::Unknown(rt::now())))
+    }
+
     pub(crate) fn set(&self, is_waiting: bool) {
         let mut state = lock(&self.0);
         *state = match *state {
             _ if is_waiting => State::Waiting,
             State::Waiting => State::Ended(rt::now()),
-            State::Unknown => State::Never,
+            State::Unknown(_) => State::Never,
             state => state,
         };
     }
@@ -48,7 +51,8 @@ impl FoundingDelay {
     ) -> Instant {
         let state = *lock(&self.0);
         let ended = match state {
-            State::Unknown => guess().unwrap_or(began),
+            // Writers can stay without a charter for good, and later calls must then fail in time.
+            State::Unknown(opened) => guess().map_or(began, |at| at.min(opened + MAX_DELAY)),
             State::Never => began,
             State::Waiting => rt::now(),
             State::Ended(at) => at,

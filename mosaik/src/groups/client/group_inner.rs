@@ -167,7 +167,7 @@ impl GroupInner {
             fail_fast: OnceLock::new(),
             reported: Mutex::default(),
             charter_requests: CharterRequests::default(),
-            founding_delay: FoundingDelay::default(),
+            founding_delay: FoundingDelay::new(),
             commands: Tally::default(),
             queries: Tally::default(),
             task_failures: Mutex::default(),

@@ -372,7 +372,7 @@ pub(crate) struct Stance {
 pub(crate) struct Stranded {
     pub(crate) charter_id: CharterId,
     pub(crate) last: LogId,
-    /// Whether an operator has asked the writer to recover.
+    /// Whether an operator or `recover_after` has asked the writer to recover.
     pub(crate) is_asked: bool,
 }
 

@@ -93,10 +93,12 @@ impl Founding {
         refused.retain(|(peer, _)| !base.is_examining(host, peer));
         let answered = |awaited: &Awaited| match awaited {
             Awaited::Peer(peer) => {
-                let elsewhere = catalog
-                    .get(peer)
-                    .is_some_and(|entry| entry.group(local_member.group()).is_none());
-                elsewhere
+                // A writer that `founded_by` leaves out sends no founding message until it holds a charter.
+                let has_no_part = catalog.get(peer).is_some_and(|entry| {
+                    let listed = entry.group(local_member.group());
+                    listed.is_none_or(|it| it.charter.is_none() && local_member.is_unnamed(peer))
+                });
+                has_no_part
                     || local_member.has_sent_founding_message(peer)
                     || refused.iter().any(|(other, _)| other == peer)
             }

@@ -66,6 +66,8 @@ pub(super) struct Host {
     dormant: Option<CharterId>,
     /// The charter that an operator has ended on this node. The node may follow it again, but does not remember it.
     forgotten: Option<CharterId>,
+    /// The last charter under which this member was online.
+    served: Option<CharterId>,
     announced: Option<CharterId>,
     /// The number of rebuilds since the replica last made progress, and the applied index at that
     /// time.
@@ -249,6 +251,7 @@ impl Host {
             retired,
             dormant,
             forgotten: None,
+            served: None,
             announced: None,
             rebuilds: (0, None),
             all_rebuilds: 0,
@@ -430,6 +433,15 @@ impl Host {
         self.forgotten = self.log_charter().or(self.held());
         self.write(vec![Op::SetMetadata(log_metadata::HELD_KEY, None)])
             .await
+    }
+
+    pub(super) fn note_online(&mut self, charter_id: CharterId) {
+        self.served = Some(charter_id);
+        self.keep(self.served);
+    }
+
+    pub(super) fn was_online(&self, charter_id: CharterId) -> bool {
+        self.served == Some(charter_id)
     }
 
     pub(super) fn has_forgotten(&self, charter_id: CharterId) -> bool {

@@ -4,7 +4,7 @@
 //!
 //! - The charter or a descendant has a quorum again.
 //! - Another charter has a quorum, and the pin has ended. The state is first saved as an export.
-//! - An operator recovers the group. The stranded writer with the longest log then founds a descendant.
+//! - An operator recovers the group, or its `recover_after` passes. The stranded writer with the longest log then founds a descendant.
 //! - An operator ends the charter.
 
 use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
@@ -143,7 +143,8 @@ impl Memory {
             recovery.answer(host, None);
         }
         let since = self.stranded.map_or_else(rt::now, |(_, since)| since);
-        self.stranded = stranded(host, recovery.is_asked()).map(|log| (log, since));
+        let is_asked = recovery.is_asked() || self.is_overdue(host);
+        self.stranded = stranded(host, is_asked).map(|log| (log, since));
         self.waits = None;
         if let Some(ours) = host.dormant() {
             let next = self.successor(host, ours);
@@ -181,6 +182,14 @@ impl Memory {
         Ok(Some(MemoryRequest::Refound(Box::new(charter), unfenced)))
     }
 
+    /// Whether the group's `recover_after` has passed. The option does not apply beside another charter.
+    fn is_overdue(&self, host: &Host) -> bool {
+        let limit = host.resolved().options.recover_after;
+        self.stranded.zip(limit).is_some_and(|((_, since), limit)| {
+            since.elapsed() >= limit && host.member().candidates().is_empty()
+        })
+    }
+
     /// The announced charter that replaces the dormant log of `ours`.
     fn successor(&mut self, host: &Host, ours: CharterId) -> Option<CharterId> {
         let (mut announced, now) = (host.member().candidates(), rt::now());
@@ -203,7 +212,7 @@ impl Memory {
         joins_first(&announced, self.next.or(Some(ours))).map(|it| it.charter.charter_id)
     }
 
-    /// Whether an operator has asked a stranded writer to recover, and this writer must found the descendant now.
+    /// Whether a stranded writer asks for a recovery, and this writer must found the descendant now.
     fn is_founder(&mut self, host: &Host, own: Stranded, since: Instant) -> bool {
         let (member, me) = (host.member(), host.me());
         let sessions = member.peer_sessions();
@@ -215,6 +224,10 @@ impl Memory {
             .iter()
             .filter_map(|(it, stance)| Some((*it, stance.stranded?)))
             .chain([(me, own)]);
+        let date = |id| (fencing::epoch_of_id(id), id);
+        let later = logs
+            .clone()
+            .find(|(_, log)| date(log.charter_id) > date(own.charter_id));
         let logs = logs.filter(|(_, log)| log.charter_id == own.charter_id);
         if !logs.clone().any(|(_, log)| log.is_asked) {
             return false;
@@ -232,6 +245,11 @@ impl Memory {
             .any(|(_, it)| it.stranded.is_none() && it.ballot.tie.is_some_and(founds));
         self.waits = if is_founded || has_descendant(host, own.charter_id) {
             Some("another writer has founded a charter".into())
+        } else if let Some((holder, log)) = later {
+            Some(format!(
+                "{holder} has the state of the later charter {}; recover on that node, or end that charter",
+                log.charter_id
+            ))
         } else if best != me {
             Some(format!(
                 "{best} has the latest log, and will found the new charter"
@@ -246,6 +264,9 @@ impl Memory {
 }
 
 /// The charter whose state this writer holds in a running replica, outside the membership.
+///
+/// A volatile charter counts only if this writer was online under it. Otherwise, writers that restart beside a last
+/// member without a quorum would copy its state, and could never found the group again.
 pub(super) fn followed(host: &Host) -> Option<&Charter> {
     let running = host
         .running()
@@ -253,6 +274,7 @@ pub(super) fn followed(host: &Host) -> Option<&Charter> {
     let (charter, machine) = (running.charter(), running.machine());
     let holds = machine.is_established()
         && machine.superseded.is_none()
+        && (charter.terms.durable || host.was_online(charter.charter_id))
         && !host.has_forgotten(charter.charter_id);
     (holds && host.member().writer()).then_some(charter)
 }

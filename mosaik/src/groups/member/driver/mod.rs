@@ -17,6 +17,7 @@ mod founding;
 mod goals;
 mod health;
 mod host;
+mod inquiry;
 mod leave;
 mod membership;
 mod memory;

@@ -32,11 +32,11 @@ pub(super) async fn settle(
     }
     let logged = logged_charter(log).filter(|_| parts.remembers() && !is_retired);
     if logged.is_some() {
-        if file::is_stored(parts, log).await? {
+        if file::can_read(parts, log).await? {
             return Ok(logged);
         }
         warn!(
-            "the types of the local copy of the group are unknown, so this node waits for a copy from a member"
+            "the local copy of the group has types that this program cannot read, so this node waits for a copy from a member"
         );
     }
     // The file of a retired node already forbids a founding, and an operator can remove that file.

@@ -1,13 +1,13 @@
 //! Keeps a new writer unready until the missing voters are replaced.
 //!
 //! A deployment stops the next node once the last is ready. Without the wait, the second stop would end the quorum.
-//! That also holds if the leader promotes another learner, so each writer that could vote waits.
+//! That also holds if the leader promotes another learner, so each new writer that could vote waits.
 
 use std::time::Duration;
 
 use super::host::Host;
 use crate::{
-    groups::common::status::GroupStatus,
+    groups::{common::status::GroupStatus, proto::founding::charter::CharterId},
     id::MemberId,
     rt::{self, Instant},
 };
@@ -16,41 +16,60 @@ use crate::{
 const REPORTED_WITHIN: u32 = 12;
 
 /// A writer's way to its first readiness.
-#[derive(Default)]
 pub(super) struct Promotion {
+    /// The charter that the disk remembered at the start. A writer that keeps its disk has left no voter missing.
+    returns_to: Option<CharterId>,
     online_since: Option<Instant>,
     was_ready: bool,
 }
 
 impl Promotion {
+    pub(super) fn new(host: &Host) -> Self {
+        Self {
+            returns_to: host.held(),
+            online_since: None,
+            was_ready: false,
+        }
+    }
+
     /// Adds to a status whether this writer waits for a vote.
     pub(super) fn describe(&mut self, host: &Host, status: &mut GroupStatus) {
         if status.online && !self.was_ready {
             let online_for = self.online_since.get_or_insert_with(rt::now).elapsed();
-            status.awaits_vote = awaits_vote(host, online_for).unwrap_or(false);
+            status.awaits_vote = self.awaits_vote(host, online_for).unwrap_or(true);
             self.was_ready = !status.awaits_vote;
         }
     }
-}
 
-fn awaits_vote(host: &Host, online_for: Duration) -> Option<bool> {
-    let (running, member, me) = (host.running()?, host.member(), host.me());
-    let (membership, durable) = (
-        running.machine().membership?,
-        running.charter().terms.durable,
-    );
-    let is_electable = member.writer() && (host.resolved().durable || !durable);
-    if !is_electable || membership.configs().all(|voters| voters.contains(&me)) {
-        return None;
+    /// Returns `None` while the membership is unknown.
+    fn awaits_vote(&self, host: &Host, online_for: Duration) -> Option<bool> {
+        let (running, member, me) = (host.running()?, host.member(), host.me());
+        let charter = running.charter();
+        if !member.writer() || (charter.terms.durable && !host.resolved().durable) {
+            return Some(false);
+        }
+        let membership = running.machine().membership?;
+        let is_passed_over = self.returns_to == Some(charter.charter_id)
+            && !membership.members().contains(&me)
+            && membership.learners.iter().any(|it| member.is_connected(it));
+        if is_passed_over || membership.configs().all(|voters| voters.contains(&me)) {
+            return Some(false);
+        }
+        // A voter that only this writer cannot reach is not replaced.
+        let report = running.leader().and_then(|leader| host.health_of(&leader));
+        let is_lost_to_leader = |voter: &MemberId| match &report {
+            Some(it) => {
+                let lease = it.timing.unwrap_or_default().election_max;
+                online_for < lease * REPORTED_WITHIN
+                    || it.unreached.contains(voter)
+                    || it.verdict.failing.contains_key(voter)
+            }
+            // A leader before version 0.1.2 reports nothing.
+            None => online_for < host.resolved().options.evict_after.saturating_mul(2),
+        };
+        let is_missing = |voter: &MemberId| {
+            *voter != me && !member.is_connected(voter) && is_lost_to_leader(voter)
+        };
+        Some(membership.configs().flatten().any(is_missing))
     }
-    let report = host.health_of(&running.leader()?);
-    let report = report
-        .filter(|it| online_for >= it.timing.unwrap_or_default().election_max * REPORTED_WITHIN);
-    let is_missing = |voter: &MemberId| {
-        let is_reported = report.as_ref().is_none_or(|it| {
-            it.unreached.contains(voter) || it.verdict.failing.contains_key(voter)
-        });
-        *voter != me && !member.is_connected(voter) && is_reported
-    };
-    Some(membership.configs().flatten().any(is_missing))
 }

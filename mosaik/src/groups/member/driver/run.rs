@@ -159,7 +159,7 @@ impl Driver {
             data_loss: DataLoss::default(),
             health: Checkup::new(sickness.map(|it| it.why)),
             measured: Measured::restore(&state),
-            promotion: Promotion::default(),
+            promotion: Promotion::new(&host),
             tokens: Tokens::default(),
             wishes: host.shared().wishes().subscribe(),
             quiescence: None,
@@ -535,11 +535,11 @@ impl Driver {
     /// Stops the replica after a peer detected that this member's disk was rolled back.
     async fn on_rollback(&mut self, from: PeerId, rollback: Rollback) {
         let why = format!("{} says that {rollback}", from.short());
-        let (vote, (purged, last)) = (self.host.log().vote(), self.host.log().ends());
+        let (vote, last) = (self.host.log().vote(), self.host.log().ends().1);
         let followed = vote
             .filter(|it| it.committed)
             .map(|it| it.term)
-            .max(last.or(purged).map(|it| it.term));
+            .max(last.map(|it| it.term));
         let is_outdated = followed > Some(rollback.acknowledged.term);
         if is_outdated && !self.data_loss.is_excluded() && self.host.member().excuse(rollback) {
             warn!(
@@ -726,7 +726,7 @@ impl Driver {
         status.resting = self.is_quiesced();
         status.timing = host.running().map(|it| self.measured.timing(it.charter()));
         if let Some(charter_id) = host.charter_id().filter(|_| status.online) {
-            self.host.keep(Some(charter_id));
+            self.host.note_online(charter_id);
         }
         self.host.shared().set_status(status);
     }

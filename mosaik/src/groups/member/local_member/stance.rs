@@ -182,6 +182,14 @@ impl LocalMember {
         }
     }
 
+    /// Whether a connected writer has sent a name that `founded_by` does not allow.
+    pub(crate) fn is_unnamed(&self, peer: &PeerId) -> bool {
+        let core = self.core();
+        let session = core.peer_sessions.get(peer);
+        let stance = session.and_then(|it| core.stance_in(it));
+        stance.is_some_and(|it| !self.resolved.names.allows(Some(&it.name)))
+    }
+
     /// The number of writers that are this member or are connected, and that `founded_by` allows as founders.
     pub(crate) fn named_writers(&self) -> usize {
         let core = self.core();

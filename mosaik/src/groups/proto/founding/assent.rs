@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// How long a proposer waits for each writer. Any writer asks if the lowest has not succeeded in this time.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 /// How long a writer backs a proposer that is not connected.
 pub(super) const LEASE: Duration = Duration::from_secs(30);
 /// How long a writer asks in vain before it pauses. A writer with better links can then succeed.

@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use futures::future::join_all;
 use mosaik::sim::Conditions;
+use mosaik_tests::machines::Counter;
 
 use super::{Writers, secs, simulate};
 
@@ -149,7 +150,7 @@ fn early_calls_of_observer_and_client_outlast_a_dead_bootstrap_address() {
         let options = |at: usize| {
             nodes[at]
                 .groups()
-                .builder::<mosaik_tests::machines::Counter>("g")
+                .builder::<Counter>("g")
                 .founders(3)
                 .command_timeout(secs(3))
         };
@@ -195,5 +196,41 @@ fn minority_of_known_writers_founds_nothing() {
         it.world.heal_all();
         it.online(30).await;
         it.count_on(7).await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn old_nodes_that_join_together_found_once() {
+    for seed in 0..3 {
+        simulate(seed, 6, async |it: &mut Writers| {
+            let mut nodes = Vec::new();
+            for at in 0..6 {
+                (0..at).for_each(|other| {
+                    it.delay(at, other, if at / 3 == other / 3 { 1 } else { 800 })
+                });
+                nodes.push(it.build(at, 0..6).await);
+            }
+            it.world.sleep(secs(70)).await;
+            for (at, node) in nodes.into_iter().enumerate() {
+                it.join(at, node);
+            }
+            it.online(120).await;
+            it.count_on(0).await;
+        });
+    }
+}
+
+#[test]
+fn later_calls_of_client_time_out_while_founders_are_missing() {
+    simulate(0, 3, async |it: &mut Writers| {
+        it.start(0..2).await;
+        let network = it.build(2, 0..2).await;
+        let options = network.groups().builder::<Counter>("g");
+        let client = options.command_timeout(secs(1)).connect();
+        for limit in [22, 2] {
+            let call = tokio::time::timeout(secs(limit), client.execute(1));
+            assert!(call.await.unwrap().is_err());
+        }
     });
 }

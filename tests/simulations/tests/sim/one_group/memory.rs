@@ -3,11 +3,17 @@
 use mosaik::groups::Export;
 use mosaik_tests::machines::Counter;
 
-use super::{Writers, simulate};
+use super::{Writers, secs, simulate};
+use crate::clocks::Moments;
 
 /// Counts to 1000 on eight writers. Returns the three outside the membership, and the five members.
 async fn crowd(it: &mut Writers) -> ([usize; 3], [usize; 5]) {
     it.options = |group| group.voters(3);
+    count_in_crowd(it).await
+}
+
+/// As [`crowd`], with the caller's options.
+async fn count_in_crowd(it: &mut Writers) -> ([usize; 3], [usize; 5]) {
     let leader = it.found(8).await;
     it.until(10, || it.group(leader).members().len() == 5).await;
     it.group(leader).execute(1000).await.unwrap();
@@ -162,5 +168,101 @@ fn volatile_spare_writers_stop_a_founding_only_during_their_pin() {
         it.stay_offline(&members, 50).await;
         it.online(45).await;
         it.count_on(0).await;
+    });
+}
+
+#[test]
+fn spare_writer_behind_slow_links_stops_a_founding() {
+    simulate(6, 8, async |it: &mut Writers| {
+        let ([spare, ..], [relay, new @ .., _]) = crowd(it).await;
+        it.kill(0..8).await;
+        for at in new {
+            it.hosts[at].disk().wipe();
+            it.delay(at, spare, 700);
+        }
+        let relay_node = it.build(relay, []).await;
+        it.start_with(spare, [relay]).await;
+        it.until(5, || relay_node.discovery().catalog().len() == 1)
+            .await;
+        for at in new {
+            it.start_with(at, [relay]).await;
+        }
+        it.stay_offline(&new, 15).await;
+        assert!(it.says(new[0], "so the group exists"), "{}", it.explain());
+    });
+}
+
+#[test]
+fn volatile_writers_that_were_never_online_found_again() {
+    simulate(7, 3, async |it: &mut Writers| {
+        it.node = |node| node;
+        it.found(3).await;
+        it.count_on(0).await;
+        it.kill(0..2).await;
+        it.start(0..2).await;
+        it.until(10, || it.group(0).local(Counter::value) == Some(3))
+            .await;
+        it.kill([2]).await;
+        it.start([2]).await;
+        it.online(30).await;
+        it.count_on(0).await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn spare_writers_recover_after_the_declared_time() {
+    simulate(8, 8, async |it: &mut Writers| {
+        it.options = |group| group.voters(3).recover_after(secs(40));
+        let (spares, members) = count_in_crowd(it).await;
+        it.kill(members).await;
+        it.until(10, || it.groups().all(|it| !it.is_online())).await;
+        it.stay_offline(&spares, 30).await;
+        it.online(30).await;
+        it.count_on(1000).await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn recovery_yields_to_a_writer_with_a_later_charter() {
+    simulate(9, 8, async |it: &mut Writers| {
+        let (spares, members) = crowd(it).await;
+        // The stale writer misses a recovery, after which the group again has a writer without a seat.
+        let leader = it.leader().unwrap();
+        let is_other_voter = |at: &usize| *at != leader && it.place(leader, *at) == Some(true);
+        let lost: Vec<_> = members.into_iter().filter(is_other_voter).collect();
+        let stale = spares[0];
+        it.kill(lost.iter().copied().chain([stale])).await;
+        it.until(20, || it.says(leader, "recovery")).await;
+        it.group(leader).recover().await.unwrap();
+        lost.iter().for_each(|at| it.hosts[*at].disk().wipe());
+        it.start(lost).await;
+        it.online(90).await;
+        it.until(30, || it.group(leader).members().len() == 5).await;
+        let others = || (0..8).filter(move |at| *at != stale);
+        let later = others().find(|at| it.place(leader, *at).is_none()).unwrap();
+        assert_eq!(it.group(later).execute(1).await.unwrap(), 1001);
+        it.kill(others()).await;
+        it.start([stale, later]).await;
+        it.world.sleep(secs(11)).await;
+        assert!(it.group(stale).recover().await.is_err());
+        it.group(later).recover().await.unwrap();
+        it.online(90).await;
+        it.count_on(1001).await;
+    });
+}
+
+#[test]
+fn spare_writer_with_unreadable_log_keeps_running_and_remembers() {
+    simulate(10, 8, async |it: &mut Writers| {
+        let ([spare, ..], _) = crowd(it).await;
+        it.kill(0..8).await;
+        let network = it.build(spare, []).await;
+        let group = network.groups().builder::<Moments>("g").voters(3).join();
+        it.until(5, || {
+            group.explain().to_string().contains("has held charter")
+        })
+        .await;
     });
 }

@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, time::Duration};
 use mosaik::{
     Builder, Group, Network,
     groups::{GroupBuilder, StateMachine},
-    sim::{Host, World},
+    sim::{Conditions, Host, World},
 };
 use mosaik_tests::machines::Counter;
 
@@ -52,13 +52,22 @@ fn simulate<M: StateMachine>(seed: u64, count: usize, test: impl AsyncFnOnce(&mu
 impl<M: StateMachine> Writers<M> {
     /// Starts a writer that is given the addresses of the `known` hosts.
     async fn start_with(&mut self, at: usize, known: impl IntoIterator<Item = usize>) {
+        let network = self.build(at, known).await;
+        self.join(at, network);
+    }
+
+    /// Starts a node without the group.
+    async fn build(&self, at: usize, known: impl IntoIterator<Item = usize>) -> Network {
         let (host, known) = (&self.hosts[at], known.into_iter().map(|it| &self.hosts[it]));
         let builder = (self.node)(
             host.builder("one", known)
                 .name(format!("pod-{at}"))
                 .founders(3),
         );
-        let network = host.run(builder.build()).await.unwrap().unwrap();
+        host.run(builder.build()).await.unwrap().unwrap()
+    }
+
+    fn join(&mut self, at: usize, network: Network) {
         let group = (self.options)(network.groups().builder("g")).join();
         self.running.insert(at, (network, group));
     }
@@ -117,6 +126,18 @@ impl<M: StateMachine> Writers<M> {
         for other in (0..self.hosts.len()).filter(|it| !side.contains(it)) {
             side.iter()
                 .for_each(|at| self.world.cut(&self.hosts[*at], &self.hosts[other]));
+        }
+    }
+
+    /// Sets the delay of the link between two hosts, in both directions.
+    fn delay(&self, a: usize, b: usize, millis: u64) {
+        let conditions = Conditions {
+            latency: Duration::from_millis(millis),
+            ..Conditions::default()
+        };
+        for (from, to) in [(a, b), (b, a)] {
+            self.world
+                .set_link(&self.hosts[from], &self.hosts[to], Some(conditions.clone()));
         }
     }
 

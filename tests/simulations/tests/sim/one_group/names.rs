@@ -42,3 +42,12 @@ fn empty_list_founds_nothing_and_joins() {
         it.count_on(0).await;
     });
 }
+
+#[test]
+fn unnamed_bootstrap_peers_delay_no_founding() {
+    simulate(0, 6, async |it: &mut Writers| {
+        it.node = |node| node.founded_by(["pod-0", "pod-1", "pod-2"]);
+        it.start(0..6).await;
+        it.online(3).await;
+    });
+}

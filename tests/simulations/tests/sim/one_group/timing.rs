@@ -79,12 +79,7 @@ fn failover_works_at_one_second_and_is_fast_again_afterwards() {
 fn leader_behind_slow_link_hands_over() {
     simulate(0, 3, async |it: &mut Writers| {
         let slow = it.found(3).await;
-        for other in &it.hosts {
-            it.world
-                .set_link(&it.hosts[slow], other, Some(round_trip(200)));
-            it.world
-                .set_link(other, &it.hosts[slow], Some(round_trip(200)));
-        }
+        (0..3).for_each(|other| it.delay(slow, other, 100));
         it.until(20, || it.leader().is_some_and(|leader| leader != slow))
             .await;
         longest_call(it, 3).await;

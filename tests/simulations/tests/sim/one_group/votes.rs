@@ -51,6 +51,20 @@ fn new_writer_beside_learners_is_ready_only_once_the_voter_is_replaced() {
 }
 
 #[test]
+fn restarted_spare_writer_does_not_wait_for_a_missing_voter() {
+    simulate(0, 6, async |it: &mut Writers| {
+        it.options = |group| group.voters(3);
+        let leader = it.found(6).await;
+        it.until(10, || it.group(leader).members().len() == 5).await;
+        let find = |place| (0..6).find(|at| *at != leader && it.place(leader, *at) == place);
+        let (voter, spare) = (find(Some(true)).unwrap(), find(None).unwrap());
+        it.kill([voter, spare]).await;
+        it.start([spare]).await;
+        it.until(5, || it.network(spare).health().is_ready).await;
+    });
+}
+
+#[test]
 #[ignore = "long"]
 fn volatile_group_survives_crashes_eight_seconds_apart() {
     simulate(0, 9, async |it: &mut Writers| {

@@ -123,12 +123,18 @@ pub(crate) async fn open(
     Ok(stored)
 }
 
-/// Whether the schemas of a log are stored. Version 0.1.0 has stored none.
-pub(crate) async fn is_stored(parts: &DriverParts, log: &GroupLog) -> Result<bool, DriverExit> {
+/// Whether this program can read a log that no founding record names. Version 0.1.0 has stored no schemas for it.
+pub(crate) async fn can_read(parts: &DriverParts, log: &GroupLog) -> Result<bool, DriverExit> {
     let Some(path) = path(parts) else {
         return Ok(false);
     };
-    Ok(log.metadata(log_metadata::TYPES_KEY).is_some() || read(path, false).await?.is_ok())
+    if log.metadata(log_metadata::TYPES_KEY).is_none() && read(path, false).await?.is_err() {
+        return Ok(false);
+    }
+    match open(parts, log, None).await {
+        Err(DriverExit::Refused(_)) => Ok(false),
+        opened => opened.map(|_| true),
+    }
 }
 
 fn path(parts: &DriverParts) -> Option<PathBuf> {
