@@ -11,7 +11,7 @@ use std::{
     collections::BTreeMap,
     ops::Range,
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -548,6 +548,8 @@ struct Run {
     world: World,
     plan: Plan,
     allows_rollback: bool,
+    /// The periods in which a lost packet may still be in flight. They are known once the faults begin.
+    lossy: Arc<OnceLock<Vec<Range<Duration>>>>,
     history: History<Op, u64>,
     ids: Arc<AtomicU64>,
     /// The handle of each host's current process.
@@ -587,6 +589,7 @@ fn run_registers(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
         world: world.clone(),
         plan,
         allows_rollback: has_damage_in_power_cut(schedule),
+        lossy: Arc::default(),
         history: History::new(),
         ids: Arc::default(),
         handles: Arc::default(),
@@ -608,6 +611,7 @@ fn run_registers(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
         if has_damage(schedule) || plan.writers >= 2 * plan.founders {
             run.healed(&hosts).await;
         }
+        run.note_losses(schedule);
         let is_over = Cell::new(false);
         let faults = async {
             schedule.carry_out(world).await;

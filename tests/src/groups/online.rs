@@ -11,6 +11,8 @@ use super::{COMMAND_TIMEOUT, Handle, Run};
 
 /// A call must be served if its handle stays online for this long.
 const SERVED_WITHIN: Duration = Duration::from_secs(2);
+/// The longest time for which a simulated link on one site retransmits a packet: eight times, from 20 ms and doubling.
+const RETRANSMISSIONS: Duration = Duration::from_millis(5100);
 /// A node that reaches a leader which is online must be online within this time. A new connection can take
 /// two time-outs of a dial.
 const BACK_WITHIN: Duration = Duration::from_secs(15);
@@ -68,11 +70,31 @@ impl Run {
         }
     }
 
+    /// Records when the faults, which begin now, lose packets.
+    pub(super) fn note_losses(&self, schedule: &Schedule) {
+        let now = self.world.elapsed();
+        let lossy = schedule.steps().iter().filter(
+            |step| matches!(&step.fault, Fault::Degrade(_, conditions) if conditions.loss > 0.0),
+        );
+        let periods = lossy.map(|step| now + step.at..now + step.at + step.lasts + RETRANSMISSIONS);
+        self.lossy.set(periods.collect()).unwrap();
+    }
+
+    /// The bound for a call that has waited since `since`. A lost packet holds up only its own stream, so the
+    /// handle stays online meanwhile.
+    fn served_within(&self, since: Duration) -> Duration {
+        let mut periods = self.lossy.get().into_iter().flatten();
+        match periods.any(|it| it.start < self.world.elapsed() && since < it.end) {
+            true => SERVED_WITHIN + RETRANSMISSIONS,
+            false => SERVED_WITHIN,
+        }
+    }
+
     /// Whether the handle is online for `SERVED_WITHIN`. A pause of the process starts that time again.
     async fn stays_online(&self, handle: &Handle) -> bool {
         let waited = async {
             let mut since = self.world.elapsed();
-            while self.is_within(since, self.world.elapsed(), SERVED_WITHIN) {
+            while self.is_within(since, self.world.elapsed(), self.served_within(since)) {
                 let before = self.world.elapsed();
                 self.world.sleep(STEP).await;
                 if self.world.elapsed() > before + STEP * 2 {
