@@ -344,7 +344,7 @@ impl<M> Group<M> {
     ///
     /// # Errors
     /// If a quorum is connected, or no charter is founded within 30 seconds. Also if this node is no
-    /// writer, or is neither voter nor learner while a voter or learner runs. See [`RecoverError`].
+    /// writer. See [`RecoverError`].
     pub async fn recover(&self) -> Result<(), RecoverError> {
         self.joined.shared.recover().await
     }

@@ -60,6 +60,10 @@ pub(crate) struct GroupStatus {
     pub(crate) awaits_vote: bool,
     /// The charter that this writer has held, while no replica runs.
     pub(crate) held: Option<CharterId>,
+    /// Whether this writer founds nothing because another writer remembers a charter.
+    pub(crate) is_held_elsewhere: bool,
+    /// Whether this writer waits for a founding that `founded_by` restricts.
+    pub(crate) awaits_named_founders: bool,
     /// Whether an older charter also serves commands, so that this node is not ready.
     pub(crate) is_younger: bool,
     /// Whether an ended charter had greater fencing tokens, and a member of an earlier version keeps them from rising.

@@ -360,14 +360,18 @@ pub(crate) struct Stance {
     /// The node's name, which `founded_by` may require.
     pub(crate) name: Arc<str>,
     pub(crate) ballot: Ballot,
+    /// The charter whose log the writer holds outside the membership, while it reaches a member with a quorum.
+    pub(crate) follows: Option<CharterId>,
     pub(crate) stranded: Option<Stranded>,
+    /// On a member without a quorum, the stranded writer that must found the descendant, because its log is later.
+    pub(crate) defers_to: Option<MemberId>,
     /// The last charter that has ended on this node, and the epoch of its fencing tokens.
     pub(crate) ended: Option<(CharterId, u64)>,
     /// The round trip to a majority, if it has lengthened the writer's timeouts.
     pub(crate) distance: Duration,
 }
 
-/// The log of a writer that is neither voter nor learner, and reaches no voter or learner.
+/// The log of a writer that is neither voter nor learner, and reaches no member with a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Stranded {
     pub(crate) charter_id: CharterId,

@@ -289,11 +289,11 @@ fn remedy(status: &GroupStatus, obstacle: Obstacle) -> &'static str {
         (Some(Unavailable::NoQuorum { .. }), _) => {
             "bring the missing voters back, or see `mosaik group recover` if they are lost"
         }
-        _ if matches!(&status.phase, Phase::Founding(waits) if waits.contains("`founded_by`")) => {
-            "start the nodes that found the group, or correct `founded_by`"
-        }
-        _ if status.held.is_some() => {
+        _ if status.held.is_some() || status.is_held_elsewhere => {
             "bring the voters back, or see `mosaik group recover` and `mosaik group end` if they are lost"
+        }
+        _ if status.awaits_named_founders && status.refusals.is_empty() => {
+            "start the nodes that found the group, and give all nodes the same `founded_by`"
         }
         (_, Obstacle::Absent) => "start the other members",
         (_, Obstacle::Name) => "correct the name",

@@ -7,9 +7,8 @@ use crate::{
     compact::VecMap,
     groups::{
         common::status::{GroupStatus, Phase},
-        proto::founding::assent::{Assent, Ballot, Candidacy, Facts, Tie, Wait, Writer},
+        proto::founding::assent::{Assent, Ballot, Candidacy, Facts, Tie, Wait},
     },
-    id::PeerId,
     rt::{self, Instant},
 };
 
@@ -22,7 +21,9 @@ pub(super) struct Canvass {
     began: Instant,
     /// Whether a source of peers or a node has yet to answer.
     is_searching: bool,
-    inquiry: Option<Inquiry>,
+    inquiry: Inquiry,
+    /// Whether another writer holds or remembers a charter.
+    knows_holder: bool,
     /// Describes the wait, if the founding protocol cannot.
     waits: Option<String>,
 }
@@ -33,7 +34,8 @@ impl Canvass {
             assent: Assent::new(rt::random_u64()),
             began: rt::now(),
             is_searching: false,
-            inquiry: None,
+            inquiry: Inquiry::default(),
+            knows_holder: false,
             waits: None,
         }
     }
@@ -47,16 +49,21 @@ impl Canvass {
         (self.is_searching && self.waits.is_some()).then(|| rt::now() + POLL)
     }
 
-    pub(super) fn describe(&self, status: &mut GroupStatus) {
-        if let (Phase::Founding(text), Some(waits)) = (&mut status.phase, &self.waits) {
+    pub(super) fn describe(&self, host: &Host, status: &mut GroupStatus) {
+        let Phase::Founding(text) = &mut status.phase else {
+            return;
+        };
+        if let Some(waits) = &self.waits {
             text.clone_from(waits);
         }
+        status.is_held_elsewhere = self.knows_holder;
+        status.awaits_named_founders = host.resolved().names.founded_by.is_some();
     }
 
     /// Updates the ballot, and tells the founding protocol whether it may propose.
     pub(super) fn update(&mut self, host: &Host, base: &BaseSchema, memory: &Memory) {
         let (member, founders) = (host.member(), host.resolved().founders);
-        self.waits = None;
+        (self.waits, self.knows_holder) = (None, false);
         if founders == 1 {
             return host.shared().founding_delay().set(false);
         }
@@ -77,26 +84,27 @@ impl Canvass {
                 }
             }
         }
-        let search = || host.peer_table().discovery().unanswered();
-        let unanswered = tie.is_none().then(search).flatten();
+        let source = || host.peer_table().discovery().unanswered();
+        let is_asked = writers.values().any(|it| it.ballot.asks.is_some());
+        let node = if tie.is_none() && (is_asked || candidacy != Candidacy::No) {
+            self.inquiry.update(host, &writers)
+        } else {
+            self.inquiry = Inquiry::default();
+            None
+        };
+        let unanswered = tie.is_none().then(source).flatten();
+        let unanswered = unanswered.or(node.map(|it| format!("node {}", it.short())));
+        self.is_searching = unanswered.is_some();
         let decision = self.assent.update(&Facts {
             now: self.began.elapsed(),
             me: host.me(),
             founders,
             candidacy,
             tie,
-            is_searching: unanswered.is_some(),
+            is_searching: self.is_searching,
             has_named_founders: host.resolved().names.founded_by.is_some(),
             writers: &writers,
         });
-        let (decision, unanswered) = match unanswered {
-            None if let Some(node) = self.inquire(host, &writers) => (
-                decision.and(Err(Wait::Search)),
-                Some(format!("node {}", node.short())),
-            ),
-            unanswered => (decision, unanswered),
-        };
-        self.is_searching = unanswered.is_some();
         let is_delayed = match &decision {
             Err(Wait::Search | Wait::Assent { .. }) => true,
             // The catalog lists the members of a lost group for some seconds.
@@ -104,9 +112,10 @@ impl Canvass {
             Ok(_) | Err(Wait::Idle) => false,
         };
         host.shared().founding_delay().set(is_delayed);
+        self.knows_holder = matches!(decision, Err(Wait::Tied(_, Tie::Holds(_))));
         self.waits = match &decision {
             Err(wait @ Wait::Search) => unanswered.map(|it| format!("{wait}; no answer from {it}")),
-            Err(wait @ Wait::Tied(_, Tie::Holds(_))) => Some(wait.to_string()),
+            Err(wait) if self.knows_holder => Some(wait.to_string()),
             _ if tie.is_none()
                 && let Some(lack) = lack_of_names(host) =>
             {
@@ -116,16 +125,6 @@ impl Canvass {
             Err(wait) => Some(wait.to_string()),
         };
         member.set_backers(decision.unwrap_or_default());
-    }
-
-    /// If this writer asks for assent, returns a node whose groups it has yet to learn.
-    fn inquire(&mut self, host: &Host, writers: &VecMap<PeerId, Writer>) -> Option<PeerId> {
-        let attempt = self.ballot().asks.filter(|_| self.ballot().tie.is_none());
-        self.inquiry.take_if(|it| Some(it.attempt) != attempt);
-        let attempt = attempt?;
-        self.inquiry
-            .get_or_insert_with(|| Inquiry::new(attempt))
-            .update(host, writers)
     }
 }
 

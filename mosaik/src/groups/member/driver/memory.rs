@@ -1,10 +1,11 @@
-//! Looks after the state of a writer that is neither voter nor learner, while its charter is out of reach.
+//! Looks after the state of a writer that is neither voter nor learner, while it reaches no quorum of its charter.
 //!
 //! Such a writer is *stranded*. It founds nothing, and keeps its state until one of these events:
 //!
 //! - The charter or a descendant has a quorum again.
 //! - Another charter has a quorum, and the pin has ended. The state is first saved as an export.
 //! - An operator recovers the group, or its `recover_after` passes. The stranded writer with the longest log then founds a descendant.
+//!   If members without a quorum run, they [decide](super::recover) when to recover, and whose log is the longest.
 //! - An operator ends the charter.
 
 use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
@@ -53,7 +54,9 @@ pub(super) struct Memory {
     pinned_until: Instant,
     /// The charter in whose favour the writer has left the charter of its dormant log.
     next: Option<CharterId>,
-    /// The log, and the time since which the writer is stranded.
+    /// The charter of the log, while the writer is not stranded.
+    follows: Option<CharterId>,
+    /// The log, and the time since which the writer is stranded and reaches no member.
     stranded: Option<(Stranded, Instant)>,
     /// Describes the wait of a requested recovery.
     waits: Option<String>,
@@ -72,6 +75,7 @@ impl Memory {
         Self {
             pinned_until: rt::now() + KEEPS_CHARTER,
             next: None,
+            follows: None,
             stranded: None,
             waits: None,
         }
@@ -87,6 +91,10 @@ impl Memory {
             next,
             ..Self::new()
         }
+    }
+
+    pub(super) fn follows(&self) -> Option<CharterId> {
+        self.follows
     }
 
     pub(super) fn stranded(&self) -> Option<Stranded> {
@@ -108,7 +116,8 @@ impl Memory {
     pub(super) fn describe(&self, host: &Host, status: &mut GroupStatus) {
         let is_idle = host.running().is_none() && matches!(status.phase, Phase::Founding(_));
         let idle = || (is_idle && !host.member().record().is_bound()).then(|| host.held())?;
-        status.held = self.stranded().map(|it| it.charter_id).or_else(idle);
+        let stranded = self.stranded().filter(|_| !status.online);
+        status.held = stranded.map(|it| it.charter_id).or_else(idle);
         let Some(charter) = status.held else {
             return;
         };
@@ -118,7 +127,9 @@ impl Memory {
             ));
         }
         let recover = match self.stranded {
-            Some(_) => "`mosaik group recover` continues from this node's state, and ",
+            Some(_) => {
+                "`mosaik group recover` continues from the latest state that a running node has, and "
+            }
             None => "",
         };
         let mut advice = format!(
@@ -142,9 +153,15 @@ impl Memory {
         {
             recovery.answer(host, None);
         }
-        let since = self.stranded.map_or_else(rt::now, |(_, since)| since);
+        let alone = self
+            .stranded
+            .filter(|(log, _)| !host.member().is_announced(log.charter_id));
+        let since = alone.map_or_else(rt::now, |(_, since)| since);
         let is_asked = recovery.is_asked() || self.is_overdue(host);
-        self.stranded = stranded(host, is_asked).map(|log| (log, since));
+        let log = own_log(host, is_asked);
+        let is_served = |id: &CharterId| !host.member().served(*id).is_zero();
+        self.follows = log.map(|it| it.charter_id).filter(is_served);
+        self.stranded = log.filter(|_| self.follows.is_none()).map(|it| (it, since));
         self.waits = None;
         if let Some(ours) = host.dormant() {
             let next = self.successor(host, ours);
@@ -215,11 +232,7 @@ impl Memory {
     /// Whether a stranded writer asks for a recovery, and this writer must found the descendant now.
     fn is_founder(&mut self, host: &Host, own: Stranded, since: Instant) -> bool {
         let (member, me) = (host.member(), host.me());
-        let sessions = member.peer_sessions();
-        let others = sessions
-            .iter()
-            .filter_map(|it| Some((it.member, member.stance_of(&it.member)?)));
-        let others: Vec<_> = others.collect();
+        let others = member.stances();
         let logs = others
             .iter()
             .filter_map(|(it, stance)| Some((*it, stance.stranded?)))
@@ -229,7 +242,12 @@ impl Memory {
             .clone()
             .find(|(_, log)| date(log.charter_id) > date(own.charter_id));
         let logs = logs.filter(|(_, log)| log.charter_id == own.charter_id);
-        if !logs.clone().any(|(_, log)| log.is_asked) {
+        let named: Vec<_> = others.iter().filter_map(|(_, it)| it.defers_to).collect();
+        let is_chosen = !named.is_empty() && named.iter().all(|it| *it == me);
+        let is_followed = others
+            .iter()
+            .any(|(_, it)| it.follows == Some(own.charter_id));
+        if !is_chosen && !logs.clone().any(|(_, log)| log.is_asked) {
             return false;
         }
         let best = logs
@@ -254,7 +272,11 @@ impl Memory {
             Some(format!(
                 "{best} has the latest log, and will found the new charter"
             ))
-        } else if since.elapsed() < RECOVERS_AFTER || is_held(host, own.charter_id) {
+        } else if is_chosen {
+            None
+        } else if member.is_announced(own.charter_id) {
+            Some("waiting for the voters and learners that still run to compare their logs".into())
+        } else if since.elapsed() < RECOVERS_AFTER || is_followed || is_held(host, own.charter_id) {
             Some("a voter or learner may still run".into())
         } else {
             None
@@ -283,12 +305,13 @@ fn is_volatile(host: &Host) -> bool {
     followed(host).is_some_and(|it| !it.terms.durable)
 }
 
-fn stranded(host: &Host, is_asked: bool) -> Option<Stranded> {
+/// The log that this writer holds outside the membership, if a descendant could start from it.
+fn own_log(host: &Host, is_asked: bool) -> Option<Stranded> {
     let charter_id = host.dormant().or(followed(host).map(|it| it.charter_id))?;
     let (purged, last) = host.log().ends();
     // A log in memory must not become the only copy of a durable charter.
     let is_fit = host.resolved().durable || is_volatile(host);
-    (is_fit && !host.member().is_announced(charter_id)).then_some(Stranded {
+    is_fit.then_some(Stranded {
         charter_id,
         last: last.or(purged)?,
         is_asked,

@@ -5,11 +5,15 @@
 //! visible in the reports:
 //!
 //! 1. The founder names itself for at least [`NAMED_FOR`]. No founder is named while a connected
-//!    voter does not report the loss, because that voter may have a quorum.
+//!    voter does not report the loss, because that voter may have a quorum. The same holds for a writer
+//!    outside the membership.
 //! 2. The other survivors stop Raft for at most [`BOUND_FOR`]. They are now *bound* and acknowledge
 //!    nothing.
 //! 3. Once all are bound, the founder alone founds the descendant from its own log. When the
 //!    descendant is established, the other survivors discard their replicas and join it.
+//!
+//! A [stranded](super::memory) writer may have a later log than all survivors. The survivors then name that writer,
+//! and it founds the descendant.
 //!
 //! A report is valid for [`REPORT_VALID`]. A bound member stops reporting long before it restarts
 //! Raft.
@@ -21,7 +25,7 @@
 //! A descendant starts from a snapshot of the founder's whole log, with a new membership and an
 //! empty log. No entry of the ancestor can therefore be mistaken for an entry of the descendant.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 
 use tracing::{info, warn};
 
@@ -39,10 +43,11 @@ use crate::{
             error::{RecoverError, peers},
             status::GroupStatus,
         },
-        message::peer::{Control, Report},
+        message::peer::{Control, Report, Stranded},
         proto::{
             fencing,
             founding::{
+                assent::Tie,
                 charter::{Charter, CharterId},
                 message::{Binding, Record},
                 verdict::Rival,
@@ -110,6 +115,8 @@ struct OngoingLoss {
     names: Option<(MemberId, Instant)>,
     /// The founder for which this member has stopped Raft.
     stopped_for: Option<MemberId>,
+    /// The named founder, if it is a stranded writer.
+    defers_to: Option<MemberId>,
 }
 
 /// A charter that may take over from the charter that lost its quorum.
@@ -173,15 +180,22 @@ impl Recovery {
         self.loss.is_some()
     }
 
+    /// The stranded writer that must found the descendant now.
+    pub(super) fn defers_to(&self) -> Option<MemberId> {
+        let loss = self.loss.as_ref()?;
+        let (_, since) = loss.names?;
+        loss.defers_to.filter(|_| since.elapsed() >= NAMED_FOR)
+    }
+
     /// Clears the bound state when the replica is stopped or replaced.
     pub(super) fn release(&mut self) {
         self.bound = None;
     }
 
-    /// Restarts the timeout for automatic recovery.
+    /// Restarts the timeout for automatic recovery, also for a stranded writer.
     fn postpone(&mut self) {
         if let Some(loss) = &mut self.loss {
-            loss.since = rt::now();
+            (loss.since, loss.defers_to) = (rt::now(), None);
         }
     }
 
@@ -201,6 +215,7 @@ impl Recovery {
             since: rt::now(),
             names: None,
             stopped_for: None,
+            defers_to: None,
         })
     }
 
@@ -256,11 +271,17 @@ impl Recovery {
             }
         };
         let lasting = self.lasting(lost.charter.charter_id);
-        let (since, stopped_for) = (lasting.since, lasting.stopped_for);
+        let (since, deferred) = (lasting.since, lasting.defers_to);
+        let stopped_for = deferred.or(lasting.stopped_for);
         let reports = reports(host, &lost);
         let loss = self.loss(host, &lost, since, &reports);
         let (names, waits) = match self.known(host, rivals, &lost.charter, &loss, stopped_for) {
-            Successor::None => step(host, &lost, &loss, &reports),
+            Successor::None => {
+                let later = later_writer(host, &lost, &loss, deferred);
+                let (names, waits) = step(host, &lost, &loss, &reports, later);
+                self.lasting(lost.charter.charter_id).defers_to = later.filter(|_| names.is_some());
+                (names, waits)
+            }
             Successor::Joins(descendant) => {
                 return Ok(Some(self.give_up(&descendant, loss.unfenced())));
             }
@@ -334,7 +355,9 @@ impl Recovery {
             newcomers: BTreeSet::new(),
             lost_for: rt::now().duration_since(since),
             recover_after: host.resolved().options.recover_after,
-            operator: self.is_asked() || reports.values().any(|report| report.operator),
+            operator: self.is_asked()
+                || reports.values().any(|report| report.operator)
+                || stranded_logs(host, lost).any(|(_, log)| log.is_asked),
             options: Options {
                 durable,
                 ..host.resolved().voter_options.clone()
@@ -606,13 +629,45 @@ fn reports(host: &Host, lost: &LostCharter) -> VecMap<MemberId, Report> {
     reports.collect()
 }
 
+/// The logs of the charter that connected writers hold outside the membership.
+fn stranded_logs(host: &Host, lost: &LostCharter) -> impl Iterator<Item = (MemberId, Stranded)> {
+    let stances = host.member().stances().into_iter();
+    let logs = stances.filter_map(|(writer, it)| Some((writer, it.stranded?)));
+    logs.filter(|(_, log)| log.charter_id == lost.charter.charter_id)
+}
+
+/// The stranded writer whose log is later than those of all survivors. `before` is the last result.
+fn later_writer(
+    host: &Host,
+    lost: &LostCharter,
+    loss: &Loss,
+    before: Option<MemberId>,
+) -> Option<MemberId> {
+    // A writer that has founded is no longer stranded, and announces its charter a little later.
+    let has_founded = |writer: &MemberId| {
+        let tie = host.member().stance_of(writer).and_then(|it| it.ballot.tie);
+        tie.is_some_and(|it| it != Tie::Holds(lost.charter.charter_id))
+    };
+    let best = stranded_logs(host, lost).max_by_key(|(writer, log)| (log.last, Reverse(*writer)));
+    // A survivor of a version before 0.1.3 would found a second descendant.
+    let is_behind = |log: Stranded| {
+        let mut survivors = loss.survivors.iter();
+        survivors.all(|(member, it)| it.last < log.last && host.member().knows_stance(&member.peer))
+    };
+    let later = best.filter(|(_, log)| is_behind(*log));
+    before
+        .filter(has_founded)
+        .or(later.map(|(writer, _)| writer))
+}
+
 /// Returns the member that may found now, and the reason to wait. Without such a reason, this member founds
-/// or stops for the founder now.
+/// or stops for the founder now. `later` is a stranded writer with a later log.
 fn step(
     host: &Host,
     lost: &LostCharter,
     loss: &Loss,
     reports: &VecMap<MemberId, Report>,
+    later: Option<MemberId>,
 ) -> (Option<MemberId>, Option<String>) {
     let me = host.me();
     let wait = |names, waits| (names, Some(waits));
@@ -634,11 +689,16 @@ fn step(
     let voters: BTreeSet<MemberId> = lost.membership.configs().flatten().copied().collect();
     let silent = voters.intersection(&live);
     let silent = silent.filter(|voter| !loss.survivors.contains_key(voter));
-    if let Some(list) = list(silent) {
+    let stances = host.member().stances();
+    let followers = stances
+        .iter()
+        .filter(|(_, it)| it.follows == Some(lost.charter.charter_id));
+    if let Some(list) = list(silent.chain(followers.map(|(writer, _)| writer))) {
         let waits =
             format!("these peers are connected and do not report that the quorum is lost: {list}");
         return wait(None, waits);
     }
+    let founder = later.unwrap_or(founder);
     let ready = |report: &Report| report.names == Some(founder);
     if founder == me {
         let unbound = reports.iter().filter(|(_, r)| !(ready(r) && r.bound));

@@ -95,8 +95,12 @@ impl Rivals {
                 // A charter names only its parent, so the generations must tell of further ancestors.
                 let may_descend = charter.succeeds(other_id)
                     || charter.generation.saturating_sub(other.charter.generation) > 1;
-                let date = |id| (fencing::epoch_of_id(id), id);
-                let is_older = date(other_id) < date(charter.charter_id) && !may_descend;
+                // A descendant is as old as the state that it continues.
+                let date = |it: &Charter| {
+                    let origin = it.parent.unwrap_or(it.charter_id);
+                    [origin, it.charter_id].map(|id| (fencing::epoch_of_id(id), id))
+                };
+                let is_older = date(&other.charter) < date(charter) && !may_descend;
                 is_older && other.commands && self.is_confirmed(other) && ours.machine().commands
             })
         })

@@ -692,7 +692,9 @@ impl Driver {
             boot: host.me().boot,
             name: host.resolved().names.own.clone(),
             ballot,
+            follows: self.memory.follows(),
             stranded: self.memory.stranded(),
+            defers_to: self.recovery.defers_to(),
             ended: self.tokens.ended(),
             distance: self.measured.stretch().distance(),
         };
@@ -715,7 +717,7 @@ impl Driver {
         self.data_loss.describe(&mut status);
         status.membership_notes.extend(host.founding_ban());
         self.recovery.describe(&mut status);
-        self.canvass.describe(&mut status);
+        self.canvass.describe(host, &mut status);
         self.memory.describe(host, &mut status);
         let refused = self.founding.refused().cloned();
         (status.refusals).extend(refused.map(|why| (host.me().peer, PeerRefusal::Sent(why))));

@@ -77,6 +77,15 @@ impl LocalMember {
         .cloned()
     }
 
+    /// The stances of all connected writers.
+    pub(crate) fn stances(&self) -> Vec<(MemberId, Arc<Stance>)> {
+        let core = self.core();
+        let sessions = core.peer_sessions.values();
+        sessions
+            .filter_map(|it| Some((it.member, core.stance_in(it)?.clone())))
+            .collect()
+    }
+
     /// Whether a writer is known to run version 0.1.3 or later, or did when it was last connected.
     pub(crate) fn knows_stance(&self, peer: &PeerId) -> bool {
         let core = self.core();

@@ -6,7 +6,9 @@
 //!
 //! - A proposer yields to a proposer with a lower id, which releases its backers.
 //! - Nobody proposes while a known writer holds a charter, or is bound to one.
-//! - A proposer needs all known writers, or a majority of them after [`PATIENCE`].
+//! - A backer *confirms* once the writers that it has met lately back the same proposer. The proposer may not know
+//!   of them yet, as in a chain of nodes that each have the address of the last.
+//! - A proposer needs the confirmation of all known writers, or a majority of them after [`PATIENCE`].
 //! - Among fewer than `2 × founders` known writers, silent writers do not matter.
 //! - A backer that loses its proposer waits for [`LEASE`], because the founding may have succeeded.
 
@@ -38,6 +40,8 @@ pub(crate) struct Ballot {
     pub(crate) asks: Option<u64>,
     /// The proposer and its attempt, if the writer assents.
     pub(crate) backs: Option<(MemberId, u64)>,
+    /// Whether the proposer may count that assent.
+    pub(crate) confirms: bool,
     pub(crate) tie: Option<Tie>,
 }
 
@@ -76,7 +80,7 @@ pub(crate) struct Facts<'a> {
     pub(crate) founders: usize,
     pub(crate) candidacy: Candidacy,
     pub(crate) tie: Option<Tie>,
-    /// Whether a source of peers has yet to answer.
+    /// Whether a source of peers or a node has yet to answer.
     pub(crate) is_searching: bool,
     /// Whether `founded_by` limits the founders, so that silent writers do not matter.
     pub(crate) has_named_founders: bool,
@@ -94,6 +98,20 @@ impl Facts<'_> {
         self.writers
             .values()
             .any(|it| matches!(it.ballot.tie, Some(Tie::Holds(_))))
+    }
+
+    /// Whether a connected writer asks for assent.
+    fn is_asked(&self) -> bool {
+        self.connected().any(|(_, it)| it.asks.is_some())
+    }
+
+    /// The writers that matter and are not among `backers`.
+    fn missing(&self, backers: &BTreeSet<MemberId>) -> Vec<PeerId> {
+        let missing = self.writers.iter().filter(|(peer, it)| match it.boot {
+            Some(boot) => !backers.contains(&MemberId { peer: **peer, boot }),
+            None => self.is_crowded(),
+        });
+        missing.map(|(peer, _)| *peer).collect()
     }
 
     fn connected(&self) -> impl Iterator<Item = (MemberId, &Ballot)> {
@@ -175,7 +193,11 @@ impl Assent {
         self.met = met.collect();
         self.release(facts);
         self.choose(facts);
-        self.decide(facts)
+        let decision = self.decide(facts);
+        self.ballot.confirms = self.ballot.backs.is_some()
+            && matches!(&decision, Err(Wait::Assent { missing, .. })
+                if missing.iter().all(|peer| facts.now >= self.met[peer].0 + PATIENCE));
+        decision
     }
 
     /// Stops backing a proposer whose attempt has ended without a charter, or whose lease has ended.
@@ -232,24 +254,20 @@ impl Assent {
         {
             return Err(tied);
         }
-        let is_asked = facts.connected().any(|(_, it)| it.asks.is_some());
-        if facts.is_searching && (is_asked || facts.candidacy != Candidacy::No) {
+        if facts.is_searching && (facts.is_asked() || facts.candidacy != Candidacy::No) {
             return Err(Wait::Search);
         }
         let own = self.ballot.asks.map(|attempt| (facts.me, attempt));
         let (proposer, attempt) = own.or(self.ballot.backs).ok_or(Wait::Idle)?;
-        let backers = facts
-            .connected()
-            .filter(|(member, it)| *member == proposer || it.backs == Some((proposer, attempt)));
+        let backers = facts.connected().filter(|(member, it)| {
+            let counts = it.confirms || own.is_none();
+            *member == proposer || (it.backs == Some((proposer, attempt)) && counts)
+        });
         let backers: BTreeSet<_> = backers
             .map(|(member, _)| member)
             .chain([facts.me])
             .collect();
-        let missing = facts.writers.iter().filter(|(peer, it)| match it.boot {
-            Some(boot) => !backers.contains(&MemberId { peer: **peer, boot }),
-            None => facts.is_crowded(),
-        });
-        let missing: Vec<_> = missing.map(|(peer, _)| *peer).collect();
+        let missing = facts.missing(&backers);
         let known = facts.writers.len() + 1;
         let has_had_time = |peer| facts.now >= self.met[peer].0.max(self.asks_since) + PATIENCE;
         let suffices = !facts.is_crowded() || backers.len() > known / 2;

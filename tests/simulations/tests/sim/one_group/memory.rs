@@ -266,3 +266,45 @@ fn spare_writer_with_unreadable_log_keeps_running_and_remembers() {
         .await;
     });
 }
+
+#[test]
+#[ignore = "long"]
+fn recovery_beside_a_stale_member_continues_from_the_latest_log() {
+    for (seed, restarts, asks_member) in [(11, false, true), (12, true, true), (13, true, false)] {
+        simulate(seed, 8, async |it: &mut Writers| {
+            let (spares, members) = crowd(it).await;
+            let leader = it.leader().unwrap();
+            let stale = members.into_iter().find(|at| *at != leader).unwrap();
+            it.kill([stale]).await;
+            it.group(spares[1]).execute(1).await.unwrap();
+            it.kill(members).await;
+            if restarts {
+                it.kill(spares).await;
+                it.start(spares).await;
+            }
+            it.start([stale]).await;
+            it.until(20, || it.says(stale, "recovery")).await;
+            let asked = if asks_member { stale } else { spares[0] };
+            it.group(asked).recover().await.unwrap();
+            it.online(15).await;
+            it.count_on(1001).await;
+        });
+    }
+}
+
+#[test]
+fn recovery_on_a_spare_writer_lets_a_member_with_the_latest_log_found() {
+    simulate(14, 8, async |it: &mut Writers| {
+        let (spares, members) = crowd(it).await;
+        let leader = it.leader().unwrap();
+        it.kill(spares).await;
+        it.group(leader).execute(1).await.unwrap();
+        it.kill(members).await;
+        it.start([leader, spares[0]]).await;
+        it.until(20, || it.says(spares[0], "mosaik group recover"))
+            .await;
+        it.group(spares[0]).recover().await.unwrap();
+        it.online(15).await;
+        it.count_on(1001).await;
+    });
+}

@@ -78,3 +78,24 @@ fn survivor_in_development_mode_gets_greater_tokens() {
         .await;
     });
 }
+
+#[test]
+fn recovered_charter_is_as_old_as_its_ancestor() {
+    simulate(0, 6, async |it: &mut Writers| {
+        let meet = |side: std::ops::Range<usize>| side.clone().map(move |at| (at, side.clone()));
+        for (at, known) in meet(0..3) {
+            it.start_with(at, known).await;
+        }
+        it.group(0).execute(1).await.unwrap();
+        it.kill(0..3).await;
+        for (at, known) in meet(3..6) {
+            it.start_with(at, known).await;
+        }
+        it.group(3).execute(1).await.unwrap();
+        it.start([0]).await;
+        it.until(20, || it.says(0, "recovery")).await;
+        it.group(0).recover().await.unwrap();
+        let is_ready = |at| it.network(at).health().is_ready;
+        it.until(30, || is_ready(0) && !(3..6).any(is_ready)).await;
+    });
+}

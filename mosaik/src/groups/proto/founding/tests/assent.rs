@@ -2,6 +2,8 @@
 //!
 //! The search covers every set of working links, and every order in which the writers learn the others'
 //! ballots. The patience may end at any point. Links do not break, so no lease ends.
+//!
+//! In a second search, gossip is slow: a writer knows only the writers to which it has a link.
 
 use std::time::Duration;
 
@@ -72,8 +74,12 @@ impl Node {
     }
 }
 
-/// The writer that remembers a charter, if any.
-struct Writers(Option<usize>);
+struct Writers {
+    /// The writer that remembers a charter, if any.
+    holder: Option<usize>,
+    /// Whether the writers know of each other without a link.
+    has_catalog: bool,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct State {
@@ -98,7 +104,7 @@ impl Model for Writers {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        let tie = |at| (self.0 == Some(at)).then(|| Tie::Holds(charter_id(1)));
+        let tie = |at| (self.holder == Some(at)).then(|| Tie::Holds(charter_id(1)));
         let with_links = |set: usize| {
             let mut nodes: Vec<_> = (0..WRITERS)
                 .map(|at| Node {
@@ -121,6 +127,10 @@ impl Model for Writers {
                     );
                 }
             }
+            for node in &mut nodes {
+                node.writers
+                    .retain(|_, it| self.has_catalog || it.boot.is_some());
+            }
             assert!(
                 nodes
                     .iter_mut()
@@ -131,18 +141,23 @@ impl Model for Writers {
                 nodes,
             }
         };
-        (0..1 << LINKS.len()).map(with_links).collect()
+        // Three links that leave no writer alone connect all four.
+        let is_connected = |it: &State| {
+            let links = it.nodes.iter().map(|node| node.writers.len());
+            links.clone().all(|count| count > 0) && links.sum::<usize>() >= 6
+        };
+        let states = (0..1 << LINKS.len()).map(with_links);
+        states.filter(is_connected).collect()
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
         let pairs = LINKS.into_iter().flat_map(|(a, b)| [(a, b), (b, a)]);
         let linked = pairs.filter(|(at, from)| {
-            state.nodes[*at].writers[&member(*from, 0).peer]
-                .boot
-                .is_some()
+            let writer = state.nodes[*at].writers.get(&member(*from, 0).peer);
+            writer.is_some_and(|it| it.boot.is_some())
         });
         actions.extend(linked.map(|(at, from)| Action::Learn { at, from }));
-        actions.extend(state.now.is_zero().then_some(Action::LosePatience));
+        actions.extend((self.has_catalog && state.now.is_zero()).then_some(Action::LosePatience));
     }
 
     fn next_state(&self, state: &State, action: Action) -> Option<State> {
@@ -173,7 +188,7 @@ impl Model for Writers {
                         it.at != holder && it.writers[&member(holder, 0).peer].boot.is_none()
                     };
                     model
-                        .0
+                        .holder
                         .is_none_or(|holder| state.proposers().all(|it| is_apart(it, holder)))
                 },
             ),
@@ -187,12 +202,20 @@ impl Model for Writers {
 #[test]
 #[ignore = "long"]
 fn writers_that_know_of_each_other_have_one_proposer() {
-    for holder in [None, Some(0), Some(3)] {
-        Writers(holder)
-            .checker()
-            .spawn_dfs()
-            .join()
-            .assert_properties();
+    for (holder, has_catalog) in [
+        (None, true),
+        (Some(0), true),
+        (Some(3), true),
+        (None, false),
+    ] {
+        Writers {
+            holder,
+            has_catalog,
+        }
+        .checker()
+        .spawn_dfs()
+        .join()
+        .assert_properties();
     }
 }
 
@@ -237,6 +260,7 @@ fn proposer_needs_majority_after_patience_and_then_pauses() {
         Node::new(0),
         Some(Ballot {
             backs: Some((member(0, 0), 1)),
+            confirms: true,
             ..Ballot::default()
         }),
     );
