@@ -19,19 +19,22 @@ use crate::{
     discovery::Entry,
     groups::proto::founding::assent::{PATIENCE, Writer},
     id::PeerId,
-    rt,
+    rt::{self, Instant},
 };
 
 /// The age up to which a node is likely to have joined a group that the catalog does not list yet.
 const YOUNG: Duration = Duration::from_secs(60);
 /// How long a writer waits for an older node. A node that cannot be reached delays each founding by this time.
 const OLD_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a writer asks further nodes. Nodes that keep coming and going must not prevent a founding.
+const OPEN_FOR: Duration = Duration::from_secs(20);
 /// Maximum number of nodes that a writer asks although the catalog does not list the group for them.
 const MAX_ASKED: usize = 64;
 
 /// The questions before one founding.
 #[derive(Default)]
 pub(super) struct Inquiry {
+    began: Option<Instant>,
     /// The nodes in the catalog that were asked.
     asked: BTreeSet<PeerId>,
     /// Each channel closes when its node has answered, or has had its time.
@@ -45,7 +48,9 @@ impl Inquiry {
         host: &Host,
         writers: &VecMap<PeerId, Writer>,
     ) -> Option<PeerId> {
-        self.ask_new_nodes(host, writers);
+        if self.began.get_or_insert_with(rt::now).elapsed() < OPEN_FOR {
+            self.ask_new_nodes(host, writers);
+        }
         let awaited = self.pending.first().map(|(peer, _)| *peer);
         self.pending
             .retain_mut(|(_, answer)| answer.try_recv() == Err(TryRecvError::Empty));

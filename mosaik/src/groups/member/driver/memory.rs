@@ -13,7 +13,11 @@ use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
 use tracing::{error, warn};
 
 use super::{
-    founding::new_charter_id, host::Host, parts::DriverExit, recover::Recovery, rivals::is_held,
+    founding::new_charter_id,
+    host::Host,
+    parts::DriverExit,
+    recover::{Recovery, later_charter},
+    rivals::is_held,
     types::file,
 };
 use crate::{
@@ -237,10 +241,6 @@ impl Memory {
             .iter()
             .filter_map(|(it, stance)| Some((*it, stance.stranded?)))
             .chain([(me, own)]);
-        let date = |id| (fencing::epoch_of_id(id), id);
-        let later = logs
-            .clone()
-            .find(|(_, log)| date(log.charter_id) > date(own.charter_id));
         let logs = logs.filter(|(_, log)| log.charter_id == own.charter_id);
         let named: Vec<_> = others.iter().filter_map(|(_, it)| it.defers_to).collect();
         let is_chosen = !named.is_empty() && named.iter().all(|it| *it == me);
@@ -263,11 +263,8 @@ impl Memory {
             .any(|(_, it)| it.stranded.is_none() && it.ballot.tie.is_some_and(founds));
         self.waits = if is_founded || has_descendant(host, own.charter_id) {
             Some("another writer has founded a charter".into())
-        } else if let Some((holder, log)) = later {
-            Some(format!(
-                "{holder} has the state of the later charter {}; recover on that node, or end that charter",
-                log.charter_id
-            ))
+        } else if let Some(waits) = later_charter(host, own.charter_id) {
+            Some(waits)
         } else if best != me {
             Some(format!(
                 "{best} has the latest log, and will found the new charter"

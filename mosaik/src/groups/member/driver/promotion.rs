@@ -50,7 +50,7 @@ impl Promotion {
         }
         let membership = running.machine().membership?;
         let is_passed_over = self.returns_to == Some(charter.charter_id)
-            && !membership.members().contains(&me)
+            && membership.members().iter().all(|it| it.peer != me.peer)
             && membership.learners.iter().any(|it| member.is_connected(it));
         if is_passed_over || membership.configs().all(|voters| voters.contains(&me)) {
             return Some(false);

@@ -12,8 +12,8 @@
 //! 3. Once all are bound, the founder alone founds the descendant from its own log. When the
 //!    descendant is established, the other survivors discard their replicas and join it.
 //!
-//! A [stranded](super::memory) writer may have a later log than all survivors. The survivors then name that writer,
-//! and it founds the descendant.
+//! A [stranded](super::memory) writer may have a later log than all survivors. The survivors then stop for that
+//! writer, and it founds the descendant.
 //!
 //! A report is valid for [`REPORT_VALID`]. A bound member stops reporting long before it restarts
 //! Raft.
@@ -115,8 +115,6 @@ struct OngoingLoss {
     names: Option<(MemberId, Instant)>,
     /// The founder for which this member has stopped Raft.
     stopped_for: Option<MemberId>,
-    /// The named founder, if it is a stranded writer.
-    defers_to: Option<MemberId>,
 }
 
 /// A charter that may take over from the charter that lost its quorum.
@@ -180,11 +178,18 @@ impl Recovery {
         self.loss.is_some()
     }
 
-    /// The stranded writer that must found the descendant now.
-    pub(super) fn defers_to(&self) -> Option<MemberId> {
-        let loss = self.loss.as_ref()?;
-        let (_, since) = loss.names?;
-        loss.defers_to.filter(|_| since.elapsed() >= NAMED_FOR)
+    /// The stranded writer for which all survivors have stopped. Such a writer receives no reports.
+    pub(super) fn defers_to(&self, host: &Host) -> Option<MemberId> {
+        let Bound {
+            lost,
+            founder,
+            since,
+            ..
+        } = self.bound.as_ref()?;
+        let is_bound = |it: &Report| it.bound && it.names == Some(*founder);
+        let is_ready =
+            since.elapsed() < BOUND_REPORTS && reports(host, lost).values().all(is_bound);
+        (is_ready && !lost.membership.members().contains(founder)).then_some(*founder)
     }
 
     /// Clears the bound state when the replica is stopped or replaced.
@@ -192,10 +197,10 @@ impl Recovery {
         self.bound = None;
     }
 
-    /// Restarts the timeout for automatic recovery, also for a stranded writer.
+    /// Restarts the timeout for automatic recovery.
     fn postpone(&mut self) {
         if let Some(loss) = &mut self.loss {
-            (loss.since, loss.defers_to) = (rt::now(), None);
+            loss.since = rt::now();
         }
     }
 
@@ -215,7 +220,6 @@ impl Recovery {
             since: rt::now(),
             names: None,
             stopped_for: None,
-            defers_to: None,
         })
     }
 
@@ -271,17 +275,11 @@ impl Recovery {
             }
         };
         let lasting = self.lasting(lost.charter.charter_id);
-        let (since, deferred) = (lasting.since, lasting.defers_to);
-        let stopped_for = deferred.or(lasting.stopped_for);
+        let (since, stopped_for) = (lasting.since, lasting.stopped_for);
         let reports = reports(host, &lost);
         let loss = self.loss(host, &lost, since, &reports);
         let (names, waits) = match self.known(host, rivals, &lost.charter, &loss, stopped_for) {
-            Successor::None => {
-                let later = later_writer(host, &lost, &loss, deferred);
-                let (names, waits) = step(host, &lost, &loss, &reports, later);
-                self.lasting(lost.charter.charter_id).defers_to = later.filter(|_| names.is_some());
-                (names, waits)
-            }
+            Successor::None => step(host, &lost, &loss, &reports, stopped_for),
             Successor::Joins(descendant) => {
                 return Ok(Some(self.give_up(&descendant, loss.unfenced())));
             }
@@ -629,19 +627,34 @@ fn reports(host: &Host, lost: &LostCharter) -> VecMap<MemberId, Report> {
     reports.collect()
 }
 
-/// The logs of the charter that connected writers hold outside the membership.
-fn stranded_logs(host: &Host, lost: &LostCharter) -> impl Iterator<Item = (MemberId, Stranded)> {
-    let stances = host.member().stances().into_iter();
-    let logs = stances.filter_map(|(writer, it)| Some((writer, it.stranded?)));
-    logs.filter(|(_, log)| log.charter_id == lost.charter.charter_id)
+/// Describes a stranded writer that has the state of a later charter. A descendant of `ours` would lack that state.
+pub(super) fn later_charter(host: &Host, ours: CharterId) -> Option<String> {
+    let date = |id| (fencing::epoch_of_id(id), id);
+    host.member().stances().iter().find_map(|(holder, it)| {
+        let later = it.stranded?.charter_id;
+        (date(later) > date(ours)).then(|| {
+            format!("{holder} has the state of the later charter {later}; recover on that node, or end that charter")
+        })
+    })
 }
 
-/// The stranded writer whose log is later than those of all survivors. `before` is the last result.
+/// The logs of the charter that connected writers hold outside the membership.
+fn stranded_logs(host: &Host, lost: &LostCharter) -> impl Iterator<Item = (MemberId, Stranded)> {
+    let is_fit = |writer| {
+        let session = host.member().peer_session(&writer);
+        session.is_some_and(|it| it.durable == lost.charter.terms.durable)
+    };
+    let stances = host.member().stances().into_iter();
+    let logs = stances.filter_map(|(writer, it)| Some((writer, it.stranded?)));
+    logs.filter(move |(writer, log)| log.charter_id == lost.charter.charter_id && is_fit(*writer))
+}
+
+/// The stranded writer whose log is later than those of all survivors.
 fn later_writer(
     host: &Host,
     lost: &LostCharter,
     loss: &Loss,
-    before: Option<MemberId>,
+    stopped_for: Option<MemberId>,
 ) -> Option<MemberId> {
     // A writer that has founded is no longer stranded, and announces its charter a little later.
     let has_founded = |writer: &MemberId| {
@@ -655,19 +668,20 @@ fn later_writer(
         survivors.all(|(member, it)| it.last < log.last && host.member().knows_stance(&member.peer))
     };
     let later = best.filter(|(_, log)| is_behind(*log));
-    before
+    stopped_for
+        .filter(|it| !lost.membership.members().contains(it))
         .filter(has_founded)
         .or(later.map(|(writer, _)| writer))
 }
 
 /// Returns the member that may found now, and the reason to wait. Without such a reason, this member founds
-/// or stops for the founder now. `later` is a stranded writer with a later log.
+/// or stops for the founder now.
 fn step(
     host: &Host,
     lost: &LostCharter,
     loss: &Loss,
     reports: &VecMap<MemberId, Report>,
-    later: Option<MemberId>,
+    stopped_for: Option<MemberId>,
 ) -> (Option<MemberId>, Option<String>) {
     let me = host.me();
     let wait = |names, waits| (names, Some(waits));
@@ -698,7 +712,12 @@ fn step(
             format!("these peers are connected and do not report that the quorum is lost: {list}");
         return wait(None, waits);
     }
-    let founder = later.unwrap_or(founder);
+    if let Some(waits) = later_charter(host, lost.charter.charter_id) {
+        return wait(None, waits);
+    }
+    if let Some(writer) = later_writer(host, lost, loss, stopped_for) {
+        return (Some(writer), None);
+    }
     let ready = |report: &Report| report.names == Some(founder);
     if founder == me {
         let unbound = reports.iter().filter(|(_, r)| !(ready(r) && r.bound));

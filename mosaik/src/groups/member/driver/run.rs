@@ -694,7 +694,7 @@ impl Driver {
             ballot,
             follows: self.memory.follows(),
             stranded: self.memory.stranded(),
-            defers_to: self.recovery.defers_to(),
+            defers_to: self.recovery.defers_to(host),
             ended: self.tokens.ended(),
             distance: self.measured.stretch().distance(),
         };

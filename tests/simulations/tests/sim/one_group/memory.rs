@@ -235,6 +235,7 @@ fn recovery_yields_to_a_writer_with_a_later_charter() {
         let stale = spares[0];
         it.kill(lost.iter().copied().chain([stale])).await;
         it.until(20, || it.says(leader, "recovery")).await;
+        let stale_voter = it.hosts[leader].disk().image();
         it.group(leader).recover().await.unwrap();
         lost.iter().for_each(|at| it.hosts[*at].disk().wipe());
         it.start(lost).await;
@@ -244,9 +245,15 @@ fn recovery_yields_to_a_writer_with_a_later_charter() {
         let later = others().find(|at| it.place(leader, *at).is_none()).unwrap();
         assert_eq!(it.group(later).execute(1).await.unwrap(), 1001);
         it.kill(others()).await;
-        it.start([stale, later]).await;
-        it.world.sleep(secs(11)).await;
-        assert!(it.group(stale).recover().await.is_err());
+        it.hosts[leader].disk().restore(&stale_voter);
+        it.start([later]).await;
+        for refused in [leader, stale] {
+            it.start([refused]).await;
+            it.until(20, || it.says(refused, "recovery")).await;
+            assert!(it.group(refused).recover().await.is_err());
+            it.kill([refused]).await;
+        }
+        it.start([stale]).await;
         it.group(later).recover().await.unwrap();
         it.online(90).await;
         it.count_on(1001).await;
@@ -284,7 +291,9 @@ fn recovery_beside_a_stale_member_continues_from_the_latest_log() {
             }
             it.start([stale]).await;
             it.until(20, || it.says(stale, "recovery")).await;
-            let asked = if asks_member { stale } else { spares[0] };
+            // Of writers with equal logs, the lowest founds.
+            let lowest = spares.into_iter().min_by_key(|at| it.hosts[*at].peer());
+            let asked = lowest.filter(|_| !asks_member).unwrap_or(stale);
             it.group(asked).recover().await.unwrap();
             it.online(15).await;
             it.count_on(1001).await;
