@@ -142,7 +142,12 @@ impl Memory {
         if is_volatile(host) {
             advice += "; after a minute, new writers may found an empty group, and this state is then lost";
         }
-        status.recovery = self.waits.clone().or(Some(advice));
+        // While a member runs, the status names that member.
+        let known = status
+            .recovery
+            .take()
+            .filter(|_| host.member().is_announced(charter));
+        status.recovery = self.waits.clone().or(known).or(Some(advice));
     }
 
     /// Updates whether the writer is stranded, and returns the next change.
