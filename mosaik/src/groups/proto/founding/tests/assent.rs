@@ -1,6 +1,6 @@
 //! A model of assent and memory: four writers that know of each other, and two founders.
 //!
-//! The search covers every set of working links, and every order in which the writers learn the others'
+//! The longest search covers every set of working links, and every order in which the writers learn the others'
 //! ballots. The patience may end at any point. Links do not break, so no lease ends.
 //!
 //! In a second search, gossip is slow: a writer knows only the writers to which it has a link.
@@ -79,6 +79,7 @@ struct Writers {
     holder: Option<usize>,
     /// Whether the writers know of each other without a link.
     has_catalog: bool,
+    most_links: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -146,8 +147,8 @@ impl Model for Writers {
             let links = it.nodes.iter().map(|node| node.writers.len());
             links.clone().all(|count| count > 0) && links.sum::<usize>() >= 6
         };
-        let states = (0..1 << LINKS.len()).map(with_links);
-        states.filter(is_connected).collect()
+        let sets = (0..1_usize << LINKS.len()).filter(|it| it.count_ones() <= self.most_links);
+        sets.map(with_links).filter(is_connected).collect()
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
@@ -169,7 +170,10 @@ impl Model for Writers {
             });
         };
         let node = &mut next.nodes[at];
-        node.learn(from, Some(state.nodes[from].assent.ballot()));
+        let mut ballot = state.nodes[from].assent.ballot();
+        // Only the proposer reads a confirmation. Without the other copies, the search has far fewer states.
+        ballot.confirms &= ballot.backs.is_some_and(|(it, _)| it == member(at, 0));
+        node.learn(from, Some(ballot));
         if node.update(state.now).is_ok() {
             node.tie = Some(Tie::Bound);
         }
@@ -199,24 +203,32 @@ impl Model for Writers {
     }
 }
 
-#[test]
-#[ignore = "long"]
-fn writers_that_know_of_each_other_have_one_proposer() {
+fn check_one_proposer(most_links: u32) {
     for (holder, has_catalog) in [
         (None, true),
         (Some(0), true),
         (Some(3), true),
         (None, false),
     ] {
-        Writers {
+        let writers = Writers {
             holder,
             has_catalog,
-        }
-        .checker()
-        .spawn_dfs()
-        .join()
-        .assert_properties();
+            most_links,
+        };
+        writers.checker().spawn_dfs().join().assert_properties();
     }
+}
+
+#[test]
+#[ignore = "long"]
+fn writers_with_four_links_have_one_proposer() {
+    check_one_proposer(4);
+}
+
+#[test]
+#[ignore = "a long search, to be run by hand"]
+fn longest_writers_with_any_links_have_one_proposer() {
+    check_one_proposer(6);
 }
 
 fn asks() -> Option<Ballot> {
