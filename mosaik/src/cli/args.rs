@@ -138,6 +138,7 @@ Examples:
   mosaik group resume orders --charter 6a28… resume a charter that has ended
   mosaik group export orders orders.export   write its state to a file
   mosaik group import orders orders.export   load that state into a newly founded group
+  mosaik group timers orders --limit 20      list the timers that fire next
   mosaik group upgrade orders                switch to the new types that all members run
 
 Exit codes:
@@ -250,6 +251,9 @@ pub(super) enum Group {
     /// Copy the state of one member to all other members, after their states have diverged
     #[command(after_help = GROUP_EXAMPLES)]
     Repair(Repair),
+    /// List the pending timers of a group, in the order in which they fire
+    #[command(after_help = GROUP_EXAMPLES)]
+    Timers(Timers),
     #[command(flatten)]
     Steer(steer::GroupCommand),
 }
@@ -427,6 +431,26 @@ pub(super) struct Wait {
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(super) timeout: Option<Duration>,
     /// Print a JSON object once all have caught up
+    #[arg(long)]
+    pub(super) json: bool,
+    #[command(flatten)]
+    pub(super) key: GroupKey,
+    #[command(flatten)]
+    pub(super) network: NetworkName,
+    #[command(flatten)]
+    pub(super) node: Node,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Timers {
+    /// Name of the group
+    pub(super) group: String,
+    /// List only the timers of this method
+    pub(super) method: Option<String>,
+    /// List only the first N timers
+    #[arg(long, value_name = "N")]
+    pub(super) limit: Option<usize>,
+    /// Print one JSON object for each timer
     #[arg(long)]
     pub(super) json: bool,
     #[command(flatten)]
@@ -714,6 +738,7 @@ impl Command {
             Self::Group(Group::Import(args)) => args.node.verbose,
             Self::Group(Group::Upgrade(args)) => args.node.verbose,
             Self::Group(Group::Verify(args)) => args.node.verbose,
+            Self::Group(Group::Timers(args)) => args.node.verbose,
             Self::Group(Group::Repair(args)) => args.node.verbose,
             Self::Schema(args) => args.node.verbose,
             Self::Status(command) => command.verbosity(),

@@ -46,6 +46,7 @@ mod state_file;
 mod status;
 mod steer;
 mod subscribe;
+mod timers;
 mod ui;
 mod verify;
 mod wait;

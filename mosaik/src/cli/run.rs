@@ -10,7 +10,7 @@ use super::{
     args::{Cli, Command, Group},
     beacon, charter, completions, export, groups, import, output, peers, publish, recover, schema,
     signal::{End, INTERRUPTED, Interrupt},
-    subscribe, verify, wait,
+    subscribe, timers, verify, wait,
 };
 
 #[cfg(feature = "dht")]
@@ -62,6 +62,7 @@ fn run(command: Command) -> anyhow::Result<End> {
             Command::Group(Group::Show(args)) => Box::pin(groups::show(args, &interrupt)).await,
             Command::Group(Group::Wait(args)) => Box::pin(wait::run(args, &interrupt)).await,
             Command::Group(Group::Verify(args)) => Box::pin(verify::run(args, &interrupt)).await,
+            Command::Group(Group::Timers(args)) => Box::pin(timers::run(args, &interrupt)).await,
             Command::Group(Group::Repair(args)) => Box::pin(verify::repair(args, &interrupt)).await,
             Command::Group(Group::Export(args)) => Box::pin(export::run(args, &interrupt)).await,
             Command::Group(Group::Import(args)) => Box::pin(import::run(args, &interrupt)).await,

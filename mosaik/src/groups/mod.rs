@@ -77,6 +77,7 @@ pub use proto::cursor::Cursor;
 pub use proto::timers::AnyKey;
 pub use schema::EarlyValues;
 pub use snapshot::export_file::{Export, ExportFileError, ExportHeader};
+pub use supervisor::control::{TaskControl, TaskStep, Watchdog};
 pub use supervisor::turn_task::Supervised;
 #[doc(hidden)]
 pub use {

@@ -357,6 +357,26 @@ impl Families<'_> {
             "Timers that have not fired yet.",
             Sum(it.timers),
         );
+        self.add(
+            "mosaik_group_timer_lateness_seconds",
+            "Time from the earliest due time of a firing until its leader applied it.",
+            Histogram(it.timer_lateness.clone()),
+        );
+        self.add(
+            "mosaik_group_task_turns_total",
+            "Turns of leader tasks and lock tasks.",
+            Counter(it.task_turns),
+        );
+        self.add(
+            "mosaik_group_task_failures_total",
+            "Failures of leader tasks and lock tasks.",
+            Counter(it.task_failures),
+        );
+        self.add(
+            "mosaik_group_running_tasks",
+            "Leader tasks and lock tasks that run now.",
+            Sum(it.running_tasks),
+        );
     }
 
     fn group(&mut self, it: &Group) {

@@ -6,6 +6,7 @@ use std::{
     net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     sync::Arc,
+    time::Duration,
 };
 
 use futures::future::BoxFuture;
@@ -47,6 +48,7 @@ pub struct Builder {
     reads_env: bool,
     conditions: Vec<String>,
     resources: groups::Resources,
+    task_grace: Duration,
     pub(super) http: Option<SocketAddr>,
     pub(super) key: Option<SecretKey>,
     pub(super) data_dir: Option<PathBuf>,
@@ -88,6 +90,7 @@ impl Builder {
             http: None,
             key: None,
             resources: groups::Resources::default(),
+            task_grace: Duration::from_secs(25),
             data_dir: None,
             bootstrap: Vec::new(),
             tags: Vec::new(),
@@ -212,6 +215,16 @@ impl Builder {
     /// the program joins later is refused instead.
     pub fn resource<T: Send + Sync + 'static>(mut self, value: T) -> Self {
         self.resources.insert(value);
+        self
+    }
+
+    /// Sets how long [`shutdown`](Network::shutdown) waits for a leader task or a lock task that blocks its thread or
+    /// has an open [step](groups::TaskControl::step). The default is 25 seconds.
+    ///
+    /// Meanwhile the node keeps the lead, and renews the lock's lease. Afterwards it logs an error and cancels the task.
+    /// If the task still works, its lease lapses.
+    pub fn task_grace(mut self, limit: Duration) -> Self {
+        self.task_grace = limit;
         self
     }
 
@@ -583,6 +596,7 @@ impl Builder {
     ) -> groups::Config {
         groups::Config {
             resources: self.resources.clone(),
+            task_grace: self.task_grace,
             founders: self.founders,
             names: groups::Names {
                 own: self

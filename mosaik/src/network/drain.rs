@@ -12,6 +12,8 @@ impl Network {
     ///
     /// Do not drain before a restart: [`shutdown`](Self::shutdown) alone hands over the leads, and keeps the votes.
     ///
+    /// If a leader task calls this, the task ends with its lead, and the drain continues.
+    ///
     /// ```no_run
     /// # async fn run(network: mosaik::Network) -> anyhow::Result<()> {
     /// network.drain().await?;

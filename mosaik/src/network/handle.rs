@@ -26,7 +26,7 @@ use super::{BuildError, Builder, datadir::DataDir};
 use crate::{
     discovery::Discovery,
     explain::{Explanation, PUBLIC},
-    groups::Groups,
+    groups::{Groups, TaskControl},
     id::{NetworkId, PeerAddr, PeerId, Ticket},
     insight::{self, Health, Insight, Readiness, Status, Survey},
     rt::{self, Tasks},
@@ -239,7 +239,8 @@ impl Network {
     /// Stops the node gracefully.
     ///
     /// First, the node's services [close](crate::services::Serving::close). Then its workers
-    /// [drain](crate::streams::Worker::drain) for up to four seconds. The node cancels its leader tasks,
+    /// [drain](crate::streams::Worker::drain) for up to four seconds. Leader tasks and lock tasks get
+    /// [time to end their steps](Builder::task_grace), and are cancelled. The node
     /// hands over the groups that it leads and stops accepting datums. Connected consumers get the rest
     /// of five seconds to receive buffered datums. The node then notifies its peers and
     /// frees sockets, files and tasks. Afterwards all handles of the node, its producers and its
@@ -251,11 +252,20 @@ impl Network {
     /// If the future is dropped early, the node may be partly stopped. To finish, call `shutdown`
     /// again or drop the last handle.
     pub async fn shutdown(&self) {
-        if self.owner.is_none() {
+        let task = TaskControl::current();
+        if self.owner.is_none() || task.is_some() {
             // The shutdown cancels the leader task that calls it, so another task must finish it.
             let node = self.clone();
             let finish = async move { node.stop_once().await };
             drop(self.inner.parts.tasks.spawn_uncancelled(finish));
+        }
+        if let Some(task) = task {
+            // Otherwise the shutdown would wait for the step that awaits it.
+            return tokio::select! {
+                biased;
+                () = self.stop_once() => {}
+                () = async { task.stopping().await; task.end(); std::future::pending().await } => {}
+            };
         }
         self.stop_once().await;
     }
@@ -308,10 +318,12 @@ impl NodeParts {
         // A job may need groups and producers, so the workers finish first.
         let began = rt::now();
         self.streams.drain_workers(limit * 4 / 5).await;
+        let left = limit.saturating_sub(began.elapsed());
         self.groups.stop_tasks().await;
+        let began = rt::now();
         // The next leader's token fences the datums that are still in flight.
         self.streams.drain_fenced(limit / 10).await;
-        let limit = limit.saturating_sub(began.elapsed());
+        let limit = left.saturating_sub(began.elapsed());
         self.groups.stop().await;
         if !self.streams.drain(limit).await {
             warn!("the node stopped before a consumer received all datums");

@@ -105,6 +105,7 @@ impl LockGuard {
                 ended: self.lost.child_token(),
                 lease: self.end.clone(),
                 permit: None,
+                began: None,
             },
             lost: Box::pin(self.lost()),
             release: Box::pin(async {

@@ -26,7 +26,8 @@ impl LockWriter {
     /// the node keeps the lock. Each later holder runs its own task.
     ///
     /// If the task fails or panics, the node releases the lock, and competes again after a back-off from 100 ms
-    /// to 10 s. The node also releases the lock when it shuts down, or when the result is dropped.
+    /// to 10 s. The node also releases the lock when it shuts down, or when the result is dropped. It first waits for a
+    /// task that blocks its thread or has an open [step](crate::groups::TaskControl::step).
     #[track_caller]
     pub fn hold<F>(&self, task: impl Fn(Hold) -> F + Send + Sync + 'static) -> Supervised
     where
@@ -53,7 +54,7 @@ impl LockWriter {
         let lock = self.clone();
         let task = TurnTask {
             name: format!("the lock task at {}", Location::caller()),
-            leads: false,
+            pass_lead: None,
             next_turn: Box::new(move || lock.clone().next_turn(lease).boxed()),
             body,
         };

@@ -87,6 +87,8 @@ pub(super) enum AdminAction {
     ExportWithFloor,
     /// Move the lead, or take a member out.
     Steer(steer::Order),
+    /// Send the pending timers.
+    Timers,
 }
 
 impl AdminAction {
@@ -94,7 +96,7 @@ impl AdminAction {
     pub(super) fn end(self) -> End {
         match self {
             Self::Recover | Self::Repair(_) | Self::Steer(_) => End::Recovery,
-            Self::Export | Self::ExportWithFloor | Self::Verify => End::Export,
+            Self::Export | Self::ExportWithFloor | Self::Verify | Self::Timers => End::Export,
             Self::Import => End::Import,
             Self::EndCharter(_) | Self::ResumeCharter(_) => End::Charter,
             Self::Upgrade(_) => End::Upgrade,

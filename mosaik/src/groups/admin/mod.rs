@@ -24,6 +24,7 @@ mod report;
 mod schema;
 mod serve;
 mod steer;
+mod timers;
 mod upgrade_order;
 mod verify;
 

@@ -13,7 +13,7 @@ use super::{
         ReportResponse,
     },
     own_report::own_report,
-    steer, verify,
+    steer, timers, verify,
 };
 use crate::{
     groups::{
@@ -120,6 +120,9 @@ async fn serve_request(
             AdminAction::Import => {
                 return import::receive(local_member, conn, Operator::resume(halves)).await;
             }
+            AdminAction::Timers => {
+                return timers::send(local_member, Operator::resume(halves)).await;
+            }
             what => execute(peer_table, local_member, what).await,
         }
     } else {
@@ -151,7 +154,10 @@ pub(super) async fn execute(
         AdminAction::Verify | AdminAction::Repair(_) => {
             Box::pin(verify::execute(local_member, what)).await
         }
-        AdminAction::Export | AdminAction::ExportWithFloor | AdminAction::Import => {
+        AdminAction::Export
+        | AdminAction::ExportWithFloor
+        | AdminAction::Import
+        | AdminAction::Timers => {
             unreachable!("a transfer has many responses")
         }
     }

@@ -175,7 +175,7 @@ impl<E> Follower<E> {
 }
 
 impl<E: DeserializeOwned + Send + 'static> Follower<E> {
-    fn new(caller: Caller, dialer: Option<Arc<Dialer>>, cursor: Cursor) -> Self {
+    pub(super) fn new(caller: Caller, dialer: Option<Arc<Dialer>>, cursor: Cursor) -> Self {
         let reading = Reading::new(caller, dialer, cursor, Some(Schema::resolve::<E>));
         let steps = stream::try_unfold(reading, |mut reading| async move {
             let step = match reading.next().await? {

@@ -2,10 +2,9 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use futures::FutureExt as _;
 use serde::{Deserialize, Serialize};
 
-use super::{caller::Caller, condition::When};
+use super::{caller::Caller, condition::When, transfer};
 use crate::{
     groups::{
         client::{group_inner::GroupInner, route::LeaderRoute, with_cursor},
@@ -287,41 +286,7 @@ impl<M> Group<M> {
     /// If this node is not the leader, or the peer is not a voter or does not take over in time. For a
     /// voter that is absent or behind, the call fails with [`TransferError::NotReady`], and the lead stays.
     pub async fn transfer_leadership(&self, to: PeerId) -> Result<(), TransferError> {
-        let leader = self.leader();
-        if leader == Some(to) {
-            self.joined.shared.pin(to);
-            return Ok(());
-        }
-        let route = self.joined.shared.routes().borrow().clone();
-        let Ok(Some(LeaderRoute::Local(replica))) = route else {
-            return Err(TransferError::NotLeader { leader });
-        };
-        let voter = {
-            let status = self.joined.shared.status().borrow();
-            let membership = status.membership.as_ref();
-            let voters = membership.map(|membership| membership.voters.clone());
-            let voters = voters.unwrap_or_default();
-            voters.into_iter().find(|voter| voter.peer == to)
-        };
-        let voter = voter.ok_or(TransferError::NotVoter(to))?;
-        let Some(node) = replica.node() else {
-            return Err(TransferError::NotLeader { leader });
-        };
-        let missing = self.joined.shared.status().borrow().missing.clone();
-        // Only a new entry shows whether the voter's disk works.
-        let write = Box::pin(async { replica.fence().await.is_ok() });
-        let why = match missing.into_iter().find(|(peer, _)| *peer == to) {
-            Some((_, why)) => Some(why),
-            None if node.is_ready(&voter, write).await => None,
-            None => Some("it does not answer, or is behind".into()),
-        };
-        if let Some(why) = why {
-            return Err(TransferError::NotReady { peer: to, why });
-        }
-        node.hand_over(voter)
-            .await
-            .map_err(|error| TransferError::Unavailable(error.to_string()))?;
-        pin_successor(&self.joined.shared, to).await
+        transfer::to_voter(&self.joined.shared, to).await
     }
 
     /// Recovers from a lost quorum by founding a descendant of the group's charter.
@@ -409,23 +374,6 @@ impl<M> Group<M> {
 
 /// Polling interval while the state is being restored.
 const RESTORING: Duration = Duration::from_millis(2);
-/// Time limit for a leadership transfer.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Waits until `to` leads, and pins its lead.
-async fn pin_successor(shared: &Arc<GroupInner>, to: PeerId) -> Result<(), TransferError> {
-    let pin = move |shared: Arc<GroupInner>| async move {
-        let took_over = When::new(shared.clone(), None).leader_is(to);
-        let took_over = rt::timeout(TRANSFER_TIMEOUT, took_over).await;
-        took_over.map_err(|_| TransferError::TimedOut)?;
-        shared.pin(to);
-        Ok(())
-    };
-    // The transfer cancels a leader task that calls it, so a task of the node pins the lead too.
-    // A shutdown cancels that task, so the caller cannot take its result from there.
-    shared.tasks().spawn(pin(shared.clone()).map(drop));
-    pin(shared.clone()).await
-}
 
 /// A member of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -166,7 +166,7 @@ impl Groups {
         (name, When::new(shared, None).closed().await)
     }
 
-    /// Cancels the leader tasks and the lock tasks. A lock is released through its group, so this precedes `stop`.
+    /// Ends the leader tasks and the lock tasks. A lock is released through its group, so this precedes `stop`.
     pub(crate) async fn stop_tasks(&self) {
         self.inner.stop_tasks().await;
     }
@@ -229,11 +229,12 @@ impl Groups {
             separate: Arc::new(move || host::<M>(hosting.program()).1()),
             stop,
         };
-        driving.start(&name);
         let group = Group::new(joined, local);
         for task in tasks {
             task.start(&group, resources);
         }
+        // Timers wait only for the tasks that are known by now.
+        driving.start(&name);
         group
     }
 

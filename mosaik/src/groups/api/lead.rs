@@ -10,11 +10,16 @@ use std::{
 
 use futures::{FutureExt as _, future::BoxFuture};
 
-use super::group::Group;
+use super::{
+    follow::{Emits, Follower},
+    group::Group,
+    transfer,
+};
 use crate::groups::{
     common::error::Refusal,
     machine::{Application, StateMachine},
     supervisor::{
+        control::TaskControl,
         node::JoinedGroup,
         resources::Resources,
         turn::{Hold, Turn},
@@ -31,13 +36,43 @@ use crate::groups::{
 /// If a command has the name of a method of this type, call it as `(*lead).token()`.
 pub struct Lead<M: Leadable> {
     handle: M::Handle,
+    /// The group without its state, which keeps the auto traits of a `Lead` those of its handle.
+    group: Group<()>,
     pub(crate) hold: Hold,
 }
 
 impl<M: Leadable> Lead<M> {
     fn new(group: &Group<M>, hold: Hold) -> Self {
-        let handle = group.under(hold.grant.permit.clone()).into();
-        Self { handle, hold }
+        let group = group.under(hold.grant.permit.clone());
+        Self {
+            group: group.without_state(),
+            handle: group.into(),
+            hold,
+        }
+    }
+
+    /// Returns the handle for steps, watchdogs and excused failures.
+    ///
+    /// Call it as `Lead::control(&lead)`. A method would hide a command of the same name.
+    pub fn control(lead: &Self) -> TaskControl {
+        Hold::control(&lead.hold)
+    }
+
+    /// Streams all events since the beginning of this turn, however late the task calls this function. Those
+    /// include the events of the timers that came due while the group had no leader.
+    ///
+    /// Call it as `Lead::follow_turn(&lead)`. To continue where an earlier turn has stopped, save a cursor and use
+    /// [`follow_from`](Group::follow_from).
+    pub fn follow_turn(lead: &Self) -> Follower<M::Event>
+    where
+        M: Emits,
+    {
+        let began = lead
+            .hold
+            .grant
+            .began
+            .unwrap_or_else(|| lead.group.version().into());
+        Follower::new(lead.group.caller(), lead.group.dialer(), began)
     }
 
     /// The [fencing token](Group::leader_token). Each later leader has a greater token.
@@ -68,6 +103,7 @@ impl<M: Leadable> Clone for Lead<M> {
     fn clone(&self) -> Self {
         Self {
             handle: self.handle.clone(),
+            group: self.group.clone(),
             hold: self.hold.clone(),
         }
     }
@@ -101,7 +137,8 @@ impl<M: Leadable> Group<M> {
     /// next turn.
     ///
     /// A task that fails or panics is restarted with a back-off from 100 ms to 10 s. After three failures in a row,
-    /// the lead moves to a member whose tasks have not failed.
+    /// the lead moves to a member whose tasks have not failed. If there is none, the voters take turns.
+    /// [`Lead::control`] changes how failures and shutdowns treat the task.
     #[track_caller]
     pub fn lead<F>(&self, task: impl Fn(Lead<M>) -> F + Send + Sync + 'static) -> Supervised
     where
@@ -117,7 +154,7 @@ fn supervise(joined: &JoinedGroup, name: &str, body: Arc<Body>) -> Supervised {
     let shared = joined.shared.clone();
     let task = TurnTask {
         name: format!("the leader task {name}"),
-        leads: true,
+        pass_lead: Some(|shared| transfer::to_next_voter(shared).boxed()),
         next_turn: Box::new(move || Turn::of_leader(shared.clone()).map(Ok).boxed()),
         body,
     };

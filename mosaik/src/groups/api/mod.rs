@@ -11,3 +11,4 @@ pub(crate) mod group;
 pub(crate) mod group_client;
 pub(crate) mod handle;
 pub(crate) mod lead;
+mod transfer;

@@ -10,17 +10,16 @@ use super::{
     via_member::ViaMember,
 };
 use crate::{
-    compact::VecMap,
     discovery::Discovery,
     groups::{
         common::{
             error::{GroupError, RecoverError, Refusal, Unavailable, Unsupported},
             event,
             status::{GroupStatus, Phase},
-            task_failures::TaskFailures,
+            task_failures::TaskRecords,
             wishes::Wishes,
         },
-        leader::reads::Reads,
+        leader::{alarm::AlarmState, reads::Reads},
         machine::{Program, applied_index::AppliedIndex},
         message::result::SubmitError,
         proto::{founding::message::Awaited, upgrade::Wait},
@@ -58,7 +57,8 @@ pub(crate) struct GroupInner {
     founding_delay: FoundingDelay,
     pub(crate) commands: Tally,
     pub(crate) queries: Tally,
-    pub(crate) task_failures: Mutex<VecMap<u64, TaskFailures>>,
+    pub(crate) task_records: Mutex<TaskRecords>,
+    pub(crate) alarm: Arc<AlarmState>,
 }
 
 /// Recovery requests from operators to the driver.
@@ -170,7 +170,8 @@ impl GroupInner {
             founding_delay: FoundingDelay::new(),
             commands: Tally::default(),
             queries: Tally::default(),
-            task_failures: Mutex::default(),
+            task_records: Mutex::default(),
+            alarm: Arc::default(),
         })
     }
 

@@ -1,8 +1,9 @@
-//! The recent failures of a member's leader tasks and lock tasks.
+//! The turns and the recent failures of a member's leader tasks and lock tasks.
 
 use std::{fmt, time::Duration};
 
 use crate::{
+    compact::VecMap,
     rt::Instant,
     status::{Problem, Subject},
 };
@@ -12,27 +13,54 @@ const TOLERATED: u32 = 3;
 /// How long a task that keeps failing is a fault after each failure. Longer than any back-off.
 const ACUTE: Duration = Duration::from_secs(30);
 
+/// The records of all tasks of one member.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TaskRecords {
+    /// The tasks that have failed lately, by the ids of their supervisors.
+    pub(crate) failing: VecMap<u64, TaskFailures>,
+    pub(crate) turns: u64,
+    pub(crate) failures: u64,
+    /// The number of tasks whose futures exist.
+    pub(crate) running: u64,
+    /// The number of leader tasks that have a supervisor.
+    pub(crate) leader_tasks: usize,
+    /// Whether a shutdown has ended the leader tasks, and waits for other tasks.
+    pub(crate) has_stopped: bool,
+}
+
+impl TaskRecords {
+    /// Whether another member should lead.
+    pub(crate) fn is_unfit(&self) -> bool {
+        self.has_stopped || self.failing.values().any(|it| moves_lead(it.blamed))
+    }
+}
+
+/// Whether this number of [blamed](TaskFailures::blamed) failures moves the lead.
+pub(crate) fn moves_lead(blamed: u32) -> bool {
+    blamed >= TOLERATED
+}
+
 /// The failures in a row of one task.
 #[derive(Clone, Debug)]
 pub(crate) struct TaskFailures {
     /// The kind and the name of the task.
     pub(crate) task: String,
-    /// Whether the task runs under the group's lead, rather than under a lock.
-    pub(crate) leads: bool,
     pub(crate) count: u32,
+    /// The number of those failures that count against this node's lead.
+    pub(crate) blamed: u32,
     pub(crate) latest: Instant,
     /// The latest error. It can hold the application's data, so it never leaves the node.
     pub(crate) error: Option<String>,
 }
 
 impl TaskFailures {
-    pub(crate) fn keeps_failing(&self) -> bool {
+    fn keeps_failing(&self) -> bool {
         self.count >= TOLERATED
     }
 
     pub(crate) fn problem(&self, group: &Subject) -> Problem {
         const REMEDY: &str = "the node's log has the error";
-        let remedy = match self.leads {
+        let remedy = match moves_lead(self.blamed) {
             true => "the node's log has the error, and `mosaik group transfer` tries another voter",
             false => REMEDY,
         };

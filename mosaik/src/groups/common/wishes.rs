@@ -8,7 +8,7 @@ use crate::id::PeerId;
 pub(crate) struct Wishes {
     /// Replaces the declared preference.
     pub(crate) preference: Option<Preference>,
-    /// Whether a leader task keeps failing on this member.
+    /// Whether a leader task keeps failing on this member, or has been stopped.
     pub(crate) is_failing: bool,
     /// The leader and the term that the last explicit transfer has led to.
     pub(crate) pinned: Option<(PeerId, u64)>,

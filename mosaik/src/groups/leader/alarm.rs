@@ -3,23 +3,30 @@
 //! The task proposes nothing until a timer is due, so the group quiesces meanwhile. One firing is in flight at
 //! a time, so commands get their turns during a backlog.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
-use tracing::debug;
+use tracing::{debug, warn};
 
 use super::{
     clock::Clock,
+    permit::Permit,
     proposer::{InFlight, Proposer, ask},
     supported_commands::SupportedCommands,
+    task_gate::TaskGate,
 };
 use crate::{
     groups::{
         machine::Item,
         message::result::SubmitResult,
+        proto::timer_loop::TimerLoop,
         raft::{Applied, MachineStatus, Node, Role},
     },
     id::PeerId,
-    rt,
+    rt::{self, lock},
+    status::Stopwatch,
 };
 
 /// Maximum number of timers that one entry fires.
@@ -28,59 +35,174 @@ const MAX_FIRED: u32 = 256;
 const MAX_WAIT: Duration = Duration::from_secs(1);
 /// The delay after a failed proposal.
 const RETRY: Duration = Duration::from_millis(50);
+/// How long due timers wait for the leader tasks to start.
+const TASK_START: Duration = Duration::from_secs(5);
+
+/// The state that the alarms of a member's replicas share with its tasks and its status.
+#[derive(Debug, Default)]
+pub(crate) struct AlarmState {
+    pub(crate) tasks: TaskGate,
+    /// For each firing, the time from its earliest due time until this leader had applied it.
+    pub(crate) lateness: Stopwatch,
+    pub(crate) looping: Mutex<Option<Looping>>,
+}
+
+/// A loop of timers, as the leader reports it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Looping {
+    pub(crate) method: &'static str,
+    /// Whether the other timers cannot fire, because a node may run a version before 0.1.3.
+    pub(crate) starves: bool,
+}
+
+/// Whether all nodes with a replica can apply [`Item::FireFairly`].
+pub(crate) type MayFireFairly = Box<dyn Fn() -> bool + Send + Sync>;
 
 /// The parts of a replica that the task uses.
 pub(crate) struct Alarm {
+    pub(crate) group: String,
     pub(crate) peer: PeerId,
     pub(crate) node: Node,
     pub(crate) applied: Applied,
     pub(crate) clock: Clock,
     pub(crate) gate: Arc<SupportedCommands>,
     pub(crate) proposer: Proposer,
+    pub(crate) state: Arc<AlarmState>,
+    pub(crate) may_fire_fairly: MayFireFairly,
+}
+
+/// The alarm's state during one lead.
+#[derive(Default)]
+struct Lead {
+    timer_loop: TimerLoop,
+    is_fair: bool,
+    /// Whether a task has missed [`TASK_START`], and has not started since.
+    is_task_late: bool,
 }
 
 impl Alarm {
     /// Runs until the replica stops.
     pub(crate) async fn run(self) {
-        let (mut status, mut progress) = (self.node.status(), self.applied.watch());
-        let next = |known: &MachineStatus| known.timers.next;
+        let mut status = self.node.status();
         while status.wait_for(|it| it.role == Role::Leader).await.is_ok() {
+            tokio::select! {
+                biased;
+                () = self.node.leads_no_longer() => {}
+                () = self.lead() => {}
+            }
+            *lock(&self.state.looping) = None;
+            // A member that has stopped can keep the role of the leader.
+            rt::sleep(RETRY).await;
+        }
+    }
+
+    async fn lead(&self) {
+        let (mut progress, mut lead) = (self.applied.watch(), Lead::default());
+        let next = |known: &MachineStatus| known.timers.next;
+        loop {
             let due = next(&progress.borrow());
-            let left = due.map(|due| due.saturating_sub(self.clock.peek(self.applied.time())));
+            let left = due.map(|due| due.saturating_sub(self.now()));
+            if left == Some(0) {
+                self.fire(&mut lead).await;
+                continue;
+            }
+            // A command may have ended the loop.
+            lead.timer_loop = TimerLoop::default();
+            self.judge_loop(&mut lead);
             // `self.applied` keeps the channel open, so no wait for progress fails.
+            let moved = progress.wait_for(|it| next(it) != due);
             match left.map(Duration::from_millis) {
-                None => drop(progress.wait_for(|it| next(it).is_some()).await),
-                Some(Duration::ZERO) => self.fire().await,
-                Some(left) => {
-                    let moved = progress.wait_for(|it| next(it) != due);
-                    drop(rt::timeout(left.min(MAX_WAIT), moved).await);
-                }
+                None => drop(moved.await),
+                Some(left) => drop(rt::timeout(left.min(MAX_WAIT), moved).await),
             }
         }
     }
 
     /// Proposes a firing, and waits until the next may follow.
-    async fn fire(&self) {
+    async fn fire(&self, lead: &mut Lead) {
+        // An import restarts the tasks and revokes this permit, so the firing cannot slip in between.
+        let permit = self.proposer.permits.issue(self.node.term());
+        let patience = if lead.is_task_late {
+            Duration::ZERO
+        } else {
+            TASK_START
+        };
+        let opened = self.state.tasks.opened(permit.term);
+        let is_task_late = rt::timeout(patience, opened).await.is_err();
         let mut progress = self.applied.watch();
         let (began, panics) = (rt::now(), progress.borrow().timer_panics.0);
-        match self.propose().await {
+        let due = progress.borrow().timers.next;
+        match self.propose(permit, lead.is_fair).await {
             Ok((at, _)) => drop(progress.wait_for(|it| it.applied >= Some(at)).await),
             Err(error) => {
                 debug!(?error, "due timers have not fired yet");
-                rt::sleep(RETRY).await;
+                return rt::sleep(RETRY).await;
             }
         }
+        if !std::mem::replace(&mut lead.is_task_late, is_task_late) && is_task_late {
+            warn!(
+                group = self.group,
+                "timers fire, although a leader task has not started within {TASK_START:?}"
+            );
+        }
+        // A period that has not begun is due at time 0.
+        if let Some(late) = due
+            .filter(|due| *due > 0)
+            .and_then(|due| self.now().checked_sub(due))
+        {
+            self.state.lateness.record(Duration::from_millis(late));
+        }
+        let (took, timers) = (began.elapsed(), progress.borrow().timers);
+        let mut pause = lead
+            .timer_loop
+            .on_fired(timers.last_firing, timers.next, took);
+        self.judge_loop(lead);
         // Each panic is undone with a copy of the state. Commands keep half of the time.
         if progress.borrow().timer_panics.0 != panics {
-            rt::sleep(began.elapsed().min(MAX_WAIT)).await;
+            pause = pause.max(took.min(MAX_WAIT));
+        }
+        if !pause.is_zero() {
+            rt::sleep(pause).await;
         }
     }
 
-    async fn propose(&self) -> SubmitResult {
-        let item = self.gate.admit_known(Item::Fire {
-            leader: self.peer,
-            most: MAX_FIRED,
+    /// Publishes the loop or its end, and chooses the kind of the next firing.
+    fn judge_loop(&self, lead: &mut Lead) {
+        let repeat = lead.timer_loop.confirmed();
+        let overtakes = repeat.is_some_and(|it| it.behind > 0);
+        lead.is_fair = overtakes && (self.may_fire_fairly)();
+        let starves = overtakes && !lead.is_fair;
+        let looping = repeat.map(|it| Looping {
+            method: it.method,
+            starves,
+        });
+        let before = std::mem::replace(&mut *lock(&self.state.looping), looping);
+        if let (None, Some(Looping { method, .. })) = (before, looping) {
+            warn!(
+                group = self.group,
+                timer = method,
+                "a timer keeps being set to a time that has passed"
+            );
+        }
+    }
+
+    async fn propose(&self, permit: Arc<Permit>, is_fair: bool) -> SubmitResult {
+        let (leader, most) = (self.peer, MAX_FIRED);
+        let mut item = self.gate.admit_known(match is_fair {
+            true => Item::FireFairly { leader, most },
+            false => Item::Fire { leader, most },
         })?;
+        item.permit = Some(permit);
         InFlight::from(ask(|reply_to| self.proposer.hand_over(item, reply_to)).await).await
+    }
+
+    fn now(&self) -> u64 {
+        self.clock.peek(self.applied.time())
+    }
+}
+
+impl Drop for Alarm {
+    fn drop(&mut self) {
+        *lock(&self.state.looping) = None;
     }
 }

@@ -14,3 +14,4 @@ pub(crate) mod request_server;
 mod spans;
 pub(crate) mod status_updates;
 pub(crate) mod supported_commands;
+pub(crate) mod task_gate;

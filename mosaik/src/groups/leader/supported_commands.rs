@@ -50,7 +50,7 @@ impl Drop for Pause<'_> {
 #[derive(Debug)]
 pub(crate) struct Admitted {
     pub(crate) item: Item,
-    /// Set for the commands of a leader task.
+    /// Set for the commands of a leader task, and for a firing of timers.
     pub(crate) permit: Option<Arc<Permit>>,
     /// The value of the change counter before the check.
     change: u64,
@@ -126,7 +126,7 @@ impl SupportedCommands {
     }
 
     fn check(&self, item: &Item) -> Result<(), SubmitError> {
-        let runs_methods = item.batch().is_some() || matches!(item, Item::Fire { .. });
+        let runs_methods = item.batch().is_some() || item.is_firing();
         if runs_methods && self.is_paused.load(Ordering::Acquire) {
             return Err(SubmitError::Busy);
         }

@@ -330,7 +330,10 @@ impl Applier {
             }
             Item::Import(step) => ItemReply::Import(self.import(id.index, *step)),
             Item::Switch(switch) => ItemReply::Schema(self.switch(id.index, &switch)?),
-            Item::Fire { leader, most } => self.fire(&self.context(id, place, leader), most)?,
+            Item::Fire { leader, most } | Item::FireFairly { leader, most } => {
+                let is_fair = matches!(item, Item::FireFairly { .. });
+                self.fire(&self.context(id, place, leader), most, is_fair)?
+            }
             Item::Hold(is_held) => {
                 state.schema.is_held = is_held;
                 self.machine.set_schema(&state.schema);
@@ -461,7 +464,7 @@ impl Applier {
     }
 
     /// Runs the due timers. If a timer is known to panic, the firing drops that timer and ends there.
-    fn fire(&mut self, ctx: &Ctx, most: u32) -> Result<ItemReply, ApplyError> {
+    fn fire(&mut self, ctx: &Ctx, most: u32, is_fair: bool) -> Result<ItemReply, ApplyError> {
         if self.state.superseded.is_some() {
             return Ok(ItemReply::Superseded);
         }
@@ -470,6 +473,7 @@ impl Applier {
         let firing = Firing {
             most: panicked.map_or(most, |(position, _)| *position),
             drops_next: panicked.is_some(),
+            is_fair,
         };
         match self.machine.fire(ctx, firing) {
             Ok(fired) => {

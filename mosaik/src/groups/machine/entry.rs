@@ -105,6 +105,9 @@ pub(crate) enum Item<B = Bytes> {
     /// Runs up to `most` timers that are due. Only a group with timers logs this item, and versions before
     /// 0.1.2 cannot hold a replica of such a group.
     Fire { leader: PeerId, most: u32 },
+    /// Like `Fire`, but if a timer sets a timer to a past time, that time becomes the present. So the other due
+    /// timers come first. Only a loop of timers causes this item, which versions before 0.1.3 cannot apply.
+    FireFairly { leader: PeerId, most: u32 },
 }
 
 impl<B> Item<B> {
@@ -114,6 +117,11 @@ impl<B> Item<B> {
         Self::Close {
             session: SessionId(FLOOR_BIT | floor),
         }
+    }
+
+    /// Whether this item runs timers.
+    pub(crate) fn is_firing(&self) -> bool {
+        matches!(self, Self::Fire { .. } | Self::FireFairly { .. })
     }
 
     /// The floor that this item sets, if any.
@@ -277,6 +285,7 @@ impl<B> Item<B> {
             | Self::Switch(_)
             | Self::Hold(_)
             | Self::Fire { .. }
+            | Self::FireFairly { .. }
             | Self::Resume => None,
         }
     }
@@ -309,6 +318,7 @@ impl Item {
             | Self::Withdraw { .. }
             | Self::Resume
             | Self::Fire { .. }
+            | Self::FireFairly { .. }
             | Self::Hold(_) => 0,
         };
         size_of::<Self>() + bytes

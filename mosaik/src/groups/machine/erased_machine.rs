@@ -126,6 +126,11 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
         None
     }
 
+    /// Returns the pending timers, as they are between two items.
+    fn copy_timers(&self) -> Timers {
+        Timers::default()
+    }
+
     /// Checks that the bytes hold `count` commands that this version knows. `numbers` is called for
     /// each named command.
     fn check(&self, count: u32, commands: &[u8], numbers: Numbers<'_>) -> Result<(), CheckError>;

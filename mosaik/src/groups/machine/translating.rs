@@ -11,7 +11,7 @@ use super::{
         Machine, Numbers, QueryError, Restore, RestoreError, RestoreIn, SwitchError,
     },
     previous::PreviousState,
-    timers::{Fired, Firing, Scope, SharedTimers, TimerStatus, trailer},
+    timers::{Fired, Firing, Scope, SharedTimers, TimerStatus, key_text, trailer},
 };
 use crate::{
     groups::{
@@ -124,10 +124,14 @@ impl Translating {
 
     /// Completes the context of an item with the parts that depend on the schema.
     #[inline]
-    fn context(&self, selection: &Selection, ctx: &Ctx) -> Ctx {
+    fn context(&self, selection: &Selection, ctx: &Ctx, firing: Option<Firing>) -> Ctx {
         let scope = |shared| {
             let methods = selection.timers.clone();
-            Arc::new(Scope { shared, methods })
+            Arc::new(Scope {
+                shared,
+                methods,
+                firing,
+            })
         };
         Ctx {
             members: Some(selection.members.clone()),
@@ -362,7 +366,7 @@ impl Machine for Translating {
     ) -> Result<(), CommandError> {
         let selection = self.schemas.get();
         let (commands, methods) = read_commands(&selection, count, commands)?;
-        let ctx = self.context(&selection, ctx);
+        let ctx = self.context(&selection, ctx, None);
         let _in_step = ctx.timers.as_ref().map(|it| lock(&it.shared.applying));
         let machine = self.running();
         machine.convert_outputs(
@@ -381,7 +385,7 @@ impl Machine for Translating {
     fn fire(&mut self, ctx: &Ctx, firing: Firing) -> Result<Fired, CommandError> {
         let selection = self.schemas.get();
         selection.runs.clone().map_err(CheckError::Schema)?;
-        let mut ctx = self.context(&selection, ctx);
+        let mut ctx = self.context(&selection, ctx, Some(firing));
         let lacking = || CheckError::Schema("this program has no timers".into());
         let scope = ctx.timers.clone().ok_or_else(lacking)?;
         let _in_step = lock(&scope.shared.applying);
@@ -391,9 +395,11 @@ impl Machine for Translating {
             if let Some(why) = ctx.lost_event.take() {
                 tracing::error!(timer, why, "an event of a timer is lost");
             }
-            ran.map_err(|message| CommandError::Panicked {
-                command,
-                message: format!("the timer `{timer}` panicked: {message}"),
+            ran.map_err(|message| {
+                let key = scope.declared(timer).and_then(|it| key_text(&it.key, key));
+                let mut message = format!("the timer `{timer}` panicked: {message}");
+                message.extend(key.map(|key| format!(" (key {key})")));
+                CommandError::Panicked { command, message }
             })
         })
     }
@@ -404,7 +410,13 @@ impl Machine for Translating {
         Some(TimerStatus {
             pending: pending.len(),
             next: pending.next(&selection.timers.written),
+            last_firing: *lock(&timers.last_firing),
         })
+    }
+
+    fn copy_timers(&self) -> Timers {
+        let _in_step = self.timers.as_ref().map(|it| lock(&it.applying));
+        self.pending_timers(&self.schemas.get()).unwrap_or_default()
     }
 
     fn check(&self, count: u32, commands: &[u8], numbers: Numbers<'_>) -> Result<(), CheckError> {

@@ -165,7 +165,7 @@ impl Gateway {
             Item::Open { peer } => *peer == self.client,
             // These items require an authenticated admin request.
             Item::Import(_) | Item::Switch(_) | Item::Hold(_) => false,
-            Item::Fire { .. } => false,
+            Item::Fire { .. } | Item::FireFairly { .. } => false,
             // No member would forward a larger item.
             _ => item
                 .batch()

@@ -8,7 +8,7 @@ use super::comparison::Comparison;
 use crate::{
     groups::{
         leader::{
-            alarm::Alarm,
+            alarm::{Alarm, AlarmState, MayFireFairly},
             clock::Clock,
             peer_clocks::Clocks,
             permit::Permit,
@@ -25,7 +25,10 @@ use crate::{
             result::{ReadIndexResult, SubmitError, SubmitResult},
             traces::Traces,
         },
-        proto::{fencing, founding::charter::CharterId, log_id::LogId, session::SessionId},
+        proto::{
+            fencing, founding::charter::CharterId, log_id::LogId, session::SessionId,
+            timers::Timers,
+        },
         raft::{Applied, ChangeError, MachineStatus, Node, ReadError},
         schema::{Count, Switch},
         snapshot::{image::Image, store::SnapshotStore},
@@ -71,6 +74,8 @@ pub(crate) struct ReplicaParts {
     pub(crate) checker: Arc<dyn Machine>,
     pub(crate) comparison: Arc<Comparison>,
     pub(crate) clocks: Clocks,
+    pub(crate) alarm: Arc<AlarmState>,
+    pub(crate) may_fire_fairly: MayFireFairly,
 }
 
 /// The components that exist only while Raft runs.
@@ -106,12 +111,15 @@ impl Replica {
         });
         if let Some(raft) = raft.as_ref().filter(|_| parts.checker.timers().is_some()) {
             let alarm = Alarm {
+                group: parts.name.clone(),
                 peer: parts.me.peer,
                 node: raft.node.clone(),
                 applied: parts.applied.clone(),
                 clock: raft.clock.clone(),
                 gate: gate.clone(),
                 proposer: raft.proposer.clone(),
+                state: parts.alarm,
+                may_fire_fairly: parts.may_fire_fairly,
             };
             tasks.spawn(alarm.run());
         }
@@ -229,6 +237,11 @@ impl Replica {
         self.applied.watch().borrow().timers.pending
     }
 
+    /// Blocks while an item is being applied.
+    pub(crate) fn copy_timers(&self) -> Timers {
+        self.checker.copy_timers()
+    }
+
     /// Raft, if it runs.
     pub(crate) fn node(&self) -> Option<&Node> {
         self.raft.as_ref().map(|raft| &raft.node)
@@ -279,6 +292,7 @@ impl Replica {
             | Item::Resume
             | Item::Switch(_)
             | Item::Fire { .. }
+            | Item::FireFairly { .. }
             | Item::Hold(_) => Err(SubmitError::Malformed),
             _ if item.floor().is_some() => Err(SubmitError::Malformed),
             _ => self.admit(item, SupportedCommands::admit),

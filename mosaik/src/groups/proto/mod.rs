@@ -19,6 +19,7 @@ pub(crate) mod quiesce;
 pub(crate) mod rollback;
 pub(crate) mod session;
 pub(crate) mod stretch;
+pub(crate) mod timer_loop;
 pub(crate) mod timers;
 pub(crate) mod timing;
 pub(crate) mod upgrade;

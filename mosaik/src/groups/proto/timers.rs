@@ -95,6 +95,12 @@ impl Timers {
         self.0.get(method)?.due.get(key).copied()
     }
 
+    /// The timers of one method with their due times, in the order of firing.
+    #[cfg(feature = "cli")]
+    pub(crate) fn of(&self, method: &str) -> impl Iterator<Item = &(u64, AnyKey)> {
+        self.0.get(method).into_iter().flat_map(|it| &it.order)
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.0.values().map(|table| table.due.len()).sum()
     }

@@ -31,6 +31,6 @@ fn render(facts: GroupFacts) -> GroupExplanation {
         version: facts.version,
         obstacle: facts.obstacle.filter(|_| !is_over),
         status: facts.status,
-        tasks: facts.tasks,
+        tasks: facts.tasks.failing.into_values().collect(),
     }
 }

@@ -18,8 +18,9 @@ use crate::{
         common::{
             error::Unavailable,
             status::{GroupStatus, Obstacle},
-            task_failures::TaskFailures,
+            task_failures::TaskRecords,
         },
+        leader::alarm::Looping,
         member::{local_member::LocalMember, replica::Replica},
         proto::{founding::charter::CharterId, upgrade::Wait},
     },
@@ -94,7 +95,9 @@ pub(crate) struct GroupFacts {
     pub(crate) obstacle: Option<Obstacle>,
     /// If no other member is found, the name of a group that may have been meant.
     pub(crate) similar: Option<String>,
-    pub(crate) tasks: Vec<TaskFailures>,
+    pub(crate) tasks: TaskRecords,
+    pub(crate) timer_lateness: Latency,
+    pub(crate) timer_loop: Option<Looping>,
     pub(crate) commands: Calls,
     pub(crate) queries: Calls,
     /// The zone of each voter that has announced a zone.
@@ -122,7 +125,8 @@ impl GroupFacts {
             Some(Unavailable::NotFounded | Unavailable::NoMember) => shared.similar_group(),
             _ => None,
         };
-        let tasks = lock(&shared.task_failures).values().cloned().collect();
+        let tasks = lock(&shared.task_records).clone();
+        let timer_loop = *lock(&shared.alarm.looping);
         let (commands, queries) = shared.calls();
         let voters = status.membership.iter().flat_map(|it| &it.voters);
         let zones = voters
@@ -137,6 +141,8 @@ impl GroupFacts {
             obstacle,
             similar: similar.map(|(_, name)| name),
             tasks,
+            timer_lateness: shared.alarm.lateness.read(),
+            timer_loop,
             commands,
             queries,
             zones,

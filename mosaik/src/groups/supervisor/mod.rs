@@ -1,5 +1,6 @@
 //! Starts the members and clients of a node, and restarts them after a failure of the storage.
 
+pub(crate) mod control;
 mod disk;
 pub(crate) mod explanation;
 pub(crate) mod facts;

@@ -47,6 +47,8 @@ const UNNEEDED_PAUSES: usize = 30;
 #[derive(Debug)]
 pub(crate) struct Config {
     pub(crate) resources: Resources,
+    /// How long a shutdown waits for the steps of leader tasks and lock tasks.
+    pub(crate) task_grace: Duration,
     /// The number of founders for groups that declare none.
     pub(crate) founders: usize,
     pub(crate) names: Names,
@@ -261,7 +263,7 @@ impl Node {
         state.clients.iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// Cancels the leader tasks and the lock tasks.
+    /// Ends the leader tasks and the lock tasks, within `task_grace` and a second.
     pub(crate) async fn stop_tasks(&self) {
         self.stop_turns.cancel();
         self.turn_tasks.wait().await;

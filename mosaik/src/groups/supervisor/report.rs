@@ -15,6 +15,7 @@ use crate::{
             error::{Refusal, Unavailable},
             status::{AWAITS_VOTE, GroupStatus, LOW_TOKENS, PeerRefusal, Phase, YOUNGER},
         },
+        leader::alarm::Looping,
         proto::membership::Membership,
     },
     id::{MemberId, PeerId},
@@ -129,7 +130,9 @@ impl Report {
         }
         self.problems.extend(reservations(&subject, status));
         self.problems.extend(risks(&subject, status, &group));
-        for failures in &facts.tasks {
+        self.problems
+            .extend(facts.timer_loop.map(|it| timer_loop(&subject, it)));
+        for failures in facts.tasks.failing.values() {
             self.problems.push(failures.problem(&subject));
         }
         self.incidents.extend(incidents(&subject, status));
@@ -198,6 +201,10 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
         switches: replica.map_or(0, |it| it.switches),
         log_bytes: replica.map_or(0, |it| it.log_bytes),
         timers: replica.map_or(0, |it| it.timers),
+        timer_lateness: facts.timer_lateness.clone(),
+        task_turns: facts.tasks.turns,
+        task_failures: facts.tasks.failures,
+        running_tasks: facts.tasks.running,
         snapshot_bytes: replica.map_or(0, |it| it.snapshot_bytes),
         commands: facts.commands.clone(),
         queries: facts.queries.clone(),
@@ -367,6 +374,17 @@ fn risks(subject: &Subject, status: &GroupStatus, group: &Group) -> Vec<Problem>
     found
 }
 
+fn timer_loop(subject: &Subject, Looping { method, starves }: Looping) -> Problem {
+    let cause = format!("the timer `{method}` keeps being set to a time that has passed");
+    match starves {
+        true => subject.fault(
+            format!("{cause}, so no later timer fires"),
+            "cancel that timer, or run mosaik 0.1.3 or later on all members and observers, and remove missing members",
+        ),
+        false => subject.risk(cause, "find its key with `mosaik group timers`, and let the program cancel it or set a later time"),
+    }
+}
+
 /// The risk that the loss of one zone stops a group of several voters.
 fn crowded_zone(facts: &GroupFacts) -> Option<Problem> {
     let (zones, all) = (&facts.zones, facts.status.membership.as_ref()?.voters.len());
@@ -398,12 +416,14 @@ fn incidents(subject: &Subject, status: &GroupStatus) -> Vec<Problem> {
         let cause = format!("commands were lost {count} time(s): {latest}");
         found.push(subject.risk(cause, "check the application's data"));
     }
-    // The message of a panic may hold user data, which a status must not.
-    if let (count @ 1.., _) = &status.timer_panics {
-        let cause = format!("{count} timer(s) have panicked, and were dropped");
+    // The key and the message of a panic may hold user data, which a status must not.
+    if let (count @ 1.., latest) = &status.timer_panics {
+        let method = latest.split('`').nth(1).unwrap_or_default();
+        let cause =
+            format!("{count} timer(s) have panicked, and were dropped; the latest is `{method}`");
         found.push(subject.risk(
             cause,
-            "find the panic in the node's log, and set those timers again",
+            "find the keys and the panics in the node's log, and set those timers again",
         ));
     }
     if !status.unfenced.is_empty() {

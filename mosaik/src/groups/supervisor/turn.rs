@@ -12,11 +12,16 @@ use futures::{
 };
 use tokio_util::sync::CancellationToken;
 
+use super::control::TaskControl;
 use crate::{
     groups::{
-        client::{group_inner::GroupInner, route::LeaderRoute, session::current_route},
+        client::{
+            group_inner::GroupInner, route::LeaderRoute, session::current_route,
+            with_cursor::read_settled,
+        },
         leader::permit::Permit,
         member::replica::Replica,
+        proto::cursor::Cursor,
     },
     rt::{self, Instant, lock},
 };
@@ -29,11 +34,17 @@ const RETRY: Duration = Duration::from_millis(50);
 #[derive(Clone, Debug)]
 pub struct Hold {
     pub(crate) grant: Grant,
+    pub(super) control: TaskControl,
     /// The node, whose type belongs to a higher layer.
     pub(crate) network: Arc<dyn Any + Send + Sync>,
 }
 
 impl Hold {
+    /// Returns the handle for steps, watchdogs and the notice of a shutdown. Call it as `Hold::control(&hold)`.
+    pub fn control(hold: &Self) -> TaskControl {
+        hold.control.clone()
+    }
+
     /// The fencing token, which is greater than the token of every earlier holder.
     pub fn token(&self) -> u64 {
         self.grant.token
@@ -60,6 +71,8 @@ pub(crate) struct Grant {
     pub(crate) lease: Arc<Mutex<Option<Instant>>>,
     /// The permit for commands, under a lead.
     pub(crate) permit: Option<Arc<Permit>>,
+    /// The place where the turn has begun, under the lead of a group with events.
+    pub(crate) began: Option<Cursor>,
 }
 
 /// The supervisor's side of a turn.
@@ -87,25 +100,31 @@ impl Turn {
         let deposed = replica.node()?.leads_no_longer();
         let permit = replica.permit()?;
         let (revoked, own) = (permit.revoked.clone(), replica.clone());
+        let watched = shared.clone();
         let mut lost = async move {
             let other = |now: Option<_>| now.is_none_or(|it| !Arc::ptr_eq(&it, &own)).then_some(());
             tokio::select! {
                 biased;
                 () = revoked.cancelled() => {}
                 () = deposed => {}
-                () = watch_lead(&shared, other) => {}
+                () = watch_lead(&watched, other) => {}
             }
         }
         .boxed();
         // An import, or commands of the last turn, may be in flight in this very term.
         let settled = async {
             replica.fence().await.ok()?;
-            replica.leader_token().await
+            let token = replica.leader_token().await?;
+            let began = match shared.program().events() {
+                Some((journal, _)) => Some(read_settled(journal, || ()).await.1),
+                None => None,
+            };
+            Some((token, began))
         };
-        let token = tokio::select! {
+        let (token, began) = tokio::select! {
             biased;
             () = &mut lost => return None,
-            token = settled => token?,
+            settled = settled => settled?,
         };
         Some(Self {
             grant: Grant {
@@ -113,6 +132,7 @@ impl Turn {
                 ended: permit.revoked.clone(),
                 lease: Arc::default(),
                 permit: Some(permit),
+                began,
             },
             lost,
             release: ready(()).boxed(),

@@ -3,24 +3,36 @@
 //! The program's future has a task of its own. So a future that blocks its thread cannot delay the end
 //! of its turn.
 
-use std::{future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Duration};
+use std::{
+    future::{pending, poll_fn},
+    pin::pin,
+    sync::Arc,
+    task::Poll,
+    time::Duration,
+};
 
 use anyhow::anyhow;
 use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tracing::{Instrument as _, debug, info_span, warn};
+use tracing::{Instrument as _, debug, error, info_span, warn};
 
 use super::{
+    control::TaskControl,
     node::{JoinedGroup, Node},
     turn::{Hold, Turn},
 };
 use crate::{
     groups::{
         client::group_inner::GroupInner,
-        common::{error::GroupError, status::Phase, task_failures::TaskFailures},
+        common::{
+            error::GroupError,
+            status::Phase,
+            task_failures::{TaskFailures, TaskRecords, moves_lead},
+        },
+        leader::task_gate::Stage,
     },
-    rt::{self, Backoff, lock},
+    rt::{self, Backoff, Instant, lock},
 };
 
 /// The delay between two turns, which grows with each failure.
@@ -33,6 +45,10 @@ const MEMORY: Backoff = Backoff::new(Duration::from_secs(600), Duration::from_se
 const RELEASE: Duration = Duration::from_millis(500);
 /// How long a turn waits for the cancelled future of the last turn.
 const BLOCKED: Duration = Duration::from_secs(2);
+/// How long a leader tries a task that fails on all voters, before the next voter does.
+const TRIAL: Duration = RESTART.longest;
+/// If a shutdown still waits for other tasks this long after a group's tasks have ended, the group's lead moves.
+const IDLE_LEAD: Duration = Duration::from_secs(1);
 
 /// Keeps a task of [`Group::lead`](crate::Group::lead) or
 /// [`LockWriter::hold`](crate::collections::LockWriter::hold) supervised. Dropping this value cancels the task.
@@ -47,6 +63,7 @@ impl Supervised {
     }
 }
 
+type PassLead = fn(Arc<GroupInner>) -> BoxFuture<'static, ()>;
 type NextTurn = dyn Fn() -> BoxFuture<'static, Result<Turn, GroupError>> + Send + Sync;
 pub(crate) type Body = dyn Fn(Hold) -> BoxFuture<'static, anyhow::Result<()>> + Send + Sync;
 
@@ -54,8 +71,8 @@ pub(crate) type Body = dyn Fn(Hold) -> BoxFuture<'static, anyhow::Result<()>> + 
 pub(crate) struct TurnTask {
     /// The kind and the name, as the subject of a sentence.
     pub(crate) name: String,
-    /// Whether the turns are those of the group's leader.
-    pub(crate) leads: bool,
+    /// Moves the lead to another voter. `None` if the turns are those of a lock.
+    pub(crate) pass_lead: Option<PassLead>,
     /// Waits for a turn. The future must be cancel-safe.
     pub(crate) next_turn: Box<NextTurn>,
     pub(crate) body: Arc<Body>,
@@ -76,9 +93,16 @@ impl TurnTask {
             restart: RESTART,
             memory: MEMORY,
             failures: 0,
+            blamed: 0,
+            lead: None,
+            control: None,
             running: None,
             release: None,
         };
+        if supervisor.leads() {
+            joined.shared.alarm.tasks.add(supervisor.id);
+            record(&joined.shared, |it| it.leader_tasks += 1);
+        }
         tasks.spawn(supervisor.run(stop.clone()).instrument(span));
         Supervised(stop.drop_guard())
     }
@@ -86,7 +110,7 @@ impl TurnTask {
 
 struct Supervisor {
     task: TurnTask,
-    /// The key of the task's published failures.
+    /// The key of the task's published stage and failures.
     id: u64,
     shared: Arc<GroupInner>,
     node: Arc<Node>,
@@ -94,6 +118,12 @@ struct Supervisor {
     memory: Backoff,
     /// The number of failures in a row.
     failures: u32,
+    /// The number of those failures that count against this node's lead.
+    blamed: u32,
+    /// The term of the latest turn under a lead, and when the task's trial in that term began.
+    lead: Option<(u64, Instant)>,
+    /// The control of the latest run.
+    control: Option<TaskControl>,
     /// The outcome of the program's future, until that future is known to be dropped.
     running: Option<oneshot::Receiver<anyhow::Result<()>>>,
     release: Option<BoxFuture<'static, ()>>,
@@ -109,25 +139,77 @@ impl Supervisor {
                     .await,
             )
         };
-        tokio::select! {
+        // Only a shutdown lets the task end its step.
+        let (node, shared, id) = (self.node.clone(), self.shared.clone(), self.id);
+        let dropped = async {
+            stop.cancelled().await;
+            if node.stop_turns.is_cancelled() {
+                pending().await
+            }
+        };
+        let mut overdue = pin!(async {
+            node.stop_turns.cancelled().await;
+            shared.alarm.tasks.set(id, Stage::Absent);
+            rt::sleep(node.config.task_grace).await;
+        });
+        let is_overdue = tokio::select! {
             biased;
-            () = stop.cancelled() => {}
-            () = ended => {}
-            () = self.take_turns() => {}
+            () = dropped => false,
+            () = ended => false,
+            () = self.take_turns() => false,
+            () = &mut overdue => true,
+        };
+        match node.stop_turns.is_cancelled() {
+            // The next leader's task shall get the timers' events.
+            true => shared.alarm.tasks.set(id, Stage::Absent),
+            false => shared.alarm.tasks.remove(id),
         }
-        self.end_turn().await;
         self.forget_failures();
+        let is_overdue = is_overdue
+            || tokio::select! {
+                biased;
+                () = self.idle() => false,
+                () = overdue => true,
+            };
+        self.finish(is_overdue).await;
     }
 
+    /// Releases the last turn, unless its work continues.
+    async fn finish(mut self, is_overdue: bool) {
+        if is_overdue {
+            let (task, limit) = (&self.task.name, self.node.config.task_grace);
+            error!(
+                group = self.shared.name(),
+                "{task} has not ended its step within the `task_grace` of {limit:?}"
+            );
+        }
+        let (tasks, shared) = (self.node.tasks.clone(), self.shared.clone());
+        if self.leads() {
+            record(&shared, |it| it.leader_tasks -= 1);
+            if self.node.stop_turns.is_cancelled() && lock(&shared.task_records).leader_tasks == 0 {
+                tasks.spawn(async move {
+                    rt::sleep(IDLE_LEAD).await;
+                    record(&shared, |it| it.has_stopped = true);
+                });
+            }
+        }
+        match rt::timeout(RELEASE, self.idle()).await {
+            Ok(()) => self.release().await,
+            // Dropping the supervisor now would release the lock. Once the node has stopped, the lease lapses.
+            Err(_) => tasks.spawn(async move { self.idle().await }),
+        }
+    }
+
+    /// Returns once the node shuts down, and no step is open.
     async fn take_turns(&mut self) {
-        loop {
-            let outcome = match self.next_turn().await {
+        let stopping = self.node.stop_turns.clone();
+        while let Some(turn) = stopping.run_until_cancelled(self.next_turn()).await {
+            let outcome = match turn {
                 Ok(turn) => self.take(turn).await,
                 Err(error) => Err(error.into()),
             };
-            let delay = outcome.map_or_else(|error| self.fail(&error), |()| RESTART.first);
-            self.end_turn().await;
-            rt::sleep(delay).await;
+            let failure = outcome.err().map(|error| self.fail(&error));
+            stopping.run_until_cancelled(self.end_turn(failure)).await;
         }
     }
 
@@ -143,46 +225,90 @@ impl Supervisor {
         next.await
     }
 
-    /// Runs the task until it fails or the turn is lost. An error after the loss is no failure.
+    /// Runs the task until it fails, the turn is lost, or the node shuts down. An error after the loss is no failure.
     async fn take(&mut self, turn: Turn) -> anyhow::Result<()> {
         self.release = Some(turn.release);
-        let _ends = turn.grant.ended.clone().drop_guard();
+        let grant = turn.grant;
+        let _ends = grant.ended.clone().drop_guard();
         let Some(network) = self.node.network.get().and_then(|it| it.upgrade()) else {
             return Ok(());
         };
-        let grant = turn.grant;
-        let hold = Hold { grant, network };
-        tokio::select! {
-            biased;
-            () = turn.lost => Ok(()),
-            Err(error) = self.attempt(hold.clone()) => if hold.is_held() { Err(error) } else { Ok(()) },
+        if let Some(permit) = &grant.permit
+            && self.lead.is_none_or(|(term, _)| term != permit.term)
+        {
+            self.lead = Some((permit.term, rt::now()));
         }
+        let control = TaskControl::new(self.node.tasks.clone(), grant.ended.clone());
+        let hold = Hold {
+            grant,
+            control: control.clone(),
+            network,
+        };
+        let stopping = self.node.stop_turns.clone();
+        let stopped = async {
+            stopping.cancelled().await;
+            control.finish_steps().await;
+        };
+        let error = tokio::select! {
+            biased;
+            () = turn.lost => return Ok(()),
+            Err(error) = self.attempt(hold.clone()) => error,
+            limit = control.hung() => anyhow!("it hangs: its watchdog was not fed for {limit:?}"),
+            () = stopped => return Ok(()),
+        };
+        if hold.is_held() { Err(error) } else { Ok(()) }
     }
 
     async fn attempt(&mut self, hold: Hold) -> anyhow::Result<()> {
-        let blocks = |_| anyhow!("its cancelled run still blocks a thread; use `spawn_blocking`");
-        drop(rt::timeout(BLOCKED, self.outcome()).await.map_err(blocks)?);
-        debug!(token = hold.token(), "the task starts");
-        let (done, running) = oneshot::channel();
-        self.running = Some(running);
-        let (body, lost) = (self.task.body.clone(), hold.lost());
-        let task = async move {
-            let outcome = tokio::select! {
-                biased;
-                () = lost => Err(anyhow!("it was cancelled")),
-                outcome = caught(async move { body(hold).await }) => outcome,
-            };
-            // The supervisor may have stopped.
-            drop(done.send(outcome));
+        rt::timeout(BLOCKED, self.idle())
+            .await
+            .map_err(|_| blocks())?;
+        let control = hold.control.clone();
+        self.spawn(hold);
+        let steady = async {
+            rt::sleep(STEADY).await;
+            // A hang must not pass for a recovery.
+            rt::sleep(control.patience()).await;
         };
-        // The end of the turn cancels the task. A shutdown must not wait for a future that blocks.
-        drop(self.node.tasks.spawn_uncancelled(task.in_current_span()));
-        if let Ok(outcome) = rt::timeout(STEADY, self.outcome()).await {
-            outcome?;
+        tokio::select! {
+            biased;
+            outcome = self.outcome() => outcome?,
+            () = steady => {}
         }
         self.memory.reset();
         self.forget_failures();
         self.outcome().await
+    }
+
+    fn spawn(&mut self, hold: Hold) {
+        debug!(token = hold.token(), "the task starts");
+        let (done, running) = oneshot::channel();
+        (self.running, self.control) = (Some(running), Some(hold.control.clone()));
+        let (body, id, counted) = (self.task.body.clone(), self.id, Counted::new(&self.shared));
+        let task = async move {
+            let (lost, control, permit) =
+                (hold.lost(), hold.control.clone(), hold.grant.permit.clone());
+            let body = control
+                .clone()
+                .scope(Box::pin(async move { body(hold).await }));
+            let start = || {
+                if let Some(permit) = permit.clone().filter(|_| !control.is_stopping()) {
+                    counted.0.alarm.tasks.set(id, Stage::Started(permit));
+                }
+            };
+            let outcome = tokio::select! {
+                biased;
+                () = lost => Err(anyhow!("it was cancelled")),
+                outcome = caught(body) => outcome.inspect(|()| start()),
+                // This branch is first polled once the program's future has yielded.
+                never = async { start(); pending().await } => never,
+            };
+            drop(counted);
+            // The supervisor may have stopped.
+            drop(done.send(outcome));
+        };
+        // The end of the turn cancels the task. A shutdown must be able to give up on a future that blocks.
+        drop(self.node.tasks.spawn_uncancelled(task.in_current_span()));
     }
 
     /// Waits until the program's future, if there is one, is dropped. Cancel-safe.
@@ -195,23 +321,42 @@ impl Supervisor {
         outcome.unwrap_or_else(|_| Err(anyhow!("it panicked while it was dropped")))
     }
 
-    /// Releases the turn once the cancelled future is gone.
-    async fn end_turn(&mut self) {
-        if rt::timeout(RELEASE, self.outcome()).await.is_err() {
+    /// Waits until the future and the steps of an ended turn are gone. Cancel-safe.
+    async fn idle(&mut self) {
+        if let Err(error) = self.outcome().await {
+            debug!(%error, "the task has ended after its turn");
+        }
+        if let Some(control) = &self.control {
+            control.finish_steps().await;
+        }
+    }
+
+    /// Releases the turn, and waits until the next may begin. `back_off` is set after a failure.
+    async fn end_turn(&mut self, back_off: Option<Duration>) {
+        if rt::timeout(RELEASE, self.idle()).await.is_err() {
             warn!(
                 group = self.shared.name(),
-                "{} is cancelled, but blocks its thread", self.task.name
+                "{} is cancelled, but blocks its thread or has an open step", self.task.name
             );
-            if !self.task.leads
-                && let Some((running, release)) = self.running.take().zip(self.release.take())
-            {
-                // The next holder of the lock must not overlap with the task.
-                self.node.tasks.spawn(async move {
-                    drop(running.await);
-                    release.await;
-                });
+            // The next holder of a lock must not overlap with the task.
+            while !self.leads() && rt::timeout(RESTART.longest, self.idle()).await.is_err() {
+                self.fail(&blocks());
             }
         }
+        self.release().await;
+        rt::sleep(back_off.unwrap_or(RESTART.first)).await;
+        if let Some(pass_lead) = self.task.pass_lead
+            && back_off.is_some()
+            && moves_lead(self.blamed)
+            && !self.is_excused()
+            && let Some((term, _)) = self.lead.take_if(|(_, since)| since.elapsed() >= TRIAL)
+            && self.shared.status().borrow().term == Some(term)
+        {
+            pass_lead(self.shared.clone()).await;
+        }
+    }
+
+    async fn release(&mut self) {
         if let Some(release) = self.release.take()
             && rt::timeout(RELEASE, release).await.is_err()
         {
@@ -222,35 +367,73 @@ impl Supervisor {
     /// Records a failure, and returns the delay until the next turn.
     fn fail(&mut self, error: &anyhow::Error) -> Duration {
         self.failures = self.failures.saturating_add(1);
+        self.blamed = self
+            .blamed
+            .saturating_add((self.leads() && !self.is_excused()).into());
         let failures = TaskFailures {
             task: self.task.name.clone(),
-            leads: self.task.leads,
             count: self.failures,
+            blamed: self.blamed,
             latest: rt::now(),
             error: Some(format!("{error:#}")),
         };
         // A log that shows only warnings has no spans.
         warn!(group = self.shared.name(), "{failures}");
-        self.publish(Some(failures));
+        record(&self.shared, |it| {
+            it.failures += 1;
+            it.failing.insert(self.id, failures);
+        });
+        if let Some((term, since)) = &mut self.lead {
+            if self.failures == 1 {
+                *since = rt::now();
+            }
+            self.shared.alarm.tasks.set(self.id, Stage::Failed(*term));
+        }
         self.restart.delay()
     }
 
     fn forget_failures(&mut self) {
         self.restart.reset();
-        if std::mem::take(&mut self.failures) > 0 {
-            self.publish(None);
-        }
+        (self.failures, self.blamed) = (0, 0);
+        record(&self.shared, |it| drop(it.failing.remove(&self.id)));
     }
 
-    fn publish(&self, failures: Option<TaskFailures>) {
-        let mut all = lock(&self.shared.task_failures);
-        match failures {
-            Some(failures) => all.insert(self.id, failures),
-            None => all.remove(&self.id),
-        };
-        let is_failing = all.values().any(|it| it.leads && it.keeps_failing());
-        self.shared.wish(|it| it.is_failing = is_failing);
+    fn leads(&self) -> bool {
+        self.task.pass_lead.is_some()
     }
+
+    fn is_excused(&self) -> bool {
+        self.control.as_ref().is_some_and(TaskControl::is_excused)
+    }
+}
+
+/// Counts a run as a turn, and as running until this value is dropped.
+struct Counted(Arc<GroupInner>);
+
+impl Counted {
+    fn new(shared: &Arc<GroupInner>) -> Self {
+        record(shared, |it| {
+            (it.turns, it.running) = (it.turns + 1, it.running + 1)
+        });
+        Self(shared.clone())
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        record(&self.0, |it| it.running -= 1);
+    }
+}
+
+/// Edits the records of a member's tasks, and tells its driver whether the member should lead.
+fn record(shared: &GroupInner, edit: impl FnOnce(&mut TaskRecords)) {
+    let mut records = lock(&shared.task_records);
+    edit(&mut records);
+    shared.wish(|it| it.is_failing = records.is_unfit());
+}
+
+fn blocks() -> anyhow::Error {
+    anyhow!("its cancelled run still blocks a thread, or has an open step")
 }
 
 /// Turns a panic of `future` into an error.

@@ -18,6 +18,7 @@ mod status;
 mod steering;
 mod terminal;
 mod tickets;
+mod timers;
 mod traces;
 mod waiting;
 

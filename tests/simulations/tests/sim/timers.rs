@@ -40,7 +40,10 @@ impl Alarms {
     #[timer]
     fn ring(&mut self, ctx: &Ctx, key: String) {
         self.rung.push((key.clone(), ctx.now(), ctx.index()));
-        if key == "bad" {
+        if key.starts_with("loop") {
+            self.rung.pop();
+            Self::timers(ctx).ring(key).at(SystemTime::UNIX_EPOCH);
+        } else if key == "bad" {
             Self::timers(ctx).ring("undone".into()).at(ctx.now());
             panic!("by design");
         }
@@ -188,12 +191,61 @@ fn panic_undoes_only_its_own_changes() {
         let cancelled = alarms.cancel("c".into(), true).await;
         assert!(matches!(cancelled, Err(GroupError::Panicked { .. })));
         assert_eq!(rung_after(world, &group, 2000).await, ["a", "c"]);
-        let panicked = Event::TimerPanicked("the timer `ring` panicked: by design".into());
+        let panicked =
+            Event::TimerPanicked("the timer `ring` panicked: by design (key \"bad\")".into());
         while events.next().await.unwrap() != panicked {}
-        assert!(format!("{:?}", network.health()).contains("1 timer(s) have panicked"));
+        assert!(
+            format!("{:?}", network.health())
+                .contains("1 timer(s) have panicked, and were dropped; the latest is `ring`")
+        );
         let (_, group) = start_all::<Alarms>(world).await;
         assert_eq!(rung_after(world, &group, 2000).await, ["a", "c"]);
     });
+}
+
+#[test]
+#[ignore = "long"]
+fn timers_that_loop_in_the_past_starve_no_other() {
+    // More timers loop than one entry fires.
+    for count in [1, 300] {
+        simulate(async |world| {
+            let (network, group) = start_all::<Alarms>(world).await;
+            let own = Some(network.local().id());
+            network
+                .groups()
+                .transfer("alarms", own, None)
+                .await
+                .unwrap();
+            let (alarms, keys) = (
+                AlarmsGroup::from(group.clone()),
+                (0..count).map(|n| format!("loop {n}")),
+            );
+            alarms
+                .set_many(keys.clone().map(|key| (key, 0)))
+                .await
+                .unwrap();
+            set(&group, "sound", 500).await;
+            assert_eq!(rung_after(world, &group, 1000).await, ["sound"]);
+            let is_named = || {
+                network
+                    .health()
+                    .to_string()
+                    .contains("the timer `ring` keeps being set")
+            };
+            assert!(is_named());
+            if count == 1 {
+                let before = u64::from(group.version());
+                world.sleep(Duration::from_secs(1)).await;
+                assert!((1..=21).contains(&(u64::from(group.version()) - before)));
+            }
+            alarms
+                .cancel_many(keys.map(|key| (key, false)))
+                .await
+                .unwrap();
+            assert_eq!(rung_after(world, &group, 200).await, ["sound"]);
+            assert!(!is_named());
+        });
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures::{StreamExt as _, future::BoxFuture, stream};
+use tokio::sync::oneshot;
 
 use super::{
     message::{Answer, Failure, NO_GROUP, Order, Outcome},
@@ -20,6 +21,7 @@ use crate::{
         },
         common::{error::Refusal, options},
         proto::membership::Goal,
+        supervisor::control::TaskControl,
     },
     id::{GroupId, PeerId},
 };
@@ -143,24 +145,36 @@ impl Groups {
         peer: PeerId,
         key: Option<&str>,
     ) -> Result<Steered, SteerError> {
-        let (report, key) = (self.report(name).await?, options::derived(key));
-        let (group, mut leader) = (report.name.clone(), leader(&report)?);
-        let mut places = report.best().into_iter().flat_map(|it| &it.members);
-        let is_listed = places.any(|it| it.peer == peer);
-        let runs = (report.answers()).any(|it| it.peer == peer && it.sickness().is_none());
-        if runs {
-            let retired = conclude(&group, self.retire_at(peer, &group, key, false).await)?;
-            if !is_listed {
-                return Ok(retired);
+        let (groups, name, key) = (self.clone(), name.into(), options::derived(key));
+        self.beyond_turn(groups.removal(name, peer, key)).await
+    }
+
+    fn removal(
+        self,
+        name: String,
+        peer: PeerId,
+        key: [u8; 32],
+    ) -> BoxFuture<'static, Result<Steered, SteerError>> {
+        Box::pin(async move {
+            let report = self.report(name).await?;
+            let (group, mut leader) = (report.name.clone(), leader(&report)?);
+            let mut places = report.best().into_iter().flat_map(|it| &it.members);
+            let is_listed = places.any(|it| it.peer == peer);
+            let runs = (report.answers()).any(|it| it.peer == peer && it.sickness().is_none());
+            if runs {
+                let retired = conclude(&group, self.retire_at(peer, &group, key, false).await)?;
+                if !is_listed {
+                    return Ok(retired);
+                }
+                leader = retired.leader.unwrap_or(leader);
+            } else if !is_listed {
+                return Err(SteerError::NotMember { group, peer });
             }
-            leader = retired.leader.unwrap_or(leader);
-        } else if !is_listed {
-            return Err(SteerError::NotMember { group, peer });
-        }
-        // A node that runs may not know of the place of its earlier incarnation, so the leader has the last word.
-        let pursuit = Pursuit::new(self.peer_table(), &group, leader);
-        let answer = Box::pin(pursuit.run(&key, Goal::Remove(peer))).await;
-        conclude(&group, answer)
+            // A node that runs may not know of the place of its earlier incarnation, so the leader has the last word.
+            let pursuit = Pursuit::new(self.peer_table(), &group, leader);
+            let answer = Box::pin(pursuit.run(&key, Goal::Remove(peer))).await;
+            conclude(&group, answer)
+        })
     }
 
     /// Runs [`Network::drain`](crate::Network::drain) on the node `at`. `keys` must hold the key of each of its
@@ -208,6 +222,32 @@ impl Groups {
 
     /// Retires from all groups, and marks this node as drained. Boxed so that user crates do not compile the future.
     pub(crate) fn drain(&self) -> BoxFuture<'_, Result<Vec<Steered>, SteerError>> {
+        let groups = self.clone();
+        Box::pin(self.beyond_turn(Box::pin(async move { groups.drain_here().await })))
+    }
+
+    /// Runs `steering`. If a leader task or a lock task is the caller, the steering continues after that task is
+    /// cancelled, because the steering itself may take its lead.
+    async fn beyond_turn<T: Send + 'static>(
+        &self,
+        steering: BoxFuture<'static, Result<T, SteerError>>,
+    ) -> Result<T, SteerError> {
+        if TaskControl::current().is_none() {
+            return steering.await;
+        }
+        let (mesh, (done, outcome)) = (self.peer_table().mesh(), oneshot::channel());
+        mesh.tasks.spawn(async move {
+            if let Err(Err(error)) = done.send(steering.await) {
+                tracing::error!(%error, "a drain or a removal has failed after its task had ended");
+            }
+        });
+        outcome.await.map_err(|_| SteerError::Undrained {
+            peer: mesh.me,
+            why: "it has shut down".into(),
+        })?
+    }
+
+    fn drain_here(&self) -> BoxFuture<'_, Result<Vec<Steered>, SteerError>> {
         Box::pin(async {
             let writers = self.peer_table().own_writers();
             let _draining = writers.begin_drain();

@@ -89,6 +89,17 @@ integer_keys!(
     i128 as i128
 );
 
+/// Writes a key of the named type as JSON. Returns `None` if the method takes no key.
+pub(crate) fn key_text(key_type: &str, key: &AnyKey) -> Option<String> {
+    Some(match key_type {
+        "" => return None,
+        "String" => serde_json::Value::from(String::from_any_key(key)?).to_string(),
+        "i128" => i128::from_any_key(key)?.to_string(),
+        _ if key_type.starts_with('i') => i64::from_any_key(key)?.to_string(),
+        _ => distance(key)?.to_string(),
+    })
+}
+
 fn of_distance(distance: u128) -> AnyKey {
     let wide = |_| AnyKey::Text(format!("{distance:032x}").into());
     distance.try_into().map_or_else(wide, AnyKey::Number)
@@ -109,6 +120,9 @@ mod tests {
     fn check<K: TimerKey + Clone + PartialEq + std::fmt::Debug>(ascending: [K; 4]) {
         let keys = ascending.clone().map(K::into_any_key);
         assert!(keys.is_sorted(), "{keys:?}");
+        for (key, typed) in keys.iter().zip(&ascending) {
+            assert_eq!(key_text(K::KEY_TYPE, key), Some(format!("{typed:?}")));
+        }
         assert_eq!(keys.each_ref().map(K::from_any_key), ascending.map(Some));
     }
 

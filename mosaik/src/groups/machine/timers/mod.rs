@@ -14,5 +14,6 @@ pub(crate) mod trailer;
 
 pub use handle::Timer;
 pub use key::TimerKey;
+pub(crate) use key::key_text;
 pub(crate) use shared::{Fired, Firing, TimerStatus};
 pub(super) use shared::{Scope, SharedTimers};

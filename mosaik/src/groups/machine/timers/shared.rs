@@ -7,7 +7,10 @@ use std::sync::{
 
 use crate::{
     groups::{
-        proto::timers::{AnyKey, TimerMethod, Timers},
+        proto::{
+            timer_loop::{LastFiring, Repeat},
+            timers::{AnyKey, TimerMethod, Timers},
+        },
         schema::TimerMethods,
     },
     rt::lock,
@@ -22,6 +25,8 @@ pub(crate) struct SharedTimers {
     pub(crate) kept: Mutex<Timers>,
     /// Held during an item, so that an export on another thread finds the state and its timers in step.
     pub(crate) applying: Mutex<()>,
+    /// Only the leader acts on this, so it is not replicated.
+    pub(crate) last_firing: Mutex<LastFiring>,
     /// The number of attempts to set a timer before its switch.
     refused: AtomicU64,
 }
@@ -32,6 +37,7 @@ pub(crate) struct TimerStatus {
     pub(crate) pending: usize,
     /// The group time at which the leader must propose a firing.
     pub(crate) next: Option<u64>,
+    pub(crate) last_firing: LastFiring,
 }
 
 /// The extent of one firing.
@@ -41,6 +47,8 @@ pub(crate) struct Firing {
     pub(crate) most: u32,
     /// Whether the timer after those is known to panic, and is dropped.
     pub(crate) drops_next: bool,
+    /// Whether a past time that a timer sets becomes the present.
+    pub(crate) is_fair: bool,
 }
 
 /// The result of one firing.
@@ -56,6 +64,8 @@ pub(crate) struct Fired {
 pub(crate) struct Scope {
     pub(crate) shared: Arc<SharedTimers>,
     pub(crate) methods: Arc<TimerMethods>,
+    /// `None` for commands.
+    pub(crate) firing: Option<Firing>,
 }
 
 impl Scope {
@@ -74,8 +84,9 @@ impl Scope {
     }
 
     /// Sets a timer if the group's schema has its method.
-    pub(super) fn set(&self, timer: &str, key: AnyKey, due: u64) -> bool {
+    pub(super) fn set(&self, timer: &'static str, key: AnyKey, due: u64) -> bool {
         if self.is_written(timer) {
+            let due = self.note_repeat(timer, due);
             self.timers().set(timer, key, due);
             return true;
         }
@@ -92,6 +103,24 @@ impl Scope {
         false
     }
 
+    /// Records a timer that a firing makes due at once. Returns the due time to store.
+    fn note_repeat(&self, method: &'static str, due: u64) -> u64 {
+        let Some(firing) = self.firing else {
+            return due;
+        };
+        let mut last = lock(&self.shared.last_firing);
+        let repeat = last
+            .at
+            .checked_sub(due)
+            .map(|behind| Repeat { behind, method });
+        last.repeat = last.repeat.max(repeat);
+        if firing.is_fair {
+            due.max(last.at)
+        } else {
+            due
+        }
+    }
+
     /// Passes each timer that is due to `run`, with its position. Stops at the first error.
     pub(crate) fn fire<E>(
         &self,
@@ -99,6 +128,10 @@ impl Scope {
         firing: Firing,
         mut run: impl FnMut(u32, &str, &AnyKey) -> Result<(), E>,
     ) -> Result<Fired, E> {
+        *lock(&self.shared.last_firing) = LastFiring {
+            at: now,
+            repeat: None,
+        };
         let methods = &self.methods.written;
         self.timers().begin_periods(methods, now);
         // The lock is free while a timer runs, because the timer may set others.

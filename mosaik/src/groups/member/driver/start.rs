@@ -113,6 +113,7 @@ fn open_machine(
     };
     let first = store.current().map_or(0, |it| it.header().last.index + 1);
     let review = Review::new(review, charter, first);
+    let member = Arc::downgrade(host.member());
     let parts = ReplicaParts {
         name: host.shared().name().into(),
         charter_id,
@@ -125,6 +126,8 @@ fn open_machine(
         checker: (host.parts().machine)().into(),
         comparison: review.comparison().clone(),
         clocks: host.peer_table().clocks().clone(),
+        alarm: host.shared().alarm.clone(),
+        may_fire_fairly: Box::new(move || member.upgrade().is_some_and(|it| it.all_know_stance())),
     };
     Ok((machine, parts, review))
 }

@@ -94,6 +94,17 @@ impl LocalMember {
             || session.map_or(core.stances.contains_key(peer), |it| it.conn.knows_stance())
     }
 
+    /// Whether all members and all connected observers are known to run version 0.1.3 or later.
+    pub(crate) fn all_know_stance(&self) -> bool {
+        let membership = self.shared().status().borrow().membership.clone();
+        let connected = self.peer_sessions().into_iter().map(|it| it.member);
+        membership.is_some_and(|it| {
+            connected
+                .chain(it.members())
+                .all(|it| self.knows_stance(&it.peer))
+        })
+    }
+
     /// The ended charters that connected writers report, with their epochs.
     pub(crate) fn ended_charters(&self) -> Vec<(CharterId, u64)> {
         let core = self.core();

@@ -1,5 +1,6 @@
 //! Groups whose members are processes and nodes on loopback.
 
+mod blocking;
 mod damaged_snapshot;
 mod log;
 mod stored;

@@ -303,8 +303,8 @@ fn failing_task_is_reported_and_moves_the_lead() {
 
 #[test]
 #[ignore = "long"]
-fn lead_stays_while_all_tasks_fail_and_the_task_recovers() {
-    simulate(1, 3, async |world, hosts| {
+fn voters_take_turns_until_the_task_recovers() {
+    simulate(2, 3, async |world, hosts| {
         let mut trio = Trio::start(world, &hosts, 0b111).await;
         let mut leaders = Vec::new();
         while world.elapsed() < SECOND * 90 {
@@ -312,9 +312,15 @@ fn lead_stays_while_all_tasks_fail_and_the_task_recovers() {
         }
         assert!(leaders.len() < 40, "no back-off: {leaders:?}");
         leaders.dedup();
-        assert_eq!(leaders.len(), 3, "{leaders:?}");
-        trio.broken.store(0, Relaxed);
-        let last = trio.next().await;
+        assert!((6..=12).contains(&leaders.len()), "{leaders:?}");
+        // Only the voter that is furthest from its next trial recovers.
+        let (sound, began) = (leaders[leaders.len() - 2], world.elapsed());
+        trio.broken.store(0b111 ^ (1 << sound), Relaxed);
+        let mut last = trio.next().await;
+        while last.at != sound {
+            last = trio.next().await;
+            assert!(world.elapsed() - began < SECOND * 55);
+        }
         until(|| !health(&trio.nodes[last.at]).contains("task")).await;
         assert!(last.lead.is_held());
     });

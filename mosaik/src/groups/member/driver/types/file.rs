@@ -233,7 +233,7 @@ pub(crate) async fn holds_values(log: &GroupLog) -> Result<bool, DriverExit> {
 }
 
 fn is_value(item: &Item<&[u8]>) -> bool {
-    item.batch().is_some() || matches!(item, Item::Import(_) | Item::Switch(_) | Item::Fire { .. })
+    item.batch().is_some() || matches!(item, Item::Import(_) | Item::Switch(_)) || item.is_firing()
 }
 
 #[cfg(test)]

@@ -1,0 +1,121 @@
+//! Lists the pending timers of a group for an operator.
+//!
+//! The member sends one encoded [`TimerList`] in chunks. An empty chunk ends the list.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{message::AdminResponse, serve::Operator};
+use crate::{
+    groups::{member::local_member::LocalMember, proto::timers::Timers, snapshot::format::CHUNK},
+    rt,
+    transport::LinkError,
+    wire,
+};
+
+/// The pending timers of one replica.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct TimerList {
+    /// The name and the key type of each timer method.
+    pub(crate) methods: Vec<(String, String)>,
+    timers: Timers,
+}
+
+/// Sends this member's timers.
+pub(super) async fn send(
+    member: &LocalMember,
+    mut operator: Operator<()>,
+) -> Result<(), LinkError> {
+    let replica = member.serving().borrow().clone();
+    let Some(replica) = replica.filter(|it| !it.is_withheld()) else {
+        operator.respond(&AdminResponse::Busy).await?;
+        return operator.finish().await;
+    };
+    let selection = member.shared().program().schemas().get();
+    let methods = selection.timers.written.iter();
+    let methods = methods
+        .map(|it| (it.name.clone(), it.key.clone()))
+        .collect();
+    let encode = move || {
+        wire::encode(&TimerList {
+            methods,
+            timers: replica.copy_timers(),
+        })
+    };
+    let encoded = Bytes::from(rt::compute(encode).await?);
+    for chunk in encoded.chunks(CHUNK).chain([&[][..]]) {
+        operator
+            .respond(&AdminResponse::Chunk(encoded.slice_ref(chunk)))
+            .await?;
+    }
+    operator.finish().await
+}
+
+#[cfg(feature = "cli")]
+mod operator {
+    use std::time::Duration;
+
+    use anyhow::{bail, ensure};
+
+    use super::{AdminResponse, TimerList};
+    use crate::{
+        compact::Order as _,
+        groups::{
+            Groups,
+            admin::{
+                ask::{self, Unanswered},
+                message::AdminAction,
+            },
+            common::options,
+            machine::timers::key_text,
+        },
+        id::{GroupId, PeerId},
+        wire,
+    };
+
+    /// The largest encoded list, in bytes.
+    const MAX_LIST: usize = 1 << 30;
+    /// Time limit for each chunk. The member encodes all timers before the first chunk.
+    const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
+
+    impl Groups {
+        /// Asks the member on `peer` for its pending timers.
+        pub(crate) async fn timers_at(
+            &self,
+            group: GroupId,
+            peer: PeerId,
+            key: Option<&str>,
+        ) -> anyhow::Result<TimerList> {
+            let (key, mut encoded) = (options::derived(key), Vec::new());
+            let (_conn, mut link) =
+                ask::order(self.peer_table(), peer, AdminAction::Timers, &key, group).await?;
+            loop {
+                match ask::answer(&mut link, CHUNK_TIMEOUT).await? {
+                    AdminResponse::Chunk(chunk) if chunk.is_empty() => {
+                        return Ok(wire::decode(&encoded)?);
+                    }
+                    AdminResponse::Chunk(chunk) => encoded.extend_from_slice(&chunk),
+                    AdminResponse::Refused(why) => bail!(why),
+                    AdminResponse::Busy => {
+                        bail!("it is busy, or its replica does not run; try again")
+                    }
+                    _ => bail!(Unanswered::unexpected()),
+                }
+                ensure!(encoded.len() <= MAX_LIST, "its timers take more than 1 GiB");
+            }
+        }
+    }
+
+    impl TimerList {
+        /// The due time, the method and the key as JSON of each timer, in the order of firing.
+        pub(crate) fn rows(&self) -> Vec<(u64, &str, Option<String>)> {
+            let mut rows = Vec::new();
+            for (method, key_type) in &self.methods {
+                let timers = self.timers.of(method);
+                rows.extend(timers.map(|(due, key)| (*due, &**method, key_text(key_type, key))));
+            }
+            rows.order_by_key(|&(due, method, _)| (due, method));
+            rows
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! Holds a leader's timers back until its leader tasks have started, so that the tasks see the timers' events.
+
+use std::sync::Arc;
+
+use super::permit::Permit;
+use crate::{compact::VecMap, rt::watch};
+
+/// The stage of each leader task of one member. Clones share the stages.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TaskGate(watch::Sender<VecMap<u64, Stage>>);
+
+/// How far a leader task has come.
+#[derive(Debug)]
+pub(crate) enum Stage {
+    /// The task has had no turn, or its node shuts down.
+    Absent,
+    /// The task has first yielded, or has returned, in the turn with this permit.
+    Started(Arc<Permit>),
+    /// The task has failed in this term. Timers do not wait for its back-off.
+    Failed(u64),
+}
+
+impl TaskGate {
+    pub(crate) fn add(&self, task: u64) {
+        self.0
+            .send_modify(|all| drop(all.insert(task, Stage::Absent)));
+    }
+
+    /// Does nothing if the task has been removed.
+    pub(crate) fn set(&self, task: u64, stage: Stage) {
+        self.0
+            .send_if_modified(|all| all.get_mut(&task).map(|it| *it = stage).is_some());
+    }
+
+    pub(crate) fn remove(&self, task: u64) {
+        self.0.send_if_modified(|all| all.remove(&task).is_some());
+    }
+
+    /// Waits until each task has started or failed in `term`.
+    pub(super) async fn opened(&self, term: u64) {
+        let is_ready = |stage: &Stage| match stage {
+            Stage::Absent => false,
+            Stage::Started(permit) => permit.term == term && !permit.revoked.is_cancelled(),
+            Stage::Failed(failed) => *failed == term,
+        };
+        // `self` owns the sender, so the channel stays open.
+        drop(
+            self.0
+                .subscribe()
+                .wait_for(|all| all.values().all(is_ready))
+                .await,
+        );
+    }
+}

@@ -1,0 +1,183 @@
+//! The state of one run of a task, and the handles by which the task talks to its supervisor.
+
+use std::{
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use futures::future::BoxFuture;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::rt::{self, Instant, Tasks, lock, watch};
+
+/// The longest limit of a watchdog, so that no sum of times overflows.
+const MAX_LIMIT: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+
+tokio::task_local! {
+    /// The run whose future is being polled.
+    static CURRENT: TaskControl;
+}
+
+/// Tells the supervisor of a leader task or a lock task how to treat the current turn.
+///
+/// [`Lead::control`](crate::groups::Lead::control) and [`Hold::control`](crate::collections::Hold::control) return it.
+/// Clones belong to the same turn.
+#[derive(Clone, Debug)]
+pub struct TaskControl(Arc<Run>);
+
+#[derive(Debug)]
+struct Run {
+    tasks: Tasks,
+    /// Cancelled at the end of the turn.
+    ended: CancellationToken,
+    /// Cancelled at the start of a shutdown, and with `ended`.
+    stopping: CancellationToken,
+    /// The number of open steps.
+    steps: watch::Sender<usize>,
+    is_excused: AtomicBool,
+    /// The longest limit of any watchdog.
+    patience: Mutex<Duration>,
+    /// The limit of a watchdog that has expired.
+    hung: watch::Sender<Option<Duration>>,
+}
+
+impl TaskControl {
+    /// Begins a step, which lasts until the result is dropped. A shutdown waits for the step before it cancels the
+    /// task, for at most [`task_grace`](crate::Builder::task_grace). The loss of the lead or the lock still cancels the
+    /// task at once.
+    ///
+    /// A step can move into a thread. Until it is dropped there, the node keeps the lock and starts no further turn.
+    ///
+    /// Returns `None` once the task [is stopping](Self::is_stopping).
+    #[must_use = "the step ends when this value is dropped"]
+    pub fn step(&self) -> Option<TaskStep> {
+        // The count rises first, so that the supervisor cannot miss a step that begins during its notice.
+        self.0.steps.send_modify(|steps| *steps += 1);
+        let step = TaskStep(self.clone());
+        (!self.is_stopping()).then_some(step)
+    }
+
+    /// Whether the node shuts down, or the turn has ended. Check this in a long step.
+    pub fn is_stopping(&self) -> bool {
+        self.0.stopping.is_cancelled()
+    }
+
+    /// Waits until the task [is stopping](Self::is_stopping). Without an open [step](Self::step), the task is
+    /// cancelled at that moment.
+    pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.0.stopping.clone().cancelled_owned()
+    }
+
+    /// Declares that a failure of this turn is not this node's fault, such as the outage of a shared database.
+    ///
+    /// The failure is still reported, and the task restarts, but the lead does not move. Call this just before you
+    /// return such an error, or at the start of a task whose failures must never move the lead.
+    pub fn excuse_failure(&self) {
+        self.0.is_excused.store(true, Ordering::Release);
+    }
+
+    /// Starts a watchdog. If it is neither [fed](Watchdog::feed) nor dropped within `limit`, the task fails and is
+    /// cancelled.
+    pub fn watchdog(&self, limit: Duration) -> Watchdog {
+        let (run, limit) = (self.0.clone(), limit.min(MAX_LIMIT));
+        let mut patience = lock(&self.0.patience);
+        *patience = limit.max(*patience);
+        let (fed, dropped) = (Arc::new(Mutex::new(rt::now())), run.ended.child_token());
+        let watchdog = Watchdog {
+            fed: fed.clone(),
+            _running: dropped.clone().drop_guard(),
+        };
+        self.0.tasks.spawn(async move {
+            let left = || limit.saturating_sub(lock(&fed).elapsed());
+            while rt::timeout(left(), dropped.cancelled()).await.is_err() {
+                if left().is_zero() {
+                    run.hung.send_replace(Some(limit));
+                    return;
+                }
+            }
+        });
+        // tokio reserves the latest task for the current thread, which the caller may block next.
+        self.0.tasks.spawn(async {});
+        watchdog
+    }
+
+    pub(super) fn new(tasks: Tasks, ended: CancellationToken) -> Self {
+        Self(Arc::new(Run {
+            tasks,
+            stopping: ended.child_token(),
+            ended,
+            steps: watch::Sender::new(0),
+            is_excused: AtomicBool::new(false),
+            patience: Mutex::default(),
+            hung: watch::Sender::new(None),
+        }))
+    }
+
+    /// The run of the leader task or lock task that calls this function, if any.
+    pub(crate) fn current() -> Option<Self> {
+        CURRENT.try_with(Clone::clone).ok()
+    }
+
+    /// Makes this run the [current](Self::current) run of `future`.
+    pub(super) async fn scope<T>(self, future: BoxFuture<'_, T>) -> T {
+        CURRENT.scope(self, future).await
+    }
+
+    /// Cancels the task.
+    pub(crate) fn end(&self) {
+        self.0.ended.cancel();
+    }
+
+    /// Refuses further steps, and waits until the open steps have ended.
+    pub(super) async fn finish_steps(&self) {
+        self.0.stopping.cancel();
+        // `self` owns the sender, so the channel stays open.
+        drop(self.0.steps.subscribe().wait_for(|steps| *steps == 0).await);
+    }
+
+    pub(super) fn is_excused(&self) -> bool {
+        self.0.is_excused.load(Ordering::Acquire)
+    }
+
+    /// The longest time that a watchdog of this run takes to notice a hang.
+    pub(super) fn patience(&self) -> Duration {
+        *lock(&self.0.patience)
+    }
+
+    /// Waits until a watchdog expires, and returns its limit.
+    pub(super) async fn hung(&self) -> Duration {
+        let mut hung = self.0.hung.subscribe();
+        let limit = hung.wait_for(Option::is_some).await;
+        // `self` owns the sender, so the channel stays open.
+        limit.ok().and_then(|it| *it).unwrap_or_default()
+    }
+}
+
+/// Work of a task that a shutdown waits for. See [`TaskControl::step`].
+#[derive(Debug)]
+#[must_use = "the step ends when this value is dropped"]
+pub struct TaskStep(TaskControl);
+
+impl Drop for TaskStep {
+    fn drop(&mut self) {
+        self.0.0.steps.send_modify(|steps| *steps -= 1);
+    }
+}
+
+/// Fails a task that hangs. See [`TaskControl::watchdog`].
+#[derive(Debug)]
+#[must_use = "the watchdog stops when this value is dropped"]
+pub struct Watchdog {
+    fed: Arc<Mutex<Instant>>,
+    _running: DropGuard,
+}
+
+impl Watchdog {
+    /// Reports progress, so that the limit begins again.
+    pub fn feed(&self) {
+        *lock(&self.fed) = rt::now();
+    }
+}
