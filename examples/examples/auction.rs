@@ -59,7 +59,7 @@ impl Auction {
     #[lead]
     async fn publish(lead: Lead<Self>) -> anyhow::Result<()> {
         let blocks = lead.producer::<Block>();
-        let mut sealed = lead.follow(lead.version());
+        let mut sealed = Lead::follow_turn(&lead);
         while let Followed::Events { events, .. } = sealed.recv().await? {
             for sold in events {
                 blocks.send(Block(sold.clone())).await?;
