@@ -218,8 +218,8 @@ impl Builder {
         self
     }
 
-    /// Sets how long [`shutdown`](Network::shutdown) waits for a leader task or a lock task that blocks its thread or
-    /// has an open [step](groups::TaskControl::step). The default is 25 seconds.
+    /// Sets how long [`shutdown`](Network::shutdown) waits for the open [steps](groups::TaskControl::step) of tasks, and
+    /// for a lock task that blocks its thread. The default is 25 seconds.
     ///
     /// Meanwhile the node keeps the lead, and renews the lock's lease. Afterwards it logs an error and cancels the task.
     /// If the task still works, its lease lapses.

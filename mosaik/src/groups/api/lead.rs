@@ -58,8 +58,9 @@ impl<M: Leadable> Lead<M> {
         Hold::control(&lead.hold)
     }
 
-    /// Streams all events since the beginning of this turn, however late the task calls this function. Those
-    /// include the events of the timers that came due while the group had no leader.
+    /// Streams all events since the beginning of this turn, also if the task calls this function later. Those
+    /// include the events of the timers that came due while the group had no leader, unless an earlier turn
+    /// of this leader has failed.
     ///
     /// Call it as `Lead::follow_turn(&lead)`. To continue where an earlier turn has stopped, save a cursor and use
     /// [`follow_from`](Group::follow_from).

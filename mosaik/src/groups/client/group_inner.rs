@@ -58,6 +58,8 @@ pub(crate) struct GroupInner {
     pub(crate) commands: Tally,
     pub(crate) queries: Tally,
     pub(crate) task_records: Mutex<TaskRecords>,
+    /// The number of open steps of all leader tasks.
+    pub(crate) leader_steps: watch::Sender<usize>,
     pub(crate) alarm: Arc<AlarmState>,
 }
 
@@ -171,6 +173,7 @@ impl GroupInner {
             commands: Tally::default(),
             queries: Tally::default(),
             task_records: Mutex::default(),
+            leader_steps: watch::Sender::default(),
             alarm: Arc::default(),
         })
     }

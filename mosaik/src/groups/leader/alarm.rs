@@ -4,6 +4,7 @@
 //! a time, so commands get their turns during a backlog.
 
 use std::{
+    future::pending,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -98,6 +99,14 @@ impl Alarm {
 
     async fn lead(&self) {
         let (mut progress, mut lead) = (self.applied.watch(), Lead::default());
+        // No turn begins before the earlier entries are applied. `self.applied` keeps the channel open, so no wait
+        // for progress fails.
+        let term = self.node.term();
+        drop(
+            progress
+                .wait_for(|it| it.applied.is_some_and(|at| at.term >= term))
+                .await,
+        );
         let next = |known: &MachineStatus| known.timers.next;
         loop {
             let due = next(&progress.borrow());
@@ -109,11 +118,17 @@ impl Alarm {
             // A command may have ended the loop.
             lead.timer_loop = TimerLoop::default();
             self.judge_loop(&mut lead);
-            // `self.applied` keeps the channel open, so no wait for progress fails.
-            let moved = progress.wait_for(|it| next(it) != due);
-            match left.map(Duration::from_millis) {
-                None => drop(moved.await),
-                Some(left) => drop(rt::timeout(left.min(MAX_WAIT), moved).await),
+            let elapsed = async {
+                match left {
+                    None => pending().await,
+                    Some(left) => rt::sleep(Duration::from_millis(left).min(MAX_WAIT)).await,
+                }
+            };
+            tokio::select! {
+                biased;
+                () = self.state.tasks.opened(term), if lead.is_task_late => lead.is_task_late = false,
+                _ = progress.wait_for(|it| next(it) != due) => {}
+                () = elapsed => {}
             }
         }
     }
@@ -129,6 +144,9 @@ impl Alarm {
         };
         let opened = self.state.tasks.opened(permit.term);
         let is_task_late = rt::timeout(patience, opened).await.is_err();
+        if self.state.tasks.is_stopping() {
+            return pending().await;
+        }
         let mut progress = self.applied.watch();
         let (began, panics) = (rt::now(), progress.borrow().timer_panics.0);
         let due = progress.borrow().timers.next;

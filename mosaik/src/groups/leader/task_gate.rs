@@ -12,12 +12,14 @@ pub(crate) struct TaskGate(watch::Sender<VecMap<u64, Stage>>);
 /// How far a leader task has come.
 #[derive(Debug)]
 pub(crate) enum Stage {
-    /// The task has had no turn, or its node shuts down.
+    /// The task has had no turn.
     Absent,
     /// The task has first yielded, or has returned, in the turn with this permit.
     Started(Arc<Permit>),
     /// The task has failed in this term. Timers do not wait for its back-off.
     Failed(u64),
+    /// The node shuts down. The next leader's task shall get the timers' events.
+    Stopping,
 }
 
 impl TaskGate {
@@ -26,20 +28,31 @@ impl TaskGate {
             .send_modify(|all| drop(all.insert(task, Stage::Absent)));
     }
 
-    /// Does nothing if the task has been removed.
+    /// Does nothing if the task has been removed, or is stopping.
     pub(crate) fn set(&self, task: u64, stage: Stage) {
-        self.0
-            .send_if_modified(|all| all.get_mut(&task).map(|it| *it = stage).is_some());
+        self.0.send_if_modified(|all| {
+            all.get_mut(&task)
+                .filter(|it| !matches!(it, Stage::Stopping))
+                .map(|it| *it = stage)
+                .is_some()
+        });
     }
 
     pub(crate) fn remove(&self, task: u64) {
         self.0.send_if_modified(|all| all.remove(&task).is_some());
     }
 
+    pub(super) fn is_stopping(&self) -> bool {
+        self.0
+            .borrow()
+            .values()
+            .any(|it| matches!(it, Stage::Stopping))
+    }
+
     /// Waits until each task has started or failed in `term`.
     pub(super) async fn opened(&self, term: u64) {
         let is_ready = |stage: &Stage| match stage {
-            Stage::Absent => false,
+            Stage::Absent | Stage::Stopping => false,
             Stage::Started(permit) => permit.term == term && !permit.revoked.is_cancelled(),
             Stage::Failed(failed) => *failed == term,
         };

@@ -124,15 +124,8 @@ impl Translating {
 
     /// Completes the context of an item with the parts that depend on the schema.
     #[inline]
-    fn context(&self, selection: &Selection, ctx: &Ctx, firing: Option<Firing>) -> Ctx {
-        let scope = |shared| {
-            let methods = selection.timers.clone();
-            Arc::new(Scope {
-                shared,
-                methods,
-                firing,
-            })
-        };
+    fn context(&self, selection: &Selection, ctx: &Ctx) -> Ctx {
+        let scope = |shared| Arc::new(Scope::new(shared, selection.timers.clone()));
         Ctx {
             members: Some(selection.members.clone()),
             emitter: self.emitters[usize::from(selection.runs == Ok(Runs::Previous))].clone(),
@@ -366,7 +359,7 @@ impl Machine for Translating {
     ) -> Result<(), CommandError> {
         let selection = self.schemas.get();
         let (commands, methods) = read_commands(&selection, count, commands)?;
-        let ctx = self.context(&selection, ctx, None);
+        let ctx = self.context(&selection, ctx);
         let _in_step = ctx.timers.as_ref().map(|it| lock(&it.shared.applying));
         let machine = self.running();
         machine.convert_outputs(
@@ -385,7 +378,7 @@ impl Machine for Translating {
     fn fire(&mut self, ctx: &Ctx, firing: Firing) -> Result<Fired, CommandError> {
         let selection = self.schemas.get();
         selection.runs.clone().map_err(CheckError::Schema)?;
-        let mut ctx = self.context(&selection, ctx, Some(firing));
+        let mut ctx = self.context(&selection, ctx);
         let lacking = || CheckError::Schema("this program has no timers".into());
         let scope = ctx.timers.clone().ok_or_else(lacking)?;
         let _in_step = lock(&scope.shared.applying);

@@ -4,6 +4,8 @@
 
 use std::time::Duration;
 
+use crate::compact::VecSet;
+
 /// A loop is stuck once it has come no closer to the present for this long.
 const STUCK: Duration = Duration::from_millis(500);
 /// How long a loop that catches up may delay the other timers.
@@ -11,7 +13,25 @@ const CATCH_UP: Duration = Duration::from_secs(10);
 /// The pause after each firing of a stuck loop.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// A timer that another timer has set, and that was due at once.
+/// The pairs of timer methods, by their positions, of which the first has made the second due at once.
+#[derive(Debug, Default)]
+pub(crate) struct Chains(VecSet<(usize, usize)>);
+
+impl Chains {
+    /// Adds a pair, and returns whether it lies on a cycle. A chain without a cycle ends by itself.
+    pub(crate) fn add(&mut self, from: usize, to: usize) -> bool {
+        self.0.insert((from, to));
+        let mut reached = vec![to];
+        while let Some((_, next)) =
+            (self.0.iter()).find(|(a, b)| reached.contains(a) && !reached.contains(b))
+        {
+            reached.push(*next);
+        }
+        reached.contains(&from)
+    }
+}
+
+/// A timer that a cycle of timer methods has made due at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Repeat {
     /// The milliseconds by which the requested time lay in the past.
@@ -101,6 +121,14 @@ mod tests {
         assert_eq!((detector.confirmed().is_some(), pause), expected);
         detector.on_fired(LastFiring::default(), Some(1), TOOK);
         assert_eq!(detector.confirmed(), None);
+    }
+
+    #[test]
+    fn only_a_cycle_of_methods_repeats() {
+        let mut chains = Chains::default();
+        let repeats =
+            [(0, 1), (1, 2), (3, 3), (2, 0), (0, 1), (0, 3)].map(|(from, to)| chains.add(from, to));
+        assert_eq!(repeats, [false, false, true, true, true, false]);
     }
 
     #[test]

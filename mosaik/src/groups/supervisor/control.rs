@@ -37,6 +37,8 @@ struct Run {
     stopping: CancellationToken,
     /// The number of open steps.
     steps: watch::Sender<usize>,
+    /// The number of open steps of all tasks that a shutdown cancels together.
+    joint_steps: watch::Sender<usize>,
     is_excused: AtomicBool,
     /// The longest limit of any watchdog.
     patience: Mutex<Duration>,
@@ -56,6 +58,7 @@ impl TaskControl {
     pub fn step(&self) -> Option<TaskStep> {
         // The count rises first, so that the supervisor cannot miss a step that begins during its notice.
         self.0.steps.send_modify(|steps| *steps += 1);
+        self.0.joint_steps.send_modify(|steps| *steps += 1);
         let step = TaskStep(self.clone());
         (!self.is_stopping()).then_some(step)
     }
@@ -65,7 +68,7 @@ impl TaskControl {
         self.0.stopping.is_cancelled()
     }
 
-    /// Waits until the task [is stopping](Self::is_stopping). Without an open [step](Self::step), the task is
+    /// Waits until the task [is stopping](Self::is_stopping). Without an open [step](Self::step), the task may be
     /// cancelled at that moment.
     pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
         self.0.stopping.clone().cancelled_owned()
@@ -104,12 +107,17 @@ impl TaskControl {
         watchdog
     }
 
-    pub(super) fn new(tasks: Tasks, ended: CancellationToken) -> Self {
+    pub(super) fn new(
+        tasks: Tasks,
+        ended: CancellationToken,
+        joint_steps: watch::Sender<usize>,
+    ) -> Self {
         Self(Arc::new(Run {
             tasks,
             stopping: ended.child_token(),
             ended,
             steps: watch::Sender::new(0),
+            joint_steps,
             is_excused: AtomicBool::new(false),
             patience: Mutex::default(),
             hung: watch::Sender::new(None),
@@ -138,6 +146,18 @@ impl TaskControl {
         drop(self.0.steps.subscribe().wait_for(|steps| *steps == 0).await);
     }
 
+    /// Like `finish_steps`, and also waits for the steps of the tasks that are cancelled together with this task.
+    pub(super) async fn finish_joint_steps(&self) {
+        self.finish_steps().await;
+        drop(
+            self.0
+                .joint_steps
+                .subscribe()
+                .wait_for(|steps| *steps == 0)
+                .await,
+        );
+    }
+
     pub(super) fn is_excused(&self) -> bool {
         self.0.is_excused.load(Ordering::Acquire)
     }
@@ -164,6 +184,7 @@ pub struct TaskStep(TaskControl);
 impl Drop for TaskStep {
     fn drop(&mut self) {
         self.0.0.steps.send_modify(|steps| *steps -= 1);
+        self.0.0.joint_steps.send_modify(|steps| *steps -= 1);
     }
 }
 

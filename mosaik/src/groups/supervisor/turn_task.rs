@@ -32,7 +32,7 @@ use crate::{
         },
         leader::task_gate::Stage,
     },
-    rt::{self, Backoff, Instant, lock},
+    rt::{self, Backoff, Instant, lock, watch},
 };
 
 /// The delay between two turns, which grows with each failure.
@@ -149,7 +149,7 @@ impl Supervisor {
         };
         let mut overdue = pin!(async {
             node.stop_turns.cancelled().await;
-            shared.alarm.tasks.set(id, Stage::Absent);
+            shared.alarm.tasks.set(id, Stage::Stopping);
             rt::sleep(node.config.task_grace).await;
         });
         let is_overdue = tokio::select! {
@@ -160,18 +160,25 @@ impl Supervisor {
             () = &mut overdue => true,
         };
         match node.stop_turns.is_cancelled() {
-            // The next leader's task shall get the timers' events.
-            true => shared.alarm.tasks.set(id, Stage::Absent),
+            true => shared.alarm.tasks.set(id, Stage::Stopping),
             false => shared.alarm.tasks.remove(id),
         }
-        self.forget_failures();
         let is_overdue = is_overdue
             || tokio::select! {
                 biased;
-                () = self.idle() => false,
+                () = self.last_work() => false,
                 () = overdue => true,
             };
+        self.forget_failures();
         self.finish(is_overdue).await;
+    }
+
+    /// Waits for the work that must end before another node takes a turn.
+    async fn last_work(&mut self) {
+        self.settle().await;
+        if let Some(control) = &self.control {
+            control.finish_steps().await;
+        }
     }
 
     /// Releases the last turn, unless its work continues.
@@ -180,7 +187,7 @@ impl Supervisor {
             let (task, limit) = (&self.task.name, self.node.config.task_grace);
             error!(
                 group = self.shared.name(),
-                "{task} has not ended its step within the `task_grace` of {limit:?}"
+                "{task} is given up, because a step has not ended within the `task_grace` of {limit:?}"
             );
         }
         let (tasks, shared) = (self.node.tasks.clone(), self.shared.clone());
@@ -238,7 +245,12 @@ impl Supervisor {
         {
             self.lead = Some((permit.term, rt::now()));
         }
-        let control = TaskControl::new(self.node.tasks.clone(), grant.ended.clone());
+        // While a step keeps the lead on this node, the other leader tasks must continue too.
+        let joint_steps = match self.leads() {
+            true => self.shared.leader_steps.clone(),
+            false => watch::Sender::default(),
+        };
+        let control = TaskControl::new(self.node.tasks.clone(), grant.ended.clone(), joint_steps);
         let hold = Hold {
             grant,
             control: control.clone(),
@@ -247,7 +259,7 @@ impl Supervisor {
         let stopping = self.node.stop_turns.clone();
         let stopped = async {
             stopping.cancelled().await;
-            control.finish_steps().await;
+            control.finish_joint_steps().await;
         };
         let error = tokio::select! {
             biased;
@@ -331,8 +343,8 @@ impl Supervisor {
         }
     }
 
-    /// Releases the turn, and waits until the next may begin. `back_off` is set after a failure.
-    async fn end_turn(&mut self, back_off: Option<Duration>) {
+    /// Like `idle`, and reports a task that does not end. A leader task is fenced, so it gets only a moment.
+    async fn settle(&mut self) {
         if rt::timeout(RELEASE, self.idle()).await.is_err() {
             warn!(
                 group = self.shared.name(),
@@ -343,6 +355,11 @@ impl Supervisor {
                 self.fail(&blocks());
             }
         }
+    }
+
+    /// Releases the turn, and waits until the next may begin. `back_off` is set after a failure.
+    async fn end_turn(&mut self, back_off: Option<Duration>) {
+        self.settle().await;
         self.release().await;
         rt::sleep(back_off.unwrap_or(RESTART.first)).await;
         if let Some(pass_lead) = self.task.pass_lead

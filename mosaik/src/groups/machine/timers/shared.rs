@@ -8,7 +8,7 @@ use std::sync::{
 use crate::{
     groups::{
         proto::{
-            timer_loop::{LastFiring, Repeat},
+            timer_loop::{Chains, LastFiring, Repeat},
             timers::{AnyKey, TimerMethod, Timers},
         },
         schema::TimerMethods,
@@ -27,6 +27,7 @@ pub(crate) struct SharedTimers {
     pub(crate) applying: Mutex<()>,
     /// Only the leader acts on this, so it is not replicated.
     pub(crate) last_firing: Mutex<LastFiring>,
+    chains: Mutex<Chains>,
     /// The number of attempts to set a timer before its switch.
     refused: AtomicU64,
 }
@@ -65,10 +66,27 @@ pub(crate) struct Scope {
     pub(crate) shared: Arc<SharedTimers>,
     pub(crate) methods: Arc<TimerMethods>,
     /// `None` for commands.
-    pub(crate) firing: Option<Firing>,
+    running: Mutex<Option<Running>>,
+}
+
+/// The timer whose method runs.
+#[derive(Clone, Copy, Debug)]
+struct Running {
+    /// The method's position in the group's schema.
+    method: usize,
+    now: u64,
+    is_fair: bool,
 }
 
 impl Scope {
+    pub(crate) fn new(shared: Arc<SharedTimers>, methods: Arc<TimerMethods>) -> Self {
+        Self {
+            shared,
+            methods,
+            running: Mutex::default(),
+        }
+    }
+
     pub(super) fn timers(&self) -> MutexGuard<'_, Timers> {
         lock(&self.shared.pending)
     }
@@ -80,13 +98,17 @@ impl Scope {
 
     /// Whether the group's schema has the timer method.
     pub(crate) fn is_written(&self, name: &str) -> bool {
-        self.methods.written.iter().any(|it| it.name == name)
+        self.position(name).is_some()
+    }
+
+    fn position(&self, name: &str) -> Option<usize> {
+        self.methods.written.iter().position(|it| it.name == name)
     }
 
     /// Sets a timer if the group's schema has its method.
     pub(super) fn set(&self, timer: &'static str, key: AnyKey, due: u64) -> bool {
-        if self.is_written(timer) {
-            let due = self.note_repeat(timer, due);
+        if let Some(position) = self.position(timer) {
+            let due = self.note_repeat(timer, position, due);
             self.timers().set(timer, key, due);
             return true;
         }
@@ -104,21 +126,15 @@ impl Scope {
     }
 
     /// Records a timer that a firing makes due at once. Returns the due time to store.
-    fn note_repeat(&self, method: &'static str, due: u64) -> u64 {
-        let Some(firing) = self.firing else {
+    fn note_repeat(&self, method: &'static str, position: usize, due: u64) -> u64 {
+        let Some(running) = lock(&self.running).filter(|it| due <= it.now) else {
             return due;
         };
-        let mut last = lock(&self.shared.last_firing);
-        let repeat = last
-            .at
-            .checked_sub(due)
-            .map(|behind| Repeat { behind, method });
-        last.repeat = last.repeat.max(repeat);
-        if firing.is_fair {
-            due.max(last.at)
-        } else {
-            due
+        if lock(&self.shared.chains).add(running.method, position) {
+            let (mut last, behind) = (lock(&self.shared.last_firing), running.now - due);
+            last.repeat = last.repeat.max(Some(Repeat { behind, method }));
         }
+        if running.is_fair { running.now } else { due }
     }
 
     /// Passes each timer that is due to `run`, with its position. Stops at the first error.
@@ -140,6 +156,12 @@ impl Scope {
         while fired.count < firing.most
             && let Some((method, key)) = take_due()
         {
+            let is_fair = firing.is_fair;
+            *lock(&self.running) = self.position(method).map(|method| Running {
+                method,
+                now,
+                is_fair,
+            });
             run(fired.count, method, &key)?;
             fired.count += 1;
             // Numbers and strings always have a digest.

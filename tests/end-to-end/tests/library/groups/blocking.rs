@@ -2,8 +2,12 @@
 
 use std::{future::pending, sync::mpsc as blocking, time::Duration};
 
-use mosaik::collections::{Hold, Lock};
-use mosaik_tests::{unique, within};
+use mosaik::{
+    Ctx,
+    collections::{Hold, Lock},
+    groups::Lead,
+};
+use mosaik_tests::{loopback, unique, within};
 use tokio::{sync::mpsc, task::block_in_place, time::timeout};
 
 use super::three;
@@ -37,4 +41,41 @@ async fn blocked_holder_keeps_its_lock_during_a_shutdown() {
         drop(unblock);
         assert_ne!(within(starts.recv()).await.unwrap().0, holder);
     });
+}
+
+#[mosaik::group(name = "blocked ticker", event = u64)]
+#[derive(Default)]
+struct Ticker {
+    ticks: u64,
+}
+
+#[mosaik::group]
+impl Ticker {
+    #[timer(every = "10ms")]
+    fn tick(&mut self, ctx: &Ctx) {
+        self.ticks += 1;
+        ctx.emit(self.ticks);
+    }
+
+    #[lead]
+    async fn block(lead: Lead<Self>, starts: mpsc::Sender<(Lead<Self>, blocking::Sender<()>)>) {
+        let (unblock, unblocked) = blocking::channel();
+        starts.try_send((lead, unblock)).unwrap();
+        block_in_place(|| unblocked.recv().unwrap_err());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn timers_wait_for_a_blocked_task_only_so_long() {
+    let (sender, mut starts) = mpsc::channel::<(Lead<Ticker>, blocking::Sender<()>)>(4);
+    let node = loopback(&unique("blocked ticker"))
+        .resource(sender)
+        .build()
+        .await
+        .unwrap();
+    let began = std::time::Instant::now();
+    Ticker::join(&node);
+    let (lead, _unblock) = within(starts.recv()).await.unwrap();
+    within(Lead::follow_turn(&lead).recv()).await.unwrap();
+    assert!(began.elapsed() >= Duration::from_secs(5));
 }

@@ -197,18 +197,20 @@ fn overlong_step_lets_the_lease_lapse() {
 }
 
 #[test]
-fn timers_wait_for_a_stopping_task_only_so_long() {
+fn last_step_keeps_other_tasks_and_defers_timers() {
     simulate(1, 3, async |world, hosts| {
         let (nodes, mut turns) = desks(world, &hosts).await;
-        let turn = next(&mut turns).await;
+        let (turn, (sender, mut others)) = (next(&mut turns).await, mpsc::channel(1));
+        let _task = Desk::join(&nodes[turn.at]).lead(move |_| announce(&sender, 0, ()));
+        let other = next(&mut others).await;
         let step = Lead::control(&turn.argument.0).step().unwrap();
         turn.argument.0.place(1, SECOND).await.unwrap();
-        let began = world.elapsed();
         tokio::join!(nodes[turn.at].shutdown(), async {
-            check_expiry(&turn, 1).await;
-            assert!((5..7).contains(&(world.elapsed() - began).as_secs()));
-            turn.argument.0.place(2, SECOND).await.unwrap();
+            world.sleep(SECOND * 8).await;
+            turn.argument.0.place(2, SECOND * 60).await.unwrap();
+            assert!(!other.work.is_closed());
             drop(step);
+            check_expiry(&next(&mut turns).await, 1).await;
         });
     });
 }

@@ -304,7 +304,7 @@ fn failing_task_is_reported_and_moves_the_lead() {
 #[test]
 #[ignore = "long"]
 fn voters_take_turns_until_the_task_recovers() {
-    simulate(2, 3, async |world, hosts| {
+    simulate(1, 3, async |world, hosts| {
         let mut trio = Trio::start(world, &hosts, 0b111).await;
         let mut leaders = Vec::new();
         while world.elapsed() < SECOND * 90 {
