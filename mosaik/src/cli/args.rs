@@ -568,9 +568,11 @@ pub(super) struct Import {
     /// for one
     #[arg(long, value_name = "PEER")]
     pub(super) at: Option<String>,
-    /// Import even if the group has already accepted commands; its current state is lost
+    /// Import even if the group has already accepted commands; its current state is saved, and then discarded
     #[arg(long)]
     pub(super) replace: bool,
+    #[command(flatten)]
+    pub(super) saving: super::replace::Saving,
     /// Print a JSON object
     #[arg(long)]
     pub(super) json: bool,

@@ -1,6 +1,6 @@
 //! `mosaik group import`: loads a group's state from a file.
 
-use std::{fs::File, io::BufReader, time::Duration};
+use std::{fs::File, io::BufReader, path::Path, time::Duration};
 
 use anyhow::{Context as _, bail};
 use data_encoding::HEXLOWER;
@@ -9,14 +9,16 @@ use serde_json::json;
 
 use super::{
     args::Import,
-    node,
+    export, node,
     output::{Output, note, printable},
     peers::settled,
+    replace::{self, UNSAVED},
     signal::{End, Interrupt},
     watcher::resolve_any,
 };
 use crate::{
     groups::{Export, ExportHeader, ImportStep, Importing},
+    id::PeerId,
     network::Network,
     rt,
 };
@@ -26,12 +28,12 @@ const TICK: Duration = Duration::from_millis(200);
 const BAR: &str = "{spinner} {msg} {bytes} of {total_bytes} {wide_bar} {bytes_per_sec}, {eta} left";
 /// The warning for `--replace`.
 const WARNING: &str = "\
-the file replaces the group's whole state, including commands that are acknowledged before the import ends.
-`mosaik group export` saves the current state.";
+the file replaces the group's whole state, including commands that are acknowledged before the import ends.";
 
 pub(super) async fn run(args: Import, interrupt: &Interrupt) -> anyhow::Result<End> {
     if args.replace {
         note(format_args!("warning: {WARNING}"));
+        replace::name_network(&args.network.name);
     }
     let file = args.file.clone();
     let read = rt::blocking(move || Export::read(BufReader::new(File::open(file)?)));
@@ -60,7 +62,17 @@ async fn import(network: &Network, args: &Import, export: Export) -> anyhow::Res
     let key = args.key.get();
     let groups = network.groups();
     let at = resolve_any(network, args.at.as_deref()).await?;
-    let importing = groups.import(export, at, key, args.replace);
+    let at = match at {
+        Some(at) => at,
+        None => groups.importer(&args.group).await.with_context(failed)?,
+    };
+    if args.replace && !args.saving.no_save {
+        save(network, args, at)
+            .await
+            .context(UNSAVED)
+            .with_context(failed)?;
+    }
+    let importing = groups.import(export, Some(at), key, args.replace);
     let mut importing = importing.await.with_context(failed)?;
     let version = transfer(&mut importing, &header).await?;
     if args.json {
@@ -82,6 +94,29 @@ async fn import(network: &Network, args: &Import, export: Export) -> anyhow::Res
         "`{}` has the state of {} from version {version} on",
         args.group,
         args.file.display()
+    ));
+    Ok(())
+}
+
+/// Exports the state that the import discards.
+async fn save(network: &Network, args: &Import, at: PeerId) -> anyhow::Result<()> {
+    let exporting = network
+        .groups()
+        .export(&args.group, Some(at), args.key.get())
+        .await?;
+    if !exporting.is_current() {
+        note("warning: the saved state may lack acknowledged writes");
+    }
+    // A pipe has no directory.
+    let source = args.file.canonicalize().ok().filter(|file| file.is_file());
+    let dir = args
+        .saving
+        .create_dir(source.as_deref().and_then(Path::parent))?;
+    let file = dir.join("state.export");
+    export::save(exporting, &file).await?;
+    note(format_args!(
+        "the current state is saved in {}",
+        file.display()
     ));
     Ok(())
 }

@@ -38,6 +38,7 @@ mod peers;
 mod publish;
 mod reach;
 mod recover;
+mod replace;
 mod run;
 mod schema;
 mod secrets;

@@ -110,6 +110,10 @@ impl Entry {
         self.offer(&offer::jobs_name(topic))
     }
 
+    pub(crate) fn restore_stage(&self) -> Option<offer::RestoreStage> {
+        offer::RestoreStage::decode(self.offer(offer::RESTORE)?)
+    }
+
     pub(super) fn version(&self) -> Version {
         self.record.version()
     }

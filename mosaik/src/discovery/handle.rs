@@ -256,11 +256,11 @@ impl Discovery {
         for offer in offers {
             offer.encode(&mut produces, &mut consumes);
         }
-        // A topic with a reserved name must not pass for a service.
-        consumes.retain(|it| offer::as_service(it).is_none());
+        // A topic with a reserved name must not pass for another offer.
+        consumes.retain(|it| !offer::is_foreign(it));
         self.edit(|body| {
             body.produces = produces;
-            body.consumes.retain(|it| offer::as_service(it).is_some());
+            body.consumes.retain(offer::is_foreign);
             body.consumes.splice(..0, consumes);
         })
     }
@@ -276,6 +276,14 @@ impl Discovery {
 
     pub(crate) fn withdraw_service(&self, name: &str) {
         self.reduce(|body| (body.consumes).retain(|it| offer::as_service(it) != Some(name)));
+    }
+
+    /// Replaces the stage in the local entry. Fails if there are too many offers.
+    pub(crate) fn set_restore_stage(&self, stage: offer::RestoreStage) -> Result<(), EntryError> {
+        self.edit(|body| {
+            body.consumes.retain(|it| it.name != offer::RESTORE);
+            Offer::Restore(stage).encode(&mut body.produces, &mut body.consumes);
+        })
     }
 
     /// Replaces the groups in the local entry.

@@ -68,7 +68,10 @@ pub use proto::{
 pub use snapshot::Catalog;
 
 pub(crate) use config::Config;
-pub(crate) use proto::{offer::Offer, pages::MAX_LISTED};
+pub(crate) use proto::{
+    offer::{Offer, RestoreStage},
+    pages::MAX_LISTED,
+};
 #[cfg(feature = "dht")]
 pub(crate) use rendezvous::dht;
 pub(crate) use rendezvous::hosts;

@@ -46,9 +46,9 @@ mod supervisor;
 
 pub use admin::{
     CharterOrderError, ExportError, ExportRefused, Exporting, GroupReport, ImportError,
-    ImportRefused, ImportStep, Importing, MemberReport, MemberRole, Part, Place, RecoverAtError,
-    RepairError, ReportError, SchemaReport, SteerError, Steered, Unanswered, Upgrade, UpgradeError,
-    Verification,
+    ImportRefused, ImportStep, Importing, LiftError, MemberReport, MemberRole, Part, Place,
+    RecoverAtError, RepairError, ReportError, SchemaReport, SteerError, Steered, Unanswered,
+    Upgrade, UpgradeError, Verification,
 };
 #[doc(hidden)]
 pub use api::call::{Batch, BatchOfAtMostTwelve};
@@ -91,6 +91,7 @@ pub use admin::{ExportRefused as NoExport, ImportRefused as NoImport};
 
 pub(crate) use api::caller::{append, append_arguments, decode_all};
 pub(crate) use common::options::{Names, setters};
+pub(crate) use member::peers::{LIFT_MARKER, RestoreConfig};
 pub(crate) use message::peer::MAX_ZONE;
 pub(crate) use supervisor::{facts::NodeFacts, node::Config};
 

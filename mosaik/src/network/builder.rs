@@ -46,6 +46,7 @@ pub struct Builder {
     pub(super) zone: Option<String>,
     spread: bool,
     reads_env: bool,
+    pub(super) awaits_restore: bool,
     conditions: Vec<String>,
     resources: groups::Resources,
     task_grace: Duration,
@@ -86,6 +87,7 @@ impl Builder {
             zone: None,
             spread: false,
             reads_env: false,
+            awaits_restore: false,
             conditions: Vec::new(),
             http: None,
             key: None,
@@ -131,12 +133,24 @@ impl Builder {
     /// - As the `mosaik` command reads them: `MOSAIK_NETWORK`, `MOSAIK_BOOTSTRAP`, `MOSAIK_OFFLINE`, `MOSAIK_NO_DHT`,
     ///   `MOSAIK_NO_LAN`, `MOSAIK_DHT_BOOTSTRAP`, `MOSAIK_SHARED_SECRET`, `MOSAIK_SHARED_SECRET_FILE`,
     ///   `MOSAIK_ALSO_ACCEPT_SECRET`, `MOSAIK_SECRET_KEY` and `MOSAIK_ACCESS_TICKET`.
-    /// - Single values: `MOSAIK_NAME`, `MOSAIK_ZONE`, `MOSAIK_DATA_DIR` and `MOSAIK_HTTP`.
+    /// - Single values: `MOSAIK_NAME`, `MOSAIK_ZONE`, `MOSAIK_DATA_DIR`, `MOSAIK_HTTP` and `MOSAIK_AWAIT_RESTORE`.
     /// - Lists with commas: `MOSAIK_TAGS`, `MOSAIK_FOUNDED_BY`, `MOSAIK_BIND` and `MOSAIK_RELAYS`.
     ///
     /// A bad value makes [`build`](Self::build) fail with [`BuildError::Variable`]. A simulated node reads no variable.
     pub fn env(mut self) -> Self {
         self.reads_env = true;
+        self
+    }
+
+    /// Keeps empty groups and stores out of service until a backup is restored. Default: off.
+    ///
+    /// A group that has applied no command and no import takes imports, but is not online. It fires no timer and starts no
+    /// task. Its commands and queries wait, and time out with [`AwaitsRestore`](groups::Unavailable::AwaitsRestore).
+    ///
+    /// `mosaik restore` and [`Groups::lift_await_restore`] lift the mode for good. The data directory records the lift,
+    /// and new nodes learn of it from their peers, so this option can stay set.
+    pub fn await_restore(mut self) -> Self {
+        self.awaits_restore = true;
         self
     }
 
@@ -607,6 +621,11 @@ impl Builder {
                 founded_by: self.founded_by.as_deref().map(Into::into),
             },
             heal: self.heal_damaged_logs,
+            restore: groups::RestoreConfig {
+                is_awaited: self.awaits_restore,
+                is_lifted: data_dir.is_some_and(|dir| dir.has_lift),
+                data_dir: data_dir.map(|dir| dir.path().to_path_buf()),
+            },
             dir: data_dir.map(DataDir::groups),
             bootstrap: bootstrap.iter().map(|addr| addr.peer).collect(),
             rendezvous: !simulated,

@@ -13,6 +13,7 @@ use std::{
 
 use super::{BuildError, keyfile, sockets};
 use crate::{
+    groups::LIFT_MARKER,
     id::{NetworkId, SecretKey},
     rt::{self, fs},
 };
@@ -26,6 +27,8 @@ const NETWORK: &str = "network";
 #[derive(Clone, Debug)]
 pub(super) struct DataDir {
     path: PathBuf,
+    /// Whether an earlier run has recorded that the network awaits no restore.
+    pub(super) has_lift: bool,
     lock: Arc<Mutex<Option<Lock>>>,
 }
 
@@ -55,7 +58,13 @@ impl DataDir {
         let lock = lock(&path)?;
         claim_for_network(&path, network)?;
         let lock = Arc::new(Mutex::new(lock));
-        Ok(Self { path, lock })
+        let has_lift =
+            fs::exists(&path.join(LIFT_MARKER)).map_err(|error| unusable(&path, &error))?;
+        Ok(Self {
+            path,
+            has_lift,
+            lock,
+        })
     }
 
     /// Loads the secret key, creating it if needed.

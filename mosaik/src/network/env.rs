@@ -94,6 +94,9 @@ const VARIABLES: &[(&str, Setter)] = &[
     ("MOSAIK_DATA_DIR", |it, text| {
         set(&mut it.data_dir, Some(text.into()))
     }),
+    ("MOSAIK_AWAIT_RESTORE", |it, text| {
+        set(&mut it.awaits_restore, is_true(text))
+    }),
     ("MOSAIK_HTTP", |it, text| match cfg!(feature = "http") {
         true => set(&mut it.http, Some(address(text)?)),
         false => Err("build the program with mosaik's feature `http`".into()),
@@ -185,6 +188,8 @@ mod tests {
             "b:1, c:1",
             new().bootstrap(["b:1", "c:1"]),
         );
+        check(new(), "AWAIT_RESTORE", "1", new().await_restore());
+        check(new().await_restore(), "AWAIT_RESTORE", "no", new());
         check(new(), "OFFLINE", "1", new().offline());
         check(new().offline(), "OFFLINE", "False", new());
         check(new().offline(), "OFFLINE", "", new().offline());

@@ -8,6 +8,7 @@ use super::{args::Target, manifest::without_bom};
 use crate::{
     cli::output::{note, printable},
     compact::VecMap,
+    groups::Unavailable,
     id::PeerId,
     network::Network,
     rt,
@@ -17,10 +18,13 @@ use crate::{
 pub(super) const RETRY: Duration = Duration::from_millis(250);
 
 /// The keys of the groups, and the time to wait for each group.
+#[derive(Clone)]
 pub(super) struct Access {
     keys: VecMap<String, Option<String>>,
     default_key: Option<String>,
     timeout: Duration,
+    /// Whether a member that awaits a restore counts as online.
+    is_for_import: bool,
 }
 
 /// Why an attempt on a member failed.
@@ -45,7 +49,15 @@ impl Access {
             keys: keys.unwrap_or_default(),
             default_key: target.key.get().map(str::to_owned),
             timeout: target.timeout,
+            is_for_import: false,
         })
+    }
+
+    pub(super) fn for_import(&self) -> Self {
+        Self {
+            is_for_import: true,
+            ..self.clone()
+        }
     }
 
     pub(super) fn key(&self, group: &str) -> Option<&str> {
@@ -65,7 +77,7 @@ impl Access {
         let began = rt::now();
         let mut has_waited = false;
         loop {
-            let why = match round(network, group, &attempt).await {
+            let why = match self.round(network, group, &attempt).await {
                 Err(Failure::Passing(why)) if rt::now() - began < self.timeout => why,
                 result => return result,
             };
@@ -76,30 +88,35 @@ impl Access {
             rt::sleep(RETRY).await;
         }
     }
-}
 
-async fn round<T>(
-    network: &Network,
-    group: &str,
-    attempt: &impl AsyncFn(PeerId) -> Result<T, Failure>,
-) -> Result<T, Failure> {
-    let report = network.groups().report(group).await;
-    let report = report.map_err(|error| Failure::Passing(error.into()))?;
-    if report.charters().len() > 1 {
-        let why = anyhow!("its members hold different charters; `mosaik group end` ends one");
-        return Err(Failure::Passing(why));
-    }
-    let mut why = anyhow!("it is not online; `mosaik group show` says why");
-    let members = report.online_members().into_iter();
-    let (older, newer): (Vec<_>, Vec<_>) =
-        members.partition(|member| network.groups().is_before_0_1_2(*member));
-    for member in if newer.is_empty() { older } else { newer } {
-        match attempt(member).await {
-            Err(Failure::Passing(error)) => why = error,
-            result => return result,
+    /// Like `on_member`, without a wait.
+    pub(super) async fn round<T>(
+        &self,
+        network: &Network,
+        group: &str,
+        attempt: &impl AsyncFn(PeerId) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let report = network.groups().report(group).await;
+        let report = report.map_err(|error| Failure::Passing(error.into()))?;
+        if report.charters().len() > 1 {
+            let why = anyhow!("its members hold different charters; `mosaik group end` ends one");
+            return Err(Failure::Passing(why));
         }
+        let mut why = anyhow!("it is not online; `mosaik group show` says why");
+        if !self.is_for_import && report.answers().any(|it| it.awaits_restore()) {
+            why = anyhow!("{}", Unavailable::AwaitsRestore);
+        }
+        let members = report.online_members(self.is_for_import).into_iter();
+        let (older, newer): (Vec<_>, Vec<_>) =
+            members.partition(|member| network.groups().is_before_0_1_2(*member));
+        for member in if newer.is_empty() { older } else { newer } {
+            match attempt(member).await {
+                Err(Failure::Passing(error)) => why = error,
+                result => return result,
+            }
+        }
+        Err(Failure::Passing(why))
     }
-    Err(Failure::Passing(why))
 }
 
 fn read_keys(path: &Path) -> anyhow::Result<VecMap<String, Option<String>>> {

@@ -6,6 +6,7 @@ use clap::Args;
 
 use crate::cli::{
     args::{GroupKey, parse_duration},
+    replace::Saving,
     watcher::Watcher,
 };
 
@@ -32,13 +33,19 @@ pub(in crate::cli) struct Backup {
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Restore {
     /// Directory that `mosaik backup` wrote
-    pub(super) dir: PathBuf,
+    #[arg(required_unless_present = "lift")]
+    pub(super) dir: Option<PathBuf>,
     /// Groups and stores to restore; by default all of the backup
     #[arg(value_name = "GROUP")]
     pub(super) groups: Vec<String>,
-    /// Restore also groups that have already accepted commands; their current states are lost
-    #[arg(long)]
+    /// Restore also groups that have already accepted commands; their current states are saved, and then discarded
+    #[arg(long, requires = "dir")]
     pub(super) replace: bool,
+    #[command(flatten)]
+    pub(super) saving: Saving,
+    /// End the network's wait for a restore, even without a whole backup; the groups that still wait start empty
+    #[arg(long)]
+    pub(super) lift: bool,
     /// Print a JSON object
     #[arg(long)]
     pub(super) json: bool,

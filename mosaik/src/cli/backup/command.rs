@@ -24,7 +24,8 @@ const RESTORE_EXAMPLES: &str = "\
 Examples:
   mosaik restore backups/monday              fill newly founded groups, or continue an interrupted restore
   mosaik restore backups/monday orders --replace
-                                             set one group back, and lose its current state
+                                             save the state of one group, and set the group back
+  mosaik restore --lift                      let the groups that await a restore start empty
 
 Exit codes:
   0    all groups are restored

@@ -1,5 +1,7 @@
 //! `mosaik backup`: exports each group into a directory.
 
+use std::path::Path;
+
 use anyhow::{Context as _, anyhow, ensure};
 
 use super::{
@@ -67,18 +69,8 @@ async fn save_all(
             saved.len() + 1,
             wanted.len()
         ));
-        let exporting = open(network, group, access, args.allow_stale).await;
-        let exporting =
-            exporting.with_context(|| format!("cannot export `{}`", printable(group)))?;
-        let (header, is_current) = (exporting.header().clone(), exporting.is_current());
-        if !is_current {
-            note(format_args!(
-                "warning: the state of `{}` may lack acknowledged writes",
-                printable(group)
-            ));
-        }
-        let digest = export::save(exporting, &args.dir.join(file_name(group))).await?;
-        saved.insert(group.clone(), Saved::new(&header, digest, is_current));
+        let export = save(network, group, access, args.allow_stale, &args.dir).await?;
+        saved.insert(group.clone(), export);
     }
     ensure!(
         !saved.is_empty(),
@@ -86,6 +78,27 @@ async fn save_all(
         network.explain()
     );
     Ok((saved.into_values().collect(), search.gaps))
+}
+
+/// Exports one group into the directory of a backup.
+pub(super) async fn save(
+    network: &Network,
+    group: &str,
+    access: &Access,
+    allow_stale: bool,
+    dir: &Path,
+) -> anyhow::Result<Saved> {
+    let exporting = open(network, group, access, allow_stale).await;
+    let exporting = exporting.with_context(|| format!("cannot export `{}`", printable(group)))?;
+    let (header, is_current) = (exporting.header().clone(), exporting.is_current());
+    if !is_current {
+        note(format_args!(
+            "warning: the state of `{}` may lack acknowledged writes",
+            printable(group)
+        ));
+    }
+    let digest = export::save(exporting, &dir.join(file_name(group))).await?;
+    Ok(Saved::new(&header, digest, is_current))
 }
 
 /// Starts an export that holds all acknowledged writes of the group.

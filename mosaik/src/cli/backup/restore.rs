@@ -1,13 +1,20 @@
 //! `mosaik restore`: checks all files and all groups, then imports one group after another.
+//!
+//! A program may join a group only once another is restored. If the network awaits a restore, the command therefore works
+//! in rounds, each with the groups that are ready. The mode is lifted last, so an interrupted restore leaves the rest waiting.
+
+use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use futures::{StreamExt as _, stream};
 use serde_json::json;
 
 use super::{
-    access::{Access, Failure},
+    access::{Access, Failure, RETRY},
     args::Restore,
-    manifest::{Manifest, Saved},
+    create,
+    directory::Directory,
+    manifest::{Gaps, Manifest, Saved},
     verify::{self, Checked},
 };
 use crate::{
@@ -15,9 +22,12 @@ use crate::{
         import, node,
         output::{note, print, printable},
         peers::settled,
+        replace::{self, UNSAVED},
         signal::{End, Interrupt},
     },
+    compact::VecMap,
     groups::{Export, ImportError, ImportRefused},
+    insight::WATCHER,
     network::Network,
     rt,
 };
@@ -25,11 +35,21 @@ use crate::{
 /// The number of groups that are checked at a time.
 const CONCURRENT_CHECKS: usize = 16;
 const UNCHANGED: &str = "nothing was restored";
+const UNLIFTED: &str =
+    "the groups are restored, but some nodes still wait; run `mosaik restore --lift`";
+const STILL_WAITING: &str =
+    "empty groups still await a restore; restore the whole backup, or run `mosaik restore --lift`";
 
 pub(super) async fn run(args: Restore, interrupt: &Interrupt) -> anyhow::Result<End> {
+    let args = &args;
+    let Some(dir) = &args.dir else {
+        return only_lift(args, interrupt).await;
+    };
     let access = Access::new(&args.target)?;
-    let groups = chosen(&args).context(UNCHANGED)?;
-    let checked = verify::check(&args.dir, &groups, interrupt).await;
+    let manifest = Manifest::read(dir).context(UNCHANGED)?;
+    let in_backup = manifest.groups.len();
+    let groups = chosen(manifest, args).context(UNCHANGED)?;
+    let checked = verify::check(dir, &groups, interrupt).await;
     let Some(checked) = checked.context(UNCHANGED)? else {
         return Ok(End::Interrupted);
     };
@@ -37,30 +57,72 @@ pub(super) async fn run(args: Restore, interrupt: &Interrupt) -> anyhow::Result<
         note(
             "warning: the backup replaces the whole state of each group, including writes during the restore",
         );
+        replace::name_network(args.target.watcher.network());
     }
     let builder = args.target.watcher.builder()?;
     node::with(builder, interrupt, |network| async move {
         settled(&network).await;
         let restorer = Restorer {
-            network,
+            network: &network,
             args,
-            access,
+            dir,
+            groups: &groups,
+            checked,
+            access: access.for_import(),
+            export_access: access,
         };
-        let missing = restorer.check_groups(&checked).await.context(UNCHANGED)?;
-        let versions = restorer.restore_all(&groups, missing).await?;
-        print(results(&groups, &versions, restorer.args.json))?;
-        note(format_args!(
-            "the backup in {} is restored",
-            restorer.args.dir.display()
-        ));
+        let versions = restorer.restore_all().await?;
+        if network.groups().is_restore_awaited() {
+            match args.lift || groups.len() == in_backup {
+                true => lift(&network).await.context(UNLIFTED)?,
+                false => note(STILL_WAITING),
+            }
+        }
+        print(results(&groups, &versions, args.json))?;
+        note(format_args!("the backup in {} is restored", dir.display()));
         Ok(End::Done)
     })
     .await
 }
 
+async fn only_lift(args: &Restore, interrupt: &Interrupt) -> anyhow::Result<End> {
+    let builder = args.target.watcher.builder()?;
+    node::with(builder, interrupt, |network| async move {
+        let began = rt::now();
+        let is_found = || {
+            network
+                .discovery()
+                .catalog()
+                .iter()
+                .any(|it| !it.has_tag(WATCHER))
+        };
+        settled(&network).await;
+        while !is_found() {
+            ensure!(
+                rt::now() - began < args.target.timeout,
+                "no node was found\n{}",
+                network.explain()
+            );
+            settled(&network).await;
+        }
+        match network.groups().is_restore_awaited() {
+            true => lift(&network).await?,
+            false => note("no running node awaits a restore"),
+        }
+        print(results(&[], &[], args.json))?;
+        Ok(End::Done)
+    })
+    .await
+}
+
+async fn lift(network: &Network) -> anyhow::Result<()> {
+    network.groups().lift_await_restore().await?;
+    note("the network no longer awaits a restore");
+    Ok(())
+}
+
 /// The groups of the backup that the arguments name.
-fn chosen(args: &Restore) -> anyhow::Result<Vec<Saved>> {
-    let manifest = Manifest::read(&args.dir)?;
+fn chosen(manifest: Manifest, args: &Restore) -> anyhow::Result<Vec<Saved>> {
     manifest.gaps.warn();
     let mut groups = manifest.groups;
     for name in &args.groups {
@@ -81,71 +143,128 @@ fn chosen(args: &Restore) -> anyhow::Result<Vec<Saved>> {
     Ok(groups)
 }
 
-struct Restorer {
-    network: Network,
-    args: Restore,
+struct Restorer<'a> {
+    network: &'a Network,
+    args: &'a Restore,
+    dir: &'a Path,
+    groups: &'a [Saved],
+    /// In the order of `groups`.
+    checked: Vec<Checked>,
     access: Access,
+    export_access: Access,
 }
 
-impl Restorer {
-    /// Fails unless each group accepts its state, and names each group that does not. Returns for each
-    /// group whether it still lacks the state.
-    async fn check_groups(&self, checked: &[Checked]) -> anyhow::Result<Vec<bool>> {
-        let checks = stream::iter(checked).map(|checked| self.check_group(checked));
-        let answers: Vec<_> = checks.buffered(CONCURRENT_CHECKS).collect().await;
-        let mut missing = Vec::new();
-        for ((header, _), answer) in checked.iter().zip(answers) {
-            match answer {
-                Ok(is_missing) => missing.push(is_missing),
-                Err(error) => note(format_args!(
-                    "cannot restore `{}`: {error:#}",
-                    printable(&header.group)
-                )),
+/// By position in the backup, the version at which a group got its state, or `None` if an earlier run restored the group.
+type Versions = VecMap<usize, Option<u64>>;
+
+impl Restorer<'_> {
+    async fn restore_all(&self) -> anyhow::Result<Vec<Option<u64>>> {
+        let (mut versions, all) = (Versions::new(), self.groups.len());
+        let partial =
+            |done| format!("only {done} of {all} groups are restored; run the command again");
+        while versions.len() < all {
+            let outcome = || match versions.len() {
+                0 => UNCHANGED.into(),
+                done => partial(done),
+            };
+            let ready = self.next_round(&versions).await.with_context(outcome)?;
+            if self.args.replace && !self.args.saving.no_save {
+                self.save(&ready)
+                    .await
+                    .context(UNSAVED)
+                    .with_context(outcome)?;
+            }
+            for (at, is_missing) in ready {
+                let (saved, done) = (&self.groups[at], versions.len());
+                note(format_args!("group {} of {all}", done + 1));
+                let version = match is_missing {
+                    true => self.restore(saved).await,
+                    false => Ok(None),
+                };
+                versions.insert(at, version.with_context(|| partial(done))?);
+                note(format_args!("`{}` is restored", printable(&saved.group)));
             }
         }
-        let unready = checked.len() - missing.len();
-        ensure!(
-            unready == 0,
-            "{unready} of {} groups cannot take the backup",
-            checked.len()
-        );
-        Ok(missing)
+        Ok(versions.into_values().collect())
     }
 
-    async fn check_group(&self, checked: &Checked) -> anyhow::Result<bool> {
+    /// Waits until all remaining groups accept their states, or some do in a network that awaits a restore. Returns for each
+    /// of these groups whether it still lacks the state. A failure names each group that does not accept.
+    async fn next_round(&self, done: &Versions) -> anyhow::Result<VecMap<usize, bool>> {
+        let all = self.groups.len();
+        let mut asked: Vec<_> = (0..all).filter(|at| !done.contains_key(at)).collect();
+        let (mut ready, mut refused, mut waits_since) = (VecMap::new(), 0, None);
+        loop {
+            let is_late =
+                waits_since.is_some_and(|since| rt::now() - since >= self.args.target.timeout);
+            let checks = stream::iter(std::mem::take(&mut asked))
+                .map(|at| async move { (at, self.check_group(&self.checked[at]).await) });
+            let answers: Vec<_> = checks.buffered(CONCURRENT_CHECKS).collect().await;
+            for (at, answer) in answers {
+                let group = &self.groups[at].group;
+                match answer {
+                    Ok(is_missing) => _ = ready.insert(at, is_missing),
+                    Err(Failure::Passing(why)) if !is_late => {
+                        if waits_since.is_none() {
+                            note(printable(&format!("waiting for `{group}`: {why:#}")));
+                        }
+                        asked.push(at);
+                    }
+                    Err(Failure::Passing(why) | Failure::Lasting(why)) => {
+                        note(printable(&format!("cannot restore `{group}`: {why:#}")));
+                        refused += 1;
+                    }
+                }
+            }
+            let is_decided = refused > 0 || !ready.is_empty();
+            if asked.is_empty() || (is_decided && self.network.groups().is_restore_awaited()) {
+                ensure!(
+                    refused == 0,
+                    "{refused} of {all} groups cannot take the backup"
+                );
+                return Ok(ready);
+            }
+            waits_since.get_or_insert_with(rt::now);
+            rt::sleep(RETRY).await;
+        }
+    }
+
+    async fn check_group(&self, checked: &Checked) -> Result<bool, Failure> {
         let (groups, group) = (self.network.groups(), &checked.0.group);
         let (key, replace) = (self.access.key(group), self.args.replace);
         let attempt = async |at| {
             let answer = groups.check_restore(checked.clone(), at, key, replace);
             accepted(answer.await, groups.is_before_0_1_2(at))
         };
-        Ok(self
-            .access
-            .on_member(&self.network, group, attempt)
-            .await?
-            .is_some())
+        let answer = self.access.round(self.network, group, &attempt).await?;
+        Ok(answer.is_some())
     }
 
-    /// Returns the version at which each group got its state, or `None` if an earlier run restored the group.
-    async fn restore_all(
-        &self,
-        groups: &[Saved],
-        missing: Vec<bool>,
-    ) -> anyhow::Result<Vec<Option<u64>>> {
-        let mut versions = Vec::new();
-        for (saved, is_missing) in groups.iter().zip(missing) {
-            let (done, all) = (versions.len(), groups.len());
-            note(format_args!("group {} of {all}", done + 1));
-            let version = match is_missing {
-                true => self.restore(saved).await,
-                false => Ok(None),
-            };
-            let partial =
-                || format!("only {done} of {all} groups are restored; run the command again");
-            versions.push(version.with_context(partial)?);
-            note(format_args!("`{}` is restored", printable(&saved.group)));
+    /// Saves the current states of these groups as a backup of its own. A group that awaits a restore has no state.
+    async fn save(&self, ready: &VecMap<usize, bool>) -> anyhow::Result<()> {
+        let (began, mut names) = (rt::unix_millis(), Vec::new());
+        for name in ready.keys().map(|at| &self.groups[*at].group) {
+            let report = self.network.groups().report(name).await?;
+            if !report.answers().any(|it| it.leads() && it.awaits_restore()) {
+                names.push(name);
+            }
         }
-        Ok(versions)
+        if names.is_empty() {
+            return Ok(());
+        }
+        let dir = self.args.saving.create_dir(Some(self.dir))?;
+        let (directory, mut saved) = (Directory::claim(&dir)?, Vec::new());
+        for name in names {
+            // Members before 0.1.2 confirm no state, and a stale copy is better than none.
+            saved.push(create::save(self.network, name, &self.export_access, true, &dir).await?);
+        }
+        let network = self.args.target.watcher.network();
+        directory.finish(&Manifest::new(network, began, saved, Gaps::default())?)?;
+        note(format_args!(
+            "the current states are saved in {}",
+            dir.display()
+        ));
+        Ok(())
     }
 
     async fn restore(&self, saved: &Saved) -> anyhow::Result<Option<u64>> {
@@ -158,7 +277,7 @@ impl Restorer {
             let importing = accepted(answer, groups.is_before_0_1_2(at))?;
             Ok(importing.map(|importing| (importing, header)))
         };
-        let started = self.access.on_member(&self.network, group, attempt).await;
+        let started = self.access.on_member(self.network, group, attempt).await;
         let failed = || format!("cannot restore `{}`", printable(group));
         match started.map_err(anyhow::Error::from).with_context(failed)? {
             Some((mut importing, header)) => {
@@ -170,7 +289,7 @@ impl Restorer {
     }
 
     async fn load(&self, saved: &Saved) -> anyhow::Result<Export> {
-        let (dir, saved) = (self.args.dir.clone(), saved.clone());
+        let (dir, saved) = (self.dir.to_owned(), saved.clone());
         rt::blocking(move || {
             let mut state = Vec::new();
             let room = state.try_reserve_exact(usize::try_from(saved.bytes)?);

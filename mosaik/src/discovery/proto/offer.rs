@@ -10,6 +10,8 @@ use crate::compact::VecSet;
 const FENCE: &str = "mosaik/fence/";
 const JOBS: &str = "mosaik/jobs/";
 const SERVICE: &str = "mosaik/service/";
+/// Extends `FENCE`, so that older versions do not list it as a topic.
+pub(crate) const RESTORE: &str = "mosaik/fence/ restore";
 
 /// Something that a node announces in its entry.
 #[derive(Clone, Debug)]
@@ -28,6 +30,30 @@ pub(crate) enum Offer<'a> {
         name: &'a str,
         instance: u64,
     },
+    Restore(RestoreStage),
+}
+
+/// A node's part in the wait for a restore. The numbers travel in entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RestoreStage {
+    /// All empty groups of the node wait.
+    Awaiting = 0,
+    /// Only the empty groups that the node shares with an awaiting writer wait.
+    Sharing = 1,
+    /// The node orders all nodes to stop waiting.
+    Lifting = 2,
+    Lifted = 3,
+}
+
+impl RestoreStage {
+    pub(crate) fn decode(offer: &TopicInfo) -> Option<Self> {
+        let all = [Self::Awaiting, Self::Sharing, Self::Lifting, Self::Lifted];
+        all.into_iter().find(|it| Some(*it as u64) == number(offer))
+    }
+
+    pub(crate) fn waits(self) -> bool {
+        matches!(self, Self::Awaiting | Self::Sharing)
+    }
 }
 
 impl Offer<'_> {
@@ -38,6 +64,7 @@ impl Offer<'_> {
             Self::Consumes(topic) => return consumes.push(topic),
             Self::Fence { topic, token } => (fence_name(topic), Some(padded(token))),
             Self::Service { name, instance } => (service_name(name), Some(padded(instance))),
+            Self::Restore(stage) => (RESTORE.into(), Some(padded(stage as u64))),
             Self::OpenJobs(topic) => (jobs_name(&topic.name), topic.fingerprint),
         };
         consumes.push(TopicInfo { name, fingerprint });
@@ -74,6 +101,11 @@ pub(crate) fn service_name(service: &str) -> String {
 /// The name of the service for which a consumed topic stands.
 pub(crate) fn as_service(topic: &TopicInfo) -> Option<&str> {
     topic.name.strip_prefix(SERVICE)
+}
+
+/// Whether a consumed topic stands for an offer that streams do not make.
+pub(crate) fn is_foreign(topic: &TopicInfo) -> bool {
+    as_service(topic).is_some() || topic.name == RESTORE
 }
 
 /// Whether a consumed topic stands for another offer.

@@ -110,7 +110,7 @@ impl Groups {
     ) -> Result<(), CharterOrderError> {
         let report = self.report(name).await?;
         let mut recipients = recipients(order, members(&report, charter));
-        let is_lost = |it: &&MemberReport| !it.online && it.role != MemberRole::Superseded;
+        let is_lost = |it: &&MemberReport| !it.works() && it.role != MemberRole::Superseded;
         if order == CharterRequest::End && recipients.iter().all(is_lost) {
             recipients.extend(
                 report
@@ -154,7 +154,7 @@ impl Groups {
 fn recipients(order: CharterRequest, members: Vec<&MemberReport>) -> Vec<&MemberReport> {
     let ends = order == CharterRequest::End;
     let mut leaders = members.iter().filter(|view| view.leads());
-    match leaders.find(|view| view.online || !ends) {
+    match leaders.find(|view| view.works() || !ends) {
         Some(leader) => vec![*leader],
         None if ends => members,
         None => members.into_iter().take(1).collect(),

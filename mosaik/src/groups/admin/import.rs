@@ -298,14 +298,14 @@ impl Groups {
         Ok(ImportRoute::Peer(Box::new(transfer)))
     }
 
-    /// Waits for an online member to send the state to.
-    async fn importer(&self, name: &str) -> Result<PeerId, ImportError> {
+    /// Waits for a member that is online or awaits a restore.
+    pub(crate) async fn importer(&self, name: &str) -> Result<PeerId, ImportError> {
         let founded = async {
             loop {
                 let report = self.report(name).await.ok();
                 let online = report.as_ref().and_then(|report| {
                     let mut members = report.agreed();
-                    members.find(|member| member.online)
+                    members.find(|member| member.works())
                 });
                 if let Some(member) = online {
                     return member.peer;

@@ -6,7 +6,7 @@
 //!
 //! - `report` defines the reports of members, [`own_report`] writes them, and [`ask`] collects them.
 //! - [`recover`] asks a member to recover from a lost quorum.
-//! - [`export`] and [`import`] transfer a state.
+//! - [`export`] and [`import`] transfer a state, and [`lift`] ends the wait for a restore.
 //! - [`steer`] moves a lead, retires a member, and drains a node.
 //! - [`serve`] is the member's side of all these requests.
 
@@ -17,6 +17,7 @@ mod export;
 #[path = "../../../harnesses/admin.rs"]
 mod fuzz;
 mod import;
+mod lift;
 mod message;
 mod own_report;
 mod recover;
@@ -32,6 +33,7 @@ pub use ask::Unanswered;
 pub use charter::CharterOrderError;
 pub use export::{ExportError, ExportRefused, Exporting};
 pub use import::{ImportError, ImportRefused, ImportStep, Importing};
+pub use lift::LiftError;
 pub use recover::RecoverAtError;
 pub use report::{GroupReport, MemberReport, MemberRole, Part, Place, ReportError};
 pub use schema::{SchemaReport, UpgradeError};

@@ -3,7 +3,7 @@
 use super::report::{MemberReport, MemberRole, Place};
 use crate::{
     groups::{
-        common::status::{GroupStatus, Phase, SICK},
+        common::status::{GroupStatus, Phase, SICK, TAKES_RESTORE},
         member::peers::PeerTable,
         supervisor::facts::{GroupFacts, lag},
     },
@@ -120,6 +120,9 @@ fn notes(status: &GroupStatus) -> Vec<String> {
     notes.extend(status.sickness.iter().map(|why| format!("{SICK}{why}")));
     let unavailable = status.unavailable.as_ref().map(|why| status.describe(why));
     notes.extend(unavailable.map(|why| format!("not available: {why}")));
+    if status.awaits_restore() && status.works() {
+        notes.push(TAKES_RESTORE.into());
+    }
     notes.extend(
         status
             .recovery

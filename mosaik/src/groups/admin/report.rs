@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ask::Unanswered;
 use crate::{
-    groups::common::status::{CHANGED, REPAIRED, SICK},
+    groups::common::status::{CHANGED, REPAIRED, SICK, TAKES_RESTORE},
     id::{GroupId, PeerId},
 };
 
@@ -73,6 +73,16 @@ pub struct MemberReport {
 }
 
 impl MemberReport {
+    /// Whether the member is offline only because it [awaits a restore](crate::Builder::await_restore).
+    pub fn awaits_restore(&self) -> bool {
+        self.notes.iter().any(|note| note == TAKES_RESTORE)
+    }
+
+    /// Whether the member is online, or lacks only a restore.
+    pub(super) fn works(&self) -> bool {
+        self.online || self.awaits_restore()
+    }
+
     /// If a majority has outvoted this member since its start, returns the note that says why.
     pub fn repaired(&self) -> Option<&str> {
         let mut notes = self.notes.iter().map(String::as_str);
@@ -217,7 +227,7 @@ impl GroupReport {
             present.count() > voters().count() / 2
         };
         let mut views = self.answers();
-        views.any(|view| view.leads() && view.online && has_quorum(view))
+        views.any(|view| view.leads() && view.works() && has_quorum(view))
     }
 
     /// Whether no member is online, and too few voters for a quorum are known to exist. A durable voter
@@ -240,7 +250,7 @@ impl GroupReport {
                 Err(_) => true,
             })
         };
-        self.answers().all(|report| !report.online)
+        self.answers().all(|report| !report.works())
             && voters().count() > 0
             && voters().filter(exists).count() <= voters().count() / 2
     }

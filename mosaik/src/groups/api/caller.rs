@@ -164,7 +164,7 @@ impl Caller {
     /// Catches up with the log, unless the turn of a leader task ends first.
     async fn catch_up(&self) -> Result<u64, GroupError> {
         let Some(permit) = &self.permit else {
-            return ClientSession::catch_up(&self.shared).await;
+            return ClientSession::catch_up_restored(&self.shared).await;
         };
         tokio::select! {
             biased;

@@ -53,7 +53,8 @@ impl Groups {
         connections: mpsc::Receiver<Connection>,
         tcp: TcpCarrier,
     ) -> Self {
-        let peer_table = PeerTable::start(mesh, connections, tcp, admin::serve);
+        let peer_table =
+            PeerTable::start(mesh, connections, tcp, admin::serve, config.restore.clone());
         Self {
             inner: Node::new(config, peer_table, admin::is_led),
         }

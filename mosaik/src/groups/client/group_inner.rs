@@ -1,6 +1,9 @@
 //! The state that a group's handles share with its driver.
 
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{
+    Arc, Mutex, OnceLock,
+    atomic::{AtomicBool, Ordering},
+};
 
 use super::{
     charter_requests::{CharterRequests, RECOVERY},
@@ -51,6 +54,7 @@ pub(crate) struct GroupInner {
     discovery: OnceLock<Discovery>,
     /// Whether calls fail at once while there is no quorum.
     fail_fast: OnceLock<bool>,
+    awaits_restore: AtomicBool,
     /// The time of the last warning about a wait, and whether that warning included a cause.
     reported: Mutex<Option<(Instant, bool)>>,
     charter_requests: CharterRequests,
@@ -167,6 +171,7 @@ impl GroupInner {
             wishes: watch::Sender::default(),
             discovery: OnceLock::new(),
             fail_fast: OnceLock::new(),
+            awaits_restore: AtomicBool::new(false),
             reported: Mutex::default(),
             charter_requests: CharterRequests::default(),
             founding_delay: FoundingDelay::new(),
@@ -210,6 +215,16 @@ impl GroupInner {
 
     pub(crate) fn reported(&self) -> &Mutex<Option<(Instant, bool)>> {
         &self.reported
+    }
+
+    /// Whether this member holds back its calls until a restore. The status may name another obstacle.
+    pub(crate) fn awaits_restore(&self) -> bool {
+        self.awaits_restore.load(Ordering::Acquire)
+    }
+
+    /// Returns the previous value.
+    pub(crate) fn set_awaits_restore(&self, waits: bool) -> bool {
+        self.awaits_restore.swap(waits, Ordering::AcqRel)
     }
 
     /// Whether calls fail immediately in this status instead of waiting.

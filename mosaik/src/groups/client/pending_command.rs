@@ -126,6 +126,7 @@ impl PendingCommand {
         let mut pending = Self::new(shared, 1, command)?;
         let (shared, command) = (&pending.shared, &pending.commands);
         if shared.is_led()
+            && !shared.awaits_restore()
             && let Some(wait) = shared
                 .client()
                 .batcher()
@@ -247,6 +248,9 @@ impl PendingCommand {
 
     /// Makes one attempt to send the item. Returns `false` if a retry is needed.
     async fn send(&mut self, route: &LeaderRoute) -> Result<bool, GroupError> {
+        if self.sends == 0 && self.shared.awaits_restore() {
+            return Ok(false);
+        }
         if !self.has_slot(route.charter_id())? {
             self.slot = ClientSession::slot(&self.shared, route).await?;
         }

@@ -158,6 +158,22 @@ impl ClientSession {
         caught_up(shared, || Self::committed(shared)).await
     }
 
+    /// Like `catch_up`, but also waits for an awaited restore, so that no query sees the empty state.
+    pub(crate) async fn catch_up_restored(shared: &Arc<GroupInner>) -> Result<u64, GroupError> {
+        loop {
+            let has_waited = shared.awaits_restore();
+            let entries = Self::catch_up(shared).await?;
+            if !has_waited && !shared.awaits_restore() {
+                return Ok(entries);
+            }
+            let mut routes = shared.routes();
+            while shared.awaits_restore() {
+                wait_for_route(shared, &mut routes).boxed().await?;
+                pause(&mut routes).boxed().await;
+            }
+        }
+    }
+
     /// Fetches the index of the last committed entry, which this replica may not have applied yet.
     /// Returns `None` if there is nothing to wait for.
     async fn committed(shared: &Arc<GroupInner>) -> Result<Option<u64>, GroupError> {

@@ -224,6 +224,8 @@ pub enum Unavailable {
     /// The processes are connected, but the replicas that a call needs do not work: a disk has failed, a
     /// replica has stopped, or a link has just broken. The text names the members.
     NoProgress(String),
+    /// The group is empty, and [awaits a restore](crate::Builder::await_restore).
+    AwaitsRestore,
 }
 
 impl Unavailable {
@@ -238,6 +240,7 @@ impl fmt::Display for Unavailable {
         match self {
             Self::NotFounded => write!(f, "it is not founded yet, or not joined yet"),
             Self::NoLeader => write!(f, "no leader is known, or its answer is late"),
+            Self::AwaitsRestore => write!(f, "it is empty, and awaits a restore"),
             Self::NoMember => write!(f, "no member that holds its state can be reached"),
             Self::NotAdmitted(why) | Self::Differs(why) | Self::NoProgress(why) => {
                 write!(f, "{why}")

@@ -23,6 +23,10 @@ pub(crate) const CHANGED: &str = "changed by its restart";
 /// Begins the note of a member whose replica does not run.
 pub(crate) const SICK: &str = "sick: ";
 
+/// The note of a member that lacks only a restore. Operators of other versions compare this text.
+pub(crate) const TAKES_RESTORE: &str =
+    "`mosaik restore DIR` fills it, and `mosaik restore --lift` starts all waiting groups empty";
+
 /// Describes [`GroupStatus::awaits_vote`].
 pub(crate) const AWAITS_VOTE: &str = "a voter is missing, so this new node is not ready until it or another learner has replaced that voter";
 /// Describes [`GroupStatus::is_younger`].
@@ -285,6 +289,15 @@ impl GroupExplanation {
 }
 
 impl GroupStatus {
+    pub(crate) fn awaits_restore(&self) -> bool {
+        matches!(self.unavailable, Some(Unavailable::AwaitsRestore))
+    }
+
+    /// Whether this member is online, or lacks only a restore.
+    pub(crate) fn works(&self) -> bool {
+        self.online || (self.awaits_restore() && self.leader.is_some())
+    }
+
     /// Records that this node no longer takes part.
     pub(crate) fn end(&mut self, why: String) {
         self.phase = Phase::Ended(why);
@@ -325,6 +338,7 @@ impl GroupStatus {
             writeln!(f, "  {note}")?;
         }
         let flags = [
+            (self.awaits_restore(), TAKES_RESTORE),
             (self.awaits_vote, AWAITS_VOTE),
             (self.is_younger, YOUNGER),
             (self.has_low_tokens, LOW_TOKENS),

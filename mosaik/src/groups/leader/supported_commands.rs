@@ -33,6 +33,7 @@ pub(crate) struct SupportedCommands {
     has_gaps: AtomicBool,
     gaps: Mutex<Arc<Gaps>>,
     is_paused: AtomicBool,
+    awaits_restore: AtomicBool,
     changes: AtomicU64,
 }
 
@@ -65,6 +66,7 @@ impl SupportedCommands {
             has_gaps: AtomicBool::new(false),
             gaps: Mutex::default(),
             is_paused: AtomicBool::new(false),
+            awaits_restore: AtomicBool::new(false),
             changes: AtomicU64::new(0),
         }
     }
@@ -87,6 +89,13 @@ impl SupportedCommands {
         Pause(self)
     }
 
+    /// While set, refuses commands and timers as a pause does.
+    pub(crate) fn set_awaits_restore(&self, waits: bool) {
+        if self.awaits_restore.swap(waits, Ordering::AcqRel) != waits {
+            self.changes.fetch_add(1, Ordering::AcqRel);
+        }
+    }
+
     /// Admits an item if this member and all voters know its commands.
     pub(crate) fn admit(&self, item: Item) -> Result<Admitted, SubmitError> {
         // Read the counter before the check, so that a concurrent change causes another check.
@@ -103,7 +112,7 @@ impl SupportedCommands {
     /// check.
     pub(crate) fn admit_known(&self, item: Item) -> Result<Admitted, SubmitError> {
         let change = self.change();
-        if self.has_gaps.load(Ordering::Acquire) || self.is_paused.load(Ordering::Acquire) {
+        if self.has_gaps.load(Ordering::Acquire) || self.is_closed() {
             self.check(&item)?;
         }
         Ok(Admitted {
@@ -121,13 +130,17 @@ impl SupportedCommands {
         }
     }
 
+    fn is_closed(&self) -> bool {
+        self.is_paused.load(Ordering::Acquire) || self.awaits_restore.load(Ordering::Acquire)
+    }
+
     fn change(&self) -> u64 {
         self.changes.load(Ordering::Acquire)
     }
 
     fn check(&self, item: &Item) -> Result<(), SubmitError> {
         let runs_methods = item.batch().is_some() || item.is_firing();
-        if runs_methods && self.is_paused.load(Ordering::Acquire) {
+        if runs_methods && self.is_closed() {
             return Err(SubmitError::Busy);
         }
         let Some(batch) = item.batch() else {

@@ -203,7 +203,7 @@ impl Gateway {
         }
         // A superseded state is still readable locally, but lacks commands that another charter
         // acknowledged.
-        if self.route().is_none() {
+        if self.route().is_none() || shared.awaits_restore() {
             return Err(later());
         }
         let version = shared.progress().get().unwrap_or(0);

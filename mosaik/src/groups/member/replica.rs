@@ -76,6 +76,8 @@ pub(crate) struct ReplicaParts {
     pub(crate) clocks: Clocks,
     pub(crate) alarm: Arc<AlarmState>,
     pub(crate) may_fire_fairly: MayFireFairly,
+    /// Whether commands and timers are refused until the driver has seen the state.
+    pub(crate) awaits_restore: bool,
 }
 
 /// The components that exist only while Raft runs.
@@ -90,6 +92,7 @@ impl Replica {
     /// Creates a replica. Without `node`, the replica only follows another member's log.
     pub(crate) fn new(parts: ReplicaParts, node: Option<Node>, tasks: &Tasks) -> Arc<Self> {
         let gate = Arc::new(SupportedCommands::new(parts.me.peer, parts.checker.clone()));
+        gate.set_awaits_restore(parts.awaits_restore);
         let raft = node.map(|node| {
             let reading = node.clone();
             let round = move || read_index(reading.clone());
@@ -240,6 +243,11 @@ impl Replica {
     /// Blocks while an item is being applied.
     pub(crate) fn copy_timers(&self) -> Timers {
         self.checker.copy_timers()
+    }
+
+    /// Whether a command, a timer or an import was ever applied.
+    pub(crate) fn has_commands(&self) -> bool {
+        self.applied.watch().borrow().commands
     }
 
     /// Raft, if it runs.

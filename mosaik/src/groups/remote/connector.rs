@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     compact::VecMap,
+    discovery::RestoreStage,
     groups::{
         client::{
             group_inner::GroupInner,
@@ -617,6 +618,13 @@ impl Connector {
             now.online = now.leader.is_some();
             now.unavailable = known.lacks_quorum(served);
             if !now.online {
+                let stage = self
+                    .peer_table
+                    .restore_mode()
+                    .stage_of(served.remote.member.peer);
+                if !served.now.is_doubtful && stage.is_some_and(RestoreStage::waits) {
+                    now.unavailable.get_or_insert(Unavailable::AwaitsRestore);
+                }
                 let member = served.remote.member.peer.short();
                 now.membership_notes = vec![format!("{member} is not online itself")];
             }

@@ -25,7 +25,11 @@ use crate::{
             status::{GroupStatus, Phase},
         },
         machine::Program,
-        member::{comparison::Turns, driver::Stop, peers::PeerTable},
+        member::{
+            comparison::Turns,
+            driver::Stop,
+            peers::{PeerTable, RestoreConfig},
+        },
         message::client::Version,
         proto::founding::message::Awaited,
         raft::Slots,
@@ -56,6 +60,7 @@ pub(crate) struct Config {
     pub(crate) dir: Option<PathBuf>,
     /// Whether damaged logs are replaced from the peers.
     pub(crate) heal: bool,
+    pub(crate) restore: RestoreConfig,
     /// Peers to ask before founding alone.
     pub(crate) bootstrap: Vec<PeerId>,
     /// Whether every peer source must finish a lookup before this node founds a group alone.

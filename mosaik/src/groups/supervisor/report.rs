@@ -13,7 +13,9 @@ use crate::{
         client::group_inner::CloseReason,
         common::{
             error::{Refusal, Unavailable},
-            status::{AWAITS_VOTE, GroupStatus, LOW_TOKENS, PeerRefusal, Phase, YOUNGER},
+            status::{
+                AWAITS_VOTE, GroupStatus, LOW_TOKENS, PeerRefusal, Phase, TAKES_RESTORE, YOUNGER,
+            },
         },
         leader::alarm::Looping,
         proto::membership::Membership,
@@ -287,6 +289,7 @@ fn refusal(why: &Refusal) -> Obstacle {
 
 fn remedy(status: &GroupStatus, obstacle: Obstacle) -> &'static str {
     match (&status.unavailable, obstacle) {
+        (Some(Unavailable::AwaitsRestore), _) => TAKES_RESTORE,
         (Some(Unavailable::Storage { .. }), _) => {
             "free or replace the disk, and the node rejoins by itself"
         }

@@ -1,5 +1,6 @@
 //! The `mosaik` command, as its users run it: processes, pipes, signals and exit codes.
 
+mod awaiting;
 mod backups;
 mod calls;
 mod charters;

@@ -13,9 +13,13 @@ use crate::{
 };
 
 impl GroupReport {
-    /// The online members that two majorities confirm, the most up-to-date member first.
-    pub(crate) fn online_members(&self) -> Vec<PeerId> {
-        let mut members: Vec<_> = self.agreed().filter(|member| member.online).collect();
+    /// The online members that two majorities confirm, the most up-to-date member first. With `or_waiting`, also
+    /// the members that await a restore.
+    pub(crate) fn online_members(&self, or_waiting: bool) -> Vec<PeerId> {
+        let mut members: Vec<_> = self
+            .agreed()
+            .filter(|member| member.online || (or_waiting && member.awaits_restore()))
+            .collect();
         members.order_by_key(|member| std::cmp::Reverse(member.version));
         members.iter().map(|member| member.peer).collect()
     }

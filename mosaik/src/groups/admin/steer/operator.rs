@@ -393,7 +393,7 @@ fn leader(report: &GroupReport) -> Result<PeerId, SteerError> {
         .ok_or_else(|| impossible("no member answers"))?;
     if report
         .answers()
-        .any(|it| it.leads() && it.online && it.charter != best.charter)
+        .any(|it| it.leads() && it.works() && it.charter != best.charter)
     {
         return Err(impossible(
             "it has several charters with a leader; `mosaik group end` ends one",

@@ -86,7 +86,7 @@ impl<'a> Pursuit<'a> {
                     || matches!(goal, Goal::Yield(from) if from != leader) =>
             {
                 let report = self.report_of(leader).await;
-                let report = report.filter(|it| it.leads() && it.online);
+                let report = report.filter(|it| it.leads() && it.works());
                 let report =
                     report.ok_or_else(|| Failure::not_yet("the new leader is not online"))?;
                 Ok(Outcome {

@@ -72,7 +72,10 @@ impl CatchUp {
     pub(super) fn note_availability(&mut self, is_available: bool, host: &Host) {
         let was_available = std::mem::replace(&mut self.was_available, is_available);
         // A turn that took too long has published an obstacle too.
-        let was_blocked = || host.shared().status().borrow().unavailable.is_some();
+        let was_blocked = || {
+            let status = host.shared().status().borrow();
+            status.unavailable.is_some() && !status.awaits_restore()
+        };
         if was_available && (!is_available || was_blocked()) {
             self.begin_again(host.shared(), &host.parts().tasks);
         }
@@ -85,6 +88,13 @@ impl CatchUp {
         let answered = answered.filter(|asked| asked.committed.borrow().is_some());
         if let Some(joined) = answered.map(|asked| asked.joined) {
             self.ask(joined, shared, tasks);
+        }
+    }
+
+    /// Requests a new target, also if a request is pending.
+    pub(super) fn renew(&mut self, host: &Host) {
+        if let Some(joined) = self.asked.as_ref().map(|asked| asked.joined) {
+            self.ask(joined, host.shared(), &host.parts().tasks);
         }
     }
 

@@ -133,7 +133,7 @@ impl Host {
 
     /// Whether the last published status was online.
     pub(super) fn is_online(&self) -> bool {
-        self.parts.shared.status().borrow().online
+        self.parts.shared.status().borrow().works()
     }
 
     /// Whether this member announces a charter.

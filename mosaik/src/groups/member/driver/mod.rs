@@ -31,6 +31,7 @@ mod quorum_contact;
 mod recover;
 mod repair;
 mod replica_events;
+mod restore;
 mod retired;
 mod rivals;
 mod run;

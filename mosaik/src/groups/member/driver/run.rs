@@ -22,7 +22,7 @@
 //! | 4 | Agree on the base schema. | A refusal is final only once the peer's schema is examined. Step 5 would otherwise let this member found a second charter. |
 //! | 5 | Tell founding which peers have answered. | After step 4. |
 //! | 6 | Propose a switch of the types. | A switch and a membership change exclude each other. A switch that is due goes before step 15. |
-//! | 7 | Update the commands that all voters support. | The handles propose as soon as step 9 names a leader. |
+//! | 7 | Update the commands that all voters support, and the wait for a restore. | The handles propose as soon as step 9 names a leader. |
 //! | 8 | Repair the state. | A repair may replace the replica, and step 9 must route to the replica that stays. |
 //! | 9 | Report the replica's progress, announce the charter, and route the calls. Note the end of a check after a power cut. | Steps 11, 13, 16 and 19 read the claim and the contact with the quorum. |
 //! | 10 | Update the rivals. | Steps 11 to 13 decide by them. Recovery must not miss a descendant, or it founds a second. |
@@ -60,7 +60,7 @@ use super::{
     quiesce::{self, Quiescence},
     recover::{self, Recovery, RecoveryRequest},
     repair::{Repair, RepairRequest},
-    retired,
+    restore, retired,
     rivals::Rivals,
     running::{Request, Running},
     start,
@@ -69,6 +69,7 @@ use super::{
     types::{self, base::BaseSchema, upgrade::Upgrading, versions::Versions},
 };
 use crate::{
+    discovery::RestoreStage,
     groups::{
         client::group_inner::CloseReason,
         common::{status::PeerRefusal, wishes::Wishes},
@@ -122,6 +123,7 @@ pub(crate) struct Driver {
     promotion: Promotion,
     tokens: Tokens,
     wishes: watch::Receiver<Wishes>,
+    restore_stage: watch::Receiver<Option<RestoreStage>>,
     /// Exists while a replica runs.
     quiescence: Option<Quiescence>,
     /// When this member began to shut down or leave.
@@ -162,6 +164,7 @@ impl Driver {
             promotion: Promotion::new(&host),
             tokens: Tokens::default(),
             wishes: host.shared().wishes().subscribe(),
+            restore_stage: host.peer_table().restore_mode().changes(),
             quiescence: None,
             leaving: None,
             has_new_peers: true,
@@ -215,6 +218,7 @@ impl Driver {
             .advance(&self.host, &mut self.versions, &mut self.changes);
         let promoted = self.changes.promoted();
         self.versions.update(&mut self.host, promoted).await?;
+        restore::update(&self.host, &mut self.catch_up);
         // Steps 8 to 12: the replica and its charter.
         self.repair().await?;
         let request = self.host.refresh()?;
@@ -301,6 +305,7 @@ impl Driver {
             () = self.catch_up.changed() => {}
             () = self.repair.news() => {}
             () = member.news() => {}
+            Ok(()) = self.restore_stage.changed() => {}
             Ok(()) = self.wishes.changed() => rt::sleep(PACE).await,
             () = member.shared().charter_requests().news() => {}
             // The sender lives as long as the group's handles.
@@ -730,6 +735,7 @@ impl Driver {
         if let Some(charter_id) = host.charter_id().filter(|_| status.online) {
             self.host.note_online(charter_id);
         }
+        restore::describe(&self.host, &mut status);
         self.host.shared().set_status(status);
     }
 }

@@ -7,7 +7,7 @@ use tracing::warn;
 use super::{
     host::Host,
     parts::DriverExit,
-    power_cut,
+    power_cut, restore,
     running::{Running, header},
 };
 use crate::{
@@ -128,6 +128,7 @@ fn open_machine(
         clocks: host.peer_table().clocks().clone(),
         alarm: host.shared().alarm.clone(),
         may_fire_fairly: Box::new(move || member.upgrade().is_some_and(|it| it.all_know_stance())),
+        awaits_restore: restore::is_awaited(host),
     };
     Ok((machine, parts, review))
 }

@@ -14,6 +14,7 @@ use super::{
     dial, idle,
     node_heartbeat::{self, Awake, NodeHeartbeats, WatchGuard},
     presences::Presences,
+    restore_mode::{RestoreConfig, RestoreMode},
     serve::{self, ServeOperator},
     sickness::{Sickness, Sicknesses},
     spreading::Spreading,
@@ -69,6 +70,7 @@ struct Inner {
     clocks: Clocks,
     writers: Writers,
     spreading: Spreading,
+    restore_mode: Arc<RestoreMode>,
     /// Notified when the local catalog entry needs an update.
     announces: Notify,
     /// Notified when a peer's tickets are accepted.
@@ -99,6 +101,7 @@ impl PeerTable {
         connections: mpsc::Receiver<Connection>,
         tcp: TcpCarrier,
         serve_operator: ServeOperator,
+        restore: RestoreConfig,
     ) -> Self {
         let tasks = &mesh.tasks;
         let inner = Inner {
@@ -111,6 +114,7 @@ impl PeerTable {
             clocks: Clocks::default(),
             writers: Writers::default(),
             spreading: Spreading::default(),
+            restore_mode: RestoreMode::start(mesh.clone(), restore),
             announces: Notify::new(),
             admissions: Arc::default(),
         };
@@ -185,6 +189,10 @@ impl PeerTable {
 
     pub(crate) fn spreading(&self) -> &Spreading {
         &self.inner.spreading
+    }
+
+    pub(crate) fn restore_mode(&self) -> &Arc<RestoreMode> {
+        &self.inner.restore_mode
     }
 
     /// Counts the heartbeats of an awake group until the returned guard is dropped.

@@ -1,5 +1,6 @@
 //! Members and tasks that the runtime starts from their declarations.
 
+mod awaiting;
 mod control;
 mod joining;
 mod leads;

@@ -1,0 +1,77 @@
+//! Lifts the mode in which empty groups await a restore.
+
+use std::{io, time::Duration};
+
+use crate::{
+    discovery::{Catalog, Entry, RestoreStage},
+    groups::Groups,
+    id::PeerId,
+    rt,
+};
+
+/// Time limit for all live nodes to confirm. Discovery drops a dead node meanwhile.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// The time after which the nodes that have not confirmed are probed.
+const PROBE_AFTER: Duration = Duration::from_secs(2);
+
+/// Why some nodes may still await a restore.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum LiftError {
+    /// This node cannot record the lift. Nothing has changed.
+    #[error("cannot record the lift in the data directory; check the disk")]
+    DataDir(#[source] io::Error),
+    /// These nodes have not confirmed within 30 s. The call is safe to repeat.
+    #[error("the lift is not confirmed by {}; check their logs and disks", list(.0))]
+    Unconfirmed(Vec<PeerId>),
+}
+
+impl Groups {
+    /// Lifts [`await_restore`](crate::Builder::await_restore) in the whole network, for good, as `mosaik restore` does at
+    /// its end. **The groups that are still empty start their timers and tasks.**
+    ///
+    /// Returns once no node in this node's catalog waits. Other nodes learn of the lift when they meet a member.
+    ///
+    /// # Errors
+    /// See [`LiftError`].
+    pub async fn lift_await_restore(&self) -> Result<(), LiftError> {
+        let table = self.peer_table();
+        let _order = (table.restore_mode().order_lift().await).map_err(LiftError::DataDir)?;
+        let (began, mut catalogs) = (rt::now(), table.catalogs());
+        loop {
+            let confirmed = catalogs.wait_for(|it| waiting(it).is_empty());
+            let has_stopped = matches!(rt::timeout(PROBE_AFTER, confirmed).await, Ok(Err(_)));
+            let left = waiting(&table.catalog());
+            if left.is_empty() {
+                return Ok(());
+            }
+            if has_stopped || began.elapsed() >= TIMEOUT {
+                return Err(LiftError::Unconfirmed(
+                    left.iter().map(Entry::peer).collect(),
+                ));
+            }
+            for entry in &left {
+                table.discovery().suspect(entry).await;
+            }
+        }
+    }
+
+    /// Whether another live node awaits a restore.
+    #[cfg(feature = "cli")]
+    pub(crate) fn is_restore_awaited(&self) -> bool {
+        !waiting(&self.peer_table().catalog()).is_empty()
+    }
+}
+
+fn waiting(catalog: &Catalog) -> Vec<Entry> {
+    let waits = |entry: &Entry| entry.restore_stage().is_some_and(RestoreStage::waits);
+    catalog.iter().filter(waits).collect()
+}
+
+fn list(peers: &[PeerId]) -> String {
+    peers
+        .iter()
+        .map(PeerId::short)
+        .collect::<Vec<_>>()
+        .join(", ")
+}

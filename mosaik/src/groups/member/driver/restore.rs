@@ -1,0 +1,45 @@
+//! Keeps an empty group out of service while it awaits a restore.
+//!
+//! Raft runs as usual, so the group elects leaders, changes its members and takes imports.
+
+use super::{catch_up::CatchUp, host::Host};
+use crate::groups::common::{
+    error::Unavailable,
+    status::{GroupStatus, Phase},
+};
+
+/// Whether the group must wait for as long as it is empty.
+pub(super) fn is_awaited(host: &Host) -> bool {
+    let sessions = host.member().peer_sessions();
+    let writers = sessions.iter().filter(|it| it.writer);
+    let mode = host.peer_table().restore_mode();
+    mode.holds(host.group(), writers.map(|it| it.member.peer))
+}
+
+/// Holds back this node's calls and proposals, or lets them pass.
+pub(super) fn update(host: &Host, catch_up: &mut CatchUp) {
+    let replica = host.running().map(|it| it.replica());
+    let is_empty = replica.is_none_or(|it| !it.has_commands());
+    let waits = is_empty && is_awaited(host);
+    if let Some(replica) = replica {
+        replica.gate().set_awaits_restore(waits);
+    }
+    let has_waited = host.shared().set_awaits_restore(waits);
+    if has_waited && !waits && is_empty {
+        // The lift may have overtaken the import, and the empty state must not come online then.
+        catch_up.renew(host);
+    }
+}
+
+/// Takes a waiting member offline. Any other obstacle goes first, because it also hinders the restore.
+pub(super) fn describe(host: &Host, status: &mut GroupStatus) {
+    // A waiting source names no leader, which keeps the observers of all versions offline.
+    let has_waiting_source = matches!(status.phase, Phase::Following { .. })
+        && matches!(
+            status.unavailable,
+            Some(Unavailable::NoLeader | Unavailable::NoProgress(_))
+        );
+    if host.shared().awaits_restore() && (status.online || has_waiting_source) {
+        (status.online, status.unavailable) = (false, Some(Unavailable::AwaitsRestore));
+    }
+}

@@ -1,0 +1,173 @@
+//! The mode in which a node's empty groups await a restore.
+//!
+//! The lift must also reach groups and nodes that do not exist yet, so no group's log can hold it. Each node announces
+//! its [`RestoreStage`] in the catalog. A waiting node that finds a lift there records it on disk, and announces it too.
+
+use std::{
+    collections::BTreeSet,
+    io,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use tracing::{info, warn};
+
+use crate::{
+    discovery::{Catalog, EntryError, RestoreStage},
+    id::{GroupId, PeerId},
+    mesh::Mesh,
+    rt::{self, fs, lock, watch},
+};
+
+/// The file in the data directory that records the lift.
+pub(crate) const LIFT_MARKER: &str = "restore-lifted";
+/// The pause after a failure to write that file.
+const RETRY: Duration = Duration::from_secs(5);
+
+/// The settings with which a node starts.
+#[derive(Clone, Debug)]
+pub(crate) struct RestoreConfig {
+    pub(crate) is_awaited: bool,
+    /// Whether the data directory holds the [`LIFT_MARKER`].
+    pub(crate) is_lifted: bool,
+    pub(crate) data_dir: Option<PathBuf>,
+}
+
+/// One node's part in a restore.
+#[derive(Debug)]
+pub(crate) struct RestoreMode {
+    mesh: Mesh,
+    /// Locked while the marker is written.
+    data_dir: tokio::sync::Mutex<Option<PathBuf>>,
+    stage: watch::Sender<Option<RestoreStage>>,
+    /// This node's groups in which another writer has the mode. They keep waiting while that writer is down.
+    shared: Mutex<BTreeSet<GroupId>>,
+}
+
+impl RestoreMode {
+    pub(super) fn start(mesh: Mesh, config: RestoreConfig) -> Arc<Self> {
+        let mode = Arc::new(Self {
+            mesh,
+            data_dir: config.data_dir.into(),
+            stage: watch::Sender::new(None),
+            shared: Mutex::default(),
+        });
+        if config.is_lifted {
+            mode.set(RestoreStage::Lifted);
+        } else if config.is_awaited {
+            mode.begin(RestoreStage::Awaiting);
+        }
+        mode
+    }
+
+    pub(crate) fn changes(&self) -> watch::Receiver<Option<RestoreStage>> {
+        self.stage.subscribe()
+    }
+
+    /// Whether an empty group with these other writers must wait.
+    pub(crate) fn holds(
+        self: &Arc<Self>,
+        group: GroupId,
+        mut writers: impl Iterator<Item = PeerId>,
+    ) -> bool {
+        match *self.stage.borrow() {
+            Some(RestoreStage::Awaiting) => return true,
+            Some(RestoreStage::Lifting | RestoreStage::Lifted) => return false,
+            Some(RestoreStage::Sharing) | None => {}
+        }
+        if writers.any(|peer| self.stage_of(peer) == Some(RestoreStage::Awaiting))
+            && !has_lift(&self.mesh.discovery.catalog())
+        {
+            lock(&self.shared).insert(group);
+            self.begin(RestoreStage::Sharing);
+        }
+        lock(&self.shared).contains(&group)
+    }
+
+    /// The stage of any live node, also of this node.
+    pub(crate) fn stage_of(&self, peer: PeerId) -> Option<RestoreStage> {
+        match peer == self.mesh.me {
+            true => *self.stage.borrow(),
+            false => self.mesh.entry(&peer)?.restore_stage(),
+        }
+    }
+
+    /// Lifts the mode on this node. All nodes follow while the returned guard lives.
+    pub(crate) async fn order_lift(&self) -> io::Result<impl Sized> {
+        struct Order<'a>(&'a RestoreMode);
+        impl Drop for Order<'_> {
+            fn drop(&mut self) {
+                self.0.set(RestoreStage::Lifted);
+            }
+        }
+        self.record_lift().await?;
+        self.set(RestoreStage::Lifting);
+        Ok(Order(self))
+    }
+
+    fn begin(self: &Arc<Self>, stage: RestoreStage) {
+        if self.set_if(stage, |now| now.is_none()) {
+            info!("empty groups await a restore");
+            self.mesh.tasks.spawn(self.clone().follow_lift());
+        }
+    }
+
+    async fn follow_lift(self: Arc<Self>) {
+        let mut catalogs = self.mesh.discovery.snapshots();
+        if catalogs.wait_for(has_lift).await.is_err() {
+            return;
+        }
+        while let Err(error) = self.record_lift().await {
+            warn!(%error, "cannot write `{LIFT_MARKER}` in the data directory, so empty groups still wait");
+            rt::sleep(RETRY).await;
+        }
+        self.set_if(RestoreStage::Lifted, |now| {
+            now.is_some_and(RestoreStage::waits)
+        });
+        info!("no group awaits a restore any more");
+    }
+
+    async fn record_lift(&self) -> io::Result<()> {
+        let store = |dir: &Path| {
+            fs::store(
+                dir,
+                &dir.join(LIFT_MARKER),
+                b"This network awaits no restore.\n",
+            )
+        };
+        let data_dir = self.data_dir.lock().await;
+        match data_dir.clone() {
+            Some(dir) => rt::blocking(move || store(&dir)).await,
+            None => Ok(()),
+        }
+    }
+
+    fn set(&self, stage: RestoreStage) {
+        self.set_if(stage, |_| true);
+    }
+
+    /// Announces under the lock, so that the entry ends with the latest stage.
+    fn set_if(&self, stage: RestoreStage, allows: fn(Option<RestoreStage>) -> bool) -> bool {
+        self.stage.send_if_modified(|now| {
+            if !allows(*now) {
+                return false;
+            }
+            *now = Some(stage);
+            match self.mesh.discovery.set_restore_stage(stage) {
+                Ok(()) | Err(EntryError::ShutDown) => {}
+                Err(error) => warn!(%error, ?stage, "the stage of the restore cannot be announced"),
+            }
+            true
+        })
+    }
+}
+
+/// A node without groups passes on no earlier lift, because it may have outlived the loss of all data.
+fn has_lift(catalog: &Catalog) -> bool {
+    catalog.iter().any(|entry| match entry.restore_stage() {
+        Some(RestoreStage::Lifting) => true,
+        Some(RestoreStage::Lifted) => !entry.groups().is_empty(),
+        _ => false,
+    })
+}

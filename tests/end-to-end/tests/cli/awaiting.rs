@@ -1,0 +1,128 @@
+//! `mosaik restore` into a network that awaits it, and the safeguards of `--replace`.
+
+use mosaik::*;
+use mosaik_tests::{loopback, machines::Counter, within};
+
+use crate::terminal::World;
+
+/// A network of one node.
+struct Site {
+    world: World,
+    node: Network,
+}
+
+impl Site {
+    async fn new(name: &str, options: fn(Builder) -> Builder) -> Self {
+        let world = World::new(name);
+        let node = options(loopback(&world.network)).build().await.unwrap();
+        Self { world, node }
+    }
+
+    fn group(&self, name: &str) -> Group<Counter> {
+        self.node.groups().join(name)
+    }
+
+    async fn add(&self, name: &str, amount: u64) -> u64 {
+        within(self.group(name).execute(amount)).await.unwrap()
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.world.runtime.path().join(name).display().to_string()
+    }
+
+    /// Runs the command, and returns its notes.
+    #[track_caller]
+    fn check(&self, args: &[&str], code: i32, text: &str) -> String {
+        let ticket = self.node.local().ticket().to_string();
+        let mut command = self
+            .world
+            .start(&[args, &["--bootstrap", &ticket]].concat());
+        let (notes, found) =
+            tokio::task::block_in_place(|| (command.err.rest().join("\n"), command.code()));
+        assert!(found == code && notes.contains(text), "{found}: {notes}");
+        notes
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_follows_late_groups_and_lifts_only_at_its_end() {
+    let old = Site::new("lost", |it| it).await;
+    let dir = &old.path("backup");
+    tokio::join!(
+        old.add("child", 1),
+        old.add("first", 2),
+        old.add("parent", 3)
+    );
+    old.check(&["backup", dir], 0, "3 group(s)");
+
+    let new = Site::new("awaiting", Builder::await_restore).await;
+    let [_, unsaved] = ["first", "unsaved"].map(|name| new.group(name));
+    new.check(&["restore", dir, "first"], 0, "still await a restore");
+    assert_eq!(new.add("first", 10).await, 12);
+    new.check(
+        &["restore", dir, "--timeout", "1s"],
+        1,
+        "only 1 of 3 groups",
+    );
+    assert!(!unsaved.is_online());
+
+    let (node, parent) = (new.node.clone(), new.group("parent"));
+    tokio::spawn(async move {
+        parent.when().online().await;
+        node.groups().join::<Counter>("child");
+    });
+    new.check(&["restore", dir], 0, "no longer awaits");
+    for (name, count) in [("child", 1), ("first", 12), ("unsaved", 0), ("later", 0)] {
+        assert_eq!(new.add(name, 0).await, count, "{name}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn waiting_network_gives_no_backup_and_is_lifted_without_one() {
+    let site = Site::new("first start", Builder::await_restore).await;
+    within(site.group("counts").when().voters(1)).await;
+    site.check(
+        &["backup", &site.path("backup"), "--timeout", "1s"],
+        1,
+        "awaits a restore",
+    );
+    site.check(&["restore"], 2, "<DIR>");
+    site.check(&["restore", "--lift"], 0, "no longer awaits");
+    assert_eq!(site.add("counts", 1).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replace_names_the_network_and_can_be_undone() {
+    let site = Site::new("production", |it| it).await;
+    let (dir, file) = (&site.path("backup"), &site.path("export"));
+    site.add("counts", 7).await;
+    site.check(&["backup", dir], 0, "saved");
+    site.check(&["group", "export", "counts", file], 0, "written");
+    site.add("counts", 1).await;
+    for (verb, source) in [
+        (&["restore"][..], dir),
+        (&["group", "import", "counts"], file),
+    ] {
+        let unwritable = [source, "--replace", "--save-to", file];
+        site.check(&[verb, &unwritable].concat(), 1, "--no-save");
+        assert_eq!(site.add("counts", 0).await, 8);
+
+        let notes = site.check(
+            &[verb, &[source, "--replace"]].concat(),
+            0,
+            &site.world.network,
+        );
+        assert_eq!(site.add("counts", 0).await, 7);
+        let (_, copy) = notes
+            .lines()
+            .find_map(|it| it.split_once(" saved in "))
+            .unwrap();
+        let notes = site.check(
+            &[verb, &[copy, "--replace", "--no-save"]].concat(),
+            0,
+            "importing",
+        );
+        assert!(!notes.contains("exporting"), "{notes}");
+        assert_eq!(site.add("counts", 0).await, 8);
+    }
+}
