@@ -13,7 +13,8 @@ use futures::future::BoxFuture;
 use tracing::{info, info_span, warn};
 
 use super::{
-    Bootstrap, Network, bootstrap::Start, datadir::DataDir, env, handle::NodeParts, sockets,
+    Bootstrap, Network, bootstrap::Start, datadir::DataDir, env, handle::NodeParts,
+    run::EarlySignals, sockets,
 };
 #[cfg(any(test, feature = "sim"))]
 use crate::transport::memory::Fabric;
@@ -46,6 +47,7 @@ pub struct Builder {
     pub(super) zone: Option<String>,
     spread: bool,
     reads_env: bool,
+    catches_signals: Option<bool>,
     pub(super) awaits_restore: bool,
     conditions: Vec<String>,
     resources: groups::Resources,
@@ -87,6 +89,7 @@ impl Builder {
             zone: None,
             spread: false,
             reads_env: false,
+            catches_signals: None,
             awaits_restore: false,
             conditions: Vec::new(),
             http: None,
@@ -137,8 +140,20 @@ impl Builder {
     /// - Lists with commas: `MOSAIK_TAGS`, `MOSAIK_FOUNDED_BY`, `MOSAIK_BIND` and `MOSAIK_RELAYS`.
     ///
     /// A bad value makes [`build`](Self::build) fail with [`BuildError::Variable`]. A simulated node reads no variable.
+    ///
+    /// In process 1 of a container, this call also turns on [`catch_signals`](Self::catch_signals).
     pub fn env(mut self) -> Self {
         self.reads_env = true;
+        self
+    }
+
+    /// Notes SIGTERM and Ctrl-C from [`build`](Self::build) on. Default: on only with [`env`](Self::env) in process 1,
+    /// for which the kernel drops a signal that has no handler.
+    ///
+    /// The two signals then no longer kill the process. After a signal, the node is never ready again, and
+    /// [`Network::run`] shuts it down at once. Until that call, the node keeps working. A simulated node gets no signals.
+    pub fn catch_signals(mut self, on: bool) -> Self {
+        self.catches_signals = Some(on);
         self
     }
 
@@ -465,12 +480,18 @@ impl Builder {
         // The hosts of a simulated world would all get the same values.
         #[cfg(any(test, feature = "sim"))]
         if Fabric::ambient().is_some() {
-            self.reads_env = false;
+            (self.reads_env, self.catches_signals) = (false, Some(false));
         }
         if self.reads_env {
             env::apply(&mut self, |name| std::env::var_os(name))?;
         }
         declare::check_declarations()?;
+        let signals = self
+            .wants_signals(std::process::id())
+            .then(EarlySignals::new);
+        let signals = signals
+            .transpose()
+            .map_err(|error| BuildError::Signals(error.to_string()))?;
         let bootstrap = self.peers()?;
         self.check_texts()?;
         let reach = self.reach()?;
@@ -500,7 +521,15 @@ impl Builder {
         #[cfg(feature = "http")]
         let parts = parts.serving(listener);
         let network = span.in_scope(|| Network::start(parts, simulated));
+        if let Some(signals) = signals {
+            signals.hand_to(&network);
+        }
         network.with_members(&tags).await
+    }
+
+    fn wants_signals(&self, process: u32) -> bool {
+        self.catches_signals
+            .unwrap_or(self.reads_env && process == 1)
     }
 
     fn check_texts(&self) -> Result<(), BuildError> {
@@ -923,6 +952,9 @@ pub enum BuildError {
     /// The node's zone is empty or too long.
     #[error("the zone must have 1 to {MAX_ZONE} bytes; give another, or leave `zone` out")]
     Zone,
+    /// The operating system refuses a handler for SIGTERM or Ctrl-C.
+    #[error("cannot listen for signals: {0}; `catch_signals(false)` starts the node without")]
+    Signals(String),
     /// A variable that [`Builder::env`] reads has a bad value. The error never holds the value.
     #[error("the variable {variable} cannot be used: {reason}")]
     Variable {
@@ -1004,6 +1036,16 @@ mod tests {
         ] {
             assert!(!closed.is_public(), "{closed:?}");
         }
+    }
+
+    #[test]
+    fn env_catches_signals_only_in_process_one() {
+        let wants = |builder: Builder| [1, 2].map(|process| builder.wants_signals(process));
+        let builder = || Builder::new("n".into());
+        assert_eq!(wants(builder()), [false, false]);
+        assert_eq!(wants(builder().env()), [true, false]);
+        assert_eq!(wants(builder().catch_signals(true)), [true, true]);
+        assert_eq!(wants(builder().catch_signals(false).env()), [false, false]);
     }
 
     #[test]

@@ -4,13 +4,14 @@ use anyhow::{Context as _, anyhow};
 use futures::future::BoxFuture;
 
 use super::Network;
-use crate::rt::Signals;
+use crate::rt::{Signals, lock};
 
 impl Network {
     /// Waits for SIGTERM, Ctrl-C or a call of [`shutdown`](Self::shutdown), and then shuts the node down.
     ///
     /// The node turns unready, finishes its calls and jobs, hands over its leads, and keeps its votes.
     /// From this call on, the two signals no longer kill the process. A simulated node gets no signals.
+    /// With [`catch_signals`](super::Builder::catch_signals), a signal from before this call counts too.
     ///
     /// ```no_run
     /// #[tokio::main]
@@ -33,8 +34,10 @@ impl Network {
     /// Boxed so that the future is not compiled in every crate that awaits it.
     fn boxed_run(&self) -> BoxFuture<'_, anyhow::Result<()>> {
         Box::pin(async {
+            let early = lock(self.early_signals()).take();
             let mut signals = match self.is_simulated() {
                 true => None,
+                false if early.is_some() => early,
                 false => Some(Signals::new().context("cannot listen for signals")?),
             };
             let is_needed = |group: &str| !self.readiness().ignores(group);
@@ -54,6 +57,32 @@ impl Network {
                 }
             }
         })
+    }
+}
+
+/// Listens from the start of `build` on. Each listener keeps a signal until it is polled.
+pub(super) struct EarlySignals {
+    for_readiness: Signals,
+    for_run: Signals,
+}
+
+impl EarlySignals {
+    pub(super) fn new() -> std::io::Result<Self> {
+        Ok(Self {
+            for_run: Signals::new()?,
+            for_readiness: Signals::new()?,
+        })
+    }
+
+    /// The node keeps working after a signal, because the program may need its groups to reach `run`.
+    pub(super) fn hand_to(mut self, network: &Network) {
+        *lock(network.early_signals()) = Some(self.for_run);
+        let insight = network.insight().clone();
+        network.insight().sources.mesh.tasks.spawn(async move {
+            self.for_readiness.next().await;
+            tracing::info!("a signal asks the node to stop");
+            insight.begin_stop();
+        });
     }
 }
 

@@ -1,6 +1,7 @@
 //! Ctrl-C and SIGTERM. Once they are watched, they no longer kill the process.
 
 #[cfg(unix)]
+#[derive(Debug)]
 pub(crate) struct Signals {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
@@ -26,6 +27,7 @@ impl Signals {
 }
 
 #[cfg(not(unix))]
+#[derive(Debug)]
 pub(crate) struct Signals;
 
 #[cfg(not(unix))]

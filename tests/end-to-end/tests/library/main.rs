@@ -10,6 +10,8 @@ mod groups;
 mod network;
 mod processes;
 mod services;
+#[cfg(unix)]
+mod signals;
 mod streams;
 mod tickets;
 mod upgrade;

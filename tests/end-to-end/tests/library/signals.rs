@@ -1,0 +1,53 @@
+//! A signal between `build` and `run`. A handler lasts as long as its process, so each test runs again in a child.
+
+use std::{
+    os::unix::process::ExitStatusExt as _,
+    process::{Command, ExitStatus},
+    time::Duration,
+};
+
+use mosaik::Builder;
+use mosaik_tests::{loopback, machines::Counter, unique, within};
+
+const IS_CHILD: &str = "SIGNALS_TEST_CHILD";
+/// The exit code of a child whose `run` has returned.
+const HAS_RUN: i32 = 42;
+
+async fn terminate_before_run(options: fn(Builder) -> Builder) -> ExitStatus {
+    if std::env::var_os(IS_CHILD).is_none() {
+        let mut child = Command::new(std::env::current_exe().unwrap());
+        child.args(["--exact", std::thread::current().name().unwrap()]);
+        return child.env(IS_CHILD, "1").status().unwrap();
+    }
+    let network = options(loopback(&unique("signal"))).build().await.unwrap();
+    assert!(network.health().is_ready);
+    let id = std::process::id().to_string();
+    assert!(
+        Command::new("kill")
+            .args(["-TERM", &id])
+            .status()
+            .unwrap()
+            .success()
+    );
+    within(async {
+        while network.health().is_ready {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+    within(network.groups().join::<Counter>("state").when().online()).await;
+    assert!(!network.health().is_ready);
+    within(network.run()).await.unwrap();
+    std::process::exit(HAS_RUN)
+}
+
+#[tokio::test]
+async fn caught_signal_keeps_node_unready_and_ends_run() {
+    let status = terminate_before_run(|it| it.catch_signals(true)).await;
+    assert_eq!(status.code(), Some(HAS_RUN));
+}
+
+#[tokio::test]
+async fn early_signal_kills_an_ordinary_process() {
+    assert_eq!(terminate_before_run(Builder::env).await.signal(), Some(15));
+}
