@@ -105,6 +105,12 @@ async fn save(network: &Network, args: &Import, at: PeerId) -> anyhow::Result<()
         .export(&args.group, Some(at), args.key.get())
         .await?;
     if !exporting.is_current() {
+        let report = network.groups().report(&args.group).await?;
+        let is_empty = report.answers().any(|it| it.leads() && it.awaits_restore());
+        // Members before 0.1.2 confirm no state.
+        if !is_empty && !network.groups().is_before_0_1_2(at) {
+            bail!("no quorum has confirmed that the copy holds all acknowledged writes");
+        }
         note("warning: the saved state may lack acknowledged writes");
     }
     // A pipe has no directory.

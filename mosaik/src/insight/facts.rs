@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, path::PathBuf, sync::Arc};
 use super::readiness::Readiness;
 use crate::{
     compact::VecMap,
-    discovery::{DiscoveryStatus, Entry},
+    discovery::{DiscoveryStatus, Entry, RestoreStage},
     groups::{self, Groups},
     id::{NetworkId, PeerAddr, PeerId},
     mesh::Mesh,
@@ -53,6 +53,8 @@ pub(super) struct Facts {
     pub(super) discovery: DiscoveryStatus,
     /// Why peers refuse this node, if it knows no other node.
     pub(super) exclusion: Option<String>,
+    /// Whether a new group of this node would wait for a restore.
+    pub(super) awaits_restore: bool,
     pub(super) is_drained: bool,
     /// Stays set once the drain has finished.
     pub(super) is_draining: bool,
@@ -67,6 +69,7 @@ impl Sources {
         Facts {
             entry: discovery.me(),
             addr,
+            awaits_restore: discovery.me().restore_stage() == Some(RestoreStage::Awaiting),
             zone: peer_table.spreading().zone(),
             peers: discovery.catalog().len(),
             relay_faults: self.endpoint.relay_faults(),

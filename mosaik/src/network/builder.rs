@@ -522,7 +522,7 @@ impl Builder {
         let parts = parts.serving(listener);
         let network = span.in_scope(|| Network::start(parts, simulated));
         if let Some(signals) = signals {
-            signals.hand_to(&network);
+            signals.hand_to(&network).await;
         }
         network.with_members(&tags).await
     }

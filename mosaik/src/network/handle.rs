@@ -67,8 +67,8 @@ struct Owner(Arc<Inner>);
 struct Inner {
     parts: NodeParts,
     is_simulated: bool,
-    /// The listener that `build` has left for `run`.
-    early_signals: std::sync::Mutex<Option<rt::Signals>>,
+    /// The listener that `build` or an earlier `run` has left for `run`.
+    signals: Mutex<Option<rt::Signals>>,
     /// Cancelled by the first `shutdown` call.
     begun: CancellationToken,
     /// Serializes concurrent `shutdown` calls.
@@ -121,7 +121,7 @@ impl Network {
         let inner = Arc::new(Inner {
             parts,
             is_simulated,
-            early_signals: None.into(),
+            signals: None.into(),
             begun: CancellationToken::new(),
             stopping: Mutex::new(()),
             stopped: AtomicBool::new(false),
@@ -148,8 +148,8 @@ impl Network {
         self.inner.is_simulated
     }
 
-    pub(super) fn early_signals(&self) -> &std::sync::Mutex<Option<rt::Signals>> {
-        &self.inner.early_signals
+    pub(super) fn signals(&self) -> &Mutex<Option<rt::Signals>> {
+        &self.inner.signals
     }
 
     pub(super) async fn shutdown_begun(&self) {

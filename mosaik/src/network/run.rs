@@ -4,7 +4,7 @@ use anyhow::{Context as _, anyhow};
 use futures::future::BoxFuture;
 
 use super::Network;
-use crate::rt::{Signals, lock};
+use crate::rt::Signals;
 
 impl Network {
     /// Waits for SIGTERM, Ctrl-C or a call of [`shutdown`](Self::shutdown), and then shuts the node down.
@@ -34,25 +34,25 @@ impl Network {
     /// Boxed so that the future is not compiled in every crate that awaits it.
     fn boxed_run(&self) -> BoxFuture<'_, anyhow::Result<()>> {
         Box::pin(async {
-            let early = lock(self.early_signals()).take();
-            let mut signals = match self.is_simulated() {
-                true => None,
-                false if early.is_some() => early,
-                false => Some(Signals::new().context("cannot listen for signals")?),
-            };
+            // The node's listener keeps a signal between two calls. A concurrent call needs another listener.
+            let (mut kept, mut own) = (self.signals().try_lock(), None);
+            let signals = kept.as_deref_mut().unwrap_or(&mut own);
+            if signals.is_none() && !self.is_simulated() {
+                *signals = Some(Signals::new().context("cannot listen for signals")?);
+            }
             let is_needed = |group: &str| !self.readiness().ignores(group);
             let (outcome, seen) = tokio::select! {
                 biased;
                 (group, why) = self.groups().refused_member(&is_needed) => {
                     (Err(anyhow!("this node's member of `{group}` is refused: {why}")), 0)
                 }
-                () = receive(&mut signals, 1) => (Ok(()), 1),
+                () = receive(signals, 1) => (Ok(()), 1),
                 () = self.shutdown_begun() => (Ok(()), 0),
             };
             tokio::select! {
                 biased;
                 () = self.shutdown() => outcome,
-                () = receive(&mut signals, 2 - seen) => {
+                () = receive(signals, 2 - seen) => {
                     outcome.and(Err(anyhow!("a second signal has cut the shutdown short")))
                 }
             }
@@ -75,8 +75,8 @@ impl EarlySignals {
     }
 
     /// The node keeps working after a signal, because the program may need its groups to reach `run`.
-    pub(super) fn hand_to(mut self, network: &Network) {
-        *lock(network.early_signals()) = Some(self.for_run);
+    pub(super) async fn hand_to(mut self, network: &Network) {
+        *network.signals().lock().await = Some(self.for_run);
         let insight = network.insight().clone();
         network.insight().sources.mesh.tasks.spawn(async move {
             self.for_readiness.next().await;

@@ -27,7 +27,7 @@ use crate::{
     },
     compact::VecMap,
     groups::{Export, ImportError, ImportRefused},
-    insight::WATCHER,
+    id::GroupId,
     network::Network,
     rt,
 };
@@ -39,6 +39,7 @@ const UNLIFTED: &str =
     "the groups are restored, but some nodes still wait; run `mosaik restore --lift`";
 const STILL_WAITING: &str =
     "empty groups still await a restore; restore the whole backup, or run `mosaik restore --lift`";
+const JOIN_FIRST: &str = "groups that the backup lacks stay offline until the end, so the program must not wait for them before it joins the others";
 
 pub(super) async fn run(args: Restore, interrupt: &Interrupt) -> anyhow::Result<End> {
     let args = &args;
@@ -94,13 +95,13 @@ async fn only_lift(args: &Restore, interrupt: &Interrupt) -> anyhow::Result<End>
                 .discovery()
                 .catalog()
                 .iter()
-                .any(|it| !it.has_tag(WATCHER))
+                .any(|it| it.groups().iter().any(|group| group.writer))
         };
         settled(&network).await;
         while !is_found() {
             ensure!(
                 rt::now() - began < args.target.timeout,
-                "no node was found\n{}",
+                "no writer of any group was found\n{}",
                 network.explain()
             );
             settled(&network).await;
@@ -216,8 +217,13 @@ impl Restorer<'_> {
                     }
                 }
             }
-            let is_decided = refused > 0 || !ready.is_empty();
+            // Before a state is discarded, each group that exists must have answered.
+            let may_begin = !self.args.replace || !asked.iter().any(|at| self.exists(*at));
+            let is_decided = refused > 0 || (!ready.is_empty() && may_begin);
             if asked.is_empty() || (is_decided && self.network.groups().is_restore_awaited()) {
+                if is_late && refused > 0 && self.network.groups().is_restore_awaited() {
+                    note(JOIN_FIRST);
+                }
                 ensure!(
                     refused == 0,
                     "{refused} of {all} groups cannot take the backup"
@@ -227,6 +233,16 @@ impl Restorer<'_> {
             waits_since.get_or_insert_with(rt::now);
             rt::sleep(RETRY).await;
         }
+    }
+
+    /// Whether any node takes part in the group at this position.
+    fn exists(&self, at: usize) -> bool {
+        let id = GroupId::from_name(&self.groups[at].group);
+        self.network
+            .discovery()
+            .catalog()
+            .iter()
+            .any(|it| it.group(id).is_some())
     }
 
     async fn check_group(&self, checked: &Checked) -> Result<bool, Failure> {
@@ -246,7 +262,11 @@ impl Restorer<'_> {
         for name in ready.keys().map(|at| &self.groups[*at].group) {
             let report = self.network.groups().report(name).await?;
             if !report.answers().any(|it| it.leads() && it.awaits_restore()) {
-                names.push(name);
+                // Members before 0.1.2 confirm no state, and a stale copy is better than none.
+                let is_old = report
+                    .answers()
+                    .any(|it| self.network.groups().is_before_0_1_2(it.peer));
+                names.push((name, is_old));
             }
         }
         if names.is_empty() {
@@ -254,9 +274,8 @@ impl Restorer<'_> {
         }
         let dir = self.args.saving.create_dir(Some(self.dir))?;
         let (directory, mut saved) = (Directory::claim(&dir)?, Vec::new());
-        for name in names {
-            // Members before 0.1.2 confirm no state, and a stale copy is better than none.
-            saved.push(create::save(self.network, name, &self.export_access, true, &dir).await?);
+        for (name, is_old) in names {
+            saved.push(create::save(self.network, name, &self.export_access, is_old, &dir).await?);
         }
         let network = self.args.target.watcher.network();
         directory.finish(&Manifest::new(network, began, saved, Gaps::default())?)?;

@@ -21,6 +21,11 @@ pub enum LiftError {
     /// This node cannot record the lift. Nothing has changed.
     #[error("cannot record the lift in the data directory; check the disk")]
     DataDir(#[source] io::Error),
+    /// No node with a group was found within 30 s.
+    #[error(
+        "no writer of any group was found; check the network's name and the bootstrap addresses"
+    )]
+    NoWriter,
     /// These nodes have not confirmed within 30 s. The call is safe to repeat.
     #[error("the lift is not confirmed by {}; check their logs and disks", list(.0))]
     Unconfirmed(Vec<PeerId>),
@@ -30,7 +35,7 @@ impl Groups {
     /// Lifts [`await_restore`](crate::Builder::await_restore) in the whole network, for good, as `mosaik restore` does at
     /// its end. **The groups that are still empty start their timers and tasks.**
     ///
-    /// Returns once no node in this node's catalog waits. Other nodes learn of the lift when they meet a member.
+    /// Returns once a writer is known, and no node in this node's catalog waits. Other nodes learn of the lift when they meet a writer.
     ///
     /// # Errors
     /// See [`LiftError`].
@@ -38,6 +43,16 @@ impl Groups {
         let table = self.peer_table();
         let _order = (table.restore_mode().order_lift().await).map_err(LiftError::DataDir)?;
         let (began, mut catalogs) = (rt::now(), table.catalogs());
+        // Only a writer passes the lift on.
+        let writes = |entry: Entry| entry.groups().iter().any(|it| it.writer);
+        let is_found =
+            |it: &Catalog| !table.own_writers().names().is_empty() || it.iter().any(writes);
+        if !matches!(
+            rt::timeout(TIMEOUT, catalogs.wait_for(is_found)).await,
+            Ok(Ok(_))
+        ) {
+            return Err(LiftError::NoWriter);
+        }
         loop {
             let confirmed = catalogs.wait_for(|it| waiting(it).is_empty());
             let has_stopped = matches!(rt::timeout(PROBE_AFTER, confirmed).await, Ok(Err(_)));

@@ -135,6 +135,10 @@ impl Alarm {
 
     /// Proposes a firing, and waits until the next may follow.
     async fn fire(&self, lead: &mut Lead) {
+        // The wait for the tasks must not run out while the group awaits a restore.
+        if self.gate.is_closed() {
+            return rt::sleep(RETRY).await;
+        }
         // An import restarts the tasks and revokes this permit, so the firing cannot slip in between.
         let permit = self.proposer.permits.issue(self.node.term());
         let patience = if lead.is_task_late {

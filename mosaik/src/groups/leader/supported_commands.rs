@@ -130,7 +130,8 @@ impl SupportedCommands {
         }
     }
 
-    fn is_closed(&self) -> bool {
+    /// Whether commands and timers are refused for now.
+    pub(super) fn is_closed(&self) -> bool {
         self.is_paused.load(Ordering::Acquire) || self.awaits_restore.load(Ordering::Acquire)
     }
 

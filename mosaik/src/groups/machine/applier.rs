@@ -330,10 +330,8 @@ impl Applier {
             }
             Item::Import(step) => ItemReply::Import(self.import(id.index, *step)),
             Item::Switch(switch) => ItemReply::Schema(self.switch(id.index, &switch)?),
-            Item::Fire { leader, most } | Item::FireFairly { leader, most } => {
-                let is_fair = matches!(item, Item::FireFairly { .. });
-                self.fire(&self.context(id, place, leader), most, is_fair)?
-            }
+            Item::Fire { leader, most } => self.fire((id, place), leader, most, false)?,
+            Item::FireFairly { leader, most } => self.fire((id, place), leader, most, true)?,
             Item::Hold(is_held) => {
                 state.schema.is_held = is_held;
                 self.machine.set_schema(&state.schema);
@@ -464,11 +462,17 @@ impl Applier {
     }
 
     /// Runs the due timers. If a timer is known to panic, the firing drops that timer and ends there.
-    fn fire(&mut self, ctx: &Ctx, most: u32, is_fair: bool) -> Result<ItemReply, ApplyError> {
+    fn fire(
+        &mut self,
+        (id, place): (LogId, u32),
+        leader: PeerId,
+        most: u32,
+        is_fair: bool,
+    ) -> Result<ItemReply, ApplyError> {
         if self.state.superseded.is_some() {
             return Ok(ItemReply::Superseded);
         }
-        let index = ctx.index;
+        let (ctx, index) = (&self.context(id, place, leader), id.index);
         let panicked = self.panicked.get(&(index, ctx.item));
         let firing = Firing {
             most: panicked.map_or(most, |(position, _)| *position),

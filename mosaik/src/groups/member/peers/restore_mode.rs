@@ -163,11 +163,11 @@ impl RestoreMode {
     }
 }
 
-/// A node without groups passes on no earlier lift, because it may have outlived the loss of all data.
+/// A node that is no writer passes on no earlier lift, because it may have outlived the loss of all data.
 fn has_lift(catalog: &Catalog) -> bool {
     catalog.iter().any(|entry| match entry.restore_stage() {
         Some(RestoreStage::Lifting) => true,
-        Some(RestoreStage::Lifted) => !entry.groups().is_empty(),
+        Some(RestoreStage::Lifted) => entry.groups().iter().any(|it| it.writer),
         _ => false,
     })
 }

@@ -196,6 +196,9 @@ fn lift_lasts_for_later_nodes_and_groups_until_all_data_is_lost() {
         let starts = Starts::default();
         let nodes = writers(world, &hosts[..3], 3, &starts).await;
         let gateway = start(world, &hosts[4], true, &starts).await;
+        // An observer that outlives all writers passes no lift on.
+        gateway.groups().observe::<Counter>("unrelated");
+        assert!(health(&gateway).contains("is not lifted"));
         check_waiting(&nodes).await;
         hosts[2].crash().await;
         hosts[1]
