@@ -89,6 +89,23 @@ impl Entry {
         offer::number(self.offer(&offer::fence_name(topic))?)
     }
 
+    /// The topic, token and epoch of the peer's latest fenced producer of each topic.
+    pub(crate) fn turns(&self) -> impl Iterator<Item = (&str, u64, u64)> {
+        self.record
+            .body()
+            .consumes
+            .iter()
+            .filter_map(offer::as_turn)
+    }
+
+    /// Whether [`turns`](Self::turns) has the named topic.
+    pub(crate) fn has_turn(&self, topic: &str) -> bool {
+        let names = [offer::fence_name(topic), offer::ended_turn_name(topic)];
+        names
+            .iter()
+            .any(|name| self.offer(name).and_then(offer::as_turn).is_some())
+    }
+
     /// The names of the [services](crate::services) that the peer offers.
     pub fn services(&self) -> impl Iterator<Item = &str> {
         let consumes = self.record.body().consumes.iter();

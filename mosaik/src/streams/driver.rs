@@ -13,8 +13,8 @@ use super::{
     topic::{MAX_TOPICS, Topic},
 };
 use crate::{
-    discovery::{Entry, EntryError, Offer, TopicInfo},
-    id::PeerId,
+    discovery::{Entry, EntryError, Event, Offer, TopicInfo},
+    id::{PeerId, TopicId},
     mesh::PeerTasks,
     rt::{self, Tasks},
     transport::Connection,
@@ -42,6 +42,7 @@ pub(super) fn start(node: &Node, connections: mpsc::Receiver<Connection>) {
     node.tasks().spawn(announce(node.clone()));
     (node.tasks()).spawn(node.mesh().clone().close_dead_incarnations());
     node.tasks().spawn(fence_producers(node.clone()));
+    node.tasks().spawn(note_turns(node.clone()));
     node.tasks().spawn(sweep(node.clone()));
 }
 
@@ -73,17 +74,30 @@ async fn announce(node: Node) {
     };
     loop {
         changes.mark_unchanged();
-        let (produced, consumed) = (node.produced(), node.consumed());
+        let ([produced, ended], consumed) = (node.epochs(), node.consumed());
         let with_jobs = node.topics_with_jobs();
-        let fences = produced.iter().filter_map(|it| {
+        let fences = produced.iter().filter_map(|&(ref it, epoch)| {
             let (topic, token) = (it.name.as_str(), it.fence?);
-            Some(Offer::Fence { topic, token })
+            Some(Offer::Fence {
+                topic,
+                token,
+                epoch,
+            })
         });
-        // Consumed topics come last, because they are announced for diagnostics only.
+        let ended = ended.iter().filter_map(|&(ref it, epoch)| {
+            let (topic, token) = (it.name.as_str(), it.fence?);
+            Some(Offer::EndedTurn {
+                topic,
+                token,
+                epoch,
+            })
+        });
+        // Consumed topics come last, because no subscription depends on them.
         let others = fences
             .chain(with_jobs.iter().map(info).map(Offer::OpenJobs))
+            .chain(ended)
             .chain(consumed.iter().map(info).map(Offer::Consumes));
-        let offers = produced.iter().map(info).map(Offer::Produces);
+        let offers = produced.iter().map(|(it, _)| Offer::Produces(info(it)));
         let announced = (node.discovery()).set_offers(offers.chain(others.take(MAX_TOPICS)));
         if matches!(announced, Err(EntryError::ShutDown)) {
             return;
@@ -94,6 +108,24 @@ async fn announce(node: Node) {
         node.note_announced(announced.err().map(|error| error.to_string()));
         if changes.changed().await.is_err() {
             return;
+        }
+    }
+}
+
+/// Notes the turns that other nodes announce.
+async fn note_turns(node: Node) {
+    let note = |entry: Entry| {
+        for (topic, token, epoch) in entry.turns() {
+            node.note_turn(TopicId::from_name(topic), entry.peer(), token, epoch);
+        }
+    };
+    let mut events = node.discovery().events();
+    node.discovery().catalog().iter().for_each(note);
+    while let Some(event) = events.next().await {
+        match event {
+            Event::Discovered(entry) | Event::Updated(entry) => note(entry),
+            Event::Missed(_) => node.discovery().catalog().iter().for_each(note),
+            _ => {}
         }
     }
 }
@@ -129,6 +161,7 @@ async fn supervise(node: Node, receive_queue: Arc<ReceiveQueue>, consumer: Tasks
     let sessions = PeerTasks::default();
     let mut catalog = node.discovery().snapshots();
     let mut changes = node.changes();
+    let mut turns = node.turns();
     let mut reporting = pin!(node.warn_without_producer(&receive_queue));
     let mut watching = pin!(async {
         match receive_queue.desk() {
@@ -152,6 +185,15 @@ async fn supervise(node: Node, receive_queue: Arc<ReceiveQueue>, consumer: Tasks
         if node.offers(&node.peer(), &receive_queue) {
             producers.push(node.peer());
         }
+        let noticed = turns.borrow_and_update().of(&receive_queue.topic().id);
+        for turn in noticed {
+            receive_queue.turns().learn(turn, receive_queue.age());
+        }
+        producers.extend(
+            receive_queue
+                .turns()
+                .owing(|peer| node.mesh().is_live(peer)),
+        );
         // The catalog that shows a new producer also shows whether the saved producers live.
         if (producers.iter()).any(|peer| *peer != node.peer() && receive_queue.is_new(peer)) {
             receive_queue.report_gone(|peer| !node.mesh().is_live(peer));
@@ -173,6 +215,7 @@ async fn supervise(node: Node, receive_queue: Arc<ReceiveQueue>, consumer: Tasks
             () = consumer.cancelled() => return,
             changed = catalog.changed() => if changed.is_err() { return },
             Ok(()) = changes.changed() => {}
+            Ok(()) = turns.changed() => {}
             () = &mut reporting => {}
             () = &mut watching => {}
         }

@@ -28,7 +28,8 @@ pub(super) struct Facts {
 
 impl Facts {
     pub(super) fn of_node(node: &Node) -> Self {
-        let (producers, consumers) = (node.producers(), node.consumers());
+        let (mut producers, consumers) = (node.producers(), node.consumers());
+        producers.retain(|it| !(it.is_closing() && it.is_empty() && it.keeps_opening()));
         let producers = producers.iter().map(|it| ProducerFacts::new(node, it));
         let consumers = consumers.iter().map(|(it, _)| ConsumerFacts::new(node, it));
         Self {

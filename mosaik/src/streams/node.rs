@@ -9,14 +9,17 @@ use std::{
 use tracing::warn;
 
 use super::{
-    consumer::receive_queue::ReceiveQueue,
+    consumer::{noticed_turns::NoticedTurns, receive_queue::ReceiveQueue},
     info::Totals,
     producer::{
         closed_producers::{ClosedProducers, ProducerLookup},
         former_shares::FormerShares,
         topic_producer::TopicProducer,
     },
-    proto::subscription::{Filter, Position},
+    proto::{
+        subscription::{Filter, Position},
+        turns::Listing,
+    },
     topic::{self, Topic},
 };
 use crate::{
@@ -51,6 +54,7 @@ struct Shared {
     changes: watch::Sender<u64>,
     /// Whether the catalog has ever listed another peer.
     has_met_peer: watch::Sender<bool>,
+    turns: watch::Sender<NoticedTurns>,
 }
 
 #[derive(Debug, Default)]
@@ -142,6 +146,7 @@ impl Node {
             state: Mutex::default(),
             changes: watch::Sender::new(0),
             has_met_peer: watch::Sender::new(false),
+            turns: watch::Sender::default(),
         };
         Self(Arc::new(shared))
     }
@@ -254,7 +259,8 @@ impl Node {
                 let fits = || live.is_none() || it.topic().compare(schema).is_ok();
                 it.topic().id == *topic && it.has_jobs(Some(name)) && fits()
             });
-            let found = closed.or(live).cloned();
+            let opening = resume.and_then(|it| state.closed_producers.opening_for(topic, name, it));
+            let found = opening.or(closed).or(live).cloned();
             return found.map_or(ProducerLookup::Nothing, ProducerLookup::Serving);
         }
         if let Some(resume) = resume
@@ -268,6 +274,60 @@ impl Node {
         live.map_or(ProducerLookup::Nothing, |topic_producer| {
             ProducerLookup::Serving(topic_producer.clone())
         })
+    }
+
+    /// Lists the producers of a topic for a consumer on `peer`, or for a worker of `share`.
+    pub(super) fn listing(&self, topic: &TopicId, peer: &PeerId, share: Option<&str>) -> Listing {
+        let state = self.state();
+        let live = state.topic_producers.get(topic).map(|(live, _)| &**live);
+        if let Some(live) = live {
+            live.state().opening.forget(peer);
+        }
+        Listing {
+            epochs: state.closed_producers.epochs(topic, share, live),
+            noticed: self.0.turns.borrow().of(topic),
+        }
+    }
+
+    /// Watches the latest turns of all nodes.
+    pub(super) fn turns(&self) -> watch::Receiver<NoticedTurns> {
+        self.0.turns.subscribe()
+    }
+
+    pub(super) fn note_turn(&self, topic: TopicId, peer: PeerId, token: u64, epoch: u64) {
+        (self.0.turns).send_if_modified(|turns| turns.note(topic, peer, token, epoch));
+    }
+
+    /// Prepares a new producer for its late consumers, if that producer is fenced.
+    fn begin_turn(&self, producer: &TopicProducer) {
+        let Topic {
+            id,
+            fence: Some(token),
+            ..
+        } = **producer.topic()
+        else {
+            return;
+        };
+        let catalog = self.discovery().catalog();
+        let consumers = catalog.iter().filter(|it| it.consumes(id).is_some());
+        producer
+            .state()
+            .begin_turn(consumers.map(|it| it.peer()).collect());
+        self.note_turn(id, self.peer(), token, producer.epoch());
+    }
+
+    /// The topic and epoch of each live producer, and of each closed turn that no live turn follows.
+    pub(super) fn epochs(&self) -> [Vec<(Arc<Topic>, u64)>; 2] {
+        let state = self.state();
+        let live = state
+            .topic_producers
+            .values()
+            .map(|(it, _)| (it.topic().clone(), it.epoch()));
+        let ended = state.closed_producers.ended_turns().filter(|(topic, _)| {
+            let live = state.topic_producers.get(&topic.id);
+            live.is_none_or(|(live, _)| live.topic().fence.is_none())
+        });
+        [live.collect(), ended.cloned().collect()]
     }
 
     /// Watches for changes to the local producers and consumers.
@@ -440,6 +500,7 @@ impl Node {
         }
         let next = guard.topic_producer.next();
         guard.topic_producer.state().shares.inherit(shares, next);
+        self.begin_turn(&guard.topic_producer);
         let slot = (guard.topic_producer.clone(), Arc::downgrade(&guard));
         if let Some((old, _)) = state.topic_producers.insert(id, slot) {
             state.closed_producers.push(old);
@@ -480,6 +541,8 @@ impl Node {
         mut receive_queue: ReceiveQueue,
     ) -> (Subscription, Option<Tasks>) {
         self.state().share_totals(&mut receive_queue);
+        let earlier = self.listing(&receive_queue.topic().id, &self.peer(), None);
+        receive_queue.turns().begin_after(self.peer(), &earlier);
         let receive_queue = Arc::new(receive_queue);
         let tasks = self.0.consumers.child();
         let closed = {

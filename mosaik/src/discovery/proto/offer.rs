@@ -8,6 +8,8 @@ use super::{info::TopicInfo, pages::PageId};
 use crate::compact::VecSet;
 
 const FENCE: &str = "mosaik/fence/";
+/// Older versions hide only the prefixes that they know, so this prefix extends `FENCE`.
+const ENDED_TURN: &str = "mosaik/fence/ ended/";
 const JOBS: &str = "mosaik/jobs/";
 const SERVICE: &str = "mosaik/service/";
 /// Extends `FENCE`, so that older versions do not list it as a topic.
@@ -22,6 +24,13 @@ pub(crate) enum Offer<'a> {
     Fence {
         topic: &'a str,
         token: u64,
+        epoch: u64,
+    },
+    /// The node's last fenced producer of a topic, which has closed.
+    EndedTurn {
+        topic: &'a str,
+        token: u64,
+        epoch: u64,
     },
     /// The open jobs of a producer whose last handle was dropped.
     OpenJobs(TopicInfo),
@@ -62,9 +71,18 @@ impl Offer<'_> {
         let (name, fingerprint) = match self {
             Self::Produces(topic) => return produces.push(topic),
             Self::Consumes(topic) => return consumes.push(topic),
-            Self::Fence { topic, token } => (fence_name(topic), Some(padded(token))),
-            Self::Service { name, instance } => (service_name(name), Some(padded(instance))),
-            Self::Restore(stage) => (RESTORE.into(), Some(padded(stage as u64))),
+            Self::Fence {
+                topic,
+                token,
+                epoch,
+            } => (fence_name(topic), Some(padded(token, epoch))),
+            Self::EndedTurn {
+                topic,
+                token,
+                epoch,
+            } => (ended_turn_name(topic), Some(padded(token, epoch))),
+            Self::Service { name, instance } => (service_name(name), Some(padded(instance, 0))),
+            Self::Restore(stage) => (RESTORE.into(), Some(padded(stage as u64, 0))),
             Self::OpenJobs(topic) => (jobs_name(&topic.name), topic.fingerprint),
         };
         consumes.push(TopicInfo { name, fingerprint });
@@ -75,9 +93,21 @@ pub(crate) fn fence_name(topic: &str) -> String {
     format!("{FENCE}{topic}")
 }
 
-fn padded(number: u64) -> [u8; 32] {
+pub(crate) fn ended_turn_name(topic: &str) -> String {
+    format!("{ENDED_TURN}{topic}")
+}
+
+/// The topic, token and epoch of an encoded `Offer::Fence` or `Offer::EndedTurn`. Versions before 0.1.3 announce no epoch.
+pub(crate) fn as_turn(offer: &TopicInfo) -> Option<(&str, u64, u64)> {
+    let topic = (offer.name.strip_prefix(ENDED_TURN)).or_else(|| offer.name.strip_prefix(FENCE))?;
+    let epoch = u64::from_le_bytes(*offer.fingerprint?[8..].first_chunk()?);
+    (epoch != 0).then_some((topic, number(offer)?, epoch))
+}
+
+fn padded(number: u64, epoch: u64) -> [u8; 32] {
     let mut bytes = [0; 32];
     bytes[..8].copy_from_slice(&number.to_le_bytes());
+    bytes[8..16].copy_from_slice(&epoch.to_le_bytes());
     bytes
 }
 

@@ -135,6 +135,8 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> ProducerBuilder<T> {
     /// A consumer that knows a greater token drops them, and reports
     /// [`Event::Fenced`](crate::streams::Event::Fenced). A producer without a token counts as token 0. A greater
     /// token closes the other producers of the topic, on any node. On one node, a smaller token is refused.
+    ///
+    /// A consumer that is older than the producer gets the datums from the first, or an event for the gap.
     pub fn fence(mut self, token: u64) -> Self {
         if let Ok(topic) = &mut self.topic {
             topic.fence = Some(token);

@@ -136,7 +136,8 @@ pub enum Event<T> {
         dropped: u64,
     },
     /// The producer has restarted or gone since the position to resume from, or it was lost and many others have
-    /// come since. The size of the gap is unknown.
+    /// come since. Or a [fenced](crate::streams::ProducerBuilder::fence) producer is out of reach, and the consumer has
+    /// not read its turn to the end. The size of the gap is unknown, and may be zero.
     Restarted(PeerId),
     /// A share has given up on a datum after all tries. Only one [`Worker`](crate::streams::Worker) is notified.
     Abandoned {

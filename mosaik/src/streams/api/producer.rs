@@ -130,7 +130,7 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     /// Each [share](crate::streams::ConsumerBuilder::share) must have acknowledged or abandoned them.
     ///
     /// If a consumer's connection breaks, `flush` waits for it to reconnect, up to the topic's
-    /// `stall` timeout.
+    /// `stall` timeout. The call does not wait for a consumer that has never connected.
     ///
     /// # Errors
     /// [`SendError::Undelivered`] says how many datums no consumer received, or a share has abandoned. All

@@ -1,9 +1,11 @@
 //! The state of the receiving side of a topic.
 //!
 //! - `receive_queue` has one queue for each producer. `negotiation` compares the types.
+//! - `noticed_turns` remembers the fenced producers that consumers may have missed.
 //! - `desk` times a worker's jobs, and `receipts` carries their results.
 
 pub(super) mod desk;
 pub(super) mod negotiation;
+pub(super) mod noticed_turns;
 pub(super) mod receipts;
 pub(super) mod receive_queue;

@@ -10,11 +10,12 @@ use std::{
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     task::{Context, Poll},
+    time::Duration,
 };
 
 use bytes::Bytes;
 use futures::task::AtomicWaker;
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::{
     desk::{Desk, TICK},
@@ -35,6 +36,7 @@ use crate::{
         proto::{
             receipt::Outcome,
             subscription::{Extras, Filter, Position},
+            turns::Turns,
         },
         subscribers::{Status, Subscriber},
         topic::Topic,
@@ -73,6 +75,9 @@ pub(crate) struct ReceiveQueue {
     /// Whether a warning has said that a history lacked keys for this consumer.
     has_logged_history: AtomicBool,
     pub(in crate::streams) totals: Arc<Totals>,
+    created: Instant,
+    /// Locked before `state`.
+    turns: Mutex<Turns>,
     state: Mutex<State>,
     waker: AtomicWaker,
     status: watch::Sender<Status>,
@@ -174,7 +179,7 @@ pub(crate) enum Item {
     Joined,
     /// The producer disconnected.
     Left,
-    /// The epoch of a saved position has ended, at an unknown length.
+    /// A turn or the epoch of a saved position has ended, at an unknown length.
     Restarted,
     /// The producer's history ends here.
     HistoryEnd,
@@ -218,6 +223,8 @@ impl ReceiveQueue {
             fence: AtomicU64::new(0),
             has_logged_history: AtomicBool::new(false),
             totals: Arc::default(),
+            created: rt::now(),
+            turns: Mutex::default(),
             state: Mutex::default(),
             waker: AtomicWaker::new(),
             status: watch::Sender::default(),
@@ -231,6 +238,9 @@ impl ReceiveQueue {
         extras: Extras,
         saved: &[(PeerId, Position)],
     ) -> Self {
+        for &(peer, position) in saved {
+            self.turns().joined(peer, position.epoch, Duration::ZERO);
+        }
         let mut state = self.state();
         for &(peer, position) in saved.iter().rev().take(MAX_GONE) {
             state.restored.insert(peer);
@@ -355,6 +365,54 @@ impl ReceiveQueue {
                 state.report_gone(peer);
             }
         }
+        self.waker.wake();
+    }
+
+    pub(crate) fn turns(&self) -> MutexGuard<'_, Turns> {
+        rt::lock(&self.turns)
+    }
+
+    /// The time since the consumer was created.
+    pub(crate) fn age(&self) -> Duration {
+        self.created.elapsed()
+    }
+
+    /// The position after the last datum that has arrived from `peer`.
+    pub(crate) fn position_at(&self, peer: &PeerId) -> Option<Position> {
+        let state = self.state();
+        let gone = || Some(state.gone.iter().find(|it| it.peer == *peer)?.position);
+        state
+            .sources
+            .get(peer)
+            .and_then(|it| it.position)
+            .or_else(gone)
+    }
+
+    /// Reports a turn of each of these peers, whose length the consumer could not learn.
+    pub(crate) fn report_unknown_gaps(&self, peers: &[PeerId]) {
+        for peer in peers {
+            info!(topic = self.topic.name, peer = %peer.short(), "a consumer may have missed datums of an earlier leader");
+            self.report_turn(*peer, Item::Restarted);
+        }
+    }
+
+    /// Reports a turn of which the consumer has received nothing.
+    pub(crate) fn report_missed_turn(&self, peer: PeerId, missed: u64) {
+        if missed > 0 {
+            metrics::missed(missed);
+            self.totals.missed.fetch_add(missed, Ordering::Relaxed);
+            self.report_turn(peer, Item::Lagged(missed));
+        }
+    }
+
+    /// Queues an event that leaves the position alone. The peer may have no session.
+    fn report_turn(&self, peer: PeerId, item: Item) {
+        let mut state = self.state();
+        if !state.sources.contains_key(&peer) {
+            state.revive(peer).ended = true;
+        }
+        state.enqueue(peer, 0, item);
+        drop(state);
         self.waker.wake();
     }
 

@@ -2,10 +2,11 @@
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use tokio::sync::Notify;
 use tracing::{info, warn};
 
-use super::shares::Shares;
+use super::{opening::Opening, shares::Shares};
 use crate::{
     compact::VecMap,
     declare::Lag,
@@ -78,6 +79,7 @@ pub(crate) struct Channels {
     keys: RingKeys,
     history: History,
     pub(crate) shares: Shares,
+    pub(crate) opening: Opening,
     channels: VecMap<CursorId, Channel>,
     /// The number of connected channels.
     pub(crate) connected: usize,
@@ -186,6 +188,7 @@ impl Channels {
             keys: RingKeys::default(),
             history: History::new(options.history, options.history_bytes),
             shares: Shares::new(topic.clone()),
+            opening: Opening::default(),
             topic,
             channels: VecMap::new(),
             connected: 0,
@@ -203,6 +206,16 @@ impl Channels {
             blocked: None,
             closing: None,
         }
+    }
+
+    /// Keeps the next datums for consumers that connect late. The catalog shows consumers on these `peers`.
+    pub(crate) fn begin_turn(&mut self, peers: Vec<PeerId>) {
+        self.opening.begin(&mut self.ring, peers);
+    }
+
+    /// Whether datums are kept for consumers that have never connected.
+    pub(super) fn keeps_opening(&self) -> bool {
+        self.opening.is_kept() && self.ring.next() > 0
     }
 
     /// Writes a datum that `encode` appends, and wakes its readers. A tombstone deletes its key.
@@ -344,6 +357,7 @@ impl Channels {
 
     /// Checks the timers of shares, and logs dropped datums. Returns whether writers should look again.
     pub(crate) fn sweep(&mut self) -> bool {
+        self.opening.sweep(&mut self.ring, self.topic.options.stall);
         for channel in self
             .channels
             .values_mut()
@@ -426,18 +440,20 @@ impl Channels {
         options: SubscribeOptions<'_>,
     ) -> Attached {
         let (filter, extras) = (options.filter, options.extras.unwrap_or_default());
+        let is_from_zero = self.starts_at_zero(consumer, resume);
         let (keys, depth, resume) = match filter {
             Filter::All => (None, usize::MAX, resume),
             Filter::Some { keys, history } => (keys.clone(), *history as usize, resume),
             Filter::Share { .. } => (None, 0, None),
         };
         let next = resume.map(|resume| resume.next);
-        let from = next.or_else(|| self.reserved_for(consumer));
+        let from = (is_from_zero.then_some(0).or(next)).or_else(|| self.reserved_for(consumer));
         let attached = (self.ring).attach(from.filter(|from| self.may_catch_up(consumer, *from)));
         let history_end = extras.marks_history_end.then(|| self.ring.next());
         let reports_lost_keys = self.topic.options.key.is_some() && options.extras.is_some();
         let mut reader = Reader::new(keys, self.topic.fence, history_end, reports_lost_keys);
         let first = match next {
+            _ if is_from_zero => self.rewind(&mut reader, filter, attached.first),
             Some(next) => reader.resume(&self.history, next, attached.first),
             None => reader.start(&self.history, depth, attached.first, self.dropped_keys()),
         };
@@ -460,16 +476,15 @@ impl Channels {
             wake: Arc::default(),
             idle: false,
             last_progress: rt::now(),
-            consumed: consumed_bytes
-                .as_ref()
-                .map_or(0, |consumed_bytes| consumed_bytes.consumed()),
+            consumed: consumed_bytes.as_ref().map_or(0, |it| it.consumed()),
             consumed_bytes,
             state: SubscriberState::Connected,
             reader,
             is_passive: extras.is_passive,
             is_fencing: false,
             probe: FenceProbe::new(options.extras.is_none()),
-            wants_ack: false,
+            // A `flush` that is in flight waits for this consumer too.
+            wants_ack: is_from_zero && attached.first < self.ring.next(),
             dropped: 0,
             counters: Arc::default(),
         };
@@ -484,6 +499,43 @@ impl Channels {
         self.join_share(consumer, &made, options);
         self.recount();
         made
+    }
+
+    /// Whether a subscription starts at the first datum of a turn.
+    fn starts_at_zero(&mut self, consumer: Identity, resume: Option<Position>) -> bool {
+        match resume {
+            Some(resume) => resume.next == 0 && self.topic.fence.is_some(),
+            None => self.opening.arrive(&consumer.peer),
+        }
+    }
+
+    /// Gives a consumer or its share each datum so far, or a gap. The consumer's cursor is at `live`. Returns the
+    /// sequence number at which the subscription starts.
+    fn rewind(&mut self, reader: &mut Reader, filter: &Filter, live: u64) -> u64 {
+        match filter {
+            Filter::Share { name, .. } => {
+                let first = self.shares.firsts().get(name).copied();
+                reader.report_gap(first.unwrap_or_else(|| self.begin_share_with_ring(name)));
+            }
+            _ => reader.start_at_zero(&self.history, live),
+        }
+        0
+    }
+
+    /// Begins a share with all buffered datums. Returns the sequence number of its first datum.
+    fn begin_share_with_ring(&mut self, name: &str) -> u64 {
+        let (oldest, mut jobs) = (self.ring.attach(Some(0)), Vec::new());
+        while let Some(batch) = self.ring.read(oldest.cursor) {
+            for (seq, range) in (batch.first..).zip(record::ranges(&batch.records)) {
+                jobs.push((
+                    self.keys.get(seq),
+                    Bytes::copy_from_slice(&batch.records[range]),
+                ));
+            }
+        }
+        self.ring.detach(oldest.cursor);
+        self.shares.begin_with(name, oldest.first, jobs);
+        oldest.first
     }
 
     /// The start of a consumer's earlier channel. A consumer without a position has missed that channel's `Accept`.

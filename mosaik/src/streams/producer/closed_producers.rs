@@ -8,9 +8,11 @@ use std::{collections::VecDeque, sync::Arc};
 
 use super::topic_producer::TopicProducer;
 use crate::{
+    compact::{Order as _, VecMap},
     id::TopicId,
+    rt::Instant,
     streams::{
-        proto::{share::AbandonReason, subscription::Position},
+        proto::{share::AbandonReason, subscription::Position, turns::Epoch},
         topic::Topic,
     },
 };
@@ -22,12 +24,16 @@ const MAX_KEPT: usize = 64;
 const MAX_WITH_JOBS: usize = 256;
 /// Maximum number of remembered sequence lengths. The oldest is evicted first.
 const MAX_LENGTHS: usize = 1024;
+/// Maximum number of topics whose ended turn is announced. The latest turns are announced.
+const MAX_ENDED_TURNS: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct ClosedProducers {
-    /// Closed producers that still have a connected consumer or a reserved slot.
+    /// Closed producers that still have a connected consumer, a reserved slot or the first datums of a turn.
     topic_producers: Vec<Arc<TopicProducer>>,
     lengths: VecDeque<Length>,
+    /// The topic and epoch of the last closed turn of each topic, the oldest first.
+    ended_turns: VecDeque<(Arc<Topic>, u64)>,
 }
 
 /// The final length of a closed producer's sequence.
@@ -36,6 +42,35 @@ struct Length {
     topic: TopicId,
     epoch: u64,
     next: u64,
+    token: Option<u64>,
+    began: Instant,
+    /// The sequence number of the first datum of each share.
+    shares: VecMap<String, u64>,
+}
+
+impl Length {
+    fn of(producer: &TopicProducer) -> Self {
+        let state = producer.state();
+        Self {
+            topic: producer.topic().id,
+            epoch: producer.epoch(),
+            next: state.ring.next(),
+            token: producer.topic().fence,
+            began: producer.began,
+            shares: state.shares.firsts(),
+        }
+    }
+
+    fn listed(&self, share: Option<&str>, is_kept: bool) -> Epoch {
+        let before_share = share.and_then(|name| self.shares.get(name).copied());
+        Epoch {
+            id: self.epoch,
+            token: self.token,
+            age: self.began.elapsed(),
+            length: Some(before_share.unwrap_or(self.next)),
+            is_served: is_kept && before_share.is_none(),
+        }
+    }
 }
 
 /// The result of finding the producer for a subscription.
@@ -53,12 +88,71 @@ pub(crate) enum ProducerLookup {
 impl ClosedProducers {
     /// Adds a producer whose last handle was dropped.
     pub(crate) fn push(&mut self, topic_producer: Arc<TopicProducer>) {
+        let topic = topic_producer.topic();
+        if topic.fence.is_some() {
+            self.ended_turns.retain(|(other, _)| other.id != topic.id);
+            if self.ended_turns.len() == MAX_ENDED_TURNS {
+                self.ended_turns.pop_front();
+            }
+            self.ended_turns
+                .push_back((topic.clone(), topic_producer.epoch()));
+        }
         self.topic_producers.push(topic_producer);
         self.sweep();
     }
 
     pub(crate) fn topic_producers(&self) -> &[Arc<TopicProducer>] {
         &self.topic_producers
+    }
+
+    pub(crate) fn ended_turns(&self) -> impl Iterator<Item = &(Arc<Topic>, u64)> {
+        self.ended_turns.iter()
+    }
+
+    /// The epochs of a topic as a consumer or a worker of `share` needs them, the oldest first.
+    pub(crate) fn epochs(
+        &self,
+        topic: &TopicId,
+        share: Option<&str>,
+        live: Option<&TopicProducer>,
+    ) -> Vec<Epoch> {
+        let mut epochs = Vec::new();
+        for length in self.lengths.iter().filter(|it| it.topic == *topic) {
+            epochs.push((length.began, length.listed(share, false)));
+        }
+        for kept in self
+            .topic_producers
+            .iter()
+            .filter(|it| it.topic().id == *topic)
+        {
+            let is_kept = kept.keeps_opening() && !kept.is_fenced();
+            epochs.push((kept.began, Length::of(kept).listed(share, is_kept)));
+        }
+        epochs.order_by_key(|(began, _)| *began);
+        let live = live.map(|live| Epoch {
+            length: None,
+            ..Length::of(live).listed(None, true)
+        });
+        epochs
+            .into_iter()
+            .map(|(_, epoch)| epoch)
+            .chain(live)
+            .collect()
+    }
+
+    /// The closed turn with whose first datums a worker asks to begin its share.
+    pub(crate) fn opening_for(
+        &self,
+        topic: &TopicId,
+        share: &str,
+        resume: Position,
+    ) -> Option<&Arc<TopicProducer>> {
+        self.topic_producers.iter().find(|it| {
+            (it.topic().id, it.epoch(), 0) == (*topic, resume.epoch, resume.next)
+                && it.keeps_opening()
+                && !it.is_fenced()
+                && !it.state().shares.firsts().contains_key(share)
+        })
     }
 
     /// The producers with open jobs, oldest first.
@@ -89,12 +183,13 @@ impl ClosedProducers {
         for oldest in self.with_jobs().filter(|it| it.is_idle()).take(excess) {
             oldest.abandon_jobs(&AbandonReason::NoWorker);
         }
-        let may_evict = |it: &TopicProducer| it.is_idle() && !it.is_empty() && !it.has_jobs(None);
+        let is_needed = |it: &TopicProducer| !it.is_empty() || it.keeps_opening();
+        let may_evict = |it: &TopicProducer| it.is_idle() && is_needed(it) && !it.has_jobs(None);
         let kept = self.topic_producers.iter().filter(|it| may_evict(it));
         let mut excess = kept.count().saturating_sub(MAX_KEPT);
         let lengths = &mut self.lengths;
         self.topic_producers.retain(|topic_producer| {
-            let mut needed = !topic_producer.is_empty();
+            let mut needed = is_needed(topic_producer);
             if excess > 0 && may_evict(topic_producer) {
                 excess -= 1;
                 needed = false;
@@ -102,15 +197,11 @@ impl ClosedProducers {
             if !needed {
                 topic_producer.state().shares.log_abandoned();
             }
-            if !needed && topic_producer.next() > 0 {
+            if !needed && (topic_producer.next() > 0 || topic_producer.topic().fence.is_some()) {
                 if lengths.len() == MAX_LENGTHS {
                     lengths.pop_front();
                 }
-                lengths.push_back(Length {
-                    topic: topic_producer.topic().id,
-                    epoch: topic_producer.epoch(),
-                    next: topic_producer.next(),
-                });
+                lengths.push_back(Length::of(topic_producer));
             }
             needed
         });
@@ -123,6 +214,10 @@ impl ClosedProducers {
         if let Some(topic_producer) = topic_producers
             .find(|topic_producer| asked(&topic_producer.topic().id, topic_producer.epoch()))
         {
+            // A turn that is kept for other consumers must not hide the next turn.
+            if topic_producer.topic().fence.is_some() && resume.next >= topic_producer.next() {
+                return ProducerLookup::Nothing;
+            }
             return ProducerLookup::Serving(topic_producer.clone());
         }
         let mut lengths = self.lengths.iter();

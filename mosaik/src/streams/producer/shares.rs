@@ -175,6 +175,22 @@ impl Shares {
         self.wakers.insert(member, wake);
     }
 
+    /// Begins a share with `jobs` that were sent already. The first job is the datum `first`.
+    pub(super) fn begin_with(&mut self, name: &str, first: u64, jobs: Vec<(Option<Key>, Bytes)>) {
+        let share = &mut self.attached(name, first).share;
+        for (seq, (key, record)) in (first..).zip(jobs) {
+            share.push(seq, key, record);
+        }
+    }
+
+    /// The sequence number of the first datum of each share.
+    pub(super) fn firsts(&self) -> VecMap<String, u64> {
+        self.shares
+            .iter()
+            .map(|(name, one)| (name.clone(), one.first))
+            .collect()
+    }
+
     pub(crate) fn names(&self) -> Vec<String> {
         self.shares.keys().cloned().collect()
     }

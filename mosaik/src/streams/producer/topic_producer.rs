@@ -53,6 +53,7 @@ const MIN_WAIT: Duration = Duration::from_secs(1);
 pub(crate) struct TopicProducer {
     topic: Arc<Topic>,
     epoch: u64,
+    pub(super) began: Instant,
     /// If set, the handle was refused and every send fails with this reason.
     refused: Option<String>,
     state: Mutex<Channels>,
@@ -80,6 +81,7 @@ impl TopicProducer {
         let online = refused.is_none() && options.online_when == 0;
         Self {
             epoch: rt::random_u64(),
+            began: rt::now(),
             refused,
             state: Mutex::new(Channels::new(topic.clone())),
             budget: SendBudget::new(options),
@@ -112,6 +114,11 @@ impl TopicProducer {
     pub(crate) fn serves_only_others(&self, resume: Position) -> bool {
         let state = self.state();
         state.shares.has_work() && resume.next >= state.ring.next()
+    }
+
+    /// Whether datums are kept for consumers that have never connected.
+    pub(crate) fn keeps_opening(&self) -> bool {
+        self.state().keeps_opening()
     }
 
     /// Whether the share of this name has open jobs, or any share for `None`.
@@ -309,9 +316,12 @@ impl TopicProducer {
         let resume = resume.filter(|resume| resume.epoch == self.epoch);
         let attached = {
             let mut state = self.state();
-            // A closed producer serves only resuming consumers, and workers for its open jobs.
+            // A closed producer serves only resuming consumers, and workers for its open jobs or first datums.
             let is_owed = match options.filter {
-                Filter::Share { name, .. } => state.shares.has_work_for(name),
+                Filter::Share { name, .. } => {
+                    let asks_for_opening = resume.is_some_and(|it| it.next == 0);
+                    state.shares.has_work_for(name) || asks_for_opening && state.keeps_opening()
+                }
                 _ => resume.is_some(),
             };
             if let Some(closing) = state.closing.filter(|_| !is_owed) {
@@ -573,6 +583,39 @@ mod tests {
         assert_eq!((again.first, read(&again).0), (0, 1));
         again.ack(1, 0);
         assert_eq!(topic_producer.undelivered_before(1), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn older_version_in_catalog_starts_at_first_datum_of_turn() {
+        let topic = Topic {
+            fence: Some(1),
+            ..(**small().topic()).clone()
+        };
+        let producer = Arc::new(TopicProducer::new(Arc::new(topic), None));
+        producer
+            .state()
+            .begin_turn(vec![of(1, 0).peer, of(2, 0).peer]);
+        (0..3).for_each(|datum| push(&producer, datum).unwrap());
+        // Returns the number of datums, and the size of the gap.
+        let visit = |consumer| {
+            let (slot, mut pieces) = (producer.attach(consumer, None, None).unwrap(), vec![]);
+            slot.read(u64::MAX, &mut pieces);
+            slot.leave();
+            pieces
+                .iter()
+                .fold((0, 0), |(datums, gap), piece| match piece {
+                    Piece::Datums { count, .. } => (datums + count, gap),
+                    Piece::Control(Control::Gap { missed }) => (datums, gap + missed),
+                    Piece::Control(_) => (datums, gap),
+                })
+        };
+        assert_eq!(
+            [of(1, 1), of(1, 2), of(3, 1)].map(visit),
+            [(3, 0), (3, 0), (0, 0)]
+        );
+        tokio::time::advance(STALL + SHORT_BREAK).await;
+        producer.sweep();
+        assert_eq!([of(1, 3), of(2, 1)].map(visit), [(0, 0), (0, 3)]);
     }
 
     /// Answers as a worker of version 0.1.1 does. Returns the number of jobs that it cannot decode.

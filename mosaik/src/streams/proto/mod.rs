@@ -11,3 +11,4 @@ pub(crate) mod record;
 pub(crate) mod ring;
 pub(crate) mod share;
 pub(crate) mod subscription;
+pub(crate) mod turns;

@@ -95,6 +95,17 @@ impl Reader {
         self.next
     }
 
+    /// Like `resume` at 0, but the records report the whole gap, because the consumer may have no position.
+    pub(crate) fn start_at_zero(&mut self, history: &History, live: u64) {
+        let first = self.resume(history, 0, live);
+        self.report_gap(first);
+    }
+
+    pub(crate) fn report_gap(&mut self, missed: u64) {
+        self.selected
+            .extend((missed > 0).then_some(Piece::Control(Control::Gap { missed })));
+    }
+
     /// Replaces the datums that the ring has dropped before `live` with the last datum of each key.
     pub(crate) fn fill_gap(&mut self, history: &History, live: u64) {
         if self.replay.is_none() {

@@ -12,6 +12,7 @@ use super::{
     credit::Ack,
     key::Key,
     receipt::{RETRY_DELAY, Receipt, Terms},
+    turns::Listing,
 };
 use crate::id::TopicId;
 
@@ -49,6 +50,12 @@ pub(crate) enum ConsumerMessage {
     },
     /// The consumer knows a greater fencing token, and drops the datums of this subscription.
     Fenced,
+    /// Requests a `Listing`. No further message follows. Only a node that announces the epochs of its turns knows
+    /// this message.
+    List {
+        topic: TopicId,
+        share: Option<String>,
+    },
 }
 
 /// The options of a consumer that `Subscribe` has no place for.
@@ -153,6 +160,8 @@ pub(crate) enum ProducerMessage {
     },
     /// Like `Accept`, from a producer that has no schema to compare.
     AcceptUnchecked(Accept),
+    /// The response to `List`.
+    Listing(Listing),
 }
 
 /// The parameters of an accepted subscription.

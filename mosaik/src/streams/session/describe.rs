@@ -96,7 +96,8 @@ async fn request(
         Some(
             ProducerMessage::Accept(_)
             | ProducerMessage::AcceptUnchecked(_)
-            | ProducerMessage::EpochEnded { .. },
+            | ProducerMessage::EpochEnded { .. }
+            | ProducerMessage::Listing(_),
         )
         | None => Err(DescribeError::OutOfPlace),
     }

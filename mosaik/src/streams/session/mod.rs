@@ -2,9 +2,11 @@
 //!
 //! - `serve` runs the producer's end of a subscription.
 //! - `subscribe` runs the consumer's end. `intake` passes records on, and `ack_timer` delays acknowledgements.
+//! - `choice` decides where a subscription starts.
 //! - `describe` requests the schema of a topic.
 
 mod ack_timer;
+mod choice;
 pub(super) mod describe;
 mod intake;
 pub(super) mod serve;

@@ -119,6 +119,10 @@ async fn stream(
             };
             subscribed(node, connection, link, request, checks).await
         }
+        Ok(Some(ConsumerMessage::List { topic, share })) => {
+            let listing = node.listing(&topic, &connection.peer(), share.as_deref());
+            answer(link, &ProducerMessage::Listing(listing)).await
+        }
         Ok(Some(ConsumerMessage::Describe { topic })) => {
             describe(node, link, topic, Schema::encode).await
         }

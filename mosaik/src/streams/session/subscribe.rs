@@ -7,6 +7,7 @@ use tracing::{debug, info, warn};
 
 use super::{
     ack_timer::AckTimer,
+    choice::Choice,
     describe::{self, DescribeError},
     intake::Intake,
 };
@@ -74,6 +75,8 @@ enum AttemptEnd {
     Finished(CloseCode),
     /// The epoch that the consumer tried to resume had already ended.
     EpochEnded,
+    /// The producers have changed during the attempt.
+    Outdated,
     /// Either side refused the subscription.
     Refused(CloseCode, String),
     /// The stream or connection failed.
@@ -105,7 +108,7 @@ impl AttemptEnd {
             Self::Finished(code) => !matches!(code, CloseCode::TooSlow | CloseCode::Duplicate),
             Self::Refused(code, _) => *code == CloseCode::NotFound,
             Self::EpochEnded => true,
-            Self::Dropped | Self::Broken(_) | Self::Unreachable(_) => false,
+            Self::Dropped | Self::Outdated | Self::Broken(_) | Self::Unreachable(_) => false,
         }
     }
 }
@@ -118,12 +121,14 @@ impl Session {
         let mut negotiation = Negotiation::default();
         loop {
             let boot = mesh.entry(&self.peer).map(|entry| entry.boot());
-            let mut ended = self.attempt(&mut negotiation).await;
+            let mut choice = Choice::default();
+            let mut ended = self.attempt(&mut negotiation, &mut choice).await;
             if let AttemptEnd::Refused(CloseCode::SchemaMismatch, refusal) = &mut ended {
                 negotiation.explain(refusal);
             }
             if let AttemptEnd::Refused(code, _) = &ended {
                 self.receive_queue.set_obstacle(self.peer, obstacle(*code));
+                choice.refused(&self.receive_queue, self.peer);
             }
             let next = match &ended {
                 AttemptEnd::Refused(_, reason) => ChannelState::Refused(reason.clone()),
@@ -137,16 +142,12 @@ impl Session {
                 break;
             }
             self.log_attempt(&ended, next, &mut last_logged);
-            if ended.is_complete() {
-                self.receive_queue.mark_complete(self.peer);
-            }
+            self.record_end(&ended);
             if was_connected {
                 backoff.reset();
             }
             let wanted = || {
-                let (node, peer) = (&self.node, &self.peer);
-                let wanted = node.offers(peer, &self.receive_queue)
-                    || (mesh.is_live(peer) && self.receive_queue.may_have_missed_from(*peer));
+                let wanted = self.is_wanted();
                 if !wanted {
                     // Do this under the lock, before a new session with the peer can start.
                     self.receive_queue.end(self.peer);
@@ -164,6 +165,9 @@ impl Session {
                     () = self.receive_queue.has_room(self.peer) => {}
                 }
             }
+            if was_connected && ended.is_complete() && self.is_owed_turn() {
+                continue;
+            }
             // While another share has open jobs, a closed producer stays in the catalog.
             let awaits_producer = ended.is_complete() && self.receive_queue.desk().is_some();
             tokio::select! {
@@ -177,6 +181,37 @@ impl Session {
         self.receive_queue.end(self.peer);
     }
 
+    fn is_wanted(&self) -> bool {
+        let (node, peer) = (&self.node, &self.peer);
+        node.offers(peer, &self.receive_queue)
+            || (node.mesh().is_live(peer) && self.receive_queue.may_have_missed_from(*peer))
+            || self.is_owed_turn()
+    }
+
+    fn is_owed_turn(&self) -> bool {
+        let is_live = |peer: &PeerId| self.node.mesh().is_live(peer);
+        self.receive_queue
+            .turns()
+            .owing(is_live)
+            .contains(&self.peer)
+    }
+
+    /// Records whether the producer may have more datums, and reports the turns that are out of reach.
+    fn record_end(&self, ended: &AttemptEnd) {
+        let (queue, peer) = (&self.receive_queue, self.peer);
+        if ended.is_complete() {
+            queue.mark_complete(peer);
+        }
+        let mut turns = queue.turns();
+        turns.left(peer, ended.is_complete());
+        if matches!(ended, AttemptEnd::Broken(_) | AttemptEnd::Unreachable(_)) && !ended.is_cut() {
+            queue.report_unknown_gaps(&turns.take_superseded(queue.fence(), |it| it == peer));
+        }
+        if !self.node.mesh().is_live(&peer) {
+            queue.report_unknown_gaps(&turns.take_unreached(peer));
+        }
+    }
+
     /// Logs how an attempt ended. Repeats of the same refusal are logged once.
     fn log_attempt(
         &self,
@@ -186,7 +221,7 @@ impl Session {
     ) {
         let (peer, topic) = (self.peer.short(), &self.receive_queue.topic().name);
         match ended {
-            AttemptEnd::Dropped => {}
+            AttemptEnd::Dropped | AttemptEnd::Outdated => {}
             // A producer that has just closed is normal and needs no warning.
             AttemptEnd::Refused(CloseCode::NotFound | CloseCode::ShuttingDown, reason) => {
                 debug!(%peer, reason, "producer gone");
@@ -207,9 +242,9 @@ impl Session {
         }
     }
 
-    async fn attempt(&self, negotiation: &mut Negotiation) -> AttemptEnd {
+    async fn attempt(&self, negotiation: &mut Negotiation, choice: &mut Choice) -> AttemptEnd {
         if self.peer == self.node.peer() {
-            return self.local(negotiation).await;
+            return self.local(negotiation, choice).await;
         }
         let mesh = self.node.mesh();
         let connection = tokio::select! {
@@ -224,18 +259,26 @@ impl Session {
         let (tickets, predicates) = (&topic.options.tickets, &topic.options.consumer_requires);
         let admission = match mesh.admit(&connection, tickets, predicates).await {
             Ok(admission) => admission,
-            Err((code, reason)) => return AttemptEnd::Refused(code, reason),
+            Err((code, reason)) => {
+                self.receive_queue.turns().shelve(self.peer);
+                return AttemptEnd::Refused(code, reason);
+            }
+        };
+        let prepared = async {
+            self.negotiate(&connection, negotiation).await?;
+            self.choose(&connection).await
         };
         tokio::select! {
             biased;
             () = self.consumer.cancelled() => return AttemptEnd::Dropped,
-            result = self.negotiate(&connection, negotiation) => if let Err(ended) = result {
-                return ended;
+            result = prepared => match result {
+                Ok(chosen) => *choice = chosen,
+                Err(ended) => return ended,
             },
         }
         // Finish the handshake even if the consumer is dropped. The request allocates a slot at the
         // producer, which must be released explicitly.
-        let mut asked = self.ask(&connection, negotiation).await;
+        let mut asked = self.ask(&connection, negotiation, choice).await;
         // An older producer without a schema accepts in silence. If one is there now, resume without the plan.
         if matches!(&asked, Ok(records) if records.has_unconfirmed_plan)
             && let Ok(None) = describe::announced_schema(&connection, topic.id, None).await
@@ -250,12 +293,40 @@ impl Session {
         ) && let Some(earlier) = self.receive_queue.unfinished_negotiation(self.peer)
             && earlier.written() != negotiation.written()
         {
-            asked = self.ask(&connection, &earlier).await.or(asked);
+            asked = self.ask(&connection, &earlier, choice).await.or(asked);
         }
         match asked {
             Ok(records) => records.run(&connection, admission).await,
             Err(ended) => ended,
         }
+    }
+
+    /// Chooses where to start, with a listing if the peer has had a turn.
+    async fn choose(&self, connection: &Connection) -> Result<Choice, AttemptEnd> {
+        let (queue, topic) = (&self.receive_queue, self.receive_queue.topic());
+        let open = queue.turns().open_at(self.peer);
+        let entry = self.node.mesh().entry(&self.peer);
+        // The peer may have left the catalog during the dial. Without its entry, a turn would pass unnoticed.
+        let entry = entry.ok_or(AttemptEnd::Unreachable(ConnectError::NoAddress))?;
+        if !entry.has_turn(&topic.name) {
+            return Ok(Choice::new(queue, self.peer, &open, None));
+        }
+        let (topic, share) = (topic.id, queue.share().map(Into::into));
+        match exchange(connection, ConsumerMessage::List { topic, share })
+            .await?
+            .1
+        {
+            Some(ProducerMessage::Listing(listing)) => {
+                Ok(Choice::new(queue, self.peer, &open, Some(listing)))
+            }
+            answer => Err(refusal(answer)),
+        }
+    }
+
+    fn begin(&self, choice: &Choice) -> Start {
+        let mut start = self.receive_queue.begin(self.peer);
+        start.position = choice.position().or(start.position);
+        start
     }
 
     /// Fetches the producer's schema if it may differ. A closed producer describes nothing, and its
@@ -281,8 +352,12 @@ impl Session {
     }
 
     /// Reads datums directly from the ring of a local producer.
-    async fn local(&self, negotiation: &mut Negotiation) -> AttemptEnd {
-        let start = self.receive_queue.begin(self.peer);
+    async fn local(&self, negotiation: &mut Negotiation, choice: &mut Choice) -> AttemptEnd {
+        let queue = &self.receive_queue;
+        let open = queue.turns().open_at(self.peer);
+        let listing = (self.node).listing(&queue.topic().id, &self.peer, queue.share());
+        *choice = Choice::new(queue, self.peer, &open, Some(listing));
+        let start = self.begin(choice);
         let topic_producer = match self.node.find(
             &self.receive_queue.topic().id,
             start.position,
@@ -293,6 +368,9 @@ impl Session {
             ProducerLookup::EpochEnded { next } => return self.epoch_ended(next, &start),
             ProducerLookup::Nothing => return AttemptEnd::Finished(CloseCode::NotFound),
         };
+        if choice.is_outdated_by(topic_producer.epoch(), queue) {
+            return AttemptEnd::Outdated;
+        }
         let (own, produced) = (self.receive_queue.topic(), topic_producer.topic());
         negotiation.learn(own, produced.schema.as_ref());
         let compared = produced.compare(negotiation.written().or(own.schema.as_ref()));
@@ -381,14 +459,21 @@ impl Session {
     fn joined(&self, epoch: u64, first: u64, start: &Start) {
         let position = Position { epoch, next: first };
         let missed = position.missed_since(self.counted_from(start));
-        self.receive_queue.joined(self.peer, position, missed);
+        let queue = &self.receive_queue;
+        queue.turns().joined(self.peer, epoch, queue.age());
+        queue.joined(self.peer, position, missed);
     }
 
     /// Reports the gap up to `next`, the sequence number at which the consumer's epoch ended.
     fn epoch_ended(&self, next: u64, start: &Start) -> AttemptEnd {
         let position = start.position;
         let missed = position.map_or(0, |position| next.saturating_sub(position.next));
-        if self.counted_from(start).is_some() {
+        if let Some(position) = position {
+            self.receive_queue.turns().settle(position.epoch);
+        }
+        if position != self.receive_queue.position_at(&self.peer) {
+            self.receive_queue.report_missed_turn(self.peer, missed);
+        } else if self.counted_from(start).is_some() {
             self.receive_queue.epoch_ended(self.peer, missed);
         } else {
             self.receive_queue.skip(self.peer, missed);
@@ -400,13 +485,22 @@ impl Session {
         &self,
         connection: &Connection,
         negotiation: &Negotiation,
+        choice: &Choice,
     ) -> Result<ActiveSubscription<'_>, AttemptEnd> {
-        let filter = self.receive_queue.filter();
-        let asked = self.ask_for(connection, negotiation, filter.clone()).await;
+        let mut filter = self.receive_queue.filter().clone();
+        if choice.position().is_some() {
+            // This spares the round trip of a refusal.
+            filter = filter
+                .after_refusal(false, Filter::FENCED)
+                .unwrap_or(filter);
+        }
+        let asked = self
+            .ask_for(connection, negotiation, choice, filter.clone())
+            .await;
         if let Err(AttemptEnd::Refused(code, reason)) = &asked
             && let Some(other) = filter.after_refusal(*code == CloseCode::Malformed, reason)
         {
-            return self.ask_for(connection, negotiation, other).await;
+            return self.ask_for(connection, negotiation, choice, other).await;
         }
         asked
     }
@@ -427,9 +521,10 @@ impl Session {
         &self,
         connection: &Connection,
         negotiation: &Negotiation,
+        choice: &Choice,
         filter: Filter,
     ) -> Result<ActiveSubscription<'_>, AttemptEnd> {
-        let start = self.receive_queue.begin(self.peer);
+        let start = self.begin(choice);
         let window = self.receive_queue.window();
         let topic = self.receive_queue.topic();
         let announced = self.node.fingerprint_of(&self.peer, &self.receive_queue);
@@ -457,14 +552,11 @@ impl Session {
             Some(ProducerMessage::EpochEnded { next }) if next <= MAX_SEQUENCE => {
                 return Err(self.epoch_ended(next, &start));
             }
-            Some(ProducerMessage::Refuse { code, reason }) => {
-                return Err(AttemptEnd::Refused(CloseCode::from_code(code), reason));
-            }
-            _ => {
-                let reason = "an unexpected response".into();
-                return Err(AttemptEnd::Refused(CloseCode::Malformed, reason));
-            }
+            answer => return Err(refusal(answer)),
         };
+        if choice.is_outdated_by(accept.epoch, &self.receive_queue) {
+            return Err(AttemptEnd::Outdated);
+        }
         self.receive_queue
             .set_negotiation(self.peer, negotiation.clone());
         self.joined(accept.epoch, accept.first, &start);
@@ -488,6 +580,15 @@ impl Session {
             tx: link.tx,
             has_unconfirmed_plan: has_plan && is_legacy,
         })
+    }
+}
+
+fn refusal(answer: Option<ProducerMessage>) -> AttemptEnd {
+    match answer {
+        Some(ProducerMessage::Refuse { code, reason }) => {
+            AttemptEnd::Refused(CloseCode::from_code(code), reason)
+        }
+        _ => AttemptEnd::Refused(CloseCode::Malformed, "an unexpected response".into()),
     }
 }
 
