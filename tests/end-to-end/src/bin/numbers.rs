@@ -1,8 +1,12 @@
 //! A peer of the process tests: streams numbers, or counts them, until it is killed.
 //!
-//! `numbers produce|consume NETWORK KEY BOOTSTRAP FIRST`, with `-` for no key or bootstrap.
+//! `numbers produce|consume|relay NETWORK KEY BOOTSTRAP FIRST`, with `-` for no key or bootstrap.
+//! Three relays form a group, whose leader streams the numbers. A relay keeps its data in the working directory.
 
-use mosaik::*;
+use std::time::Duration;
+
+use mosaik::{groups::Lead, *};
+use mosaik_tests::machines::Counter;
 
 /// A numbered datum.
 #[mosaik::stream(name = "test.numbers")]
@@ -19,6 +23,9 @@ async fn main() -> anyhow::Result<()> {
     let mut builder = mosaik_tests::loopback(network)
         .tags([role])
         .bootstrap((bootstrap != "-").then_some(bootstrap));
+    if role == "relay" {
+        builder = builder.founders(3).data_dir(".");
+    }
     if key != "-" {
         let byte: u8 = key.parse()?;
         builder = builder.secret_key(SecretKey::from_bytes([byte; 32]));
@@ -40,7 +47,29 @@ async fn main() -> anyhow::Result<()> {
                 }
             }
         }
+        "relay" => {
+            let group: Group<Counter> = network.groups().join("relay");
+            group.lead(relay).detach();
+            group.when().online().voters(3).await;
+            println!("online");
+            network.run().await?;
+        }
         other => anyhow::bail!("no role `{other}`"),
     }
     Ok(())
+}
+
+async fn relay(lead: Lead<Counter>) -> anyhow::Result<()> {
+    let producer = lead.producer::<Number>();
+    let first = lead.query(()).await?;
+    let mut value = first;
+    loop {
+        producer.send(Number { value }).await?;
+        producer.flush().await?;
+        value = lead.execute(1).await?;
+        // Only the first numbers of a turn race with the consumers.
+        if value >= first + 3 {
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+    }
 }

@@ -7,6 +7,7 @@ mod cluster;
 mod collections;
 mod dht;
 mod groups;
+mod handover;
 mod network;
 mod processes;
 mod services;

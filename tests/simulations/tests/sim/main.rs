@@ -18,6 +18,7 @@ mod foreign_types;
 mod forgotten;
 mod groups;
 mod handles;
+mod handover;
 mod healing;
 mod health;
 mod hidden_changes;
