@@ -27,8 +27,8 @@ use proc_macro::TokenStream;
 /// `Deserialize` unless they are already derived below it. The type is registered in the binary, so
 /// `mosaik::declarations()` lists it.
 ///
-/// Derives above the attribute count too, except inside a macro. For them, write `serde::Serialize`, or
-/// import the name from serde in the same module.
+/// Derives above the attribute count too, also with `cfg_attr`, except inside a macro. For them, write
+/// `serde::Serialize`, or import the name from serde in the same module.
 ///
 /// # Options
 ///
@@ -115,8 +115,8 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// `Serialize` and `Deserialize` unless they are already derived below it. The group is registered
 /// in the binary, so `mosaik::declarations()` lists it.
 ///
-/// Derives above the attribute count too, except inside a macro. For them, write `serde::Serialize`, or
-/// import the name from serde in the same module.
+/// Derives above the attribute count too, also with `cfg_attr`, except inside a macro. For them, write
+/// `serde::Serialize`, or import the name from serde in the same module.
 ///
 /// The initial state is the `Default` value. The state is cloned for each snapshot, and no command
 /// is applied during the clone.

@@ -22,21 +22,38 @@ pub(crate) struct Derives {
     pub(crate) deserialize: bool,
 }
 
-impl Derives {
-    /// Records the derives above the attribute. Other crates have a `Serialize` too, so its origin must be certain.
-    fn record_above(&mut self, scope: &Scope) {
-        for path in scope.above().flat_map(listed) {
-            match spelled(&path).as_str() {
-                "Clone" | "std::clone::Clone" | "core::clone::Clone" => self.clone = true,
-                "serde::Serialize" => self.serialize = true,
-                "serde::Deserialize" => self.deserialize = true,
-                name @ "Serialize" => self.serialize |= scope.is_from_serde(name),
-                name @ "Deserialize" => self.deserialize |= scope.is_from_serde(name),
-                _ => {}
+/// For each trait, the `cfg` conditions under which a derive above the attribute provides that trait. A macro cannot
+/// evaluate a condition, so the added derives get the opposite condition.
+#[derive(Default)]
+struct Above {
+    clone: Vec<TokenStream>,
+    serialize: Vec<TokenStream>,
+    deserialize: Vec<TokenStream>,
+}
+
+impl Above {
+    /// Other crates have a `Serialize` too, so its origin must be certain.
+    fn read(scope: &Scope) -> Option<Self> {
+        let mut above = Self::default();
+        for derive in scope.derives_above() {
+            let meta: Meta = syn::parse_str(&derive.text).ok()?;
+            let conditions: TokenStream = derive.conditions.join(",").parse().ok()?;
+            for path in listed(&parse_quote!(#[#meta])) {
+                let of_trait = match spelled(&path).as_str() {
+                    "Clone" | "std::clone::Clone" | "core::clone::Clone" => &mut above.clone,
+                    name @ ("Serialize" | "Deserialize") if !scope.is_from_serde(name) => continue,
+                    "Serialize" | "serde::Serialize" => &mut above.serialize,
+                    "Deserialize" | "serde::Deserialize" => &mut above.deserialize,
+                    _ => continue,
+                };
+                of_trait.push(quote!(all(#conditions)));
             }
         }
+        Some(above)
     }
+}
 
+impl Derives {
     /// Records the traits listed in a `derive` attribute. Ignores other attributes.
     pub(crate) fn record(&mut self, attribute: &Attribute) {
         for path in listed(attribute) {
@@ -87,20 +104,20 @@ pub(crate) fn option(meta: &ParseNestedMeta<'_>) -> syn::Result<Derives> {
 }
 
 /// Generates the item with the derives that it lacks and that are not in `skip`, and the checks of its fields.
-pub(crate) fn complete(declared: &Declared, mut skip: Derives, runtime: &Runtime) -> TokenStream {
+pub(crate) fn complete(declared: &Declared, skip: Derives, runtime: &Runtime) -> TokenStream {
     let scope = Scope::read();
-    if let Some(scope) = &scope {
-        skip.record_above(scope);
-    }
+    let above = scope.as_ref().and_then(Above::read).unwrap_or_default();
     let mut own = declared.attributes().iter().flat_map(listed);
     let has_foreign = own.any(|path| may_be_foreign(&path, scope.as_ref()));
     let (shared, added) = (
         fields::shared(declared, runtime),
-        missing(declared, skip, runtime),
+        missing(declared, skip, &above, runtime),
     );
     if has_foreign
         || skip.serialize
         || skip.deserialize
+        || !above.serialize.is_empty()
+        || !above.deserialize.is_empty()
         || !declared.attributes().iter().all(source::is_inert)
     {
         let item = &declared.item;
@@ -163,21 +180,41 @@ fn spelled(path: &Path) -> String {
 }
 
 /// Generates attributes for the derives that the item lacks and that are not in `skip`.
-fn missing(declared: &Declared, skip: Derives, runtime: &Runtime) -> TokenStream {
-    let has = declared.derives;
-    let serde = runtime.serde();
-    let clone = (!has.clone && !skip.clone).then(|| quote!(::core::clone::Clone,));
-    let serialize = (!has.serialize && !skip.serialize).then(|| quote!(#serde::Serialize,));
-    let deserialize = (!has.deserialize && !skip.deserialize).then(|| quote!(#serde::Deserialize,));
-    let names_serde = declared.attributes().iter().any(names_serde_crate);
-    let adds_serde = serialize.is_some() || deserialize.is_some();
-    let serde_crate = (adds_serde && !names_serde).then(|| {
-        let path: String = serde.to_string().split_whitespace().collect();
-        quote!(#[serde(crate = #path)])
+fn missing(declared: &Declared, skip: Derives, above: &Above, runtime: &Runtime) -> TokenStream {
+    let (has, serde) = (declared.derives, runtime.serde());
+    let traits = [
+        (
+            has.clone || skip.clone,
+            &above.clone,
+            quote!(::core::clone::Clone),
+        ),
+        (
+            has.serialize || skip.serialize,
+            &above.serialize,
+            quote!(#serde::Serialize),
+        ),
+        (
+            has.deserialize || skip.deserialize,
+            &above.deserialize,
+            quote!(#serde::Deserialize),
+        ),
+    ];
+    let (mut always, mut conditional) = (Vec::new(), Vec::new());
+    let [_, serialize, deserialize] = traits.map(|(is_present, above, path)| {
+        let is_added = quote!(not(any(#is_present #(, #above)*)));
+        match above.is_empty() {
+            _ if is_present => {}
+            true => always.push(path),
+            false => conditional.push(quote!(#[cfg_attr(#is_added, derive(#path))])),
+        }
+        is_added
     });
-    let adds = clone.is_some() || adds_serde;
-    let derive = adds.then(|| quote!(#[derive(#clone #serialize #deserialize)]));
-    quote!(#derive #serde_crate)
+    let serde_crate = (!declared.attributes().iter().any(names_serde_crate)).then(|| {
+        let path: String = serde.to_string().split_whitespace().collect();
+        quote!(#[cfg_attr(any(#serialize, #deserialize), serde(crate = #path))])
+    });
+    let derive = (!always.is_empty()).then(|| quote!(#[derive(#(#always),*)]));
+    quote!(#derive #(#conditional)* #serde_crate)
 }
 
 /// Whether this is `#[serde(crate = "…")]`.

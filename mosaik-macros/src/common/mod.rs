@@ -8,6 +8,7 @@ pub(crate) mod error;
 pub(crate) mod fields;
 pub(crate) mod item;
 pub(crate) mod joining;
+mod lexer;
 pub(crate) mod literal;
 pub(crate) mod options;
 pub(crate) mod replace_self;

@@ -2,18 +2,23 @@
 //!
 //! The compiler shows an attribute neither the derives above it nor the items beside it. The findings here only
 //! concern programs that would not compile without them. In any doubt, as inside a macro, nothing is found.
+//!
+//! Each file is read and indexed once, so the time for an attribute does not grow with the size of its file.
 
-use proc_macro2::{Delimiter, TokenStream, TokenTree};
-use quote::ToTokens as _;
-use syn::{
-    Attribute, Ident, Type,
-    parse::{ParseStream, Parser as _},
+use std::{
+    collections::BTreeMap,
+    path::PathBuf,
+    sync::{Arc, Mutex},
+    time::SystemTime,
 };
 
-use super::checks::mentions;
+use quote::ToTokens as _;
+use syn::{Attribute, Ident, Type};
 
-/// The name of an attribute that marks the place of the running attribute.
-const HERE: &str = "__mosaik_here";
+use super::lexer::{self, Place, Token};
+
+/// The number of files at which the cache starts again.
+const MAX_FILES: usize = 256;
 
 /// Attributes that neither change nor remove an item.
 const INERT: [&str; 13] = [
@@ -36,105 +41,117 @@ pub(crate) fn is_inert(attribute: &Attribute) -> bool {
     INERT.iter().any(|name| attribute.path().is_ident(name))
 }
 
-/// The items of the module or block that holds the attribute.
+/// An attribute, among the items of its module or block.
+#[derive(Clone)]
 pub(crate) struct Scope {
-    items: Vec<Written>,
+    block: Arc<Block>,
     /// The position of the annotated item.
     own: usize,
+    /// The position of the attribute in that item.
+    running: usize,
+}
+
+/// The attributes of a file that could be macros.
+struct File {
+    /// The length and the time of the last change. In an editor, the process outlives changes of the file.
+    version: (u64, SystemTime),
+    scopes: BTreeMap<Place, Scope>,
+}
+
+#[derive(Default)]
+struct Block {
+    items: Vec<Written>,
+    /// The positions of the items, by each word of their head and by their whole head.
+    by_head: BTreeMap<String, Vec<usize>>,
+    /// The words of all imports, and whether each occurs only in imports from serde.
+    imported: BTreeMap<String, bool>,
 }
 
 /// The tokens up to a `;` or the end of a block, which is an item in all cases that matter here.
 struct Written {
-    attributes: Vec<Attribute>,
+    attributes: Vec<WrittenAttribute>,
     /// The tokens between the attributes and the last token.
     head: Vec<String>,
-    last: TokenTree,
+    /// The text of each attribute at the top level of the item's block.
+    inner_attributes: Vec<String>,
+}
+
+/// An attribute that stands alone or inside `cfg_attr`.
+pub(crate) struct WrittenAttribute {
+    /// The text, without `#[…]`.
+    pub(crate) text: String,
+    /// The conditions of all enclosing `cfg_attr`.
+    pub(crate) conditions: Vec<String>,
+    place: Place,
 }
 
 impl Scope {
     pub(crate) fn read() -> Option<Self> {
+        static FILES: Mutex<BTreeMap<PathBuf, File>> = Mutex::new(BTreeMap::new());
         let span = proc_macro::Span::call_site();
-        let file = span
+        let path = span
             .local_file()
             .filter(|it| it.extension().is_some_and(|it| it == "rs"))?;
-        let mut text = std::fs::read_to_string(file).ok()?.replace("\r\n", "\n");
-        let lines = text.split_inclusive('\n').take(span.line().checked_sub(1)?);
-        let line: usize = lines.map(str::len).sum();
-        let at = line
-            + text[line..]
-                .char_indices()
-                .nth(span.column().checked_sub(1)?)?
-                .0;
-        span.source_text()
-            .filter(|it| it.starts_with('#') && text[at..].starts_with(it))?;
-        text.insert_str(at, &format!("#[{HERE}]"));
-        Self::find(outline(&text)?.parse().ok()?)
-    }
-
-    fn find(tokens: TokenStream) -> Option<Self> {
-        let items = split.parse2(tokens).ok()?;
-        if let Some(own) = items
-            .iter()
-            .position(|it| it.attributes.iter().any(is_here))
-        {
-            return Some(Self { items, own });
+        let metadata = path.metadata().ok()?;
+        let version = (metadata.len(), metadata.modified().ok()?);
+        let mut files = FILES.lock().ok()?;
+        if files.get(&path).is_none_or(|it| it.version != version) {
+            if files.len() == MAX_FILES {
+                files.clear();
+            }
+            let text = std::fs::read_to_string(&path).ok()?.replace("\r\n", "\n");
+            let tokens = lexer::tokens(text.trim_start_matches('\u{feff}'));
+            let mut scopes = BTreeMap::new();
+            index(&tokens.unwrap_or_default(), &mut scopes);
+            files.insert(path.clone(), File { version, scopes });
         }
-        let mut scopes = items.iter().filter(|it| it.has("mod") || it.has("fn"));
-        scopes.find_map(|item| match &item.last {
-            TokenTree::Group(body) if body.to_string().contains(HERE) => Self::find(body.stream()),
-            _ => None,
-        })
+        let scope = files[&path].scopes.get(&(span.line(), span.column()))?;
+        let (compiled, read) = (
+            lexer::text(&lexer::tokens(&span.source_text()?)?),
+            &scope.running().text,
+        );
+        (compiled == *read || compiled == format!("#[{read}]")).then(|| scope.clone())
     }
 
-    /// The attributes above the running attribute.
-    pub(crate) fn above(&self) -> impl Iterator<Item = &Attribute> {
-        self.items[self.own]
-            .attributes
-            .iter()
-            .take_while(|it| !is_here(it))
+    fn running(&self) -> &WrittenAttribute {
+        &self.block.items[self.own].attributes[self.running]
+    }
+
+    /// The derives above the running attribute.
+    pub(crate) fn derives_above(&self) -> impl Iterator<Item = &WrittenAttribute> {
+        let above = &self.block.items[self.own].attributes[..self.running];
+        above.iter().filter(|it| it.path() == "derive")
     }
 
     /// Whether `name` is imported here, and only from serde.
     pub(crate) fn is_from_serde(&self, name: &str) -> bool {
-        let is_serde = |it: &Written| it.has("serde") && !it.mentions("as");
-        self.imports(name).next().is_some() && self.imports(name).all(is_serde)
-    }
-
-    fn imports(&self, name: &str) -> impl Iterator<Item = &Written> {
-        self.items
-            .iter()
-            .filter(move |it| it.has("use") && it.mentions(name))
+        self.block.imported.get(name) == Some(&true)
     }
 
     /// Whether `ty` is defined here, without an attribute that could be a macro.
     pub(crate) fn is_undeclared(&self, ty: &Type) -> bool {
-        let name = ty
-            .to_token_stream()
-            .into_iter()
-            .next()
-            .map(|it| it.to_string());
-        let defines = |pair: &[String]| {
-            matches!(&*pair[0], "struct" | "enum") && Some(&pair[1]) == name.as_ref()
-        };
-        self.items
-            .iter()
-            .any(|it| it.is_plain() && it.head.windows(2).any(defines))
+        let first = ty.to_token_stream().into_iter().next();
+        let name = first.map(|it| it.to_string()).unwrap_or_default();
+        let defines = |pair: &[String]| matches!(&*pair[0], "struct" | "enum") && pair[1] == name;
+        self.with_head(&name)
+            .any(|(_, it)| it.is_plain() && it.head.windows(2).any(defines))
     }
 
     /// Whether an earlier item has the same head and, unconditionally, the same attribute.
     pub(crate) fn is_repeated(&self) -> bool {
-        let own = &self.items[self.own];
-        let running = own
-            .attributes
-            .get(self.above().count() + 1)
-            .map(Attribute::path);
-        self.items[..self.own].iter().any(|other| {
-            let active = other.attributes.iter().filter(|it| !is_inert(it));
+        let own = &self.block.items[self.own];
+        self.with_head(&own.head.join(" ")).any(|(at, other)| {
+            let active = other.attributes.iter().filter(|it| !it.is_inert());
             // The heads lack the values of constant arguments.
-            other.head == own.head
+            at < self.own
                 && !own.has("<")
-                && active.map(Attribute::path).eq(running)
-                && other.inner_attributes().all(|it| !it.starts_with("cfg"))
+                && active
+                    .map(|it| (it.path(), it.conditions.len()))
+                    .eq([(self.running().path(), 0)])
+                && other
+                    .inner_attributes
+                    .iter()
+                    .all(|it| !it.starts_with("cfg"))
         })
     }
 
@@ -142,14 +159,33 @@ impl Scope {
     pub(crate) fn has_undeclared_methods(&self, state: &Ident) -> bool {
         let state = state.to_string();
         let blocks = || {
-            self.items
-                .iter()
-                .filter(|it| it.has("impl") && it.has(&state))
+            self.with_head(&state)
+                .map(|(_, it)| it)
+                .filter(|it| it.has("impl"))
         };
-        let is_mark = |name: String| {
-            matches!(&*name, "command" | "query") && self.imports(&name).next().is_none()
+        let is_mark = |name: &String| {
+            matches!(&**name, "command" | "query") && !self.block.imported.contains_key(name)
         };
-        blocks().all(Written::is_plain) && blocks().flat_map(Written::inner_attributes).any(is_mark)
+        blocks().all(Written::is_plain) && blocks().flat_map(|it| &it.inner_attributes).any(is_mark)
+    }
+
+    fn with_head(&self, key: &str) -> impl Iterator<Item = (usize, &Written)> {
+        let positions = self.block.by_head.get(key).into_iter().flatten();
+        positions.map(|at| (*at, &self.block.items[*at]))
+    }
+}
+
+impl Block {
+    fn import(&mut self, tokens: &[Token]) {
+        let (mut words, mut unread) = (Vec::new(), Vec::from_iter(tokens));
+        while let Some(token) = unread.pop() {
+            words.push(&*token.text);
+            unread.extend(&token.inner);
+        }
+        let is_serde = tokens.iter().any(|it| it.text == "serde") && !words.contains(&"as");
+        for word in words {
+            *self.imported.entry(word.into()).or_insert(true) &= is_serde;
+        }
     }
 }
 
@@ -158,103 +194,113 @@ impl Written {
         self.head.iter().any(|it| it == word)
     }
 
-    fn mentions(&self, word: &str) -> bool {
-        self.has(word) || mentions(&self.last, &[word])
-    }
-
     fn is_plain(&self) -> bool {
-        self.attributes.iter().all(is_inert)
-    }
-
-    /// The text of each attribute at the top level of the item's block.
-    fn inner_attributes(&self) -> impl Iterator<Item = String> {
-        let body = inside(&self.last, Delimiter::Brace).into_iter().flatten();
-        let mut follows_mark = false;
-        body.filter_map(move |token| {
-            let is_mark =
-                matches!(&token, TokenTree::Punct(it) if matches!(it.as_char(), '#' | '!'));
-            std::mem::replace(&mut follows_mark, is_mark).then_some(())?;
-            Some(inside(&token, Delimiter::Bracket)?.to_string())
-        })
+        self.attributes.iter().all(WrittenAttribute::is_inert)
     }
 }
 
-fn is_here(attribute: &Attribute) -> bool {
-    attribute.path().is_ident(HERE)
-}
+impl WrittenAttribute {
+    fn path(&self) -> &str {
+        self.text
+            .split(['(', '[', '{', '='])
+            .next()
+            .unwrap_or_default()
+    }
 
-fn inside(token: &TokenTree, delimiter: Delimiter) -> Option<TokenStream> {
-    match token {
-        TokenTree::Group(group) if group.delimiter() == delimiter => Some(group.stream()),
-        _ => None,
+    fn is_inert(&self) -> bool {
+        INERT.contains(&self.path())
     }
 }
 
-/// Removes comments, quoted literals, and each `#` that starts no attribute. The compiler would read these by the
-/// rules of this crate's edition, and report what the user's edition allows.
-fn outline(mut text: &str) -> Option<String> {
-    let mut kept = String::new();
-    while let Some(at) = text.find(['/', '"', '\'', '#']) {
-        let (before, rest) = text.split_at(at);
-        let hashes = &rest[..rest.len() - rest.trim_start_matches('#').len()];
-        let (length, instead) = match rest.as_bytes() {
-            _ if before.ends_with('r') && rest[hashes.len()..].starts_with('"') => {
-                let quotes = hashes.len() + 1;
-                (
-                    rest[quotes..].find(&format!("\"{hashes}"))? + 2 * quotes,
-                    "0",
-                )
-            }
-            [b'/', b'/', ..] => (rest.find('\n').unwrap_or(rest.len()), " "),
-            [b'/', b'*', ..] => (comment_length(rest)?, " "),
-            [b'"', ..] | [b'\'', b'\\', ..] => (literal_length(rest)?, " 0 "),
-            [b'\'', ..] if rest.chars().nth(2) == Some('\'') => (literal_length(rest)?, " 0 "),
-            [b'#', ..] if rest[1..].trim_start().starts_with(['[', '!']) => (1, " #"),
-            _ => (1, " _"),
-        };
-        kept.extend([before, instead]);
-        text = &rest[length..];
-    }
-    Some(kept + text)
-}
-
-fn comment_length(text: &str) -> Option<usize> {
-    let mut at = 2;
+/// Adds the attributes of a block, and of the modules and functions in that block.
+fn index(mut tokens: &[Token], scopes: &mut BTreeMap<Place, Scope>) {
+    let mut block = Block::default();
     loop {
-        at += match text.as_bytes().get(at..at + 2)? {
-            b"*/" => return Some(at + 2),
-            b"/*" => comment_length(&text[at..])?,
-            _ => 1,
+        let attributes = take_attributes(&mut tokens);
+        let end = tokens.iter().position(|it| matches!(&*it.text, ";" | "{"));
+        let (all, rest) = tokens.split_at(end.map_or(tokens.len(), |at| at + 1));
+        let Some((last, head)) = all.split_last() else {
+            break;
         };
-    }
-}
-
-fn literal_length(text: &str) -> Option<usize> {
-    let (bytes, mut at) = (text.as_bytes(), 1);
-    while *bytes.get(at)? != bytes[0] {
-        at += 1 + usize::from(bytes[at] == b'\\');
-    }
-    Some(at + 1)
-}
-
-fn split(input: ParseStream<'_>) -> syn::Result<Vec<Written>> {
-    Attribute::parse_inner(input)?;
-    let mut items = Vec::new();
-    while !input.is_empty() {
-        let (attributes, mut head) = (Attribute::parse_outer(input)?, Vec::new());
-        let last = loop {
-            let is_last = input.peek(syn::Token![;]) || input.peek(syn::token::Brace);
-            let token: TokenTree = input.parse()?;
-            if is_last || input.is_empty() {
-                break token;
-            }
-            head.push(token.to_string());
-        };
-        items.push(Written {
+        let is_attribute = |it: &&[Token]| matches!(&*it[0].text, "#" | "!") && it[1].text == "[";
+        let inner = last.inner.windows(2).filter(is_attribute);
+        let item = Written {
             attributes,
-            head,
-            last,
-        });
+            head: head.chunks(1).map(lexer::text).collect(),
+            inner_attributes: inner.map(|it| lexer::text(&it[1].inner)).collect(),
+        };
+        if item.has("use") {
+            block.import(all);
+        }
+        if item.has("mod") || item.has("fn") {
+            index(&last.inner, scopes);
+        }
+        for key in item.head.iter().cloned().chain([item.head.join(" ")]) {
+            block
+                .by_head
+                .entry(key)
+                .or_default()
+                .push(block.items.len());
+        }
+        block.items.push(item);
+        tokens = rest;
     }
-    Ok(items)
+    let block = Arc::new(block);
+    for (own, item) in block.items.iter().enumerate() {
+        for (running, attribute) in item
+            .attributes
+            .iter()
+            .enumerate()
+            .filter(|(_, it)| !it.is_inert())
+        {
+            let block = block.clone();
+            scopes.insert(
+                attribute.place,
+                Scope {
+                    block,
+                    own,
+                    running,
+                },
+            );
+        }
+    }
+}
+
+/// Removes the leading attributes, and returns the outer attributes.
+fn take_attributes(tokens: &mut &[Token]) -> Vec<WrittenAttribute> {
+    let mut attributes = Vec::new();
+    loop {
+        *tokens = match *tokens {
+            [mark, bang, _, rest @ ..] if mark.text == "#" && bang.text == "!" => rest,
+            [mark, group, rest @ ..] if mark.text == "#" => {
+                flatten(&group.inner, mark.place, &[], &mut attributes);
+                rest
+            }
+            _ => return attributes,
+        };
+    }
+}
+
+/// Adds an attribute, or each attribute that a `cfg_attr` holds.
+fn flatten(
+    tokens: &[Token],
+    place: Place,
+    conditions: &[String],
+    attributes: &mut Vec<WrittenAttribute>,
+) {
+    let mut conditions = conditions.to_vec();
+    match tokens {
+        [name, arguments] if name.text == "cfg_attr" => {
+            let mut parts = arguments.inner.split(|it| it.text == ",");
+            conditions.extend(parts.next().map(lexer::text));
+            for part in parts.filter(|it| !it.is_empty()) {
+                flatten(part, part[0].place, &conditions, attributes);
+            }
+        }
+        _ => attributes.push(WrittenAttribute {
+            text: lexer::text(tokens),
+            conditions,
+            place,
+        }),
+    }
 }

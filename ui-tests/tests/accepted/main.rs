@@ -13,6 +13,7 @@ macro_rules! here {
 }
 
 mod checked_fields;
+mod conditions;
 mod constant_names;
 mod group;
 mod replicated;
