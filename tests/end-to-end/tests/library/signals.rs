@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use futures::FutureExt as _;
 use mosaik::Builder;
 use mosaik_tests::{loopback, machines::Counter, unique, within};
 
@@ -13,7 +14,7 @@ const IS_CHILD: &str = "SIGNALS_TEST_CHILD";
 /// The exit code of a child whose `run` has returned.
 const HAS_RUN: i32 = 42;
 
-async fn terminate_before_run(options: fn(Builder) -> Builder) -> ExitStatus {
+async fn terminate_before_run(options: fn(Builder) -> Builder, drops_a_run: bool) -> ExitStatus {
     if std::env::var_os(IS_CHILD).is_none() {
         let mut child = Command::new(std::env::current_exe().unwrap());
         child.args(["--exact", std::thread::current().name().unwrap()]);
@@ -21,6 +22,9 @@ async fn terminate_before_run(options: fn(Builder) -> Builder) -> ExitStatus {
     }
     let network = options(loopback(&unique("signal"))).build().await.unwrap();
     assert!(network.health().is_ready);
+    if drops_a_run {
+        assert!(network.run().now_or_never().is_none());
+    }
     let id = std::process::id().to_string();
     assert!(
         Command::new("kill")
@@ -43,11 +47,20 @@ async fn terminate_before_run(options: fn(Builder) -> Builder) -> ExitStatus {
 
 #[tokio::test]
 async fn caught_signal_keeps_node_unready_and_ends_run() {
-    let status = terminate_before_run(|it| it.catch_signals(true)).await;
+    let status = terminate_before_run(|it| it.catch_signals(true), false).await;
+    assert_eq!(status.code(), Some(HAS_RUN));
+}
+
+#[tokio::test]
+async fn signal_between_two_runs_ends_the_second() {
+    let status = terminate_before_run(|it| it.catch_signals(true), true).await;
     assert_eq!(status.code(), Some(HAS_RUN));
 }
 
 #[tokio::test]
 async fn early_signal_kills_an_ordinary_process() {
-    assert_eq!(terminate_before_run(Builder::env).await.signal(), Some(15));
+    assert_eq!(
+        terminate_before_run(Builder::env, false).await.signal(),
+        Some(15)
+    );
 }
