@@ -89,8 +89,8 @@ impl Entry {
         offer::number(self.offer(&offer::fence_name(topic))?)
     }
 
-    /// The topic, token and epoch of the peer's latest fenced producer of each topic.
-    pub(crate) fn turns(&self) -> impl Iterator<Item = (&str, u64, u64)> {
+    /// The topic, token, epoch and round of the peer's latest fenced producer of each topic.
+    pub(crate) fn turns(&self) -> impl Iterator<Item = (&str, [u64; 3])> {
         self.record
             .body()
             .consumes

@@ -1,7 +1,7 @@
 //! Background tasks that serve connections, announce topics, and start a session for each pair of
 //! consumer and producer.
 
-use std::{future::pending, pin::pin, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, future::pending, pin::pin, sync::Arc, time::Duration};
 
 use tokio::sync::mpsc;
 use tracing::warn;
@@ -9,11 +9,12 @@ use tracing::warn;
 use super::{
     consumer::receive_queue::ReceiveQueue,
     node::{Node, Subscription},
+    proto::turns::Turn,
     session::{serve, subscribe::Session},
     topic::{MAX_TOPICS, Topic},
 };
 use crate::{
-    discovery::{Entry, EntryError, Event, Offer, TopicInfo},
+    discovery::{DepartReason, Entry, EntryError, Event, Offer, TopicInfo},
     id::{PeerId, TopicId},
     mesh::PeerTasks,
     rt::{self, Tasks},
@@ -76,20 +77,22 @@ async fn announce(node: Node) {
         changes.mark_unchanged();
         let ([produced, ended], consumed) = (node.epochs(), node.consumed());
         let with_jobs = node.topics_with_jobs();
-        let fences = produced.iter().filter_map(|&(ref it, epoch)| {
+        let fences = produced.iter().filter_map(|&(ref it, epoch, round)| {
             let (topic, token) = (it.name.as_str(), it.fence?);
             Some(Offer::Fence {
                 topic,
                 token,
                 epoch,
+                round,
             })
         });
-        let ended = ended.iter().filter_map(|&(ref it, epoch)| {
+        let ended = ended.iter().filter_map(|&(ref it, epoch, round)| {
             let (topic, token) = (it.name.as_str(), it.fence?);
             Some(Offer::EndedTurn {
                 topic,
                 token,
                 epoch,
+                round,
             })
         });
         // Consumed topics come last, because no subscription depends on them.
@@ -97,7 +100,7 @@ async fn announce(node: Node) {
             .chain(with_jobs.iter().map(info).map(Offer::OpenJobs))
             .chain(ended)
             .chain(consumed.iter().map(info).map(Offer::Consumes));
-        let offers = produced.iter().map(|(it, _)| Offer::Produces(info(it)));
+        let offers = produced.iter().map(|(it, ..)| Offer::Produces(info(it)));
         let announced = (node.discovery()).set_offers(offers.chain(others.take(MAX_TOPICS)));
         if matches!(announced, Err(EntryError::ShutDown)) {
             return;
@@ -112,21 +115,39 @@ async fn announce(node: Node) {
     }
 }
 
-/// Notes the turns that other nodes announce.
+/// Notes the turns that other nodes announce, and the nodes that end without leaving.
 async fn note_turns(node: Node) {
-    let note = |entry: Entry| {
-        for (topic, token, epoch) in entry.turns() {
-            node.note_turn(TopicId::from_name(topic), entry.peer(), token, epoch);
-        }
-    };
-    let mut events = node.discovery().events();
-    node.discovery().catalog().iter().for_each(note);
-    while let Some(event) = events.next().await {
+    let (mut events, mut boots) = (node.discovery().events(), BTreeMap::new());
+    let mut next = Some(Event::Missed(0));
+    while let Some(event) = next {
+        let mut entries = Vec::new();
         match event {
-            Event::Discovered(entry) | Event::Updated(entry) => note(entry),
-            Event::Missed(_) => node.discovery().catalog().iter().for_each(note),
+            Event::Discovered(entry) | Event::Updated(entry) => entries.push(entry),
+            Event::Departed { peer, reason } => {
+                boots.remove(&peer);
+                if reason != DepartReason::Left {
+                    node.note_lost(peer);
+                }
+            }
+            Event::Missed(_) => {
+                let catalog = node.discovery().catalog();
+                for (peer, _) in boots.extract_if(.., |peer, _| !catalog.contains(peer)) {
+                    node.note_lost(peer);
+                }
+                entries.extend(catalog.iter());
+            }
             _ => {}
         }
+        for entry in entries {
+            let (peer, boot) = (entry.peer(), entry.boot());
+            if boots.insert(peer, boot).is_some_and(|old| old != boot) {
+                node.note_lost(peer);
+            }
+            for (topic, turn) in entry.turns() {
+                node.note_turn(TopicId::from_name(topic), peer, turn);
+            }
+        }
+        next = events.next().await;
     }
 }
 
@@ -162,6 +183,7 @@ async fn supervise(node: Node, receive_queue: Arc<ReceiveQueue>, consumer: Tasks
     let mut catalog = node.discovery().snapshots();
     let mut changes = node.changes();
     let mut turns = node.turns();
+    let mut losses = turns.borrow().losses;
     let mut reporting = pin!(node.warn_without_producer(&receive_queue));
     let mut watching = pin!(async {
         match receive_queue.desk() {
@@ -185,10 +207,14 @@ async fn supervise(node: Node, receive_queue: Arc<ReceiveQueue>, consumer: Tasks
         if node.offers(&node.peer(), &receive_queue) {
             producers.push(node.peer());
         }
-        let noticed = turns.borrow_and_update().of(&receive_queue.topic().id);
-        for turn in noticed {
-            receive_queue.turns().learn(turn, receive_queue.age());
-        }
+        let (lost, noticed) = {
+            let turns = turns.borrow_and_update();
+            (
+                turns.lost_after(&mut losses),
+                turns.of(&receive_queue.topic().id),
+            )
+        };
+        learn_turns(&node, &receive_queue, lost, noticed);
         producers.extend(
             receive_queue
                 .turns()
@@ -222,6 +248,21 @@ async fn supervise(node: Node, receive_queue: Arc<ReceiveQueue>, consumer: Tasks
     }
 }
 
+/// Records the turns that the node has noticed, and reports the `lost` peers that may have had further turns.
+fn learn_turns(node: &Node, queue: &ReceiveQueue, mut lost: Vec<PeerId>, noticed: Vec<Turn>) {
+    lost.retain(|peer| queue.turns().lose(*peer, queue.age()));
+    lost.extend(queue.turns().take_forerunner(queue.age()));
+    queue.report_unknown_gaps(&lost);
+    for turn in noticed {
+        let is_rejected = node.rejects(queue.topic(), &turn.peer);
+        let mut turns = queue.turns();
+        turns.learn(turn, queue.age());
+        if is_rejected {
+            turns.mute(turn.epoch);
+        }
+    }
+}
+
 /// Reports the producers of a saved position that the catalog does not show.
 async fn report_gone_producers(node: &Node, receive_queue: &ReceiveQueue) {
     if receive_queue.awaits_saved_producers()
@@ -247,10 +288,8 @@ fn learn_fence(receive_queue: &ReceiveQueue, producer: &Entry) {
 }
 
 /// Returns a producer's fencing token if it exceeds `known`, and consumers would admit that producer.
-fn greater_token(Topic { name, options, .. }: &Topic, producer: &Entry, known: u64) -> Option<u64> {
-    producer.fence(name).filter(|token| {
-        *token > known
-            && options.tickets.check_now(producer).is_ok()
-            && options.consumer_requires.hold(producer)
-    })
+fn greater_token(topic: &Topic, producer: &Entry, known: u64) -> Option<u64> {
+    producer
+        .fence(&topic.name)
+        .filter(|token| *token > known && topic.may_consume_from(producer))
 }

@@ -14,7 +14,7 @@ use super::{
     producer::{
         closed_producers::{ClosedProducers, ProducerLookup},
         former_shares::FormerShares,
-        topic_producer::TopicProducer,
+        topic_producer::{Announcement, TopicProducer},
     },
     proto::{
         subscription::{Filter, Position},
@@ -294,8 +294,39 @@ impl Node {
         self.0.turns.subscribe()
     }
 
-    pub(super) fn note_turn(&self, topic: TopicId, peer: PeerId, token: u64, epoch: u64) {
-        (self.0.turns).send_if_modified(|turns| turns.note(topic, peer, token, epoch));
+    pub(super) fn note_turn(&self, topic: TopicId, peer: PeerId, turn: [u64; 3]) {
+        (self.0.turns).send_if_modified(|turns| turns.note(topic, peer, turn));
+    }
+
+    pub(super) fn note_lost(&self, peer: PeerId) {
+        self.0.turns.send_modify(|turns| turns.lose(peer));
+    }
+
+    /// Whether the catalog shows that the consumers of `topic` do not admit `peer`.
+    pub(super) fn rejects(&self, topic: &Topic, peer: &PeerId) -> bool {
+        *peer != self.peer()
+            && self
+                .mesh()
+                .entry(peer)
+                .is_some_and(|it| !topic.may_consume_from(&it))
+    }
+
+    /// Stops `producer` from expecting the consumers of a peer that has restarted during the turn.
+    pub(super) fn forget_restarted(&self, producer: &TopicProducer, peer: &PeerId) {
+        if let Some(entry) = self.mesh().entry(peer) {
+            producer
+                .state()
+                .opening
+                .forget_restarted(peer, entry.boot());
+        }
+    }
+
+    /// The topic as the live producer or the last closed turn declares it.
+    pub(super) fn last_produced(&self, id: &TopicId) -> Option<Arc<Topic>> {
+        let state = self.state();
+        let live = state.topic_producers.get(id).map(|(it, _)| it.topic());
+        let mut ended = state.closed_producers.ended_turns().map(|it| &it.0);
+        live.or_else(|| ended.find(|it| it.id == *id)).cloned()
     }
 
     /// Prepares a new producer for its late consumers, if that producer is fenced.
@@ -312,18 +343,19 @@ impl Node {
         let consumers = catalog.iter().filter(|it| it.consumes(id).is_some());
         producer
             .state()
-            .begin_turn(consumers.map(|it| it.peer()).collect());
-        self.note_turn(id, self.peer(), token, producer.epoch());
+            .begin_turn(consumers.map(|it| (it.peer(), it.boot())).collect());
+        let (_, epoch, round) = producer.announcement();
+        self.note_turn(id, self.peer(), [token, epoch, round]);
     }
 
-    /// The topic and epoch of each live producer, and of each closed turn that no live turn follows.
-    pub(super) fn epochs(&self) -> [Vec<(Arc<Topic>, u64)>; 2] {
+    /// Each live producer, and each closed turn that no live turn follows.
+    pub(super) fn epochs(&self) -> [Vec<Announcement>; 2] {
         let state = self.state();
         let live = state
             .topic_producers
             .values()
-            .map(|(it, _)| (it.topic().clone(), it.epoch()));
-        let ended = state.closed_producers.ended_turns().filter(|(topic, _)| {
+            .map(|(it, _)| it.announcement());
+        let ended = state.closed_producers.ended_turns().filter(|(topic, ..)| {
             let live = state.topic_producers.get(&topic.id);
             live.is_none_or(|(live, _)| live.topic().fence.is_none())
         });

@@ -6,6 +6,7 @@ use serde::de::DeserializeOwned;
 
 use crate::{
     declare::{self, SchemaSource, TopicDecl, TopicOptions, checked, traced},
+    discovery::Entry,
     discovery::MAX_LISTED,
     id::TopicId,
     schema::{Fingerprint, Lengths, Plan, Schema, SchemaError},
@@ -207,6 +208,12 @@ impl Topic {
                 self.name
             )),
         }
+    }
+
+    /// Whether a producer's entry has the tickets and meets the predicates that consumers require.
+    pub(super) fn may_consume_from(&self, producer: &Entry) -> bool {
+        self.options.tickets.check_now(producer).is_ok()
+            && self.options.consumer_requires.hold(producer)
     }
 }
 

@@ -25,12 +25,14 @@ pub(crate) enum Offer<'a> {
         topic: &'a str,
         token: u64,
         epoch: u64,
+        round: u64,
     },
     /// The node's last fenced producer of a topic, which has closed.
     EndedTurn {
         topic: &'a str,
         token: u64,
         epoch: u64,
+        round: u64,
     },
     /// The open jobs of a producer whose last handle was dropped.
     OpenJobs(TopicInfo),
@@ -75,14 +77,16 @@ impl Offer<'_> {
                 topic,
                 token,
                 epoch,
-            } => (fence_name(topic), Some(padded(token, epoch))),
+                round,
+            } => (fence_name(topic), Some(padded(&[token, epoch, round]))),
             Self::EndedTurn {
                 topic,
                 token,
                 epoch,
-            } => (ended_turn_name(topic), Some(padded(token, epoch))),
-            Self::Service { name, instance } => (service_name(name), Some(padded(instance, 0))),
-            Self::Restore(stage) => (RESTORE.into(), Some(padded(stage as u64, 0))),
+                round,
+            } => (ended_turn_name(topic), Some(padded(&[token, epoch, round]))),
+            Self::Service { name, instance } => (service_name(name), Some(padded(&[instance]))),
+            Self::Restore(stage) => (RESTORE.into(), Some(padded(&[stage as u64]))),
             Self::OpenJobs(topic) => (jobs_name(&topic.name), topic.fingerprint),
         };
         consumes.push(TopicInfo { name, fingerprint });
@@ -97,17 +101,19 @@ pub(crate) fn ended_turn_name(topic: &str) -> String {
     format!("{ENDED_TURN}{topic}")
 }
 
-/// The topic, token and epoch of an encoded `Offer::Fence` or `Offer::EndedTurn`. Versions before 0.1.3 announce no epoch.
-pub(crate) fn as_turn(offer: &TopicInfo) -> Option<(&str, u64, u64)> {
+/// The topic, token, epoch and round of an encoded `Offer::Fence` or `Offer::EndedTurn`. Versions before 0.1.3 announce no epoch.
+pub(crate) fn as_turn(offer: &TopicInfo) -> Option<(&str, [u64; 3])> {
     let topic = (offer.name.strip_prefix(ENDED_TURN)).or_else(|| offer.name.strip_prefix(FENCE))?;
     let epoch = u64::from_le_bytes(*offer.fingerprint?[8..].first_chunk()?);
-    (epoch != 0).then_some((topic, number(offer)?, epoch))
+    let round = u64::from_le_bytes(*offer.fingerprint?[16..].first_chunk()?);
+    (epoch != 0).then_some((topic, [number(offer)?, epoch, round]))
 }
 
-fn padded(number: u64, epoch: u64) -> [u8; 32] {
+fn padded(numbers: &[u64]) -> [u8; 32] {
     let mut bytes = [0; 32];
-    bytes[..8].copy_from_slice(&number.to_le_bytes());
-    bytes[8..16].copy_from_slice(&epoch.to_le_bytes());
+    for (place, number) in bytes.chunks_exact_mut(8).zip(numbers) {
+        place.copy_from_slice(&number.to_le_bytes());
+    }
     bytes
 }
 

@@ -137,7 +137,8 @@ pub enum Event<T> {
     },
     /// The producer has restarted or gone since the position to resume from, or it was lost and many others have
     /// come since. Or a [fenced](crate::streams::ProducerBuilder::fence) producer is out of reach, and the consumer has
-    /// not read its turn to the end. The size of the gap is unknown, and may be zero.
+    /// not read its turn to the end, or cannot rule out a turn that it has never seen. The size of the gap is unknown,
+    /// and may be zero.
     Restarted(PeerId),
     /// A share has given up on a datum after all tries. Only one [`Worker`](crate::streams::Worker) is notified.
     Abandoned {

@@ -208,8 +208,8 @@ impl Channels {
         }
     }
 
-    /// Keeps the next datums for consumers that connect late. The catalog shows consumers on these `peers`.
-    pub(crate) fn begin_turn(&mut self, peers: Vec<PeerId>) {
+    /// Keeps the next datums for consumers that connect late. The catalog shows consumers in these incarnations.
+    pub(crate) fn begin_turn(&mut self, peers: Vec<(PeerId, u64)>) {
         self.opening.begin(&mut self.ring, peers);
     }
 
@@ -331,6 +331,8 @@ impl Channels {
     /// Removes a share without workers. Returns the number of its open jobs, which are abandoned.
     pub(crate) fn remove_share(&mut self, name: &str) -> Result<u64, RemoveShareError> {
         let (open, first) = self.shares.remove(name)?;
+        // A share that begins again must not repeat its jobs.
+        self.opening.awaits_shares = false;
         self.losses.on_gone(first..self.ring.next(), 0..0);
         Ok(open)
     }
@@ -514,8 +516,8 @@ impl Channels {
     fn rewind(&mut self, reader: &mut Reader, filter: &Filter, live: u64) -> u64 {
         match filter {
             Filter::Share { name, .. } => {
-                let first = self.shares.firsts().get(name).copied();
-                reader.report_gap(first.unwrap_or_else(|| self.begin_share_with_ring(name)));
+                let missed = self.shares.missed().get(name).copied();
+                reader.report_gap(missed.unwrap_or_else(|| self.begin_share_with_ring(name)));
             }
             _ => reader.start_at_zero(&self.history, live),
         }
@@ -557,6 +559,9 @@ impl Channels {
         let Filter::Share { name, terms } = options.filter else {
             return;
         };
+        if self.opening.awaits_shares && !self.shares.names().contains(name) {
+            self.begin_share_with_ring(name);
+        }
         // A member gets copies from its share.
         self.ring.detach(channel.cursor);
         let profile = Profile {

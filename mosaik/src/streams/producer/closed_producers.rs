@@ -6,7 +6,7 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use super::topic_producer::TopicProducer;
+use super::topic_producer::{Announcement, TopicProducer};
 use crate::{
     compact::{Order as _, VecMap},
     id::TopicId,
@@ -32,8 +32,8 @@ pub(crate) struct ClosedProducers {
     /// Closed producers that still have a connected consumer, a reserved slot or the first datums of a turn.
     topic_producers: Vec<Arc<TopicProducer>>,
     lengths: VecDeque<Length>,
-    /// The topic and epoch of the last closed turn of each topic, the oldest first.
-    ended_turns: VecDeque<(Arc<Topic>, u64)>,
+    /// The last closed turn of each topic, the oldest first.
+    ended_turns: VecDeque<Announcement>,
 }
 
 /// The final length of a closed producer's sequence.
@@ -44,7 +44,9 @@ struct Length {
     next: u64,
     token: Option<u64>,
     began: Instant,
-    /// The sequence number of the first datum of each share.
+    round: u64,
+    starts: Vec<(Instant, u64)>,
+    /// The number of datums that each share has missed: before it began, or as unserved jobs.
     shares: VecMap<String, u64>,
 }
 
@@ -57,18 +59,26 @@ impl Length {
             next: state.ring.next(),
             token: producer.topic().fence,
             began: producer.began,
-            shares: state.shares.firsts(),
+            round: state.opening.round,
+            starts: state.opening.starts.clone(),
+            shares: state.shares.missed(),
         }
     }
 
     fn listed(&self, share: Option<&str>, is_kept: bool) -> Epoch {
-        let before_share = share.and_then(|name| self.shares.get(name).copied());
+        let missed = share.and_then(|name| self.shares.get(name).copied());
         Epoch {
             id: self.epoch,
             token: self.token,
-            age: self.began.elapsed(),
-            length: Some(before_share.unwrap_or(self.next)),
-            is_served: is_kept && before_share.is_none(),
+            round: self.round,
+            starts: self
+                .starts
+                .iter()
+                .map(|(at, first)| (at.elapsed(), *first))
+                .collect(),
+            has_jobs: false,
+            length: Some(missed.unwrap_or(self.next)),
+            is_served: is_kept && missed.is_none(),
         }
     }
 }
@@ -90,12 +100,11 @@ impl ClosedProducers {
     pub(crate) fn push(&mut self, topic_producer: Arc<TopicProducer>) {
         let topic = topic_producer.topic();
         if topic.fence.is_some() {
-            self.ended_turns.retain(|(other, _)| other.id != topic.id);
+            self.ended_turns.retain(|(other, ..)| other.id != topic.id);
             if self.ended_turns.len() == MAX_ENDED_TURNS {
                 self.ended_turns.pop_front();
             }
-            self.ended_turns
-                .push_back((topic.clone(), topic_producer.epoch()));
+            self.ended_turns.push_back(topic_producer.announcement());
         }
         self.topic_producers.push(topic_producer);
         self.sweep();
@@ -105,7 +114,7 @@ impl ClosedProducers {
         &self.topic_producers
     }
 
-    pub(crate) fn ended_turns(&self) -> impl Iterator<Item = &(Arc<Topic>, u64)> {
+    pub(crate) fn ended_turns(&self) -> impl Iterator<Item = &Announcement> {
         self.ended_turns.iter()
     }
 
@@ -126,7 +135,10 @@ impl ClosedProducers {
             .filter(|it| it.topic().id == *topic)
         {
             let is_kept = kept.keeps_opening() && !kept.is_fenced();
-            epochs.push((kept.began, Length::of(kept).listed(share, is_kept)));
+            // In this order, a job that is abandoned meanwhile is counted.
+            let has_jobs = share.is_some() && kept.has_jobs(share);
+            let listed = Length::of(kept).listed(share, is_kept);
+            epochs.push((kept.began, Epoch { has_jobs, ..listed }));
         }
         epochs.order_by_key(|(began, _)| *began);
         let live = live.map(|live| Epoch {
@@ -151,7 +163,7 @@ impl ClosedProducers {
             (it.topic().id, it.epoch(), 0) == (*topic, resume.epoch, resume.next)
                 && it.keeps_opening()
                 && !it.is_fenced()
-                && !it.state().shares.firsts().contains_key(share)
+                && !it.state().shares.missed().contains_key(share)
         })
     }
 

@@ -12,27 +12,45 @@ use crate::{
     transport::SHORT_BREAK,
 };
 
-/// The consumers of one node find a producer together. A consumer that comes this much later counts as new.
-const TOGETHER: Duration = Duration::from_secs(1);
+/// The consumers of one node find a producer within their back-off. A consumer that comes this much later counts as new.
+const TOGETHER: Duration = SHORT_BREAK;
+/// Maximum number of rounds whose start is known. Beyond it, the two oldest rounds count as one.
+const MAX_STARTS: usize = 8;
 
 #[derive(Debug, Default)]
 pub(crate) struct Opening {
     /// The cursor at the first datum, and the last time at which that datum was not sent yet.
     kept: Option<(CursorId, Instant)>,
-    /// The nodes that consumed the topic when the turn began, each with the time of its first subscription.
+    /// The nodes that consumed the topic when the turn began, each with its incarnation and the time of its first subscription.
     /// Consumers before mosaik 0.1.3 do not ask for the first datum, so the producer decides for them.
-    expected: VecMap<PeerId, Option<Instant>>,
+    expected: VecMap<PeerId, (u64, Option<Instant>)>,
+    /// Whether a new share begins with the kept datums, because one of its workers may be older than the turn.
+    pub(super) awaits_shares: bool,
+    /// The number of producers that have written to this epoch.
+    pub(crate) round: u64,
+    /// The time and the first sequence number of each round, the oldest first.
+    pub(super) starts: Vec<(Instant, u64)>,
 }
 
 impl Opening {
     /// Keeps the datums from the next datum on.
-    pub(super) fn begin(&mut self, ring: &mut Ring, consumers: Vec<PeerId>) {
+    pub(super) fn begin(&mut self, ring: &mut Ring, consumers: Vec<(PeerId, u64)>) {
         let earlier = self.kept.map(|(cursor, _)| cursor);
         let cursor = earlier.unwrap_or_else(|| ring.attach(None).cursor);
         ring.unpin(cursor);
         self.kept = Some((cursor, rt::now()));
+        self.round += 1;
+        if self.starts.len() == MAX_STARTS {
+            let (_, first) = self.starts.remove(0);
+            self.starts[0].1 = first;
+        }
+        self.starts.push((rt::now(), ring.next()));
         if ring.next() == 0 {
-            self.expected = consumers.into_iter().map(|peer| (peer, None)).collect();
+            self.awaits_shares = !consumers.is_empty();
+            self.expected = consumers
+                .into_iter()
+                .map(|(peer, boot)| (peer, (boot, None)))
+                .collect();
         }
     }
 
@@ -45,10 +63,17 @@ impl Opening {
         self.expected.remove(peer);
     }
 
+    /// Forgets a node whose incarnation has changed to `boot`. Its consumers are younger than the turn.
+    pub(crate) fn forget_restarted(&mut self, peer: &PeerId, boot: u64) {
+        if self.expected.get(peer).is_some_and(|it| it.0 != boot) {
+            self.forget(peer);
+        }
+    }
+
     /// Records a subscription without a position. Returns whether it starts at the first datum.
     pub(super) fn arrive(&mut self, peer: &PeerId) -> bool {
         let first = self.expected.get_mut(peer);
-        first.is_some_and(|first| first.get_or_insert_with(rt::now).elapsed() < TOGETHER)
+        first.is_some_and(|(_, first)| first.get_or_insert_with(rt::now).elapsed() < TOGETHER)
     }
 
     /// Frees the datums once the first datum is evicted, or was kept for as long as for a lost consumer.
@@ -62,7 +87,7 @@ impl Opening {
             || since.elapsed() >= stall.saturating_add(SHORT_BREAK)
         {
             ring.detach(*cursor);
-            self.kept = None;
+            (self.kept, self.awaits_shares) = (None, false);
         }
     }
 }

@@ -89,6 +89,8 @@ struct Attached {
     /// Whether the share has lacked active members for so long that writers no longer wait for it.
     has_lapsed: bool,
     abandoned: u64,
+    /// The number of jobs that were abandoned through no fault of a worker.
+    unserved: u64,
     /// The number of abandoned jobs since the last warning, and the last reason.
     unlogged: Option<(u64, AbandonReason)>,
 }
@@ -183,11 +185,11 @@ impl Shares {
         }
     }
 
-    /// The sequence number of the first datum of each share.
-    pub(super) fn firsts(&self) -> VecMap<String, u64> {
+    /// The number of datums that each share has missed: before it began, or as unserved jobs.
+    pub(super) fn missed(&self) -> VecMap<String, u64> {
         self.shares
             .iter()
-            .map(|(name, one)| (name.clone(), one.first))
+            .map(|(name, one)| (name.clone(), one.first + one.unserved))
             .collect()
     }
 
@@ -222,6 +224,7 @@ impl Shares {
             last_active: rt::now(),
             has_lapsed: false,
             abandoned: 0,
+            unserved: 0,
             unlogged: None,
         })
     }
@@ -318,6 +321,10 @@ impl Shares {
                 let unlogged = one.unlogged.take().map_or(0, |(count, _)| count);
                 one.unlogged = Some((unlogged + 1, job.reason.clone()));
                 one.abandoned += 1;
+                one.unserved += u64::from(matches!(
+                    job.reason,
+                    AbandonReason::Fenced | AbandonReason::NoWorker | AbandonReason::ShutDown
+                ));
                 self.abandoned += 1;
                 self.unreported.fetch_add(1, Ordering::Relaxed);
                 self.letters.push(name, job);

@@ -64,6 +64,9 @@ pub(crate) struct TopicProducer {
     status: watch::Sender<Status>,
 }
 
+/// The topic, epoch and round of a producer.
+pub(crate) type Announcement = (Arc<Topic>, u64, u64);
+
 /// The counts from which a `flush` takes its result.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FlushReport {
@@ -100,6 +103,10 @@ impl TopicProducer {
 
     pub(crate) fn epoch(&self) -> u64 {
         self.epoch
+    }
+
+    pub(crate) fn announcement(&self) -> Announcement {
+        (self.topic.clone(), self.epoch, self.state().opening.round)
     }
 
     pub(crate) fn refused(&self) -> Option<&str> {
@@ -594,7 +601,7 @@ mod tests {
         let producer = Arc::new(TopicProducer::new(Arc::new(topic), None));
         producer
             .state()
-            .begin_turn(vec![of(1, 0).peer, of(2, 0).peer]);
+            .begin_turn([1, 2, 4].map(|peer| (of(peer, 0).peer, 1)).into());
         (0..3).for_each(|datum| push(&producer, datum).unwrap());
         // Returns the number of datums, and the size of the gap.
         let visit = |consumer| {
@@ -613,9 +620,20 @@ mod tests {
             [of(1, 1), of(1, 2), of(3, 1)].map(visit),
             [(3, 0), (3, 0), (0, 0)]
         );
+        tokio::time::advance(SHORT_BREAK / 2).await;
+        assert_eq!(visit(of(1, 4)), (3, 0));
         tokio::time::advance(STALL + SHORT_BREAK).await;
         producer.sweep();
-        assert_eq!([of(1, 3), of(2, 1)].map(visit), [(0, 0), (0, 3)]);
+        for (peer, boot) in [(2, 1), (4, 2)] {
+            producer
+                .state()
+                .opening
+                .forget_restarted(&of(peer, 0).peer, boot);
+        }
+        assert_eq!(
+            [of(1, 3), of(2, 1), of(4, 1)].map(visit),
+            [(0, 0), (0, 3), (0, 0)]
+        );
     }
 
     /// Answers as a worker of version 0.1.1 does. Returns the number of jobs that it cannot decode.

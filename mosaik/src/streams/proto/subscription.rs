@@ -56,6 +56,13 @@ pub(crate) enum ConsumerMessage {
         topic: TopicId,
         share: Option<String>,
     },
+    /// Like `SubscribeChecked`, after a `Listing`. A producer whose epoch is not `joinable` answers `Outdated`.
+    SubscribeListed {
+        request: Subscribe,
+        lengths: Option<Vec<u8>>,
+        extras: Extras,
+        joinable: Vec<u64>,
+    },
 }
 
 /// The options of a consumer that `Subscribe` has no place for.
@@ -162,6 +169,8 @@ pub(crate) enum ProducerMessage {
     AcceptUnchecked(Accept),
     /// The response to `List`.
     Listing(Listing),
+    /// The producers have changed since the consumer's listing.
+    Outdated,
 }
 
 /// The parameters of an accepted subscription.

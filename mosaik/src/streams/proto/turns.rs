@@ -4,15 +4,26 @@
 //! consumer. Before it subscribes, the consumer asks the producer's node for a [`Listing`], and then resumes an
 //! owed turn at position 0. So no producer waits for a consumer, and no clocks are compared. A delay makes a
 //! turn seem younger, which loses nothing.
+//!
+//! A producer that continues the jobs of a dropped producer begins a further *round* of the same epoch. Each round
+//! makes the turn owed again.
+//!
+//! A process can end before any node has noticed its turn. So a skipped token counts as a missed turn. Tokens show
+//! no turn before the first known token, and no second turn of one token. There, a lost peer counts instead.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{compact::VecMap, id::PeerId};
+use crate::{
+    compact::{VecMap, VecSet},
+    id::PeerId,
+};
 
 /// Maximum number of epochs that a consumer remembers. The oldest epoch is evicted first.
 const MAX_KNOWN: usize = 4096;
+/// A peer that is lost up to this long after a turn became known may have died before that turn.
+const LOSS_DELAY: Duration = Duration::from_secs(60);
 
 /// A node's knowledge of the producers of one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,13 +35,17 @@ pub(crate) struct Listing {
 }
 
 /// A live or closed producer of the listing node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Epoch {
     pub(crate) id: u64,
     pub(crate) token: Option<u64>,
-    pub(crate) age: Duration,
-    /// The number of datums of a closed producer. For a worker, only the datums before its share began count.
+    pub(crate) round: u64,
+    /// The age and the first sequence number of the latest rounds, the oldest first.
+    pub(crate) starts: Vec<(Duration, u64)>,
+    /// The number of datums of a closed producer. For a worker, only the datums that its share has missed count.
     pub(crate) length: Option<u64>,
+    /// Whether the worker's share has open jobs at a closed producer.
+    pub(crate) has_jobs: bool,
     /// Whether a subscription can still ask for these datums.
     pub(crate) is_served: bool,
 }
@@ -41,7 +56,8 @@ pub(crate) struct Turn {
     pub(crate) peer: PeerId,
     pub(crate) epoch: u64,
     pub(crate) token: u64,
-    /// The time since the turn was noticed.
+    pub(crate) round: u64,
+    /// The time since the round was noticed.
     pub(crate) age: Duration,
 }
 
@@ -51,6 +67,12 @@ pub(crate) struct Turns {
     known: VecMap<u64, Known>,
     /// Turns that began before this time are not owed. An eviction moves the time forward.
     since: Duration,
+    /// The greatest token up to which skipped tokens are reported.
+    checked: u64,
+    /// When the first turn was listed, if an unknown turn may lie between the consumer's creation and that turn.
+    doubted: Option<Duration>,
+    /// The last lost peer that had no known turn.
+    lost: Option<PeerId>,
 }
 
 #[derive(Debug)]
@@ -58,6 +80,13 @@ struct Known {
     peer: PeerId,
     token: u64,
     learned: Duration,
+    round: u64,
+    /// The round in the last listing.
+    listed_round: u64,
+    /// The number of leading datums that the consumer has received, was notified of, or is not owed.
+    counted: u64,
+    /// Whether the turn is older than the consumer.
+    is_older: bool,
     progress: Progress,
     /// Whether the consumer was notified of a gap of unknown size.
     is_reported: bool,
@@ -82,7 +111,7 @@ impl Turns {
             self.learn(*turn, Duration::ZERO);
         }
         for known in self.known.values_mut() {
-            known.progress = Progress::Settled;
+            (known.progress, known.is_older) = (Progress::Settled, true);
         }
     }
 
@@ -100,12 +129,26 @@ impl Turns {
             peer: turn.peer,
             token: turn.token,
             learned: now,
+            round: turn.round,
+            listed_round: 0,
+            counted: 0,
+            is_older: false,
             progress: Progress::Owed,
             is_reported: false,
         });
         known.token = known.token.max(turn.token);
+        if turn.round > known.round {
+            known.round = turn.round;
+            if known.progress != Progress::Reading {
+                (known.progress, known.is_reported) = (Progress::Owed, false);
+            }
+        }
         let is_older = turn.age > now.saturating_sub(self.since);
-        if is_older && matches!(known.progress, Progress::Owed | Progress::Shelved) {
+        known.is_older |= is_older;
+        if is_older
+            && turn.round == known.round
+            && matches!(known.progress, Progress::Owed | Progress::Shelved)
+        {
             known.progress = Progress::Settled;
         }
     }
@@ -113,23 +156,24 @@ impl Turns {
     /// Records the listing of `peer`. Returns the greatest token of that peer.
     pub(crate) fn learn_listing(&mut self, peer: PeerId, listing: &Listing, now: Duration) -> u64 {
         let mut greatest = 0;
-        for &Epoch {
-            id: epoch,
-            token,
-            age,
-            ..
-        } in &listing.epochs
-        {
-            let Some(token) = token else { continue };
+        for listed in &listing.epochs {
+            let (Some(token), Some(&(age, _))) = (listed.token, listed.starts.last()) else {
+                continue;
+            };
+            let (epoch, round) = (listed.id, listed.round);
             self.learn(
                 Turn {
                     peer,
                     epoch,
                     token,
+                    round,
                     age,
                 },
                 now,
             );
+            self.known
+                .entry(epoch)
+                .and_modify(|it| it.listed_round = round);
             if self.progress(epoch) == Some(Progress::Shelved) {
                 self.set(epoch, Progress::Owed);
             }
@@ -141,6 +185,71 @@ impl Turns {
             }
         }
         greatest
+    }
+
+    /// Returns whether a token below the listed token `greatest` has no known turn, once for each such token.
+    pub(crate) fn take_skipped(&mut self, greatest: u64, now: Duration) -> bool {
+        let unchecked = || {
+            self.known
+                .values()
+                .filter(|it| it.token > self.checked && it.token <= greatest)
+        };
+        let older = unchecked().filter(|it| it.is_older).map(|it| it.token);
+        let mut base = older.max().unwrap_or(self.checked);
+        let tokens: VecSet<u64> = unchecked()
+            .map(|it| it.token)
+            .filter(|it| *it > base)
+            .collect();
+        if base == 0
+            && let Some(first @ 2..) = tokens.iter().copied().min()
+        {
+            (base, self.doubted) = (first - 1, Some(now));
+        }
+        self.checked = self.checked.max(greatest);
+        (tokens.len() as u64) < greatest.saturating_sub(base)
+    }
+
+    /// Records a lost peer. Returns whether that peer may have begun a further turn with its last token.
+    pub(crate) fn lose(&mut self, peer: PeerId, now: Duration) -> bool {
+        let turns = self
+            .known
+            .values()
+            .filter(|it| it.peer == peer && it.token > 0);
+        let Some(last) = turns.max_by_key(|it| (it.token, it.learned)) else {
+            self.lost = Some(peer);
+            return false;
+        };
+        let rules_out = |it: &Known| {
+            (it.token > last.token && it.token <= self.checked)
+                && (it.is_older || it.learned + LOSS_DELAY < now)
+        };
+        last.progress == Progress::Settled
+            && !last.is_reported
+            && !self.known.values().any(rules_out)
+    }
+
+    /// Returns, at most once, a lost peer that may have had a turn before the first known turn.
+    pub(crate) fn take_forerunner(&mut self, now: Duration) -> Option<PeerId> {
+        let peer = self.lost?;
+        (now <= self.doubted.take()? + LOSS_DELAY).then_some(peer)
+    }
+
+    /// Stops the reports about a turn of a peer that the consumer rejects. A subscription undoes this.
+    pub(crate) fn mute(&mut self, epoch: u64) {
+        self.known.entry(epoch).and_modify(|it| {
+            it.is_reported |= matches!(it.progress, Progress::Owed | Progress::Settled)
+        });
+    }
+
+    pub(crate) fn counted(&self, epoch: u64) -> u64 {
+        self.known.get(&epoch).map_or(0, |it| it.counted)
+    }
+
+    /// Records that the datums before `next` need no further event. Returns the number of newly counted datums.
+    pub(crate) fn count(&mut self, epoch: u64, next: u64) -> u64 {
+        let added = next.saturating_sub(self.counted(epoch));
+        self.known.entry(epoch).and_modify(|it| it.counted += added);
+        added
     }
 
     pub(crate) fn is_owed(&self, epoch: u64) -> bool {
@@ -174,6 +283,7 @@ impl Turns {
                 peer,
                 epoch,
                 token: 0,
+                round: 0,
                 age: Duration::ZERO,
             },
             now,
@@ -189,20 +299,28 @@ impl Turns {
 
     /// Records the end of the subscription to `peer`.
     pub(crate) fn left(&mut self, peer: PeerId, is_complete: bool) {
-        match is_complete {
-            true => self.replace(peer, Progress::Reading, Progress::Settled),
-            false => self.replace(peer, Progress::Reading, Progress::Broken),
+        for known in self.known.values_mut() {
+            if (known.peer, known.progress) == (peer, Progress::Reading) {
+                match is_complete {
+                    true => known.settle(),
+                    false => known.progress = Progress::Broken,
+                }
+            }
         }
     }
 
-    /// Records that the consumer has each datum of the turn, or the size of each gap.
+    /// Records that the consumer has each datum of the listed rounds, or the size of each gap.
     pub(crate) fn settle(&mut self, epoch: u64) {
-        self.set(epoch, Progress::Settled);
+        self.known.entry(epoch).and_modify(Known::settle);
     }
 
     /// Stops asking for the turns of a peer that the consumer does not admit.
     pub(crate) fn shelve(&mut self, peer: PeerId) {
-        self.replace(peer, Progress::Owed, Progress::Shelved);
+        for known in self.known.values_mut() {
+            if (known.peer, known.progress) == (peer, Progress::Owed) {
+                known.progress = Progress::Shelved;
+            }
+        }
     }
 
     /// Gives up on an open turn that its node does not know. Returns whether to report that turn.
@@ -250,17 +368,16 @@ impl Turns {
             .entry(epoch)
             .and_modify(|it| it.progress = progress);
     }
-
-    fn replace(&mut self, peer: PeerId, from: Progress, to: Progress) {
-        for known in self.known.values_mut() {
-            if (known.peer, known.progress) == (peer, from) {
-                known.progress = to;
-            }
-        }
-    }
 }
 
 impl Known {
+    fn settle(&mut self) {
+        self.progress = match self.round > self.listed_round {
+            true => Progress::Owed,
+            false => Progress::Settled,
+        };
+    }
+
     fn is_open(&self) -> bool {
         matches!(self.progress, Progress::Owed | Progress::Broken)
     }

@@ -6,18 +6,21 @@ use crate::{
         consumer::receive_queue::ReceiveQueue,
         proto::{
             subscription::Position,
-            turns::{Epoch, Listing},
+            turns::{Epoch, Listing, Turns},
         },
     },
+    transport::CloseCode,
 };
 
 /// The place at which one attempt asks to start.
 #[derive(Debug, Default)]
 pub(super) struct Choice {
-    /// The turn to read from its first datum. Without such a turn, the consumer resumes at its position.
-    turn: Option<Epoch>,
-    /// The epochs that the choice has considered, if there was a listing.
-    listed: Option<Vec<u64>>,
+    /// The first owed datum of a turn. Without such a turn, the consumer resumes at its position.
+    pub(super) position: Option<Position>,
+    /// The length of that turn, if its producer has closed.
+    length: Option<u64>,
+    /// The epochs that the consumer can join without skipping datums, if there was a listing.
+    pub(super) joinable: Option<Vec<u64>>,
 }
 
 impl Choice {
@@ -32,6 +35,8 @@ impl Choice {
         if let Some(listing) = &listing {
             let token = turns.learn_listing(peer, listing, queue.age());
             queue.report_unknown_gaps(&turns.take_superseded(token, |other| other != peer));
+            let skipped = turns.take_skipped(token, queue.age()).then_some(peer);
+            queue.report_unknown_gaps(turns.take_forerunner(queue.age()).or(skipped).as_slice());
         }
         let epochs = listing.as_ref().map_or(&[][..], |it| &it.epochs);
         let find = |id| epochs.iter().find(|it| it.id == id);
@@ -40,62 +45,92 @@ impl Choice {
                 queue.report_unknown_gaps(&[peer]);
             }
         }
-        let listed = listing
-            .is_some()
-            .then(|| epochs.iter().map(|it| it.id).collect());
-        if let Some(position) = queue.position_at(&peer).filter(|_| queue.share().is_none())
-            && let Some(epoch) = find(position.epoch)
-        {
-            if epoch.length.is_none_or(|length| position.next < length) {
-                return Self { turn: None, listed };
-            }
-            turns.settle(epoch.id);
+        if listing.is_none() {
+            return Self::default();
         }
+        let position = queue.position_at(&peer);
+        let resumed = position.and_then(|position| {
+            let epoch = find(position.epoch)?;
+            match epoch.length {
+                Some(_) if queue.share().is_some() => None,
+                Some(length) if position.next >= length => {
+                    turns.count(epoch.id, length);
+                    turns.settle(epoch.id);
+                    None
+                }
+                _ => Some(epoch.id),
+            }
+        });
+        let mut choice = match resumed {
+            Some(_) => Self::default(),
+            None => Self::first_owed(queue, &mut turns, peer, epochs),
+        };
+        let is_free = |it: &&Epoch| {
+            it.has_jobs || it.token.is_none() || it.length.is_none() && !turns.is_owed(it.id)
+        };
+        let free = epochs.iter().filter(is_free).map(|it| it.id);
+        let asked = choice.position.map(|it| it.epoch).or(resumed);
+        choice.joinable = Some(free.chain(asked).collect());
+        choice
+    }
+
+    /// Chooses the oldest owed turn that can be read, and reports the owed turns before that turn.
+    fn first_owed(queue: &ReceiveQueue, turns: &mut Turns, peer: PeerId, epochs: &[Epoch]) -> Self {
         for epoch in epochs {
+            if !turns.is_owed(epoch.id) {
+                continue;
+            }
+            // A worker has no place in the sequence, so it asks for the whole turn.
+            let mut next = 0;
+            if queue.share().is_none() {
+                let younger = epoch.starts.iter().find(|(age, _)| *age <= queue.age());
+                turns.count(
+                    epoch.id,
+                    younger.or(epoch.starts.last()).map_or(0, |it| it.1),
+                );
+                next = turns.counted(epoch.id);
+            }
             let is_readable = epoch.is_served && epoch.token >= Some(queue.fence());
             match epoch.length {
-                _ if !turns.is_owed(epoch.id) => {}
-                Some(length) if length == 0 || !is_readable => {
-                    turns.settle(epoch.id);
-                    queue.report_missed_turn(peer, length);
+                Some(length) if length <= next || !is_readable => {
+                    queue.report_missed_turn(peer, turns.count(epoch.id, length));
+                    // Open jobs can still be lost.
+                    if !epoch.has_jobs {
+                        turns.settle(epoch.id);
+                    }
                 }
-                _ => {
+                length => {
                     return Self {
-                        turn: Some(*epoch),
-                        listed,
+                        position: Some(Position {
+                            epoch: epoch.id,
+                            next,
+                        }),
+                        length,
+                        joinable: None,
                     };
                 }
             }
         }
-        Self { turn: None, listed }
+        Self::default()
     }
 
-    pub(super) fn position(&self) -> Option<Position> {
-        self.turn.map(|turn| Position {
-            epoch: turn.id,
-            next: 0,
-        })
-    }
-
-    /// Whether the producers have changed since the listing, so that a subscription to `epoch` could skip datums.
+    /// Whether the producers have changed since the choice, so that a subscription to `epoch` could skip datums.
     pub(super) fn is_outdated_by(&self, epoch: u64, queue: &ReceiveQueue) -> bool {
-        let is_other = self.turn.is_none_or(|turn| turn.id != epoch);
-        let is_unlisted = self.listed.as_ref().is_some_and(|it| !it.contains(&epoch));
-        is_other && (is_unlisted || queue.turns().is_owed(epoch))
+        match &self.joinable {
+            Some(joinable) => !joinable.contains(&epoch),
+            None => queue.turns().is_owed(epoch),
+        }
     }
 
-    /// Skips a closed turn that has refused the consumer, so that this turn delays no later turn.
-    pub(super) fn refused(&self, queue: &ReceiveQueue, peer: PeerId) {
+    /// Skips a closed turn that has refused the consumer for good, so that this turn delays no later turn.
+    pub(super) fn refused(&self, queue: &ReceiveQueue, peer: PeerId, code: CloseCode) {
         let mut turns = queue.turns();
-        if let Some(Epoch {
-            id,
-            length: Some(length),
-            ..
-        }) = self.turn
-            && turns.is_owed(id)
+        if let (Some(Position { epoch, .. }), Some(length)) = (self.position, self.length)
+            && code != CloseCode::NoCapacity
+            && turns.is_owed(epoch)
         {
-            turns.settle(id);
-            queue.report_missed_turn(peer, length);
+            turns.settle(epoch);
+            queue.report_missed_turn(peer, turns.count(epoch, length));
         }
     }
 }

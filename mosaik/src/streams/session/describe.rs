@@ -97,7 +97,8 @@ async fn request(
             ProducerMessage::Accept(_)
             | ProducerMessage::AcceptUnchecked(_)
             | ProducerMessage::EpochEnded { .. }
-            | ProducerMessage::Listing(_),
+            | ProducerMessage::Listing(_)
+            | ProducerMessage::Outdated,
         )
         | None => Err(DescribeError::OutOfPlace),
     }

@@ -15,7 +15,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tracing::{debug, warn};
 
 use crate::{
-    id::TopicId,
+    id::{PeerId, TopicId},
     mesh::{Admission, Denied},
     metrics, rt,
     schema::{Lengths, Schema},
@@ -63,9 +63,25 @@ struct Checks {
     lengths: Option<Vec<u8>>,
     /// `None` for a plain `Subscribe`.
     extras: Option<Extras>,
+    /// Set for `SubscribeListed`.
+    joinable: Option<Vec<u64>>,
 }
 
 impl Checks {
+    fn new(lengths: Option<Vec<u8>>, extras: Extras, joinable: Option<Vec<u64>>) -> Self {
+        Self {
+            lengths,
+            extras: Some(extras),
+            joinable,
+        }
+    }
+
+    fn excludes(&self, producer: &TopicProducer) -> bool {
+        self.joinable
+            .as_ref()
+            .is_some_and(|it| !it.contains(&producer.epoch()))
+    }
+
     fn acceptance(&self, topic_producer: &TopicProducer, first: u64) -> ProducerMessage {
         let accept = Accept {
             epoch: topic_producer.epoch(),
@@ -113,15 +129,20 @@ async fn stream(
             lengths,
             extras,
         })) => {
-            let checks = Checks {
-                lengths,
-                extras: Some(extras),
-            };
+            let checks = Checks::new(lengths, extras, None);
+            subscribed(node, connection, link, request, checks).await
+        }
+        Ok(Some(ConsumerMessage::SubscribeListed {
+            request,
+            lengths,
+            extras,
+            joinable,
+        })) => {
+            let checks = Checks::new(lengths, extras, Some(joinable));
             subscribed(node, connection, link, request, checks).await
         }
         Ok(Some(ConsumerMessage::List { topic, share })) => {
-            let listing = node.listing(&topic, &connection.peer(), share.as_deref());
-            answer(link, &ProducerMessage::Listing(listing)).await
+            list(node, connection, link, topic, share.as_deref()).await
         }
         Ok(Some(ConsumerMessage::Describe { topic })) => {
             describe(node, link, topic, Schema::encode).await
@@ -148,6 +169,26 @@ async fn stream(
         }
         Err(error) => Err(error),
     }
+}
+
+/// Sends a listing to a consumer that the topic's latest producer admits.
+async fn list(
+    node: &Node,
+    connection: &Connection,
+    link: ConsumerLink,
+    topic: TopicId,
+    share: Option<&str>,
+) -> Result<(), LinkError> {
+    let Some(topic) = node.last_produced(&topic) else {
+        return refuse(link, CloseCode::NotFound, NOT_PRODUCED).await;
+    };
+    let (tickets, predicates) = (&topic.options.tickets, &topic.options.producer_requires);
+    if let Err(denied) = node.mesh().admit(connection, tickets, predicates).await {
+        note_refusal(node, connection.peer(), &topic.name, &denied);
+        return refuse(link, denied.0, &denied.1).await;
+    }
+    let listing = node.listing(&topic.id, &connection.peer(), share);
+    answer(link, &ProducerMessage::Listing(listing)).await
 }
 
 async fn describe(
@@ -209,11 +250,13 @@ async fn admit(
         }
         Err(difference) => Err((CloseCode::SchemaMismatch, difference)),
     };
-    admitted.inspect_err(|(code, reason)| {
-        warn!(peer = %peer.short(), topic = topic.name, reason, "consumer refused");
-        metrics::subscription_refused();
-        node.note_refusal(peer, &topic.name, reason, obstacle(*code));
-    })
+    admitted.inspect_err(|denied| note_refusal(node, peer, &topic.name, denied))
+}
+
+fn note_refusal(node: &Node, peer: PeerId, topic: &str, (code, reason): &Denied) {
+    warn!(peer = %peer.short(), topic, reason, "consumer refused");
+    metrics::subscription_refused();
+    node.note_refusal(peer, topic, reason, obstacle(*code));
 }
 
 async fn subscribed(
@@ -225,6 +268,9 @@ async fn subscribed(
 ) -> Result<(), LinkError> {
     let peer = connection.peer();
     let topic_producer = match find(node, &request) {
+        ProducerLookup::Serving(it) if checks.excludes(&it) => {
+            return answer(link, &ProducerMessage::Outdated).await;
+        }
         ProducerLookup::Serving(topic_producer) => topic_producer,
         ProducerLookup::EpochEnded { next } => {
             return answer(link, &ProducerMessage::EpochEnded { next }).await;
@@ -235,6 +281,7 @@ async fn subscribed(
         Ok(admission) => admission,
         Err((code, reason)) => return refuse(link, code, &reason).await,
     };
+    node.forget_restarted(&topic_producer, &peer);
     let consumer = Identity {
         peer,
         consumer: request.consumer,

@@ -38,7 +38,7 @@ use crate::{
             },
         },
     },
-    transport::{CloseCode, ConnectError, Connection, Link, LinkError, LinkSender, tcp},
+    transport::{CloseCode, ConnectError, Connection, Link, LinkError, LinkSender, tcp, within},
 };
 
 /// How long a producer may take to answer a request. A dead producer's connection ends sooner. A busy producer
@@ -128,7 +128,7 @@ impl Session {
             }
             if let AttemptEnd::Refused(code, _) = &ended {
                 self.receive_queue.set_obstacle(self.peer, obstacle(*code));
-                choice.refused(&self.receive_queue, self.peer);
+                choice.refused(&self.receive_queue, self.peer, *code);
             }
             let next = match &ended {
                 AttemptEnd::Refused(_, reason) => ChannelState::Refused(reason.clone()),
@@ -316,7 +316,10 @@ impl Session {
             .await?
             .1
         {
-            Some(ProducerMessage::Listing(listing)) => {
+            Some(ProducerMessage::Listing(mut listing)) => {
+                listing
+                    .noticed
+                    .retain(|it| !self.node.rejects(queue.topic(), &it.peer));
                 Ok(Choice::new(queue, self.peer, &open, Some(listing)))
             }
             answer => Err(refusal(answer)),
@@ -325,7 +328,7 @@ impl Session {
 
     fn begin(&self, choice: &Choice) -> Start {
         let mut start = self.receive_queue.begin(self.peer);
-        start.position = choice.position().or(start.position);
+        start.position = choice.position.or(start.position);
         start
     }
 
@@ -355,7 +358,10 @@ impl Session {
     async fn local(&self, negotiation: &mut Negotiation, choice: &mut Choice) -> AttemptEnd {
         let queue = &self.receive_queue;
         let open = queue.turns().open_at(self.peer);
-        let listing = (self.node).listing(&queue.topic().id, &self.peer, queue.share());
+        let mut listing = (self.node).listing(&queue.topic().id, &self.peer, queue.share());
+        listing
+            .noticed
+            .retain(|it| !self.node.rejects(queue.topic(), &it.peer));
         *choice = Choice::new(queue, self.peer, &open, Some(listing));
         let start = self.begin(choice);
         let topic_producer = match self.node.find(
@@ -469,7 +475,9 @@ impl Session {
         let position = start.position;
         let missed = position.map_or(0, |position| next.saturating_sub(position.next));
         if let Some(position) = position {
-            self.receive_queue.turns().settle(position.epoch);
+            let mut turns = self.receive_queue.turns();
+            turns.count(position.epoch, next);
+            turns.settle(position.epoch);
         }
         if position != self.receive_queue.position_at(&self.peer) {
             self.receive_queue.report_missed_turn(self.peer, missed);
@@ -488,7 +496,7 @@ impl Session {
         choice: &Choice,
     ) -> Result<ActiveSubscription<'_>, AttemptEnd> {
         let mut filter = self.receive_queue.filter().clone();
-        if choice.position().is_some() {
+        if choice.position.is_some() {
             // This spares the round trip of a refusal.
             filter = filter
                 .after_refusal(false, Filter::FENCED)
@@ -506,13 +514,21 @@ impl Session {
     }
 
     /// A legacy producer learns neither the fixed lengths nor the extras.
-    fn message(&self, request: Subscribe, is_legacy: bool) -> ConsumerMessage {
-        match is_legacy {
-            true => ConsumerMessage::Subscribe(request),
-            false => ConsumerMessage::SubscribeChecked {
+    fn message(&self, request: Subscribe, choice: &Choice, is_legacy: bool) -> ConsumerMessage {
+        let lengths = self.receive_queue.topic().lengths().map(Lengths::encode);
+        let extras = self.receive_queue.extras();
+        match choice.joinable.clone() {
+            _ if is_legacy => ConsumerMessage::Subscribe(request),
+            Some(joinable) => ConsumerMessage::SubscribeListed {
                 request,
-                lengths: self.receive_queue.topic().lengths().map(Lengths::encode),
-                extras: self.receive_queue.extras(),
+                lengths,
+                extras,
+                joinable,
+            },
+            None => ConsumerMessage::SubscribeChecked {
+                request,
+                lengths,
+                extras,
             },
         }
     }
@@ -540,7 +556,7 @@ impl Session {
         };
         let has_plan = negotiation.written().is_some();
         let is_legacy = !connection.is_streams_v3();
-        let (link, answer) = exchange(connection, self.message(request, is_legacy)).await?;
+        let (link, answer) = exchange(connection, self.message(request, choice, is_legacy)).await?;
         let (accept, negotiation) = match answer {
             Some(ProducerMessage::Accept(accept)) if accept.first <= MAX_SEQUENCE => {
                 (accept, negotiation.clone())
@@ -555,6 +571,10 @@ impl Session {
             answer => return Err(refusal(answer)),
         };
         if choice.is_outdated_by(accept.epoch, &self.receive_queue) {
+            // Without a listing, the producer could not refuse, and has given the consumer a slot.
+            if let Err(error) = within(LEAVE_TIMEOUT, link.tx.finish()).await {
+                debug!(%error, "could not leave an outdated subscription");
+            }
             return Err(AttemptEnd::Outdated);
         }
         self.receive_queue
@@ -588,6 +608,7 @@ fn refusal(answer: Option<ProducerMessage>) -> AttemptEnd {
         Some(ProducerMessage::Refuse { code, reason }) => {
             AttemptEnd::Refused(CloseCode::from_code(code), reason)
         }
+        Some(ProducerMessage::Outdated) => AttemptEnd::Outdated,
         _ => AttemptEnd::Refused(CloseCode::Malformed, "an unexpected response".into()),
     }
 }

@@ -3,11 +3,19 @@
 use std::{ops::Range, time::Duration};
 
 use futures::stream;
-use mosaik::{Consumer, Producer, Topic as _, sim::Conditions, streams::Event};
+use mosaik::{
+    Consumer, Network, Producer, Topic as _,
+    sim::Conditions,
+    streams::{Event, Worker},
+};
 
 use crate::fleet::{Fleet, simulate};
 
-#[mosaik::stream(capacity = 64, producer_require = |peer| !peer.has_tag("banned"))]
+#[mosaik::stream(
+    capacity = 64,
+    producer_require = |peer| !peer.has_tag("banned"),
+    consumer_require = |peer| !peer.has_tag("foreign"),
+)]
 #[derive(Debug, PartialEq)]
 struct Line {
     #[key]
@@ -53,10 +61,17 @@ fn line(number: u64) -> Line {
 
 /// Begins a turn, and flushes `numbers` to a consumer on the same node. No other consumer may delay that.
 async fn turn(fleet: &Fleet<'_>, at: usize, token: u64, numbers: Range<u64>) -> Producer<Line> {
-    let (_local, began) = (Line::consumer(&fleet.nodes[at]), fleet.world.elapsed());
-    let producer = Line::producer_builder(&fleet.nodes[at])
-        .fence(token)
-        .build();
+    turn_on(fleet, &fleet.nodes[at], token, numbers).await
+}
+
+async fn turn_on(
+    fleet: &Fleet<'_>,
+    node: &Network,
+    token: u64,
+    numbers: Range<u64>,
+) -> Producer<Line> {
+    let (_local, began) = (Line::consumer(node), fleet.world.elapsed());
+    let producer = Line::producer_builder(node).fence(token).build();
     producer
         .send_all(stream::iter(numbers.map(line)))
         .await
@@ -330,5 +345,170 @@ fn each_datum_arrives_or_is_counted_under_random_faults() {
             };
         }
         assert_eq!(counted, sent);
+    });
+}
+
+/// Waits until the catalog of node `at` shows a turn of node 0 with this token.
+async fn announced(fleet: &Fleet<'_>, at: usize, topic: &str, token: u64) {
+    let entry = || {
+        fleet.nodes[at]
+            .discovery()
+            .catalog()
+            .get(&fleet.hosts[0].peer())
+    };
+    until(fleet, || {
+        entry().is_some_and(|it| it.fence(topic) == Some(token))
+    })
+    .await;
+}
+
+fn worker(fleet: &Fleet<'_>, at: usize) -> Worker<Line> {
+    Line::consumer_builder(&fleet.nodes[at])
+        .share("pool")
+        .build()
+}
+
+/// The numbers of all further jobs, and the sum of all gaps.
+async fn work(worker: &mut Worker<Line>) -> (Vec<u64>, u64) {
+    let (mut done, mut gaps) = (Vec::new(), 0);
+    while let Ok(event) = tokio::time::timeout(QUIET, worker.next_event()).await {
+        match event.unwrap() {
+            Event::Datum(job) => done.push(job.ack().number),
+            Event::Lagged { missed, .. } => gaps += missed,
+            _ => {}
+        }
+    }
+    (done, gaps)
+}
+
+/// Sends `numbers` from node 0 without waiting for the workers, and drops the producer.
+async fn leave_jobs(fleet: &Fleet<'_>, token: u64, numbers: Range<u64>) {
+    let local = Line::consumer(&fleet.nodes[0]);
+    let producer = Line::producer_builder(&fleet.nodes[0]).fence(token).build();
+    local.when().online().await;
+    producer
+        .send_all(stream::iter(numbers.map(line)))
+        .await
+        .unwrap();
+}
+
+#[test]
+fn killed_turn_of_peer_that_leads_again_is_reported() {
+    scenario(async |fleet| {
+        let mut late = Line::consumer(&fleet.nodes[LATE]);
+        cut_off(fleet);
+        let _first = turn(fleet, 0, 1, 0..3).await;
+        announced(fleet, 1, late.topic(), 1).await;
+        let restarted = fleet.restart(0).await;
+        let _second = turn(fleet, 1, 2, 3..3).await;
+        let _third = turn_on(fleet, &restarted, 3, 3..4).await;
+        announced(fleet, 1, late.topic(), 3).await;
+        fleet.world.heal_all();
+        let events = rest(&mut late).await;
+        assert!(
+            events.contains(&Event::Restarted(fleet.hosts[0].peer())),
+            "{events:?}"
+        );
+    });
+}
+
+#[test]
+fn turn_that_no_other_node_has_seen_is_reported() {
+    // The node and token of a turn that the consumer reads before the unseen turn.
+    for earlier in [None, Some((1, 6)), Some((0, 7))] {
+        for restarts_all in [false, true] {
+            scenario(async |fleet| {
+                let mut late = Line::consumer(&fleet.nodes[LATE]);
+                if let Some((at, token)) = earlier {
+                    drop(turn(fleet, at, token, 0..1).await);
+                    assert_eq!(rest(&mut late).await, datums([0]));
+                }
+                fleet.world.partition(&fleet.hosts[..1], &fleet.hosts[1..]);
+                let _unseen = turn(fleet, 0, 7, 1..3).await;
+                fleet.hosts[0].crash().await;
+                let nodes = match restarts_all {
+                    true => vec![fleet.restart(1).await, fleet.restart(0).await],
+                    false => vec![fleet.nodes[1].clone()],
+                };
+                fleet.world.heal_all();
+                let _next = turn_on(fleet, &nodes[0], 8, 3..4).await;
+                let events = rest(&mut late).await;
+                let is_reported = events.iter().any(|it| matches!(it, Event::Restarted(_)));
+                assert!(is_reported, "{earlier:?}, {restarts_all}: {events:?}");
+            });
+        }
+    }
+}
+
+#[test]
+fn fenced_jobs_of_inherited_share_are_counted() {
+    scenario(async |fleet| {
+        let mut late = worker(fleet, LATE);
+        let first = turn(fleet, 0, 1, 0..1).await;
+        assert_eq!(work(&mut late).await, (vec![0], 0));
+        drop(first);
+        leave_jobs(fleet, 2, 1..4).await;
+        leave_jobs(fleet, 3, 4..5).await;
+        assert_eq!(work(&mut late).await, (vec![4], 3));
+    });
+}
+
+#[test]
+fn reopened_turn_reaches_each_older_consumer() {
+    scenario(async |fleet| {
+        // A share without a worker keeps the jobs open.
+        let (mut gone, first) = (worker(fleet, 0), turn(fleet, 0, 1, 0..0).await);
+        gone.when().online().await;
+        gone.drain().await;
+        drop((gone, first));
+        let [mut prompt, mut late] = [1, LATE].map(|at| Line::consumer(&fleet.nodes[at]));
+        fleet.hosts[LATE].pause();
+        leave_jobs(fleet, 1, 0..3).await;
+        assert_eq!(rest(&mut prompt).await, datums(0..3));
+        fleet.hosts[LATE].resume();
+        assert!(rest(&mut late).await.contains(&lagged(fleet, 3)));
+        let between = [0, LATE].map(|at| Line::consumer(&fleet.nodes[at]));
+        leave_jobs(fleet, 1, 3..5).await;
+        for mut consumer in between.into_iter().chain([prompt, late]) {
+            assert_eq!(rest(&mut consumer).await, datums(3..5));
+        }
+    });
+}
+
+#[test]
+fn share_begins_at_first_datum_if_younger_worker_comes_first() {
+    scenario(async |fleet| {
+        let mut older = worker(fleet, LATE);
+        let catalog = || fleet.nodes[0].discovery().catalog();
+        until(fleet, || {
+            catalog().iter().any(|it| it.topics().count() == 1)
+        })
+        .await;
+        let _producer = turn(fleet, 0, 1, 0..1).await;
+        assert_eq!(work(&mut worker(fleet, 0)).await, (vec![0], 0));
+        assert_eq!(work(&mut older).await, (vec![], 0));
+    });
+}
+
+#[test]
+fn killed_turn_of_rejected_producer_is_not_reported() {
+    scenario(async |fleet| {
+        fleet.nodes[0].discovery().add_tags(["foreign"]).unwrap();
+        let mut late = Line::consumer(&fleet.nodes[LATE]);
+        let _foreign = turn(fleet, 0, 1, 0..3).await;
+        announced(fleet, LATE, late.topic(), 1).await;
+        fleet.hosts[0].crash().await;
+        let _next = turn(fleet, 1, 2, 3..4).await;
+        assert_eq!(rest(&mut late).await, datums([3]));
+    });
+}
+
+#[test]
+fn refused_consumer_learns_no_length() {
+    scenario(async |fleet| {
+        fleet.nodes[LATE].discovery().add_tags(["banned"]).unwrap();
+        let mut banned = Line::consumer(&fleet.nodes[LATE]);
+        drop(turn(fleet, 0, 1, 0..3).await);
+        assert_eq!(rest(&mut banned).await, []);
     });
 }
