@@ -8,6 +8,17 @@ use std::time::Duration;
 use mosaik::{groups::Lead, *};
 use mosaik_tests::machines::Counter;
 
+/// A number from the leader of the relays.
+#[mosaik::stream(name = "test.relayed")]
+#[derive(Clone, Copy, Debug)]
+struct Relayed {
+    leader: PeerId,
+    token: u64,
+    /// The first value of this producer.
+    first: u64,
+    value: u64,
+}
+
 /// A numbered datum.
 #[mosaik::stream(name = "test.numbers")]
 struct Number {
@@ -60,11 +71,19 @@ async fn main() -> anyhow::Result<()> {
 }
 
 async fn relay(lead: Lead<Counter>) -> anyhow::Result<()> {
-    let producer = lead.producer::<Number>();
+    let producer = lead.producer::<Relayed>();
+    let (leader, token) = (lead.network().local().id(), lead.token());
     let first = lead.query(()).await?;
     let mut value = first;
     loop {
-        producer.send(Number { value }).await?;
+        producer
+            .send(Relayed {
+                leader,
+                token,
+                first,
+                value,
+            })
+            .await?;
         producer.flush().await?;
         value = lead.execute(1).await?;
         // Only the first numbers of a turn race with the consumers.

@@ -7,43 +7,68 @@ use mosaik_tests::{Child, node, program, unique, within};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::watch;
 
-use crate::processes::Number;
+/// Matches the declaration in the `numbers` program.
+#[mosaik::stream(name = "test.relayed")]
+#[derive(Clone, Copy, Debug)]
+struct Relayed {
+    leader: PeerId,
+    token: u64,
+    /// The first value of this producer.
+    first: u64,
+    value: u64,
+}
 
 /// The view of one consumer.
 #[derive(Debug, Default)]
 struct Progress {
-    next: u64,
-    /// The producer that has joined last.
-    leader: Option<PeerId>,
-    /// The number of datums since that producer has joined.
-    of_leader: u64,
-    /// The datums that were skipped, and that events have announced.
-    missed: u64,
+    last: Option<Relayed>,
+    /// The number of datums that events have counted since the last datum.
     announced: u64,
-    unknown_gaps: usize,
+    /// Whether `Restarted` has come since the last datum.
+    is_restarted: bool,
+    /// The skipped datums of earlier turns. Their event may follow the datums of a later turn.
+    unannounced: u64,
+}
+
+impl Progress {
+    fn on_event(&mut self, event: Event<Relayed>) {
+        match event {
+            Event::Datum(datum) => self.on_datum(datum),
+            Event::Lagged { missed, .. }
+            | Event::Fenced {
+                dropped: missed, ..
+            } => {
+                self.announced += missed;
+                self.unannounced = self.unannounced.saturating_sub(missed);
+            }
+            Event::Restarted(_) => (self.is_restarted, self.unannounced) = (true, 0),
+            _ => {}
+        }
+    }
+
+    fn on_datum(&mut self, datum: Relayed) {
+        let next = self.last.map_or(0, |last| last.value + 1);
+        let same_turn = self
+            .last
+            .filter(|it| (it.token, it.first) == (datum.token, datum.first));
+        // The producer of this datum was reached, so `Restarted` excuses no gap in its turn.
+        let in_turn = datum
+            .value
+            .saturating_sub(same_turn.map_or(datum.first, |_| next));
+        assert!(in_turn <= self.announced, "{datum:?} after {self:?}");
+        if !self.is_restarted {
+            self.unannounced += datum.value.saturating_sub(next + self.announced);
+        }
+        (self.last, self.announced, self.is_restarted) = (Some(datum), 0, false);
+    }
 }
 
 fn read(network: &Network) -> watch::Receiver<Progress> {
-    let (mut numbers, (sender, progress)) = (
-        Number::consumer(network),
-        watch::channel(Progress::default()),
-    );
+    let mut numbers = Relayed::consumer(network);
+    let (sender, progress) = watch::channel(Progress::default());
     tokio::spawn(async move {
         while let Some(event) = numbers.next_event().await {
-            sender.send_modify(|it| match event {
-                Event::Datum(Number { value }) => {
-                    it.missed += value.saturating_sub(it.next);
-                    it.next = it.next.max(value + 1);
-                    it.of_leader += 1;
-                }
-                Event::Joined(peer) => (it.leader, it.of_leader) = (Some(peer), 0),
-                Event::Lagged { missed, .. }
-                | Event::Fenced {
-                    dropped: missed, ..
-                } => it.announced += missed,
-                Event::Restarted(_) => it.unknown_gaps += 1,
-                _ => {}
-            });
+            sender.send_modify(|it| it.on_event(event));
         }
     });
     progress
@@ -59,14 +84,19 @@ fn relay(name: &str, key: u8, bootstrap: &Network, dir: &Path) -> Child {
     Child::command(command)
 }
 
-/// Waits until all consumers have read three numbers of a leader other than `old`. Returns that leader.
-async fn next_leader(readers: &mut [watch::Receiver<Progress>], old: Option<PeerId>) -> PeerId {
+/// Waits until all consumers have the third number of a turn after `token`, and an event for each gap.
+async fn next_turn(readers: &mut [watch::Receiver<Progress>], token: u64) -> Relayed {
+    let is_next = |it: Relayed| it.token > token && it.value >= it.first + 2;
     for reader in &mut *readers {
-        within(reader.wait_for(|it| it.leader != old && it.of_leader >= 3))
+        within(reader.wait_for(|it| it.last.is_some_and(is_next)))
+            .await
+            .unwrap();
+        println!("{:?}", *reader.borrow());
+        within(reader.wait_for(|it| it.unannounced == 0))
             .await
             .unwrap();
     }
-    readers[0].borrow().leader.unwrap()
+    readers[0].borrow().last.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -81,8 +111,8 @@ async fn fifty_moves_of_the_lead_leave_no_silent_gap() {
     for relay in &relays {
         relay.expect("online");
     }
-    let mut leader = next_leader(&mut readers, None).await;
     for round in 0..50 {
+        let Relayed { leader, token, .. } = next_turn(&mut readers, 0).await;
         let is_leader = |key: &u8| SecretKey::from_bytes([*key; 32]).peer() == leader;
         let at = keys.iter().position(is_leader).unwrap();
         let signal = [Some(Signal::KILL), Some(Signal::TERM), None, None][round % 4];
@@ -98,23 +128,10 @@ async fn fifty_moves_of_the_lead_leave_no_silent_gap() {
             })
             .await;
         }
-        next_leader(&mut readers, Some(leader)).await;
+        next_turn(&mut readers, token).await;
         if signal.is_some() {
             relays[at] = relay(&name, keys[at], &first, dir.path());
             relays[at].expect("online");
         }
-        leader = next_leader(&mut readers, None).await;
-        for reader in &readers {
-            // Each consumer was connected and awaited when the lead moved, so `Restarted` excuses nothing.
-            let progress = reader.borrow();
-            assert!(
-                progress.missed <= progress.announced,
-                "round {round}: {:?}",
-                *progress
-            );
-        }
-    }
-    for reader in &readers {
-        println!("{:?}", *reader.borrow());
     }
 }

@@ -8,8 +8,8 @@ use mosaik_tests::{Child, node, unique, within};
 /// Matches the declaration in the `numbers` program.
 #[mosaik::stream(name = "test.numbers")]
 #[derive(Debug)]
-pub(crate) struct Number {
-    pub(crate) value: u64,
+struct Number {
+    value: u64,
 }
 
 fn ticket(child: &Child) -> String {
