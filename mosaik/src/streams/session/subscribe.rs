@@ -309,7 +309,14 @@ impl Session {
         // The peer may have left the catalog during the dial. Without its entry, a turn would pass unnoticed.
         let entry = entry.ok_or(AttemptEnd::Unreachable(ConnectError::NoAddress))?;
         if !entry.has_turn(&topic.name) {
-            return Ok(Choice::new(queue, self.peer, &open, None));
+            let choice = Choice::new(queue, self.peer, &open, None);
+            // With nothing to resume, a request could only join an unannounced turn at its live end.
+            let may_resume = open.is_empty() && queue.may_have_missed_from(self.peer);
+            let has_turns = queue.fence() > 0 || !open.is_empty();
+            if has_turns && !may_resume && queue.offer_in(&entry).is_none() {
+                return Err(AttemptEnd::Finished(CloseCode::NotFound));
+            }
+            return Ok(choice);
         }
         let (topic, share) = (topic.id, queue.share().map(Into::into));
         match exchange(connection, ConsumerMessage::List { topic, share })
