@@ -56,12 +56,12 @@ pub(crate) enum ConsumerMessage {
         topic: TopicId,
         share: Option<String>,
     },
-    /// Like `SubscribeChecked`, after a `Listing`. A producer whose epoch is not `joinable` answers `Outdated`.
+    /// Like `SubscribeChecked`, after a `Listing`. A producer whose epoch and round are not `joinable` answers `Outdated`.
     SubscribeListed {
         request: Subscribe,
         lengths: Option<Vec<u8>>,
         extras: Extras,
-        joinable: Vec<u64>,
+        joinable: Vec<(u64, u64)>,
     },
 }
 

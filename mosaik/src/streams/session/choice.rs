@@ -19,8 +19,8 @@ pub(super) struct Choice {
     pub(super) position: Option<Position>,
     /// The length of that turn, if its producer has closed.
     length: Option<u64>,
-    /// The epochs that the consumer can join without skipping datums, if there was a listing.
-    pub(super) joinable: Option<Vec<u64>>,
+    /// The epochs and rounds that the consumer can join without skipping datums, if there was a listing.
+    pub(super) joinable: Option<Vec<(u64, u64)>>,
 }
 
 impl Choice {
@@ -68,9 +68,13 @@ impl Choice {
         let is_free = |it: &&Epoch| {
             it.has_jobs || it.token.is_none() || it.length.is_none() && !turns.is_owed(it.id)
         };
-        let free = epochs.iter().filter(is_free).map(|it| it.id);
+        let free = epochs.iter().filter(is_free);
         let asked = choice.position.map(|it| it.epoch).or(resumed);
-        choice.joinable = Some(free.chain(asked).collect());
+        choice.joinable = Some(
+            free.chain(asked.and_then(find))
+                .map(|it| (it.id, it.round))
+                .collect(),
+        );
         choice
     }
 
@@ -117,7 +121,7 @@ impl Choice {
     /// Whether the producers have changed since the choice, so that a subscription to `epoch` could skip datums.
     pub(super) fn is_outdated_by(&self, epoch: u64, queue: &ReceiveQueue) -> bool {
         match &self.joinable {
-            Some(joinable) => !joinable.contains(&epoch),
+            Some(joinable) => joinable.iter().all(|(id, _)| *id != epoch),
             None => queue.turns().is_owed(epoch),
         }
     }

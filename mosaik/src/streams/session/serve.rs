@@ -64,11 +64,11 @@ struct Checks {
     /// `None` for a plain `Subscribe`.
     extras: Option<Extras>,
     /// Set for `SubscribeListed`.
-    joinable: Option<Vec<u64>>,
+    joinable: Option<Vec<(u64, u64)>>,
 }
 
 impl Checks {
-    fn new(lengths: Option<Vec<u8>>, extras: Extras, joinable: Option<Vec<u64>>) -> Self {
+    fn new(lengths: Option<Vec<u8>>, extras: Extras, joinable: Option<Vec<(u64, u64)>>) -> Self {
         Self {
             lengths,
             extras: Some(extras),
@@ -77,9 +77,10 @@ impl Checks {
     }
 
     fn excludes(&self, producer: &TopicProducer) -> bool {
+        let (_, epoch, round) = producer.announcement();
         self.joinable
             .as_ref()
-            .is_some_and(|it| !it.contains(&producer.epoch()))
+            .is_some_and(|it| !it.contains(&(epoch, round)))
     }
 
     fn acceptance(&self, topic_producer: &TopicProducer, first: u64) -> ProducerMessage {
@@ -282,19 +283,20 @@ async fn subscribed(
         Err((code, reason)) => return refuse(link, code, &reason).await,
     };
     node.forget_restarted(&topic_producer, &peer);
-    let consumer = Identity {
-        peer,
-        consumer: request.consumer,
-    };
+    let (consumer, resume) = (request.consumer, request.resume);
+    let consumer = Identity { peer, consumer };
     let options = SubscribeOptions {
         filter: &request.filter,
         extras: checks.extras,
     };
-    let slot = match SubscriberSlot::open(&topic_producer, consumer, request.resume, None, options)
-    {
+    let slot = match SubscriberSlot::open(&topic_producer, consumer, resume, None, options) {
         Ok(slot) => slot,
         Err((code, reason)) => return refuse(link, code, reason).await,
     };
+    // A round may have begun during the admission.
+    if checks.excludes(&topic_producer) {
+        return answer(link, &ProducerMessage::Outdated).await;
+    }
     let acceptance = checks.acceptance(&topic_producer, slot.first);
     link.tx.send(&acceptance).await?;
     debug!(peer = %peer.short(), topic = topic_producer.topic().name, "consumer subscribed");
