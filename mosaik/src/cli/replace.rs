@@ -14,6 +14,8 @@ use crate::{
 /// The context of each error of a save.
 pub(super) const UNSAVED: &str =
     "cannot save the state that `--replace` discards; `--no-save` continues without a copy";
+/// Begins the name of the directory with the discarded states.
+pub(super) const COPY: &str = "replaced-";
 
 #[derive(Debug, Args)]
 pub(super) struct Saving {
@@ -39,11 +41,7 @@ impl Saving {
                 .chain([".".into(), std::env::temp_dir()])
                 .collect(),
         };
-        let name = format!(
-            "replaced-{}-{:04x}",
-            rt::unix_millis(),
-            rt::random_u64() >> 48
-        );
+        let name = format!("{COPY}{}-{:04x}", rt::unix_millis(), rt::random_u64() >> 48);
         for dir in parents.iter().map(|parent| parent.join(&name)) {
             match fs::create_dir_all(&dir) {
                 Ok(()) => return Ok(dir),

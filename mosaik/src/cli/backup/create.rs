@@ -19,7 +19,7 @@ use crate::{
         signal::{End, Interrupt},
     },
     compact::VecMap,
-    groups::{ExportError, Exporting, MemberRole},
+    groups::{ExportError, Exporting, MemberRole, Unavailable},
     id::GroupId,
     network::Network,
     rt,
@@ -157,6 +157,10 @@ async fn open_stale(
     ensure!(
         report.charters().len() <= 1,
         "its members hold different charters; `mosaik group end` ends one"
+    );
+    ensure!(
+        !report.answers().any(|it| it.awaits_restore()),
+        Unavailable::AwaitsRestore
     );
     let members = report
         .answers()

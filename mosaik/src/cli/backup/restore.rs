@@ -48,7 +48,11 @@ pub(super) async fn run(args: Restore, interrupt: &Interrupt) -> anyhow::Result<
     };
     let access = Access::new(&args.target)?;
     let manifest = Manifest::read(dir).context(UNCHANGED)?;
-    let in_backup = manifest.groups.len();
+    // The copy that `--replace` has made may hold only a part of the network.
+    let is_copy = dir
+        .canonicalize()?
+        .file_name()
+        .is_some_and(|it| it.to_string_lossy().starts_with(replace::COPY));
     let groups = chosen(manifest, args).context(UNCHANGED)?;
     let checked = verify::check(dir, &groups, interrupt).await;
     let Some(checked) = checked.context(UNCHANGED)? else {
@@ -74,7 +78,7 @@ pub(super) async fn run(args: Restore, interrupt: &Interrupt) -> anyhow::Result<
         };
         let versions = restorer.restore_all().await?;
         if network.groups().is_restore_awaited() {
-            match args.lift || groups.len() == in_backup {
+            match args.lift || (args.groups.is_empty() && !is_copy) {
                 true => lift(&network).await.context(UNLIFTED)?,
                 false => note(STILL_WAITING),
             }

@@ -86,6 +86,17 @@ async fn waiting_network_gives_no_backup_and_is_lifted_without_one() {
         1,
         "awaits a restore",
     );
+    site.check(
+        &[
+            "backup",
+            &site.path("backup"),
+            "--timeout",
+            "1s",
+            "--allow-stale",
+        ],
+        1,
+        "awaits a restore",
+    );
     site.check(&["restore"], 2, "<DIR>");
     site.check(&["restore", "--lift"], 0, "no longer awaits");
     assert_eq!(site.add("counts", 1).await, 1);

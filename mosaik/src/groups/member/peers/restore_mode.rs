@@ -11,10 +11,15 @@ use std::{
     time::Duration,
 };
 
-use tracing::{info, warn};
+use futures::{
+    FutureExt as _,
+    future::{ready, select_ok},
+};
+use tracing::{debug, info, warn};
 
 use crate::{
-    discovery::{Catalog, EntryError, RestoreStage},
+    compact::Order as _,
+    discovery::{Entry, EntryError, RestoreStage},
     id::{GroupId, PeerId},
     mesh::Mesh,
     rt::{self, fs, lock, watch},
@@ -24,6 +29,10 @@ use crate::{
 pub(crate) const LIFT_MARKER: &str = "restore-lifted";
 /// The pause after a failure to write that file.
 const RETRY: Duration = Duration::from_secs(5);
+/// The number of nodes that are asked at a time to confirm a lift.
+const MAX_ASKED: usize = 3;
+/// The pause after none of them has confirmed it.
+const ASK_AGAIN: Duration = Duration::from_millis(500);
 
 /// The settings with which a node starts.
 #[derive(Clone, Debug)]
@@ -76,9 +85,7 @@ impl RestoreMode {
             Some(RestoreStage::Lifting | RestoreStage::Lifted) => return false,
             Some(RestoreStage::Sharing) | None => {}
         }
-        if writers.any(|peer| self.stage_of(peer) == Some(RestoreStage::Awaiting))
-            && !has_lift(&self.mesh.discovery.catalog())
-        {
+        if writers.any(|peer| self.stage_of(peer) == Some(RestoreStage::Awaiting)) {
             lock(&self.shared).insert(group);
             self.begin(RestoreStage::Sharing);
         }
@@ -115,9 +122,19 @@ impl RestoreMode {
 
     async fn follow_lift(self: Arc<Self>) {
         let mut catalogs = self.mesh.discovery.snapshots();
-        if catalogs.wait_for(has_lift).await.is_err() {
-            return;
-        }
+        let source = loop {
+            if catalogs
+                .wait_for(|it| it.iter().any(|entry| has_lift(&entry)))
+                .await
+                .is_err()
+            {
+                return;
+            }
+            if let Some(source) = self.live_source().await {
+                break source;
+            }
+            rt::sleep(ASK_AGAIN).await;
+        };
         while let Err(error) = self.record_lift().await {
             warn!(%error, "cannot write `{LIFT_MARKER}` in the data directory, so empty groups still wait");
             rt::sleep(RETRY).await;
@@ -125,7 +142,35 @@ impl RestoreMode {
         self.set_if(RestoreStage::Lifted, |now| {
             now.is_some_and(RestoreStage::waits)
         });
-        info!("no group awaits a restore any more");
+        info!(source = %source.short(), "no group awaits a restore any more");
+    }
+
+    /// Returns a node that has the lift, and answers. The catalog can still list writers that are lost with their disks.
+    async fn live_source(&self) -> Option<PeerId> {
+        let discovery = &self.mesh.discovery;
+        let mut sources: Vec<_> = discovery
+            .catalog()
+            .iter()
+            .filter(has_lift)
+            .map(|it| (rt::random_u64(), it))
+            .collect();
+        sources.order_by_key(|(lot, _)| *lot);
+        let asked = sources.into_iter().take(MAX_ASKED).map(|(_, entry)| {
+            async move {
+                // The exchange replaces the entry of an earlier process with the same key.
+                let synced = discovery.sync_with(entry.addr().clone()).await;
+                synced.map_err(|error| debug!(%error, "a node with the lift does not answer"))?;
+                self.mesh
+                    .entry(&entry.peer())
+                    .filter(has_lift)
+                    .map(|it| it.peer())
+                    .ok_or(())
+            }
+            .boxed()
+        });
+        // `select_ok` needs at least one future.
+        let first = select_ok(asked.chain([ready(Err(())).boxed()])).await;
+        first.ok().map(|(source, _)| source)
     }
 
     async fn record_lift(&self) -> io::Result<()> {
@@ -164,10 +209,10 @@ impl RestoreMode {
 }
 
 /// A node that is no writer passes on no earlier lift, because it may have outlived the loss of all data.
-fn has_lift(catalog: &Catalog) -> bool {
-    catalog.iter().any(|entry| match entry.restore_stage() {
+fn has_lift(entry: &Entry) -> bool {
+    match entry.restore_stage() {
         Some(RestoreStage::Lifting) => true,
         Some(RestoreStage::Lifted) => entry.groups().iter().any(|it| it.writer),
         _ => false,
-    })
+    }
 }
