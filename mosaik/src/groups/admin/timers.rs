@@ -27,7 +27,8 @@ pub(super) async fn send(
     mut operator: Operator<()>,
 ) -> Result<(), LinkError> {
     let replica = member.serving().borrow().clone();
-    let Some(replica) = replica.filter(|it| !it.is_withheld()) else {
+    let copy = move || replica.filter(|it| !it.is_withheld())?.copy_timers();
+    let Some(timers) = rt::compute(copy).await else {
         operator.respond(&AdminResponse::Busy).await?;
         return operator.finish().await;
     };
@@ -36,12 +37,7 @@ pub(super) async fn send(
     let methods = methods
         .map(|it| (it.name.clone(), it.key.clone()))
         .collect();
-    let encode = move || {
-        wire::encode(&TimerList {
-            methods,
-            timers: replica.copy_timers(),
-        })
-    };
+    let encode = move || wire::encode(&TimerList { methods, timers });
     let encoded = Bytes::from(rt::compute(encode).await?);
     for chunk in encoded.chunks(CHUNK).chain([&[][..]]) {
         operator
@@ -97,7 +93,7 @@ mod operator {
                     AdminResponse::Chunk(chunk) => encoded.extend_from_slice(&chunk),
                     AdminResponse::Refused(why) => bail!(why),
                     AdminResponse::Busy => {
-                        bail!("it is busy, or its replica does not run; try again")
+                        bail!("it is busy, or its state is being rebuilt; try again")
                     }
                     _ => bail!(Unanswered::unexpected()),
                 }

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use futures::FutureExt as _;
 use tracing::{debug, warn};
 
 use super::{
@@ -26,7 +27,7 @@ use crate::{
         raft::{Applied, MachineStatus, Node, Role},
     },
     id::PeerId,
-    rt::{self, lock},
+    rt::{self, Instant, lock},
     status::Stopwatch,
 };
 
@@ -38,6 +39,8 @@ const MAX_WAIT: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(50);
 /// How long due timers wait for the leader tasks to start.
 const TASK_START: Duration = Duration::from_secs(5);
+/// How long the tasks of a stopping leader get for the events of its last firing.
+const LAST_EVENTS: Duration = Duration::from_millis(200);
 
 /// The state that the alarms of a member's replicas share with its tasks and its status.
 #[derive(Debug, Default)]
@@ -46,6 +49,18 @@ pub(crate) struct AlarmState {
     /// For each firing, the time from its earliest due time until this leader had applied it.
     pub(crate) lateness: Stopwatch,
     pub(crate) looping: Mutex<Option<Looping>>,
+    /// When the last firing was applied. Locked while a firing is in flight.
+    fired: tokio::sync::Mutex<Option<Instant>>,
+}
+
+impl AlarmState {
+    /// Waits until the last firing is applied, and the tasks have had a moment for its events.
+    pub(crate) async fn settled(&self) {
+        let fired = rt::timeout(MAX_WAIT, async { *self.fired.lock().await }).await;
+        if let Ok(Some(fired)) = fired {
+            rt::sleep_until(fired + LAST_EVENTS).await;
+        }
+    }
 }
 
 /// A loop of timers, as the leader reports it.
@@ -77,6 +92,8 @@ pub(crate) struct Alarm {
 struct Lead {
     timer_loop: TimerLoop,
     is_fair: bool,
+    /// The group time at which a timer was last set to a past time. Its lateness counts from then.
+    set_at: u64,
     /// Whether a task has missed [`TASK_START`], and has not started since.
     is_task_late: bool,
 }
@@ -127,7 +144,7 @@ impl Alarm {
             tokio::select! {
                 biased;
                 () = self.state.tasks.opened(term), if lead.is_task_late => lead.is_task_late = false,
-                _ = progress.wait_for(|it| next(it) != due) => {}
+                () = progress.wait_for(|it| next(it) != due).map(drop) => lead.set_at = self.now(),
                 () = elapsed => {}
             }
         }
@@ -148,7 +165,9 @@ impl Alarm {
         };
         let opened = self.state.tasks.opened(permit.term);
         let is_task_late = rt::timeout(patience, opened).await.is_err();
+        let mut fired = self.state.fired.lock().await;
         if self.state.tasks.is_stopping() {
+            drop(fired);
             return pending().await;
         }
         let mut progress = self.applied.watch();
@@ -161,6 +180,8 @@ impl Alarm {
                 return rt::sleep(RETRY).await;
             }
         }
+        *fired = Some(rt::now());
+        drop(fired);
         if !std::mem::replace(&mut lead.is_task_late, is_task_late) && is_task_late {
             warn!(
                 group = self.group,
@@ -170,11 +191,14 @@ impl Alarm {
         // A period that has not begun is due at time 0.
         if let Some(late) = due
             .filter(|due| *due > 0)
-            .and_then(|due| self.now().checked_sub(due))
+            .and_then(|due| self.now().checked_sub(due.max(lead.set_at)))
         {
             self.state.lateness.record(Duration::from_millis(late));
         }
         let (took, timers) = (began.elapsed(), progress.borrow().timers);
+        if timers.last_firing.repeat.is_some() {
+            lead.set_at = timers.last_firing.at;
+        }
         let mut pause = lead
             .timer_loop
             .on_fired(timers.last_firing, timers.next, took);

@@ -126,10 +126,8 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
         None
     }
 
-    /// Returns the pending timers, as they are between two items.
-    fn copy_timers(&self) -> Timers {
-        Timers::default()
-    }
+    /// Returns the pending timers, as they are between two items. Returns `None` while the state is torn.
+    fn copy_timers(&self) -> Option<Timers>;
 
     /// Checks that the bytes hold `count` commands that this version knows. `numbers` is called for
     /// each named command.
@@ -620,6 +618,10 @@ impl<M: Application> Machine for ErasedMachine<M> {
 
     fn hide(&mut self) {
         self.shared.write().torn = true;
+    }
+
+    fn copy_timers(&self) -> Option<Timers> {
+        (!self.shared.read().torn).then(Timers::default)
     }
 
     fn mark_readable(&mut self) {

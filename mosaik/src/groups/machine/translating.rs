@@ -407,9 +407,13 @@ impl Machine for Translating {
         })
     }
 
-    fn copy_timers(&self) -> Timers {
+    fn copy_timers(&self) -> Option<Timers> {
         let _in_step = self.timers.as_ref().map(|it| lock(&it.applying));
-        self.pending_timers(&self.schemas.get()).unwrap_or_default()
+        let selection = self.schemas.get();
+        let pending = self.pending_timers(&selection);
+        self.machine(&selection)
+            .copy_timers()
+            .map(|none| pending.unwrap_or(none))
     }
 
     fn check(&self, count: u32, commands: &[u8], numbers: Numbers<'_>) -> Result<(), CheckError> {

@@ -240,8 +240,8 @@ impl Replica {
         self.applied.watch().borrow().timers.pending
     }
 
-    /// Blocks while an item is being applied.
-    pub(crate) fn copy_timers(&self) -> Timers {
+    /// Blocks while an item is being applied. Returns `None` while the state is being rebuilt.
+    pub(crate) fn copy_timers(&self) -> Option<Timers> {
         self.checker.copy_timers()
     }
 

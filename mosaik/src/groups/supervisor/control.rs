@@ -158,6 +158,10 @@ impl TaskControl {
         );
     }
 
+    pub(super) fn has_step(&self) -> bool {
+        *self.0.steps.borrow() > 0
+    }
+
     pub(super) fn is_excused(&self) -> bool {
         self.0.is_excused.load(Ordering::Acquire)
     }

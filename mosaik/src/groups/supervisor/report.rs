@@ -382,7 +382,7 @@ fn timer_loop(subject: &Subject, Looping { method, starves }: Looping) -> Proble
     match starves {
         true => subject.fault(
             format!("{cause}, so no later timer fires"),
-            "cancel that timer, or run mosaik 0.1.3 or later on all members and observers, and remove missing members",
+            "bring back or remove missing members, and run mosaik 0.1.3 or later on all members and observers",
         ),
         false => subject.risk(cause, "find its key with `mosaik group timers`, and let the program cancel it or set a later time"),
     }

@@ -6,7 +6,10 @@
 use std::{
     future::{pending, poll_fn},
     pin::pin,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     task::Poll,
     time::Duration,
 };
@@ -187,7 +190,7 @@ impl Supervisor {
             let (task, limit) = (&self.task.name, self.node.config.task_grace);
             error!(
                 group = self.shared.name(),
-                "{task} is given up, because a step has not ended within the `task_grace` of {limit:?}"
+                "{task} is given up, because a task of its group has not ended a step within the `task_grace` of {limit:?}"
             );
         }
         let (tasks, shared) = (self.node.tasks.clone(), self.shared.clone());
@@ -257,13 +260,25 @@ impl Supervisor {
             network,
         };
         let stopping = self.node.stop_turns.clone();
+        let (alarm, id) = (self.leads().then(|| self.shared.alarm.clone()), self.id);
+        let in_step = AtomicBool::new(false);
         let stopped = async {
             stopping.cancelled().await;
+            if let Some(alarm) = alarm {
+                alarm.tasks.set(id, Stage::Stopping);
+                alarm.settled().await;
+            }
+            in_step.store(control.has_step(), Relaxed);
             control.finish_joint_steps().await;
         };
         let error = tokio::select! {
             biased;
-            () = turn.lost => return Ok(()),
+            () = turn.lost => {
+                if in_step.load(Relaxed) {
+                    error!(group = self.shared.name(), "{} has lost its turn while the shutdown waited for its step", self.task.name);
+                }
+                return Ok(());
+            }
             Err(error) = self.attempt(hold.clone()) => error,
             limit = control.hung() => anyhow!("it hangs: its watchdog was not fed for {limit:?}"),
             () = stopped => return Ok(()),

@@ -314,3 +314,24 @@ fn shutdown_from_a_step_does_not_wait_for_itself() {
         assert!(world.elapsed() - began < SECOND);
     });
 }
+
+#[test]
+fn shutdown_lets_the_task_see_the_last_firing() {
+    simulate(1, 3, async |world, hosts| {
+        let (nodes, mut turns) = desks(world, &hosts).await;
+        let turn = next(&mut turns).await;
+        let lead = &turn.argument.0;
+        let (mut follower, (done, handled)) = (Lead::follow_turn(lead), oneshot::channel());
+        let handle = async move {
+            follower.recv().await?;
+            tokio::time::sleep(SECOND / 10).await;
+            done.send(()).unwrap();
+            pending().await
+        };
+        assert!(turn.work.send(Box::pin(handle)).is_ok());
+        lead.place(1, Duration::ZERO).await.unwrap();
+        world.sleep(SECOND / 1000).await;
+        nodes[turn.at].shutdown().await;
+        handled.await.unwrap();
+    });
+}
