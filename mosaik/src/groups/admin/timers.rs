@@ -66,13 +66,17 @@ mod operator {
             machine::timers::key_text,
         },
         id::{GroupId, PeerId},
-        wire,
+        rt, wire,
     };
 
     /// The largest encoded list, in bytes.
     const MAX_LIST: usize = 1 << 30;
     /// Time limit for each chunk. The member encodes all timers before the first chunk.
     const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
+    /// How long a busy member is asked again.
+    const BUSY_TIMEOUT: Duration = Duration::from_secs(30);
+    /// The pause before it is asked again.
+    const RETRY: Duration = Duration::from_millis(250);
 
     impl Groups {
         /// Asks the member on `peer` for its pending timers.
@@ -82,19 +86,37 @@ mod operator {
             peer: PeerId,
             key: Option<&str>,
         ) -> anyhow::Result<TimerList> {
+            let began = rt::now();
+            loop {
+                if let Some(list) = self.ask_for_timers(group, peer, key).await? {
+                    return Ok(list);
+                }
+                ensure!(
+                    began.elapsed() < BUSY_TIMEOUT,
+                    "it is busy, or its state is being rebuilt; try again"
+                );
+                rt::sleep(RETRY).await;
+            }
+        }
+
+        /// Returns `None` if the member is busy.
+        async fn ask_for_timers(
+            &self,
+            group: GroupId,
+            peer: PeerId,
+            key: Option<&str>,
+        ) -> anyhow::Result<Option<TimerList>> {
             let (key, mut encoded) = (options::derived(key), Vec::new());
             let (_conn, mut link) =
                 ask::order(self.peer_table(), peer, AdminAction::Timers, &key, group).await?;
             loop {
                 match ask::answer(&mut link, CHUNK_TIMEOUT).await? {
                     AdminResponse::Chunk(chunk) if chunk.is_empty() => {
-                        return Ok(wire::decode(&encoded)?);
+                        return Ok(Some(wire::decode(&encoded)?));
                     }
                     AdminResponse::Chunk(chunk) => encoded.extend_from_slice(&chunk),
                     AdminResponse::Refused(why) => bail!(why),
-                    AdminResponse::Busy => {
-                        bail!("it is busy, or its state is being rebuilt; try again")
-                    }
+                    AdminResponse::Busy => return Ok(None),
                     _ => bail!(Unanswered::unexpected()),
                 }
                 ensure!(encoded.len() <= MAX_LIST, "its timers take more than 1 GiB");

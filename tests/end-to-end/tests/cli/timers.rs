@@ -70,7 +70,8 @@ async fn timers_are_listed_in_order_and_need_the_key() {
     );
     assert!(first.2.concat().contains("3 timer(s)"), "{first:?}");
     assert!(
-        matches!(&closing.0[..], [line] if line.starts_with("in ") && line.ends_with("close(-7)"))
+        matches!(&closing.0[..], [line] if line.starts_with("in ") && line.ends_with("close(-7)")),
+        "{closing:?}"
     );
     for (failed, cause) in [(mistyped, "no timer method `clos`"), (keyless, "key")] {
         assert!(
