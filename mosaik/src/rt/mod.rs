@@ -8,6 +8,7 @@
     reason = "this module is what the others call instead"
 )]
 
+mod aside;
 mod awake;
 mod backoff;
 mod deadline;
@@ -39,6 +40,7 @@ use std::{
 
 use rand::{Rng as _, RngExt as _, TryRng, rngs::SysRng};
 
+pub(crate) use aside::{poll_aside, worker_threads};
 pub(crate) use awake::timeout_awake;
 pub(crate) use backoff::Backoff;
 pub(crate) use deadline::{inherited_deadline, with_deadline};

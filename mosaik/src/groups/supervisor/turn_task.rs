@@ -15,7 +15,7 @@ use std::{
 };
 
 use anyhow::anyhow;
-use futures::future::BoxFuture;
+use futures::{FutureExt as _, future::BoxFuture};
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{Instrument as _, debug, error, info_span, warn};
@@ -152,7 +152,6 @@ impl Supervisor {
         };
         let mut overdue = pin!(async {
             node.stop_turns.cancelled().await;
-            shared.alarm.tasks.set(id, Stage::Stopping);
             rt::sleep(node.config.task_grace).await;
         });
         let is_overdue = tokio::select! {
@@ -334,8 +333,13 @@ impl Supervisor {
             // The supervisor may have stopped.
             drop(done.send(outcome));
         };
+        let (tasks, mut task) = (&self.node.tasks, task.in_current_span().boxed());
+        // Blocked workers renew no lease. A leader task is fenced, so it leaves the workers only if there is just one.
+        if rt::worker_threads().is_some_and(|workers| workers == 1 || !self.leads()) {
+            task = rt::poll_aside(tasks.scope(task).boxed()).boxed();
+        }
         // The end of the turn cancels the task. A shutdown must be able to give up on a future that blocks.
-        drop(self.node.tasks.spawn_uncancelled(task.in_current_span()));
+        drop(tasks.spawn_uncancelled(task));
     }
 
     /// Waits until the program's future, if there is one, is dropped. Cancel-safe.

@@ -14,7 +14,7 @@ use super::three;
 
 const LEASE: Duration = Duration::from_secs(6);
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn blocked_holder_keeps_its_lock_during_a_shutdown() {
     let nodes = three(&unique("blocked holder")).await;
     let (sender, mut starts) = mpsc::channel(4);
@@ -28,7 +28,9 @@ async fn blocked_holder_keeps_its_lock_during_a_shutdown() {
             sender
                 .try_send((at, Hold::control(&hold), unblock))
                 .unwrap();
-            block_in_place(|| unblocked.recv().unwrap_err());
+            // The limit ends the test if the runtime stands still.
+            let ended = unblocked.recv_timeout(LEASE * 10);
+            assert_eq!(ended, Err(blocking::RecvTimeoutError::Disconnected));
             pending()
         });
         task.detach();
@@ -41,6 +43,24 @@ async fn blocked_holder_keeps_its_lock_during_a_shutdown() {
         drop(unblock);
         assert_ne!(within(starts.recv()).await.unwrap().0, holder);
     });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn holder_that_never_waits_is_cancelled() {
+    let node = loopback(&unique("busy holder")).build().await.unwrap();
+    let (sender, mut starts) = mpsc::channel(4);
+    let task = Lock::writer(&node, "job").hold(move |_| {
+        let (alive, dropped) = mpsc::channel::<()>(1);
+        sender.try_send(dropped).unwrap();
+        async move {
+            loop {
+                drop(alive.reserve().await?);
+            }
+        }
+    });
+    let mut dropped = within(starts.recv()).await.unwrap();
+    drop(task);
+    assert_eq!(within(dropped.recv()).await, None);
 }
 
 #[mosaik::group(name = "blocked ticker", event = u64)]
@@ -65,7 +85,7 @@ impl Ticker {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn timers_wait_for_a_blocked_task_only_so_long() {
     let (sender, mut starts) = mpsc::channel::<(Lead<Ticker>, blocking::Sender<()>)>(4);
     let node = loopback(&unique("blocked ticker"))
