@@ -9,7 +9,7 @@
 //! makes the turn owed again.
 //!
 //! A process can end before any node has noticed its turn. So a skipped token counts as a missed turn. Tokens show
-//! no turn before the first known token, and no second turn of one token. There, a lost peer counts instead.
+//! no second turn of one token, and a program may begin its own tokens at any number. There, a lost peer counts instead.
 
 use std::time::Duration;
 
@@ -24,6 +24,9 @@ use crate::{
 const MAX_KNOWN: usize = 4096;
 /// A peer that is lost up to this long after a turn became known may have died before that turn.
 const LOSS_DELAY: Duration = Duration::from_secs(60);
+
+/// Leaders and locks issue only greater tokens, because those contain a time.
+const MAX_COUNTED_TOKEN: u64 = 1 << 20;
 
 /// A node's knowledge of the producers of one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -201,7 +204,7 @@ impl Turns {
             .filter(|it| *it > base)
             .collect();
         if base == 0
-            && let Some(first @ 2..) = tokens.iter().copied().min()
+            && let Some(first @ 2..=MAX_COUNTED_TOKEN) = tokens.iter().copied().min()
         {
             (base, self.doubted) = (first - 1, Some(now));
         }

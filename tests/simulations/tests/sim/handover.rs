@@ -441,6 +441,27 @@ fn turn_that_no_other_node_has_seen_is_reported() {
 }
 
 #[test]
+fn turn_before_the_first_known_leader_is_reported() {
+    scenario(async |fleet| {
+        // No node is lost, so only the token shows that an earlier leader may have existed.
+        let (mut older, token) = (
+            Line::consumer(&fleet.nodes[LATE]),
+            (1_800_000_000_000 << 20) + 2,
+        );
+        let producer = turn(fleet, 1, token, 3..4).await;
+        let expected = [
+            Event::Restarted(fleet.hosts[1].peer()),
+            Event::Datum(line(3)),
+        ];
+        assert_eq!(rest(&mut older).await, expected);
+        let mut younger = Line::consumer(&fleet.nodes[LATE]);
+        younger.when().online().await;
+        producer.send(line(4)).await.unwrap();
+        assert_eq!(rest(&mut younger).await, datums([4]));
+    });
+}
+
+#[test]
 fn fenced_jobs_of_inherited_share_are_counted() {
     scenario(async |fleet| {
         let mut late = worker(fleet, LATE);
@@ -476,7 +497,7 @@ fn reopened_turn_reaches_each_older_consumer() {
 }
 
 #[test]
-fn share_begins_at_first_datum_if_younger_worker_comes_first() {
+fn younger_worker_begins_older_share_at_first_datum() {
     scenario(async |fleet| {
         let mut older = worker(fleet, LATE);
         let catalog = || fleet.nodes[0].discovery().catalog();
