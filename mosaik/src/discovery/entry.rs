@@ -144,6 +144,11 @@ impl Entry {
         &self.record.body().groups
     }
 
+    /// Whether the peer is a writer of any group.
+    pub(crate) fn is_writer(&self) -> bool {
+        self.groups().iter().any(|it| it.writer)
+    }
+
     /// Returns the peer's description of `group`, or `None` if the peer does not take part in it.
     pub fn group(&self, group: GroupId) -> Option<&GroupInfo> {
         self.record.group(group)

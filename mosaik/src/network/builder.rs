@@ -652,7 +652,7 @@ impl Builder {
             heal: self.heal_damaged_logs,
             restore: groups::RestoreConfig {
                 is_awaited: self.awaits_restore,
-                is_lifted: data_dir.is_some_and(|dir| dir.has_lift),
+                record: data_dir.map(|dir| dir.restore.clone()).unwrap_or_default(),
                 data_dir: data_dir.map(|dir| dir.path().to_path_buf()),
             },
             dir: data_dir.map(DataDir::groups),

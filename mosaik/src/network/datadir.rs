@@ -13,7 +13,7 @@ use std::{
 
 use super::{BuildError, keyfile, sockets};
 use crate::{
-    groups::LIFT_MARKER,
+    groups::RestoreRecord,
     id::{NetworkId, SecretKey},
     rt::{self, fs},
 };
@@ -27,8 +27,7 @@ const NETWORK: &str = "network";
 #[derive(Clone, Debug)]
 pub(super) struct DataDir {
     path: PathBuf,
-    /// Whether an earlier run has recorded that the network awaits no restore.
-    pub(super) has_lift: bool,
+    pub(super) restore: RestoreRecord,
     lock: Arc<Mutex<Option<Lock>>>,
 }
 
@@ -58,11 +57,10 @@ impl DataDir {
         let lock = lock(&path)?;
         claim_for_network(&path, network)?;
         let lock = Arc::new(Mutex::new(lock));
-        let has_lift =
-            fs::exists(&path.join(LIFT_MARKER)).map_err(|error| unusable(&path, &error))?;
+        let restore = RestoreRecord::read(&path).map_err(|error| unusable(&path, &error))?;
         Ok(Self {
             path,
-            has_lift,
+            restore,
             lock,
         })
     }

@@ -99,7 +99,7 @@ async fn only_lift(args: &Restore, interrupt: &Interrupt) -> anyhow::Result<End>
                 .discovery()
                 .catalog()
                 .iter()
-                .any(|it| it.groups().iter().any(|group| group.writer))
+                .any(|it| it.is_writer())
         };
         settled(&network).await;
         while !is_found() {

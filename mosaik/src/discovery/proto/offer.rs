@@ -49,7 +49,7 @@ pub(crate) enum Offer<'a> {
 pub(crate) enum RestoreStage {
     /// All empty groups of the node wait.
     Awaiting = 0,
-    /// Only the empty groups that the node shares with an awaiting writer wait.
+    /// The node lacks the mode. Some of its empty groups wait with another writer, or since an earlier run.
     Sharing = 1,
     /// The node orders all nodes to stop waiting.
     Lifting = 2,

@@ -21,7 +21,7 @@ pub enum LiftError {
     /// This node cannot record the lift. Nothing has changed.
     #[error("cannot record the lift in the data directory; check the disk")]
     DataDir(#[source] io::Error),
-    /// No node with a group was found within 30 s.
+    /// No node with a group was found within 30 s. Nothing has changed.
     #[error(
         "no writer of any group was found; check the network's name and the bootstrap addresses"
     )]
@@ -41,18 +41,19 @@ impl Groups {
     /// See [`LiftError`].
     pub async fn lift_await_restore(&self) -> Result<(), LiftError> {
         let table = self.peer_table();
-        let _order = (table.restore_mode().order_lift().await).map_err(LiftError::DataDir)?;
-        let (began, mut catalogs) = (rt::now(), table.catalogs());
+        let mut catalogs = table.catalogs();
         // Only a writer passes the lift on.
-        let writes = |entry: Entry| entry.groups().iter().any(|it| it.writer);
-        let is_found =
-            |it: &Catalog| !table.own_writers().names().is_empty() || it.iter().any(writes);
+        let is_found = |it: &Catalog| {
+            !table.own_writers().names().is_empty() || it.iter().any(|it| it.is_writer())
+        };
         if !matches!(
             rt::timeout(TIMEOUT, catalogs.wait_for(is_found)).await,
             Ok(Ok(_))
         ) {
             return Err(LiftError::NoWriter);
         }
+        let _order = (table.restore_mode().order_lift().await).map_err(LiftError::DataDir)?;
+        let began = rt::now();
         loop {
             let confirmed = catalogs.wait_for(|it| waiting(it).is_empty());
             let has_stopped = matches!(rt::timeout(PROBE_AFTER, confirmed).await, Ok(Err(_)));

@@ -369,6 +369,8 @@ pub(crate) struct Stance {
     pub(crate) ended: Option<(CharterId, u64)>,
     /// The round trip to a majority, if it has lengthened the writer's timeouts.
     pub(crate) distance: Duration,
+    /// Whether the writer's state is empty, and awaits a restore.
+    pub(crate) awaits_restore: bool,
 }
 
 /// The log of a writer that is neither voter nor learner, and reaches no member with a quorum.

@@ -78,7 +78,7 @@ async fn restore_follows_late_groups_and_lifts_only_at_its_end() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn waiting_network_gives_no_backup_and_is_lifted_without_one() {
+async fn waiting_network_is_lifted_without_a_backup() {
     let site = Site::new("first start", Builder::await_restore).await;
     within(site.group("counts").when().voters(1)).await;
     site.check(

@@ -10,10 +10,10 @@ use crate::groups::common::{
 
 /// Whether the group must wait for as long as it is empty.
 pub(super) fn is_awaited(host: &Host) -> bool {
-    let sessions = host.member().peer_sessions();
-    let writers = sessions.iter().filter(|it| it.writer);
-    let mode = host.peer_table().restore_mode();
-    mode.holds(host.group(), writers.map(|it| it.member.peer))
+    let is_shared = (host.member().stances().iter()).any(|(_, it)| it.awaits_restore);
+    host.peer_table()
+        .restore_mode()
+        .holds(host.group(), is_shared)
 }
 
 /// Holds back this node's calls and proposals, or lets them pass.
@@ -41,5 +41,21 @@ pub(super) fn describe(host: &Host, status: &mut GroupStatus) {
         );
     if host.shared().awaits_restore() && (status.online || has_waiting_source) {
         (status.online, status.unavailable) = (false, Some(Unavailable::AwaitsRestore));
+    } else if status.online && !host.is_online() && may_have_to_wait(host, status) {
+        (status.online, status.joining) = (false, true);
     }
+}
+
+/// Whether an empty writer still lacks its leader's word that the group does not wait. The log can overtake a stance.
+fn may_have_to_wait(host: &Host, status: &GroupStatus) -> bool {
+    let member = host.member();
+    let leader = status.leader.and_then(|it| member.peer_session(&it));
+    member.writer()
+        && host
+            .running()
+            .is_some_and(|it| !it.replica().has_commands())
+        && leader.is_some_and(|it| {
+            // A stance that has come during this turn of the driver has had no effect yet.
+            it.conn.knows_stance() && (member.stance_of(&it.member).is_none() || is_awaited(host))
+        })
 }

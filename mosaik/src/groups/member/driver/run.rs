@@ -702,6 +702,7 @@ impl Driver {
             defers_to: self.recovery.defers_to(host),
             ended: self.tokens.ended(),
             distance: self.measured.stretch().distance(),
+            awaits_restore: host.shared().awaits_restore(),
         };
         if host.member().set_stance(stance) {
             host.peer_table().send_stance(host.member());

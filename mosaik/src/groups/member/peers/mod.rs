@@ -15,6 +15,7 @@ mod idle;
 mod node_heartbeat;
 mod ping;
 mod presences;
+mod restore_files;
 mod restore_mode;
 mod round_trip;
 mod serve;
@@ -26,7 +27,8 @@ mod writers;
 
 pub(crate) use connection::PeerConnection;
 pub(crate) use node_heartbeat::{Awake, WatchGuard};
-pub(crate) use restore_mode::{LIFT_MARKER, RestoreConfig};
+pub(crate) use restore_files::RestoreRecord;
+pub(crate) use restore_mode::RestoreConfig;
 pub(crate) use sickness::Sickness;
 pub(crate) use table::{PeerTable, WeakPeerTable};
 pub(crate) use writers::{DataDirectory, Stored};

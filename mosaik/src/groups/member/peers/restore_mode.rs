@@ -7,7 +7,7 @@ use std::{
     collections::BTreeSet,
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 
@@ -17,17 +17,16 @@ use futures::{
 };
 use tracing::{debug, info, warn};
 
+use super::restore_files::{AWAITED, LIFTED, RestoreRecord, store_lift, store_waiting};
 use crate::{
     compact::Order as _,
     discovery::{Entry, EntryError, RestoreStage},
     id::{GroupId, PeerId},
     mesh::Mesh,
-    rt::{self, fs, lock, watch},
+    rt::{self, watch},
 };
 
-/// The file in the data directory that records the lift.
-pub(crate) const LIFT_MARKER: &str = "restore-lifted";
-/// The pause after a failure to write that file.
+/// The pause after a failure to write a file.
 const RETRY: Duration = Duration::from_secs(5);
 /// The number of nodes that are asked at a time to confirm a lift.
 const MAX_ASKED: usize = 3;
@@ -38,8 +37,7 @@ const ASK_AGAIN: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug)]
 pub(crate) struct RestoreConfig {
     pub(crate) is_awaited: bool,
-    /// Whether the data directory holds the [`LIFT_MARKER`].
-    pub(crate) is_lifted: bool,
+    pub(crate) record: RestoreRecord,
     pub(crate) data_dir: Option<PathBuf>,
 }
 
@@ -47,11 +45,11 @@ pub(crate) struct RestoreConfig {
 #[derive(Debug)]
 pub(crate) struct RestoreMode {
     mesh: Mesh,
-    /// Locked while the marker is written.
+    /// Locked while a file is written.
     data_dir: tokio::sync::Mutex<Option<PathBuf>>,
     stage: watch::Sender<Option<RestoreStage>>,
-    /// This node's groups in which another writer has the mode. They keep waiting while that writer is down.
-    shared: Mutex<BTreeSet<GroupId>>,
+    /// The groups that have begun to wait. Only an import or the lift ends their wait, and no restart.
+    waiting: watch::Sender<BTreeSet<GroupId>>,
 }
 
 impl RestoreMode {
@@ -60,12 +58,14 @@ impl RestoreMode {
             mesh,
             data_dir: config.data_dir.into(),
             stage: watch::Sender::new(None),
-            shared: Mutex::default(),
+            waiting: watch::Sender::new(config.record.waiting),
         });
-        if config.is_lifted {
+        if config.record.is_lifted {
             mode.set(RestoreStage::Lifted);
         } else if config.is_awaited {
             mode.begin(RestoreStage::Awaiting);
+        } else if !mode.waiting.borrow().is_empty() {
+            mode.begin(RestoreStage::Sharing);
         }
         mode
     }
@@ -74,22 +74,17 @@ impl RestoreMode {
         self.stage.subscribe()
     }
 
-    /// Whether an empty group with these other writers must wait.
-    pub(crate) fn holds(
-        self: &Arc<Self>,
-        group: GroupId,
-        mut writers: impl Iterator<Item = PeerId>,
-    ) -> bool {
-        match *self.stage.borrow() {
-            Some(RestoreStage::Awaiting) => return true,
+    /// Whether an empty group must wait. `is_shared` says that another writer of the group waits.
+    pub(crate) fn holds(self: &Arc<Self>, group: GroupId, is_shared: bool) -> bool {
+        let has_mode = match *self.stage.borrow() {
             Some(RestoreStage::Lifting | RestoreStage::Lifted) => return false,
-            Some(RestoreStage::Sharing) | None => {}
-        }
-        if writers.any(|peer| self.stage_of(peer) == Some(RestoreStage::Awaiting)) {
-            lock(&self.shared).insert(group);
+            stage => stage == Some(RestoreStage::Awaiting),
+        };
+        if has_mode || is_shared {
+            self.waiting.send_if_modified(|it| it.insert(group));
             self.begin(RestoreStage::Sharing);
         }
-        lock(&self.shared).contains(&group)
+        self.waiting.borrow().contains(&group)
     }
 
     /// The stage of any live node, also of this node.
@@ -108,7 +103,7 @@ impl RestoreMode {
                 self.0.set(RestoreStage::Lifted);
             }
         }
-        self.record_lift().await?;
+        self.record(store_lift).await?;
         self.set(RestoreStage::Lifting);
         Ok(Order(self))
     }
@@ -117,6 +112,22 @@ impl RestoreMode {
         if self.set_if(stage, |now| now.is_none()) {
             info!("empty groups await a restore");
             self.mesh.tasks.spawn(self.clone().follow_lift());
+            self.mesh.tasks.spawn(self.clone().record_waiting());
+        }
+    }
+
+    async fn record_waiting(self: Arc<Self>) {
+        let (mut changes, mut stored) = (self.waiting.subscribe(), 0);
+        while changes.wait_for(|it| it.len() > stored).await.is_ok() {
+            let groups = changes.borrow().clone();
+            let count = groups.len();
+            match self.record(move |dir| store_waiting(dir, &groups)).await {
+                Ok(()) => stored = count,
+                Err(error) => {
+                    warn!(%error, "cannot write `{AWAITED}` in the data directory");
+                    rt::sleep(RETRY).await;
+                }
+            }
         }
     }
 
@@ -135,8 +146,8 @@ impl RestoreMode {
             }
             rt::sleep(ASK_AGAIN).await;
         };
-        while let Err(error) = self.record_lift().await {
-            warn!(%error, "cannot write `{LIFT_MARKER}` in the data directory, so empty groups still wait");
+        while let Err(error) = self.record(store_lift).await {
+            warn!(%error, "cannot write `{LIFTED}` in the data directory, so empty groups still wait");
             rt::sleep(RETRY).await;
         }
         self.set_if(RestoreStage::Lifted, |now| {
@@ -173,14 +184,10 @@ impl RestoreMode {
         first.ok().map(|(source, _)| source)
     }
 
-    async fn record_lift(&self) -> io::Result<()> {
-        let store = |dir: &Path| {
-            fs::store(
-                dir,
-                &dir.join(LIFT_MARKER),
-                b"This network awaits no restore.\n",
-            )
-        };
+    async fn record(
+        &self,
+        store: impl FnOnce(&Path) -> io::Result<()> + Send + 'static,
+    ) -> io::Result<()> {
         let data_dir = self.data_dir.lock().await;
         match data_dir.clone() {
             Some(dir) => rt::blocking(move || store(&dir)).await,
@@ -212,7 +219,7 @@ impl RestoreMode {
 fn has_lift(entry: &Entry) -> bool {
     match entry.restore_stage() {
         Some(RestoreStage::Lifting) => true,
-        Some(RestoreStage::Lifted) => entry.groups().iter().any(|it| it.writer),
+        Some(RestoreStage::Lifted) => entry.is_writer(),
         _ => false,
     }
 }

@@ -191,7 +191,7 @@ fn waiting_group_replaces_a_voter_and_holds_no_lock() {
 }
 
 #[test]
-fn lift_lasts_for_later_nodes_and_groups_until_all_data_is_lost() {
+fn lift_lasts_until_all_data_is_lost() {
     simulate(1, 5, async |world, hosts| {
         let starts = Starts::default();
         let nodes = writers(world, &hosts[..3], 3, &starts).await;
@@ -229,5 +229,47 @@ fn lift_lasts_for_later_nodes_and_groups_until_all_data_is_lost() {
         let nodes = writers(world, &hosts[..3], 3, &starts).await;
         check_waiting(&nodes).await;
         check_held(Till::join(&nodes[0]).deposit(1).await);
+    });
+}
+
+#[test]
+fn restarts_without_the_mode_end_no_wait() {
+    simulate(2, 4, async |world, hosts| {
+        let starts = Starts::default();
+        let first = writers(world, &hosts[..3], 1, &starts).await;
+        check_waiting(&first).await;
+        for host in &hosts {
+            host.crash().await;
+        }
+        // No node has the mode now, and the last node is new.
+        let nodes = writers(world, &hosts, 0, &starts).await;
+        let checks = nodes.iter().map(async |node| {
+            let till = Till::join(node);
+            tokio::select! {
+                biased;
+                () = till.when().online() => panic!("the empty state is online"),
+                result = till.deposit(1) => check_held(result),
+            }
+        });
+        futures::future::join_all(checks).await;
+        assert!(starts.lock().unwrap().is_empty());
+        nodes[3].groups().lift_await_restore().await.unwrap();
+        for node in &nodes {
+            within(Till::join(node).when().online()).await;
+        }
+    });
+}
+
+#[test]
+fn lift_without_a_writer_changes_nothing() {
+    simulate(1, 1, async |world, hosts| {
+        let node = start(world, &hosts[0], true, &Starts::default()).await;
+        let lifted = node.groups().lift_await_restore().await;
+        assert!(
+            matches!(lifted, Err(groups::LiftError::NoWriter)),
+            "{lifted:?}"
+        );
+        let _group = node.groups().join::<Counter>("later");
+        check_waiting(&[node]).await;
     });
 }

@@ -1,0 +1,51 @@
+//! The files in which a data directory records the wait for a restore, and its lift.
+
+use std::{collections::BTreeSet, io, path::Path};
+
+use data_encoding::HEXLOWER;
+
+use crate::{id::GroupId, rt::fs};
+
+/// The file that lists the ids of the waiting groups, one a line.
+pub(super) const AWAITED: &str = "restore-awaited";
+/// The file whose existence records the lift.
+pub(super) const LIFTED: &str = "restore-lifted";
+
+/// A node's memory of its earlier runs.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RestoreRecord {
+    pub(super) is_lifted: bool,
+    pub(super) waiting: BTreeSet<GroupId>,
+}
+
+impl RestoreRecord {
+    pub(crate) fn read(dir: &Path) -> io::Result<Self> {
+        let (is_lifted, path) = (fs::exists(&dir.join(LIFTED))?, dir.join(AWAITED));
+        let text = match !is_lifted && fs::exists(&path)? {
+            true => fs::read(&path)?,
+            false => Vec::new(),
+        };
+        let parse = |line| {
+            Some(GroupId::from_bytes(
+                HEXLOWER.decode(line).ok()?.try_into().ok()?,
+            ))
+        };
+        let lines = text
+            .split(u8::is_ascii_whitespace)
+            .filter(|it| !it.is_empty());
+        let waiting = lines.map(parse).collect::<Option<_>>().ok_or_else(|| {
+            let why = format!("`{AWAITED}` is damaged; remove it, and start with `await_restore`");
+            io::Error::new(io::ErrorKind::InvalidData, why)
+        })?;
+        Ok(Self { is_lifted, waiting })
+    }
+}
+
+pub(super) fn store_waiting(dir: &Path, groups: &BTreeSet<GroupId>) -> io::Result<()> {
+    let lines: String = groups.iter().map(|it| format!("{it}\n")).collect();
+    fs::store(dir, &dir.join(AWAITED), lines.as_bytes())
+}
+
+pub(super) fn store_lift(dir: &Path) -> io::Result<()> {
+    fs::store(dir, &dir.join(LIFTED), b"This network awaits no restore.\n")
+}
