@@ -5,7 +5,7 @@ use std::fmt;
 use crate::{
     discovery::{BootstrapStatus, DiscoveryStatus, RendezvousStatus},
     groups::GroupExplanation,
-    id::{NetworkId, PeerAddr},
+    id::{NetworkId, PeerAddr, PeerNames},
     services::ServiceExplanation,
     streams::StreamsExplanation,
 };
@@ -31,10 +31,17 @@ pub struct Explanation {
     pub(crate) streams: StreamsExplanation,
     pub(crate) groups: Vec<GroupExplanation>,
     pub(crate) services: Vec<ServiceExplanation>,
+    pub(crate) names: PeerNames,
 }
 
 impl fmt::Display for Explanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.names.write(f, &|f| self.with_ids(f))
+    }
+}
+
+impl Explanation {
+    fn with_ids(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for cause in self.causes() {
             writeln!(f, "{cause}")?;
         }
@@ -59,9 +66,7 @@ impl fmt::Display for Explanation {
         }
         (self.services.iter()).try_for_each(|service| write!(f, "{service}"))
     }
-}
 
-impl Explanation {
     /// The reasons why groups, streams and services are waiting, without duplicates.
     fn causes(&self) -> Vec<String> {
         if self.stopped {

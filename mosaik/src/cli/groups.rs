@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{
     args::{Groups, Show},
-    node,
+    names, node,
     output::{Output, Reader, note, printable},
     peers::settled,
     signal::{End, Interrupt},
@@ -31,6 +31,7 @@ pub(super) async fn show(args: Show, interrupt: &Interrupt) -> anyhow::Result<En
     let builder = node::builder(&args.network.name, &args.node, 0)?;
     node::with(builder, interrupt, |network| async move {
         let report = found(&network, &args.group).await?;
+        names::learn_members(&network, std::slice::from_ref(&report)).await;
         let schema = network.groups().schema_of(&report).await;
         let text = match (args.json, schema) {
             (true, schema) => {
@@ -45,7 +46,7 @@ pub(super) async fn show(args: Show, interrupt: &Interrupt) -> anyhow::Result<En
             }
         };
         let mut out = Output::new();
-        if out.line(text.as_bytes())? == Reader::There {
+        if out.line(names::below_ids(&text).as_bytes())? == Reader::There {
             // A closed pipe is not an error.
             let _ = out.flush()?;
         }
@@ -75,18 +76,22 @@ async fn list(network: &Network, args: &Groups) -> anyhow::Result<()> {
         note(format_args!("no group was found\n{}", network.explain()));
         return Ok(());
     }
-    let mut out = Output::new();
-    for (index, name) in groups.iter().enumerate() {
-        let report = match network.groups().report(name).await {
-            Ok(report) => report,
+    let mut reports = Vec::new();
+    for name in &groups {
+        match network.groups().report(name).await {
+            Ok(report) => reports.push(report),
             // All members have left since the catalog was read.
-            Err(ReportError::NotFound { .. }) => continue,
-        };
+            Err(ReportError::NotFound { .. }) => {}
+        }
+    }
+    names::learn_members(network, &reports).await;
+    let mut out = Output::new();
+    for (index, report) in reports.into_iter().enumerate() {
         let text = if args.json {
             as_json(&report).to_string()
         } else {
             let gap = if index == 0 { "" } else { "\n" };
-            format!("{gap}{}", as_text(&report))
+            format!("{gap}{}", names::below_ids(&as_text(&report)))
         };
         if out.line(text.as_bytes())? == Reader::Gone {
             return Ok(());
@@ -132,6 +137,16 @@ fn as_text(report: &GroupReport) -> String {
     }
     for part in &report.parts {
         let _ = write!(text, "\n  {:<10} {}", "", member(report, part));
+    }
+    for place in best.iter().flat_map(|it| &it.members) {
+        if report.parts.iter().all(|it| it.peer != place.peer) {
+            let _ = write!(
+                text,
+                "\n  {:<10} {}",
+                "missing",
+                names::known().label(place.peer)
+            );
+        }
     }
     if let Some(best) = best.filter(|best| !best.online) {
         for note in &best.notes {
@@ -218,8 +233,20 @@ fn as_json(report: &GroupReport) -> Value {
         "development": best.map(|best| best.development),
         "resting": best.map(|best| best.resting),
         "voters": voters(best),
+        "names": names_as_json(report),
         "parts": report.parts.iter().map(|part| part_as_json(report, part)).collect::<Vec<_>>(),
     })
+}
+
+/// The name of each member and observer, by its id.
+fn names_as_json(report: &GroupReport) -> Value {
+    let (names, members) = (names::known(), report.answers().flat_map(|it| &it.members));
+    let peers = members
+        .map(|it| it.peer)
+        .chain(report.parts.iter().map(|it| it.peer));
+    peers
+        .filter_map(|it| Some((it.to_string(), names.get(it)?)))
+        .collect()
 }
 
 fn schema_as_json(schema: &SchemaReport) -> Value {

@@ -6,6 +6,7 @@ use anyhow::Context as _;
 
 use super::{
     args::Node,
+    names,
     output::note,
     signal::{End, Interrupt},
 };
@@ -98,12 +99,13 @@ pub(super) async fn with<F>(
 where
     F: Future<Output = anyhow::Result<End>>,
 {
-    let network = builder.build().await.context("cannot start a node")?;
+    let network = names::start(builder).await?;
     let end = tokio::select! {
         biased;
         () = interrupt.raised() => Ok(End::Interrupted),
         end = work(network.clone()) => end,
     };
+    names::learn_blamed(&network, &end).await;
     network.shutdown().await;
     end
 }

@@ -8,11 +8,14 @@ use std::{
 
 use anyhow::Context as _;
 
+use super::names;
+
 /// The size of the output buffer, in bytes.
 const BUFFER: usize = 64 * 1024;
 
-/// Prints a message to standard error.
+/// Prints a message to standard error, with the names of the nodes that it mentions.
 pub(super) fn note(what: impl fmt::Display) {
+    let what = names::after_lines(&what.to_string());
     // A failed write to standard error cannot be reported anywhere.
     let _ = writeln!(io::stderr().lock(), "mosaik: {what}");
 }

@@ -141,6 +141,7 @@ fn changes(
 fn as_json(network: &Network, entry: &Entry) -> Value {
     json!({
         "peer": entry.peer().to_string(),
+        "name": entry.name(),
         "addresses": addresses(entry),
         "tags": entry.tags().collect::<Vec<_>>(),
         "produces": topics(entry, Role::Producer),
@@ -172,6 +173,7 @@ fn as_text(network: &Network, entry: &Entry) -> String {
         ("started", format!("{} ago", age(entry))),
         ("software", words(vec![entry.software()])),
         ("found by", found_by(network, entry)),
+        ("name", words(entry.name().as_deref().into_iter().collect())),
     ];
     for (name, value) in lines {
         // Writing to a `String` cannot fail.

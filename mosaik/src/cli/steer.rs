@@ -43,8 +43,8 @@ const REMOVE_EXAMPLES: &str = "\
 A node that runs continues as an observer. After a restart, the node joins as a new member.
 
 Examples:
-  mosaik group remove orders 5c3f            a node that is gone, by the id that `mosaik group show` prints
-  mosaik group remove orders orders-4        a node that runs, by its name
+  mosaik group remove orders orders-4        by its name, whether the node runs or is gone
+  mosaik group remove orders 5c3f            by its id, if another node has the same name
 
 Exit codes:
   0    the group has committed the change
@@ -96,7 +96,7 @@ pub(super) struct Transfer {
 pub(super) struct Remove {
     /// Name of the group or store
     group: String,
-    /// Name of the node, its id, or the beginning of its id; a node that is gone has only an id
+    /// Name of the node, its id, or the beginning of its id
     #[arg(value_name = "NODE")]
     target: String,
     #[command(flatten)]
@@ -173,13 +173,17 @@ impl Transfer {
         let moved = network
             .groups()
             .transfer(&self.group, to, self.common.key());
-        Ok(vec![moved.await?])
+        let moved = moved.await?;
+        if let Some(leader) = moved.leader {
+            note(format_args!("{} leads", leader.short()));
+        }
+        Ok(vec![moved])
     }
 }
 
 impl Remove {
     async fn run(&self, network: Network) -> anyhow::Result<Vec<Steered>> {
-        let peer = watcher::resolve(&network, &self.target).await?;
+        let peer = watcher::resolve_strictly(&network, &self.target).await?;
         let removed = network
             .groups()
             .remove(&self.group, peer, self.common.key());

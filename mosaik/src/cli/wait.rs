@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::{
     args::Wait,
-    node,
+    names, node,
     output::{Output, note, printable},
     peers::settled,
     signal::{End, Interrupt},
@@ -360,7 +360,7 @@ impl Bars {
         for (peer, progress) in &catch_up.members {
             let bar = self.bars.entry(*peer).or_insert_with(|| {
                 let bar = self.all.add(ProgressBar::new(0));
-                bar.with_prefix(peer.short())
+                bar.with_prefix(names::known().label(*peer))
             });
             match progress {
                 MemberProgress::Reached => {

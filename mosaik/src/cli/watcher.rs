@@ -2,20 +2,22 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use clap::Args;
 use futures::future::OptionFuture;
 
 use super::{
     args::{NetworkName, Node},
+    names,
     output::printable,
     peers::settled,
     signal::{End, Interrupt},
 };
 use crate::{
     compact::Order as _,
+    discovery::WATCHER,
     id::PeerId,
-    insight::{self, Survey, WATCHER},
+    insight::{self, Survey},
     network::{Builder, Network},
 };
 
@@ -53,7 +55,7 @@ pub(super) async fn with(
     interrupt: &Interrupt,
     work: impl AsyncFnOnce(&Network) -> anyhow::Result<End>,
 ) -> anyhow::Result<End> {
-    let network = builder.build().await.context("cannot start a node")?;
+    let network = names::start(builder).await?;
     tokio::select! {
         biased;
         () = interrupt.raised() => Ok(End::Interrupted),
@@ -89,35 +91,72 @@ pub(super) async fn resolve_any(
         .transpose()
 }
 
-/// Also finds the voters that are not live. Refuses a text that fits several nodes.
+/// Like [`resolve`], but refuses a name that a live node shares with a dead member, as after a lost volume.
+pub(super) async fn resolve_strictly(network: &Network, given: &str) -> anyhow::Result<PeerId> {
+    if let Ok(peer) = given.parse() {
+        return Ok(peer);
+    }
+    let survey = first_survey(network, ANSWER_TIME).await;
+    only(
+        &survey,
+        given,
+        [with_name(&survey, given), with_id(&survey, given)].concat(),
+    )
+}
+
+/// Also finds dead members, unless a live node has their name. Refuses a text that fits several nodes.
 pub(super) fn find(survey: &Survey, given: &str) -> anyhow::Result<PeerId> {
-    let named = survey
-        .statuses()
-        .filter(|(node, status)| node.name == given || status.name == given);
-    let voters = survey
-        .statuses()
-        .flat_map(|(_, status)| &status.groups)
-        .flat_map(|group| &group.voters);
-    let known = survey
-        .nodes
-        .iter()
-        .map(|node| node.peer)
-        .chain(voters.map(|voter| voter.peer));
+    let mut named = with_name(survey, given);
+    if named.iter().any(|it| answers(survey, *it)) {
+        named.retain(|it| answers(survey, *it));
+    }
+    only(survey, given, [named, with_id(survey, given)].concat())
+}
+
+fn answers(survey: &Survey, peer: PeerId) -> bool {
+    survey.statuses().any(|(node, _)| node.peer == peer)
+}
+
+fn with_name(survey: &Survey, given: &str) -> Vec<PeerId> {
+    let listed = survey.nodes.iter().map(|it| (it.peer, &*it.name));
+    let fits = |&(peer, name): &(PeerId, &str)| {
+        let id = format!("#{}", peer.short());
+        name.trim_end_matches(&id) == given.trim_end_matches(&id)
+    };
+    listed
+        .chain(survey.reported_names())
+        .filter(fits)
+        .map(|(peer, _)| peer)
+        .collect()
+}
+
+fn with_id(survey: &Survey, given: &str) -> Vec<PeerId> {
+    let groups = survey.statuses().flat_map(|(_, status)| &status.groups);
+    let voters = groups.flat_map(|group| &group.voters).map(|it| it.peer);
+    let known = survey.nodes.iter().map(|it| it.peer).chain(voters);
     let prefix = given.to_ascii_lowercase();
-    let by_id =
-        known.filter(|peer| prefix.len() >= MIN_PREFIX && peer.to_string().starts_with(&prefix));
-    let mut found: Vec<_> = named.map(|(node, _)| node.peer).chain(by_id).collect();
+    known
+        .chain(survey.reported_names().map(|(peer, _)| peer))
+        .filter(|peer| prefix.len() >= MIN_PREFIX && peer.to_string().starts_with(&prefix))
+        .collect()
+}
+
+fn only(survey: &Survey, given: &str, mut found: Vec<PeerId>) -> anyhow::Result<PeerId> {
     found.order();
     found.dedup();
     let given = printable(given);
     match found[..] {
         [peer] => Ok(peer),
         [] => bail!(
-            "no node that answers is called `{given}`: give a name, or at least {MIN_PREFIX} digits of an id, as \
-             `mosaik status` prints them"
+            "no node that answers is called `{given}`, and no dead member: give a name, or at least {MIN_PREFIX} digits \
+             of an id, as `mosaik status` prints them"
         ),
         _ => {
-            let ids: Vec<_> = found.iter().map(PeerId::short).collect();
+            let describe = |peer: &PeerId| match answers(survey, *peer) {
+                true => peer.short(),
+                false => format!("{} (does not answer)", peer.short()),
+            };
+            let ids: Vec<_> = found.iter().map(describe).collect();
             bail!(
                 "`{given}` fits several nodes: give one of {}",
                 ids.join(", ")

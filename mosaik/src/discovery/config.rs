@@ -4,7 +4,13 @@ use std::path::PathBuf;
 
 #[cfg(feature = "dht")]
 use super::rendezvous::dht;
-use super::{proto::entry::AccessTicket, rendezvous::hosts};
+use super::{
+    proto::{
+        entry::{AccessTicket, Body},
+        offer::Offer,
+    },
+    rendezvous::hosts,
+};
 use crate::id::PeerAddr;
 
 #[derive(Clone, Debug)]
@@ -13,6 +19,12 @@ pub(crate) struct Config {
     pub(crate) bootstrap: Vec<PeerAddr>,
     /// Bootstrapping by host name; default off.
     pub(crate) hosts: Option<hosts::Config>,
+    /// The announced name; default none.
+    pub(crate) name: Option<String>,
+    /// The name of this process if its builder has none.
+    pub(crate) default_name: String,
+    /// Whether the node belongs to a command of the shell; default false.
+    pub(crate) is_command: bool,
     /// Initial tags; default none.
     pub(crate) tags: Vec<String>,
     /// Initial access tickets; default none.
@@ -31,11 +43,29 @@ pub(crate) struct Config {
     pub(crate) lan: Option<crate::discovery::rendezvous::lan::Keys>,
 }
 
+impl Config {
+    /// Fills the node's first entry.
+    pub(super) fn describe(&self, body: &mut Body) {
+        body.tags.extend(self.tags.iter().cloned());
+        body.tickets.extend(self.tickets.iter().cloned());
+        let offers = [
+            self.name.as_deref().map(Offer::Name),
+            self.is_command.then_some(Offer::Command),
+        ];
+        for offer in offers.into_iter().flatten() {
+            offer.encode(&mut body.produces, &mut body.consumes);
+        }
+    }
+}
+
 impl Default for Config {
     fn default() -> Self {
         Self {
             bootstrap: Vec::new(),
             hosts: None,
+            name: None,
+            default_name: String::new(),
+            is_command: false,
             tags: Vec::new(),
             tickets: Vec::new(),
             local_rendezvous: true,

@@ -23,6 +23,9 @@ pub struct Entry {
     rtt: Option<Duration>,
 }
 
+/// The tag of a node that only looks at the network. Surveys leave such nodes out.
+pub(crate) const WATCHER: &str = "mosaik.watcher";
+
 /// The role of a peer in a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
@@ -49,6 +52,22 @@ impl Entry {
     /// The id of the peer that signed this entry.
     pub fn peer(&self) -> PeerId {
         self.record.peer()
+    }
+
+    /// The peer's name. Versions before 0.1.3 announce none.
+    pub(crate) fn name(&self) -> Option<String> {
+        let parts = offer::name_parts().map_while(|part| self.offer(&part)?.fingerprint);
+        let bytes: Vec<u8> = parts.flatten().collect();
+        (!bytes.is_empty()).then(|| {
+            String::from_utf8_lossy(&bytes)
+                .trim_end_matches('\0')
+                .into()
+        })
+    }
+
+    /// Whether the peer is a command of the shell, other than a beacon. Earlier versions mark only some commands.
+    pub(crate) fn is_command(&self) -> bool {
+        self.has_tag(WATCHER) || self.offer(offer::COMMAND).is_some()
     }
 
     /// The addresses at which the peer can be reached.
@@ -181,7 +200,6 @@ impl Entry {
     }
 
     /// Whether a page of the entry has not arrived yet, so that its lists may be incomplete.
-    #[cfg(feature = "cli")]
     pub(crate) fn lacks_pages(&self) -> bool {
         !self.record.missing().is_empty()
     }

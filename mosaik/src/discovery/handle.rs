@@ -10,6 +10,7 @@ use super::{
     driver::Driver,
     event::EVENT_BACKLOG,
     local_entry::LocalEntry,
+    names,
     proto::{
         candidates::Source,
         entry::{AccessTicket, Body, GroupInfo, SignedEntry},
@@ -21,7 +22,7 @@ use super::{
 use super::{proto::offer, rendezvous::SEARCH};
 use crate::{
     compact::VecMap,
-    id::{PeerAddr, PeerId},
+    id::{PeerAddr, PeerId, PeerNames},
     rt::{self, Tasks, watch},
     transport::{CloseCode, ConnectError, Connection, Endpoint, NotAdmitted, Pool},
 };
@@ -67,10 +68,8 @@ impl Discovery {
         let id = endpoint.identity().network();
         let network = blake3::derive_key("mosaik/discovery/network/1", id.as_bytes());
         let addr = endpoint.addr().borrow().clone();
-        let own = LocalEntry::new(endpoint.identity().clone(), network, addr, |body| {
-            body.tags.extend(config.tags.iter().cloned());
-            body.tickets.extend(config.tickets.iter().cloned());
-        })?;
+        let identity = endpoint.identity().clone();
+        let own = LocalEntry::new(identity, network, addr, |body| config.describe(body))?;
         let rtts = Rtts::default();
         let (inputs, input_receiver) = mpsc::channel(INPUT_BACKLOG);
         let (snapshot_sender, snapshots) = watch::channel(empty_snapshot(&rtts));
@@ -87,6 +86,7 @@ impl Discovery {
             events,
             rtts,
         ));
+        names::start(&shared, &config);
         let driver = Driver::new(shared.clone(), snapshot_sender, event_sender);
         tasks.spawn(driver.run(input_receiver, connections));
         let mut bootstrap = VecMap::<_, PeerAddr>::new();
@@ -131,6 +131,19 @@ impl Discovery {
     /// Returns a snapshot of the other live peers.
     pub fn catalog(&self) -> Catalog {
         self.shared.snapshots.borrow().clone()
+    }
+
+    /// The names of this node, of the live peers, and of the departed peers that it remembers.
+    pub(crate) fn names(&self) -> PeerNames {
+        let catalog = self.catalog();
+        let mut table = rt::lock(&self.shared.names);
+        table.read_catalog(&catalog);
+        table.names.clone()
+    }
+
+    /// Remembers a name that a status has given.
+    pub(crate) fn learn_name(&self, peer: PeerId, name: &str) {
+        rt::lock(&self.shared.names).learn(peer, name);
     }
 
     /// Returns a stream of catalog snapshots: the current snapshot, then the latest after each

@@ -42,6 +42,7 @@ pub(crate) mod fuzz;
 mod gossip;
 mod handle;
 mod local_entry;
+mod names;
 mod outbound;
 mod proto;
 mod rate_limit;
@@ -68,6 +69,7 @@ pub use proto::{
 pub use snapshot::Catalog;
 
 pub(crate) use config::Config;
+pub(crate) use entry::WATCHER;
 pub(crate) use proto::{
     offer::{Offer, RestoreStage},
     pages::MAX_LISTED,

@@ -12,6 +12,7 @@ use tokio::sync::{Notify, broadcast, mpsc, oneshot};
 use super::{
     Catalog, DiscoveryStatus, Event, Refusal, SyncError, apart,
     local_entry::{LocalEntry, offered},
+    names::NameTable,
     outbound::Target,
     proto::{
         EPOCH, Time,
@@ -105,6 +106,8 @@ pub(super) struct DiscoveryInner {
     /// The sources, and the peers that they have found.
     pub(super) rendezvous: Rendezvous,
     pub(super) apart: Mutex<apart::Peers>,
+    pub(super) names: Mutex<NameTable>,
+    pub(super) names_changed: Notify,
     pub(super) started: Instant,
     own: Mutex<LocalEntry>,
     status: Mutex<DiscoveryStatus>,
@@ -141,6 +144,8 @@ impl DiscoveryInner {
             rtts,
             rate_limits: RateLimits::default(),
             apart: Mutex::default(),
+            names: Mutex::default(),
+            names_changed: Notify::new(),
             started: rt::now(),
             own: Mutex::new(own),
             status: Mutex::default(),

@@ -7,6 +7,7 @@
 //! [BLAKE3]: https://github.com/BLAKE3-team/BLAKE3-specs
 
 mod addr;
+mod names;
 mod network;
 
 use std::{fmt, str::FromStr};
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 pub use addr::{ParseAddrError, PeerAddr, Ticket};
 pub(crate) use addr::{is_private, unquoted};
+pub(crate) use names::PeerNames;
 pub use network::ParseNetworkIdError;
 
 /// Number of hexadecimal digits in the short form of an id, as log lines print it.

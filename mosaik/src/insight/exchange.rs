@@ -18,16 +18,13 @@ use super::{
 };
 use crate::{
     compact::{Order as _, VecMap},
-    discovery::{Entry, Role},
+    discovery::{Entry, Role, WATCHER},
     mesh::Mesh,
     rt,
     status::Status,
     transport::{Acceptor, Connection, Halves, Link, LinkError, within},
     wire::MAX_FRAME,
 };
-
-/// The tag of a node that only looks at the network. Surveys leave such nodes out.
-pub(crate) const WATCHER: &str = "mosaik.watcher";
 
 /// The largest question, in bytes.
 const MAX_QUESTION: usize = 64;
@@ -70,7 +67,7 @@ async fn answer(insight: &Insight, halves: Halves) -> Result<(), LinkError> {
     let mut link = Link::<(), Question>::resume(halves, MAX_QUESTION);
     let text = match link.rx.answer().await? {
         Question::Status => {
-            serde_json::to_string(&insight.status()).map_err(|error| error.to_string())
+            serde_json::to_string(&insight.status_with_ids()).map_err(|error| error.to_string())
         }
         Question::Explanation => Ok(insight.explain().to_string()),
         Question::Inventory => {
@@ -163,13 +160,17 @@ pub(crate) async fn survey(
     nodes.retain(|node: &Node| node.status.is_some() || mesh.is_live(&node.peer));
     nodes.order_by(|a, b| (&a.name, a.peer).cmp(&(&b.name, b.peer)));
     make_names_unique(&mut nodes);
-    Survey { nodes }
+    let survey = Survey { nodes };
+    for (peer, name) in survey.reported_names() {
+        mesh.discovery.learn_name(peer, name);
+    }
+    survey
 }
 
 async fn visit(insight: &Insight, entry: Entry, limit: Duration, turns: &Semaphore) -> Node {
     let mesh = &insight.sources.mesh;
     if entry.peer() == mesh.me {
-        return node(&entry, Ok(insight.status()));
+        return node(&entry, Ok(insight.status_with_ids()));
     }
     let _turn = turns.acquire().await;
     let text = ask(mesh, &entry, Question::Status, limit).await;
@@ -197,9 +198,10 @@ fn node(entry: &Entry, answer: Result<Status, Silence>) -> Node {
     };
     Node {
         peer: entry.peer(),
-        name: answer
-            .as_ref()
-            .map_or_else(|_| entry.peer().short(), |status| status.name.clone()),
+        name: match &answer {
+            Ok(status) => status.name.clone(),
+            Err(_) => entry.name().unwrap_or_else(|| entry.peer().short()),
+        },
         software: entry.software().into(),
         offers: Offers {
             produces: topics(Role::Producer),

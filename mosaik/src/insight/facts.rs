@@ -12,7 +12,7 @@ use crate::{
     id::{NetworkId, PeerAddr, PeerId},
     mesh::Mesh,
     services::Services,
-    status::{Link, Route},
+    status::{Link, NamedPeer, Problem, Route},
     streams::Streams,
     transport::{Endpoint, Pool},
 };
@@ -79,6 +79,25 @@ impl Sources {
             is_draining: self.groups.is_draining(),
             groups,
         }
+    }
+
+    /// The names of the members of all groups, and of the peers in `problems`.
+    pub(super) fn names(&self, facts: &Facts, problems: &[Problem]) -> Vec<NamedPeer> {
+        let names = self.mesh.discovery.names();
+        let mut peers: BTreeSet<_> = facts.groups.members().map(|it| it.peer).collect();
+        peers.extend(
+            problems
+                .iter()
+                .flat_map(|it| names.mentioned(&it.cause))
+                .flatten(),
+        );
+        let named = |peer| {
+            Some(NamedPeer {
+                peer,
+                name: names.get(peer)?.into(),
+            })
+        };
+        peers.into_iter().filter_map(named).collect()
     }
 
     pub(super) fn links(&self, over_tcp: &BTreeSet<PeerId>) -> Vec<Link> {

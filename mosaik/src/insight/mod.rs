@@ -36,8 +36,8 @@ mod survey;
 mod tests;
 
 pub use crate::status::{
-    Calls, Channel, Client, Consumer, Disk, Group, Health, Kind, Latency, Link, Missing, Obstacle,
-    Problem, Producer, Role, Route, Server, Severity, Share, Status, Subject, Voter,
+    Calls, Channel, Client, Consumer, Disk, Group, Health, Kind, Latency, Link, Missing, NamedPeer,
+    Obstacle, Problem, Producer, Role, Route, Server, Severity, Share, Status, Subject, Voter,
 };
 pub(crate) use driver::start;
 pub(crate) use exchange::survey;
@@ -47,6 +47,6 @@ pub use readiness::Readiness;
 pub use survey::{Finding, Node, Offers, Silence, Survey};
 #[cfg(feature = "cli")]
 pub(crate) use {
-    exchange::{WATCHER, explanation, inventory_of},
+    exchange::{explanation, inventory_of},
     inventory::Inventory,
 };

@@ -32,6 +32,7 @@ pub(crate) fn node(number: u8, edit: impl FnOnce(&mut Status)) -> Node {
         groups: Vec::new(),
         links: Vec::new(),
         disk: None,
+        names: Vec::new(),
     };
     edit(&mut status);
     Node {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use crate::{
-    id::PeerId,
+    id::{PeerId, PeerNames},
     status::{Group, Kind, Problem, Role, Status, Subject, Voter, peer_text},
 };
 
@@ -84,10 +84,27 @@ impl Survey {
         (self.nodes.iter()).filter_map(|node| Some((node, node.status.as_ref()?)))
     }
 
-    /// The name of a node, or its short id if it is not in the survey.
+    /// The name of a node. A node outside the survey is `name#id` if another node remembers it, or else its short id.
     pub fn name_of(&self, peer: PeerId) -> String {
         let node = self.nodes.iter().find(|node| node.peer == peer);
-        node.map_or_else(|| peer.short(), |node| node.name.clone())
+        node.map_or_else(|| self.names().label(peer), |node| node.name.clone())
+    }
+
+    /// The nodes' own names, and then the names that they remember. A peer can appear several times.
+    pub(crate) fn reported_names(&self) -> impl Iterator<Item = (PeerId, &str)> {
+        let own = self.statuses().map(|(_, it)| (it.peer, &*it.name));
+        let remembered = self.statuses().flat_map(|(_, it)| &it.names);
+        own.chain(remembered.map(|it| (it.peer, &*it.name)))
+    }
+
+    pub(crate) fn names(&self) -> PeerNames {
+        let mut names = PeerNames::default();
+        for (peer, name) in self.reported_names() {
+            if names.get(peer).is_none() {
+                names.insert(peer, name);
+            }
+        }
+        names
     }
 
     /// The problems of all nodes, the faults first. A problem that several nodes report appears once.
@@ -117,12 +134,14 @@ impl Survey {
             .statuses()
             .map(|(node, _)| (node.peer.short(), &node.name))
             .collect();
+        let remembered = self.names();
         let finding = |(mut problem, nodes): (Problem, _)| {
             for (id, name) in &names {
                 if problem.cause.contains(id) {
                     problem.cause = problem.cause.replace(id, name);
                 }
             }
+            problem.cause = remembered.apply(&problem.cause);
             Finding { problem, nodes }
         };
         found.into_iter().map(finding).collect()

@@ -49,6 +49,8 @@ pub struct Builder {
     reads_env: bool,
     catches_signals: Option<bool>,
     pub(super) awaits_restore: bool,
+    /// Whether the node belongs to a command of the shell.
+    pub(crate) is_command: bool,
     conditions: Vec<String>,
     resources: groups::Resources,
     task_grace: Duration,
@@ -91,6 +93,7 @@ impl Builder {
             reads_env: false,
             catches_signals: None,
             awaits_restore: false,
+            is_command: false,
             conditions: Vec::new(),
             http: None,
             key: None,
@@ -670,6 +673,10 @@ impl Builder {
         discovery::Config {
             bootstrap,
             hosts: (!simulated).then(|| self.hosts()),
+            // A simulation must not depend on the real host.
+            name: (self.name.clone()).or_else(|| (!simulated).then(insight::default_name)),
+            default_name: insight::default_name(),
+            is_command: self.is_command,
             tags: self.tags.clone(),
             tickets: self.access_tickets.clone(),
             local_rendezvous: self.local_rendezvous && !simulated,

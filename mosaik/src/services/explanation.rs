@@ -18,6 +18,13 @@ impl ServiceExplanation {
         self.cause.clone()
     }
 
+    pub(super) fn with_names(mut self, names: &crate::id::PeerNames) -> Self {
+        for text in self.lines.iter_mut().chain(&mut self.cause) {
+            *text = names.apply(text);
+        }
+        self
+    }
+
     pub(super) fn of_server(server: ServerFacts) -> Self {
         let ServerFacts {
             service,

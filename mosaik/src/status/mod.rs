@@ -14,6 +14,6 @@ pub use health::{Health, Kind, Problem, Severity, Subject};
 pub use latency::Latency;
 pub(crate) use latency::Stopwatch;
 pub use node::{
-    Calls, Channel, Client, Consumer, Disk, Group, Link, Missing, Obstacle, Producer, Role, Route,
-    Server, Share, Status, Voter,
+    Calls, Channel, Client, Consumer, Disk, Group, Link, Missing, NamedPeer, Obstacle, Producer,
+    Role, Route, Server, Share, Status, Voter,
 };

@@ -9,13 +9,14 @@ use super::{
     node::Node,
     producer::topic_producer::TopicProducer,
 };
+use crate::id::PeerNames;
 
 /// A report on one producer, consumer or worker, returned by `explain()`.
 ///
 /// If the handle is not online, the first line of the `Display` output gives the reason. The other lines
 /// show the handle's channels. The format is meant for humans and may change.
 #[derive(Clone, Debug)]
-pub struct StreamExplanation(StreamsExplanation);
+pub struct StreamExplanation(StreamsExplanation, PeerNames);
 
 impl StreamExplanation {
     pub(super) fn of_producer(node: &Node, producer: &TopicProducer) -> Self {
@@ -32,16 +33,18 @@ impl StreamExplanation {
         if node.tasks().is_cancelled() {
             text.waits = vec!["the network is shut down".into()];
         }
-        Self(text)
+        Self(text, node.discovery().names())
     }
 }
 
 impl fmt::Display for StreamExplanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for why in &self.0.waits {
-            writeln!(f, "{why}")?;
-        }
-        self.0.fmt(f)
+        self.1.write(f, &|f| {
+            for why in &self.0.waits {
+                writeln!(f, "{why}")?;
+            }
+            self.0.fmt(f)
+        })
     }
 }
 

@@ -11,8 +11,9 @@ use super::{access::RETRY, args::Backup, manifest::Gaps};
 use crate::{
     cli::output::{note, printable},
     compact::VecMap,
+    discovery::WATCHER,
     id::{GroupId, PeerId},
-    insight::{self, Inventory, WATCHER},
+    insight::{self, Inventory},
     network::Network,
     rt,
 };

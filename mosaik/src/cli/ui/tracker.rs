@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::{
     compact::VecMap,
-    id::PeerId,
+    id::{PeerId, PeerNames},
     insight::{Node, Survey},
     status::{Calls, Consumer, Kind, Missing, Role, Status},
 };
@@ -17,6 +17,8 @@ const WINDOW: usize = 4;
 /// Remembers each node that is live or a voter, in the latest survey or in the survey before.
 #[derive(Debug, Default)]
 pub(super) struct Tracker {
+    /// Has the voters that died before the first survey.
+    remembered: PeerNames,
     nodes: VecMap<PeerId, Known>,
     /// The live nodes and the voters of the latest survey.
     present: BTreeSet<PeerId>,
@@ -70,7 +72,7 @@ impl Tracker {
         present.extend(survey.nodes.iter().map(|node| node.peer));
         self.nodes
             .retain(|peer, _| present.contains(peer) || self.present.contains(peer));
-        self.present = present;
+        (self.present, self.remembered) = (present, survey.names());
         for node in &mut survey.nodes {
             if let Some(status) = &node.status {
                 let known = self.nodes.entry(node.peer).or_default();
@@ -89,20 +91,20 @@ impl Tracker {
     /// The name of a known node, or else its short id.
     pub(super) fn name_of(&self, peer: PeerId) -> String {
         self.known(peer)
-            .map_or_else(|| peer.short(), |known| known.name.clone())
+            .map_or_else(|| self.remembered.label(peer), |known| known.name.clone())
     }
 
     /// Replaces the short ids of known nodes with their names.
     pub(super) fn with_names(&self, text: &str) -> String {
         let mut text = text.to_owned();
         for (peer, known) in &self.nodes {
-            // A name that several nodes have ends with the short id, and may be in the text already.
+            // The text may have `name#id` already.
             let id = peer.short();
-            if text.contains(&id) && !text.contains(&known.name) {
+            if text.contains(&id) && !text.contains(&format!("#{id}")) {
                 text = text.replace(&id, &known.name);
             }
         }
-        text
+        self.remembered.apply(&text)
     }
 
     /// A silent node has empty readings, for the handles in its last status or else for its offers.

@@ -14,6 +14,10 @@ const JOBS: &str = "mosaik/jobs/";
 const SERVICE: &str = "mosaik/service/";
 /// Extends `FENCE`, so that older versions do not list it as a topic.
 pub(crate) const RESTORE: &str = "mosaik/fence/ restore";
+const NAME: &str = "mosaik/fence/ name/";
+pub(crate) const COMMAND: &str = "mosaik/fence/ command";
+/// A name has up to 256 bytes, and travels in the place of fingerprints.
+const NAME_PARTS: usize = 8;
 
 /// Something that a node announces in its entry.
 #[derive(Clone, Debug)]
@@ -42,6 +46,10 @@ pub(crate) enum Offer<'a> {
         instance: u64,
     },
     Restore(RestoreStage),
+    /// The node's name.
+    Name(&'a str),
+    /// The node belongs to a command of the shell, and will not return.
+    Command,
 }
 
 /// A node's part in the wait for a restore. The numbers travel in entries.
@@ -87,10 +95,23 @@ impl Offer<'_> {
             } => (ended_turn_name(topic), Some(padded(&[token, epoch, round]))),
             Self::Service { name, instance } => (service_name(name), Some(padded(&[instance]))),
             Self::Restore(stage) => (RESTORE.into(), Some(padded(&[stage as u64]))),
+            Self::Name(name) => {
+                let parts = name_parts().zip(name.as_bytes().chunks(32));
+                return consumes.extend(parts.map(|(name, part)| TopicInfo {
+                    name,
+                    fingerprint: Some(std::array::from_fn(|at| *part.get(at).unwrap_or(&0))),
+                }));
+            }
+            Self::Command => (COMMAND.into(), None),
             Self::OpenJobs(topic) => (jobs_name(&topic.name), topic.fingerprint),
         };
         consumes.push(TopicInfo { name, fingerprint });
     }
+}
+
+/// The offers that hold the parts of a name, in order.
+pub(crate) fn name_parts() -> impl Iterator<Item = String> {
+    (0..NAME_PARTS).map(|part| format!("{NAME}{part}"))
 }
 
 pub(crate) fn fence_name(topic: &str) -> String {
@@ -103,6 +124,9 @@ pub(crate) fn ended_turn_name(topic: &str) -> String {
 
 /// The topic, token, epoch and round of an encoded `Offer::Fence` or `Offer::EndedTurn`. Versions before 0.1.3 announce no epoch.
 pub(crate) fn as_turn(offer: &TopicInfo) -> Option<(&str, [u64; 3])> {
+    if is_foreign(offer) {
+        return None;
+    }
     let topic = (offer.name.strip_prefix(ENDED_TURN)).or_else(|| offer.name.strip_prefix(FENCE))?;
     let epoch = u64::from_le_bytes(*offer.fingerprint?[8..].first_chunk()?);
     let round = u64::from_le_bytes(*offer.fingerprint?[16..].first_chunk()?);
@@ -141,7 +165,9 @@ pub(crate) fn as_service(topic: &TopicInfo) -> Option<&str> {
 
 /// Whether a consumed topic stands for an offer that streams do not make.
 pub(crate) fn is_foreign(topic: &TopicInfo) -> bool {
-    as_service(topic).is_some() || topic.name == RESTORE
+    as_service(topic).is_some()
+        || [RESTORE, COMMAND].contains(&&*topic.name)
+        || topic.name.starts_with(NAME)
 }
 
 /// Whether a consumed topic stands for another offer.

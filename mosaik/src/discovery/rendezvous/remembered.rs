@@ -73,7 +73,7 @@ pub(crate) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, dir: PathBu
 /// Chooses the peers to remember: live peers, the longest-running first, then the previously
 /// remembered peers.
 fn update(remembered: &[PeerAddr], catalog: &Catalog) -> Vec<PeerAddr> {
-    let mut live: Vec<_> = catalog.iter().collect();
+    let mut live: Vec<_> = catalog.iter().filter(|it| !it.is_command()).collect();
     live.order_by_key(|entry| (entry.started(), entry.peer()));
     let live = live.iter().map(|entry| entry.addr());
     let live = live.filter(|addr| !addr.is_empty());

@@ -12,7 +12,7 @@ use crate::{
         membership::Membership,
         timing::Timing,
     },
-    id::{GroupId, MemberId, PeerId},
+    id::{GroupId, MemberId, PeerId, PeerNames},
 };
 
 /// Begins the note of a member that a majority has outvoted. Reports have no field for that fact.
@@ -222,10 +222,17 @@ pub struct GroupExplanation {
     pub(crate) obstacle: Option<Obstacle>,
     pub(crate) status: GroupStatus,
     pub(crate) tasks: Vec<TaskFailures>,
+    pub(crate) names: PeerNames,
 }
 
 impl fmt::Display for GroupExplanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.names.write(f, &|f| self.with_ids(f))
+    }
+}
+
+impl GroupExplanation {
+    fn with_ids(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let status = &self.status;
         let state = if status.online {
             "online"
@@ -268,9 +275,7 @@ impl fmt::Display for GroupExplanation {
         }
         status.notes(f)
     }
-}
 
-impl GroupExplanation {
     /// Removes the errors of the program's tasks, for a text that other nodes may read.
     pub(crate) fn without_task_errors(mut self) -> Self {
         self.tasks.iter_mut().for_each(|task| task.error = None);

@@ -1,9 +1,13 @@
 //! Selects the [facts](super::facts) that `explain()` shows.
 
 use super::facts::{GroupFacts, NodeFacts};
-use crate::groups::{
-    client::group_inner::GroupInner,
-    common::status::{GroupExplanation, Phase},
+use crate::{
+    discovery::Discovery,
+    groups::{
+        client::group_inner::GroupInner,
+        common::status::{GroupExplanation, Phase},
+    },
+    id::PeerNames,
 };
 
 impl NodeFacts {
@@ -13,21 +17,23 @@ impl NodeFacts {
         let clients = self.clients.into_iter().filter(|it| !it.status.online);
         let explained = self.joined.into_iter().chain(clients);
         explained
-            .map(|facts| render(facts).without_task_errors())
+            .map(|facts| render(facts, PeerNames::default()).without_task_errors())
             .collect()
     }
 }
 
 /// Describes one group to the program that holds its handle.
 pub(crate) fn of_handle(shared: &GroupInner) -> GroupExplanation {
-    render(GroupFacts::of_handle(shared))
+    let names = shared.discovery().map(Discovery::names).unwrap_or_default();
+    render(GroupFacts::of_handle(shared), names)
 }
 
-fn render(facts: GroupFacts) -> GroupExplanation {
+fn render(facts: GroupFacts, names: PeerNames) -> GroupExplanation {
     let is_over = matches!(facts.status.phase, Phase::Ended(_) | Phase::Superseded);
     GroupExplanation {
         name: facts.name,
         id: facts.id,
+        names,
         version: facts.version,
         obstacle: facts.obstacle.filter(|_| !is_over),
         status: facts.status,

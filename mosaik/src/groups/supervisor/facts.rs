@@ -46,6 +46,14 @@ pub(crate) struct NodeFacts {
 }
 
 impl NodeFacts {
+    /// The voters and learners of all groups.
+    pub(crate) fn members(&self) -> impl Iterator<Item = MemberId> {
+        let groups = self.joined.iter().chain(&self.clients);
+        groups
+            .filter_map(|it| it.status.membership.as_ref())
+            .flat_map(|it| it.members())
+    }
+
     pub(crate) fn of(node: &Node) -> Self {
         let joined: Vec<_> = lock(&node.state)
             .joined

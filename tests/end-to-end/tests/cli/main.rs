@@ -13,6 +13,7 @@ mod importing;
 mod names;
 mod operating;
 mod page;
+mod peer_names;
 mod schemas;
 mod stalls;
 mod status;

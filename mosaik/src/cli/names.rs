@@ -1,0 +1,84 @@
+//! Adds the names of nodes to the output of commands.
+
+use std::{sync::OnceLock, time::Duration};
+
+use anyhow::Context as _;
+
+use super::signal::End;
+use crate::{
+    compact::VecSet,
+    discovery::Discovery,
+    groups::GroupReport,
+    id::{PeerId, PeerNames},
+    network::{Builder, Network},
+};
+
+/// How long a node may take to give the names that it remembers.
+const ANSWER_TIME: Duration = Duration::from_secs(1);
+
+/// The command's node. An error is printed after that node has stopped.
+static NODE: OnceLock<Discovery> = OnceLock::new();
+
+/// Starts the node of a command. Other nodes do not store its address.
+pub(super) async fn start(mut builder: Builder) -> anyhow::Result<Network> {
+    builder.is_command = true;
+    let network = builder.build().await.context("cannot start a node")?;
+    NODE.get_or_init(|| network.discovery().clone());
+    Ok(network)
+}
+
+pub(super) fn known() -> PeerNames {
+    NODE.get().map(Discovery::names).unwrap_or_default()
+}
+
+/// Asks for the names of the members that the catalog does not name, such as dead voters.
+pub(super) async fn learn_members(network: &Network, reports: &[GroupReport]) {
+    let names = known();
+    let mut members = reports
+        .iter()
+        .flat_map(GroupReport::answers)
+        .flat_map(|it| &it.members);
+    if members.any(|it| names.get(it.peer).is_none()) {
+        network.survey(ANSWER_TIME).await;
+    }
+}
+
+/// Asks for the names of the unknown nodes that a command's error mentions.
+pub(super) async fn learn_blamed(network: &Network, end: &anyhow::Result<End>) {
+    if let Err(error) = end
+        && known().mentioned(&format!("{error:#}")).contains(&None)
+    {
+        network.survey(ANSWER_TIME).await;
+    }
+}
+
+/// Ends each line with the names of the nodes that it mentions. Scripts search the sentences, so those stay.
+pub(super) fn after_lines(text: &str) -> String {
+    let names = known();
+    let lines = text.split('\n').map(|line| {
+        let peers: VecSet<_> = names.mentioned(line).into_iter().flatten().collect();
+        let labels: Vec<_> = peers.iter().map(|it| names.label(*it)).collect();
+        match labels.is_empty() {
+            true => line.to_owned(),
+            false => format!("{line} [{}]", labels.join(", ")),
+        }
+    });
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+/// Adds a line with the name below each line that begins with a full id. Scripts read the other lines, so those stay.
+pub(super) fn below_ids(text: &str) -> String {
+    let (names, mut lines) = (known(), Vec::new());
+    for line in text.split('\n') {
+        lines.push(line.to_owned());
+        let peer = line
+            .split_whitespace()
+            .next()
+            .and_then(|it| it.parse::<PeerId>().ok());
+        if let Some(name) = peer.and_then(|it| names.get(it)) {
+            let indent = line.len() - line.trim_start().len() + 2;
+            lines.push(format!("{:indent$}name: {name}", ""));
+        }
+    }
+    lines.join("\n")
+}
