@@ -53,7 +53,7 @@ pub(super) struct Facts {
     pub(super) discovery: DiscoveryStatus,
     /// Why peers refuse this node, if it knows no other node.
     pub(super) exclusion: Option<String>,
-    /// Whether a new group of this node would wait for a restore.
+    /// Whether some empty groups of this node would wait for a restore.
     pub(super) awaits_restore: bool,
     pub(super) is_drained: bool,
     /// Stays set once the drain has finished.
@@ -69,7 +69,10 @@ impl Sources {
         Facts {
             entry: discovery.me(),
             addr,
-            awaits_restore: discovery.me().restore_stage() == Some(RestoreStage::Awaiting),
+            awaits_restore: discovery
+                .me()
+                .restore_stage()
+                .is_some_and(RestoreStage::waits),
             zone: peer_table.spreading().zone(),
             peers: discovery.catalog().len(),
             relay_faults: self.endpoint.relay_faults(),

@@ -57,7 +57,7 @@ pub(crate) enum Offer<'a> {
 pub(crate) enum RestoreStage {
     /// All empty groups of the node wait.
     Awaiting = 0,
-    /// The node lacks the mode. Some of its empty groups wait with another writer, or since an earlier run.
+    /// The node lacks the mode. Some of its empty groups wait with another writer.
     Sharing = 1,
     /// The node orders all nodes to stop waiting.
     Lifting = 2,

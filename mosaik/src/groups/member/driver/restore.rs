@@ -41,21 +41,5 @@ pub(super) fn describe(host: &Host, status: &mut GroupStatus) {
         );
     if host.shared().awaits_restore() && (status.online || has_waiting_source) {
         (status.online, status.unavailable) = (false, Some(Unavailable::AwaitsRestore));
-    } else if status.online && !host.is_online() && may_have_to_wait(host, status) {
-        (status.online, status.joining) = (false, true);
     }
-}
-
-/// Whether an empty writer still lacks its leader's word that the group does not wait. The log can overtake a stance.
-fn may_have_to_wait(host: &Host, status: &GroupStatus) -> bool {
-    let member = host.member();
-    let leader = status.leader.and_then(|it| member.peer_session(&it));
-    member.writer()
-        && host
-            .running()
-            .is_some_and(|it| !it.replica().has_commands())
-        && leader.is_some_and(|it| {
-            // A stance that has come during this turn of the driver has had no effect yet.
-            it.conn.knows_stance() && (member.stance_of(&it.member).is_none() || is_awaited(host))
-        })
 }

@@ -296,6 +296,10 @@ impl Running {
         if known == reachable.map(|leader| (charter_id, leader)) {
             return;
         }
+        let reachable = reachable.filter(|leader| !self.may_have_to_wait(member, leader));
+        if known.is_none() && reachable.is_none() {
+            return;
+        }
         shared.set_route(reachable.map(|leader| {
             if leader == replica.me() {
                 LeaderRoute::Local(replica.clone())
@@ -309,6 +313,18 @@ impl Running {
                 )
             }
         }));
+    }
+
+    /// Whether this writer would serve an empty state, although `leader` may await a restore. The log can overtake
+    /// the leader's stance.
+    fn may_have_to_wait(&self, member: &LocalMember, leader: &MemberId) -> bool {
+        member.writer()
+            && !self.replica.has_commands()
+            && !member.shared().awaits_restore()
+            && member
+                .peer_session(leader)
+                .is_some_and(|it| it.writer && it.conn.knows_stance())
+            && member.stance_of(leader).is_none_or(|it| it.awaits_restore)
     }
 
     /// Returns the end of the charter once, when this member should act on it.

@@ -6,8 +6,9 @@ use data_encoding::HEXLOWER;
 
 use crate::{id::GroupId, rt::fs};
 
-/// The file that lists the ids of the waiting groups, one a line.
+/// The file that lists the ids of the waiting groups, one a line, or else holds `ALL`.
 pub(super) const AWAITED: &str = "restore-awaited";
+const ALL: &[u8] = b"all";
 /// The file whose existence records the lift.
 pub(super) const LIFTED: &str = "restore-lifted";
 
@@ -15,6 +16,8 @@ pub(super) const LIFTED: &str = "restore-lifted";
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RestoreRecord {
     pub(super) is_lifted: bool,
+    /// Whether the node has had the mode.
+    pub(super) has_mode: bool,
     pub(super) waiting: BTreeSet<GroupId>,
 }
 
@@ -25,6 +28,7 @@ impl RestoreRecord {
             true => fs::read(&path)?,
             false => Vec::new(),
         };
+        let has_mode = text.trim_ascii() == ALL;
         let parse = |line| {
             Some(GroupId::from_bytes(
                 HEXLOWER.decode(line).ok()?.try_into().ok()?,
@@ -32,18 +36,26 @@ impl RestoreRecord {
         };
         let lines = text
             .split(u8::is_ascii_whitespace)
-            .filter(|it| !it.is_empty());
+            .filter(|it| !has_mode && !it.is_empty());
         let waiting = lines.map(parse).collect::<Option<_>>().ok_or_else(|| {
             let why = format!("`{AWAITED}` is damaged; remove it, and start with `await_restore`");
             io::Error::new(io::ErrorKind::InvalidData, why)
         })?;
-        Ok(Self { is_lifted, waiting })
+        Ok(Self {
+            is_lifted,
+            has_mode,
+            waiting,
+        })
     }
 }
 
 pub(super) fn store_waiting(dir: &Path, groups: &BTreeSet<GroupId>) -> io::Result<()> {
     let lines: String = groups.iter().map(|it| format!("{it}\n")).collect();
     fs::store(dir, &dir.join(AWAITED), lines.as_bytes())
+}
+
+pub(super) fn store_mode(dir: &Path) -> io::Result<()> {
+    fs::store(dir, &dir.join(AWAITED), ALL)
 }
 
 pub(super) fn store_lift(dir: &Path) -> io::Result<()> {

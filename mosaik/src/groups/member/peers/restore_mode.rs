@@ -17,7 +17,7 @@ use futures::{
 };
 use tracing::{debug, info, warn};
 
-use super::restore_files::{AWAITED, LIFTED, RestoreRecord, store_lift, store_waiting};
+use super::restore_files::{AWAITED, LIFTED, RestoreRecord, store_lift, store_mode, store_waiting};
 use crate::{
     compact::Order as _,
     discovery::{Entry, EntryError, RestoreStage},
@@ -48,7 +48,7 @@ pub(crate) struct RestoreMode {
     /// Locked while a file is written.
     data_dir: tokio::sync::Mutex<Option<PathBuf>>,
     stage: watch::Sender<Option<RestoreStage>>,
-    /// The groups that have begun to wait. Only an import or the lift ends their wait, and no restart.
+    /// The groups in which another writer has waited. They keep waiting while that writer is down.
     waiting: watch::Sender<BTreeSet<GroupId>>,
 }
 
@@ -62,7 +62,7 @@ impl RestoreMode {
         });
         if config.record.is_lifted {
             mode.set(RestoreStage::Lifted);
-        } else if config.is_awaited {
+        } else if config.is_awaited || config.record.has_mode {
             mode.begin(RestoreStage::Awaiting);
         } else if !mode.waiting.borrow().is_empty() {
             mode.begin(RestoreStage::Sharing);
@@ -76,11 +76,12 @@ impl RestoreMode {
 
     /// Whether an empty group must wait. `is_shared` says that another writer of the group waits.
     pub(crate) fn holds(self: &Arc<Self>, group: GroupId, is_shared: bool) -> bool {
-        let has_mode = match *self.stage.borrow() {
+        match *self.stage.borrow() {
+            Some(RestoreStage::Awaiting) => return true,
             Some(RestoreStage::Lifting | RestoreStage::Lifted) => return false,
-            stage => stage == Some(RestoreStage::Awaiting),
-        };
-        if has_mode || is_shared {
+            Some(RestoreStage::Sharing) | None => {}
+        }
+        if is_shared {
             self.waiting.send_if_modified(|it| it.insert(group));
             self.begin(RestoreStage::Sharing);
         }
@@ -112,21 +113,24 @@ impl RestoreMode {
         if self.set_if(stage, |now| now.is_none()) {
             info!("empty groups await a restore");
             self.mesh.tasks.spawn(self.clone().follow_lift());
-            self.mesh.tasks.spawn(self.clone().record_waiting());
+            self.mesh.tasks.spawn(self.clone().record_wait(stage));
         }
     }
 
-    async fn record_waiting(self: Arc<Self>) {
-        let (mut changes, mut stored) = (self.waiting.subscribe(), 0);
-        while changes.wait_for(|it| it.len() > stored).await.is_ok() {
-            let groups = changes.borrow().clone();
-            let count = groups.len();
-            match self.record(move |dir| store_waiting(dir, &groups)).await {
-                Ok(()) => stored = count,
-                Err(error) => {
-                    warn!(%error, "cannot write `{AWAITED}` in the data directory");
-                    rt::sleep(RETRY).await;
-                }
+    /// Keeps the wait on disk, so that it outlasts a restart without the mode.
+    async fn record_wait(self: Arc<Self>, stage: RestoreStage) {
+        let mut changes = self.waiting.subscribe();
+        changes.mark_changed();
+        while changes.changed().await.is_ok() {
+            let groups = changes.borrow_and_update().clone();
+            let stored = self.record(move |dir| match stage {
+                RestoreStage::Awaiting => store_mode(dir),
+                _ => store_waiting(dir, &groups),
+            });
+            if let Err(error) = stored.await {
+                warn!(%error, "cannot write `{AWAITED}` in the data directory");
+                rt::sleep(RETRY).await;
+                changes.mark_changed();
             }
         }
     }

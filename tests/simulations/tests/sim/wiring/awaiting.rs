@@ -241,19 +241,22 @@ fn restarts_without_the_mode_end_no_wait() {
         for host in &hosts {
             host.crash().await;
         }
-        // No node has the mode now, and the last node is new.
-        let nodes = writers(world, &hosts, 0, &starts).await;
+        // The only node with the mode is down, and the last node is new.
+        let nodes = writers(world, &hosts[1..], 0, &starts).await;
         let checks = nodes.iter().map(async |node| {
             let till = Till::join(node);
             tokio::select! {
                 biased;
                 () = till.when().online() => panic!("the empty state is online"),
-                result = till.deposit(1) => check_held(result),
+                result = till.cents() => check_held(result),
             }
         });
         futures::future::join_all(checks).await;
         assert!(starts.lock().unwrap().is_empty());
-        nodes[3].groups().lift_await_restore().await.unwrap();
+        let first = start(world, &hosts[0], false, &starts).await;
+        let later = first.groups().join::<Counter>("later");
+        check_held(later.execute(1).await);
+        nodes[2].groups().lift_await_restore().await.unwrap();
         for node in &nodes {
             within(Till::join(node).when().online()).await;
         }
