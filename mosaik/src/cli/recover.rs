@@ -7,7 +7,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use super::{
     args::Recover,
-    node,
+    names, node,
     output::{note, printable},
     peers::settled,
     signal::{End, Interrupt},
@@ -50,7 +50,7 @@ pub(super) async fn run(args: Recover, interrupt: &Interrupt) -> anyhow::Result<
 /// Creates a spinner with the elapsed time, visible only if standard error is a terminal.
 fn bar(args: &Recover, at: PeerId) -> anyhow::Result<ProgressBar> {
     let bar = ProgressBar::new_spinner().with_style(ProgressStyle::with_template(BAR)?);
-    let at = at.short();
+    let at = names::known().label(at);
     bar.set_message(format!("{at} recovers `{}`", printable(&args.group)));
     bar.enable_steady_tick(TICK);
     Ok(bar)

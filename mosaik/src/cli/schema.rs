@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use super::{
     args::{self, SchemaAction},
     data::{methods_of, servers_of},
-    node,
+    names, node,
     output::{Output, Reader, note, printable},
     peers::settled,
     signal::{End, Interrupt},
@@ -91,7 +91,10 @@ async fn of_service(network: &Network, name: &str) -> anyhow::Result<Vec<String>
         return Ok(Vec::new());
     }
     let (server, methods) = methods_of(network, name, &servers, None).await?;
-    let head = format!("// service `{name}`, as {} serves it", server.short());
+    let head = names::after_lines(&format!(
+        "// service `{name}`, as {} serves it",
+        server.short()
+    ));
     let methods = methods.iter().map(|it| {
         let kind = if it.signature.is_stream {
             "streaming method"

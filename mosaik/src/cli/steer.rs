@@ -183,7 +183,7 @@ impl Transfer {
 
 impl Remove {
     async fn run(&self, network: Network) -> anyhow::Result<Vec<Steered>> {
-        let peer = watcher::resolve_strictly(&network, &self.target).await?;
+        let peer = watcher::resolve_member(&network, &self.group, &self.target).await?;
         let removed = network
             .groups()
             .remove(&self.group, peer, self.common.key());

@@ -35,6 +35,14 @@ pub(super) async fn run(args: Verify, interrupt: &Interrupt) -> anyhow::Result<E
                 "the state has no stable encoding, so only the results of commands were compared"
             ));
         }
+        for (peer, digest) in found.members.iter().filter(|_| !found.is_equal()) {
+            if let Ok(digest) = digest {
+                note(format_args!(
+                    "{} has the digest {digest:016x}",
+                    peer.short()
+                ));
+            }
+        }
         let report = groups.report(&args.group).await?;
         for member in report.answers() {
             if let Some(why) = member.changed_by_restart() {

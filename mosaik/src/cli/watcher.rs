@@ -91,17 +91,34 @@ pub(super) async fn resolve_any(
         .transpose()
 }
 
-/// Like [`resolve`], but refuses a name that a live node shares with a dead member, as after a lost volume.
-pub(super) async fn resolve_strictly(network: &Network, given: &str) -> anyhow::Result<PeerId> {
+/// Like [`resolve`], but refuses the name of a live node that a dead voter of `group` may have too, as after a lost volume.
+pub(super) async fn resolve_member(
+    network: &Network,
+    group: &str,
+    given: &str,
+) -> anyhow::Result<PeerId> {
     if let Ok(peer) = given.parse() {
         return Ok(peer);
     }
     let survey = first_survey(network, ANSWER_TIME).await;
-    only(
-        &survey,
-        given,
-        [with_name(&survey, given), with_id(&survey, given)].concat(),
-    )
+    let (peer, names) = (find(&survey, given)?, survey.names());
+    let mut found = vec![peer];
+    if survey.statuses().any(|(_, it)| it.name == given) {
+        let voters = survey
+            .groups()
+            .remove(group)
+            .into_iter()
+            .flat_map(|it| &it.voters);
+        let is_dead = |peer: &PeerId| {
+            !survey
+                .nodes
+                .iter()
+                .any(|it| it.peer == *peer && it.is_alive())
+        };
+        let dead = voters.map(|it| it.peer).filter(is_dead);
+        found.extend(dead.filter(|it| names.get(*it).is_none_or(|name| name == given)));
+    }
+    only(&survey, given, found)
 }
 
 /// Also finds dead members, unless a live node has their name. Refuses a text that fits several nodes.

@@ -94,6 +94,9 @@ impl Survey {
     pub(crate) fn reported_names(&self) -> impl Iterator<Item = (PeerId, &str)> {
         let own = self.statuses().map(|(_, it)| (it.peer, &*it.name));
         let remembered = self.statuses().flat_map(|(_, it)| &it.names);
+        // A node may have restarted under another name.
+        let answering: crate::compact::VecSet<_> = self.statuses().map(|(it, _)| it.peer).collect();
+        let remembered = remembered.filter(move |it| !answering.contains(&it.peer));
         own.chain(remembered.map(|it| (it.peer, &*it.name)))
     }
 
