@@ -320,6 +320,7 @@ pub fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
 /// |---|---|
 /// | `idempotent` | the call may be repeated, and its handler dropped |
 /// | `hedge = "20ms"` | a further server is asked after this time; needs `idempotent` |
+/// | `long_poll` | calls may run into their deadline, which is no problem for the node's health |
 /// | `timeout = "…"` | replaces the service's timeout |
 /// | `name = "…"` | the name on the wire, by default the method's name |
 /// | `schema = "v1"` | a version for types that cannot be traced |

@@ -4,13 +4,16 @@
 
 pub(crate) use crate::wire::trace_context::TraceContext;
 #[cfg(not(feature = "otel"))]
-pub(crate) use disabled::ServerSpan;
+pub(crate) use disabled::RpcSpan;
 #[cfg(feature = "otel")]
-pub(crate) use otel::ServerSpan;
+pub(crate) use otel::RpcSpan;
 
 #[cfg(feature = "otel")]
 mod otel {
-    use std::{fmt, sync::Arc};
+    use std::{
+        fmt,
+        sync::{Arc, OnceLock},
+    };
 
     use opentelemetry::{
         Context,
@@ -25,32 +28,39 @@ mod otel {
     const TARGET: &str = "mosaik::trace";
 
     impl TraceContext {
-        /// The current span, if it is sampled. Otherwise this only reads a thread-local value.
+        /// The current span, sampled or not. Outside a span, this only reads a thread-local value.
         pub(crate) fn current() -> Option<Self> {
             let span = Context::map_current(|context| {
                 let span = context.span();
                 let span = span.span_context();
-                (span.is_sampled() && span.is_valid()).then(|| span.clone())
+                span.is_valid().then(|| span.clone())
             });
-            let span = span.filter(|span| !is_of_node(span))?;
+            span.filter(|span| !is_of_node(span)).as_ref().map(Self::of)
+        }
+
+        fn of(span: &SpanContext) -> Self {
             let mut state = span.trace_state().header();
             while state.len() > MAX_STATE {
                 state.truncate(state.rfind(',').unwrap_or(0));
             }
-            Some(Self(Box::new(Headers {
+            Self(Box::new(Headers {
                 trace_id: span.trace_id().to_bytes(),
                 span_id: span.span_id().to_bytes(),
                 flags: span.trace_flags().to_u8(),
                 state,
-            })))
+            }))
         }
 
-        fn remote(&self) -> Context {
+        fn is_sampled(&self) -> bool {
+            TraceFlags::new(self.0.flags).is_sampled()
+        }
+
+        fn as_parent(&self, is_remote: bool) -> Context {
             Context::new().with_remote_span_context(SpanContext::new(
                 TraceId::from_bytes(self.0.trace_id),
                 SpanId::from_bytes(self.0.span_id),
                 TraceFlags::new(self.0.flags),
-                true,
+                is_remote,
                 // The recommendation discards an invalid state, and keeps the parent.
                 self.0.state.parse().unwrap_or_default(),
             ))
@@ -66,44 +76,109 @@ mod otel {
             && current.context().span().span_context().span_id() == span.span_id()
     }
 
-    /// The work for one caller. The span ends when its last clone is dropped. The default is no span.
+    /// One side of a call or a command. The span ends when its last clone is dropped. The default is no span.
     #[derive(Clone, Debug, Default)]
-    pub(crate) struct ServerSpan(Option<Arc<(Span, Context)>>);
+    pub(crate) struct RpcSpan(Option<Arc<Open>>);
 
-    impl ServerSpan {
-        /// Starts a child of the caller's span.
-        pub(crate) fn new(parent: &TraceContext, name: fmt::Arguments<'_>) -> Self {
-            let span = info_span!(target: TARGET, "serve", otel.name = %name, otel.kind = "server");
-            let parent = parent.remote();
+    #[derive(Debug)]
+    struct Open {
+        /// Disabled if the caller is not sampled.
+        span: Span,
+        parent: Context,
+        /// The outcome, and whether it is an error.
+        outcome: OnceLock<(&'static str, bool)>,
+    }
+
+    impl RpcSpan {
+        /// Starts a child of a remote caller's span. Behind an unsampled caller, it only passes on the context.
+        pub(crate) fn server(parent: &TraceContext, service: &str, method: &str) -> Self {
+            let span = match parent.is_sampled() {
+                true => {
+                    info_span!(target: TARGET, "serve", otel.name = %format_args!("{service}/{method}"), otel.kind = "server")
+                }
+                false => Span::none(),
+            };
+            Self::start(span, parent.as_parent(true), service, method)
+        }
+
+        /// Starts a child of a local span, if that span is sampled.
+        pub(crate) fn client(parent: Option<&TraceContext>, service: &str, method: &str) -> Self {
+            let Some(parent) = parent.filter(|it| it.is_sampled()) else {
+                return Self(None);
+            };
+            // With a parent in `tracing`, an answer stream would keep the caller's span open.
+            let span = info_span!(target: TARGET, parent: None, "call", otel.name = %format_args!("{service}/{method}"), otel.kind = "client");
+            Self::start(span, parent.as_parent(false), service, method)
+        }
+
+        fn start(span: Span, parent: Context, service: &str, method: &str) -> Self {
             // This fails if the node exports no spans. `in_scope` then passes on the caller's context.
             drop(span.set_parent(parent.clone()));
-            Self(Some(Arc::new((span, parent))))
+            let span = Self(Some(Arc::new(Open {
+                span,
+                parent,
+                outcome: OnceLock::new(),
+            })));
+            span.set("rpc.system", "mosaik");
+            span.set("rpc.service", service);
+            span.set("rpc.method", method);
+            span
+        }
+
+        pub(crate) fn is_recorded(&self) -> bool {
+            self.0.as_ref().is_some_and(|it| !it.span.is_disabled())
+        }
+
+        /// The context for the children of this span.
+        pub(crate) fn context(&self) -> Option<TraceContext> {
+            self.0
+                .as_ref()
+                .and_then(|_| self.in_scope(TraceContext::current))
         }
 
         /// Adds an attribute.
         pub(crate) fn set(&self, key: &'static str, value: impl fmt::Display) {
-            if let Some((span, _)) = self.0.as_deref() {
-                span.set_attribute(key, value.to_string());
+            if let Some(open) = self.0.as_ref().filter(|_| self.is_recorded()) {
+                open.span.set_attribute(key, value.to_string());
             }
         }
 
+        /// The first outcome stays. A span without an outcome ends as cancelled.
         pub(crate) fn set_outcome(&self, outcome: &'static str, is_error: bool) {
-            self.set("mosaik.outcome", outcome);
-            if let Some((span, _)) = self.0.as_deref().filter(|_| is_error) {
-                span.set_status(Status::error(outcome));
+            if let Some(open) = &self.0 {
+                open.outcome.get_or_init(|| (outcome, is_error));
+            }
+        }
+
+        /// Runs `run` in this span, or else in the current context.
+        pub(crate) fn around<T>(&self, run: impl FnOnce() -> T) -> T {
+            match self.0 {
+                Some(_) => self.in_scope(run),
+                None => run(),
             }
         }
 
         /// Runs `run` in this span. Without a span, `run` is in no trace, not even in the trace of the node's task.
         pub(crate) fn in_scope<T>(&self, run: impl FnOnce() -> T) -> T {
             let (_attached, _entered) = match self.0.as_deref() {
-                Some((span, parent)) => (Some(parent.clone().attach()), Some(span.enter())),
+                Some(open) => (Some(open.parent.clone().attach()), Some(open.span.enter())),
                 None if Context::map_current(Context::has_active_span) => {
                     (Some(Context::new().attach()), None)
                 }
                 None => (None, None),
             };
             run()
+        }
+    }
+
+    impl Drop for Open {
+        fn drop(&mut self) {
+            let (outcome, is_error) = self.outcome.take().unwrap_or(("cancelled", false));
+            self.span.set_attribute("mosaik.outcome", outcome);
+            if is_error {
+                self.span.set_attribute("error.type", outcome);
+                self.span.set_status(Status::error(outcome));
+            }
         }
     }
 }
@@ -122,11 +197,27 @@ mod disabled {
     }
 
     #[derive(Clone, Debug, Default)]
-    pub(crate) struct ServerSpan(());
+    pub(crate) struct RpcSpan(());
 
-    impl ServerSpan {
-        pub(crate) fn new(_: &TraceContext, _: fmt::Arguments<'_>) -> Self {
+    impl RpcSpan {
+        pub(crate) fn server(_: &TraceContext, _: &str, _: &str) -> Self {
             Self(())
+        }
+
+        pub(crate) fn client(_: Option<&TraceContext>, _: &str, _: &str) -> Self {
+            Self(())
+        }
+
+        pub(crate) fn is_recorded(&self) -> bool {
+            false
+        }
+
+        pub(crate) fn context(&self) -> Option<TraceContext> {
+            None
+        }
+
+        pub(crate) fn around<T>(&self, run: impl FnOnce() -> T) -> T {
+            run()
         }
 
         pub(crate) fn set(&self, _: &'static str, _: impl fmt::Display) {}

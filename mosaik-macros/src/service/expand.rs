@@ -204,6 +204,7 @@ fn declaration(at: usize, call: &Call, options: &Options) -> TokenStream {
         quote!(#(#serde)* #rename #ident: #ty)
     });
     let idempotent = call.options.is_idempotent.then(|| quote!(.idempotent()));
+    let long_poll = call.options.is_long_poll.then(|| quote!(.long_poll()));
     let settings = chain(&call.options.settings);
     quote! {
         #(#cfgs)*
@@ -213,7 +214,7 @@ fn declaration(at: usize, call: &Call, options: &Options) -> TokenStream {
 
         #(#cfgs)*
         const #method: #root::services::Method<#arguments, #answer> =
-            #root::services::Method::new(#name) #idempotent #settings;
+            #root::services::Method::new(#name) #idempotent #long_poll #settings;
     }
 }
 

@@ -26,7 +26,14 @@ const SERVICE: &[&str] = &[
     "ticket",
     "crate",
 ];
-const CALL: &[&str] = &["idempotent", "hedge", "timeout", "name", "schema"];
+const CALL: &[&str] = &[
+    "idempotent",
+    "hedge",
+    "long_poll",
+    "timeout",
+    "name",
+    "schema",
+];
 const OF_SERVICE: Names<'static> = Names {
     valid: SERVICE,
     elsewhere: (CALL, "`#[call(…)]` on a method"),
@@ -95,6 +102,7 @@ impl Options {
 pub(super) struct CallOptions {
     pub(super) name: Option<LitStr>,
     pub(super) is_idempotent: bool,
+    pub(super) is_long_poll: bool,
     /// The place of the option `hedge`.
     pub(super) hedge: Option<Path>,
     pub(super) settings: Vec<Setting>,
@@ -114,6 +122,8 @@ impl CallOptions {
             }
             "idempotent" if is_bare(meta) => self.is_idempotent = true,
             "idempotent" => return Err(meta.error("`idempotent` takes no value")),
+            "long_poll" if is_bare(meta) => self.is_long_poll = true,
+            "long_poll" => return Err(meta.error("`long_poll` takes no value")),
             "schema" => {
                 let version = literal::name(literal::text(value(meta)?)?)?;
                 self.settings.push(setting(key, parse_quote!(#version)));

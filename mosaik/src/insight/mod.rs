@@ -37,7 +37,8 @@ mod tests;
 
 pub use crate::status::{
     Calls, Channel, Client, Consumer, Disk, Group, Health, Kind, Latency, Link, Missing, NamedPeer,
-    Obstacle, Problem, Producer, Role, Route, Server, Severity, Share, Status, Subject, Voter,
+    Obstacle, Problem, Producer, Recent, Role, Route, Server, Severity, Share, Status, Subject,
+    Voter,
 };
 pub(crate) use driver::start;
 pub(crate) use exchange::survey;

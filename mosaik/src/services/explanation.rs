@@ -2,7 +2,11 @@
 
 use std::fmt;
 
-use super::facts::{ClientFacts, RouteFacts, ServerFacts};
+use super::{
+    facts::{ClientFacts, MethodFacts, RouteFacts, ServerFacts},
+    problems,
+};
+use crate::compact::VecMap;
 
 /// The state of a client or a server, for humans. The format may change.
 #[derive(Clone, Debug)]
@@ -33,6 +37,7 @@ impl ServiceExplanation {
             running,
             queued,
             streams,
+            methods,
             ..
         } = server;
         Self {
@@ -41,10 +46,16 @@ impl ServiceExplanation {
             lines: vec![format!(
                 "{clients} client(s), {running} running call(s), {queued} queued call(s), {streams} open stream(s)"
             )],
-        }
+        }.with_problems(&service, &methods)
     }
 
-    pub(super) fn of_client(client: ClientFacts) -> Self {
+    fn with_problems(mut self, service: &str, methods: &[MethodFacts]) -> Self {
+        let found = problems::of_methods(service, methods);
+        self.lines.extend(found.into_iter().map(|it| it.cause));
+        self
+    }
+
+    pub(super) fn of_client(client: ClientFacts, asked: &VecMap<String, Vec<MethodFacts>>) -> Self {
         let mut lines = Vec::new();
         for (peer, route) in client.routes {
             let peer = peer.short();
@@ -64,6 +75,10 @@ impl ServiceExplanation {
             cause: client.waits.map(|it| it.cause),
             lines,
         }
+        .with_problems(
+            &client.service,
+            asked.get(&client.service).map_or(&[], Vec::as_slice),
+        )
     }
 }
 

@@ -1,6 +1,10 @@
 //! Snapshots of servers and clients, from which `explanation` and `status` are rendered.
 
-use crate::{id::PeerId, status::Missing};
+use super::proto::episode::{Extent, Symptom};
+use crate::{
+    id::PeerId,
+    status::{Counts, Missing},
+};
 
 #[derive(Debug)]
 pub(crate) struct ServerFacts {
@@ -12,6 +16,22 @@ pub(crate) struct ServerFacts {
     pub(super) running: usize,
     pub(super) queued: usize,
     pub(super) streams: usize,
+    /// Whether a mistake of the program has kept the server from starting.
+    pub(super) is_refused: bool,
+    /// Sorted by name.
+    pub(super) methods: Vec<MethodFacts>,
+}
+
+/// One method at one server.
+#[derive(Debug)]
+pub(super) struct MethodFacts {
+    pub(super) server: PeerId,
+    pub(super) method: &'static str,
+    /// The calls of the last minute.
+    pub(super) counts: Counts,
+    pub(super) failing: Option<(Extent, Symptom)>,
+    /// The handlers that hang, with their number. Only the server knows them.
+    pub(super) hung: Option<(Extent, usize)>,
 }
 
 #[derive(Debug)]

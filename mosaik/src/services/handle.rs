@@ -11,6 +11,7 @@ use super::{
     explanation::{Explained as _, ServiceExplanation},
     method::{self, Message, Method},
     node::Node,
+    problems,
     proto::gate::Limits,
     requirements::{Requirements, requirement_setters},
     server::{
@@ -97,18 +98,33 @@ impl Services {
     pub(crate) fn explain(&self) -> Vec<ServiceExplanation> {
         let (servers, clients) = self.0.facts();
         let servers = servers.into_iter().map(ServiceExplanation::of_server);
-        let clients = clients.into_iter().map(ServiceExplanation::of_client);
+        let asked = self.0.asked();
+        let clients = clients
+            .into_iter()
+            .map(|it| ServiceExplanation::of_client(it, &asked));
         servers.chain(clients).collect()
     }
 
-    /// One item for each service that this node serves, and for each service that it calls.
-    pub(crate) fn status(&self) -> (Vec<status::Server>, Vec<status::Client>) {
+    /// One item for each service that this node serves, and for each service that it calls. Also the problems of their servers.
+    pub(crate) fn status(
+        &self,
+    ) -> (
+        Vec<status::Server>,
+        Vec<status::Client>,
+        Vec<status::Problem>,
+    ) {
         let (servers, clients) = self.0.facts();
         let served = lock(&self.0.served).read();
         let called = lock(&self.0.called).read();
+        let asked = self.0.asked();
+        let mut found: Vec<_> = servers.iter().flat_map(problems::of_server).collect();
+        for (service, methods) in &asked {
+            found.extend(problems::of_methods(service, methods));
+        }
         (
             server_statuses(servers, served),
-            client_statuses(clients, called),
+            client_statuses(clients, called, &asked),
+            found,
         )
     }
 
@@ -239,6 +255,7 @@ impl ServerBuilder {
             Err(reason) => Err(reason.clone()),
         });
         let config = Config {
+            peer: self.node.mesh.me,
             name: self.name,
             handlers: handlers.unwrap_or_default(),
             limits: self.limits,
@@ -297,7 +314,9 @@ impl Serving {
 
     /// Reports the server's load, or the reason why it is offline.
     pub fn explain(&self) -> ServiceExplanation {
-        self.server.explain()
+        self.server
+            .explain()
+            .with_names(&self.node.mesh.discovery.names())
     }
 }
 

@@ -46,6 +46,7 @@ pub struct Method<Req, Res> {
 pub(super) struct MethodOptions {
     pub(super) name: &'static str,
     pub(super) is_idempotent: bool,
+    pub(super) is_long_poll: bool,
     pub(super) hedge: Option<Duration>,
     pub(super) timeout: Option<Duration>,
     stated: Option<&'static str>,
@@ -61,6 +62,7 @@ impl<Req, Res> Method<Req, Res> {
         let options = MethodOptions {
             name,
             is_idempotent: false,
+            is_long_poll: false,
             hedge: None,
             timeout: None,
             stated: None,
@@ -75,6 +77,13 @@ impl<Req, Res> Method<Req, Res> {
     #[must_use]
     pub const fn idempotent(mut self) -> Self {
         self.options.is_idempotent = true;
+        self
+    }
+
+    /// Declares that calls wait for an event, and may run into their deadline. The node's health then ignores their timeouts.
+    #[must_use]
+    pub const fn long_poll(mut self) -> Self {
+        self.options.is_long_poll = true;
         self
     }
 

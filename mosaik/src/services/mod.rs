@@ -35,7 +35,7 @@
 
 // A client keeps one *session* with each server: two byte streams, which `pipe` drives. `proto` has the
 // messages and the decisions. `node` lists the servers of this node, and accepts sessions for them.
-// `explanation` and `status` render the `facts` of servers and clients.
+// `explanation`, `status` and `problems` render the `facts` of servers and clients, which include their `history`.
 mod client;
 mod condition;
 mod error;
@@ -45,9 +45,11 @@ mod facts;
 #[path = "../../harnesses/services.rs"]
 mod fuzz;
 mod handle;
+mod history;
 mod method;
 mod node;
 mod pipe;
+mod problems;
 mod proto;
 mod requirements;
 mod server;

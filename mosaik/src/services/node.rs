@@ -1,7 +1,7 @@
 //! The servers and clients of one node. Accepts the sessions that peers open.
 
 use std::{
-    sync::{Arc, Mutex, Once, Weak},
+    sync::{Arc, Mutex, Once, Weak, atomic::Ordering},
     time::Duration,
 };
 
@@ -10,7 +10,8 @@ use tokio_util::{sync::CancellationToken, task::task_tracker::TaskTrackerToken};
 use tracing::{debug, warn};
 
 use super::{
-    facts::{ClientFacts, ServerFacts},
+    facts::{ClientFacts, MethodFacts, ServerFacts},
+    history::Histories,
     method,
     pipe::Pipe,
     proto::message::{Description, Hello, Opening, Signature, Welcome},
@@ -45,6 +46,7 @@ pub(super) struct Node {
     state: Mutex<State>,
     pub(super) served: Mutex<Tallies>,
     pub(super) called: Mutex<Tallies>,
+    pub(super) histories: Mutex<Histories>,
     /// Cancelled when the network begins to shut down.
     pub(super) closing: CancellationToken,
     watching: Once,
@@ -84,6 +86,7 @@ impl Node {
             state: Mutex::default(),
             served: Mutex::default(),
             called: Mutex::default(),
+            histories: Mutex::default(),
             closing: CancellationToken::new(),
             watching: Once::new(),
         });
@@ -112,6 +115,9 @@ impl Node {
             Ok(()) => drop(state.offered.insert(name.clone(), server.clone())),
             Err(reason) => {
                 warn!(service = name, reason, "server refused");
+                server
+                    .is_refused
+                    .store(!self.is_closed(), Ordering::Relaxed);
                 server.refuse_calls(&reason);
             }
         }
@@ -189,6 +195,11 @@ impl Node {
         let clients = lock(&self.state).clients.clone();
         let clients = clients.iter().filter_map(|it| Some(it.upgrade()?.facts()));
         (servers, clients.collect())
+    }
+
+    /// For each service that this node calls, its methods at each server.
+    pub(super) fn asked(&self) -> VecMap<String, Vec<MethodFacts>> {
+        lock(&self.histories).facts(&self.mesh)
     }
 
     /// Opens a session with a server on this node. Returns the client's end, and the methods of a `Welcome`.

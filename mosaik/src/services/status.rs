@@ -1,36 +1,46 @@
 //! The part of a node's status that describes servers and clients.
 
-use super::facts::{ClientFacts, RouteFacts, ServerFacts};
+use super::{
+    facts::{ClientFacts, MethodFacts, RouteFacts, ServerFacts},
+    proto::episode::Extent,
+};
 use crate::{
     compact::{Order as _, VecMap},
-    status::{Calls, Client, Server},
+    status::{Calls, Client, Recent, Server, Severity},
 };
+
+/// The most pairs of method and server that a status lists for one service.
+const MAX_RECENT: usize = 1024;
 
 /// One item for each service that is offered, or that still has calls while it closes.
 pub(super) fn server_statuses(
     servers: Vec<ServerFacts>,
     mut calls: VecMap<String, Vec<Calls>>,
 ) -> Vec<Server> {
-    let mut loads = VecMap::<_, (usize, usize)>::new();
+    let mut merged = VecMap::<_, Server>::new();
     for server in servers {
         if server.is_online || server.running > 0 {
-            let load = loads.entry(server.service).or_default();
-            *load = (load.0 + server.running, load.1 + server.queued);
+            let all = merged.entry(server.service).or_default();
+            all.running += server.running;
+            all.queued += server.queued;
+            if server.is_online {
+                all.recent = recent(&server.methods);
+            }
         }
     }
-    let status = |(service, (running, queued))| Server {
+    let status = |(service, server)| Server {
         methods: calls.remove(&service).unwrap_or_default(),
         service,
-        running,
-        queued,
+        ..server
     };
-    loads.into_iter().map(status).collect()
+    merged.into_iter().map(status).collect()
 }
 
 /// One item for each service that has a client or was called.
 pub(super) fn client_statuses(
     clients: Vec<ClientFacts>,
     calls: VecMap<String, Vec<Calls>>,
+    asked: &VecMap<String, Vec<MethodFacts>>,
 ) -> Vec<Client> {
     let mut merged = VecMap::<_, Client>::new();
     for client in clients.into_iter().filter(|it| !it.has_ended) {
@@ -47,10 +57,34 @@ pub(super) fn client_statuses(
             merged.entry(service).or_default().methods = methods;
         }
     }
-    let status = |(service, mut client): (_, Client)| {
+    let status = |(service, mut client): (String, Client)| {
+        client.recent = recent(asked.get(&service).map_or(&[], Vec::as_slice));
         client.servers.order();
         client.servers.dedup();
         Client { service, ..client }
     };
     merged.into_iter().map(status).collect()
+}
+
+/// The methods with problems come first.
+fn recent(methods: &[MethodFacts]) -> Vec<Recent> {
+    let item = |it: &MethodFacts| {
+        let extents = [it.failing.map(|it| it.0), it.hung.map(|it| it.0)];
+        Recent {
+            server: it.server,
+            calls: it.counts.read(it.method),
+            hung: it.hung.map_or(0, |it| it.1),
+            severity: extents.into_iter().flatten().min().map(|it| match it {
+                Extent::All => Severity::Fault,
+                Extent::Part => Severity::Risk,
+            }),
+        }
+    };
+    let (mut listed, sound): (Vec<_>, Vec<_>) = methods
+        .iter()
+        .map(item)
+        .partition(|it| it.severity.is_some());
+    listed.extend(sound.into_iter().filter(|it| it.calls.latency.count() > 0));
+    listed.truncate(MAX_RECENT);
+    listed
 }

@@ -57,9 +57,10 @@ impl Tallies {
 
 /// The outcome under which a call is counted.
 pub(super) fn verdict<T>(result: &Result<T, Failure>) -> Verdict {
-    let Err(failure) = result else {
-        return Verdict::Ok;
-    };
+    result.as_ref().err().map_or(Verdict::Ok, of_failure)
+}
+
+pub(super) fn of_failure(failure: &Failure) -> Verdict {
     match failure.cause {
         Cause::Busy => Verdict::Busy,
         Cause::TimedOut => Verdict::TimedOut,

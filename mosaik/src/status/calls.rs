@@ -7,7 +7,10 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{latency::Stopwatch, node::Calls};
+use super::{
+    latency::{Latency, Stopwatch},
+    node::Calls,
+};
 
 /// How a call has ended. An error that the application's own code returns is an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +38,10 @@ impl Verdict {
         "cancelled",
         "failed",
     ];
+
+    pub(crate) fn is_error(self) -> bool {
+        !matches!(self, Self::Ok | Self::Cancelled)
+    }
 
     pub(crate) fn name(self) -> &'static str {
         Self::NAMES[self as usize]
@@ -68,6 +75,44 @@ impl Tally {
             method: method.into(),
             outcomes: (Verdict::NAMES.map(String::from).into_iter().zip(counts)).collect(),
             latency: self.latency.read(),
+        }
+    }
+}
+
+/// Collects [`Calls`] under a lock.
+#[derive(Debug, Default)]
+pub(crate) struct Counts {
+    counts: [u64; Verdict::NAMES.len()],
+    latency: Latency,
+}
+
+impl Counts {
+    pub(crate) fn record(&mut self, verdict: Verdict, took: Duration) {
+        self.counts[verdict as usize] += 1;
+        self.latency.record(took);
+    }
+
+    pub(crate) fn add(&mut self, other: &Self) {
+        for (count, more) in self.counts.iter_mut().zip(other.counts) {
+            *count += more;
+        }
+        self.latency.add(&other.latency);
+    }
+
+    pub(crate) fn of(&self, verdict: Verdict) -> u64 {
+        self.counts[verdict as usize]
+    }
+
+    /// Leaves out the outcomes that no call had.
+    pub(crate) fn read(&self, method: &str) -> Calls {
+        let counts = Verdict::NAMES
+            .into_iter()
+            .zip(self.counts)
+            .filter(|it| it.1 > 0);
+        Calls {
+            method: method.into(),
+            outcomes: counts.map(|(name, count)| (name.into(), count)).collect(),
+            latency: self.latency.clone(),
         }
     }
 }

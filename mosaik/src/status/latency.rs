@@ -7,7 +7,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-/// A histogram of durations since the start of a handle.
+/// A histogram of durations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -33,6 +33,12 @@ impl Latency {
             .fold(0, |sum, count| sum.saturating_add(*count))
     }
 
+    pub(super) fn record(&mut self, took: Duration) {
+        let (bucket, micros) = place(took);
+        self.counts[bucket] += 1;
+        self.micros = self.micros.saturating_add(micros);
+    }
+
     /// Adds the durations of another histogram.
     pub(crate) fn add(&mut self, other: &Self) {
         for (count, more) in self.counts.iter_mut().zip(other.counts) {
@@ -51,8 +57,7 @@ pub(crate) struct Stopwatch {
 
 impl Stopwatch {
     pub(crate) fn record(&self, took: Duration) {
-        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        let bucket = Latency::BOUNDS.partition_point(|bound| *bound < micros);
+        let (bucket, micros) = place(took);
         self.counts[bucket].fetch_add(1, Relaxed);
         self.micros.fetch_add(micros, Relaxed);
     }
@@ -63,6 +68,15 @@ impl Stopwatch {
             micros: self.micros.load(Relaxed),
         }
     }
+}
+
+/// The bucket of a duration, and its microseconds.
+fn place(took: Duration) -> (usize, u64) {
+    let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+    (
+        Latency::BOUNDS.partition_point(|bound| *bound < micros),
+        micros,
+    )
 }
 
 #[cfg(test)]

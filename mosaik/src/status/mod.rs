@@ -9,11 +9,11 @@ mod node;
 pub(crate) mod peer_text;
 pub(crate) mod text;
 
-pub(crate) use calls::{Tally, Timing, Verdict};
+pub(crate) use calls::{Counts, Tally, Timing, Verdict};
 pub use health::{Health, Kind, Problem, Severity, Subject};
 pub use latency::Latency;
 pub(crate) use latency::Stopwatch;
 pub use node::{
     Calls, Channel, Client, Consumer, Disk, Group, Link, Missing, NamedPeer, Obstacle, Producer,
-    Role, Route, Server, Share, Status, Voter,
+    Recent, Role, Route, Server, Share, Status, Voter,
 };

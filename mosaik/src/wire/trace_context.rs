@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 /// The longest `tracestate`, in bytes. The W3C recommendation asks to propagate at least 512.
 pub(crate) const MAX_STATE: usize = 512;
 
-/// The sampled span of a caller. It is boxed, because most calls have none.
+/// The span of a caller, sampled or not. It is boxed, because most calls have none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TraceContext(pub(crate) Box<Headers>);
 

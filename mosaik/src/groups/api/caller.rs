@@ -30,6 +30,7 @@ use crate::{
     metrics,
     rt::{self, Elapsed, Instant, PATIENCE},
     status::{Tally, Timing, Verdict},
+    trace::{RpcSpan, TraceContext},
     wire::{self, Rules, Unwritable},
 };
 
@@ -109,18 +110,21 @@ impl Caller {
             permit,
         } = self;
         let began = rt::now();
-        let mut timing = begin(&shared, &shared.commands, began)?;
+        let span = command_span(&shared);
+        let mut timing = begin(&shared, &shared.commands, began)
+            .inspect_err(|error| _ = conclude(&span, Some(error)))?;
         let finish = move |outputs: &[u8]| match lost_event::find(outputs) {
             Some(why) => Err(GroupError::Encoding(format!(
                 "the command was applied, but {why}"
             ))),
             None => finish(outputs),
         };
-        let mut pending_command = match count {
+        let pending_command = span.around(|| match count {
             1 if permit.is_none() => PendingCommand::of_one(shared.clone(), commands),
             _ => PendingCommand::new(shared.clone(), count, commands).map(|it| it.under(permit)),
-        }
-        .inspect_err(|_| _ = timing.end(Verdict::Failed))?;
+        });
+        let mut pending_command =
+            pending_command.inspect_err(|error| _ = timing.end(conclude(&span, Some(error))))?;
         let executed = {
             // Both waits share one future, because dropping the future loses its position in the
             // queue.
@@ -146,7 +150,7 @@ impl Caller {
             }
             Err(_) => Err(unsent(&shared, began, pending_command.waits_for_room())),
         };
-        metrics::command_ended(timing.end(verdict(result.as_ref().err())));
+        metrics::command_ended(timing.end(conclude(&span, result.as_ref().err())));
         result
     }
 
@@ -236,6 +240,19 @@ fn begin<'a>(
     };
     tally.record(verdict(Some(&error)), Duration::ZERO);
     Err(error)
+}
+
+fn command_span(shared: &GroupInner) -> RpcSpan {
+    let span = RpcSpan::client(TraceContext::current().as_ref(), shared.name(), "command");
+    span.set("mosaik.group", shared.name());
+    span
+}
+
+/// Notes the outcome of a command in its span, and returns it.
+fn conclude(span: &RpcSpan, error: Option<&GroupError>) -> Verdict {
+    let verdict = verdict(error);
+    span.set_outcome(verdict.name(), verdict.is_error());
+    verdict
 }
 
 /// The outcome under which a call is counted.

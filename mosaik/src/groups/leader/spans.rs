@@ -9,14 +9,14 @@ use crate::{
         },
     },
     status::Verdict,
-    trace::ServerSpan,
+    trace::RpcSpan,
 };
 
 /// One span for each traced call of an item.
 #[derive(Debug)]
 pub(crate) struct CommandSpans {
     /// Each span has the position of its call.
-    spans: Vec<(u32, ServerSpan)>,
+    spans: Vec<(u32, RpcSpan)>,
     /// Whether the item is a batch of calls, which can be applied in part.
     is_independent: bool,
 }
@@ -25,7 +25,7 @@ impl CommandSpans {
     pub(crate) fn start(group: &str, item: &Item, traces: &Traces) -> Self {
         let batch = item.batch();
         let spans = traces.calls().iter().map(|(at, parent)| {
-            let span = ServerSpan::new(parent, format_args!("{group}/command"));
+            let span = RpcSpan::server(parent, group, "command");
             span.set("mosaik.group", group);
             span.set("mosaik.commands", batch.as_ref().map_or(0, |it| it.count));
             (*at, span)

@@ -24,9 +24,10 @@ use crate::{
             message::{Cause, Failure, Outcome},
             repeat::{self, MAX_ATTEMPTS, Next},
         },
-        tallies::verdict,
+        tallies::{self, verdict},
     },
-    trace::TraceContext,
+    status::Verdict,
+    trace::{RpcSpan, TraceContext},
 };
 
 /// The mean delay before a repeat.
@@ -90,9 +91,15 @@ pub(super) struct Answered {
     pub(super) first: Option<Bytes>,
     lease: Arc<Lease>,
     method: usize,
+    span: RpcSpan,
 }
 
 impl Answered {
+    /// Notes that the caller has the answer, or all items.
+    pub(super) fn complete(&self) {
+        self.span.set_outcome(Verdict::Ok.name(), false);
+    }
+
     /// Decodes the answer, or an item.
     pub(super) async fn decode<T: Message>(&self, bytes: Bytes) -> Result<T, CallError> {
         let decoded = self.attempt.agreed.reading.decode(bytes, Outcome::Ran);
@@ -102,6 +109,8 @@ impl Answered {
     /// The error for a failure after the first answer.
     pub(super) fn error(&self, mut failure: Failure) -> CallError {
         failure.outcome = Outcome::Ran;
+        self.span
+            .set_outcome(tallies::of_failure(&failure).name(), true);
         error(
             &self.lease.0,
             self.method,
@@ -112,7 +121,7 @@ impl Answered {
 }
 
 impl Request {
-    pub(super) async fn run(self) -> Result<Answered, CallError> {
+    pub(super) async fn run(mut self) -> Result<Answered, CallError> {
         let (
             routes,
             Deadline {
@@ -120,6 +129,8 @@ impl Request {
                 at: deadline,
             },
         ) = (&*self.lease.0, self.deadline);
+        let span = routes.span(self.trace.as_ref(), self.method);
+        self.trace = span.context().or(self.trace);
         routes.note_call();
         let mut timing = routes.tallies[self.method].begin(began);
         let mut attempts = Attempts {
@@ -138,7 +149,14 @@ impl Request {
         };
         let raced = raced.unwrap_or_else(|| Err(attempts.time_out()));
         metrics::call_ended(timing.end(verdict(&raced)));
+        let server = raced
+            .as_ref()
+            .map_or(attempts.tried.last(), |it| Some(&it.0.session));
+        if let Some(server) = server.filter(|_| span.is_recorded()) {
+            span.set("mosaik.server", server.peer.short());
+        }
         let (attempt, first) = raced.map_err(|mut failure| {
+            span.set_outcome(tallies::of_failure(&failure).name(), true);
             failure.outcome = failure.outcome.max(attempts.outcome);
             error(
                 routes,
@@ -152,6 +170,7 @@ impl Request {
             first,
             lease: self.lease.clone(),
             method: self.method,
+            span,
         })
     }
 }
@@ -210,8 +229,24 @@ impl Attempts<'_> {
             };
             let attempt = self.running.remove(at);
             match ended {
-                Ok(first) => return Ok((attempt, first)),
+                Ok(first) => {
+                    self.probe_overtaken(at);
+                    return Ok((attempt, first));
+                }
                 Err(failure) => self.after(failure, attempt.agreed.is_idempotent).await?,
+            }
+        }
+    }
+
+    /// Cancels the first `count` attempts, which a hedge has overtaken, unless their servers are under suspicion.
+    fn probe_overtaken(&mut self, count: usize) {
+        let deadline = self.deadline;
+        for attempt in self.running.drain(..count) {
+            if attempt.session.histories[self.request.method].wants_probe(deadline) {
+                // The session records either result.
+                self.routes.tasks.spawn(async move {
+                    drop(rt::timeout_at(deadline, poll_fn(|cx| attempt.poll_next(cx))).await);
+                });
             }
         }
     }

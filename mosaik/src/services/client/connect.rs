@@ -9,8 +9,9 @@ use super::{
 use crate::{
     id::PeerId,
     mesh::{Admission, Claim, PeerTasks},
-    rt::{self, Backoff},
+    rt::{self, Backoff, lock},
     services::{
+        history,
         method::Declaration,
         node::OPEN_TIMEOUT,
         pipe::Pipe,
@@ -80,14 +81,7 @@ impl Drop for Supervisor {
 async fn keep_session(routes: Arc<Routes>, claim: Claim) {
     let (mesh, peer) = (&routes.node.mesh, claim.peer);
     let set = |route| routes.update(|it| drop(it.insert(peer, route)));
-    let offer = || {
-        let entry = if peer == mesh.me {
-            Some(mesh.discovery.me())
-        } else {
-            mesh.entry(&peer)
-        };
-        entry?.server(&routes.config.name)
-    };
+    let offer = || history::instance(mesh, &routes.config.name, peer);
     // The route goes under the lock of the claims, so it cannot take the route of the next claim with it.
     let is_offered = || {
         let is_offered = offer().is_some();
@@ -153,9 +147,12 @@ async fn open(routes: &Arc<Routes>, peer: PeerId) -> Result<Arc<Session>, Route>
     }
     let methods = routes.methods().iter().zip(opened.methods);
     let methods = methods.map(|(own, other)| agree(own, &other?)).collect();
+    let (node, options) = (&routes.node, routes.methods().iter().map(|it| it.options));
+    let histories = lock(&node.histories).get(&node.mesh, &routes.config.name, peer, options);
     let session = Arc::new(Session::new(
         peer,
         methods,
+        histories,
         opened.pipe.outbox.clone(),
         opened.round_trip,
     ));

@@ -189,10 +189,13 @@ impl Client {
             found.map_err(|why| failed(Failure::not_run(Cause::Misdeclared, why)))?;
         let timeout = self.timeout.or(declaration.options.timeout);
         let deadline = Deadline::after(timeout.unwrap_or(config.timeout));
+        let trace = TraceContext::current();
         let encoded =
             rt::timeout_at(deadline.at, declaration.encode(request, Outcome::DidNotRun)).await;
         let encoded = encoded.unwrap_or_else(|_| Err(deadline.missed(Outcome::DidNotRun)));
         if encoded.is_err() {
+            let span = self.lease.0.span(trace.as_ref(), method);
+            span.set_outcome(verdict(&encoded).name(), true);
             self.lease.0.tallies[method].record(verdict(&encoded), deadline.began.elapsed());
         }
         Ok(Request {
@@ -201,7 +204,7 @@ impl Client {
             target: self.target,
             deadline,
             fail_fast: config.fail_fast,
-            trace: TraceContext::current(),
+            trace,
             lease: self.lease,
         })
     }

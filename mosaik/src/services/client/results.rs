@@ -35,7 +35,10 @@ async fn answer<T: Message>(request: Request) -> Result<T, CallError> {
     let mut answered = request.run().await?;
     // The session accepts the end of a stream only for a stream, so the answer is there.
     let bytes = answered.first.take().unwrap_or_default();
-    answered.decode(bytes).await
+    answered
+        .decode(bytes)
+        .await
+        .inspect(|_| answered.complete())
 }
 
 /// The answer to a call. The call starts at the first poll, and dropping the future cancels it.
@@ -73,7 +76,10 @@ impl<T: Message> Answers<T> {
                     };
                     match bytes.map_err(|failure| answered.error(failure))? {
                         Some(bytes) => Ok(Some((answered.decode(bytes).await?, answered))),
-                        None => Ok(None),
+                        None => {
+                            answered.complete();
+                            Ok(None)
+                        }
                     }
                 });
             Ok(items)

@@ -24,6 +24,7 @@ use crate::{
         requirements::Requirements,
     },
     status::{Missing, Obstacle, Tally},
+    trace::{RpcSpan, TraceContext},
     wire,
 };
 
@@ -187,6 +188,15 @@ impl Routes {
         })
     }
 
+    /// Starts the client's span of a call.
+    pub(super) fn span(&self, parent: Option<&TraceContext>, method: usize) -> RpcSpan {
+        let (service, method) = (&self.config.name, self.methods()[method].options.name);
+        let span = RpcSpan::client(parent, service, method);
+        span.set("mosaik.service", service);
+        span.set("mosaik.method", method);
+        span
+    }
+
     pub(super) fn note_call(&self) {
         lock(&self.budget).note_call();
     }
@@ -285,7 +295,7 @@ impl Calling for Routes {
 
 impl Explained for Routes {
     fn explain(&self) -> ServiceExplanation {
-        ServiceExplanation::of_client(self.facts())
+        ServiceExplanation::of_client(self.facts(), &self.node.asked())
     }
 }
 

@@ -14,6 +14,7 @@ use crate::{
     id::PeerId,
     rt::{self, Instant, lock},
     services::{
+        history::{History, Sample},
         method::Reading,
         pipe::{MAX_BACKLOG, Outbox, Recipient},
         proto::{
@@ -24,6 +25,7 @@ use crate::{
             },
         },
     },
+    status::Verdict,
     trace::TraceContext,
 };
 
@@ -44,6 +46,8 @@ pub(super) struct Session {
     pub(super) peer: PeerId,
     /// For each method of the client: the agreement, or the reason why there is none.
     pub(super) methods: Vec<Result<Agreed, String>>,
+    /// One history for each method of the client.
+    pub(super) histories: Vec<Arc<History>>,
     outbox: Arc<Outbox>,
     began: Instant,
     state: Mutex<State>,
@@ -66,6 +70,9 @@ struct State {
 /// The messages that have arrived for one attempt.
 #[derive(Debug, Default)]
 struct Inbox {
+    method: usize,
+    /// The deadline, from the start of the session.
+    deadline: Duration,
     is_stream: bool,
     is_large: bool,
     /// The time of sending, until the first message arrives.
@@ -83,6 +90,7 @@ impl Session {
     pub(super) fn new(
         peer: PeerId,
         methods: Vec<Result<Agreed, String>>,
+        histories: Vec<Arc<History>>,
         outbox: Arc<Outbox>,
         round_trip: Duration,
     ) -> Self {
@@ -96,6 +104,7 @@ impl Session {
         Self {
             peer,
             methods,
+            histories,
             outbox,
             began: rt::now(),
             state: Mutex::new(state),
@@ -136,6 +145,8 @@ impl Session {
         }
         let (id, sent_at) = (state.next_id, now.duration_since(self.began));
         let inbox = Inbox {
+            method,
+            deadline: deadline.duration_since(self.began),
             is_stream: agreed.is_stream,
             is_large,
             sent_at: Some(sent_at),
@@ -182,6 +193,9 @@ impl Session {
     /// Closes the session, and fails all its calls.
     pub(super) fn end(&self, cause: Cause, reason: String) {
         self.fail(cause, reason, |_| true);
+        if cause == Cause::Disconnected {
+            self.histories.iter().for_each(|it| it.acquit());
+        }
     }
 
     /// Returns the reason once the session is closing.
@@ -241,6 +255,8 @@ impl Session {
         change(inbox);
         if let Some(sent_at) = inbox.sent_at.take() {
             let now = self.began.elapsed();
+            let sample = inbox.ending.as_ref().map_or(Verdict::Ok.into(), Sample::of);
+            self.record(inbox.method, sample, sent_at, now);
             match &inbox.ending {
                 Some(Err(_)) => state.load.failed(now),
                 _ => state.load.answered(now, now.saturating_sub(sent_at)),
@@ -251,6 +267,10 @@ impl Session {
             self.count_ending(state);
         }
         waker.into_iter().for_each(Waker::wake);
+    }
+
+    fn record(&self, method: usize, sample: Sample, sent_at: Duration, now: Duration) {
+        self.histories[method].record(sample, now.saturating_sub(sent_at), self.began + now);
     }
 
     fn count_ending(&self, state: &mut State) {
@@ -345,6 +365,11 @@ impl Attempt {
             None => {
                 if let Some(sent_at) = inbox.sent_at {
                     let now = session.began.elapsed();
+                    let verdict = match now < inbox.deadline {
+                        true => Verdict::Cancelled,
+                        false => Verdict::TimedOut,
+                    };
+                    session.record(inbox.method, verdict.into(), sent_at, now);
                     state.load.abandoned(now, now.saturating_sub(sent_at));
                 }
                 session.count_ending(&mut state);

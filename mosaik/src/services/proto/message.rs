@@ -83,7 +83,7 @@ pub(crate) enum ToServer {
         id: u64,
         cost: u64,
     },
-    /// A `Call` whose caller is in a sampled span.
+    /// A `Call` whose caller is in a span.
     TracedCall {
         id: u64,
         method: u32,

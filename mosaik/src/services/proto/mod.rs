@@ -1,5 +1,6 @@
 //! The messages and decisions of services, without I/O.
 
+pub(super) mod episode;
 pub(super) mod frame;
 pub(super) mod gate;
 pub(super) mod load;

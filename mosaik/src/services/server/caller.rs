@@ -3,8 +3,8 @@
 use std::{
     future::pending,
     sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        Arc, OnceLock,
+        atomic::{AtomicU8, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -29,18 +29,31 @@ struct State {
     peer: PeerId,
     /// `None` for an answer stream, whose caller enforces the deadline of the first item.
     deadline: Option<Instant>,
-    is_cancelled: AtomicBool,
+    method: &'static str,
+    /// The time at which the caller went away.
+    left: OnceLock<Instant>,
+    stage: AtomicU8,
     /// The cost of the items that the caller has not read.
     unread: AtomicU64,
     changed: Notify,
 }
 
+/// The progress of a call in its server.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Stage {
+    Queued,
+    Running,
+    Ended,
+}
+
 impl Caller {
-    pub(super) fn new(peer: PeerId, deadline: Option<Instant>) -> Self {
+    pub(super) fn new(peer: PeerId, method: &'static str, deadline: Option<Instant>) -> Self {
         Self(Arc::new(State {
             peer,
             deadline,
-            is_cancelled: false.into(),
+            method,
+            left: OnceLock::new(),
+            stage: (Stage::Queued as u8).into(),
             unread: 0.into(),
             changed: Notify::new(),
         }))
@@ -80,13 +93,28 @@ impl Caller {
         self.0.deadline
     }
 
+    pub(super) fn method(&self) -> &'static str {
+        self.0.method
+    }
+
+    pub(super) fn enter(&self, stage: Stage) {
+        self.0.stage.store(stage as u8, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_in(&self, stage: Stage) -> bool {
+        self.0.stage.load(Ordering::Relaxed) == stage as u8
+    }
+
     /// Whether the call was dropped before its deadline.
     pub(super) fn has_left_early(&self) -> bool {
-        self.is_dropped() && self.time_left().is_none_or(|left| left > JITTER)
+        self.0
+            .left
+            .get()
+            .is_some_and(|left| self.0.deadline.is_none_or(|it| *left + JITTER < it))
     }
 
     pub(super) fn cancel(&self) {
-        self.0.is_cancelled.store(true, Ordering::Release);
+        self.0.left.get_or_init(rt::now);
         self.0.changed.notify_waiters();
     }
 
@@ -104,8 +132,8 @@ impl Caller {
         self.0.changed.notify_waiters();
     }
 
-    fn is_dropped(&self) -> bool {
-        self.0.is_cancelled.load(Ordering::Acquire)
+    pub(super) fn is_dropped(&self) -> bool {
+        self.0.left.get().is_some()
     }
 
     async fn until(&self, holds: impl Fn() -> bool) {

@@ -17,10 +17,12 @@ use bytes::Bytes;
 use futures::{FutureExt as _, Stream, StreamExt as _, future::BoxFuture};
 use tracing::warn;
 
-use super::caller::Caller;
+use super::caller::{Caller, Stage};
 use crate::{
-    metrics, rt,
+    metrics,
+    rt::{self, Instant},
     services::{
+        history::History,
         method::{Declaration, Message, Method, Reading},
         pipe::Outbox,
         proto::{
@@ -29,7 +31,7 @@ use crate::{
         },
     },
     status::{Tally, Verdict},
-    trace::ServerSpan,
+    trace::RpcSpan,
 };
 
 /// A longer poll counts as blocking. tokio reads its sockets after 61 polls at the latest, so shorter polls delay
@@ -48,6 +50,7 @@ pub(crate) struct Handler {
     pub(crate) declaration: Arc<Declaration>,
     /// The server replaces this tally with the tally that its node keeps for the method.
     pub(crate) tally: Arc<Tally>,
+    pub(super) history: Arc<History>,
     start: Box<Start>,
     /// The number of coming polls that are expected to block.
     suspect_polls: AtomicU32,
@@ -81,7 +84,7 @@ impl Handler {
         handler: impl Fn(Caller, Req) -> F + Send + Sync + 'static,
     ) -> Result<Self, String> {
         Self::new(method, false, handler, async |shared, request| {
-            let (declaration, handler) = &*shared;
+            let (declaration, _, handler) = &*shared;
             let answer = handler(request.caller, request.payload.decode().await?).await;
             declaration.encode(answer, Outcome::Ran).await.map(Some)
         })
@@ -96,13 +99,16 @@ impl Handler {
         handler: impl Fn(Caller, Req, Items<Item>) -> F + Send + Sync + 'static,
     ) -> Result<Self, String> {
         Self::new(method, true, handler, async |shared, request| {
-            let (declaration, handler) = &*shared;
+            let (declaration, history, handler) = &*shared;
+            let began = rt::now();
             let arguments = request.payload.decode().await?;
             let items = Items {
                 id: request.id,
                 caller: request.caller.clone(),
                 outbox: request.outbox,
                 declaration: declaration.clone(),
+                history: history.clone(),
+                began,
                 ending: Ok(None),
                 item: PhantomData,
             };
@@ -110,7 +116,7 @@ impl Handler {
         })
     }
 
-    /// Erases the types. `run` gets the declaration and the application's `handler` for each call.
+    /// Erases the types. `run` gets the declaration, the history and the application's `handler` for each call.
     fn new<
         Req: Message,
         Res: Message,
@@ -120,12 +126,14 @@ impl Handler {
         method: Method<Req, Res>,
         is_stream: bool,
         handler: H,
-        run: impl Fn(Arc<(Arc<Declaration>, H)>, Request) -> F + Send + Sync + 'static,
+        run: impl Fn(Arc<(Arc<Declaration>, Arc<History>, H)>, Request) -> F + Send + Sync + 'static,
     ) -> Result<Self, String> {
         let declaration = Arc::new(Declaration::new::<Res, Req>(method.options, is_stream)?);
-        let shared = Arc::new((declaration.clone(), handler));
+        let history = History::new(method.options);
+        let shared = Arc::new((declaration.clone(), history.clone(), handler));
         Ok(Self {
             declaration,
+            history,
             tally: Arc::default(),
             start: Box::new(move |request| run(shared.clone(), request).boxed()),
             suspect_polls: 0.into(),
@@ -133,7 +141,7 @@ impl Handler {
     }
 
     /// Runs a call to its end. An idempotent handler is dropped when its caller goes away.
-    pub(super) async fn run(&self, request: Request, caller: &Caller, span: &ServerSpan) -> Ending {
+    pub(super) async fn run(&self, request: Request, caller: &Caller, span: &RpcSpan) -> Ending {
         let signature = &self.declaration.signature;
         let mut running = self.caught(|| (self.start)(request))?;
         let polled = poll_fn(|cx| {
@@ -156,13 +164,22 @@ impl Handler {
         self.caught(|| drop(running)).and(ending)
     }
 
-    /// Counts a call that has ended or was refused, and notes the outcome in its span.
-    pub(super) fn record(&self, verdict: Verdict, took: Duration, span: &ServerSpan) {
+    /// Counts a call that has ended, and notes the outcome in its span.
+    pub(super) fn record(&self, verdict: Verdict, took: Duration, span: &RpcSpan) {
         self.tally.record(verdict, took);
-        span.set_outcome(
-            verdict.name(),
-            !matches!(verdict, Verdict::Ok | Verdict::Cancelled),
-        );
+        span.set_outcome(verdict.name(), verdict.is_error());
+    }
+
+    pub(super) fn record_refusal(
+        &self,
+        caller: &Caller,
+        verdict: Verdict,
+        waited: Duration,
+        span: &RpcSpan,
+    ) {
+        caller.enter(Stage::Ended);
+        self.record(verdict, waited, span);
+        self.history.record(verdict.into(), waited, rt::now());
     }
 
     /// Polls a handler. If recent polls have blocked, the worker's other tasks move to another thread first.
@@ -227,6 +244,8 @@ pub struct Items<T> {
     caller: Caller,
     outbox: Arc<Outbox>,
     declaration: Arc<Declaration>,
+    history: Arc<History>,
+    began: Instant,
     ending: Ending,
     item: PhantomData<fn(T)>,
 }
@@ -249,7 +268,10 @@ impl<T: Message> Items<T> {
 
     async fn forward(&self, stream: impl Stream<Item = T>) -> Result<(), Failure> {
         let (mut stream, id, lane) = (pin!(stream), self.id, &self.outbox.bulk);
-        while let Some(item) = stream.next().await {
+        let mut next = stream.next().await;
+        self.history
+            .record(Verdict::Ok.into(), self.began.elapsed(), rt::now());
+        while let Some(item) = next {
             let payload = self.declaration.encode(item, Outcome::Ran).await?;
             // The items of a dropped stream stay queued, so credit alone does not limit the lane.
             lane.until(|it| it.small_len() as u64 <= STREAM_WINDOW)
@@ -266,6 +288,7 @@ impl<T: Message> Items<T> {
             if self.caller.is_cancelled() {
                 return Err(broken_stream());
             }
+            next = stream.next().await;
         }
         Ok(())
     }

@@ -33,7 +33,7 @@ use crate::{
         },
     },
     status::Verdict,
-    trace::{ServerSpan, TraceContext},
+    trace::{RpcSpan, TraceContext},
 };
 
 /// The unwritten bytes of a bulk lane at which methods with large answers are busy.
@@ -136,7 +136,7 @@ impl Drop for OpenSession {
         calls.closing = Some("the session has ended".into());
         let open = std::mem::take(&mut calls.open);
         drop(calls);
-        open.values().for_each(Caller::cancel);
+        open.into_values().for_each(|it| self.0.server.abandon(it));
         self.0.server.status.send_modify(|it| it.peers -= 1);
     }
 }
@@ -174,7 +174,8 @@ impl Session {
         };
         let is_stream = binding.handler.declaration.signature.is_stream;
         let arrived = rt::now();
-        let caller = Caller::new(self.peer, (!is_stream).then(|| arrived + timeout));
+        let name = binding.handler.declaration.options.name;
+        let caller = Caller::new(self.peer, name, (!is_stream).then(|| arrived + timeout));
         let closing = self.open(id, &caller)?;
         // The token comes first, so a closing server either waits for a peer's call or refuses it.
         let tracker = &self.server.calls_before_closing;
@@ -182,7 +183,9 @@ impl Session {
         let is_late = before_closing.is_none() && !self.is_local;
         let span = trace.map(|it| self.span(&it, binding)).unwrap_or_default();
         let refuse = |verdict, cause, reason: String| {
-            binding.handler.record(verdict, Duration::ZERO, &span);
+            binding
+                .handler
+                .record_refusal(&caller, verdict, Duration::ZERO, &span);
             self.reply(id, method, Err(Failure::not_run(cause, reason)));
         };
         if let Some(reason) = closing.or_else(|| is_late.then(|| CLOSING.into())) {
@@ -198,7 +201,7 @@ impl Session {
             },
             request: Request {
                 id,
-                caller,
+                caller: caller.clone(),
                 payload: Payload {
                     bytes: payload,
                     reading: binding.reading.clone(),
@@ -235,12 +238,12 @@ impl Session {
         Ok(calls.closing.clone())
     }
 
-    fn span(&self, parent: &TraceContext, binding: &Binding) -> ServerSpan {
+    fn span(&self, parent: &TraceContext, binding: &Binding) -> RpcSpan {
         let (service, method) = (
             &self.server.config.name,
             &binding.handler.declaration.signature.name,
         );
-        let span = ServerSpan::new(parent, format_args!("{service}/{method}"));
+        let span = RpcSpan::server(parent, service, method);
         span.set("mosaik.service", service);
         span.set("mosaik.method", method);
         span.set("mosaik.caller", self.peer.short());
@@ -286,7 +289,8 @@ impl Recipient for Session {
                 trace,
             } => self.call(id, method, timeout_micros, Some(trace), payload)?,
             ToServer::Cancel { id } => {
-                lock(&self.calls).open.remove(&id).inspect(Caller::cancel);
+                let open = lock(&self.calls).open.remove(&id);
+                open.into_iter().for_each(|it| self.server.abandon(it));
                 self.outbox.bulk.recall(id);
             }
             ToServer::Credit { id, cost } => {

@@ -1,22 +1,31 @@
 //! A server: its handlers, the calls within its limits, and its closing.
 
 use std::{
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 use tracing::warn;
 
-use super::handler::{Ending, Handler, Request};
+use super::{
+    caller::{Caller, Stage},
+    handler::{Ending, Handler, Request},
+};
 use crate::{
+    compact::Order as _,
     id::PeerId,
     rt::{self, Instant, Tasks, lock, watch},
     services::{
         condition::Status,
         explanation::{Explained, ServiceExplanation},
-        facts::ServerFacts,
+        facts::{MethodFacts, ServerFacts},
+        history::Sample,
         proto::{
+            episode::Extent,
             gate::{Demand, Gate, Limits},
             message::{Cause, Failure},
         },
@@ -24,12 +33,16 @@ use crate::{
         tallies::verdict,
     },
     status::Verdict,
-    trace::ServerSpan,
+    trace::RpcSpan,
 };
+
+/// A handler hangs if it still runs this long after its deadline.
+const HUNG: Duration = Duration::from_secs(10);
 
 /// The settings of a server.
 #[derive(Debug)]
 pub(crate) struct Config {
+    pub(crate) peer: PeerId,
     pub(crate) name: String,
     pub(crate) handlers: Vec<Arc<Handler>>,
     pub(crate) limits: Limits,
@@ -52,6 +65,11 @@ pub(crate) struct Server {
     gate: Mutex<Gate<Job>>,
     /// Why the server takes no calls.
     closed: Mutex<Option<String>>,
+    /// Whether a mistake of the program has kept the server from starting.
+    pub(crate) is_refused: AtomicBool,
+    /// The calls whose callers have gone. Each caller leaves at its deadline, so only these calls can hang.
+    /// The gate limits those that have not ended.
+    abandoned: Mutex<Vec<Caller>>,
 }
 
 /// A call within the limits of its server.
@@ -63,7 +81,7 @@ pub(super) struct Job {
     pub(super) reply_to: Arc<dyn ReplyTo>,
     pub(super) method: usize,
     pub(super) arrived: Instant,
-    pub(super) span: ServerSpan,
+    pub(super) span: RpcSpan,
     /// Counts the job in the server's `calls_before_closing`.
     pub(super) before_closing: Option<TaskTrackerToken>,
 }
@@ -88,6 +106,8 @@ impl Server {
             sessions: work.child(),
             work,
             closed: Mutex::default(),
+            is_refused: false.into(),
+            abandoned: Mutex::default(),
         }
     }
 
@@ -109,6 +129,7 @@ impl Server {
         let server = self.clone();
         self.work.spawn(async move {
             let (id, caller, began) = (job.request.id, job.request.caller.clone(), rt::now());
+            caller.enter(Stage::Running);
             let is_wanted = !caller.is_cancelled();
             let ending = match (is_wanted, job.demand.is_stream) {
                 (true, _) => job.handler.run(job.request, &caller, &job.span).await,
@@ -126,12 +147,31 @@ impl Server {
             };
             let ended = rt::now();
             job.handler.record(verdict, ended - job.arrived, &job.span);
+            caller.enter(Stage::Ended);
+            if let Some(sample) = sample(&caller, &ending, ended) {
+                job.handler
+                    .history
+                    .record(sample, ended - job.arrived, ended);
+            }
             // The place is free before the caller can send its next call.
             let next = lock(&server.gate).finish(job.demand, is_wanted.then(|| ended - began));
             job.reply_to.reply(id, job.method, ending);
             drop(job.before_closing);
             next.into_iter().for_each(|job| server.start(job));
         });
+    }
+
+    /// Cancels a call whose caller has gone, and watches its handler.
+    pub(super) fn abandon(&self, caller: Caller) {
+        caller.cancel();
+        let mut abandoned = lock(&self.abandoned);
+        if abandoned.len() == abandoned.capacity() {
+            abandoned.retain(|it| !it.is_in(Stage::Ended));
+            // The spare room makes the next sweep wait for equally many calls.
+            let len = abandoned.len();
+            abandoned.reserve(len);
+        }
+        abandoned.push(caller);
     }
 
     /// The numbers of running calls, queued calls and open streams.
@@ -150,15 +190,47 @@ impl Server {
             running,
             queued,
             streams,
+            is_refused: self.is_refused.load(Ordering::Relaxed),
+            methods: self.method_facts(),
         }
+    }
+
+    fn method_facts(&self) -> Vec<MethodFacts> {
+        let (mut hung, now) = (lock(&self.abandoned).clone(), rt::now());
+        hung.retain(|it| {
+            it.is_in(Stage::Running) && it.deadline().is_some_and(|it| it + HUNG <= now)
+        });
+        let is_full = hung.len() >= self.config.limits.concurrent;
+        let facts = |handler: &Arc<Handler>| {
+            let (options, history) = (handler.declaration.options, &handler.history);
+            let own = hung.iter().filter(|it| it.method() == options.name);
+            let extent = match own.clone().filter_map(Caller::deadline).max() {
+                None => None,
+                Some(_) if is_full => Some(Extent::All),
+                Some(_) if options.is_long_poll => None,
+                Some(latest) if history.has_answered_since(latest) => Some(Extent::Part),
+                Some(_) => Some(Extent::All),
+            };
+            MethodFacts {
+                hung: extent.map(|it| (it, own.count())),
+                ..history.facts(self.config.peer)
+            }
+        };
+        let mut methods: Vec<_> = self.config.handlers.iter().map(facts).collect();
+        methods.order_by(|a, b| a.method.cmp(b.method));
+        methods
     }
 
     /// Refuses the queued calls of a peer, so that they move to another server.
     pub(super) fn refuse_queued(&self, peer: PeerId, reason: &str) {
         let queued = lock(&self.gate).take_queued(peer, |job| job.demand.bytes);
         for job in queued {
-            job.handler
-                .record(Verdict::Unavailable, job.arrived.elapsed(), &job.span);
+            job.handler.record_refusal(
+                &job.request.caller,
+                Verdict::Unavailable,
+                job.arrived.elapsed(),
+                &job.span,
+            );
             let failure = Failure::not_run(Cause::Closing, reason);
             job.reply_to.reply(job.request.id, job.method, Err(failure));
         }
@@ -196,6 +268,19 @@ impl Server {
         let gate = std::mem::replace(&mut *lock(&self.gate), Gate::new(self.config.limits));
         drop(gate);
     }
+}
+
+/// The end of a call as its caller has seen it. The first item of a stream has its own sample.
+fn sample(caller: &Caller, ending: &Ending, now: Instant) -> Option<Sample> {
+    Some(match (verdict(ending), caller.deadline()) {
+        (Verdict::Panicked | Verdict::Failed, _) => Sample::of(ending),
+        (_, None) => return None,
+        _ if caller.has_left_early() => Verdict::Cancelled.into(),
+        // A hang has just ended, which must not begin a problem.
+        (_, Some(deadline)) if deadline + HUNG <= now => Sample::neutral(Verdict::TimedOut),
+        (_, Some(deadline)) if deadline <= now || caller.is_dropped() => Verdict::TimedOut.into(),
+        (verdict, _) => verdict.into(),
+    })
 }
 
 impl Explained for Server {

@@ -108,8 +108,15 @@ impl Ended {
         (ended, tracing::subscriber::set_default(subscriber))
     }
 
-    /// Waits for the child of `parent` with this outcome.
+    /// Waits for both spans of a call in `parent`, and returns the server's.
     async fn child(&self, parent: &SpanContext, outcome: &str) -> SpanData {
+        let client = self.side(parent, SpanKind::Client, outcome).await;
+        self.side(&client.span_context, SpanKind::Server, outcome)
+            .await
+    }
+
+    /// Waits for the child of `parent` with this outcome.
+    async fn side(&self, parent: &SpanContext, kind: SpanKind, outcome: &str) -> SpanData {
         let is_it = |it: &&SpanData| {
             it.parent_span_id == parent.span_id() && attribute(it, "mosaik.outcome") == outcome
         };
@@ -119,7 +126,20 @@ impl Ended {
             .unwrap();
         let child = spans.iter().find(is_it).unwrap().clone();
         assert_eq!(child.span_context.trace_id(), parent.trace_id());
-        assert_eq!(child.span_kind, SpanKind::Server);
+        assert_eq!(child.span_kind, kind);
+        let [system, service, method, error] =
+            ["rpc.system", "rpc.service", "rpc.method", "error.type"]
+                .map(|it| attribute(&child, it));
+        assert_eq!(system, "mosaik");
+        assert_eq!(child.name, format!("{service}/{method}"));
+        assert_eq!(
+            error,
+            if matches!(outcome, "ok" | "cancelled") {
+                ""
+            } else {
+                outcome
+            }
+        );
         child
     }
 
@@ -177,6 +197,10 @@ async fn trace_runs_from_gateway_through_service_to_leader() {
     // Neither an unsampled caller nor the spans of the nodes' own tasks start a trace.
     let unsampled = with_parent(&incoming(TraceFlags::NOT_SAMPLED, ""));
     within(shop.buy(1).with_context(unsampled)).await.unwrap();
+    assert_eq!(
+        seen.lock().unwrap().pop(),
+        Some(incoming(TraceFlags::NOT_SAMPLED, ""))
+    );
     within(shop.buy(1)).await.unwrap();
     assert!(seen.lock().unwrap().drain(..).all(|it| !it.is_valid()));
     assert_eq!(
@@ -234,7 +258,9 @@ async fn leader_records_each_command_on_each_route() {
         }
         assert!(is_batched, "route {route}");
     }
-    let is_applied = |it: &&SpanData| attribute(it, "mosaik.outcome") == "ok";
+    let is_applied = |it: &&SpanData| {
+        it.span_kind == SpanKind::Server && attribute(it, "mosaik.outcome") == "ok"
+    };
     let spans = ended.0.borrow().clone();
     let parents = spans.iter().filter(is_applied).map(|it| it.parent_span_id);
     assert_eq!(parents.collect::<HashSet<_>>().len(), 5 * 30);
@@ -260,4 +286,36 @@ async fn node_without_exporter_forwards_context() {
     within(call).await.unwrap();
     let expected = incoming(TraceFlags::SAMPLED, &entries[..2].join(","));
     assert_eq!(*seen.lock().unwrap(), [expected]);
+}
+
+#[tokio::test]
+async fn sampling_decision_holds_through_nested_calls() {
+    let (ended, _subscriber) = Ended::record();
+    let network = node(&unique("sampling"), &[]).await;
+    let services = network.services();
+    let _back = services.serve("back", |(): ()| async {}.instrument(info_span!("work")));
+    let back = services.client::<(), ()>("back");
+    let _front = services.serve("front", move |(): ()| {
+        back.call(()).instrument(info_span!("work"))
+    });
+    let front = services.client::<(), Result<(), mosaik::services::CallError>>("front");
+    for (flags, spans) in [(TraceFlags::NOT_SAMPLED, 0), (TraceFlags::SAMPLED, 2)] {
+        let call = front
+            .call(())
+            .with_context(with_parent(&incoming(flags, "")));
+        within(call).await.unwrap().unwrap();
+        assert_eq!(ended.count("work"), spans);
+    }
+}
+
+#[tokio::test]
+async fn client_records_calls_that_reach_no_server() {
+    let (ended, _subscriber) = Ended::record();
+    let network = node(&unique("no server"), &[]).await;
+    let shop = Shop::client(&network);
+    let (request, _) = traced(shop.with_timeout(SLOW).buy(1)).await;
+    let failed = ended.side(&request, SpanKind::Client, "unavailable").await;
+    assert_eq!(failed.status, Status::error("unavailable"));
+    let (request, _) = traced(tokio::time::timeout(SLOW, shop.buy(1))).await;
+    ended.side(&request, SpanKind::Client, "cancelled").await;
 }

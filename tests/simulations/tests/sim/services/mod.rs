@@ -2,6 +2,7 @@
 
 mod endings;
 mod faults;
+mod health;
 mod load;
 mod outcomes;
 mod versions;

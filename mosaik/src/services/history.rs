@@ -1,0 +1,243 @@
+//! The recent calls of one method at one server. The server keeps a history, and so does each node that calls it.
+
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use super::{
+    facts::MethodFacts,
+    method::MethodOptions,
+    proto::{
+        episode::{Episode, SETTLING, Symptom},
+        message::{Cause, Failure},
+    },
+    tallies::verdict,
+};
+use crate::{
+    compact::VecMap,
+    id::PeerId,
+    mesh::Mesh,
+    rt::{self, Instant, lock},
+    status::{Counts, Verdict},
+};
+
+/// The last minute consists of `SLOTS` periods of `SLOT_SECS` seconds.
+const SLOTS: u64 = 6;
+const SLOT_SECS: u64 = 10;
+
+#[derive(Debug)]
+pub(super) struct History {
+    options: MethodOptions,
+    origin: Instant,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The periods that had calls, each with its number. The oldest comes first.
+    slots: VecDeque<(u64, Counts)>,
+    episode: Option<Episode>,
+    last_answer: Option<Instant>,
+    /// From this time on, an attempt that loses against its hedge continues.
+    next_probe: Option<Instant>,
+}
+
+/// The end of a call, and its evidence against the server.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sample {
+    verdict: Verdict,
+    symptom: Option<Symptom>,
+}
+
+impl Sample {
+    pub(super) fn of<T>(ending: &Result<T, Failure>) -> Self {
+        let mut sample = Self::from(verdict(ending));
+        // A request that cannot be decoded is no symptom, because that is usual during a deployment.
+        if let Err(Failure {
+            cause: Cause::TooLarge | Cause::Unencodable,
+            ..
+        }) = ending
+        {
+            sample.symptom = Some(Symptom::Unsendable);
+        }
+        sample
+    }
+
+    /// A call that is counted, but says nothing about the server's present health.
+    pub(super) fn neutral(verdict: Verdict) -> Self {
+        Self {
+            verdict,
+            symptom: None,
+        }
+    }
+}
+
+impl From<Verdict> for Sample {
+    fn from(verdict: Verdict) -> Self {
+        let symptom = match verdict {
+            Verdict::Panicked => Some(Symptom::Panics),
+            Verdict::TimedOut => Some(Symptom::Timeouts),
+            Verdict::Busy => Some(Symptom::Busy),
+            Verdict::Ok | Verdict::Unavailable | Verdict::Cancelled | Verdict::Failed => None,
+        };
+        Self { verdict, symptom }
+    }
+}
+
+impl History {
+    pub(super) fn new(options: MethodOptions) -> Arc<Self> {
+        Arc::new(Self {
+            options,
+            origin: rt::now(),
+            state: Mutex::default(),
+        })
+    }
+
+    pub(super) fn record(&self, mut sample: Sample, took: Duration, now: Instant) {
+        if self.options.is_long_poll && sample.verdict == Verdict::TimedOut {
+            sample = Verdict::Cancelled.into();
+        }
+        let age = now.duration_since(self.origin);
+        let (number, mut state) = (age.as_secs() / SLOT_SECS, lock(&self.state));
+        if state.slots.back().is_none_or(|it| it.0 < number) {
+            state.slots.retain(|it| it.0 + SLOTS > number);
+            state.slots.push_back((number, Counts::default()));
+        }
+        if let Some((_, counts)) = state.slots.back_mut() {
+            counts.record(sample.verdict, took);
+        }
+        if let Some(symptom) = sample.symptom {
+            state
+                .episode
+                .get_or_insert(Episode::new(symptom, age))
+                .fail(symptom, age);
+        } else if sample.verdict == Verdict::Ok {
+            (state.last_answer, state.next_probe) = (Some(now), None);
+            state.episode.take_if(|it| it.answer(age));
+        }
+    }
+
+    /// Drops the evidence against a server that was dead or cut off.
+    pub(super) fn acquit(&self) {
+        lock(&self.state).episode = None;
+    }
+
+    /// Notes that an attempt has lost against its hedge. Returns whether it should continue until `deadline`.
+    ///
+    /// If all attempts were cancelled, nothing would tell a hung server from a distant server.
+    pub(super) fn wants_probe(&self, deadline: Instant) -> bool {
+        let (now, mut state) = (rt::now(), lock(&self.state));
+        let is_due = *state.next_probe.get_or_insert(now + SETTLING) <= now;
+        if is_due {
+            state.next_probe = Some(deadline);
+        }
+        is_due
+    }
+
+    pub(super) fn has_answered_since(&self, time: Instant) -> bool {
+        lock(&self.state).last_answer > Some(time)
+    }
+
+    pub(super) fn facts(&self, server: PeerId) -> MethodFacts {
+        let (age, mut counts) = (self.origin.elapsed(), Counts::default());
+        let state = lock(&self.state);
+        let slots = state
+            .slots
+            .iter()
+            .filter(|it| it.0 + SLOTS > age.as_secs() / SLOT_SECS);
+        slots.for_each(|it| counts.add(&it.1));
+        let failures = [
+            Verdict::Busy,
+            Verdict::TimedOut,
+            Verdict::Panicked,
+            Verdict::Failed,
+        ];
+        let failed = failures.into_iter().map(|it| counts.of(it)).sum();
+        MethodFacts {
+            server,
+            method: self.options.name,
+            failing: state
+                .episode
+                .and_then(|it| it.judge(age, failed, counts.of(Verdict::Ok))),
+            counts,
+            hung: None,
+        }
+    }
+}
+
+/// The histories of a node's clients. They outlive the handles, and end with the server's offer.
+#[derive(Debug, Default)]
+pub(super) struct Histories(VecMap<String, VecMap<PeerId, Offered>>);
+
+#[derive(Debug, Default)]
+struct Offered {
+    /// The number by which the catalog tells this server from its successor.
+    instance: Option<u64>,
+    methods: VecMap<&'static str, Arc<History>>,
+}
+
+impl Histories {
+    /// The histories that all sessions with a server share, one for each of `methods`.
+    pub(super) fn get(
+        &mut self,
+        mesh: &Mesh,
+        service: &str,
+        server: PeerId,
+        methods: impl Iterator<Item = MethodOptions>,
+    ) -> Vec<Arc<History>> {
+        let instance = instance(mesh, service, server);
+        let known = self.0.get(service).and_then(|it| it.get(&server));
+        if known.is_none_or(|it| it.instance != instance) {
+            self.prune(mesh);
+        }
+        let offered = self
+            .0
+            .entry(service.into())
+            .or_default()
+            .entry(server)
+            .or_default();
+        offered.instance = instance;
+        let history = |it: MethodOptions| {
+            offered
+                .methods
+                .entry(it.name)
+                .or_insert_with(|| History::new(it))
+                .clone()
+        };
+        methods.map(history).collect()
+    }
+
+    /// The facts of each service.
+    pub(super) fn facts(&mut self, mesh: &Mesh) -> VecMap<String, Vec<MethodFacts>> {
+        self.prune(mesh);
+        let mut all = VecMap::<_, Vec<_>>::new();
+        for (service, servers) in &self.0 {
+            let facts = all.entry(service.clone()).or_default();
+            for (server, offered) in servers {
+                facts.extend(offered.methods.values().map(|it| it.facts(*server)));
+            }
+        }
+        all
+    }
+
+    fn prune(&mut self, mesh: &Mesh) {
+        self.0.retain(|service, servers| {
+            servers.retain(|server, offered| match instance(mesh, service, *server) {
+                // A session can outlast a gap in the catalog.
+                None => offered.methods.values().any(|it| Arc::strong_count(it) > 1),
+                instance => instance == offered.instance,
+            });
+            !servers.is_empty()
+        });
+    }
+}
+
+/// The number of a peer's present offer of a service.
+pub(super) fn instance(mesh: &Mesh, service: &str, peer: PeerId) -> Option<u64> {
+    match peer == mesh.me {
+        true => mesh.discovery.me().server(service),
+        false => mesh.entry(&peer)?.server(service),
+    }
+}

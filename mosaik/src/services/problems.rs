@@ -1,0 +1,102 @@
+//! Words the problems of servers. A server and its clients use the same words, so that a survey lists each once.
+//!
+//! The message of a panic may hold user data, which a status must not.
+
+use super::{
+    facts::{MethodFacts, ServerFacts},
+    proto::episode::{Extent, Symptom},
+};
+use crate::{
+    compact::VecMap,
+    status::{Kind, Problem, Subject},
+};
+
+/// The number of methods that a problem names.
+const MAX_NAMED: usize = 3;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Trouble {
+    Hung,
+    Failing(Symptom),
+}
+
+pub(super) fn of_server(server: &ServerFacts) -> Vec<Problem> {
+    match &server.closed {
+        None => of_methods(&server.service, &server.methods),
+        Some(reason) if server.is_refused => {
+            let cause = format!("a server was refused: {reason}");
+            vec![Subject::new(Kind::Service, &server.service).fault(cause, "correct the program")]
+        }
+        Some(_) => Vec::new(),
+    }
+}
+
+/// The methods of one server that have the same trouble share a problem.
+pub(super) fn of_methods(service: &str, methods: &[MethodFacts]) -> Vec<Problem> {
+    let mut found = VecMap::<_, Vec<_>>::new();
+    for it in methods {
+        let hung = it.hung.map(|(extent, _)| (extent, Trouble::Hung));
+        let failing = it
+            .failing
+            .map(|(extent, symptom)| (extent, Trouble::Failing(symptom)));
+        for (extent, trouble) in hung.into_iter().chain(failing) {
+            found
+                .entry((it.server, extent, trouble))
+                .or_default()
+                .push(it.method);
+        }
+    }
+    let subject = Subject::new(Kind::Service, service);
+    let problems = found.iter().map(|((server, extent, trouble), methods)| {
+        let [noun, verb, remedy] = words(*trouble);
+        let cause = format!(
+            "{noun} of {} {verb} at server {}",
+            listed(methods),
+            server.short()
+        );
+        match extent {
+            Extent::All => subject.fault(cause, remedy),
+            Extent::Part => subject.risk(format!("some {cause}"), remedy),
+        }
+    });
+    problems.collect()
+}
+
+fn words(trouble: Trouble) -> [&'static str; 3] {
+    let Trouble::Failing(symptom) = trouble else {
+        return [
+            "handlers",
+            "hang",
+            "they run long past their deadline: find what they wait for, or restart the server",
+        ];
+    };
+    match symptom {
+        Symptom::Panics => ["handlers", "panic", "find the panic in the server's log"],
+        Symptom::Timeouts => [
+            "calls",
+            "time out",
+            "find what the handlers wait for; if they wait on purpose, declare the method a `long_poll`",
+        ],
+        Symptom::Busy => [
+            "calls",
+            "are refused as busy",
+            "start further servers, or raise the server's limits",
+        ],
+        Symptom::Unsendable => [
+            "answers",
+            "cannot be sent",
+            "correct the program; the caller's error has the reason",
+        ],
+    }
+}
+
+fn listed(methods: &[&str]) -> String {
+    let mut names: Vec<_> = methods
+        .iter()
+        .take(MAX_NAMED)
+        .map(|it| format!("`{it}`"))
+        .collect();
+    names
+        .extend((methods.len() > MAX_NAMED).then(|| format!("{} more", methods.len() - MAX_NAMED)));
+    names.join(", ")
+}

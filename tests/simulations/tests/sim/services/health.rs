@@ -1,0 +1,286 @@
+//! A service has a problem while it needs an operator, and at no other time.
+
+use mosaik::services::Method;
+
+use super::*;
+
+/// A handler's time that no test outlasts, in milliseconds.
+const FOR_EVER: u32 = 100_000_000;
+const NONE: [&str; 0] = [];
+
+impl Venues<'_> {
+    fn server(&self, number: usize) -> &Network {
+        &self.servers[number].as_ref().unwrap().0
+    }
+
+    /// The problems of a node, with the numbers of the servers in place of their ids or names.
+    fn problems(&self, node: &Network) -> Vec<String> {
+        let health = node.health();
+        assert!(health.is_ready);
+        let lines = health
+            .problems
+            .iter()
+            .map(|it| format!("{}: {}", it.severity, it.cause));
+        let number = |line: String, (at, host): (usize, &Host)| match line.split_once("at server ")
+        {
+            Some((start, server)) if server.ends_with(&host.peer().short()) => {
+                format!("{start}at server {at}")
+            }
+            _ => line,
+        };
+        lines
+            .map(|line| self.hosts.iter().enumerate().fold(line, number))
+            .collect()
+    }
+
+    /// Checks the problems of the client and of the first server.
+    #[track_caller]
+    fn both_report(&self, expected: &[&str]) {
+        assert_eq!(self.problems(&self.node), expected, "client");
+        assert_eq!(self.problems(self.server(0)), expected, "server");
+    }
+}
+
+#[test]
+fn full_server_is_a_fault_until_its_handlers_end() {
+    simulate(async |world| {
+        let mut venues = Venues::empty(world, 1).await;
+        venues.serve_with(0, false, |it| it.max_concurrent(2)).await;
+        venues.client.when().online().await;
+        let client = venues.client.with_timeout(SECOND);
+        join_all([0, 1].map(|id| client.buy(id, 20_500))).await;
+        for _ in 0..15 {
+            client.quote(2, 0).await.unwrap_err();
+        }
+        assert_eq!(
+            venues.problems(venues.server(0)),
+            ["fault: handlers of `buy` hang at server 0"]
+        );
+        assert_eq!(
+            venues.problems(&venues.node),
+            ["fault: calls of `quote` time out at server 0"]
+        );
+        assert_eq!(venues.server(0).status().servers[0].recent[0].hung, 2);
+        assert!(client.explain().to_string().contains("time out"));
+        venues.client.quote(3, 1).await.unwrap();
+        venues.both_report(&NONE);
+    });
+}
+
+#[test]
+fn single_hung_handler_is_a_risk_among_answers() {
+    simulate(async |world| {
+        let venues = Venues::start(world, 1).await;
+        timeout(SECOND, venues.client.buy(0, 40_000))
+            .await
+            .unwrap_err();
+        sleep(SECOND * 30).await;
+        assert_eq!(
+            venues.problems(venues.server(0)),
+            ["fault: handlers of `buy` hang at server 0"]
+        );
+        venues.client.buy(1, 0).await.unwrap();
+        assert_eq!(
+            venues.problems(venues.server(0)),
+            ["risk: some handlers of `buy` hang at server 0"]
+        );
+        sleep(SECOND * 10).await;
+        venues.both_report(&NONE);
+    });
+}
+
+#[test]
+fn panicking_server_is_named_until_it_is_replaced() {
+    simulate(async |world| {
+        let mut venues = Venues::empty(world, 2).await;
+        venues.serve_with(0, true, |it| it).await;
+        venues.serve(1).await;
+        for id in 0..60 {
+            sleep(SECOND).await;
+            venues.client.quote(id, 0).await.unwrap();
+        }
+        venues.both_report(&["fault: handlers of `quote` panic at server 0"]);
+        assert_eq!(venues.problems(venues.server(1)), NONE);
+        venues.shut_down(0).await;
+        venues.serve(0).await;
+        venues.client.when().at_least(2).await;
+        venues.both_report(&NONE);
+    });
+}
+
+#[test]
+fn fault_lasts_between_rare_calls_of_new_clients() {
+    simulate(async |world| {
+        let venues = Venues::start(world, 1).await;
+        let fault = ["fault: calls of `quote` time out at server 0"];
+        for expected in [&NONE[..], &fault, &fault] {
+            Venue::client(&venues.node)
+                .quote(0, FOR_EVER)
+                .await
+                .unwrap_err();
+            venues.client.buy(1, 0).await.unwrap();
+            sleep(SECOND * 200).await;
+            venues.both_report(expected);
+        }
+        venues.client.quote(2, 0).await.unwrap();
+        venues.both_report(&NONE);
+    });
+}
+
+#[test]
+fn share_of_timeouts_decides_on_risk() {
+    let risk = ["risk: some calls of `quote` time out at server 0"];
+    for (one_in, expected) in [(5, &risk[..]), (50, &NONE)] {
+        simulate(async |world| {
+            let venues = Venues::start(world, 1).await;
+            let client = venues.client.with_timeout(MS * 200);
+            for id in 0..200 {
+                let hangs = id % one_in == 0;
+                let answer = client.quote(id, if hangs { FOR_EVER } else { 100 }).await;
+                assert_eq!(answer.is_err(), hangs);
+            }
+            venues.both_report(expected);
+            let calls = &venues.node.status().clients[0].recent[0].calls;
+            assert_eq!(calls.outcomes["timed_out"], 200 / one_in);
+            sleep(SECOND * 31).await;
+            venues.both_report(&NONE);
+            sleep(SECOND * 30).await;
+            assert_eq!(venues.node.status().clients[0].recent, []);
+        });
+    }
+}
+
+#[test]
+fn hedges_hide_a_slow_server_but_no_hung_server() {
+    const ASK: Method<(), ()> = Method::new("ask")
+        .idempotent()
+        .hedge(Duration::from_millis(20));
+    let fault = ["fault: calls of `ask` time out at server 0"];
+    for (millis, expected) in [(FOR_EVER, &fault[..]), (300, &NONE)] {
+        simulate(async |world| {
+            let venues = Venues::start(world, 2).await;
+            let _servers = [(0, millis), (1, 1)].map(|(number, millis)| {
+                let server = venues.server(number).services().server_builder("hedged");
+                server.call(ASK, move |_, ()| sleep(MS * millis)).serve()
+            });
+            let client = venues
+                .node
+                .services()
+                .client_builder("hedged")
+                .call(ASK)
+                .build();
+            for _ in 0..100 {
+                client.call(ASK, ()).await.unwrap();
+                sleep(SECOND).await;
+            }
+            venues.both_report(expected);
+        });
+    }
+}
+
+struct Inbox;
+
+#[mosaik::service(name = "inbox", timeout = "1s")]
+impl Inbox {
+    #[call(long_poll)]
+    async fn wait(&self) {
+        std::future::pending::<()>().await;
+    }
+
+    #[call]
+    fn refuse(&self) -> Result<(), String> {
+        Err("no".into())
+    }
+}
+
+#[test]
+fn ordinary_use_is_no_problem() {
+    simulate(async |world| {
+        let venues = Venues::start(world, 1).await;
+        let (_serving, inbox) = (Inbox.serve(venues.server(0)), Inbox::client(&venues.node));
+        inbox.when().online().await;
+        let (client, mut open) = (&venues.client, venues.client.depth(0, 100_000));
+        open.recv().await.unwrap();
+        let others = async {
+            for _ in 0..25 {
+                inbox.wait().await.unwrap_err();
+                inbox.refuse().await.unwrap().unwrap_err();
+                timeout(SECOND, client.quote(1, FOR_EVER))
+                    .await
+                    .unwrap_err();
+                timeout(SECOND, client.buy(2, 25_000)).await.unwrap_err();
+                venues.both_report(&NONE);
+            }
+        };
+        tokio::join!(client.with_timeout(SECOND * 90).buy(3, 80_000), others)
+            .0
+            .unwrap();
+    });
+}
+
+#[test]
+fn restarts_and_a_kill_leave_no_problem() {
+    simulate(async |world| {
+        let mut venues = Venues::start(world, 2).await;
+        let (client, node) = (venues.client.with_timeout(SECOND), venues.node.clone());
+        let calls = async {
+            for _ in 0..100 {
+                join_all((0..8).map(|id| client.buy(id, 300))).await;
+                assert_eq!(node.health().problems, []);
+            }
+        };
+        let deployment = async {
+            for number in 0..2 {
+                venues.shut_down(number).await;
+                venues.serve(number).await;
+                sleep(SECOND * 5).await;
+            }
+            venues.hosts[0].kill().await;
+        };
+        tokio::join!(calls, deployment);
+    });
+}
+
+#[test]
+fn busy_server_is_a_problem_only_if_it_lasts() {
+    simulate(async |world| {
+        let mut venues = Venues::empty(world, 1).await;
+        venues
+            .serve_with(0, false, |it| it.max_concurrent(1).max_queued(0))
+            .await;
+        let burst = || join_all((0..9).map(|id| venues.client.buy(id, 3000)));
+        burst().await;
+        venues.both_report(&NONE);
+        burst().await;
+        burst().await;
+        venues.both_report(&["risk: some calls of `buy` are refused as busy at server 0"]);
+    });
+}
+
+#[test]
+fn stream_without_first_item_is_a_fault_at_the_client() {
+    simulate(async |world| {
+        let venues = Venues::start(world, 1).await;
+        for id in 0..3 {
+            venues
+                .client
+                .buy_and_watch(id, FOR_EVER)
+                .recv()
+                .await
+                .unwrap_err();
+        }
+        assert_eq!(
+            venues.problems(&venues.node),
+            ["fault: calls of `buy_and_watch` time out at server 0"]
+        );
+    });
+}
+
+#[test]
+fn refused_server_is_a_fault() {
+    simulate(async |world| {
+        let venues = Venues::start(world, 1).await;
+        let [_first, _second] = [(); 2].map(|()| Inbox.serve(&venues.node));
+        assert!(venues.problems(&venues.node)[0].starts_with("fault: a server was refused"));
+    });
+}
