@@ -31,6 +31,7 @@ mod formats;
 mod groups;
 mod import;
 mod input;
+mod methods;
 mod names;
 mod networks;
 mod node;

@@ -1,9 +1,10 @@
-//! The tables of nodes, topics, services and groups that `status` prints and `top` draws. All cells are escaped.
+//! The tables of nodes, topics, services, groups and methods that `status` prints and `top` draws. All cells are escaped.
 
 use indicatif::HumanBytes;
 use ratatui::text::Span;
 
 use crate::{
+    cli::methods,
     compact::{Order as _, VecMap, VecSet},
     id::PeerId,
     insight::{Calls, Finding, Kind, Node, Offers, Role, Severity, Silence, Status, Survey},
@@ -25,6 +26,8 @@ pub(super) struct Row {
     pub(super) cells: Vec<String>,
     /// The most urgent problem of the row's subject.
     pub(super) worst: Option<Severity>,
+    /// The row's place among equally urgent rows, ahead of its name.
+    rank: usize,
     rate: f64,
     lag: u64,
 }
@@ -41,9 +44,12 @@ pub(super) enum Order {
 impl Table {
     pub(super) fn sort(&mut self, order: Order) {
         self.rows.order_by(|a, b| match order {
-            Order::Urgency => {
-                (a.worst.is_none(), a.worst, &a.cells).cmp(&(b.worst.is_none(), b.worst, &b.cells))
-            }
+            Order::Urgency => (a.worst.is_none(), a.worst, a.rank, &a.cells).cmp(&(
+                b.worst.is_none(),
+                b.worst,
+                b.rank,
+                &b.cells,
+            )),
             Order::Rate => b.rate.total_cmp(&a.rate),
             Order::Lag => b.lag.cmp(&a.lag),
         });
@@ -103,7 +109,7 @@ pub(super) fn problem_lines(
 }
 
 /// With an earlier survey the tables show rates, and without one totals.
-pub(super) fn all(now: &Survey, before: Option<&Survey>) -> [Table; 4] {
+pub(super) fn all(now: &Survey, before: Option<&Survey>) -> Vec<Table> {
     let before = before.map(|it| {
         it.statuses()
             .map(|(node, status)| (node.peer, status))
@@ -114,7 +120,28 @@ pub(super) fn all(now: &Survey, before: Option<&Survey>) -> [Table; 4] {
         before,
         problems: now.problems(),
     };
-    [view.nodes(), view.topics(), view.services(), view.groups()]
+    let mut tables = vec![view.nodes(), view.topics(), view.services(), view.groups()];
+    tables.extend(Some(of_methods(now)).filter(|it| !it.rows.is_empty()));
+    tables
+}
+
+fn of_methods(survey: &Survey) -> Table {
+    let row = |(rank, row): (usize, methods::Row)| Row {
+        cells: row.cells.map(|cell| escaped(&cell)).into(),
+        worst: row.worst,
+        rank,
+        rate: row.calls as f64,
+        lag: row.micros,
+    };
+    Table {
+        title: "Methods",
+        headers: methods::HEADERS.map(str::to_uppercase).into(),
+        rows: methods::rows(survey)
+            .into_iter()
+            .enumerate()
+            .map(row)
+            .collect(),
+    }
 }
 
 struct View<'a> {
@@ -163,6 +190,7 @@ impl View<'_> {
             Row {
                 cells: cells.map(|cell| escaped(&cell)).into(),
                 worst: own.map(|it| it.problem.severity),
+                rank: 0,
                 rate,
                 lag,
             }
@@ -240,7 +268,12 @@ impl View<'_> {
                 sum(servers.flat_map(|it| &it.methods).map(counts))
             };
             let rate = self.total(&|status| count(status, |calls| calls.latency.count()));
-            let failed = self.total(&|status| count(status, failures));
+            let at_callers = self.total(&|status| {
+                let clients = named(&status.clients, |it| &it.service, name);
+                sum(clients.flat_map(|it| &it.methods).map(failures))
+            });
+            // A hung server counts no failure.
+            let failed = at_callers.max(self.total(&|status| count(status, failures)));
             let servers = self.each(|it| &it.servers).filter(|it| it.service == name);
             let queued = sum(servers.map(|it| it.queued as u64));
             let clients = self
@@ -362,6 +395,7 @@ impl View<'_> {
         Row {
             cells: cells.map(|cell| escaped(&cell)).collect(),
             worst,
+            rank: 0,
             rate,
             lag,
         }
@@ -451,7 +485,7 @@ fn failures(calls: &Calls) -> u64 {
     sum(calls
         .outcomes
         .iter()
-        .filter(|(outcome, _)| *outcome != "ok")
+        .filter(|(outcome, _)| !matches!(outcome.as_str(), "ok" | "cancelled"))
         .map(|(_, count)| *count))
 }
 

@@ -79,6 +79,81 @@ fn top_sorts_by_urgency_rate_and_lag() {
 }
 
 #[test]
+fn top_shows_whole_problems_at_any_width() {
+    let cause = format!("{}{}", "a long cause ".repeat(12), "語".repeat(70));
+    let problems =
+        (0..9).map(|n| Subject::new(Kind::Topic, "t").fault(format!("{cause}{n}"), "act"));
+    let nodes = vec![node(1, |it| it.health.problems.extend(problems))];
+    let mut screen = Screen::default();
+    screen.update(Survey { nodes });
+    let shows = |screen: &mut Screen, width, text: &str| {
+        draw(screen, (width, 30))
+            .concat()
+            .replace(' ', "")
+            .contains(&text.replace(' ', ""))
+    };
+    for width in [40, 80, 130] {
+        assert!(shows(
+            &mut screen,
+            width,
+            &format!("{cause}0 on node-1: act")
+        ));
+        assert!(shows(&mut screen, width, "more; `p` shows them"));
+    }
+    for key in [KeyCode::Char('p')]
+        .into_iter()
+        .chain([KeyCode::PageDown; 9])
+    {
+        screen.press(KeyEvent::from(key));
+    }
+    assert!(shows(&mut screen, 80, &format!("{cause}8 on node-1: act")));
+    screen.update(Survey::default());
+    assert!(shows(&mut screen, 80, "all nodes are gone"));
+}
+
+#[test]
+fn methods_combine_servers_and_clients() {
+    use serde_json::{from_value, json};
+
+    let calls = |outcome: &str, micros: u64| {
+        let latency =
+            json!({ "counts": [0, 0, 0, 10, 0, 0, 0, 0, 0, 0, 0, 0, 0], "micros": 10 * micros });
+        json!({ "method": "buy", "outcomes": { outcome: 10 }, "latency": latency })
+    };
+    let recent = |server, calls| json!({ "server": node(server, |_| ()).peer.to_string(), "calls": calls, "hung": 0 });
+    let shop = |field: &str, items| json!([{ "service": "shop", field: items }]);
+    let called = json!([
+        recent(2, calls("busy", 48_000)),
+        recent(3, calls("timed_out", 2_000_000))
+    ]);
+    let nodes = vec![
+        node(1, |it| {
+            it.servers = from_value(shop("methods", json!([calls("cancelled", 900)]))).unwrap()
+        }),
+        node(2, |it| {
+            it.servers = from_value(shop("recent", json!([recent(2, calls("busy", 700))]))).unwrap()
+        }),
+        node(3, |it| {
+            it.clients = from_value(shop("recent", called)).unwrap()
+        }),
+    ];
+    let text = as_text(&Survey { nodes }, 9);
+    let rows: Vec<_> = text
+        .lines()
+        .filter_map(|it| it.strip_prefix("shop.buy"))
+        .map(words)
+        .collect();
+    assert_eq!(
+        rows,
+        [
+            "node-3 ok 1m 10 - - 2.0s 10 timed out",
+            "node-2 ok 1m 10 700µs ≤1.0ms 48ms 10 busy",
+            "node-1 ok all 10 900µs ≤1.0ms - -"
+        ]
+    );
+}
+
+#[test]
 fn top_scrolls_to_the_last_node_on_any_screen() {
     let mut screen = Screen::default();
     screen.update(Survey {

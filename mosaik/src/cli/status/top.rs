@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     cli::{signal::End, watcher},
-    insight::{Severity, Survey},
+    insight::{Finding, Severity, Survey},
     network::Network,
     rt,
 };
@@ -33,7 +33,9 @@ const KEY_POLL: Duration = Duration::from_millis(40);
 /// The widest column, in characters. A longer name is cut.
 const MAX_COLUMN: usize = 40;
 /// The rows by which Page Up and Page Down move.
-const PAGE: usize = 10;
+const PAGE: isize = 10;
+/// The further lines of a problem begin below its subject.
+const INDENT: &str = "       ";
 
 pub(super) async fn run(network: &Network) -> anyhow::Result<End> {
     if !io::stdout().is_terminal() {
@@ -86,33 +88,36 @@ pub(super) struct Screen {
     tab: usize,
     order: Order,
     rows: TableState,
+    /// While the problems fill the screen, the first line that is shown.
+    scrolled: Option<usize>,
+    has_seen_nodes: bool,
 }
 
 impl Screen {
     pub(super) fn update(&mut self, survey: Survey) {
-        self.tables = tables::all(&survey, Some(&self.now)).into();
+        self.tables = tables::all(&survey, Some(&self.now));
+        self.tab = self.tab.min(self.tables.len() - 1);
+        self.has_seen_nodes |= !survey.nodes.is_empty();
         self.now = survey;
     }
 
     /// Returns how the command ends, if the key ends it.
     pub(super) fn press(&mut self, key: KeyEvent) -> Option<End> {
-        let row = self.rows.selected().unwrap_or(0);
+        let tabs = self.tables.len().max(1);
         match key.code {
             _ if key.kind == KeyEventKind::Release => {}
             KeyCode::Char('c') if key.modifiers.contains(KeyModifiers::CONTROL) => {
                 return Some(End::Interrupted);
             }
             KeyCode::Char('q') | KeyCode::Esc => return Some(End::Done),
-            KeyCode::Tab | KeyCode::Right => {
-                (self.tab, self.rows) = ((self.tab + 1) % 4, TableState::new())
-            }
-            KeyCode::BackTab | KeyCode::Left => {
-                (self.tab, self.rows) = ((self.tab + 3) % 4, TableState::new())
-            }
-            KeyCode::Down => self.rows.select_next(),
-            KeyCode::Up => self.rows.select(Some(row.saturating_sub(1))),
-            KeyCode::PageDown => self.rows.select(Some(row + PAGE)),
-            KeyCode::PageUp => self.rows.select(Some(row.saturating_sub(PAGE))),
+            KeyCode::Tab | KeyCode::Right => self.show((self.tab + 1) % tabs),
+            KeyCode::BackTab | KeyCode::Left => self.show((self.tab + tabs - 1) % tabs),
+            KeyCode::Down if self.scrolled.is_none() => self.rows.select_next(),
+            KeyCode::Down => self.scroll(1),
+            KeyCode::Up => self.scroll(-1),
+            KeyCode::PageDown => self.scroll(PAGE),
+            KeyCode::PageUp => self.scroll(-PAGE),
+            KeyCode::Char('p') => self.scrolled = self.scrolled.xor(Some(0)),
             KeyCode::Char('s') => {
                 self.order = match self.order {
                     Order::Urgency => Order::Rate,
@@ -125,19 +130,61 @@ impl Screen {
         None
     }
 
+    fn show(&mut self, tab: usize) {
+        (self.tab, self.rows, self.scrolled) = (tab, TableState::new(), None);
+    }
+
+    fn scroll(&mut self, lines: isize) {
+        let position = match &mut self.scrolled {
+            Some(line) => line,
+            None => self.rows.selected_mut().get_or_insert(0),
+        };
+        *position = position.saturating_add_signed(lines);
+    }
+
+    fn headline(&self) -> Line<'static> {
+        match (self.now.nodes.is_empty(), self.has_seen_nodes) {
+            (true, false) => Line::from("looking for nodes"),
+            (true, true) => Line::styled(
+                "all nodes are gone, or this machine is cut off",
+                style(Some(Severity::Fault)),
+            ),
+            (false, _) => Line::from(tables::headline(&self.now)).bold(),
+        }
+    }
+
+    /// The lines of each problem.
+    fn problems(&self, width: usize) -> Vec<Vec<Line<'static>>> {
+        let lines = |finding: &Finding| {
+            let [cause, remedy] =
+                tables::problem_lines(&self.now, finding).map(|it| wrapped(&it, width).into_iter());
+            let cause = cause.map(|it| Line::styled(it, style(Some(finding.problem.severity))));
+            cause.chain(remedy.map(Line::from)).collect()
+        };
+        self.now.problems().iter().map(lines).collect()
+    }
+
     pub(super) fn draw(&mut self, frame: &mut Frame<'_>) {
-        let mut lines = vec![match self.now.nodes.is_empty() {
-            true => Line::from("looking for nodes"),
-            false => Line::from(tables::headline(&self.now)).bold(),
-        }];
-        // The problems take at most a third of the screen. The headline counts them all.
-        let shown = usize::from(frame.area().height / 6);
-        for finding in self.now.problems().iter().take(shown) {
-            let [cause, remedy] = tables::problem_lines(&self.now, finding);
-            lines.extend([
-                Line::styled(cause, style(Some(finding.problem.severity))),
-                Line::from(remedy),
-            ]);
+        let (problems, height) = (
+            self.problems(frame.area().width.into()),
+            usize::from(frame.area().height),
+        );
+        let mut lines = vec![self.headline()];
+        if let Some(first) = &mut self.scrolled {
+            let (all, room) = (problems.concat(), height.saturating_sub(2));
+            *first = (*first).min(all.len().saturating_sub(room));
+            lines.extend(all.into_iter().skip(*first));
+            lines.resize(room + 1, Line::default());
+            lines.push(Line::from("p: tables   ↑↓: scroll   q: quit").dim());
+            return frame.render_widget(Paragraph::new(lines), frame.area());
+        }
+        // A problem is shown whole or not at all. The tables keep half of the screen.
+        for (shown, problem) in problems.iter().enumerate() {
+            if lines.len() + problem.len() > height / 2 {
+                lines.push(format!("… and {} more; `p` shows them", problems.len() - shown).into());
+                break;
+            }
+            lines.extend_from_slice(problem);
         }
         let heights = [
             Constraint::Length(lines.len() as u16 + 1),
@@ -160,12 +207,33 @@ impl Screen {
         let order = format!("{:?}", self.order).to_lowercase();
         frame.render_widget(
             Line::from(format!(
-                "Tab: next table   s: sorted by {order}   ↑↓: scroll   q: quit"
+                "Tab: next table   s: sorted by {order}   p: problems   ↑↓: scroll   q: quit"
             ))
             .dim(),
             foot,
         );
     }
+}
+
+/// Breaks a text at spaces. A word that is wider than a line is broken anywhere.
+fn wrapped(text: &str, width: usize) -> Vec<String> {
+    let (mut lines, mut line) = (Vec::new(), String::new());
+    let mut add = |piece: &str| {
+        if line.len() > INDENT.len()
+            && tables::width(&line) + tables::width(piece.trim_end()) > width
+        {
+            lines.push(std::mem::replace(&mut line, INDENT.into()));
+        }
+        line += piece;
+    };
+    for word in text.split_inclusive(' ') {
+        match INDENT.len() + tables::width(word) > width {
+            true => word.split_inclusive(|_: char| true).for_each(&mut add),
+            false => add(word),
+        }
+    }
+    lines.push(line);
+    lines
 }
 
 fn widget(table: &Table) -> widgets::Table<'static> {

@@ -11,10 +11,17 @@ use super::{
     tracker::Tracker,
 };
 use crate::{
+    cli::methods,
+    compact::VecMap,
     id::PeerId,
     insight::{Finding, Node, Survey},
-    status::Group,
+    status::{Group, Obstacle, Role, Severity},
 };
+
+/// The most rows in the table of methods.
+const MAX_METHODS: usize = 200;
+/// Dead nodes leave the catalog one by one. An outage lists the nodes of its last minute, in milliseconds.
+const LAST_SEEN_MS: u64 = 60_000;
 
 /// Turns consecutive surveys into documents.
 #[derive(Debug, Default)]
@@ -22,6 +29,8 @@ pub(super) struct Viewer {
     tracker: Tracker,
     layout: Layout,
     timeline: Timeline,
+    /// The latest nodes, each with its name and the time of its last survey.
+    seen: VecMap<PeerId, (String, u64)>,
 }
 
 type Groups<'a> = BTreeMap<&'a str, &'a Group>;
@@ -31,6 +40,18 @@ impl Viewer {
     pub(super) fn render(&mut self, mut survey: Survey, at: u64) -> serde_json::Result<Vec<u8>> {
         self.tracker.update(&mut survey);
         self.timeline.update(survey.clone(), &self.tracker, at);
+        if !survey.nodes.is_empty() {
+            self.seen
+                .retain(|_, it| at.saturating_sub(it.1) < LAST_SEEN_MS);
+            self.seen.extend(
+                survey
+                    .nodes
+                    .iter()
+                    .map(|it| (it.peer, (it.name.clone(), at))),
+            );
+        }
+        let methods = methods::rows(&survey);
+        let (shown, hidden) = methods.split_at(methods.len().min(MAX_METHODS));
 
         let problems = survey.problems();
         let flow = Flow::new(&survey, &self.tracker, &problems);
@@ -40,6 +61,7 @@ impl Viewer {
         let problems: Vec<_> = problems
             .iter()
             .map(|it| self.problem(it, &survey))
+            .chain(survey.nodes.is_empty().then(|| self.outage()))
             .collect();
         let columns = groups.iter().map(|(name, group)| {
             json!({ "name": name, "is_online": group.is_online, "spare": group.spare })
@@ -53,6 +75,8 @@ impl Viewer {
             "flow": flow,
             "groups": columns.collect::<Vec<_>>(),
             "nodes": rows,
+            "last_seen": self.seen.values().map(|it| it.1).max(),
+            "methods": { "headers": methods::HEADERS, "rows": shown, "hidden": hidden.len() },
             "events": self.timeline.events,
         }))
     }
@@ -67,16 +91,37 @@ impl Viewer {
         })
     }
 
-    /// The rows of voters that are no longer in the catalog.
+    /// The problem that no node is left to report.
+    fn outage(&self) -> Value {
+        let (cause, remedy) = match self.seen.is_empty() {
+            true => (
+                "no node answers",
+                "start the nodes, or check `--network`, the secret and `--bootstrap`",
+            ),
+            false => (
+                "all nodes are gone",
+                "start the nodes, or check this machine's connection to them",
+            ),
+        };
+        json!({ "severity": Severity::Fault, "subject": { "kind": "network", "name": "" }, "cause": cause, "remedy": remedy, "nodes": [] })
+    }
+
+    /// The rows of voters that are no longer in the catalog, or of the last nodes before an outage.
     fn gone_rows(&self, survey: &Survey, groups: &Groups<'_>) -> Vec<Value> {
         let voters = groups.values().flat_map(|group| &group.voters);
         let mut gone: BTreeSet<_> = voters.map(|voter| voter.peer).collect();
         for node in &survey.nodes {
             gone.remove(&node.peer);
         }
+        gone.extend(
+            self.seen
+                .keys()
+                .copied()
+                .filter(|_| survey.nodes.is_empty()),
+        );
         let row = |peer: PeerId| {
             json!({
-                "name": self.tracker.name_of(peer),
+                "name": self.seen.get(&peer).map_or_else(|| self.tracker.name_of(peer), |it| it.0.clone()),
                 "peer": peer.to_string(),
                 "state": "gone",
                 "cells": groups.values().map(|group| cell(peer, None, group)).collect::<Vec<_>>(),
@@ -109,7 +154,7 @@ fn cell(peer: PeerId, own: Option<&Group>, best: &Group) -> Value {
     let missing = voter.and_then(|voter| voter.missing.as_ref());
     match own {
         Some(own) => json!({
-            "role": own.role,
+            "role": role(own, voter.is_some(), best),
             "behind": behind.max(own.behind),
             "trouble": own.waits.as_ref().map(|waits| &waits.cause).or(missing),
         }),
@@ -122,10 +167,24 @@ fn cell(peer: PeerId, own: Option<&Group>, best: &Group) -> Value {
     }
 }
 
+/// A member without a running replica calls itself joining, also if its disk has failed.
+fn role(own: &Group, is_voter: bool, best: &Group) -> Value {
+    let lacks_members = own
+        .waits
+        .as_ref()
+        .is_some_and(|it| it.obstacle == Obstacle::Absent);
+    match own.role {
+        Role::Joining if is_voter => json!(Role::Voter),
+        // No member knows the voters.
+        Role::Joining if best.voters.is_empty() && !lacks_members => json!("offline"),
+        role => json!(role),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::insight::{Offers, Silence};
+    use crate::insight::{Missing, Offers, Silence, samples};
 
     /// A node that has produced `datums` in `seconds`.
     fn feed(number: u8, seconds: u64, datums: u64) -> Node {
@@ -186,6 +245,45 @@ mod tests {
         let gone = render(viewer, [feed(1, 3, 0)]);
         assert_eq!(gone["events"][1]["text"], "`feed-2` fell silent");
         assert_eq!(gone["events"][0]["text"], "`feed-2` is gone");
+    }
+
+    #[test]
+    fn sick_voter_stays_a_voter() {
+        let sick = |number| {
+            samples::node(number, |it| {
+                it.groups.push(Group {
+                    name: "bank".into(),
+                    waits: Some(Missing::new(Obstacle::Other, "the disk is full")),
+                    ..Group::default()
+                })
+            })
+        };
+        let leader = samples::node(1, |it| it.groups.push(samples::bank(1)));
+        let view = render(&mut Viewer::default(), [leader, sick(2), sick(4)]);
+        assert_eq!(
+            view["nodes"][1]["cells"][0],
+            json!({ "role": "voter", "behind": 0, "trouble": "the disk is full" })
+        );
+        assert_eq!(view["nodes"][2]["cells"][0]["role"], "joining");
+        let view = render(&mut Viewer::default(), [sick(2)]);
+        assert_eq!(view["nodes"][0]["cells"][0]["role"], "offline");
+    }
+
+    #[test]
+    fn outage_is_a_fault_and_lists_the_last_nodes() {
+        let viewer = &mut Viewer::default();
+        assert_eq!(
+            render(viewer, [])["problems"][0]["cause"],
+            "no node answers"
+        );
+        render(viewer, [feed(1, 1, 0), feed(2, 1, 0)]);
+        render(viewer, [feed(1, 2, 0)]);
+        for _ in 0..3 {
+            let view = render(viewer, []);
+            assert_eq!(view["problems"][0]["cause"], "all nodes are gone");
+            assert_eq!(view["nodes"][1]["name"], "feed-2");
+        }
+        assert_eq!(render(viewer, [feed(1, 1, 0)])["problems"], json!([]));
     }
 
     #[test]

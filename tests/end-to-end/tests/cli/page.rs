@@ -283,6 +283,24 @@ fn open_page_shows_faults_as_they_happen() {
     page.expect("#timeline li", &[&format!("{successor} leads group tally")]);
     assert_eq!(page.run(COLLISIONS), json!([]));
 
+    let _entered = desk.runtime.enter();
+    let _serving = desk
+        .network
+        .services()
+        .serve("stuck", |(): ()| std::future::pending::<()>());
+    let stuck = reader
+        .network
+        .services()
+        .client::<(), ()>("stuck")
+        .with_timeout(Duration::from_millis(200));
+    reader.runtime.spawn(async move {
+        for _ in 0..200 {
+            stuck.call(()).await.unwrap_err();
+        }
+    });
+    page.expect("#methods tr", &["stuck.call", "desk", "fault", "timed out"]);
+    page.expect(".problem.fault", &["service stuck", "at server desk"]);
+
     ui.kill();
     page.expect("#gone:not([hidden])", &["does not answer"]);
 }

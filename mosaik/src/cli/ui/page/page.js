@@ -92,7 +92,6 @@ function drawHeader() {
     const count = view.problems.filter((problem) => problem.severity === severity).length;
     return count ? [pill(severity, counted(count, severity))] : [];
   });
-  if (!view.nodes.length) pills.push(pill("risk", "No node found"));
   const old = view.nodes.filter((node) => node.state === "old").length;
   if (old) pills.push(html("span", { class: "pill" }, icon("dot"), `${counted(old, "node")} without a status`));
   if (!pills.length) pills.push(pill("ok", "No problems"));
@@ -112,7 +111,7 @@ function drawProblems() {
   const row = ({ severity, subject, cause, remedy, nodes }) => {
     const reporters = nodes.filter((name) => name !== subject.name || subject.kind !== "node");
     const seen = reporters.length ? ` · on ${some(reporters)}` : "";
-    const text = [`${subject.kind} `, html("b", {}, subject.name), ": ", prose(cause), " "];
+    const text = [subject.kind, subject.name && " ", html("b", {}, subject.name), ": ", prose(cause), " "];
     const advice = html("small", {}, "→ ", prose(remedy), seen);
     return html("div", { class: `problem ${severity}` }, marked("", severity, severity), html("p", {}, text, advice));
   };
@@ -148,7 +147,7 @@ function drawFlow() {
   drawDetails(flow.boxes[selected], flow.edges.filter(touches));
   if (!layout?.boxes.length) {
     const text = layout
-      ? "No node was found yet. Check `--network`, the secret and `--bootstrap`."
+      ? `No node answers.${view.last_seen ? ` The last node was seen at ${clock(view.last_seen)}.` : ""}`
       : "This flow is too large for the page. `mosaik graph` prints all of it.";
     return patch(byId("flow"), html("p", { class: "empty" }, prose(text)));
   }
@@ -288,7 +287,7 @@ function drawDetails(box, edges) {
   );
 }
 
-// The table and the timeline
+// The tables and the timeline
 
 function drawNodes() {
   const column = ({ name, is_online, spare }) => {
@@ -315,7 +314,8 @@ function drawNode(node) {
         : it.role === "leader"
           ? marked("leader", "leader", it.role)
           : marked(it.role === "voter" ? "group plain" : "plain", "dot", it.role);
-    return html("td", { title: it.trouble ?? "" }, role, it.behind > 0 && html("small", {}, `lag ${it.behind.toLocaleString("en")}`));
+    const note = it.trouble && it.role === "voter" ? "offline" : it.behind > 0 && `lag ${it.behind.toLocaleString("en")}`;
+    return html("td", { title: it.trouble ?? "" }, role, note && html("small", {}, note));
   };
   const answer = node.needed_for.length
     ? [html("b", {}, "no"), html("small", {}, prose(node.needed_for.join("; ")))]
@@ -335,6 +335,17 @@ function drawNode(node) {
   );
 }
 
+function drawMethods() {
+  const { headers, rows, hidden } = view.methods;
+  const row = ({ cells: [method, server, state, ...figures], worst }) => {
+    const cells = [server, worst ? marked(worst, worst, state) : marked("ok plain", "yes", state), ...figures];
+    return html("tr", {}, html("th", {}, method), cells.map((cell) => html("td", {}, cell)));
+  };
+  const more = hidden > 0 && html("tr", {}, html("td", { colspan: headers.length }, prose(`… and ${hidden} more; \`mosaik status --all\` prints them`)));
+  byId("methods").closest("section").hidden = !rows.length;
+  patch(byId("methods"), html("thead", {}, html("tr", {}, headers.map((text) => html("th", {}, text)))), html("tbody", {}, rows.map(row), more));
+}
+
 function drawTimeline() {
   const item = ({ at, state, text }) =>
     html("li", { class: isTrouble(state) ? state : "" }, html("time", {}, clock(at)), icon(isTrouble(state) ? state : "dot"), html("p", {}, prose(text)));
@@ -350,7 +361,7 @@ let changedAt = 0;
 function draw() {
   document.querySelector("main").hidden = !view;
   if (!view) return patch(byId("verdict"), html("span", { class: "pill" }, icon("dot"), "Looking for nodes…"));
-  for (const part of [drawHeader, drawProblems, drawFlow, drawNodes, drawTimeline]) part();
+  for (const part of [drawHeader, drawProblems, drawFlow, drawNodes, drawMethods, drawTimeline]) part();
 }
 
 async function refresh() {
