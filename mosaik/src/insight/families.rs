@@ -2,7 +2,7 @@
 
 use crate::{
     compact::{VecMap, VecSet},
-    status::{Calls, Channel, Group, Kind, Latency, Role, Route, Severity, Status},
+    status::{Alert, Calls, Channel, Group, Kind, Latency, Role, Route, Severity, Status},
 };
 
 /// The number of values that each of the labels `topic`, `share`, `group` and `service` can have at a time.
@@ -71,7 +71,10 @@ pub(super) fn of(status: &Status, names: &mut Names) -> Vec<Family> {
         "service",
         served.chain(status.clients.iter().map(|it| &it.service)),
     );
-    names.update("group", status.groups.iter().map(|it| &it.name));
+    let subjects = status.health.problems.iter().map(|it| &it.subject);
+    let troubled = subjects.filter(|it| it.kind == Kind::Group);
+    let held = status.groups.iter().map(|it| &it.name);
+    names.update("group", held.chain(troubled.map(|it| &it.name)));
     let mut all = Families {
         network: &status.network,
         names,
@@ -80,6 +83,7 @@ pub(super) fn of(status: &Status, names: &mut Names) -> Vec<Family> {
     };
     all.node(status);
     all.problems(status);
+    all.alerts(status);
     all.producers(status);
     all.consumers(status);
     all.services(status);
@@ -176,6 +180,28 @@ impl Families<'_> {
                     Sum(problems.count() as u64),
                 );
             }
+        }
+    }
+
+    fn alerts(&mut self, status: &Status) {
+        let problems = status.health.problems.iter();
+        for it in problems.filter(|it| it.alert != Alert::General) {
+            let name = |kind| match it.subject.kind == kind {
+                true => it.subject.name.as_str(),
+                false => "",
+            };
+            self.at(&[
+                ("alert", &format!("{:?}", it.alert)),
+                ("kind", &it.subject.kind.to_string()),
+                ("severity", &it.severity.to_string()),
+                ("group", name(Kind::Group)),
+                ("topic", name(Kind::Topic)),
+            ]);
+            self.add(
+                "mosaik_node_alerts",
+                "Problems that have an alert rule of their own.",
+                Sum(1),
+            );
         }
     }
 
@@ -324,7 +350,7 @@ impl Families<'_> {
     fn replica(&mut self, it: &Group) {
         self.add(
             "mosaik_group_is_leader",
-            "1 if this node leads the group.",
+            "1 if this node leads the group, and has a quorum.",
             Sum((it.role == Role::Leader).into()),
         );
         self.add(

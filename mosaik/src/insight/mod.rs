@@ -31,14 +31,15 @@ mod problems;
 mod prometheus;
 mod readiness;
 pub(crate) mod samples;
+mod stopping;
 mod survey;
 #[cfg(test)]
 mod tests;
 
 pub use crate::status::{
-    Calls, Channel, Client, Consumer, Disk, Group, Health, Kind, Latency, Link, Missing, NamedPeer,
-    Obstacle, Problem, Producer, Recent, Role, Route, Server, Severity, Share, Status, Subject,
-    Voter,
+    Alert, Calls, Channel, Client, Consumer, Disk, Group, Health, Kind, Latency, Link, Missing,
+    NamedPeer, Obstacle, Problem, Producer, Recent, Role, Route, Server, Severity, Share, Status,
+    Subject, Voter,
 };
 pub(crate) use driver::start;
 pub(crate) use exchange::survey;

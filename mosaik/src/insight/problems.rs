@@ -1,7 +1,7 @@
 //! Finds the problems of topics, services and disks in a status.
 
 use crate::status::{
-    Channel, Consumer, Disk, Kind, Missing, Obstacle, Problem, Producer, Status, Subject,
+    Alert, Channel, Consumer, Disk, Kind, Missing, Obstacle, Problem, Producer, Status, Subject,
 };
 
 /// A disk is nearly full if less than this part of it is free, in per cent, and also less than `AMPLE_BYTES`.
@@ -30,14 +30,33 @@ pub(super) fn of_handles(status: &Status) -> Vec<Problem> {
     found
 }
 
+/// A cause counts its jobs, so that a further job is a further incident.
+pub(super) fn abandoned_jobs(status: &Status) -> Vec<Problem> {
+    let mut found = Vec::new();
+    for producer in &status.producers {
+        for share in producer.shares.iter().filter(|it| it.abandoned > 0) {
+            let cause = format!(
+                "share `{}` has abandoned {} job(s)",
+                share.name, share.abandoned
+            );
+            let risk = Subject::new(Kind::Topic, &producer.topic)
+                .risk(cause, "see the logs of the workers");
+            found.push(risk.raising(Alert::JobsAbandoned));
+        }
+    }
+    found
+}
+
 fn of_producer(producer: &Producer, found: &mut Vec<Problem>) {
     let topic = Subject::new(Kind::Topic, &producer.topic);
     match &producer.waits {
         // Two topics can have similar names on purpose. If the name is a mistake, the consumer reports a fault.
-        Some(waits) if waits.obstacle == Obstacle::Name => {
-            found.push(topic.risk(&waits.cause, remedy(waits)))
+        Some(waits) if waits.obstacle == Obstacle::Name || may_pass(waits) => {
+            let risk = topic.risk(&waits.cause, remedy(waits));
+            found.push(risk.raising(Alert::NoConsumer));
         }
-        waits => of_connections(&topic, waits.as_ref(), &producer.channels, found),
+        Some(waits) => found.push(of_missing(&topic, waits)),
+        None => of_channels(&topic, &producer.channels, found),
     }
     for channel in producer
         .channels
@@ -70,37 +89,43 @@ fn of_producer(producer: &Producer, found: &mut Vec<Problem>) {
 
 fn of_consumer(consumer: &Consumer, found: &mut Vec<Problem>) {
     let topic = Subject::new(Kind::Topic, &consumer.topic);
-    of_connections(&topic, consumer.waits.as_ref(), &consumer.channels, found);
+    match &consumer.waits {
+        Some(waits) => {
+            let has_lost_producer = consumer.datums > 0 && waits.obstacle == Obstacle::Absent;
+            let problem = match has_lost_producer {
+                true => topic.fault(&waits.cause, remedy(waits)),
+                false => of_missing(&topic, waits),
+            };
+            found.push(problem.raising(Alert::NoProducer));
+        }
+        None => of_channels(&topic, &consumer.channels, found),
+    }
     if consumer.lags() {
         let cause = format!(
             "the consumer lags: it has not caught up for over {} s",
             Consumer::LAGGING_MS / 1000
         );
-        found.push(topic.risk(cause, FASTER));
+        found.push(topic.risk(cause, FASTER).raising(Alert::ConsumerLags));
     }
 }
 
-/// Reports why a handle waits, or else why some of its channels carry nothing.
-fn of_connections(
-    topic: &Subject,
-    waits: Option<&Missing>,
-    channels: &[Channel],
-    found: &mut Vec<Problem>,
-) {
-    let broken = channels
-        .iter()
-        .filter_map(|channel| channel.missing.as_ref());
-    let broken = broken.filter(|missing| waits.is_none() && missing.obstacle != Obstacle::Absent);
-    found.extend(
-        waits
-            .into_iter()
-            .chain(broken)
-            .map(|missing| match missing.obstacle {
-                // The other side may be starting or stopping.
-                Obstacle::Absent | Obstacle::Route => topic.risk(&missing.cause, remedy(missing)),
-                _ => topic.fault(&missing.cause, remedy(missing)),
-            }),
-    );
+/// Reports why some channels of a working handle carry nothing.
+fn of_channels(topic: &Subject, channels: &[Channel], found: &mut Vec<Problem>) {
+    let broken = channels.iter().filter_map(|it| it.missing.as_ref());
+    let broken = broken.filter(|missing| missing.obstacle != Obstacle::Absent);
+    found.extend(broken.map(|missing| of_missing(topic, missing)));
+}
+
+fn of_missing(topic: &Subject, missing: &Missing) -> Problem {
+    match may_pass(missing) {
+        true => topic.risk(&missing.cause, remedy(missing)),
+        false => topic.fault(&missing.cause, remedy(missing)),
+    }
+}
+
+/// Whether the other side may just be starting or stopping.
+fn may_pass(missing: &Missing) -> bool {
+    matches!(missing.obstacle, Obstacle::Absent | Obstacle::Route)
 }
 
 fn remedy(missing: &Missing) -> &'static str {
@@ -117,5 +142,6 @@ fn remedy(missing: &Missing) -> &'static str {
 pub(super) fn of_disk(node: &Subject, disk: &Disk) -> Option<Problem> {
     let is_low = disk.free_bytes < (disk.total_bytes / 100 * LOW_PERCENT).min(AMPLE_BYTES);
     let cause = format!("the disk is nearly full: less than {LOW_PERCENT} % are free");
-    is_low.then(|| node.risk(cause, "free some space, or enlarge the disk"))
+    let risk = node.risk(cause, "free some space, or enlarge the disk");
+    is_low.then(|| risk.raising(Alert::DiskNearlyFull))
 }

@@ -73,7 +73,7 @@ pub(crate) fn bank(me: u8) -> Group {
     let voter = |number| Voter {
         peer: peer(number),
         missing: None,
-        behind: None,
+        behind: (me == 1).then_some(0),
     };
     Group {
         name: "bank".into(),

@@ -1,12 +1,13 @@
 //! The statuses of all nodes of a network, and what follows from them together.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::Serialize;
 
 use crate::{
+    compact::VecMap,
     id::{PeerId, PeerNames},
-    status::{Group, Kind, Problem, Role, Status, Subject, Voter, peer_text},
+    status::{Alert, Group, Kind, Problem, Role, Severity, Status, Subject, Voter, peer_text},
 };
 
 /// The statuses of all live nodes, returned by [`Network::survey`](crate::Network::survey).
@@ -113,19 +114,23 @@ impl Survey {
     /// The problems of all nodes, the faults first. A problem that several nodes report appears once.
     pub fn problems(&self) -> Vec<Finding> {
         let mut found: BTreeMap<Problem, Vec<PeerId>> = BTreeMap::new();
+        let mut reported = Vec::new();
         for node in &self.nodes {
-            let reported = node.status.iter().flat_map(|it| it.health.problems.clone());
-            for problem in reported.chain(node.silence_problem()) {
-                found.entry(problem).or_default().push(node.peer);
-            }
+            let own = node.status.iter().flat_map(|it| it.health.problems.clone());
+            let own = own.filter(|it| !self.follows_from_disks(node, it));
+            reported.extend(own.chain(node.silence_problem()).map(|it| (it, node.peer)));
         }
-        for group in self.groups().into_values().filter(|it| it.is_online) {
-            // The members notice the loss of their quorum only after a while.
-            let (working, all) = (self.working_voters(group), group.voters.len());
-            if all > 0 && working <= all / 2 {
-                let cause = format!("no quorum: only {working} of {all} voters answer");
-                let fault = Subject::new(Kind::Group, &group.name)
-                    .fault(cause, "bring the missing voters back");
+        // A node of an earlier version reports the same problem without its alert.
+        let with_alert = reported.iter().filter(|(it, _)| it.alert != Alert::General);
+        let alerts: VecMap<_, _> = with_alert
+            .map(|(it, _)| (it.clone().raising(Alert::General), it.alert))
+            .collect();
+        for (mut problem, peer) in reported {
+            problem.alert = alerts.get(&problem).copied().unwrap_or(problem.alert);
+            found.entry(problem).or_default().push(peer);
+        }
+        for group in self.groups().into_values() {
+            if let Some(fault) = self.unreported(group, &found) {
                 let holders = self
                     .nodes
                     .iter()
@@ -180,76 +185,44 @@ impl Survey {
             .count()
     }
 
-    /// The reasons why the node must not stop now. An empty list means that the node may stop.
-    pub fn needed_for(&self, peer: PeerId) -> Vec<String> {
-        self.needs(|node| node.peer == peer)
-            .remove(&peer)
-            .unwrap_or_default()
-    }
-
-    /// Like [`needed_for`](Self::needed_for), for many nodes at once.
-    pub(crate) fn needs(&self, is_wanted: impl Fn(&Node) -> bool) -> BTreeMap<PeerId, Vec<String>> {
-        let best = self.groups();
-        let nodes: BTreeMap<_, _> = self.nodes.iter().map(|node| (node.peer, node)).collect();
-        let reasons = |node: &Node| {
-            let own = node.status.iter().flat_map(|status| &status.groups);
-            let own = own.filter(|group| !matches!(group.role, Role::Client | Role::Ended));
-            let names: BTreeSet<_> = node
-                .offers
-                .groups
-                .iter()
-                .chain(own.map(|it| &it.name))
-                .collect();
-            let groups = names.into_iter().filter_map(|name| {
-                // The node's own view counts too, because the node may hold another charter than the best view.
-                let views = best
-                    .get(name.as_str())
-                    .copied()
-                    .into_iter()
-                    .chain(node.group(name));
-                let mut views = views.filter(|view| !view.voters.is_empty()).peekable();
-                if views.peek().is_none() {
-                    return Some(format!("the voters of group `{name}` are unknown"));
-                }
-                let is_needed = views.any(|view| !keeps_quorum(view, node.peer, &nodes));
-                is_needed.then(|| format!("group `{name}` needs this node for its quorum"))
-            });
-            let services = node.offers.services.iter().filter(|name| {
-                let mut others = self
-                    .nodes
-                    .iter()
-                    .filter(|it| it.peer != node.peer && it.is_alive());
-                !others.any(|other| other.offers.services.contains(name))
-            });
-            groups
-                .chain(services.map(|name| format!("service `{name}` has no other server")))
-                .collect()
+    /// Whether a node's problem only says that voters are missing, and each of those voters reports its failed disk.
+    fn follows_from_disks(&self, node: &Node, problem: &Problem) -> bool {
+        let has_failed = |voter: &Voter| {
+            let mut statuses = self.statuses();
+            statuses.any(|(_, it)| it.peer == voter.peer && it.health.raises(Alert::DiskFailed))
         };
-        let wanted = self.nodes.iter().filter(|node| is_wanted(node));
-        wanted.map(|node| (node.peer, reasons(node))).collect()
+        let voters = node
+            .group(&problem.subject.name)
+            .into_iter()
+            .flat_map(|it| &it.voters);
+        let mut missing = voters.filter(|it| it.missing.is_some()).peekable();
+        matches!(problem.alert, Alert::NoVoterToSpare | Alert::VoterMissing)
+            && missing.peek().is_some()
+            && missing.all(has_failed)
     }
-}
 
-/// Whether the group has a majority of working voters without the peer, or the peer does not vote.
-fn keeps_quorum(group: &Group, peer: PeerId, nodes: &BTreeMap<PeerId, &Node>) -> bool {
-    let Some(own) = group.voters.iter().find(|voter| voter.peer == peer) else {
-        return true;
-    };
-    // A leader notices a dead voter only after a while, so the voter must have answered too.
-    let works = |voter: &&Voter| {
-        voter.missing.is_none()
-            && nodes
-                .get(&voter.peer)
-                .is_some_and(|it| it.works_in(&group.name))
-    };
-    let others = group
-        .voters
-        .iter()
-        .filter(|voter| voter.peer != peer)
-        .filter(works);
-    // While the voters change, only `spare` covers both the old and the new majority.
-    let is_last = own.missing.is_none() && group.spare == Some(0);
-    !is_last && others.count() > group.voters.len() / 2
+    /// The fault of a group that does not work, if no member reports that.
+    fn unreported(
+        &self,
+        group: &Group,
+        reported: &BTreeMap<Problem, Vec<PeerId>>,
+    ) -> Option<Problem> {
+        let subject = Subject::new(Kind::Group, &group.name);
+        let fault = if group.is_online {
+            // The members notice the loss of their quorum only after a while.
+            let (working, all) = (self.working_voters(group), group.voters.len());
+            let cause = format!("no quorum: only {working} of {all} voters answer");
+            (all > 0 && working <= all / 2)
+                .then(|| subject.fault(cause, "bring the missing voters back"))
+        } else {
+            // A member whose disk has failed reports only its disk.
+            let is_known =
+                (reported.keys()).any(|it| it.subject == subject && it.severity == Severity::Fault);
+            (!is_known)
+                .then(|| subject.fault("no member is online", "see the problems of its nodes"))
+        };
+        Some(fault?.raising(Alert::GroupOffline))
+    }
 }
 
 impl Node {
@@ -266,13 +239,6 @@ impl Node {
                 .binary_search_by(|it| it.name.as_str().cmp(name))
                 .ok()?,
         )
-    }
-
-    fn works_in(&self, group: &str) -> bool {
-        match self.status {
-            Some(_) => self.group(group).is_some_and(|it| it.is_online),
-            None => self.is_alive(),
-        }
     }
 
     fn silence_problem(&self) -> Option<Problem> {

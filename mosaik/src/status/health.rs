@@ -33,6 +33,46 @@ pub struct Problem {
     pub remedy: String,
     /// Whether the problem makes the node not ready.
     pub blocks_readiness: bool,
+    /// The alert rule that reports the problem.
+    pub alert: Alert,
+}
+
+/// The alert rule of the book that reports a [`Problem`]. The rule's name is `Mosaik`, followed by the variant's name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Alert {
+    /// A node cannot use a group.
+    GroupOffline,
+    /// A member is offline only because it has yet to catch up.
+    MemberLags,
+    /// A group survives no further failure.
+    NoVoterToSpare,
+    /// A group lacks a voter, but survives a further failure.
+    VoterMissing,
+    /// A group has lost acknowledged commands.
+    CommandsLost,
+    /// The replicas of a group differ, or have differed.
+    ReplicasDiffer,
+    /// A leader task or a lock task keeps failing.
+    TaskFails,
+    /// A node cannot use the logs on its disk.
+    DiskFailed,
+    /// A disk has little room left.
+    DiskNearlyFull,
+    /// A consumer has no producer.
+    NoProducer,
+    /// A producer waits for consumers.
+    NoConsumer,
+    /// A consumer does not catch up.
+    ConsumerLags,
+    /// A share has abandoned jobs.
+    JobsAbandoned,
+    /// A past event has left work for an operator.
+    Incident,
+    /// The problem has no rule of its own, so `MosaikFault` or `MosaikRisk` reports it.
+    #[default]
+    #[serde(other)]
+    General,
 }
 
 /// How urgent a [`Problem`] is.
@@ -40,7 +80,7 @@ pub struct Problem {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Severity {
-    /// The subject does not work.
+    /// The subject does not work, or has given wrong results.
     Fault,
     /// The subject works, but is slow or could fail soon.
     #[default]
@@ -100,17 +140,29 @@ impl Subject {
             cause: cause.into(),
             remedy: remedy.into(),
             blocks_readiness: false,
+            alert: Alert::General,
         }
     }
 }
 
 impl Problem {
+    /// Gives the problem to a rule of its own.
+    pub(crate) fn raising(self, alert: Alert) -> Self {
+        Self { alert, ..self }
+    }
+
     /// Makes the node not ready.
     pub(crate) fn blocking(self) -> Self {
         Self {
             blocks_readiness: true,
             ..self
         }
+    }
+}
+
+impl Health {
+    pub(crate) fn raises(&self, alert: Alert) -> bool {
+        self.problems.iter().any(|it| it.alert == alert)
     }
 }
 

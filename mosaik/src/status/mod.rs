@@ -10,7 +10,7 @@ pub(crate) mod peer_text;
 pub(crate) mod text;
 
 pub(crate) use calls::{Counts, Tally, Timing, Verdict};
-pub use health::{Health, Kind, Problem, Severity, Subject};
+pub use health::{Alert, Health, Kind, Problem, Severity, Subject};
 pub use latency::Latency;
 pub(crate) use latency::Stopwatch;
 pub use node::{

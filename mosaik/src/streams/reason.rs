@@ -98,7 +98,8 @@ impl Node {
             );
             return Some(Missing::new(receive_queue.obstacle(peer), cause));
         }
-        if !channels.is_empty() {
+        // The channel of a dead producer stays until the program has read to its end.
+        if channels.iter().any(|it| self.mesh().is_live(&it.peer)) {
             let cause = format!("the producers of `{name}` are not connected yet");
             return Some(Missing::new(Obstacle::Route, cause));
         }

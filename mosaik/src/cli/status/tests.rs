@@ -63,7 +63,7 @@ fn top_sorts_by_urgency_rate_and_lag() {
     assert_eq!(lines[0], "3 node(s), 2 ready, 1 problem");
     assert_eq!(lines[1], r#"fault topic `a\u{1b}[2J\n"b"`: nobody reads"#);
     assert_eq!(lines[4], "Nodes 3 │ Topics 3 │ Services 0 │ Groups 1");
-    assert!(lines[6].ends_with("ready 0.1.2 3s 1 520 yes"), "{lines:#?}");
+    assert!(lines[6].ends_with("ready 0.1.2 3s 1 520 no"), "{lines:#?}");
     for (key, first) in [
         (KeyCode::Tab, r#"a\u{1b}[2J\n"b" fault 1 0 0 0 0 B 0"#),
         (KeyCode::Char('s'), "fast ok 1 0 500 1 0 B 0"),

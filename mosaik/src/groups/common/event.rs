@@ -142,7 +142,7 @@ fn changes(before: &GroupStatus, now: &GroupStatus) -> Vec<Event> {
         events.push(Event::CommandsLost(now.lost_commands.1.clone()));
     }
     if before.timer_panics.0 < now.timer_panics.0 {
-        events.push(Event::TimerPanicked(now.timer_panics.1.clone()));
+        events.push(Event::TimerPanicked(now.timer_panics.1.message.clone()));
     }
     let was_reported = |other: &OtherCharter| {
         let mut known = before.conflicts.iter();
@@ -176,9 +176,8 @@ pub(crate) fn count(before: &GroupStatus, now: &GroupStatus) {
         (true, false) => metrics::gauge!(name).decrement(1),
         _ => {}
     };
-    let leads = |status: &GroupStatus| status.me.is_some() && status.me == status.leader;
     gauge(GROUPS_ONLINE, before.online, now.online);
-    gauge(GROUPS_LED, leads(before), leads(now));
+    gauge(GROUPS_LED, before.leads_quorum(), now.leads_quorum());
     if before.missing.len() != now.missing.len() {
         let more = now.missing.len() as f64 - before.missing.len() as f64;
         metrics::gauge!(GROUP_VOTERS_MISSING).increment(more);

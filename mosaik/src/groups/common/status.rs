@@ -99,6 +99,12 @@ pub(crate) struct GroupStatus {
     pub(crate) timing: Option<Timing>,
     /// The number of differences between replicas, and a description of the latest.
     pub(crate) differences: (u32, String),
+    /// The number of those differences in which a member only missed a switch.
+    pub(crate) missed_switches: u32,
+    /// Describes a difference that lasts while this member serves.
+    pub(crate) open_difference: Option<String>,
+    /// The number of times that a damaged snapshot has kept the replica from starting.
+    pub(crate) damaged_snapshots: u32,
     /// The number of times that the state was replaced with the snapshot of a peer.
     pub(crate) repairs: u32,
     /// The number of times that the replica was rebuilt.
@@ -107,8 +113,16 @@ pub(crate) struct GroupStatus {
     pub(crate) rollbacks: (u32, String),
     /// The number of detected losses of acknowledged commands, and a description of the latest.
     pub(crate) lost_commands: (u32, String),
-    /// The number of timers that have panicked, and a description of the latest.
-    pub(crate) timer_panics: (u32, String),
+    /// The number of timers that have panicked, and the latest panic.
+    pub(crate) timer_panics: (u32, TimerPanic),
+}
+
+/// The panic of a timer.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct TimerPanic {
+    pub(crate) method: String,
+    /// Has the key and the panic's text. Both can hold the application's data, so the message never leaves the node.
+    pub(crate) message: String,
 }
 
 /// Another established charter of the group that is connected.
@@ -303,6 +317,11 @@ impl GroupStatus {
         self.online || (self.awaits_restore() && self.leader.is_some())
     }
 
+    /// Whether this member leads a group that works. Raft keeps a leader that has lost its quorum.
+    pub(crate) fn leads_quorum(&self) -> bool {
+        self.leader.is_some() && self.leader == self.me && self.works()
+    }
+
     /// Records that this node no longer takes part.
     pub(crate) fn end(&mut self, why: String) {
         self.phase = Phase::Ended(why);
@@ -322,7 +341,7 @@ impl GroupStatus {
     /// Drops the knowledge that only a running replica keeps current.
     fn forget_peers(&mut self) {
         (self.resting, self.joining, self.behind) = (false, false, 0);
-        (self.recovery, self.sickness) = (None, None);
+        (self.recovery, self.sickness, self.open_difference) = (None, None, None);
         (self.awaits_vote, self.is_younger, self.has_low_tokens) = (false, false, false);
         self.missing.clear();
     }

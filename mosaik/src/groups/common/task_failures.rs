@@ -1,17 +1,15 @@
 //! The turns and the recent failures of a member's leader tasks and lock tasks.
 
-use std::{fmt, time::Duration};
+use std::fmt;
 
 use crate::{
     compact::VecMap,
-    rt::Instant,
-    status::{Problem, Subject},
+    rt::{self, Instant},
+    status::{Alert, Problem, Subject},
 };
 
 /// After this many failures in a row, a task keeps failing.
 const TOLERATED: u32 = 3;
-/// How long a task that keeps failing is a fault after each failure. Longer than any back-off.
-const ACUTE: Duration = Duration::from_secs(30);
 
 /// The records of all tasks of one member.
 #[derive(Clone, Debug, Default)]
@@ -48,9 +46,20 @@ pub(crate) struct TaskFailures {
     pub(crate) count: u32,
     /// The number of those failures that count against this node's lead.
     pub(crate) blamed: u32,
-    pub(crate) latest: Instant,
+    pub(crate) retry: Retry,
     /// The latest error. It can hold the application's data, so it never leaves the node.
     pub(crate) error: Option<String>,
+}
+
+/// The run that follows a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Retry {
+    /// The run begins before this time, unless the turn has gone to another node.
+    Due(Instant),
+    /// The run has begun, but may still fail like the earlier runs.
+    Running,
+    /// The run has outlasted the failed runs.
+    Works,
 }
 
 impl TaskFailures {
@@ -58,16 +67,23 @@ impl TaskFailures {
         self.count >= TOLERATED
     }
 
-    pub(crate) fn problem(&self, group: &Subject) -> Problem {
+    pub(crate) fn problem(&self, group: &Subject) -> Option<Problem> {
         const REMEDY: &str = "the node's log has the error";
         let remedy = match moves_lead(self.blamed) {
             true => "the node's log has the error, and `mosaik group transfer` tries another voter",
             false => REMEDY,
         };
-        match self.keeps_failing() && self.latest.elapsed() < ACUTE {
-            true => group.fault(format!("{} keeps failing", self.task), remedy),
+        let has_turn = match self.retry {
+            Retry::Due(latest) => rt::now() < latest,
+            Retry::Running => true,
+            Retry::Works => return None,
+        };
+        Some(match self.keeps_failing() && has_turn {
+            true => group
+                .fault(format!("{} keeps failing", self.task), remedy)
+                .raising(Alert::TaskFails),
             false => group.risk(format!("{} has failed", self.task), REMEDY),
-        }
+        })
     }
 }
 

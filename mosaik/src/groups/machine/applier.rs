@@ -13,7 +13,9 @@ use super::{
     application::Released,
     emitter::EventType,
     entry::{Batch, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_ITEMS, Outputs},
-    erased_machine::{CheckError, CommandError, Encode, IndependentCalls, Machine, SwitchError},
+    erased_machine::{
+        CheckError, CommandError, Encode, FireError, IndependentCalls, Machine, SwitchError,
+    },
     import::{ImportContext, ImportReply, Step},
     recorder::{Position, Recorded, Recorder},
     state::{Digest, MAX_INDEX, State, Superseded},
@@ -23,6 +25,7 @@ use super::{
 use crate::{
     compact::VecMap,
     groups::{
+        common::status::TimerPanic,
         proto::{
             blob::Blob,
             comparison::{FailedSwitch, Typed},
@@ -63,7 +66,7 @@ pub(crate) struct Applier {
     /// to (command position, panic message).
     panicked: VecMap<(u64, u32), (u32, String)>,
     /// The number of timers that have panicked, and a description of the latest.
-    timer_panics: (u32, String),
+    timer_panics: (u32, TimerPanic),
     /// The metadata that belongs to the in-memory checkpoint of the user's state.
     kept: Option<State>,
     recorder: Arc<Recorder>,
@@ -486,15 +489,16 @@ impl Applier {
                     fired.digest.to_le_bytes().as_slice().into(),
                 ))
             }
-            Err(CommandError::Unknown(error)) => {
+            Err(FireError::Unknown(error)) => {
                 let reason = error.to_string();
                 Err(FatalError::Unknown { index, reason }.into())
             }
-            Err(CommandError::Panicked { command, message }) => {
+            Err(FireError::Panicked { command, panic }) => {
+                let message = panic.message.clone();
                 tracing::error!(index, why = message, "a timer is undone and dropped");
                 // A replay after a restart reports no panic again.
                 if self.hidden_until.is_none_or(|known| known.index < index) {
-                    self.timer_panics = (self.timer_panics.0.saturating_add(1), message.clone());
+                    self.timer_panics = (self.timer_panics.0.saturating_add(1), panic);
                 }
                 self.panicked.insert((index, ctx.item), (command, message));
                 self.hide();
@@ -594,7 +598,7 @@ impl Applier {
         timers
     }
 
-    pub(crate) fn timer_panics(&self) -> &(u32, String) {
+    pub(crate) fn timer_panics(&self) -> &(u32, TimerPanic) {
         &self.timer_panics
     }
 

@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     groups::{
+        common::status::TimerPanic,
         proto::{
             comparison::Typed,
             cursor::Cursor,
@@ -117,7 +118,7 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     fn run_timer(&mut self, ctx: &Ctx, method: &str, key: &AnyKey) -> Result<(), String>;
 
     /// Runs the timers that are due at the time of `ctx`. By default, a machine keeps no timers.
-    fn fire(&mut self, _ctx: &Ctx, _firing: Firing) -> Result<Fired, CommandError> {
+    fn fire(&mut self, _ctx: &Ctx, _firing: Firing) -> Result<Fired, FireError> {
         Ok(Fired::default())
     }
 
@@ -254,6 +255,21 @@ pub(crate) enum CommandError {
         command: u32,
         /// The panic message, truncated to 1 KiB.
         message: String,
+    },
+}
+
+/// Why the due timers were not fired.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FireError {
+    /// No timer has run.
+    #[error(transparent)]
+    Unknown(#[from] CheckError),
+    /// The state is torn.
+    #[error("{}", panic.message)]
+    Panicked {
+        /// The timer's position in the firing.
+        command: u32,
+        panic: TimerPanic,
     },
 }
 

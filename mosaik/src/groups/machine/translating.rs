@@ -7,14 +7,15 @@ use super::{
     application::{Released, Unencodable},
     emitter::Emitter,
     erased_machine::{
-        CheckError, CommandError, Encode, ErasedMachine, FrozenState, IndependentCalls, Local,
-        Machine, Numbers, QueryError, Restore, RestoreError, RestoreIn, SwitchError,
+        CheckError, CommandError, Encode, ErasedMachine, FireError, FrozenState, IndependentCalls,
+        Local, Machine, Numbers, QueryError, Restore, RestoreError, RestoreIn, SwitchError,
     },
     previous::PreviousState,
     timers::{Fired, Firing, Scope, SharedTimers, TimerStatus, key_text, trailer},
 };
 use crate::{
     groups::{
+        common::status::TimerPanic,
         proto::{
             cursor::Cursor,
             group_time::Source,
@@ -375,7 +376,7 @@ impl Machine for Translating {
         self.running().run_timer(ctx, method, key)
     }
 
-    fn fire(&mut self, ctx: &Ctx, firing: Firing) -> Result<Fired, CommandError> {
+    fn fire(&mut self, ctx: &Ctx, firing: Firing) -> Result<Fired, FireError> {
         let selection = self.schemas.get();
         selection.runs.clone().map_err(CheckError::Schema)?;
         let mut ctx = self.context(&selection, ctx);
@@ -392,7 +393,9 @@ impl Machine for Translating {
                 let key = scope.declared(timer).and_then(|it| key_text(&it.key, key));
                 let mut message = format!("the timer `{timer}` panicked: {message}");
                 message.extend(key.map(|key| format!(" (key {key})")));
-                CommandError::Panicked { command, message }
+                let method = timer.into();
+                let panic = TimerPanic { method, message };
+                FireError::Panicked { command, panic }
             })
         })
     }

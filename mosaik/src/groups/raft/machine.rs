@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     groups::{
+        common::status::TimerPanic,
         machine::{
             Applier, FatalError, ItemReply, Machine, StateImage, Superseded, Unencodable,
             UsedCommands, applied_index,
@@ -123,7 +124,7 @@ pub(crate) struct Progress {
     pub(crate) switched_at: Option<u64>,
     pub(crate) timers: TimerStatus,
     /// The number of timers that have panicked, and a description of the latest.
-    pub(crate) timer_panics: (u32, String),
+    pub(crate) timer_panics: (u32, TimerPanic),
     /// Set if another charter has replaced this charter.
     pub(crate) superseded: Option<Superseded>,
     /// The reason why a snapshot is delayed, and the consequence. Either the disk is full or the

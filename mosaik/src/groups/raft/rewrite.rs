@@ -29,6 +29,9 @@ pub(super) async fn run(server: Arc<Server>) {
 
 /// Waits until a damaged snapshot is replaced, or until the member stops.
 pub(super) async fn if_damaged(server: &Server) {
+    if server.store.is_damaged().await {
+        server.store.count_damage();
+    }
     while server.store.is_damaged().await && server.core.snapshot().await.is_ok() {
         rt::sleep(RETRY).await;
     }

@@ -58,6 +58,8 @@ pub(crate) struct State {
     current: Option<Current>,
     /// Earlier snapshots that the on-disk log may still point to.
     replaced: Vec<Current>,
+    /// The number of snapshots that were found damaged.
+    damages: u32,
     /// An interrupted transfer, kept so that it can be resumed.
     pub(crate) partial: Option<Incoming>,
 }
@@ -179,6 +181,15 @@ impl SnapshotStore {
     /// Waits for a call of [`report_damage`](Self::report_damage).
     pub(crate) async fn damage_reported(&self) {
         self.shared.damage.notified().await;
+    }
+
+    pub(crate) fn count_damage(&self) {
+        let mut state = self.shared.state();
+        state.damages = state.damages.saturating_add(1);
+    }
+
+    pub(crate) fn damages(&self) -> u32 {
+        self.shared.state().damages
     }
 
     /// Reads the whole current snapshot, so that [`is_damaged`](Self::is_damaged) is up to date.

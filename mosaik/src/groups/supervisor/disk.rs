@@ -9,7 +9,7 @@ use tokio::sync::MutexGuard;
 use tracing::{info, warn};
 
 use crate::{
-    groups::storage::{OpenError, Storage, aside},
+    groups::storage::{Failure, OpenError, Storage, aside},
     metrics::{GROUP_LOGS_DAMAGED, GROUP_LOGS_REPLACED},
     rt::{self, Tasks, watch},
 };
@@ -40,6 +40,8 @@ pub(crate) struct DiskKeeper {
     pub(crate) disk: watch::Sender<Disk>,
     /// The marker that forbids founding, while it exists.
     pub(crate) marker: watch::Sender<Option<PathBuf>>,
+    /// The number of failures of the disk other than a lack of space, and the latest failure.
+    pub(crate) failures: watch::Sender<(u32, String)>,
     pub(crate) tasks: Tasks,
     /// The damage that was found first since the storage was last open.
     pub(crate) damage: Option<OpenError>,
@@ -62,7 +64,12 @@ impl DiskKeeper {
         drop(opening);
         let failed = async {
             let failure = failure.wait_for(Option::is_some).await.ok()?;
-            failure.as_ref().map(ToString::to_string)
+            let failure = failure.as_ref()?;
+            if !failure.is_disk_full() && !matches!(failure, Failure::Closed) {
+                self.failures
+                    .send_modify(|it| *it = (it.0.saturating_add(1), failure.to_string()));
+            }
+            Some(failure.to_string())
         };
         let failed = tokio::select! {
             biased;

@@ -39,6 +39,8 @@ pub(crate) struct NodeFacts {
     pub(super) unjoined: Unjoined,
     /// The marker that damaged logs have left behind.
     pub(super) marker: Option<PathBuf>,
+    /// The number of failures of the disk other than a lack of space, and the latest failure.
+    pub(super) disk_failures: (u32, String),
     /// Shows which unjoined groups run on other nodes.
     pub(super) catalog: Catalog,
     /// The time that each commit to disk took, since the storage was last opened.
@@ -78,12 +80,14 @@ impl NodeFacts {
         };
         let unjoined = lock(&node.state).unjoined.clone();
         let marker = node.marker.borrow().clone();
+        let disk_failures = node.disk_failures.borrow().clone();
         Self {
             joined,
             failed: failed.collect(),
             clients: clients.iter().map(|it| GroupFacts::of_handle(it)).collect(),
             unjoined,
             marker,
+            disk_failures,
             catalog: node.peer_table.catalog(),
             syncs,
         }
@@ -174,6 +178,8 @@ pub(crate) struct ReplicaFacts {
     pub(crate) has_failed_switch: bool,
     pub(crate) log_bytes: u64,
     pub(crate) snapshot_bytes: u64,
+    /// The number of snapshots that this replica has found damaged.
+    pub(crate) damaged_snapshots: u32,
     /// The number of pending timers.
     pub(crate) timers: u64,
 }
@@ -189,6 +195,7 @@ impl ReplicaFacts {
             has_failed_switch,
             log_bytes: replica.log().sizes(|it| it.bytes(it.first()..it.next())),
             snapshot_bytes: replica.store().bytes_on_disk(),
+            damaged_snapshots: replica.store().damages(),
             timers: replica.pending_timers() as u64,
         }
     }

@@ -93,6 +93,8 @@ pub(crate) struct Node {
     disk_opening: tokio::sync::Mutex<()>,
     /// The marker that forbids founding durable groups, while it exists.
     pub(super) marker: watch::Sender<Option<PathBuf>>,
+    /// The number of failures of the disk other than a lack of space, and the latest failure.
+    pub(super) disk_failures: watch::Sender<(u32, String)>,
     pub(super) volatile: Storage,
     /// Each outgoing snapshot transfer holds a slot.
     pub(super) slots: Slots,
@@ -162,6 +164,7 @@ impl Node {
             durable: watch::Sender::new(Disk::Opening),
             disk_opening: tokio::sync::Mutex::default(),
             marker: watch::Sender::new(None),
+            disk_failures: watch::Sender::default(),
             slots: Slots::default(),
             turns: Turns::default(),
         });
@@ -368,6 +371,7 @@ impl Node {
             heals: self.config.heal,
             disk: self.durable.clone(),
             marker: self.marker.clone(),
+            failures: self.disk_failures.clone(),
             tasks: self.tasks.clone(),
             damage: None,
             refused: None,

@@ -21,11 +21,14 @@ use crate::{
         proto::membership::Membership,
     },
     id::{MemberId, PeerId},
-    status::{Group, Kind, Missing, Obstacle, Problem, Role, Severity, Subject, Voter},
+    status::{Alert, Group, Kind, Missing, Obstacle, Problem, Role, Severity, Subject, Voter},
 };
 
 /// Maximum number of groups without members that a status lists from the disk.
 const MAX_UNJOINED: usize = 64;
+/// Maximum number of groups that the problem of a failed disk names.
+const MAX_NAMED: usize = 8;
+const MEND_DISK: &str = "free or replace the disk, and the node rejoins by itself";
 const JOIN_OR_LEAVE: &str = "start a program that joins it as a durable group; to give the log up, let that program `leave`";
 
 /// The groups of a node.
@@ -36,6 +39,8 @@ pub(crate) struct Report {
     /// The problems that describe past events, and would otherwise never end.
     pub(crate) incidents: Vec<Problem>,
     unlisted: Option<Unlisted>,
+    /// The groups that wait for the node's disk, each with the failure.
+    without_disk: VecMap<String, String>,
 }
 
 /// Why a node may have groups on disk that it cannot name.
@@ -64,11 +69,42 @@ impl NodeFacts {
         report.add_unjoined(self);
         report
     }
+
+    /// The risk of a disk that has failed, and works again.
+    pub(crate) fn disk_incident(&self, node: &Subject) -> Option<Problem> {
+        let (count, latest) = &self.disk_failures;
+        (*count > 0).then(|| {
+            let cause = format!("the disk has failed {count} time(s): {latest}");
+            node.risk(cause, "check the disk").raising(Alert::Incident)
+        })
+    }
 }
 
 impl Report {
+    /// The one problem of the storage that all groups of `node` share. `is_ignored` accepts the groups that readiness ignores.
+    pub(crate) fn storage_problem(
+        &self,
+        node: &Subject,
+        is_ignored: &dyn Fn(&str) -> bool,
+    ) -> Option<Problem> {
+        let Some((_, why)) = self.without_disk.first_key_value() else {
+            return self.unlisted(node);
+        };
+        let count = self.without_disk.len();
+        let names: Vec<_> = self.without_disk.keys().take(MAX_NAMED).cloned().collect();
+        let (names, more) = (
+            names.join("`, `"),
+            if count > MAX_NAMED { ", …" } else { "" },
+        );
+        let cause = format!("{count} group(s) wait for its disk (`{names}`{more}): {why}");
+        Some(Problem {
+            blocks_readiness: !self.without_disk.keys().all(|name| is_ignored(name)),
+            ..node.fault(cause, MEND_DISK).raising(Alert::DiskFailed)
+        })
+    }
+
     /// The problem that the groups in the data directory of `node` are unknown.
-    pub(crate) fn unlisted(&self, node: &Subject) -> Option<Problem> {
+    fn unlisted(&self, node: &Subject) -> Option<Problem> {
         Some(match self.unlisted.as_ref()? {
             Unlisted::Opening => node.risk(
                 "the logs in the data directory are still being opened",
@@ -77,14 +113,14 @@ impl Report {
             Unlisted::Failed(why) => node.fault(
                 format!("the logs in the data directory cannot be listed: {why}"),
                 "check the disk; damaged logs heal once the program joins its groups and their other voters run",
-            ),
+            ).raising(Alert::DiskFailed),
             Unlisted::Lost(marker) => node.risk(
                 "the list of its groups was lost with its damaged logs",
                 &format!(
                     "once all its groups are online, remove {}",
                     marker.display()
                 ),
-            ),
+            ).raising(Alert::Incident),
         })
     }
 
@@ -126,18 +162,19 @@ impl Report {
         }
         let (status, group) = (&facts.status, describe(facts, side));
         let subject = Subject::new(Kind::Group, &group.name);
-        if let Some(waits) = &group.waits {
-            let fault = subject.fault(&waits.cause, remedy(status, waits.obstacle));
-            self.problems.push(fault.blocking());
+        if let Some(why) = disk_failure(status) {
+            self.without_disk.insert(group.name.clone(), why.clone());
+        } else {
+            self.problems.extend(offline(&subject, status, &group));
+            self.problems.extend(reservations(&subject, status));
+            self.problems.extend(risks(&subject, status, &group));
         }
-        self.problems.extend(reservations(&subject, status));
-        self.problems.extend(risks(&subject, status, &group));
         self.problems
             .extend(facts.timer_loop.map(|it| timer_loop(&subject, it)));
         for failures in facts.tasks.failing.values() {
-            self.problems.push(failures.problem(&subject));
+            self.problems.extend(failures.problem(&subject));
         }
-        self.incidents.extend(incidents(&subject, status));
+        self.incidents.extend(incidents(&subject, facts));
         if facts
             .replica
             .as_ref()
@@ -184,13 +221,14 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
         .flat_map(|it| it.configs().flatten())
         .collect();
     let is_online = status.online && facts.closed.is_none();
+    let leader = (status.leader).filter(|it| Some(*it) != status.me || role == Role::Leader);
     Group {
         name: facts.name.clone(),
         role,
         is_online,
         waits: (!is_online).then(|| waits(facts)),
         is_durable: status.durable,
-        leader: status.leader.map(|leader| leader.peer),
+        leader: leader.map(|leader| leader.peer),
         term: status.term,
         applied,
         committed,
@@ -200,6 +238,8 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
         spare: membership
             .filter(|_| is_online)
             .and_then(|it| spare(it, &status.missing)),
+        is_changing: membership.is_some_and(|it| it.leaving.is_some() || !it.committed),
+        differs: status.open_difference.is_some(),
         switches: replica.map_or(0, |it| it.switches),
         log_bytes: replica.map_or(0, |it| it.log_bytes),
         timers: replica.map_or(0, |it| it.timers),
@@ -217,7 +257,7 @@ fn role(status: &GroupStatus, side: Side) -> Role {
     match status.phase {
         Phase::Ended(_) | Phase::Superseded => Role::Ended,
         _ if side == Side::Client => Role::Client,
-        Phase::Voter if status.leader.is_some() && status.leader == status.me => Role::Leader,
+        Phase::Voter if status.leads_quorum() => Role::Leader,
         Phase::Voter => Role::Voter,
         Phase::Learner => Role::Learner,
         Phase::Following { .. } => Role::Observer,
@@ -240,6 +280,28 @@ fn spare(membership: &Membership, missing: &[(PeerId, String)]) -> Option<usize>
             .checked_sub(voters.len() / 2 + 1)
     };
     membership.configs().map(of).min()?
+}
+
+/// The failure of the node's storage that keeps a member offline.
+fn disk_failure(status: &GroupStatus) -> Option<&String> {
+    match (&status.phase, &status.unavailable) {
+        (Phase::Opening, Some(Unavailable::Storage { why, .. } | Unavailable::NoProgress(why))) => {
+            Some(why)
+        }
+        // The storage has been opened again, but may fail at its next write.
+        _ => status.sickness.as_ref(),
+    }
+}
+
+fn offline(subject: &Subject, status: &GroupStatus, group: &Group) -> Option<Problem> {
+    let waits = group.waits.as_ref()?;
+    let alert = match status.unavailable {
+        Some(Unavailable::CommandsLost(_)) => Alert::CommandsLost,
+        None if group.is_catching_up && group.role != Role::Ended => Alert::MemberLags,
+        _ => Alert::GroupOffline,
+    };
+    let fault = subject.fault(&waits.cause, remedy(status, waits.obstacle));
+    Some(fault.raising(alert).blocking())
 }
 
 /// Why a group is not online.
@@ -290,9 +352,7 @@ fn refusal(why: &Refusal) -> Obstacle {
 fn remedy(status: &GroupStatus, obstacle: Obstacle) -> &'static str {
     match (&status.unavailable, obstacle) {
         (Some(Unavailable::AwaitsRestore), _) => TAKES_RESTORE,
-        (Some(Unavailable::Storage { .. }), _) => {
-            "free or replace the disk, and the node rejoins by itself"
-        }
+        (Some(Unavailable::Storage { .. }), _) => MEND_DISK,
         (Some(Unavailable::NoQuorum { .. }), _) if !status.refusals.is_empty() => {
             "members refuse each other, so check their tickets, keys and types with `mosaik explain`"
         }
@@ -326,6 +386,11 @@ fn reservations(subject: &Subject, status: &GroupStatus) -> Vec<Problem> {
             "export the charter that shall not continue, and end it with `mosaik group end`";
         found.push(subject.fault(YOUNGER, remedy).blocking());
     }
+    if let Some(difference) = &status.open_difference {
+        let cause = format!("replicas differ: {difference}");
+        let fault = subject.fault(cause, "compare the members with `mosaik group verify`");
+        found.push(fault.raising(Alert::ReplicasDiffer));
+    }
     if status.has_low_tokens {
         let remedy = "run mosaik 0.1.3 or later on all writers, and bring back or remove missing members; the tokens then rise";
         found.push(subject.fault(LOW_TOKENS, remedy));
@@ -349,12 +414,14 @@ fn risks(subject: &Subject, status: &GroupStatus, group: &Group) -> Vec<Problem>
             "voter {} is missing, and {spare}",
             missing.join(" and voter ")
         );
-        found.push(subject.risk(
-            cause,
-            "bring it back, or retire it with `mosaik group remove`",
-        ));
+        let remedy = "bring it back, or retire it with `mosaik group remove`";
+        found.push(subject.risk(cause, remedy).raising(match group.spare {
+            Some(0) => Alert::NoVoterToSpare,
+            _ => Alert::VoterMissing,
+        }));
     } else if group.spare == Some(0) && !status.development {
-        found.push(subject.risk(spare, "start further members, until three vote"));
+        let risk = subject.risk(spare, "start further members, until three vote");
+        found.push(risk.raising(Alert::NoVoterToSpare));
     }
     found.extend(
         status
@@ -405,36 +472,47 @@ fn crowded_zone(facts: &GroupFacts) -> Option<Problem> {
 }
 
 /// A cause counts its events, so that a further event is a further problem.
-fn incidents(subject: &Subject, status: &GroupStatus) -> Vec<Problem> {
-    let mut found = Vec::new();
-    if let (count @ 1.., latest) = &status.differences {
+fn incidents(subject: &Subject, facts: &GroupFacts) -> Vec<Problem> {
+    let (status, mut found) = (&facts.status, Vec::new());
+    // A member that has missed a switch has answered nothing since, and repairs itself.
+    let count = status.differences.0.saturating_sub(status.missed_switches);
+    if count > 0 && status.open_difference.is_none() {
+        let cause = format!(
+            "replicas have differed {count} time(s): {}",
+            status.differences.1
+        );
         let remedy =
             "make the commands deterministic, and compare the members with `mosaik group verify`";
-        found.push(subject.risk(
-            format!("replicas have differed {count} time(s): {latest}"),
-            remedy,
-        ));
+        found.push(subject.fault(cause, remedy).raising(Alert::ReplicasDiffer));
     }
     if let (count @ 1.., latest) = &status.lost_commands {
         let cause = format!("commands were lost {count} time(s): {latest}");
-        found.push(subject.risk(cause, "check the application's data"));
+        let fault = subject.fault(cause, "check the application's data");
+        found.push(fault.raising(Alert::CommandsLost));
     }
-    // The key and the message of a panic may hold user data, which a status must not.
+    let mut add =
+        |cause: String, remedy| found.push(subject.risk(cause, remedy).raising(Alert::Incident));
     if let (count @ 1.., latest) = &status.timer_panics {
-        let method = latest.split('`').nth(1).unwrap_or_default();
-        let cause =
-            format!("{count} timer(s) have panicked, and were dropped; the latest is `{method}`");
-        found.push(subject.risk(
-            cause,
+        let method = &latest.method;
+        add(
+            format!("{count} timer(s) have panicked, and were dropped; the latest is `{method}`"),
             "find the keys and the panics in the node's log, and set those timers again",
-        ));
+        );
+    }
+    let rewritten = facts.replica.as_ref().map_or(0, |it| it.damaged_snapshots);
+    let count = status.damaged_snapshots.saturating_add(rewritten);
+    if count > 0 && !matches!(status.unavailable, Some(Unavailable::Storage { .. })) {
+        add(
+            format!("a snapshot was found damaged {count} time(s)"),
+            "check the disk",
+        );
     }
     if !status.unfenced.is_empty() {
         let cause = format!(
             "recovery {} could not fence all former voters, which may still acknowledge commands",
             status.refounded
         );
-        found.push(subject.risk(cause, "keep those nodes stopped"));
+        add(cause, "keep those nodes stopped");
     }
     found
 }

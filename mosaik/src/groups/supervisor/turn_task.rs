@@ -31,7 +31,7 @@ use crate::{
         common::{
             error::GroupError,
             status::Phase,
-            task_failures::{TaskFailures, TaskRecords, moves_lead},
+            task_failures::{Retry, TaskFailures, TaskRecords, moves_lead},
         },
         leader::task_gate::Stage,
     },
@@ -42,6 +42,10 @@ use crate::{
 const RESTART: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 /// A task that has run this long has recovered. This exceeds the usual timeouts for connecting.
 const STEADY: Duration = Duration::from_secs(3 * 60);
+/// A task is no longer a problem once it has run this long, plus twice as long as its failed retries.
+const PROOF: Duration = Duration::from_secs(3);
+/// If no run begins this long after a back-off, another node has the turn.
+const NEXT_RUN: Duration = Duration::from_secs(3);
 /// How long a node without a turn remembers its failures. Only a turn can show that the cause is gone.
 const MEMORY: Backoff = Backoff::new(Duration::from_secs(600), Duration::from_secs(24 * 3600));
 /// How long a cancelled future gets to end, and then its lock to be released.
@@ -97,6 +101,7 @@ impl TurnTask {
             memory: MEMORY,
             failures: 0,
             blamed: 0,
+            longest_retry: Duration::ZERO,
             lead: None,
             control: None,
             running: None,
@@ -123,6 +128,8 @@ struct Supervisor {
     failures: u32,
     /// The number of those failures that count against this node's lead.
     blamed: u32,
+    /// The longest of the failed runs after the first failure.
+    longest_retry: Duration,
     /// The term of the latest turn under a lead, and when the task's trial in that term began.
     lead: Option<(u64, Instant)>,
     /// The control of the latest run.
@@ -213,10 +220,18 @@ impl Supervisor {
     async fn take_turns(&mut self) {
         let stopping = self.node.stop_turns.clone();
         while let Some(turn) = stopping.run_until_cancelled(self.next_turn()).await {
+            let began = rt::now();
             let outcome = match turn {
                 Ok(turn) => self.take(turn).await,
                 Err(error) => Err(error.into()),
             };
+            if outcome.is_err() && self.failures > 0 {
+                self.longest_retry = self.longest_retry.max(began.elapsed());
+            }
+            advance(&self.shared, self.id, |retry| match retry {
+                Retry::Running => Retry::Due(rt::now()),
+                other => other,
+            });
             let failure = outcome.err().map(|error| self.fail(&error));
             stopping.run_until_cancelled(self.end_turn(failure)).await;
         }
@@ -290,9 +305,20 @@ impl Supervisor {
             .await
             .map_err(|_| blocks())?;
         let control = hold.control.clone();
+        let (shared, id) = (self.shared.clone(), self.id);
+        advance(&shared, id, |retry| match retry {
+            Retry::Due(_) => Retry::Running,
+            other => other,
+        });
         self.spawn(hold);
+        let proof = PROOF + self.longest_retry * 2;
         let steady = async {
-            rt::sleep(STEADY).await;
+            let steady_at = rt::now() + STEADY;
+            if proof < STEADY {
+                rt::sleep(proof).await;
+                advance(&shared, id, |_| Retry::Works);
+            }
+            rt::sleep_until(steady_at).await;
             // A hang must not pass for a recovery.
             rt::sleep(control.patience()).await;
         };
@@ -406,11 +432,12 @@ impl Supervisor {
         self.blamed = self
             .blamed
             .saturating_add((self.leads() && !self.is_excused()).into());
+        let back_off = self.restart.delay();
         let failures = TaskFailures {
             task: self.task.name.clone(),
             count: self.failures,
             blamed: self.blamed,
-            latest: rt::now(),
+            retry: Retry::Due(rt::now() + back_off + NEXT_RUN),
             error: Some(format!("{error:#}")),
         };
         // A log that shows only warnings has no spans.
@@ -425,12 +452,12 @@ impl Supervisor {
             }
             self.shared.alarm.tasks.set(self.id, Stage::Failed(*term));
         }
-        self.restart.delay()
+        back_off
     }
 
     fn forget_failures(&mut self) {
         self.restart.reset();
-        (self.failures, self.blamed) = (0, 0);
+        (self.failures, self.blamed, self.longest_retry) = (0, 0, Duration::ZERO);
         record(&self.shared, |it| drop(it.failing.remove(&self.id)));
     }
 
@@ -466,6 +493,13 @@ fn record(shared: &GroupInner, edit: impl FnOnce(&mut TaskRecords)) {
     let mut records = lock(&shared.task_records);
     edit(&mut records);
     shared.wish(|it| it.is_failing = records.is_unfit());
+}
+
+/// Updates the retry of a task, if the task has failed.
+fn advance(shared: &GroupInner, id: u64, next: fn(Retry) -> Retry) {
+    if let Some(failures) = lock(&shared.task_records).failing.get_mut(&id) {
+        failures.retry = next(failures.retry);
+    }
 }
 
 fn blocks() -> anyhow::Error {

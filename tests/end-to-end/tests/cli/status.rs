@@ -369,6 +369,7 @@ async fn promtool_accepts_metrics_and_alerts() {
     within(group.execute(1)).await.unwrap();
     let (_server, client) = (Clock.serve(&node), Clock::client(&node));
     within(client.tick()).await.unwrap();
+    let _alerting = node.streams().topic::<u64>("unproduced").consume();
     until(&node, |it| it.disk.is_some()).await;
 
     let (_, metrics) = get(&node, "/metrics").await;

@@ -22,7 +22,7 @@ use crate::{
         },
         proto::{
             comparison::{
-                Difference, Judge, Memory, Point, Report, Reports, Stability, SwitchOutcome,
+                Aspect, Difference, Judge, Memory, Point, Report, Reports, Stability, SwitchOutcome,
             },
             founding::charter::{Charter, CharterId},
             membership::Membership,
@@ -69,6 +69,8 @@ pub(crate) struct Review {
     stored: Memory,
     pace: Pace,
     alarms: Alarms,
+    /// The number of those alarms that a missed switch has caused.
+    missed_switches: u32,
     /// The current difference from other members, with its description.
     difference: Option<(Difference, String)>,
     /// The description of a contradicted replay.
@@ -129,6 +131,7 @@ impl Review {
             judge,
             stored: memory,
             alarms: Alarms::default(),
+            missed_switches: 0,
             difference: None,
             contradiction: None,
             recorded: None,
@@ -264,12 +267,24 @@ impl Review {
         }
         let commands = alarm::commands(&difference, &parts.log, &parts.checker, &parts.names).await;
         let text = alarm::describe(&difference, &commands);
+        let before = self.alarms.raised.0;
         match (self.out.is_some(), difference.is_outvoted) {
             (false, true) => self.alarms.raise(self.out.insert(text.clone())),
             (false, false) if self.difference.is_none() => self.alarms.raise_mild(&text),
             _ => {}
         }
+        if self.is_missed_switch(&difference, peers) {
+            self.missed_switches += self.alarms.raised.0 - before;
+        }
         self.difference = Some((difference, text));
+    }
+
+    /// Whether one side of a difference has failed to switch. That side answers nothing, and repairs itself.
+    fn is_missed_switch(&self, difference: &Difference, peers: &Reports) -> bool {
+        let schema = self.parts.recorder.position().schema;
+        let is_before = |member: &MemberId| peers.get(member).is_some_and(|it| it.schema < schema);
+        self.parts.recorder.gates().failed_switch.is_some()
+            || !difference.is_outvoted && difference.peers.iter().all(is_before)
     }
 
     /// Checks that the state keeps its digest when it is encoded and decoded.
@@ -316,6 +331,7 @@ impl Review {
             SwitchOutcome::Undone => None,
             SwitchOutcome::Missed(sources) => {
                 if self.out.is_none() {
+                    self.missed_switches += 1;
                     self.alarms.raise(self.out.insert(format!(
                         "the states differ: the switch in entry {index} failed on this member, and succeeded on \
                          others. This member is out of service until it has their state"
@@ -390,6 +406,8 @@ impl Review {
         ];
         let out = peers.iter().filter(|(_, report)| report.is_out);
         let finding = Finding {
+            missed_switches: self.missed_switches,
+            open_difference: self.open_difference(peers).filter(|_| !is_out).cloned(),
             withheld: self.out.clone().or(doubt),
             sources: is_out.then_some(sources),
             notes: notes.into_iter().flatten().cloned().collect(),
@@ -398,6 +416,21 @@ impl Review {
         };
         let replace = |held: &mut Finding| std::mem::replace(held, finding.clone()) != finding;
         self.comparison.finding.send_if_modified(replace);
+    }
+
+    /// Describes a difference of results or states from a member in service, or from confirmed earlier results.
+    fn open_difference(&self, peers: &Reports) -> Option<&String> {
+        let serves = |member: &MemberId| peers.get(member).is_some_and(|it| !it.is_out);
+        let is_open = |it: &Difference| it.aspect != Aspect::Events && it.peers.iter().any(serves);
+        let difference = self
+            .difference
+            .as_ref()
+            .filter(|(it, _)| is_open(it) && !self.is_missed_switch(it, peers));
+        let changed = self
+            .contradiction
+            .as_ref()
+            .filter(|_| self.judge.keeps_log());
+        changed.or(difference.map(|(_, text)| text))
     }
 
     async fn persist(&mut self) {

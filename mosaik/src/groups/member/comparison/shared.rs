@@ -75,6 +75,10 @@ pub(crate) struct Finding {
     pub(crate) withheld: Option<String>,
     /// If the replica needs a repair, the members whose snapshots are right.
     pub(crate) sources: Option<Vec<MemberId>>,
+    /// The number of alarms that a missed switch has caused, on this member or on a peer.
+    pub(crate) missed_switches: u32,
+    /// Describes a difference that no repair is about to end.
+    pub(crate) open_difference: Option<String>,
     /// Lines for `explain()`.
     pub(crate) notes: Vec<String>,
     /// The number of alarms, and the text of the last alarm.

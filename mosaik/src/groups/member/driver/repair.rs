@@ -63,6 +63,12 @@ pub(super) struct Repair {
     finding: Finding,
     /// The number of alarms of all replicas, and the text of the last alarm.
     alarms: (u32, String),
+    /// The number of those alarms that a missed switch has caused.
+    missed_switches: u32,
+    /// The number of snapshots that a start has found damaged.
+    damages: u32,
+    /// The number of repairs before the latest damage. Each retry finds that damage again.
+    damaged_after: Option<u32>,
     /// The number of repairs.
     repairs: u32,
     /// Set once a majority has outvoted this member. Holds the reason.
@@ -146,6 +152,8 @@ impl Repair {
     /// Adds the alarms, the repairs and their notes to a status.
     pub(super) fn describe(&self, status: &mut GroupStatus) {
         (status.differences, status.repairs) = (self.alarms.clone(), self.repairs);
+        (status.missed_switches, status.damaged_snapshots) = (self.missed_switches, self.damages);
+        status.open_difference = self.finding.open_difference.clone();
         let (notes, outvoted) = (&mut status.membership_notes, self.outvoted.iter());
         notes.extend(outvoted.map(|why| format!("{REPAIRED}, after this alarm: {why}")));
         notes.extend_from_slice(&self.finding.notes);
@@ -184,6 +192,9 @@ impl Repair {
     pub(super) fn on_damaged_snapshot(&mut self, charter: Charter, error: &OpenError) {
         if self.attempts == 0 {
             warn!(%error, "the snapshot is damaged, so this member fetches one from a peer");
+        }
+        if self.damaged_after.replace(self.repairs) != Some(self.repairs) {
+            self.damages = self.damages.saturating_add(1);
         }
         self.damaged = Some((charter, error.to_string()));
     }
@@ -260,6 +271,9 @@ impl Repair {
             if new > 0 {
                 let count = self.alarms.0.saturating_add(new);
                 self.alarms = (count, finding.alarms.1.clone());
+                self.missed_switches += finding
+                    .missed_switches
+                    .saturating_sub(self.finding.missed_switches);
             }
             self.finding = finding;
         }

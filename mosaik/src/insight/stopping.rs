@@ -1,0 +1,138 @@
+//! Decides whether a node may stop. Only a node's own answer counts as evidence, so each doubt is a reason against.
+
+use std::collections::BTreeMap;
+
+use super::survey::{Node, Survey};
+use crate::{
+    compact::VecMap,
+    id::PeerId,
+    status::{Group, Kind, Role, Severity, Status, Subject, Voter},
+};
+
+/// A voter that lacks more committed entries than this does not count. Under load, some entries are always in flight.
+const MAX_LAG: u64 = 256;
+
+/// One node's view of a group.
+type View<'a> = (&'a Status, &'a Group);
+
+impl Survey {
+    /// The reasons why the node must not stop now. An empty list means that the node may stop.
+    ///
+    /// A node that has given no status always has a reason. The answer holds for one node at a time.
+    pub fn needed_for(&self, peer: PeerId) -> Vec<String> {
+        self.needs(|node| node.peer == peer)
+            .remove(&peer)
+            .unwrap_or_else(|| vec!["it is down or cut off, so its work is unknown".into()])
+    }
+
+    /// Like [`needed_for`](Self::needed_for), for many nodes at once.
+    pub(crate) fn needs(&self, is_wanted: impl Fn(&Node) -> bool) -> BTreeMap<PeerId, Vec<String>> {
+        let mut groups: VecMap<&str, Vec<View<'_>>> = VecMap::new();
+        for (_, status) in self.statuses() {
+            let held = status.groups.iter();
+            for group in held.filter(|it| !matches!(it.role, Role::Client | Role::Ended)) {
+                groups.entry(&group.name).or_default().push((status, group));
+            }
+        }
+        let reasons = |node: &Node| {
+            if let Some(silence) = &node.silence {
+                return vec![format!("its work is unknown, because {silence}")];
+            }
+            let groups = groups.iter().filter_map(|(name, views)| {
+                Some(format!("group `{name}` {}", objection(views, node.peer)?))
+            });
+            let servers = node.status.iter().flat_map(|it| &it.servers);
+            let services = servers.map(|it| &it.service).filter(|name| {
+                let mut others = self.statuses().filter(|(it, _)| it.peer != node.peer);
+                !others.any(|(other, status)| {
+                    other.offers.services.contains(name) && serves(status, name)
+                })
+            });
+            groups
+                .chain(
+                    services.map(|name| format!("service `{name}` has no other server that works")),
+                )
+                .collect()
+        };
+        let wanted = self.nodes.iter().filter(|node| is_wanted(node));
+        wanted.map(|node| (node.peer, reasons(node))).collect()
+    }
+}
+
+fn serves(status: &Status, service: &str) -> bool {
+    let subject = Subject::new(Kind::Service, service);
+    let mut problems = status.health.problems.iter();
+    status.health.is_ready
+        && !problems.any(|it| it.subject == subject && it.severity == Severity::Fault)
+}
+
+/// Why a group needs the peer, as the rest of a sentence.
+fn objection(views: &[View<'_>], peer: PeerId) -> Option<&'static str> {
+    let own = view_of(views, peer).map(|(_, group)| group);
+    let mut groups = views.iter().map(|(_, group)| *group);
+    // A voter that has just started may not have joined yet.
+    if own.is_none() && !groups.clone().any(|it| votes(it, peer)) {
+        return None;
+    }
+    let mut leaders = groups.clone().filter(|it| it.role == Role::Leader);
+    let Some(led) = leaders.next() else {
+        return Some("has no leader that answers and has a quorum");
+    };
+    if leaders.next().is_some() {
+        return Some("has several leaders");
+    }
+    if groups.any(|it| it.differs) {
+        return Some("has replicas that differ, and a restart may change their results");
+    }
+    if led.is_changing || own.is_some_and(|it| !it.voters.is_empty() && !has_same_voters(it, led)) {
+        return Some("is changing its members");
+    }
+    if !votes(led, peer) {
+        // The second voter is needed as soon as it is promoted.
+        let may_be_next = own.is_some_and(|it| it.role != Role::Observer) && led.voters.len() == 1;
+        return may_be_next.then_some("may be about to make this node its second voter");
+    }
+    (!keeps_quorum(views, led, peer)).then_some("needs this node for its quorum")
+}
+
+/// Whether a majority of the voters works without the peer. `led` is the leader's view.
+fn keeps_quorum(views: &[View<'_>], led: &Group, peer: PeerId) -> bool {
+    let counted = led.voters.iter().filter(|it| it.missing.is_none());
+    let others = counted.clone().filter(|it| it.peer != peer);
+    let working: Vec<_> = others
+        .filter_map(|voter| view_of(views, voter.peer).filter(|view| works(*view, voter, led)))
+        .collect();
+    // The peer may be the only voter that reaches all others.
+    let is_cut = |voter: &Voter| voter.missing.is_some() && view_of(&working, voter.peer).is_some();
+    let linked = working
+        .iter()
+        .filter(|(_, it)| !it.voters.iter().any(is_cut));
+    // A leader of an earlier version reports no change of the voters, but its `spare` covers both majorities.
+    let lost = counted.count() - linked.count();
+    led.spare.is_some_and(|spare| lost <= spare)
+}
+
+/// A leader notices a failure only after a while, so the voter must agree. A node that stops or drains is not ready.
+fn works((status, own): View<'_>, voter: &Voter, led: &Group) -> bool {
+    let has_log = own.role == Role::Leader || voter.behind.is_some_and(|it| it <= MAX_LAG);
+    status.health.is_ready
+        && own.is_online
+        && has_log
+        && !own.is_catching_up
+        && matches!(own.role, Role::Leader | Role::Voter)
+        && (own.leader, own.term) == (led.leader, led.term)
+        && has_same_voters(own, led)
+}
+
+fn view_of<'a>(views: &[View<'a>], peer: PeerId) -> Option<View<'a>> {
+    views.iter().copied().find(|(it, _)| it.peer == peer)
+}
+
+fn votes(group: &Group, peer: PeerId) -> bool {
+    group.voters.iter().any(|it| it.peer == peer)
+}
+
+fn has_same_voters(a: &Group, b: &Group) -> bool {
+    let peer = |voter: &Voter| voter.peer;
+    a.voters.iter().map(peer).eq(b.voters.iter().map(peer))
+}
