@@ -24,7 +24,7 @@ use crate::{
 /// How long a node may take to answer before it counts as silent.
 const ANSWER_TIME: Duration = Duration::from_secs(2);
 /// The shortest beginning of an id that stands for a node.
-const MIN_PREFIX: usize = 4;
+pub(super) const MIN_PREFIX: usize = 4;
 
 #[derive(Debug, Args)]
 pub(super) struct Watcher {

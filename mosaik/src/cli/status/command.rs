@@ -16,10 +16,11 @@ Examples:
   mosaik status                              the network on one screen, problems first
   mosaik status --all                        every row of every table
   mosaik status --json | jq '.problems[]'    the problems, for a script
+  mosaik status --may-stop orders-2          whether groups and services continue without this node
 
 Exit codes:
-  0    there are nodes, and none has a problem
-  1    there are problems, or no node was found
+  0    there are nodes, and none has a problem; with --may-stop, the node may stop
+  1    there are problems, or no node was found; with --may-stop, the node is needed, or that is unknown
   2    invalid arguments
   130  interrupted by Ctrl-C or SIGTERM";
 
@@ -53,6 +54,9 @@ pub(in crate::cli) enum Command {
         /// Print all rows; otherwise a table ends after its 15 most urgent rows
         #[arg(long)]
         all: bool,
+        /// Only tell whether this node may stop now; takes a name, an id, or the beginning of an id
+        #[arg(long, value_name = "NODE", conflicts_with = "all")]
+        may_stop: Option<String>,
         /// How long to wait for each node's answer, such as `5s`
         #[arg(long, value_name = "TIME", default_value = "2s", value_parser = parse_duration)]
         timeout: Duration,
@@ -104,6 +108,11 @@ impl Command {
         let Common { json, watcher } = self.common();
         let builder = watcher.builder()?;
         watcher::with(builder, interrupt, async |network| match &self {
+            Self::Status {
+                may_stop: Some(asked),
+                timeout,
+                ..
+            } => once::may_stop(network, asked, *timeout, *json).await,
             Self::Status { all, timeout, .. } => once::status(network, *timeout, *all, *json).await,
             Self::Explain { asked, .. } => once::explain(network, asked, *json).await,
             Self::Top(_) if *json => once::repeat(network).await,

@@ -31,13 +31,7 @@ pub(super) async fn status(
     all: bool,
     json: bool,
 ) -> anyhow::Result<End> {
-    let survey = watcher::first_survey(network, limit).await;
-    if survey.nodes.is_empty() {
-        bail!(
-            "no node was found\n{}",
-            escaped_lines(&network.explain().to_string()).trim_end()
-        );
-    }
+    let survey = nonempty_survey(network, limit).await?;
     let rows = if all { usize::MAX } else { MAX_ROWS };
     let text = if json {
         as_json(&survey).to_string()
@@ -50,6 +44,51 @@ pub(super) async fn status(
         0 => Ok(End::Done),
         count => bail!("the network has {count} problem(s)"),
     }
+}
+
+/// Fails unless the node is known to be dispensable.
+pub(super) async fn may_stop(
+    network: &Network,
+    asked: &str,
+    limit: Duration,
+    json: bool,
+) -> anyhow::Result<End> {
+    // The first answers age during the search, so the nodes are asked again.
+    nonempty_survey(network, limit).await?;
+    let survey = network.survey(limit).await;
+    let peer = watcher::find(&survey, asked)?;
+    let (name, mut reasons) = (survey.name_of(peer), survey.needed_for(peer));
+    let is_id = asked.len() >= watcher::MIN_PREFIX
+        && peer.to_string().starts_with(&asked.to_ascii_lowercase());
+    if reasons.is_empty() && !is_id && survey.nodes.iter().any(|it| it.status.is_none()) {
+        reasons.push("a node that gives no status may have the same name, so give the id".into());
+    }
+    // A closed pipe is not an error.
+    if json {
+        let answer = json!({ "peer": peer.to_string(), "name": name, "may_stop": reasons.is_empty(), "needed_for": reasons });
+        let _ = print(&answer.to_string())?;
+    } else if reasons.is_empty() {
+        let _ = print(&format!("{} may stop", escaped(&name)))?;
+    }
+    if !reasons.is_empty() {
+        bail!(
+            "{} must not stop: {}",
+            escaped(&name),
+            escaped(&reasons.join("; "))
+        );
+    }
+    Ok(End::Done)
+}
+
+async fn nonempty_survey(network: &Network, limit: Duration) -> anyhow::Result<Survey> {
+    let survey = watcher::first_survey(network, limit).await;
+    if survey.nodes.is_empty() {
+        bail!(
+            "no node was found\n{}",
+            escaped_lines(&network.explain().to_string()).trim_end()
+        );
+    }
+    Ok(survey)
 }
 
 /// Prints a survey as JSON at each interval.

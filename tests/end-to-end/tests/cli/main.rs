@@ -18,6 +18,7 @@ mod schemas;
 mod stalls;
 mod status;
 mod steering;
+mod stopping;
 mod terminal;
 mod tickets;
 mod timers;
