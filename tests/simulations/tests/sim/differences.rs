@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 /// Each command adds its amount and the build's `SKEW`. No result shows the sum.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Ledger<const SKEW: u64>(u64);
+pub(crate) struct Ledger<const SKEW: u64>(u64);
 
 impl<const SKEW: u64> StateMachine for Ledger<SKEW> {
     type Command = u64;

@@ -18,7 +18,7 @@ use crate::{
 /// Counts to 10 on three members, and to 30 on two of them. One of the two then loses those commands
 /// in a power cut. Returns the host that has all commands, that has lost some, and that was away.
 /// Each handle after the third is an observer, which receives all commands.
-async fn lose_entries(hosts: &[Host], groups: &[Group<Counter>]) -> [Host; 3] {
+pub(crate) async fn lose_entries(hosts: &[Host], groups: &[Group<Counter>]) -> [Host; 3] {
     let leads = leader(hosts, groups);
     let [full, lossy, away] = [0, 1, 2].map(|n| hosts[(leads + n) % 3].clone());
     count(&full, &groups[leads], 10).await;

@@ -1,5 +1,6 @@
 //! Networks in simulated worlds.
 
+mod alerts;
 mod breaks;
 mod changed_types;
 mod charters;

@@ -1,7 +1,7 @@
 //! Groups and stores whose types change member by member, under load and with faults.
 
 mod early;
-mod programs;
+pub(crate) mod programs;
 
 use std::{
     collections::BTreeMap,

@@ -9,7 +9,7 @@ pub(super) type Reply<T> = BoxFuture<'static, Result<T, GroupError>>;
 pub(super) type Orders = Vec<(u64, Option<String>)>;
 
 /// A member or a client of any version.
-pub(super) trait Desk: Send + Sync {
+pub(crate) trait Desk: Send + Sync {
     /// Places an order, and returns the id in the output.
     fn place(&self, id: u64, memo: Option<&str>) -> Reply<u64>;
     fn orders(&self) -> Reply<Orders>;
@@ -136,7 +136,7 @@ pub(super) mod v1 {
 }
 
 /// Adds fields and a command.
-pub(super) mod v2 {
+pub(crate) mod v2 {
     use super::*;
 
     #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
@@ -201,7 +201,7 @@ pub(super) mod v2 {
 /// Declares a version that changes the list to a map. Its `From` panics unless all ids exceed `$least`.
 macro_rules! with_map {
     ($module:ident, $least:literal) => {
-        pub(super) mod $module {
+        pub(crate) mod $module {
             use super::{v2::Order, *};
 
             #[mosaik::group(name = "desk 2", founders = 3, voters = 3, previous = v2::State)]

@@ -1,0 +1,184 @@
+//! Problems that begin and end with their cause, and the nodes that may stop.
+
+use std::{
+    future::pending,
+    io::ErrorKind,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
+
+use mosaik::insight::{self, Alert, Kind, Problem, Role, Server, Severity, Status};
+
+use super::*;
+use crate::differences::Ledger;
+
+impl Site {
+    async fn may_stop(&self, asker: usize) -> Vec<bool> {
+        let survey = self.survey(asker).await;
+        let may_stop = |host: &Host| survey.needed_for(host.peer()).is_empty();
+        self.hosts.iter().map(may_stop).collect()
+    }
+}
+
+#[test]
+fn full_disk_is_one_problem_until_it_has_room() {
+    simulate(3, async |site| {
+        site.counters().await;
+        let join = |node: &Network| ["a", "b"].map(|name| node.groups().join::<Counter>(name));
+        let groups: Vec<_> = site.running().map(join).collect();
+        site.until_sound().await;
+        site.hosts[0]
+            .disk()
+            .fail_writes(Some(ErrorKind::StorageFull));
+        within(groups[1][0].execute(1)).await.unwrap();
+        site.until(|| site.healths().matches("to spare").count() == 6)
+            .await;
+        for _ in 0..20 {
+            let found = site.survey(1).await.problems();
+            let alerts: Vec<_> = found.iter().map(|it| it.problem.alert).collect();
+            assert_eq!(alerts, [Alert::DiskFailed], "{found:#?}");
+            site.world.sleep(SECOND / 4).await;
+        }
+        assert_eq!(site.may_stop(1).await, [true, false, false]);
+        for name in ["a", "b", "sums"] {
+            assert!(!site.nodes[&0].health().is_ready);
+            site.nodes[&0].readiness().ignore_group(name);
+        }
+        assert!(site.nodes[&0].health().is_ready);
+        site.hosts[0].disk().repair();
+        site.until_sound().await;
+    });
+}
+
+#[test]
+fn crashes_forbid_stops_at_once_and_end_the_lead() {
+    simulate(3, async |site| {
+        let groups = site.counters().await;
+        let leader = groups.iter().position(Group::is_leader).unwrap();
+        // A group that rests must give the same answer.
+        for _ in 0..2 {
+            assert_eq!(site.may_stop(leader).await, [true; 3]);
+            site.world.sleep(SECOND * 20).await;
+        }
+        for other in [1, 2] {
+            site.hosts[(leader + other) % 3].crash().await;
+            assert_eq!(site.may_stop(leader).await, [false; 3]);
+        }
+        within(groups[leader].when().offline()).await;
+        let node = &site.nodes[&leader];
+        assert_eq!(node.status().groups[0].role, Role::Voter);
+        let is_zero = |it: &str| it.starts_with("mosaik_group_is_leader") && it.ends_with(" 0");
+        assert!(node.metrics().lines().any(is_zero));
+    });
+}
+
+#[test]
+fn difference_forbids_stops_until_its_repair() {
+    simulate(3, async |site| {
+        let group = site.member::<Ledger<0>>(0).await;
+        site.member::<Ledger<1>>(1).await;
+        site.member::<Ledger<2>>(2).await;
+        site.until_sound().await;
+        within(group.execute(1)).await.unwrap();
+        site.until_said("replicas differ").await;
+        assert_eq!(site.may_stop(0).await, [false; 3]);
+        let repair = site.nodes[&0]
+            .groups()
+            .repair("sums", site.hosts[0].peer(), None);
+        within(repair).await.unwrap();
+        // Only the past event remains.
+        let is_past = |it: &str| it == "ready" || it.contains("have differed");
+        site.until(|| site.healths().lines().all(is_past)).await;
+        within(group.query(())).await.unwrap();
+        assert_eq!(site.may_stop(0).await, [true; 3]);
+    });
+}
+
+#[test]
+fn task_is_a_fault_exactly_while_it_keeps_failing() {
+    for failing_run in [Duration::ZERO, SECOND * 40] {
+        simulate(1, async |site| {
+            let (group, works) = (
+                site.counters().await.remove(0),
+                Arc::new(AtomicBool::new(false)),
+            );
+            let shared = works.clone();
+            let _task = group.lead(move |_| {
+                let works = shared.load(Relaxed);
+                async move {
+                    tokio::time::sleep(failing_run).await;
+                    anyhow::ensure!(works, "no database");
+                    pending().await
+                }
+            });
+            let status = || site.nodes[&0].status().groups.remove(0);
+            for count in 1..=3 {
+                site.until(|| status().task_failures >= count).await;
+            }
+            for _ in 0..100 {
+                assert!(site.healths().contains("keeps failing"));
+                site.world.sleep(SECOND).await;
+            }
+            works.store(true, Relaxed);
+            let turns = status().task_turns;
+            site.until(|| status().task_turns > turns).await;
+            let began = site.world.elapsed();
+            site.until_sound().await;
+            assert!(site.world.elapsed() - began < failing_run * 2 + SECOND * 4);
+        });
+    }
+}
+
+/// Some states last too briefly for a scenario, so this test writes them into a real survey.
+#[test]
+fn each_doubt_forbids_the_stop() {
+    let mut sound = simulate(3, async |site| {
+        site.counters().await;
+        site.survey(0).await
+    });
+    // The leader comes first. Each list of voters has the order of the nodes.
+    sound
+        .nodes
+        .sort_by_key(|it| it.status.as_ref().unwrap().groups[0].role);
+    let peers = Vec::from_iter(sound.nodes.iter().map(|it| it.peer));
+    for (at, node) in sound.nodes.iter_mut().enumerate() {
+        let status = node.status.as_mut().unwrap();
+        status.groups[0]
+            .voters
+            .sort_by_key(|voter| peers.iter().position(|it| *it == voter.peer));
+        if at > 0 {
+            status.servers.push(Server::default());
+            node.offers.services.push(String::new());
+        }
+    }
+    let may_stop = |asked: usize, at: usize, edit: &dyn Fn(&mut Status)| {
+        let mut survey = sound.clone();
+        edit(survey.nodes[at].status.as_mut().unwrap());
+        survey.needed_for(peers[asked]).is_empty()
+    };
+    let check = |asked, at, edit: fn(&mut insight::Group)| {
+        may_stop(asked, at, &|it| edit(&mut it.groups[0]))
+    };
+    assert!((0..3).all(|asked| check(asked, 0, |_| ())));
+    assert!(check(1, 0, |it| it.voters[2].behind = Some(256)));
+    assert!(!check(1, 0, |it| it.voters[2].behind = Some(257)));
+    assert!(!check(1, 0, |it| it.voters[2].behind = None));
+    assert!(!check(1, 0, |it| it.is_changing = true));
+    assert!(!check(1, 2, |it| it.role = Role::Leader));
+    assert!(!check(1, 2, |it| it.role = Role::Observer));
+    assert!(!check(1, 2, |it| it.is_online = false));
+    assert!(!check(1, 2, |it| it.is_catching_up = true));
+    assert!(!check(1, 2, |it| it.term = Some(99)));
+    assert!(!check(1, 2, |it| it.voters.truncate(2)));
+    assert!(!check(0, 2, |it| it.voters[1].missing = Some("cut".into())));
+    assert!(!may_stop(0, 2, &|it| it.health.is_ready = false));
+    assert!(!may_stop(0, 2, &|it| it.groups.clear()));
+    let mut fault = Problem::default();
+    (fault.severity, fault.subject.kind) = (Severity::Fault, Kind::Service);
+    assert!(!may_stop(1, 2, &|it| it
+        .health
+        .problems
+        .push(fault.clone())));
+}
