@@ -60,7 +60,7 @@ pub(super) async fn may_stop(
     let (name, mut reasons) = (survey.name_of(peer), survey.needed_for(peer));
     let is_id = asked.len() >= watcher::MIN_PREFIX
         && peer.to_string().starts_with(&asked.to_ascii_lowercase());
-    if reasons.is_empty() && !is_id && survey.nodes.iter().any(|it| it.status.is_none()) {
+    if reasons.is_empty() && !is_id && may_have_namesake(&survey, asked) {
         reasons.push("a node that gives no status may have the same name, so give the id".into());
     }
     // A closed pipe is not an error.
@@ -78,6 +78,18 @@ pub(super) async fn may_stop(
         );
     }
     Ok(End::Done)
+}
+
+/// Whether a node or a voter that gives no status has this name, or an unknown name.
+fn may_have_namesake(survey: &Survey, name: &str) -> bool {
+    let names = survey.names();
+    let groups = survey.statuses().flat_map(|(_, status)| &status.groups);
+    let voters = groups.flat_map(|group| &group.voters).map(|it| it.peer);
+    let mut peers = survey.nodes.iter().map(|it| it.peer).chain(voters);
+    peers.any(|peer| {
+        names.get(peer).is_none_or(|known| known == name)
+            && survey.statuses().all(|(node, _)| node.peer != peer)
+    })
 }
 
 async fn nonempty_survey(network: &Network, limit: Duration) -> anyhow::Result<Survey> {

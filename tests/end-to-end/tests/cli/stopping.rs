@@ -56,6 +56,14 @@ async fn may_stop_succeeds_only_for_a_dispensable_node() {
         nodes[2].shutdown().await;
         let down = nodes[2].local().id().to_string();
         refuses(&[&down], "its work is unknown").await;
+        let builder = loopback(&world.network).name("twin");
+        nodes[1].shutdown().await;
+        let _namesake = builder
+            .bootstrap([nodes[0].local().addr()])
+            .build()
+            .await
+            .unwrap();
+        refuses(&["twin"], "give the id").await;
         let lines = refuses(&["first", "--json"], "group `counts`").await;
         assert_eq!(value(&lines[0])["may_stop"], false);
     };
