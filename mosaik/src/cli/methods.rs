@@ -137,8 +137,7 @@ impl Sides {
             let known = counts.entry(outcome.as_str()).or_default();
             *known = (*known).max(*count);
         }
-        let harmless = [Verdict::Ok, Verdict::Cancelled].map(Verdict::name);
-        counts.retain(|outcome, count| *count > 0 && !harmless.contains(outcome));
+        counts.retain(|outcome, count| *count > 0 && *outcome != Verdict::Ok.name());
         let parts = counts
             .iter()
             .map(|(outcome, count)| format!("{count} {}", outcome.replace('_', " ")));

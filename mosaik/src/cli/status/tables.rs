@@ -268,12 +268,7 @@ impl View<'_> {
                 sum(servers.flat_map(|it| &it.methods).map(counts))
             };
             let rate = self.total(&|status| count(status, |calls| calls.latency.count()));
-            let at_callers = self.total(&|status| {
-                let clients = named(&status.clients, |it| &it.service, name);
-                sum(clients.flat_map(|it| &it.methods).map(failures))
-            });
-            // A hung server counts no failure.
-            let failed = at_callers.max(self.total(&|status| count(status, failures)));
+            let failed = self.total(&|status| count(status, failures));
             let servers = self.each(|it| &it.servers).filter(|it| it.service == name);
             let queued = sum(servers.map(|it| it.queued as u64));
             let clients = self
@@ -485,7 +480,7 @@ fn failures(calls: &Calls) -> u64 {
     sum(calls
         .outcomes
         .iter()
-        .filter(|(outcome, _)| !matches!(outcome.as_str(), "ok" | "cancelled"))
+        .filter(|(outcome, _)| *outcome != "ok")
         .map(|(_, count)| *count))
 }
 

@@ -148,7 +148,7 @@ fn methods_combine_servers_and_clients() {
         [
             "node-3 ok 1m 10 - - 2.0s 10 timed out",
             "node-2 ok 1m 10 700µs ≤1.0ms 48ms 10 busy",
-            "node-1 ok all 10 900µs ≤1.0ms - -"
+            "node-1 ok all 10 900µs ≤1.0ms - 10 cancelled"
         ]
     );
 }

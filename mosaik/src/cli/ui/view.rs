@@ -155,13 +155,14 @@ fn cell(peer: PeerId, own: Option<&Group>, best: &Group) -> Value {
     match own {
         Some(own) => json!({
             "role": role(own, voter.is_some(), best),
+            "is_down": voter.is_some() && matches!(own.role, Role::Joining | Role::Ended),
             "behind": behind.max(own.behind),
             "trouble": own.waits.as_ref().map(|waits| &waits.cause).or(missing),
         }),
         None if voter.is_some() => {
             let leads = best.is_online && best.leader == Some(peer);
             let role = if leads { "leader" } else { "voter" };
-            json!({ "role": role, "behind": behind, "trouble": missing })
+            json!({ "role": role, "is_down": missing.is_some(), "behind": behind, "trouble": missing })
         }
         None => Value::Null,
     }
@@ -262,11 +263,21 @@ mod tests {
         let view = render(&mut Viewer::default(), [leader, sick(2), sick(4)]);
         assert_eq!(
             view["nodes"][1]["cells"][0],
-            json!({ "role": "voter", "behind": 0, "trouble": "the disk is full" })
+            json!({ "role": "voter", "is_down": true, "behind": 0, "trouble": "the disk is full" })
         );
         assert_eq!(view["nodes"][2]["cells"][0]["role"], "joining");
         let view = render(&mut Viewer::default(), [sick(2)]);
         assert_eq!(view["nodes"][0]["cells"][0]["role"], "offline");
+    }
+
+    #[test]
+    fn voter_that_waits_for_others_is_not_down() {
+        let own = Group {
+            role: Role::Voter,
+            waits: Some(Missing::new(Obstacle::Other, "no quorum")),
+            ..samples::bank(1)
+        };
+        assert_eq!(cell(own.voters[0].peer, Some(&own), &own)["is_down"], false);
     }
 
     #[test]

@@ -314,7 +314,7 @@ function drawNode(node) {
         : it.role === "leader"
           ? marked("leader", "leader", it.role)
           : marked(it.role === "voter" ? "group plain" : "plain", "dot", it.role);
-    const note = it.trouble && it.role === "voter" ? "offline" : it.behind > 0 && `lag ${it.behind.toLocaleString("en")}`;
+    const note = it.is_down ? "offline" : it.behind > 0 && `lag ${it.behind.toLocaleString("en")}`;
     return html("td", { title: it.trouble ?? "" }, role, note && html("small", {}, note));
   };
   const answer = node.needed_for.length
