@@ -30,10 +30,19 @@ mod otel {
     impl TraceContext {
         /// The current span, sampled or not. Outside a span, this only reads a thread-local value.
         pub(crate) fn current() -> Option<Self> {
+            Self::current_if(|_| true)
+        }
+
+        /// The current span, if it is sampled. This suffices for a receiver that runs no code in the context.
+        pub(crate) fn current_sampled() -> Option<Self> {
+            Self::current_if(SpanContext::is_sampled)
+        }
+
+        fn current_if(is_wanted: fn(&SpanContext) -> bool) -> Option<Self> {
             let span = Context::map_current(|context| {
                 let span = context.span();
                 let span = span.span_context();
-                span.is_valid().then(|| span.clone())
+                (span.is_valid() && is_wanted(span)).then(|| span.clone())
             });
             span.filter(|span| !is_of_node(span)).as_ref().map(Self::of)
         }
@@ -192,6 +201,10 @@ mod disabled {
 
     impl TraceContext {
         pub(crate) fn current() -> Option<Self> {
+            None
+        }
+
+        pub(crate) fn current_sampled() -> Option<Self> {
             None
         }
     }

@@ -243,7 +243,11 @@ fn begin<'a>(
 }
 
 fn command_span(shared: &GroupInner) -> RpcSpan {
-    let span = RpcSpan::client(TraceContext::current().as_ref(), shared.name(), "command");
+    let span = RpcSpan::client(
+        TraceContext::current_sampled().as_ref(),
+        shared.name(),
+        "command",
+    );
     span.set("mosaik.group", shared.name());
     span
 }

@@ -22,7 +22,7 @@ impl Traces {
     /// The context of a call that is its own item.
     #[inline]
     pub(crate) fn current() -> Self {
-        TraceContext::current().map_or(Self::NONE, |context| vec![(0, context)].into())
+        TraceContext::current_sampled().map_or(Self::NONE, |context| vec![(0, context)].into())
     }
 
     /// Combines the contexts of the calls in a batch.
