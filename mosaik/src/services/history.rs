@@ -10,7 +10,7 @@ use super::{
     facts::MethodFacts,
     method::MethodOptions,
     proto::{
-        episode::{Episode, SETTLING, Symptom},
+        episode::{Episodes, SETTLING, Symptom},
         message::{Cause, Failure},
     },
     tallies::verdict,
@@ -38,7 +38,7 @@ pub(super) struct History {
 struct State {
     /// The periods that had calls, each with its number. The oldest comes first.
     slots: VecDeque<(u64, Counts)>,
-    episode: Option<Episode>,
+    episodes: Episodes,
     last_answer: Option<Instant>,
     /// From this time on, an attempt that loses against its hedge continues.
     next_probe: Option<Instant>,
@@ -54,22 +54,19 @@ pub(super) struct Sample {
 impl Sample {
     pub(super) fn of<T>(ending: &Result<T, Failure>) -> Self {
         let mut sample = Self::from(verdict(ending));
-        // A request that cannot be decoded is no symptom, because that is usual during a deployment.
-        if let Err(Failure {
-            cause: Cause::TooLarge | Cause::Unencodable,
-            ..
-        }) = ending
-        {
-            sample.symptom = Some(Symptom::Unsendable);
-        }
+        sample.symptom = match ending.as_ref().err().map(|it| it.cause) {
+            Some(Cause::TooLarge | Cause::Unencodable) => Some(Symptom::Unsendable),
+            Some(Cause::Undecodable) => Some(Symptom::Undecodable),
+            _ => sample.symptom,
+        };
         sample
     }
 
-    /// A call that is counted, but says nothing about the server's present health.
-    pub(super) fn neutral(verdict: Verdict) -> Self {
+    /// The call is counted, but is no evidence against the server.
+    pub(super) fn without_symptom(self) -> Self {
         Self {
-            verdict,
             symptom: None,
+            ..self
         }
     }
 }
@@ -96,8 +93,9 @@ impl History {
     }
 
     pub(super) fn record(&self, mut sample: Sample, took: Duration, now: Instant) {
-        if self.options.is_long_poll && sample.verdict == Verdict::TimedOut {
-            sample = Verdict::Cancelled.into();
+        let counted = self.options.counted(sample.verdict);
+        if counted != sample.verdict {
+            sample = counted.into();
         }
         let age = now.duration_since(self.origin);
         let (number, mut state) = (age.as_secs() / SLOT_SECS, lock(&self.state));
@@ -109,19 +107,27 @@ impl History {
             counts.record(sample.verdict, took);
         }
         if let Some(symptom) = sample.symptom {
-            state
-                .episode
-                .get_or_insert(Episode::new(symptom, age))
-                .fail(symptom, age);
+            state.episodes.fail(symptom, age);
         } else if sample.verdict == Verdict::Ok {
             (state.last_answer, state.next_probe) = (Some(now), None);
-            state.episode.take_if(|it| it.answer(age));
+            state.episodes.answer(age);
         }
     }
 
-    /// Drops the evidence against a server that was dead or cut off.
-    pub(super) fn acquit(&self) {
-        lock(&self.state).episode = None;
+    /// Notes that an answer or an item cannot be decoded. Its call was counted as answered when it arrived.
+    pub(super) fn record_undecodable(&self) {
+        let mut state = lock(&self.state);
+        if let Some((_, counts)) = state.slots.iter_mut().rfind(|it| it.1.of(Verdict::Ok) > 0) {
+            counts.correct(Verdict::Ok, Verdict::Failed);
+        }
+        state
+            .episodes
+            .fail(Symptom::Undecodable, self.origin.elapsed());
+    }
+
+    /// Drops the evidence against a server that has closed, has died or was cut off.
+    pub(super) fn forget_failures(&self) {
+        lock(&self.state).episodes = Episodes::default();
     }
 
     /// Notes that an attempt has lost against its hedge. Returns whether it should continue until `deadline`.
@@ -158,9 +164,7 @@ impl History {
         MethodFacts {
             server,
             method: self.options.name,
-            failing: state
-                .episode
-                .and_then(|it| it.judge(age, failed, counts.of(Verdict::Ok))),
+            failing: state.episodes.judge(age, failed, counts.of(Verdict::Ok)),
             counts,
             hung: None,
         }
@@ -224,10 +228,13 @@ impl Histories {
 
     fn prune(&mut self, mesh: &Mesh) {
         self.0.retain(|service, servers| {
-            servers.retain(|server, offered| match instance(mesh, service, *server) {
-                // A session can outlast a gap in the catalog.
-                None => offered.methods.values().any(|it| Arc::strong_count(it) > 1),
-                instance => instance == offered.instance,
+            servers.retain(|server, offered| {
+                let instance = instance(mesh, service, *server);
+                // A session can outlast a gap in the catalog, and can reach a successor before the catalog shows it.
+                let has_session = offered.methods.values().any(|it| Arc::strong_count(it) > 1);
+                let is_same = instance.is_some() && instance == offered.instance;
+                offered.instance = instance;
+                has_session || is_same
             });
             !servers.is_empty()
         });

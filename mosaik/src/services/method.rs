@@ -17,6 +17,7 @@ use crate::{
     declare::{self, DatumEncoder},
     rt,
     schema::{Lengths, Plan, Schema, SchemaError},
+    status::Verdict,
     wire,
 };
 
@@ -52,6 +53,16 @@ pub(super) struct MethodOptions {
     stated: Option<&'static str>,
 }
 
+impl MethodOptions {
+    /// The outcome under which a call is counted. The timeout of a long poll is no failure.
+    pub(super) fn counted(&self, verdict: Verdict) -> Verdict {
+        match verdict {
+            Verdict::TimedOut if self.is_long_poll => Verdict::Cancelled,
+            verdict => verdict,
+        }
+    }
+}
+
 impl<Req, Res> Method<Req, Res> {
     /// The method of [`Services::serve`](super::Services::serve) and
     /// [`Services::client`](super::Services::client). Its name is `call`.
@@ -80,7 +91,7 @@ impl<Req, Res> Method<Req, Res> {
         self
     }
 
-    /// Declares that calls wait for an event, and may run into their deadline. The node's health then ignores their timeouts.
+    /// Declares that calls wait for an event, and may run into their deadline. Health, metrics and spans count such calls as cancelled.
     #[must_use]
     pub const fn long_poll(mut self) -> Self {
         self.options.is_long_poll = true;

@@ -1,4 +1,4 @@
-//! Words the problems of servers. A server and its clients use the same words, so that a survey lists each once.
+//! Describes the problems of servers. A server and its clients use the same words, so that a survey lists each once.
 //!
 //! The message of a panic may hold user data, which a status must not.
 
@@ -81,6 +81,11 @@ fn words(trouble: Trouble) -> [&'static str; 3] {
             "calls",
             "are refused as busy",
             "start further servers, or raise the server's limits",
+        ],
+        Symptom::Undecodable => [
+            "requests or answers",
+            "cannot be decoded",
+            "give both sides the same types; the caller's error has the reason",
         ],
         Symptom::Unsendable => [
             "answers",

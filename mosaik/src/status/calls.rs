@@ -92,6 +92,12 @@ impl Counts {
         self.latency.record(took);
     }
 
+    /// Changes the outcome of one call that was counted as `from`.
+    pub(crate) fn correct(&mut self, from: Verdict, to: Verdict) {
+        self.counts[from as usize] -= 1;
+        self.counts[to as usize] += 1;
+    }
+
     pub(crate) fn add(&mut self, other: &Self) {
         for (count, more) in self.counts.iter_mut().zip(other.counts) {
             *count += more;

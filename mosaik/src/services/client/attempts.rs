@@ -103,7 +103,10 @@ impl Answered {
     /// Decodes the answer, or an item.
     pub(super) async fn decode<T: Message>(&self, bytes: Bytes) -> Result<T, CallError> {
         let decoded = self.attempt.agreed.reading.decode(bytes, Outcome::Ran);
-        decoded.await.map_err(|failure| self.error(failure))
+        decoded.await.map_err(|failure| {
+            self.attempt.session.histories[self.method].record_undecodable();
+            self.error(failure)
+        })
     }
 
     /// The error for a failure after the first answer.
@@ -148,7 +151,10 @@ impl Request {
             false => None,
         };
         let raced = raced.unwrap_or_else(|| Err(attempts.time_out()));
-        metrics::call_ended(timing.end(verdict(&raced)));
+        let verdict = routes.methods()[self.method]
+            .options
+            .counted(verdict(&raced));
+        metrics::call_ended(timing.end(verdict));
         let server = raced
             .as_ref()
             .map_or(attempts.tried.last(), |it| Some(&it.0.session));
@@ -156,7 +162,7 @@ impl Request {
             span.set("mosaik.server", server.peer.short());
         }
         let (attempt, first) = raced.map_err(|mut failure| {
-            span.set_outcome(tallies::of_failure(&failure).name(), true);
+            span.set_outcome(verdict.name(), verdict.is_error());
             failure.outcome = failure.outcome.max(attempts.outcome);
             error(
                 routes,

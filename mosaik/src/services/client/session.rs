@@ -194,7 +194,7 @@ impl Session {
     pub(super) fn end(&self, cause: Cause, reason: String) {
         self.fail(cause, reason, |_| true);
         if cause == Cause::Disconnected {
-            self.histories.iter().for_each(|it| it.acquit());
+            self.histories.iter().for_each(|it| it.forget_failures());
         }
     }
 
@@ -256,7 +256,7 @@ impl Session {
         if let Some(sent_at) = inbox.sent_at.take() {
             let now = self.began.elapsed();
             let sample = inbox.ending.as_ref().map_or(Verdict::Ok.into(), Sample::of);
-            self.record(inbox.method, sample, sent_at, now);
+            self.record(inbox.method, sample, state.closing.is_some(), sent_at, now);
             match &inbox.ending {
                 Some(Err(_)) => state.load.failed(now),
                 _ => state.load.answered(now, now.saturating_sub(sent_at)),
@@ -269,7 +269,20 @@ impl Session {
         waker.into_iter().for_each(Waker::wake);
     }
 
-    fn record(&self, method: usize, sample: Sample, sent_at: Duration, now: Duration) {
+    fn record(
+        &self,
+        method: usize,
+        sample: Sample,
+        is_closing: bool,
+        sent_at: Duration,
+        now: Duration,
+    ) {
+        // The successor of a closing server may already share the history.
+        let sample = if is_closing {
+            sample.without_symptom()
+        } else {
+            sample
+        };
         self.histories[method].record(sample, now.saturating_sub(sent_at), self.began + now);
     }
 
@@ -288,6 +301,7 @@ impl Recipient for Session {
         let (id, is_stream, ending) = match header {
             ToClient::Closing { reason } => {
                 self.close(reason);
+                self.histories.iter().for_each(|it| it.forget_failures());
                 return Ok(());
             }
             ToClient::Answer { id } => (id, Some(false), Some(Ok(Some(payload.clone())))),
@@ -369,7 +383,13 @@ impl Attempt {
                         true => Verdict::Cancelled,
                         false => Verdict::TimedOut,
                     };
-                    session.record(inbox.method, verdict.into(), sent_at, now);
+                    session.record(
+                        inbox.method,
+                        verdict.into(),
+                        state.closing.is_some(),
+                        sent_at,
+                        now,
+                    );
                     state.load.abandoned(now, now.saturating_sub(sent_at));
                 }
                 session.count_ending(&mut state);

@@ -13,6 +13,12 @@ pub(crate) const SETTLING: Duration = Duration::from_secs(5);
 const HOLD: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(25 * 3600));
 /// Failures among answers are tolerated if fewer than one in this many calls fail. Panics are never tolerated.
 const ONE_IN: u64 = 20;
+/// Panics that are at most this far apart belong to one episode, however many answers lie between them.
+const PANIC_MEMORY: Duration = Duration::from_secs(3600);
+/// Undecodable messages are usual during a deployment, so they are tolerated for this time.
+const DEPLOYMENT: Duration = Duration::from_secs(300);
+/// After this time without a call, the server may have been repaired, so a fault becomes a risk.
+const STALE: Duration = Duration::from_secs(600);
 
 /// The way in which calls fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,6 +28,8 @@ pub(crate) enum Symptom {
     Busy,
     /// The answers are too large, or cannot be encoded.
     Unsendable,
+    /// The requests or the answers cannot be decoded.
+    Undecodable,
 }
 
 /// The calls that have a symptom.
@@ -31,8 +39,53 @@ pub(crate) enum Extent {
     Part,
 }
 
+/// The open episodes of one method at one server.
+#[derive(Debug, Default)]
+pub(crate) struct Episodes {
+    /// All symptoms except `Undecodable`.
+    failures: Option<Episode>,
+    /// The panics once more, so that tolerated failures do not hide them.
+    panics: Option<Episode>,
+    undecodable: Option<Episode>,
+}
+
+impl Episodes {
+    pub(crate) fn fail(&mut self, symptom: Symptom, now: Duration) {
+        let fail = |it: &mut Option<Episode>| {
+            it.get_or_insert(Episode::new(symptom, now))
+                .fail(symptom, now)
+        };
+        match symptom {
+            Symptom::Undecodable => fail(&mut self.undecodable),
+            _ => fail(&mut self.failures),
+        }
+        if symptom == Symptom::Panics {
+            fail(&mut self.panics);
+        }
+    }
+
+    pub(crate) fn answer(&mut self, now: Duration) {
+        self.failures.take_if(|it| it.answer(now, HOLD.0));
+        self.panics.take_if(|it| it.answer(now, PANIC_MEMORY));
+        self.undecodable.take_if(|it| it.answer(now, HOLD.0));
+    }
+
+    /// The most urgent finding. `failed` and `answered` count the calls of the last minute.
+    pub(crate) fn judge(
+        &self,
+        now: Duration,
+        failed: u64,
+        answered: u64,
+    ) -> Option<(Extent, Symptom)> {
+        let open = [self.failures, self.panics, self.undecodable]
+            .into_iter()
+            .flatten();
+        open.filter_map(|it| it.judge(now, failed, answered)).min()
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Episode {
+struct Episode {
     /// The symptom of the latest failure.
     symptom: Symptom,
     first_failure: Duration,
@@ -49,7 +102,7 @@ pub(crate) struct Episode {
 
 impl Episode {
     /// Begins an episode. [`fail`](Self::fail) counts its first failure.
-    pub(crate) fn new(symptom: Symptom, now: Duration) -> Self {
+    fn new(symptom: Symptom, now: Duration) -> Self {
         Self {
             symptom,
             first_failure: now,
@@ -62,7 +115,7 @@ impl Episode {
         }
     }
 
-    pub(crate) fn fail(&mut self, symptom: Symptom, now: Duration) {
+    fn fail(&mut self, symptom: Symptom, now: Duration) {
         if self.failures == 0 {
             (self.runs, self.run_began) = (self.runs.saturating_add(1), now);
         }
@@ -71,22 +124,22 @@ impl Episode {
         (self.failures, self.answers) = (self.failures.saturating_add(1), 0);
     }
 
-    /// Counts an answer. Returns whether the episode is over.
-    pub(crate) fn answer(&mut self, now: Duration) -> bool {
+    /// Counts an answer. Returns whether the episode is over, which takes `quiet` without a failure.
+    fn answer(&mut self, now: Duration, quiet: Duration) -> bool {
         (self.failures, self.answers) = (0, self.answers + 1);
-        self.answers >= ONE_IN && self.pause(now) >= HOLD.0
+        self.answers >= ONE_IN && self.pause(now) >= quiet
     }
 
-    /// `failed` and `answered` count the calls of the last minute.
-    pub(crate) fn judge(
-        &self,
-        now: Duration,
-        failed: u64,
-        answered: u64,
-    ) -> Option<(Extent, Symptom)> {
+    fn judge(&self, now: Duration, failed: u64, answered: u64) -> Option<(Extent, Symptom)> {
         // The next failure of a rare call is not due yet, so the silence proves nothing.
         if self.pause(now) > (self.longest_pause * 3).clamp(HOLD.0, HOLD.1) {
             return None;
+        }
+        let is_frequent = failed.max(1) * ONE_IN >= failed + answered;
+        if self.symptom == Symptom::Undecodable {
+            let lasts = self.runs.max(self.failures) >= REPEATED
+                && self.last_failure >= self.first_failure + DEPLOYMENT;
+            return (lasts && is_frequent).then_some((Extent::Part, self.symptom));
         }
         let run = self.last_failure.saturating_sub(self.run_began);
         let lasted = match self.symptom {
@@ -96,17 +149,70 @@ impl Episode {
         };
         if (self.failures >= REPEATED && lasted >= SETTLING) || (self.failures > 1 && run >= HOLD.0)
         {
-            return Some((Extent::All, self.symptom));
+            let extent = if self.pause(now) < STALE {
+                Extent::All
+            } else {
+                Extent::Part
+            };
+            return Some((extent, self.symptom));
         }
         let recurs = self.runs >= REPEATED && self.last_failure >= self.first_failure + SETTLING;
         let matters = match self.symptom {
             Symptom::Panics => recurs || self.failures > 0,
-            _ => recurs && failed.max(1) * ONE_IN >= failed + answered,
+            _ => recurs && is_frequent,
         };
         matters.then_some((Extent::Part, self.symptom))
     }
 
     fn pause(&self, now: Duration) -> Duration {
         now.saturating_sub(self.last_failure)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Extent::*, Symptom::*, *};
+
+    /// Judges at the second `end`. A busy method answers in each second that has no failure.
+    fn judge(failures: &[(u64, Symptom)], is_busy: bool, end: u64) -> Option<(Extent, Symptom)> {
+        let mut episodes = Episodes::default();
+        for now in (0..end).map(Duration::from_secs) {
+            match failures.iter().find(|it| it.0 == now.as_secs()) {
+                Some((_, symptom)) => episodes.fail(*symptom, now),
+                None if is_busy => episodes.answer(now),
+                None => {}
+            }
+        }
+        episodes.judge(Duration::from_secs(end), 1, if is_busy { 59 } else { 0 })
+    }
+
+    #[test]
+    fn pattern_of_failures_decides_on_problem() {
+        let thrice = |symptom, pause| vec![(0, symptom), (pause, symptom), (2 * pause, symptom)];
+        let mixed = [thrice(Panics, 40), vec![(90, Timeouts)]].concat();
+        for (failures, is_busy, end, expected) in [
+            (vec![(0, Panics)], true, 5, None),
+            (thrice(Panics, 40), true, 119, Some((Part, Panics))),
+            (thrice(Panics, 40), true, 201, None),
+            (thrice(Panics, 4000), true, 8005, None),
+            (mixed, true, 95, Some((Part, Panics))),
+            (thrice(Timeouts, 40), true, 85, None),
+            (thrice(Timeouts, 4000), false, 8599, Some((All, Timeouts))),
+            (thrice(Timeouts, 4000), false, 8600, Some((Part, Timeouts))),
+            (thrice(Undecodable, 100), false, 205, None),
+            (
+                thrice(Undecodable, 150),
+                false,
+                305,
+                Some((Part, Undecodable)),
+            ),
+            (thrice(Undecodable, 150), true, 305, None),
+        ] {
+            assert_eq!(
+                judge(&failures, is_busy, end),
+                expected,
+                "{failures:?} at {end}"
+            );
+        }
     }
 }

@@ -29,6 +29,8 @@ struct State {
     peer: PeerId,
     /// `None` for an answer stream, whose caller enforces the deadline of the first item.
     deadline: Option<Instant>,
+    /// The deadline of the answer, or of the first item.
+    due: Instant,
     method: &'static str,
     /// The time at which the caller went away.
     left: OnceLock<Instant>,
@@ -47,10 +49,11 @@ pub(super) enum Stage {
 }
 
 impl Caller {
-    pub(super) fn new(peer: PeerId, method: &'static str, deadline: Option<Instant>) -> Self {
+    pub(super) fn new(peer: PeerId, method: &'static str, due: Instant, is_stream: bool) -> Self {
         Self(Arc::new(State {
             peer,
-            deadline,
+            deadline: (!is_stream).then_some(due),
+            due,
             method,
             left: OnceLock::new(),
             stage: (Stage::Queued as u8).into(),
@@ -93,6 +96,13 @@ impl Caller {
         self.0.deadline
     }
 
+    /// The time at which the handler should have ended. A stream may run for as long as its caller stays.
+    pub(super) fn expected_end(&self) -> Option<Instant> {
+        self.0
+            .deadline
+            .or_else(|| Some(self.0.due.max(*self.0.left.get()?)))
+    }
+
     pub(super) fn method(&self) -> &'static str {
         self.0.method
     }
@@ -111,6 +121,11 @@ impl Caller {
             .left
             .get()
             .is_some_and(|left| self.0.deadline.is_none_or(|it| *left + JITTER < it))
+    }
+
+    /// Whether the call was dropped, and its deadline is still ahead.
+    pub(super) fn is_dropped_in_time(&self) -> bool {
+        self.is_dropped() && self.time_left().is_none_or(|left| left > JITTER)
     }
 
     pub(super) fn cancel(&self) {

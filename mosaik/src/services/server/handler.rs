@@ -166,6 +166,7 @@ impl Handler {
 
     /// Counts a call that has ended, and notes the outcome in its span.
     pub(super) fn record(&self, verdict: Verdict, took: Duration, span: &RpcSpan) {
+        let verdict = self.declaration.options.counted(verdict);
         self.tally.record(verdict, took);
         span.set_outcome(verdict.name(), verdict.is_error());
     }
@@ -268,11 +269,10 @@ impl<T: Message> Items<T> {
 
     async fn forward(&self, stream: impl Stream<Item = T>) -> Result<(), Failure> {
         let (mut stream, id, lane) = (pin!(stream), self.id, &self.outbox.bulk);
-        let mut next = stream.next().await;
+        let mut next = self.encode(stream.next().await).await?;
         self.history
             .record(Verdict::Ok.into(), self.began.elapsed(), rt::now());
-        while let Some(item) = next {
-            let payload = self.declaration.encode(item, Outcome::Ran).await?;
+        while let Some(payload) = next {
             // The items of a dropped stream stay queued, so credit alone does not limit the lane.
             lane.until(|it| it.small_len() as u64 <= STREAM_WINDOW)
                 .await;
@@ -288,8 +288,15 @@ impl<T: Message> Items<T> {
             if self.caller.is_cancelled() {
                 return Err(broken_stream());
             }
-            next = stream.next().await;
+            next = self.encode(stream.next().await).await?;
         }
         Ok(())
+    }
+
+    async fn encode(&self, item: Option<T>) -> Result<Option<Bytes>, Failure> {
+        match item {
+            Some(item) => self.declaration.encode(item, Outcome::Ran).await.map(Some),
+            None => Ok(None),
+        }
     }
 }

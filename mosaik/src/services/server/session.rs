@@ -175,7 +175,7 @@ impl Session {
         let is_stream = binding.handler.declaration.signature.is_stream;
         let arrived = rt::now();
         let name = binding.handler.declaration.options.name;
-        let caller = Caller::new(self.peer, name, (!is_stream).then(|| arrived + timeout));
+        let caller = Caller::new(self.peer, name, arrived + timeout, is_stream);
         let closing = self.open(id, &caller)?;
         // The token comes first, so a closing server either waits for a peer's call or refuses it.
         let tracker = &self.server.calls_before_closing;

@@ -140,7 +140,7 @@ impl Server {
                 )),
             };
             let verdict = match verdict(&ending) {
-                Verdict::TimedOut | Verdict::Unavailable if caller.has_left_early() => {
+                Verdict::TimedOut | Verdict::Unavailable if caller.is_dropped_in_time() => {
                     Verdict::Cancelled
                 }
                 verdict => verdict,
@@ -198,13 +198,17 @@ impl Server {
     fn method_facts(&self) -> Vec<MethodFacts> {
         let (mut hung, now) = (lock(&self.abandoned).clone(), rt::now());
         hung.retain(|it| {
-            it.is_in(Stage::Running) && it.deadline().is_some_and(|it| it + HUNG <= now)
+            it.is_in(Stage::Running) && it.expected_end().is_some_and(|it| it + HUNG <= now)
         });
-        let is_full = hung.len() >= self.config.limits.concurrent;
+        let streams = hung.iter().filter(|it| it.deadline().is_none()).count();
         let facts = |handler: &Arc<Handler>| {
             let (options, history) = (handler.declaration.options, &handler.history);
+            let is_full = match handler.declaration.signature.is_stream {
+                true => streams >= self.config.limits.streams,
+                false => hung.len() - streams >= self.config.limits.concurrent,
+            };
             let own = hung.iter().filter(|it| it.method() == options.name);
-            let extent = match own.clone().filter_map(Caller::deadline).max() {
+            let extent = match own.clone().filter_map(Caller::expected_end).max() {
                 None => None,
                 Some(_) if is_full => Some(Extent::All),
                 Some(_) if options.is_long_poll => None,
@@ -277,7 +281,9 @@ fn sample(caller: &Caller, ending: &Ending, now: Instant) -> Option<Sample> {
         (_, None) => return None,
         _ if caller.has_left_early() => Verdict::Cancelled.into(),
         // A hang has just ended, which must not begin a problem.
-        (_, Some(deadline)) if deadline + HUNG <= now => Sample::neutral(Verdict::TimedOut),
+        (_, Some(deadline)) if deadline + HUNG <= now => {
+            Sample::from(Verdict::TimedOut).without_symptom()
+        }
         (_, Some(deadline)) if deadline <= now || caller.is_dropped() => Verdict::TimedOut.into(),
         (verdict, _) => verdict.into(),
     })

@@ -1,6 +1,6 @@
 //! A service has a problem while it needs an operator, and at no other time.
 
-use mosaik::services::Method;
+use mosaik::services::{MAX_MESSAGE, Method};
 
 use super::*;
 
@@ -188,6 +188,11 @@ impl Inbox {
     }
 
     #[call]
+    fn whole(&self) -> impl Stream<Item = String> {
+        stream::iter(["x".repeat(MAX_MESSAGE + 1)])
+    }
+
+    #[call]
     fn refuse(&self) -> Result<(), String> {
         Err("no".into())
     }
@@ -204,6 +209,10 @@ fn ordinary_use_is_no_problem() {
         let others = async {
             for _ in 0..25 {
                 inbox.wait().await.unwrap_err();
+                timeout(MS * 500, inbox.wait()).await.unwrap_err();
+                timeout(MS * 100, client.buy_and_watch(4, 15_000).recv())
+                    .await
+                    .unwrap_err();
                 inbox.refuse().await.unwrap().unwrap_err();
                 timeout(SECOND, client.quote(1, FOR_EVER))
                     .await
@@ -215,6 +224,8 @@ fn ordinary_use_is_no_problem() {
         tokio::join!(client.with_timeout(SECOND * 90).buy(3, 80_000), others)
             .0
             .unwrap();
+        let waits = &venues.node.status().clients[0].methods[1].outcomes;
+        assert_eq!((waits["cancelled"], waits["timed_out"]), (50, 0));
     });
 }
 
@@ -258,7 +269,7 @@ fn busy_server_is_a_problem_only_if_it_lasts() {
 }
 
 #[test]
-fn stream_without_first_item_is_a_fault_at_the_client() {
+fn stream_without_first_item_is_a_fault() {
     simulate(async |world| {
         let venues = Venues::start(world, 1).await;
         for id in 0..3 {
@@ -273,6 +284,10 @@ fn stream_without_first_item_is_a_fault_at_the_client() {
             venues.problems(&venues.node),
             ["fault: calls of `buy_and_watch` time out at server 0"]
         );
+        assert_eq!(
+            venues.problems(venues.server(0)),
+            ["fault: handlers of `buy_and_watch` hang at server 0"]
+        );
     });
 }
 
@@ -283,4 +298,75 @@ fn refused_server_is_a_fault() {
         let [_first, _second] = [(); 2].map(|()| Inbox.serve(&venues.node));
         assert!(venues.problems(&venues.node)[0].starts_with("fault: a server was refused"));
     });
+}
+
+#[test]
+fn oversized_first_item_counts_once() {
+    simulate(async |world| {
+        let venues = Venues::start(world, 1).await;
+        let (_serving, inbox) = (Inbox.serve(venues.server(0)), Inbox::client(&venues.node));
+        inbox.when().online().await;
+        for _ in 0..3 {
+            inbox.whole().recv().await.unwrap_err();
+            sleep(SECOND * 2).await;
+        }
+        venues.both_report(&["fault: answers of `whole` cannot be sent at server 0"]);
+    });
+}
+
+#[test]
+fn client_judges_each_successor_on_a_running_node() {
+    simulate(async |world| {
+        let venues = Venues::start(world, 1).await;
+        let client = venues
+            .node
+            .services()
+            .client::<(), ()>("stuck")
+            .with_timeout(SECOND * 2);
+        for _ in 0..4 {
+            let serving = venues
+                .server(0)
+                .services()
+                .serve("stuck", |(): ()| sleep(SECOND * 3));
+            client.when().online().await;
+            venues.both_report(&NONE);
+            for _ in 0..6 {
+                client.call(()).await.unwrap_err();
+            }
+            venues.both_report(&["fault: calls of `call` time out at server 0"]);
+            drop(serving);
+            sleep(MS * 10).await;
+        }
+    });
+}
+
+#[test]
+fn undecodable_messages_are_a_risk_if_they_last() {
+    const SERVED: Method<bool, u8> = Method::new("ask").schema("v1");
+    const CALLED: Method<u8, bool> = Method::new("ask").schema("v1");
+    // The server cannot decode the request 7, and the client cannot decode the answer to the request 1.
+    for request in [7, 1] {
+        simulate(async |world| {
+            let venues = Venues::start(world, 1).await;
+            let server = venues.server(0).services().server_builder("odd");
+            let _serving = server.call(SERVED, |_, _| async { 7 }).serve();
+            let client = venues
+                .node
+                .services()
+                .client_builder("odd")
+                .call(CALLED)
+                .build();
+            let risk = ["risk: some requests or answers of `ask` cannot be decoded at server 0"];
+            for expected in [&NONE[..], &risk] {
+                for _ in 0..20 {
+                    let error = client.call(CALLED, request).await.unwrap_err();
+                    assert_eq!(error.cause(), Cause::Undecodable);
+                    sleep(SECOND * 10).await;
+                }
+                assert_eq!(venues.problems(&venues.node), expected);
+                let calls = &venues.node.status().clients[0].recent[0].calls;
+                assert!(calls.outcomes.keys().eq(["failed"]));
+            }
+        });
+    }
 }
