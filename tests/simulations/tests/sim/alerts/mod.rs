@@ -3,6 +3,7 @@
 mod accidents;
 mod rules;
 mod statuses;
+mod update;
 
 use std::{any::Any, collections::BTreeMap, time::Duration};
 
@@ -27,6 +28,7 @@ struct Site {
 
 fn simulate<T>(count: usize, test: impl AsyncFnOnce(&mut Site) -> T) -> T {
     let world = World::new(1);
+    world.set_limit(SECOND * 7200);
     world.run(Box::pin(async {
         let mut site = Site {
             world: world.clone(),
