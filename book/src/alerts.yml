@@ -25,7 +25,8 @@ groups:
         annotations: { summary: "The disk of {{ $labels.instance }} is full, broken or damaged." }
       - alert: MosaikDiskNearlyFull
         expr: |
-          mosaik_disk_free_bytes / mosaik_disk_size_bytes < 0.1 and mosaik_disk_free_bytes < 10 * 2^30
+          (mosaik_disk_free_bytes / mosaik_disk_size_bytes < 0.1 and mosaik_disk_free_bytes < 10 * 2^30
+            or max without (alert, kind, severity) (mosaik_node_alerts{alert="DiskNearlyFull"}) > 0)
           unless on (job, instance) max_over_time(mosaik_node_alerts{alert="DiskFailed"}[1m]) > 0
         for: 5m
         labels: { severity: warning }

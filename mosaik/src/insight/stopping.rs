@@ -6,7 +6,7 @@ use super::survey::{Node, Survey};
 use crate::{
     compact::VecMap,
     id::PeerId,
-    status::{Group, Kind, Role, Severity, Status, Subject, Voter},
+    status::{Group, Role, Severity, Status, Voter},
 };
 
 /// A voter that lacks more committed entries than this does not count. Under load, some entries are always in flight.
@@ -45,7 +45,7 @@ impl Survey {
             let services = servers.map(|it| &it.service).filter(|name| {
                 let mut others = self.statuses().filter(|(it, _)| it.peer != node.peer);
                 !others.any(|(other, status)| {
-                    other.offers.services.contains(name) && serves(status, name)
+                    other.offers.services.contains(name) && serves(self, status, name)
                 })
             });
             groups
@@ -59,11 +59,16 @@ impl Survey {
     }
 }
 
-fn serves(status: &Status, service: &str) -> bool {
-    let subject = Subject::new(Kind::Service, service);
-    let mut problems = status.health.problems.iter();
-    status.health.is_ready
-        && !problems.any(|it| it.subject == subject && it.severity == Severity::Fault)
+/// Whether a server is ready, and neither the server nor any client sees one of its methods fail.
+fn serves(survey: &Survey, server: &Status, service: &str) -> bool {
+    let own = server.servers.iter().filter(|it| it.service == service);
+    let clients = survey.statuses().flat_map(|(_, it)| &it.clients);
+    let clients = clients.filter(|it| it.service == service);
+    let mut recent = own
+        .flat_map(|it| &it.recent)
+        .chain(clients.flat_map(|it| &it.recent));
+    server.health.is_ready
+        && !recent.any(|it| it.server == server.peer && it.severity == Some(Severity::Fault))
 }
 
 /// Why a group needs the peer, as the rest of a sentence.
@@ -91,6 +96,15 @@ fn objection(views: &[View<'_>], peer: PeerId) -> Option<&'static str> {
         // The second voter is needed as soon as it is promoted.
         let may_be_next = own.is_some_and(|it| it.role != Role::Observer) && led.voters.len() == 1;
         return may_be_next.then_some("may be about to make this node its second voter");
+    }
+    if led.voters.len() == 1 {
+        return Some("has no other voter");
+    }
+    // A further member with the same build could give the wrong results a majority.
+    if views.iter().any(|(_, it)| it.was_outvoted) && !own.is_some_and(|it| it.was_outvoted) {
+        return Some(
+            "has outvoted another member, so restart that member first, with a correct build",
+        );
     }
     (!keeps_quorum(views, led, peer)).then_some("needs this node for its quorum")
 }

@@ -80,12 +80,16 @@ pub(super) async fn may_stop(
     Ok(End::Done)
 }
 
-/// Whether a node or a voter that gives no status has this name, or an unknown name.
+/// Whether a member or a server that gives no status has this name, or an unknown name.
 fn may_have_namesake(survey: &Survey, name: &str) -> bool {
     let names = survey.names();
     let groups = survey.statuses().flat_map(|(_, status)| &status.groups);
     let voters = groups.flat_map(|group| &group.voters).map(|it| it.peer);
-    let mut peers = survey.nodes.iter().map(|it| it.peer).chain(voters);
+    let working = survey
+        .nodes
+        .iter()
+        .filter(|it| !it.offers.groups.is_empty() || !it.offers.services.is_empty());
+    let mut peers = working.map(|it| it.peer).chain(voters);
     peers.any(|peer| {
         names.get(peer).is_none_or(|known| known == name)
             && survey.statuses().all(|(node, _)| node.peer != peer)

@@ -68,7 +68,7 @@ fn render(me: MemberId, facts: &GroupFacts) -> MemberReport {
             None => status.behind,
         },
         durable: status.durable,
-        development: status.development,
+        development: status.founders == 1,
         resting: status.resting,
         members: places(facts),
         notes: notes(status),

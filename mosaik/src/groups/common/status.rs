@@ -20,6 +20,9 @@ pub(crate) const REPAIRED: &str = "repaired since its start";
 /// The start of the note of a member whose replay has changed results that a majority had confirmed.
 pub(crate) const CHANGED: &str = "changed by its restart";
 
+/// Begins the note of a member whose disk is too full for a snapshot.
+pub(crate) const NO_ROOM: &str = "no room for a snapshot";
+
 /// Begins the note of a member whose replica does not run.
 pub(crate) const SICK: &str = "sick: ";
 
@@ -78,8 +81,8 @@ pub(crate) struct GroupStatus {
     pub(crate) refusals: Vec<(PeerId, PeerRefusal)>,
     /// Other established charters of the group that are connected.
     pub(crate) conflicts: Vec<OtherCharter>,
-    /// Whether the group is in development mode, in which one founder is enough.
-    pub(crate) development: bool,
+    /// The declared number of founders. One founder means development mode.
+    pub(crate) founders: usize,
     /// Whether the log is on disk.
     pub(crate) durable: bool,
     /// While the quorum is lost, the condition that recovery waits for.
@@ -99,8 +102,10 @@ pub(crate) struct GroupStatus {
     pub(crate) timing: Option<Timing>,
     /// The number of differences between replicas, and a description of the latest.
     pub(crate) differences: (u32, String),
-    /// The number of those differences in which a member only missed a switch.
-    pub(crate) missed_switches: u32,
+    /// Like `differences`, without missed switches. A member that misses a switch answers nothing, and repairs itself.
+    pub(crate) harmful_differences: (u32, String),
+    /// Whether a majority has outvoted this member in such a difference.
+    pub(crate) was_outvoted: bool,
     /// Describes a difference that lasts while this member serves.
     pub(crate) open_difference: Option<String>,
     /// The number of times that a damaged snapshot has kept the replica from starting.
@@ -388,7 +393,7 @@ impl GroupStatus {
         if self.rebuilds > 0 {
             writeln!(f, "  rebuilt from its log {} times", self.rebuilds)?;
         }
-        if self.development {
+        if self.founders == 1 {
             writeln!(
                 f,
                 "  development mode: one founder is enough; set `founders = 3` for production"

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     groups::{
-        common::status::TimerPanic,
+        common::status::{NO_ROOM, TimerPanic},
         machine::{
             Applier, FatalError, ItemReply, Machine, StateImage, Superseded, Unencodable,
             UsedCommands, applied_index,
@@ -600,7 +600,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
                 Err(SnapshotBuildError::Full(error)) => {
                     tracing::warn!(%error, "no room for a snapshot: the log grows until disk space is freed");
                     self.applied.set_full(Some(format!(
-                        "no room for a snapshot of the state, so the log grows; free some disk space: {error}"
+                        "{NO_ROOM} of the state, so the log grows; free some disk space: {error}"
                     )));
                     rt::sleep(backoff.delay()).await;
                 }

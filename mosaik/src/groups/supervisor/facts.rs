@@ -114,6 +114,8 @@ pub(crate) struct GroupFacts {
     pub(crate) queries: Calls,
     /// The zone of each voter that has announced a zone.
     pub(crate) zones: Vec<Arc<str>>,
+    /// Whether the voters and learners announce more than one zone.
+    pub(crate) spans_zones: bool,
     pub(crate) replica: Option<ReplicaFacts>,
 }
 
@@ -141,9 +143,12 @@ impl GroupFacts {
         let timer_loop = *lock(&shared.alarm.looping);
         let (commands, queries) = shared.calls();
         let voters = status.membership.iter().flat_map(|it| &it.voters);
-        let zones = voters
-            .filter_map(|voter| member?.standing_of(&voter.peer)?.zone)
-            .collect();
+        let zone_of = |it: MemberId| member?.standing_of(&it.peer)?.zone;
+        let zones: Vec<_> = voters.copied().filter_map(zone_of).collect();
+        let members = status.membership.iter().flat_map(|it| it.members());
+        let spans_zones = members
+            .filter_map(zone_of)
+            .any(|it| Some(&it) != zones.first());
         Self {
             name: shared.name().into(),
             id: shared.id(),
@@ -158,6 +163,7 @@ impl GroupFacts {
             commands,
             queries,
             zones,
+            spans_zones,
             replica: replica.map(|replica| ReplicaFacts::of(shared, &replica)),
         }
     }

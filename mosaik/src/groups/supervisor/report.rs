@@ -14,7 +14,8 @@ use crate::{
         common::{
             error::{Refusal, Unavailable},
             status::{
-                AWAITS_VOTE, GroupStatus, LOW_TOKENS, PeerRefusal, Phase, TAKES_RESTORE, YOUNGER,
+                AWAITS_VOTE, GroupStatus, LOW_TOKENS, NO_ROOM, PeerRefusal, Phase, TAKES_RESTORE,
+                YOUNGER,
             },
         },
         leader::alarm::Looping,
@@ -26,9 +27,9 @@ use crate::{
 
 /// Maximum number of groups without members that a status lists from the disk.
 const MAX_UNJOINED: usize = 64;
-/// Maximum number of groups that the problem of a failed disk names.
+/// Maximum number of groups that the problem of a disk names.
 const MAX_NAMED: usize = 8;
-const MEND_DISK: &str = "free or replace the disk, and the node rejoins by itself";
+const MEND_DISK: &str = "free or mend the disk, and the node rejoins by itself; replace the disk only if its groups work on other voters, or else keep its files and restore a backup";
 const JOIN_OR_LEAVE: &str = "start a program that joins it as a durable group; to give the log up, let that program `leave`";
 
 /// The groups of a node.
@@ -41,6 +42,8 @@ pub(crate) struct Report {
     unlisted: Option<Unlisted>,
     /// The groups that wait for the node's disk, each with the failure.
     without_disk: VecMap<String, String>,
+    /// The groups that work, but have no room for a snapshot.
+    without_room: Vec<String>,
 }
 
 /// Why a node may have groups on disk that it cannot name.
@@ -91,16 +94,21 @@ impl Report {
             return self.unlisted(node);
         };
         let count = self.without_disk.len();
-        let names: Vec<_> = self.without_disk.keys().take(MAX_NAMED).cloned().collect();
-        let (names, more) = (
-            names.join("`, `"),
-            if count > MAX_NAMED { ", …" } else { "" },
-        );
-        let cause = format!("{count} group(s) wait for its disk (`{names}`{more}): {why}");
+        let names = listed(self.without_disk.keys());
+        let cause = format!("{count} group(s) wait for its disk ({names}): {why}");
         Some(Problem {
             blocks_readiness: !self.without_disk.keys().all(|name| is_ignored(name)),
             ..node.fault(cause, MEND_DISK).raising(Alert::DiskFailed)
         })
+    }
+
+    /// The one risk of all groups of `node` that have no room for a snapshot.
+    pub(crate) fn lack_of_room(&self, node: &Subject) -> Option<Problem> {
+        let (count, names) = (self.without_room.len(), listed(self.without_room.iter()));
+        let cause =
+            format!("the disk has {NO_ROOM} of {count} group(s) ({names}), so their logs grow");
+        let risk = node.risk(cause, "free some space, or enlarge the disk");
+        (count > 0).then(|| risk.raising(Alert::DiskNearlyFull))
     }
 
     /// The problem that the groups in the data directory of `node` are unknown.
@@ -168,6 +176,15 @@ impl Report {
             self.problems.extend(offline(&subject, status, &group));
             self.problems.extend(reservations(&subject, status));
             self.problems.extend(risks(&subject, status, &group));
+            match &status.full {
+                Some(note) if note.starts_with(NO_ROOM) => {
+                    self.without_room.push(group.name.clone())
+                }
+                Some(note) => self
+                    .problems
+                    .push(subject.risk(note, "correct the program")),
+                None => {}
+            }
         }
         self.problems
             .extend(facts.timer_loop.map(|it| timer_loop(&subject, it)));
@@ -193,6 +210,12 @@ impl Report {
             None => drop(self.groups.insert(group.name.clone(), group)),
         }
     }
+}
+
+fn listed<'a>(mut names: impl Iterator<Item = &'a String>) -> String {
+    let first: Vec<_> = names.by_ref().take(MAX_NAMED).cloned().collect();
+    let more = names.next().map_or("", |_| ", …");
+    format!("`{}`{more}", first.join("`, `"))
 }
 
 fn describe(facts: &GroupFacts, side: Side) -> Group {
@@ -240,6 +263,7 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
             .and_then(|it| spare(it, &status.missing)),
         is_changing: membership.is_some_and(|it| it.leaving.is_some() || !it.committed),
         differs: status.open_difference.is_some(),
+        was_outvoted: status.was_outvoted,
         switches: replica.map_or(0, |it| it.switches),
         log_bytes: replica.map_or(0, |it| it.log_bytes),
         timers: replica.map_or(0, |it| it.timers),
@@ -419,7 +443,7 @@ fn risks(subject: &Subject, status: &GroupStatus, group: &Group) -> Vec<Problem>
             Some(0) => Alert::NoVoterToSpare,
             _ => Alert::VoterMissing,
         }));
-    } else if group.spare == Some(0) && !status.development {
+    } else if group.spare == Some(0) && group.voters.len() < status.founders {
         let risk = subject.risk(spare, "start further members, until three vote");
         found.push(risk.raising(Alert::NoVoterToSpare));
     }
@@ -428,12 +452,6 @@ fn risks(subject: &Subject, status: &GroupStatus, group: &Group) -> Vec<Problem>
             .clock
             .iter()
             .map(|note| subject.risk(note, "correct the machine's clock")),
-    );
-    found.extend(
-        status
-            .full
-            .iter()
-            .map(|note| subject.risk(note, "free some space on the disk")),
     );
     found.extend(
         status
@@ -455,12 +473,12 @@ fn timer_loop(subject: &Subject, Looping { method, starves }: Looping) -> Proble
     }
 }
 
-/// The risk that the loss of one zone stops a group of several voters.
+/// The risk that the loss of one zone stops a group of several voters. A group within one zone is not meant to survive that.
 fn crowded_zone(facts: &GroupFacts) -> Option<Problem> {
     let (zones, all) = (&facts.zones, facts.status.membership.as_ref()?.voters.len());
     let count = |zone| (zones.iter().filter(|it| *it == zone).count(), zone);
     let (held, zone) = zones.iter().map(count).max()?;
-    (all > 1 && held > all / 2).then(|| {
+    (facts.spans_zones && all > 1 && held > all / 2).then(|| {
         Subject::new(Kind::Group, &facts.name).risk(
             format!(
                 "zone `{}` holds {held} of {all} voters, so its loss stops the group",
@@ -474,13 +492,10 @@ fn crowded_zone(facts: &GroupFacts) -> Option<Problem> {
 /// A cause counts its events, so that a further event is a further problem.
 fn incidents(subject: &Subject, facts: &GroupFacts) -> Vec<Problem> {
     let (status, mut found) = (&facts.status, Vec::new());
-    // A member that has missed a switch has answered nothing since, and repairs itself.
-    let count = status.differences.0.saturating_sub(status.missed_switches);
-    if count > 0 && status.open_difference.is_none() {
-        let cause = format!(
-            "replicas have differed {count} time(s): {}",
-            status.differences.1
-        );
+    if let (count @ 1.., latest) = &status.harmful_differences
+        && status.open_difference.is_none()
+    {
+        let cause = format!("replicas have differed {count} time(s): {latest}");
         let remedy =
             "make the commands deterministic, and compare the members with `mosaik group verify`";
         found.push(subject.fault(cause, remedy).raising(Alert::ReplicasDiffer));

@@ -232,3 +232,15 @@ fn sixty_groups_spread_and_survive_the_loss_of_a_zone() {
         assert!(region.world.elapsed() - began < Duration::from_secs(5));
     });
 }
+
+#[test]
+fn zone_is_a_risk_only_beside_another_zone() {
+    simulate(1, async |mut region| {
+        region.grow("aaa").await;
+        assert!(!region.has_crowded_zone());
+        region.grow("b").await;
+        region
+            .until(10, "crowded", || region.has_crowded_zone())
+            .await;
+    });
+}

@@ -52,7 +52,7 @@ pub(super) fn begin(
         joining: running.is_some() && !is_caught_up && !superseded,
         membership,
         refusals: host.member().refusals(),
-        development: host.resolved().founders == 1,
+        founders: host.resolved().founders,
         durable: host.resolved().durable,
         recovery: waits_for_charter(host),
         rebuilds: host.rebuilds(),

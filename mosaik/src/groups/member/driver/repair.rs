@@ -63,8 +63,8 @@ pub(super) struct Repair {
     finding: Finding,
     /// The number of alarms of all replicas, and the text of the last alarm.
     alarms: (u32, String),
-    /// The number of those alarms that a missed switch has caused.
-    missed_switches: u32,
+    /// Like `alarms`, without the alarms that a missed switch has caused.
+    harmful: (u32, String),
     /// The number of snapshots that a start has found damaged.
     damages: u32,
     /// The number of repairs before the latest damage. Each retry finds that damage again.
@@ -152,7 +152,10 @@ impl Repair {
     /// Adds the alarms, the repairs and their notes to a status.
     pub(super) fn describe(&self, status: &mut GroupStatus) {
         (status.differences, status.repairs) = (self.alarms.clone(), self.repairs);
-        (status.missed_switches, status.damaged_snapshots) = (self.missed_switches, self.damages);
+        status.harmful_differences = self.harmful.clone();
+        status.was_outvoted =
+            self.harmful.0 > 0 && (self.outvoted.is_some() || self.finding.sources.is_some());
+        status.damaged_snapshots = self.damages;
         status.open_difference = self.finding.open_difference.clone();
         let (notes, outvoted) = (&mut status.membership_notes, self.outvoted.iter());
         notes.extend(outvoted.map(|why| format!("{REPAIRED}, after this alarm: {why}")));
@@ -271,9 +274,13 @@ impl Repair {
             if new > 0 {
                 let count = self.alarms.0.saturating_add(new);
                 self.alarms = (count, finding.alarms.1.clone());
-                self.missed_switches += finding
+                let missed = finding
                     .missed_switches
                     .saturating_sub(self.finding.missed_switches);
+                if new > missed {
+                    let count = self.harmful.0.saturating_add(new - missed);
+                    self.harmful = (count, finding.alarms.1.clone());
+                }
             }
             self.finding = finding;
         }

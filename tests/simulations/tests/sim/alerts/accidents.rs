@@ -77,18 +77,19 @@ fn accidents_show_as_the_book_says() {
             is_shown && health.is_ready == (ready == "200"),
             "{row:?}: {health}"
         );
-        let alerts: Vec<_> = alerts
-            .split('`')
-            .filter_map(|it| it.strip_prefix("Mosaik"))
-            .collect();
-        check_alerts(&lasting(&metrics), 6, &alerts);
+        let early = alerts.split("; later").next().unwrap();
+        for (minute, alerts) in [(6, early), (35, alerts)] {
+            let alerts =
+                Vec::from_iter(alerts.split('`').filter_map(|it| it.strip_prefix("Mosaik")));
+            check_alerts(&lasting(&metrics), minute, &alerts);
+        }
     }
 }
 
 #[test]
 #[ignore = "needs promtool"]
-fn sound_groups_of_one_or_three_raise_no_alert() {
-    for count in [1, 3] {
+fn sound_groups_of_one_to_three_raise_no_alert() {
+    for count in 1..=3 {
         let metrics = simulate(count, async |site| {
             site.counters().await;
             Vec::from_iter(site.running().map(Network::metrics))

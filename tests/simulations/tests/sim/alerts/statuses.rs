@@ -9,7 +9,10 @@ use std::{
     },
 };
 
-use mosaik::insight::{self, Alert, Kind, Problem, Role, Server, Severity, Status};
+use mosaik::{
+    groups::Ctx,
+    insight::{self, Alert, Client, Kind, Problem, Recent, Role, Server, Severity, Status},
+};
 
 use super::*;
 use crate::differences::Ledger;
@@ -177,8 +180,166 @@ fn each_doubt_forbids_the_stop() {
     assert!(!may_stop(0, 2, &|it| it.groups.clear()));
     let mut fault = Problem::default();
     (fault.severity, fault.subject.kind) = (Severity::Fault, Kind::Service);
-    assert!(!may_stop(1, 2, &|it| it
-        .health
-        .problems
-        .push(fault.clone())));
+    // Node 2 is the other server. Only a fault at that server counts, whichever node reports it.
+    for (reporter, server, severity, expected) in [
+        (0, 2, Severity::Fault, false),
+        (0, 2, Severity::Risk, true),
+        (2, 1, Severity::Fault, true),
+    ] {
+        let mut client = Client::default();
+        client.recent.push(recent(peers[server], severity));
+        let report = |it: &mut Status| {
+            it.clients.push(client.clone());
+            it.health.problems.push(fault.clone());
+        };
+        assert_eq!(may_stop(1, reporter, &report), expected);
+    }
+    let own = |it: &mut Status| it.servers[0].recent.push(recent(peers[2], Severity::Fault));
+    assert!(!may_stop(1, 2, &own));
+
+    // The leader becomes the only voter.
+    for node in &mut sound.nodes {
+        node.status.as_mut().unwrap().groups[0].voters.truncate(1);
+    }
+    assert!(sound.needed_for(peers[0])[0].contains("no other voter"));
+    for (role, expected) in [(Role::Learner, false), (Role::Observer, true)] {
+        sound.nodes[1].status.as_mut().unwrap().groups[0].role = role;
+        assert_eq!(sound.needed_for(peers[1]).is_empty(), expected);
+    }
+}
+
+/// The type has no constructor.
+fn recent(server: mosaik::PeerId, severity: Severity) -> Recent {
+    let fields = (
+        server.to_string(),
+        insight::Calls::default(),
+        0usize,
+        Some(severity),
+    );
+    postcard::from_bytes(&postcard::to_allocvec(&fields).unwrap()).unwrap()
+}
+
+#[test]
+fn five_voters_allow_two_stops() {
+    simulate(5, async |site| {
+        site.counters().await;
+        let leader = site.nodes[&0].status().groups[0].leader;
+        let leader = site
+            .hosts
+            .iter()
+            .position(|it| Some(it.peer()) == leader)
+            .unwrap();
+        for (other, expected) in [(1, 4), (2, 0)] {
+            site.hosts[(leader + other) % 5].crash().await;
+            let answers = site.may_stop(leader).await;
+            assert_eq!(answers.iter().filter(|it| **it).count(), expected);
+        }
+    });
+}
+
+#[test]
+fn outvoted_member_must_stop_first() {
+    simulate(3, async |site| {
+        site.member::<Ledger<1>>(0).await;
+        site.member::<Ledger<0>>(1).await;
+        let group = site.member::<Ledger<0>>(2).await;
+        site.until_sound().await;
+        within(group.execute(1)).await.unwrap();
+        let is_ready = |site: &Site| {
+            site.running().all(|it| it.health().is_ready) && !site.healths().contains("missing")
+        };
+        site.until(|| {
+            site.nodes[&0]
+                .explain()
+                .to_string()
+                .contains("repaired since")
+                && is_ready(site)
+                && !site.healths().contains("replicas differ")
+        })
+        .await;
+        assert_eq!(site.may_stop(1).await, [true, false, false]);
+        site.nodes[&0].shutdown().await;
+        let corrected = site.member::<Ledger<0>>(0).await;
+        within(corrected.execute(1)).await.unwrap();
+        site.until(|| is_ready(site)).await;
+        assert_eq!(site.may_stop(1).await, [true; 3]);
+    });
+}
+
+#[test]
+fn expired_incident_stays_away_after_a_full_disk() {
+    simulate(1, async |site| {
+        let (group, disk) = (site.counters().await.remove(0), site.hosts[0].disk());
+        let outage = async |kind| {
+            disk.fail_writes(Some(kind));
+            let mend = async {
+                site.until_said("wait for its disk").await;
+                disk.repair();
+            };
+            // The command only makes the node write, and may fail.
+            let _ = tokio::join!(within(group.execute(1)), mend);
+            site.until(|| site.nodes[&0].health().is_ready).await;
+        };
+        outage(ErrorKind::Other).await;
+        site.until_said("the disk has failed").await;
+        site.world.sleep(SECOND * 3600).await;
+        outage(ErrorKind::StorageFull).await;
+        site.until_sound().await;
+    });
+}
+
+/// A state whose snapshot is far larger than its log.
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct Padding(String);
+
+impl StateMachine for Padding {
+    type Command = usize;
+    type Output = ();
+    type Query = ();
+    type Answer = ();
+    type Snapshot = Self;
+
+    fn apply(&mut self, _: &Ctx, length: usize) {
+        self.0 = "x".repeat(length);
+    }
+
+    fn query(&self, (): ()) {}
+
+    fn snapshot(&self) -> Self {
+        self.clone()
+    }
+
+    fn restore(snapshot: Self) -> Self {
+        snapshot
+    }
+}
+
+#[test]
+fn no_room_for_snapshots_is_one_risk() {
+    simulate(2, async |site| {
+        let (node, disk) = (site.start(0).await, site.hosts[0].disk());
+        let join = |node: &Network| ["a", "b"].map(|name| node.groups().join::<Padding>(name));
+        let (groups, _copies) = (join(&node), join(&site.start(1).await));
+        for group in &groups {
+            within(group.execute(4 << 20)).await.unwrap();
+        }
+        let used: usize = disk
+            .files()
+            .into_iter()
+            .map(|it| disk.read(it).unwrap().len())
+            .sum();
+        disk.set_capacity(Some(used as u64 + (2 << 20)));
+        // A repair asks its source for a snapshot.
+        let repair = async |name| node.groups().repair(name, site.hosts[0].peer(), None).await;
+        let check = async {
+            site.until_said("no room for a snapshot of 2 group(s)")
+                .await;
+            let alerts = Vec::from_iter(node.health().problems.iter().map(|it| it.alert));
+            assert_eq!(alerts, [Alert::DiskNearlyFull]);
+            disk.set_capacity(None);
+            site.until_sound().await;
+        };
+        let (a, b, ()) = tokio::join!(repair("a"), repair("b"), check);
+        a.and(b).unwrap();
+    });
 }
