@@ -260,7 +260,7 @@ impl Discovery {
     /// Replaces the offers of streams in the local entry.
     ///
     /// # Errors
-    /// Fails if there are too many topics or a name is too long.
+    /// Fails if an offer is [left out](Self::left_out). The other offers are announced.
     pub(crate) fn set_offers<'a>(
         &self,
         offers: impl IntoIterator<Item = Offer<'a>>,
@@ -275,7 +275,11 @@ impl Discovery {
             body.produces = produces;
             body.consumes.retain(offer::is_foreign);
             body.consumes.splice(..0, consumes);
-        })
+        })?;
+        match self.shared.own().left_out() {
+            Some((lists, why)) if lists.len() > lists.groups.len() => Err(why.clone()),
+            _ => Ok(()),
+        }
     }
 
     /// Adds a server to the local entry.
@@ -284,14 +288,20 @@ impl Discovery {
     /// Fails if there are too many offers or the name is too long.
     pub(crate) fn offer_service(&self, name: &str, instance: u64) -> Result<(), EntryError> {
         let offer = Offer::Service { name, instance };
-        self.edit(|body| offer.encode(&mut body.produces, &mut body.consumes))
+        self.edit(|body| offer.encode(&mut body.produces, &mut body.consumes))?;
+        let why = self.shared.own().left_out().map(|(_, why)| why.clone());
+        if let Some(why) = why.filter(|_| self.me().server(name).is_none()) {
+            self.withdraw_service(name);
+            return Err(why);
+        }
+        Ok(())
     }
 
     pub(crate) fn withdraw_service(&self, name: &str) {
         self.reduce(|body| (body.consumes).retain(|it| offer::as_service(it) != Some(name)));
     }
 
-    /// Replaces the stage in the local entry. Fails if there are too many offers.
+    /// Replaces the stage in the local entry.
     pub(crate) fn set_restore_stage(&self, stage: offer::RestoreStage) -> Result<(), EntryError> {
         self.edit(|body| {
             body.consumes.retain(|it| it.name != offer::RESTORE);
@@ -299,12 +309,21 @@ impl Discovery {
         })
     }
 
-    /// Replaces the groups in the local entry.
-    ///
-    /// # Errors
-    /// Fails if there are too many groups or a name is too long.
+    /// Replaces the groups in the local entry. A new group that does not fit is [left out](Self::left_out).
     pub(crate) fn set_groups(&self, groups: Vec<GroupInfo>) -> Result<(), EntryError> {
         self.edit(|body| body.groups = groups)
+    }
+
+    /// Describes the topics and groups that the local entry cannot hold.
+    pub(crate) fn left_out(&self) -> Option<String> {
+        let own = self.shared.own();
+        let (lists, why) = own.left_out()?;
+        let topics = lists.produces.iter().chain(&lists.consumes);
+        let groups = lists.groups.iter().map(|it| &it.name);
+        let (count, first) = (lists.len(), groups.chain(topics.map(|it| &it.name)).next()?);
+        Some(format!(
+            "{count} topic(s) or group(s), such as {first:?}, are not announced: {why}"
+        ))
     }
 
     /// Whether every source has finished its first lookup and the peers found were dialed, or 5 s

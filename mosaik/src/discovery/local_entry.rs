@@ -6,10 +6,13 @@ use std::{
     sync::Arc,
 };
 
-use super::proto::entry::{Body, EntryError, MAX_ADDRS, MAX_NAME, Record, Version};
+use super::proto::{
+    entry::{Body, EntryError, Lists, MAX_ADDRS, Record, Version, check_name},
+    pages::MAX_LISTED,
+};
 use crate::{
     compact::Order as _,
-    id::{PeerAddr, is_private},
+    id::{GroupId, PeerAddr, TopicId, is_private},
     rt,
     transport::Identity,
 };
@@ -26,6 +29,7 @@ const MAX_VERSION: u64 = u64::MAX / 2;
 pub(super) struct LocalEntry {
     identity: Arc<Identity>,
     record: Arc<Record>,
+    left_out: Option<(Lists, EntryError)>,
 }
 
 impl LocalEntry {
@@ -39,8 +43,13 @@ impl LocalEntry {
         let addr = announced(addr);
         let mut body = Body::new(network, addr, identity.boot(), rt::unix_millis());
         edit(&mut body);
+        body.check_reserve()?;
         let record = Arc::new(Record::sign(body, identity.key())?);
-        Ok(Self { identity, record })
+        Ok(Self {
+            identity,
+            record,
+            left_out: None,
+        })
     }
 
     pub(super) fn record(&self) -> &Arc<Record> {
@@ -53,19 +62,87 @@ impl LocalEntry {
 
     /// Applies `edit` and returns whether the entry changed.
     ///
+    /// A new topic or group that does not fit is left out, so that it blocks no other change. Each later edit tries it again.
+    ///
     /// # Errors
-    /// Fails if the result would exceed a limit. The entry then stays unchanged.
+    /// Fails if the tags, tickets or addresses would exceed a limit. The entry then stays unchanged.
     pub(super) fn edit(&mut self, edit: impl FnOnce(&mut Body)) -> Result<bool, EntryError> {
         if self.departed() {
             return Err(EntryError::ShutDown);
         }
-        let mut body = self.record.body().clone();
+        let before = self.record.body();
+        let mut body = before.clone();
+        if let Some((lists, _)) = &self.left_out {
+            body.groups.extend_from_slice(&lists.groups);
+            body.produces.extend_from_slice(&lists.produces);
+            body.consumes.extend_from_slice(&lists.consumes);
+        }
         edit(&mut body);
-        if body == *self.record.body() {
+        if body.tags.len() > before.tags.len() || body.tickets.len() > before.tickets.len() {
+            body.check_reserve()?;
+        }
+        let why = match self.replace(&body) {
+            Ok(has_changed) => {
+                self.left_out = None;
+                return Ok(has_changed);
+            }
+            Err(why) => why,
+        };
+        let mut lists = Lists::default();
+        self.leave_out(&mut body, &mut lists, MAX_LISTED);
+        let has_changed = self.replace(&body).or_else(|_| {
+            self.leave_out(&mut body, &mut lists, 0);
+            self.replace(&body)
+        })?;
+        if self.left_out.is_none() {
+            tracing::warn!(%why, "the latest topics or groups are not announced");
+        }
+        self.left_out = Some((lists, why));
+        Ok(has_changed)
+    }
+
+    /// The topics and groups that the entry cannot hold, and the reason.
+    pub(super) fn left_out(&self) -> Option<&(Lists, EntryError)> {
+        self.left_out.as_ref()
+    }
+
+    /// Moves the invalid names to `out`, and also the new names that exceed `limit` items. Groups get room first.
+    fn leave_out(&self, body: &mut Body, out: &mut Lists, limit: usize) {
+        let record = &self.record;
+        let has_group = |name: &str| record.group(GroupId::from_name(name)).is_some();
+        let produces = |name: &str| record.produces(TopicId::from_name(name)).is_some();
+        let consumes = |name: &str| record.consumes(TopicId::from_name(name)).is_some();
+        let announced = body.groups.iter().filter(|it| has_group(&it.name)).count()
+            + body.produces.iter().filter(|it| produces(&it.name)).count()
+            + body.consumes.iter().filter(|it| consumes(&it.name)).count();
+        let mut places = announced..limit;
+        let mut is_out = |name: &str, is_announced: &dyn Fn(&str) -> bool| {
+            !is_announced(name) && (check_name(name).is_err() || places.next().is_none())
+        };
+        (out.groups).extend(
+            body.groups
+                .extract_if(.., |it| is_out(&it.name, &has_group)),
+        );
+        (out.produces).extend(
+            body.produces
+                .extract_if(.., |it| is_out(&it.name, &produces)),
+        );
+        (out.consumes).extend(
+            body.consumes
+                .extract_if(.., |it| is_out(&it.name, &consumes)),
+        );
+    }
+
+    /// Signs `body` unless the entry has this content, and returns whether the entry changed.
+    fn replace(&mut self, body: &Body) -> Result<bool, EntryError> {
+        if body == self.record.body() {
             return Ok(false);
         }
-        body.version = self.next();
-        self.sign(body)?;
+        let version = self.next();
+        self.sign(Body {
+            version,
+            ..body.clone()
+        })?;
         Ok(true)
     }
 
@@ -144,7 +221,7 @@ fn announced(addr: PeerAddr) -> PeerAddr {
         tracing::debug!("this peer has more addresses than it can announce");
     }
     let relays = addr.relays.into_iter();
-    let relays = relays.filter(|r| r.len() <= MAX_NAME && !r.chars().any(char::is_control));
+    let relays = relays.filter(|relay| check_name(relay).is_ok());
     PeerAddr {
         peer: addr.peer,
         ips: widest(&addr.ips, MAX_ADDRS),
@@ -199,7 +276,10 @@ pub(super) fn reach(ip: IpAddr) -> u8 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::{NetworkId, SecretKey};
+    use crate::{
+        discovery::proto::entry::{AccessTicket, GroupInfo, MAX_ENTRY, MAX_NAME, TopicInfo},
+        id::{NetworkId, SecretKey},
+    };
 
     #[test]
     fn excess_addresses_are_truncated() {
@@ -267,6 +347,69 @@ mod tests {
         let identity = Identity::new(SecretKey::generate(), NetworkId::from("n"), None);
         let addr = PeerAddr::new(identity.peer());
         LocalEntry::new(Arc::new(identity), [0; 32], addr, |_| {}).unwrap()
+    }
+
+    fn set_groups(own: &mut LocalEntry, names: &[&str], charter: u8) {
+        let group = |name: &&str| GroupInfo {
+            name: (*name).into(),
+            writer: true,
+            charter: Some([charter; 16]),
+        };
+        own.edit(|body| body.groups = names.iter().map(group).collect())
+            .unwrap();
+    }
+
+    fn set_topics(own: &mut LocalEntry, count: usize) {
+        let topic = |n: usize| TopicInfo {
+            name: n.to_string(),
+            fingerprint: None,
+        };
+        own.edit(|body| body.produces = (0..count).map(topic).collect())
+            .unwrap();
+    }
+
+    #[track_caller]
+    fn check_groups(own: &LocalEntry, expected: &[(&str, u8)], left_out: usize) {
+        let groups = own.record().body().groups.iter();
+        let groups: Vec<_> = groups
+            .map(|it| (&*it.name, it.charter.unwrap()[0]))
+            .collect();
+        assert_eq!(groups, expected);
+        assert_eq!(own.left_out().map_or(0, |it| it.0.len()), left_out);
+    }
+
+    #[test]
+    fn bad_or_excess_name_blocks_no_other_change() {
+        let mut own = own();
+        set_groups(&mut own, &["bad\n", "old"], 1);
+        check_groups(&own, &[("old", 1)], 1);
+        set_topics(&mut own, MAX_LISTED - 1);
+        set_groups(&mut own, &["new", "old"], 2);
+        check_groups(&own, &[("old", 2)], 1);
+        set_topics(&mut own, 1);
+        check_groups(&own, &[("old", 2), ("new", 2)], 0);
+    }
+
+    #[test]
+    fn largest_ticket_blocks_no_other_change() {
+        let mut own = own();
+        let fits = |len| {
+            let (class, data) = ("c".into(), vec![0; len].into());
+            own.edit(|body| body.tickets.push(AccessTicket { class, data }))
+                .is_ok()
+        };
+        assert!((MAX_ENTRY - 1024..MAX_ENTRY).rev().any(fits));
+        set_topics(&mut own, 100);
+        set_groups(&mut own, &["g"], 1);
+        check_groups(&own, &[("g", 1)], 0);
+        set_topics(&mut own, 10_100);
+        set_groups(&mut own, &["g"], 2);
+        check_groups(&own, &[("g", 2)], 10_000);
+        let longer = Version {
+            update: MAX_VERSION,
+            ..own.record().version()
+        };
+        assert_eq!(own.supersede(longer), Ok(true));
     }
 
     #[test]

@@ -71,6 +71,7 @@ pub use snapshot::Catalog;
 pub(crate) use config::Config;
 pub(crate) use entry::WATCHER;
 pub(crate) use proto::{
+    entry::check_name,
     offer::{Offer, RestoreStage},
     pages::MAX_LISTED,
 };
@@ -79,5 +80,5 @@ pub(crate) use rendezvous::dht;
 pub(crate) use rendezvous::hosts;
 #[cfg(feature = "lan")]
 pub(crate) use rendezvous::lan;
-pub(crate) use similar::is_similar;
+pub(crate) use similar::{edit_distance, is_similar, is_similar_tag};
 pub(crate) use status::{BootstrapStatus, DiscoveryStatus, RendezvousStatus};

@@ -16,6 +16,31 @@ pub(crate) fn is_similar(one: &str, other: &str) -> bool {
     same_word || is_typo(one.as_bytes(), other.as_bytes())
 }
 
+/// Whether a tag was probably meant as `needed`. Also covers two swapped letters, and a list with a wrong separator.
+pub(crate) fn is_similar_tag(tag: &str, needed: &str) -> bool {
+    let is_word = tag.len() >= MIN_LEN && !tag.contains(char::is_numeric);
+    let is_swap = is_word && tag.len() == needed.len() && edit_distance(tag, needed) == 1;
+    is_swap || is_similar(tag, needed) || tag.split([' ', ';', ',']).any(|it| it == needed)
+}
+
+/// The number of wrong, missing, extra and swapped bytes: the optimal string alignment distance.
+pub(crate) fn edit_distance(one: &str, other: &str) -> usize {
+    let (one, other) = (one.as_bytes(), other.as_bytes());
+    let (mut older, mut last) = (Vec::<usize>::new(), Vec::from_iter(0..=other.len()));
+    for (i, a) in one.iter().enumerate() {
+        let mut row = vec![i + 1];
+        for (j, b) in other.iter().enumerate() {
+            let mut best = (last[j] + usize::from(a != b)).min(last[j + 1].min(row[j]) + 1);
+            if i > 0 && j > 0 && *a == other[j - 1] && *b == one[i - 1] {
+                best = best.min(older[j - 1] + 1);
+            }
+            row.push(best);
+        }
+        (older, last) = (last, row);
+    }
+    last[other.len()]
+}
+
 /// The letters and digits of the last part of a name, in lower case.
 fn word(name: &str) -> impl Iterator<Item = char> + '_ {
     let last = name.rsplit(['/', ':']).next().unwrap_or(name);

@@ -4,7 +4,7 @@ use anyhow::{Context as _, anyhow};
 use futures::future::BoxFuture;
 
 use super::Network;
-use crate::rt::Signals;
+use crate::{discovery::check_name, rt::Signals};
 
 impl Network {
     /// Waits for SIGTERM, Ctrl-C or a call of [`shutdown`](Self::shutdown), and then shuts the node down.
@@ -24,7 +24,7 @@ impl Network {
     /// # Errors
     /// If a member of a group or store is refused, the node shuts down, and the error names
     /// the cause. [`ignore_group`](crate::insight::Readiness::ignore_group) exempts a group. A member that
-    /// stops later only makes the node unready, so that the node's other groups keep their quorum.
+    /// stops later, or has an invalid name, only makes the node unready, so that the node's other groups keep their quorum.
     ///
     /// Also fails if a second signal cuts the shutdown short, or if the signals cannot be watched.
     pub async fn run(&self) -> anyhow::Result<()> {
@@ -40,7 +40,9 @@ impl Network {
             if signals.is_none() && !self.is_simulated() {
                 *signals = Some(Signals::new().context("cannot listen for signals")?);
             }
-            let is_needed = |group: &str| !self.readiness().ignores(group);
+            // A bad name often comes from data that all nodes read, and must not stop them all.
+            let is_needed =
+                |group: &str| check_name(group).is_ok() && !self.readiness().ignores(group);
             let (outcome, seen) = tokio::select! {
                 biased;
                 (group, why) = self.groups().refused_member(&is_needed) => {

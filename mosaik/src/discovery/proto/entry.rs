@@ -9,10 +9,9 @@ use std::{cmp::Ordering, sync::Arc};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use super::info::MAX_NAME;
 pub use super::info::{GroupInfo, TopicInfo};
+pub(crate) use super::info::{Lists, MAX_NAME};
 use super::{
-    info::Lists,
     offer::take_page_references,
     pages::{self, MAX_GROUPS, MAX_LISTED, MAX_PAGES, MAX_TOPICS, Page, PageId},
 };
@@ -35,6 +34,8 @@ pub(crate) const MAX_TICKETS: usize = 64;
 const SIGNATURE: usize = 64 + 4;
 /// Maximum growth of the length prefixes of the topic and group lists, in bytes.
 const LENGTHS: usize = 6;
+/// Bytes of an entry that tags and tickets cannot take: enough to reference the pages of about 3,000 names.
+const RESERVE: usize = 512;
 
 /// Domain separator before the signed bytes, so that signatures made for other purposes are invalid
 /// here.
@@ -155,17 +156,31 @@ impl Body {
     fn split(&self) -> Result<(Self, Vec<Arc<Page>>), EntryError> {
         let mut rest = self.clone();
         let lists = rest.take_lists();
-        let malformed = |error: wire::EncodeError| EntryError::Malformed(error.to_string());
-        let size = wire::encode(&rest).map_err(malformed)?.len();
-        let room = MAX_ENTRY.saturating_sub(size + SIGNATURE + LENGTHS);
-        match pages::split(&lists, room).map_err(malformed)? {
-            Some((kept, pages)) => Ok((rest.with_lists(kept), pages)),
+        let size = rest.fixed_size()?;
+        match pages::split(&lists, MAX_ENTRY.saturating_sub(size)).map_err(unencodable)? {
+            Some((kept, pages)) => {
+                check_size(size + pages.len() * pages::REFERENCE)?;
+                Ok((rest.with_lists(kept), pages))
+            }
             None => Err(EntryError::TooMany {
                 what: "topics and groups",
                 count: lists.len(),
                 limit: MAX_LISTED,
             }),
         }
+    }
+
+    /// Checks that the tags and tickets leave room for later topics, groups and addresses.
+    pub(crate) fn check_reserve(&self) -> Result<(), EntryError> {
+        self.check_names()?;
+        check_size(self.fixed_size()? + RESERVE)
+    }
+
+    /// The size of the entry without its topics and groups. It holds for any version, so a refresh always fits.
+    fn fixed_size(&self) -> Result<usize, EntryError> {
+        let mut rest = self.clone().with_lists(Lists::default());
+        (rest.version.started, rest.version.update) = (u64::MAX, u64::MAX);
+        Ok(wire::encode(&rest).map_err(unencodable)?.len() + SIGNATURE + LENGTHS)
     }
 
     fn check_counts(&self) -> Result<(), EntryError> {
@@ -194,16 +209,30 @@ impl Body {
             .chain(self.groups.iter().map(|group| &group.name))
             .chain(self.tickets.iter().map(|ticket| &ticket.class))
             .chain([&self.software]);
-        for name in names {
-            if name.len() > MAX_NAME {
-                return Err(EntryError::NameTooLong { len: name.len() });
-            }
-            if name.chars().any(char::is_control) {
-                return Err(EntryError::ControlCharacter);
-            }
-        }
-        Ok(())
+        names.map(String::as_str).try_for_each(check_name)
     }
+}
+
+/// Checks that an entry can hold the name.
+pub(crate) fn check_name(name: &str) -> Result<(), EntryError> {
+    if name.len() > MAX_NAME {
+        return Err(EntryError::NameTooLong { len: name.len() });
+    }
+    if name.chars().any(char::is_control) {
+        return Err(EntryError::ControlCharacter);
+    }
+    Ok(())
+}
+
+fn check_size(len: usize) -> Result<(), EntryError> {
+    match len > MAX_ENTRY {
+        true => Err(EntryError::TooLarge { len }),
+        false => Ok(()),
+    }
+}
+
+fn unencodable(error: wire::EncodeError) -> EntryError {
+    EntryError::Malformed(error.to_string())
 }
 
 /// The wire form of an entry: the exact bytes that its peer signed.
@@ -294,8 +323,7 @@ impl Record {
         body.check_names()?;
         let (entry, pages) = body.split()?;
         entry.check_counts()?;
-        let bytes =
-            wire::encode(&entry).map_err(|error| EntryError::Malformed(error.to_string()))?;
+        let bytes = wire::encode(&entry).map_err(unencodable)?;
         let signature = key.sign(&signed_message(&bytes));
         let (mut r, mut s) = ([0; 32], [0; 32]);
         r.copy_from_slice(&signature[..32]);

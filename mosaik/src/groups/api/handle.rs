@@ -16,6 +16,7 @@ use super::{
 };
 use crate::{
     compact::VecMap,
+    discovery::check_name,
     groups::{
         admin,
         client::group_inner::GroupInner,
@@ -190,7 +191,7 @@ impl Groups {
             };
         }
         let has_dir = self.inner.config.dir.is_some();
-        let (program, resolved) = match self.resolve::<M>(options.clone(), has_dir) {
+        let (program, resolved) = match self.resolve::<M>(&name, options.clone(), has_dir) {
             Ok(_) if cfg!(panic = "abort") => {
                 return self.refused(&name, options, Refusal::PanicAbort);
             }
@@ -239,12 +240,16 @@ impl Groups {
         group
     }
 
-    /// Validates an application's program and options.
+    /// Validates a group's name, program and options.
     fn resolve<M: Application>(
         &self,
+        name: &str,
         options: Options,
         has_dir: bool,
     ) -> Result<(Program, ResolvedOptions), Refusal> {
+        check_name(name).map_err(|why| {
+            Refusal::BadOptions(format!("the name {name:?} cannot be announced: {why}"))
+        })?;
         let (program, fingerprint) =
             Program::of::<M>().map_err(|why| Refusal::BadOptions(why.to_string()))?;
         let resolved = options.resolve(self.inner.config.founders, has_dir, fingerprint)?;
@@ -259,7 +264,7 @@ impl Groups {
             durable: Durability::IfPossible,
             ..options.clone()
         };
-        let (program, resolved) = match self.resolve::<M>(options, false) {
+        let (program, resolved) = match self.resolve::<M>(name, options, false) {
             Ok(resolved) => resolved,
             Err(why) => return self.refused_client(name, timeout, why),
         };
