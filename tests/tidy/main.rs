@@ -52,7 +52,7 @@ const DIRECTION: [(&str, &str); 23] = [
     ("explain", "id discovery streams groups services"),
     (
         "insight",
-        "id wire rt transport discovery tickets mesh streams groups services explain status metrics",
+        "id wire rt transport discovery tickets declare mesh streams groups services explain status metrics",
     ),
     (
         "network",

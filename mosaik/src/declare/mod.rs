@@ -10,6 +10,7 @@ mod encoder;
 mod once;
 mod registry;
 mod rules;
+mod tags;
 mod topic;
 
 pub use crate::schema::{Fingerprint, MAX_SCHEMA, Resolver, Schema, SchemaError};
@@ -25,6 +26,7 @@ pub(crate) use encoder::DatumEncoder;
 pub(crate) use once::{TypeCache, checked, once, traced};
 pub(crate) use registry::{is_previous_type, register_instance};
 pub(crate) use rules::{KeyOf, Predicates};
+pub(crate) use tags::{GroupTags, mistaken_tag, own_mistaken_tags, register_tags};
 pub(crate) use topic::topic_setters;
 
 #[doc(hidden)]

@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeSet, path::PathBuf, sync::Arc};
 
-use super::readiness::Readiness;
+use super::{readiness::Readiness, setup::Doubt};
 use crate::{
     compact::VecMap,
     discovery::{DiscoveryStatus, Entry, RestoreStage},
@@ -23,6 +23,7 @@ pub(crate) struct Sources {
     pub(crate) network: NetworkId,
     /// Whether guessing the network name is enough to find this node and join.
     pub(crate) is_public: bool,
+    pub(crate) doubts: Vec<Doubt>,
     /// The name that the program has given to the node.
     pub(crate) name: Option<String>,
     /// Whether the node serves probes from its start.

@@ -31,6 +31,7 @@ mod problems;
 mod prometheus;
 mod readiness;
 pub(crate) mod samples;
+mod setup;
 mod stopping;
 mod survey;
 #[cfg(test)]
@@ -46,6 +47,7 @@ pub(crate) use exchange::survey;
 pub(crate) use facts::Sources;
 pub(crate) use node::{Insight, default_name};
 pub use readiness::Readiness;
+pub(crate) use setup::Doubt;
 pub use survey::{Finding, Node, Offers, Silence, Survey};
 #[cfg(feature = "cli")]
 pub(crate) use {

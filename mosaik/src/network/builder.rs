@@ -47,6 +47,8 @@ pub struct Builder {
     pub(super) zone: Option<String>,
     spread: bool,
     reads_env: bool,
+    /// The probable mistakes in the variables, which the node reports as risks.
+    pub(crate) doubts: Vec<insight::Doubt>,
     catches_signals: Option<bool>,
     pub(super) awaits_restore: bool,
     /// Whether the node belongs to a command of the shell.
@@ -91,6 +93,7 @@ impl Builder {
             zone: None,
             spread: false,
             reads_env: false,
+            doubts: Vec::new(),
             catches_signals: None,
             awaits_restore: false,
             is_command: false,
@@ -141,6 +144,9 @@ impl Builder {
     ///   `MOSAIK_ALSO_ACCEPT_SECRET`, `MOSAIK_SECRET_KEY` and `MOSAIK_ACCESS_TICKET`.
     /// - Single values: `MOSAIK_NAME`, `MOSAIK_ZONE`, `MOSAIK_DATA_DIR`, `MOSAIK_HTTP` and `MOSAIK_AWAIT_RESTORE`.
     /// - Lists with commas: `MOSAIK_TAGS`, `MOSAIK_FOUNDED_BY`, `MOSAIK_BIND` and `MOSAIK_RELAYS`.
+    ///
+    /// Quotes, blanks and line ends around a value are ignored, except in the network's name and in a shared secret. There
+    /// they cause a warning, and a risk in [`Network::health`]. An unknown `MOSAIK_*` variable causes a warning too.
     ///
     /// A bad value makes [`build`](Self::build) fail with [`BuildError::Variable`]. A simulated node reads no variable.
     ///
@@ -486,7 +492,7 @@ impl Builder {
             (self.reads_env, self.catches_signals) = (false, Some(false));
         }
         if self.reads_env {
-            env::apply(&mut self, |name| std::env::var_os(name))?;
+            env::apply(&mut self, &Vec::from_iter(std::env::vars_os()))?;
         }
         declare::check_declarations()?;
         let signals = self
@@ -528,6 +534,10 @@ impl Builder {
             signals.hand_to(&network).await;
         }
         network.with_members(&tags).await
+    }
+
+    pub(crate) fn has_secret(&self) -> bool {
+        self.shared_secret.is_some()
     }
 
     fn wants_signals(&self, process: u32) -> bool {
@@ -606,6 +616,7 @@ impl Builder {
         let insight = Insight::new(Sources {
             network: self.network,
             is_public,
+            doubts: self.doubts,
             name: self.name,
             is_probed: self.http.is_some(),
             data_dir: data_dir.as_ref().map(|dir| dir.path().to_path_buf()),

@@ -22,6 +22,7 @@ use crate::{
 const LOCK: &str = "lock";
 /// The file that identifies the directory's network.
 const NETWORK: &str = "network";
+const GROUPS: &str = "groups";
 
 /// A locked data directory. Dropping the last clone releases the lock.
 #[derive(Clone, Debug)]
@@ -91,7 +92,7 @@ impl DataDir {
 
     /// The directory for group logs and snapshots.
     pub(super) fn groups(&self) -> PathBuf {
-        self.path.join("groups")
+        self.path.join(GROUPS)
     }
 
     /// Releases the lock, even if clones still exist.
@@ -99,6 +100,18 @@ impl DataDir {
         let mut lock = rt::lock(&self.lock);
         drop(lock.take());
     }
+}
+
+/// Whether the directory holds the key or the data of a node.
+pub(super) fn is_used(dir: &Path) -> io::Result<bool> {
+    for name in [NETWORK, keyfile::FILE, GROUPS] {
+        match fs::exists(&dir.join(name)) {
+            Ok(false) => {}
+            Err(error) if error.kind() == io::ErrorKind::NotADirectory => {}
+            found => return found,
+        }
+    }
+    Ok(false)
 }
 
 /// Locks the directory against other processes. A simulated disk needs no lock, because its machine

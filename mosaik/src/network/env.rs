@@ -2,34 +2,31 @@
 
 use std::{ffi::OsString, net::SocketAddr};
 
+use tracing::warn;
+
 use super::{
     builder::{BuildError, Builder, MAX_NAME},
-    values::{PeerList, parse_access_ticket, parse_secret_key, read_secret},
+    datadir,
+    values::{PeerList, is_true, list, parse_access_ticket, parse_secret_key, plain, read_secret},
+    variables::{self, ALSO_ACCEPTED, DATA_DIR, EMPTY, NETWORK, RELAYS, SECRET, SECRET_FILE},
 };
-use crate::{groups::MAX_ZONE, transport::parse_relay};
+use crate::{groups::MAX_ZONE, insight::Doubt, transport::parse_relay};
 
 /// Sets an option from a variable's text. An error never quotes the text, which may be a misplaced secret.
 type Setter = fn(&mut Builder, &str) -> Result<(), String>;
 
-const SECRET: &str = "MOSAIK_SHARED_SECRET";
-const SECRET_FILE: &str = "MOSAIK_SHARED_SECRET_FILE";
-/// An empty value is an empty list, with which the node founds nothing.
-const FOUNDED_BY: &str = "MOSAIK_FOUNDED_BY";
-
 /// The variables that must not be empty. A gap in a template would else open the network, or lose the data.
 const NEVER_EMPTY: [&str; 6] = [
-    "MOSAIK_NETWORK",
+    NETWORK,
     SECRET,
     SECRET_FILE,
     "MOSAIK_SECRET_KEY",
-    "MOSAIK_DATA_DIR",
-    "MOSAIK_RELAYS",
+    DATA_DIR,
+    RELAYS,
 ];
 
 const VARIABLES: &[(&str, Setter)] = &[
-    ("MOSAIK_NETWORK", |it, text| {
-        set(&mut it.network, text.into())
-    }),
+    (NETWORK, |it, text| set(&mut it.network, text.into())),
     ("MOSAIK_BOOTSTRAP", |it, text| {
         let remedy = "give tickets, ids, `id@ip:port` or `name:port`, separated by commas";
         let PeerList(peers) = text.parse().map_err(|_| remedy)?;
@@ -55,14 +52,17 @@ const VARIABLES: &[(&str, Setter)] = &[
     (SECRET_FILE, |it, path| {
         set(&mut it.shared_secret, Some(read_secret(path)?))
     }),
-    ("MOSAIK_ALSO_ACCEPT_SECRET", |it, text| {
+    (ALSO_ACCEPTED, |it, text| {
         set(&mut it.also_accepted, vec![text.into()])
     }),
     ("MOSAIK_SECRET_KEY", |it, text| {
         set(&mut it.key, Some(parse_secret_key(text)?))
     }),
     ("MOSAIK_ACCESS_TICKET", |it, text| {
-        set(&mut it.access_tickets, vec![parse_access_ticket(text)?])
+        set(
+            &mut it.access_tickets,
+            vec![parse_access_ticket(plain(text))?],
+        )
     }),
     ("MOSAIK_TAGS", |it, text| {
         set(&mut it.tags, list(text).map(Into::into).collect())
@@ -70,7 +70,8 @@ const VARIABLES: &[(&str, Setter)] = &[
     ("MOSAIK_NAME", |it, text| {
         set(&mut it.name, Some(word(text, MAX_NAME)?))
     }),
-    (FOUNDED_BY, |it, text| {
+    // An empty value is an empty list, with which the node founds nothing.
+    ("MOSAIK_FOUNDED_BY", |it, text| {
         let names = list(text).map(|name| word(name, MAX_NAME));
         set(&mut it.founded_by, Some(names.collect::<Result<_, _>>()?))
     }),
@@ -85,15 +86,13 @@ const VARIABLES: &[(&str, Setter)] = &[
             _ => Err("give one address, or one for each IP version".into()),
         }
     }),
-    ("MOSAIK_RELAYS", |it, text| {
+    (RELAYS, |it, text| {
         match list(text).all(|url| parse_relay(url).is_some()) {
             true => set(&mut it.relays, Some(list(text).map(Into::into).collect())),
             false => Err("give URLs such as `https://relay.example`, separated by commas".into()),
         }
     }),
-    ("MOSAIK_DATA_DIR", |it, text| {
-        set(&mut it.data_dir, Some(text.into()))
-    }),
+    (DATA_DIR, set_data_dir),
     ("MOSAIK_AWAIT_RESTORE", |it, text| {
         set(&mut it.awaits_restore, is_true(text))
     }),
@@ -103,27 +102,60 @@ const VARIABLES: &[(&str, Setter)] = &[
     }),
 ];
 
-/// Overrides the builder's options with the variables that `var` finds.
-pub(super) fn apply(
-    builder: &mut Builder,
-    var: impl Fn(&str) -> Option<OsString>,
-) -> Result<(), BuildError> {
+/// Overrides the builder's options with the variables, and warns of probable mistakes.
+pub(super) fn apply(builder: &mut Builder, all: &[(OsString, OsString)]) -> Result<(), BuildError> {
+    let var = |name: &str| Some(&all.iter().find(|it| it.0 == name)?.1);
     for &(variable, setter) in VARIABLES {
         let Some(value) = var(variable) else { continue };
         let applied = match value.to_str() {
             None => Err("give text in UTF-8".into()),
-            Some("") if NEVER_EMPTY.contains(&variable) => {
-                Err("it is empty; give a value, or unset it".into())
-            }
-            Some("") if variable != FOUNDED_BY => Ok(()),
+            Some("") if NEVER_EMPTY.contains(&variable) => Err(EMPTY.into()),
+            Some(text) if variables::counts_as_unset(variable, text) => continue,
             Some(_) if variable == SECRET_FILE && var(SECRET).is_some() => {
                 Err(format!("{SECRET} is set too; unset one of them"))
             }
-            Some(text) => setter(builder, text),
+            Some(text) => setter(builder, text).and_then(|()| variables::check(variable, text)),
         };
-        applied.map_err(|reason| BuildError::Variable { variable, reason })?;
+        let doubt = applied.map_err(|reason| BuildError::Variable { variable, reason })?;
+        builder.doubts.extend(doubt);
+    }
+    for doubt in &builder.doubts {
+        warn!("{doubt}");
+    }
+    for unknown in all.iter().filter_map(variables::unknown) {
+        warn!("{}", unknown.doubt);
+        if unknown.is_risk(builder.has_secret(), builder.data_dir.is_some()) {
+            builder.doubts.push(unknown.doubt);
+        }
     }
     Ok(())
+}
+
+/// Older versions take the text literally, so a directory of the literal name may hold the node's data.
+fn set_data_dir(builder: &mut Builder, text: &str) -> Result<(), String> {
+    let unknown = |error| {
+        format!(
+            "it has quotes or blanks around it, and a directory of that literal name cannot be checked for data: {error}"
+        )
+    };
+    let meant = plain(text);
+    let (dir, flaw) = if meant != text && datadir::is_used(text.as_ref()).map_err(unknown)? {
+        let flaw = "has quotes, blanks or a line end around it, and the node keeps its data in the directory of that literal name";
+        (text, Some(flaw))
+    } else if meant.is_empty() {
+        return Err(EMPTY.into());
+    } else {
+        let needs_shell = meant.starts_with(['~', '$', '"', '\''])
+            || meant.ends_with('"')
+            || meant.contains(" #");
+        let flaw = "holds a `~`, a `$`, a quote or a comment, which counts as part of the directory's name";
+        (meant, needs_shell.then_some(flaw))
+    };
+    builder.doubts.extend(flaw.map(|flaw| Doubt {
+        cause: format!("{DATA_DIR} {flaw}"),
+        remedy: "stop the node, move its data to the intended directory, and only then correct the variable",
+    }));
+    set(&mut builder.data_dir, Some(dir.into()))
 }
 
 fn set<T>(option: &mut T, value: T) -> Result<(), String> {
@@ -138,25 +170,16 @@ fn forbid(option: &mut Option<bool>, text: &str) -> Result<(), String> {
     set(option, if is_true(text) { Some(false) } else { allowed })
 }
 
-/// Reads a switch as the command's parser does.
-fn is_true(text: &str) -> bool {
-    !["0", "f", "false", "n", "no", "off"].contains(&&*text.to_lowercase())
-}
-
-fn list(text: &str) -> impl Iterator<Item = &str> {
-    text.split(',').map(str::trim).filter(|it| !it.is_empty())
-}
-
 fn word(text: &str, most: usize) -> Result<String, String> {
-    match (1..=most).contains(&text.trim().len()) {
-        true => Ok(text.trim().into()),
+    match (1..=most).contains(&plain(text).len()) {
+        true => Ok(plain(text).into()),
         false => Err(format!("give 1 to {most} bytes")),
     }
 }
 
 fn address(text: &str) -> Result<SocketAddr, String> {
     let remedy = "give an IP address and a port, such as `0.0.0.0:4000`";
-    text.trim().parse().map_err(|_| remedy.into())
+    plain(text).parse().map_err(|_| remedy.into())
 }
 
 #[cfg(test)]
@@ -164,8 +187,11 @@ mod tests {
     use super::*;
 
     fn with(mut builder: Builder, variables: &[(&str, &str)]) -> Result<Builder, BuildError> {
-        let var = |name: &str| Some(variables.iter().find(|it| it.0 == name)?.1.into());
-        apply(&mut builder, var).map(|()| builder)
+        let all: Vec<_> = variables
+            .iter()
+            .map(|it| (it.0.into(), it.1.into()))
+            .collect();
+        apply(&mut builder, &all).map(|()| builder)
     }
 
     fn new() -> Builder {
@@ -196,8 +222,8 @@ mod tests {
         check(
             new().shared_secret("a"),
             "SHARED_SECRET",
-            " b,",
-            new().shared_secret(" b,"),
+            "a b,",
+            new().shared_secret("a b,"),
         );
         check(
             new(),
@@ -234,6 +260,155 @@ mod tests {
         let path = file.path().to_str().unwrap();
         check(new(), "SHARED_SECRET_FILE", path, new().shared_secret("s"));
         assert!(with(new(), &[(SECRET, "s"), (SECRET_FILE, path)]).is_err());
+    }
+
+    const SPELLINGS: [&str; 8] = [
+        "\"_\"",
+        "'_'",
+        "“_”",
+        "_\r",
+        "_\n",
+        " _\t",
+        "\"_\"\r",
+        "\u{feff}_",
+    ];
+
+    fn spellings(text: &str) -> [String; 8] {
+        SPELLINGS.map(|it| it.replace('_', text))
+    }
+
+    /// Checks that the variable gives one risk, which names the variable and not the value.
+    #[track_caller]
+    fn doubted(name: &str, text: &str) -> Builder {
+        let builder = with(new(), &[(name, text)]).unwrap();
+        let said = format!("{:?}", builder.doubts);
+        assert_eq!(builder.doubts.len(), 1, "{name}={text:?}");
+        assert!(said.contains(name) && !said.contains("sesame"), "{said}");
+        builder
+    }
+
+    #[test]
+    fn quotes_and_blanks_do_not_change_a_value() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "s\n").unwrap();
+        for (name, text) in [
+            ("BOOTSTRAP", "a:1,b:1"),
+            ("DHT_BOOTSTRAP", "a:1,b:1"),
+            ("OFFLINE", "false"),
+            ("OFFLINE", ""),
+            ("NO_DHT", "0"),
+            ("NO_LAN", "no"),
+            ("AWAIT_RESTORE", "true"),
+            ("SHARED_SECRET_FILE", file.path().to_str().unwrap()),
+            ("SECRET_KEY", &"1".repeat(64)),
+            ("ACCESS_TICKET", "class=data"),
+            ("TAGS", "a,b"),
+            ("NAME", "a"),
+            ("ZONE", "a"),
+            ("FOUNDED_BY", "a,b"),
+            ("FOUNDED_BY", ""),
+            ("BIND", "127.0.0.1:2,[::1]:2"),
+            ("RELAYS", "https://a.example"),
+            ("DATA_DIR", "/my data"),
+            ("HTTP", ""),
+        ] {
+            let expected = with(new(), &[(&format!("MOSAIK_{name}"), text)]).unwrap();
+            assert!(expected.doubts.is_empty(), "{name}");
+            for text in spellings(text) {
+                check(new(), name, &text, expected.clone());
+            }
+        }
+        for text in ["\"a\", \"b\"", "'\"a\",\"b\"'", "a\r\nb\r\n"] {
+            check(new(), "TAGS", text, new().tags(["a", "b"]));
+        }
+        check(new(), "TAGS", "a='b'", new().tags(["a='b'"]));
+        assert!(doubted("MOSAIK_OFFLINE", "sesame").offline);
+    }
+
+    #[test]
+    fn name_and_secrets_stay_literal_with_a_risk() {
+        for text in spellings("sesame").into_iter().chain(["${sesame}".into()]) {
+            assert_eq!(doubted(NETWORK, &text).network, (&text).into());
+            assert_eq!(doubted(ALSO_ACCEPTED, &text).also_accepted, [&*text]);
+            assert_eq!(doubted(SECRET, &text).shared_secret, Some(text));
+        }
+        let id = crate::NetworkId::random();
+        check(new(), "NETWORK", &format!("'{id}'"), Builder::new(id));
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = file.path().to_str().unwrap();
+        std::fs::write(path, "'sesame'\n").unwrap();
+        assert_eq!(
+            doubted(SECRET_FILE, path).shared_secret.unwrap(),
+            "'sesame'"
+        );
+        for blank in spellings("") {
+            for name in [SECRET, ALSO_ACCEPTED, DATA_DIR] {
+                assert!(with(new(), &[(name, &blank)]).is_err(), "{name}={blank:?}");
+            }
+            std::fs::write(path, blank).unwrap();
+            assert!(with(new(), &[(SECRET_FILE, path)]).is_err());
+        }
+    }
+
+    #[test]
+    fn literal_path_wins_if_it_holds_data() {
+        for file in ["network", "secret.key", "groups"] {
+            let root = tempfile::tempdir().unwrap();
+            let meant = format!("{}/sesame", root.path().display());
+            let literal = format!("{meant}\r");
+            for dir in [&literal, &meant] {
+                std::fs::create_dir(dir).unwrap();
+            }
+            std::fs::write(format!("{meant}/{file}"), "meant").unwrap();
+            check(new(), "DATA_DIR", &literal, new().data_dir(&meant));
+            std::fs::write(format!("{literal}/{file}"), "").unwrap();
+            assert_eq!(doubted(DATA_DIR, &literal).data_dir, Some(literal.into()));
+            let secret = format!("{meant}/{file} ");
+            std::fs::write(&secret, "literal").unwrap();
+            check(
+                new(),
+                "SHARED_SECRET_FILE",
+                &secret,
+                new().shared_secret("literal"),
+            );
+        }
+        doubted(DATA_DIR, "~/sesame");
+    }
+
+    #[test]
+    fn unknown_variable_gets_the_nearest_name() {
+        let unknown = |name: &str| variables::unknown(&(name.into(), "udp://sesame".into()));
+        for (name, nearest) in [
+            ("MOSAIK_SECRET", SECRET),
+            ("MOSAIK_SHARED_SECERT", SECRET),
+            ("MOSAIK_SHARED_SECRET: sesame", SECRET),
+            ("MOSAIK_SECRET_FILE", SECRET_FILE),
+            ("MOSAIK_DATADIR", DATA_DIR),
+            ("MOSAIK_NETWORK_NAME", NETWORK),
+            ("\u{feff}MOSAIK_NETWORK", NETWORK),
+            ("mosaik_tag", "MOSAIK_TAGS"),
+        ] {
+            let cause = unknown(name).unwrap().doubt.cause;
+            assert!(
+                cause.ends_with(nearest) && !cause.contains("sesame"),
+                "{cause}"
+            );
+        }
+        let others = "GROUP_KEY SIM_SEED SERVICE_HOST SERVICE_PORT SERVICE_PORT_HTTP PORT PORT_4000_UDP \
+                      PORT_4000_TCP_ADDR HTTP_PORT HTTP_SERVICE_HOST";
+        let others = others.split(' ').map(|it| format!("MOSAIK_{it}"));
+        for name in others.chain(VARIABLES.iter().map(|it| it.0.into())) {
+            assert!(unknown(&name).is_none(), "{name}");
+        }
+        doubted("MOSAIK_SECRET", "sesame");
+        doubted("MOSAIK_DATA", "sesame");
+        check(
+            new().shared_secret("s"),
+            "SECRET",
+            "s",
+            new().shared_secret("s"),
+        );
+        check(new(), "COLOUR", "red", new());
     }
 
     #[test]

@@ -5,7 +5,7 @@ use futures::FutureExt as _;
 use super::{BuildError, Network};
 use crate::{
     compact::Order as _,
-    declare::{self, GroupDecl},
+    declare::{self, GroupDecl, GroupTags},
 };
 
 /// The options `join` and `observe` of one declaration.
@@ -32,7 +32,25 @@ pub enum Nodes {
     Tagged(&'static [&'static str]),
 }
 
+fn declared_tags() -> Vec<GroupTags> {
+    let all = inventory::iter::<Joining>().map(|it| ((it.declaration)(), it));
+    all.filter(|(group, _)| !declare::is_previous_type(group.type_id))
+        .map(|(group, it)| GroupTags {
+            group: group.name,
+            join: it.join.tags(),
+            observe: it.observe.tags(),
+        })
+        .collect()
+}
+
 impl Nodes {
+    fn tags(&self) -> &'static [&'static str] {
+        match self {
+            Self::Always => &[],
+            Self::Tagged(tags) => tags,
+        }
+    }
+
     fn includes(&self, own: &[String]) -> bool {
         match self {
             Self::Always => true,
@@ -44,6 +62,7 @@ impl Nodes {
 impl Network {
     /// Opens the members that are declared for a node with these tags. If one is refused, stops the node.
     pub(super) async fn with_members(self, tags: &[String]) -> Result<Self, BuildError> {
+        declare::register_tags(declared_tags);
         match self.open_members(tags) {
             Ok(()) => Ok(self),
             Err((group, reason)) => {

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The file's name inside the data directory.
-const FILE: &str = "secret.key";
+pub(super) const FILE: &str = "secret.key";
 
 /// Reads the key in `dir`, or generates a key and stores it durably.
 pub(super) fn load_or_create(dir: &Path) -> Result<SecretKey, (PathBuf, io::Error)> {

@@ -16,6 +16,7 @@ mod schemas;
 mod sockets;
 mod topic;
 pub(crate) mod values;
+pub(crate) mod variables;
 
 pub use bootstrap::Bootstrap;
 #[cfg(feature = "cli")]

@@ -1,6 +1,6 @@
 //! The parsers that the command's options and the `MOSAIK_*` variables share.
 
-use std::{fs::File, io::Read as _, net::SocketAddr, str::FromStr};
+use std::{fs::File, io::Read as _, net::SocketAddr, path::Path, str::FromStr};
 
 use data_encoding::HEXLOWER_PERMISSIVE;
 
@@ -13,6 +13,52 @@ use crate::{
 /// The largest file with a secret, in bytes.
 const MAX_FILE: u64 = 64 * 1024;
 
+const QUOTES: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('“', '”'), ('„', '“'), ('‘', '’')];
+
+/// The text without the pairs of quotes, the blanks and the line ends that an env file leaves around it.
+pub(crate) fn plain(mut text: &str) -> &str {
+    while let Some(inner) = inside_quotes(text) {
+        text = inner;
+    }
+    trimmed(text)
+}
+
+fn inside_quotes(text: &str) -> Option<&str> {
+    let inside = |(open, close)| trimmed(text).strip_prefix(open)?.strip_suffix(close);
+    QUOTES.into_iter().find_map(inside)
+}
+
+fn trimmed(text: &str) -> &str {
+    text.trim_matches(|c: char| c.is_whitespace() || matches!(c, '\u{feff}' | '\u{200b}'))
+}
+
+/// Splits at commas and line ends. Quotes may stand around the list, and around each item.
+pub(crate) fn list(text: &str) -> impl Iterator<Item = &str> {
+    const SEPARATORS: [char; 2] = [',', '\n'];
+    let first = trimmed(text).split(SEPARATORS).next();
+    let items = match first.and_then(inside_quotes) {
+        Some(_) => text,
+        None => inside_quotes(text).unwrap_or(text),
+    };
+    items
+        .split(SEPARATORS)
+        .map(plain)
+        .filter(|it| !it.is_empty())
+}
+
+/// Returns `None` if the text is neither yes nor no.
+pub(super) fn switch(text: &str) -> Option<bool> {
+    match &*plain(text).to_lowercase() {
+        "0" | "f" | "false" | "n" | "no" | "off" => Some(false),
+        "1" | "t" | "true" | "y" | "yes" | "on" => Some(true),
+        _ => None,
+    }
+}
+
+pub(crate) fn is_true(text: &str) -> bool {
+    switch(text).unwrap_or(true)
+}
+
 /// A comma-separated list of peers. Commas also separate the addresses of one peer, so a bare
 /// address belongs to the preceding peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +69,7 @@ impl FromStr for PeerList {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let mut words: Vec<String> = Vec::new();
-        let parts = text.split(',').map(unquoted);
+        let parts = list(text).map(unquoted);
         for part in parts.filter(|part| !part.is_empty()) {
             let address = part.parse::<SocketAddr>().is_ok()
                 || part.starts_with("https://")
@@ -42,7 +88,7 @@ impl FromStr for PeerList {
 }
 
 pub(crate) fn parse_secret_key(text: &str) -> Result<SecretKey, String> {
-    let bytes = HEXLOWER_PERMISSIVE.decode(text.trim().as_bytes()).ok();
+    let bytes = HEXLOWER_PERMISSIVE.decode(plain(text).as_bytes()).ok();
     let bytes = bytes.and_then(|bytes| <[u8; 32]>::try_from(bytes).ok());
     let bytes = bytes.ok_or("give 64 hexadecimal digits")?;
     Ok(SecretKey::from_bytes(bytes))
@@ -62,6 +108,10 @@ pub(crate) fn parse_access_ticket(text: &str) -> Result<AccessTicket, String> {
 
 /// Reads a secret. A byte-order mark and the last line end come from the editor, and are no part of the secret.
 pub(crate) fn read_secret(path: &str) -> Result<String, String> {
+    let path = match Path::new(path).exists() {
+        true => path,
+        false => plain(path),
+    };
     let mut text = String::new();
     let read = File::open(path).and_then(|file| file.take(MAX_FILE + 1).read_to_string(&mut text));
     if read.map_err(|error| format!("cannot read the file: {error}"))? as u64 > MAX_FILE {

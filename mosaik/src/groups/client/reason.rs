@@ -3,6 +3,7 @@
 use tracing::warn;
 
 use crate::{
+    declare::mistaken_tag,
     discovery::is_similar,
     groups::{
         client::group_inner::GroupInner,
@@ -100,6 +101,9 @@ impl GroupInner {
         }
         if let Some((peer, refusal)) = status.refusals.first() {
             return Some(refusal.describe(peer));
+        }
+        if let Some(mistake) = mistaken_tag(discovery, self.name()) {
+            return Some(mistake);
         }
         if !is_known && let Some(similar) = self.similar() {
             return Some(similar);

@@ -1,0 +1,65 @@
+//! Finds the tags that were probably meant to make a node join a declared group.
+
+use std::sync::OnceLock;
+
+use crate::{
+    discovery::{Discovery, Entry, is_similar_tag},
+    id::GroupId,
+};
+
+/// The tags in the options of one declaration.
+pub(crate) struct GroupTags {
+    pub(crate) group: &'static str,
+    pub(crate) join: &'static [&'static str],
+    pub(crate) observe: &'static [&'static str],
+}
+
+static DECLARED: OnceLock<Vec<GroupTags>> = OnceLock::new();
+
+/// Records the tags of this binary. Their link-time registry names `Network`, and so belongs to a higher layer.
+pub(crate) fn register_tags(all: fn() -> Vec<GroupTags>) {
+    DECLARED.get_or_init(all);
+}
+
+/// If no node has joined the group, names a node whose tag resembles a tag that joins it.
+pub(crate) fn mistaken_tag(discovery: &Discovery, group: &str) -> Option<String> {
+    let mut named = declared().filter(|it| it.group == group && !it.is_held(discovery));
+    named.find_map(|it| Some(discovery.find(|entry| it.mistake(entry))?.1))
+}
+
+/// The groups that no node has joined, and for which a tag of this node seems meant, each with a description.
+pub(crate) fn own_mistaken_tags(
+    discovery: &Discovery,
+) -> impl Iterator<Item = (&'static str, String)> {
+    declared().filter_map(|it| {
+        let mistake = it.mistake(&discovery.me())?;
+        (!it.is_held(discovery)).then_some((it.group, mistake))
+    })
+}
+
+fn declared() -> impl Iterator<Item = &'static GroupTags> {
+    DECLARED.get().into_iter().flatten()
+}
+
+impl GroupTags {
+    fn is_held(&self, discovery: &Discovery) -> bool {
+        let id = GroupId::from_name(self.group);
+        let writer = discovery.find(|entry| entry.group(id)?.writer.then_some(()));
+        writer.is_some()
+    }
+
+    fn mistake(&self, entry: &Entry) -> Option<String> {
+        if self.join.iter().any(|tag| entry.has_tag(tag)) {
+            return None;
+        }
+        let is_declared =
+            |tag: &str| declared().any(|it| it.join.contains(&tag) || it.observe.contains(&tag));
+        entry.tags().find_map(|tag| {
+            let needed = self.join.iter().find(|it| is_similar_tag(tag, it))?;
+            let (group, peer) = (self.group, entry.peer().short());
+            (!is_declared(tag)).then(|| {
+                format!("no node holds `{group}`, which needs the tag `{needed}`, but {peer} has the tag `{tag}`")
+            })
+        })
+    }
+}

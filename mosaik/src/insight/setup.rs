@@ -1,0 +1,32 @@
+//! Finds the problems of a node's variables, tags and declarations.
+
+use std::fmt;
+
+use crate::{
+    declare,
+    discovery::Discovery,
+    status::{Kind, Problem, Subject},
+};
+
+/// A setting that probably does not have the intended meaning. The texts never hold its value.
+#[derive(Clone, Debug)]
+pub(crate) struct Doubt {
+    pub(crate) cause: String,
+    pub(crate) remedy: &'static str,
+}
+
+impl fmt::Display for Doubt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}; {}", self.cause, self.remedy)
+    }
+}
+
+pub(super) fn problems(node: &Subject, doubts: &[Doubt], discovery: &Discovery) -> Vec<Problem> {
+    let doubts = doubts.iter().map(|it| node.risk(&it.cause, it.remedy));
+    let tags = declare::own_mistaken_tags(discovery).map(|(group, cause)| {
+        Subject::new(Kind::Group, group).risk(cause, "correct the tag, and restart the node")
+    });
+    let remedy = "give the node fewer topics, groups, tags or tickets";
+    let left_out = discovery.left_out().map(|cause| node.fault(cause, remedy));
+    doubts.chain(tags).chain(left_out).collect()
+}

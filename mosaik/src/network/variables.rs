@@ -1,0 +1,191 @@
+//! Finds mistakes in the names and values of `MOSAIK_*` variables, for nodes and for the command.
+//!
+//! No text of this module holds a value, because any value may be a misplaced secret.
+
+use std::ffi::OsString;
+
+use super::values::{plain, read_secret, switch};
+use crate::{discovery::edit_distance, id::NetworkId, insight::Doubt};
+
+pub(super) const NETWORK: &str = "MOSAIK_NETWORK";
+pub(super) const SECRET: &str = "MOSAIK_SHARED_SECRET";
+pub(super) const SECRET_FILE: &str = "MOSAIK_SHARED_SECRET_FILE";
+pub(super) const ALSO_ACCEPTED: &str = "MOSAIK_ALSO_ACCEPT_SECRET";
+pub(super) const DATA_DIR: &str = "MOSAIK_DATA_DIR";
+pub(super) const RELAYS: &str = "MOSAIK_RELAYS";
+
+pub(super) const EMPTY: &str = "it is empty or blank; give a value, or unset it";
+
+const PREFIX: &str = "MOSAIK_";
+/// Up to this distance, an unknown name is probably meant as a known name.
+const NEAR: usize = 2;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Form {
+    /// Quotes and blanks are part of the value, because running networks depend on them.
+    Literal,
+    /// A blank value counts as unset.
+    Optional,
+    /// Yes or no. A blank value counts as unset.
+    Switch,
+    /// A blank value is an error, or has a meaning of its own.
+    Explicit,
+}
+
+/// The variables of all features. Of two equally near names, the first is suggested.
+const KNOWN: &[(&str, Form)] = &[
+    (NETWORK, Form::Literal),
+    (SECRET, Form::Literal),
+    (SECRET_FILE, Form::Explicit),
+    (ALSO_ACCEPTED, Form::Literal),
+    (DATA_DIR, Form::Explicit),
+    (RELAYS, Form::Explicit),
+    ("MOSAIK_SECRET_KEY", Form::Explicit),
+    ("MOSAIK_GROUP_KEY", Form::Literal),
+    ("MOSAIK_GROUP_KEY_FILE", Form::Explicit),
+    ("MOSAIK_FOUNDED_BY", Form::Explicit),
+    ("MOSAIK_OFFLINE", Form::Switch),
+    ("MOSAIK_NO_DHT", Form::Switch),
+    ("MOSAIK_NO_LAN", Form::Switch),
+    ("MOSAIK_AWAIT_RESTORE", Form::Switch),
+    ("MOSAIK_BOOTSTRAP", Form::Optional),
+    ("MOSAIK_DHT_BOOTSTRAP", Form::Optional),
+    ("MOSAIK_ACCESS_TICKET", Form::Optional),
+    ("MOSAIK_TAGS", Form::Optional),
+    ("MOSAIK_NAME", Form::Optional),
+    ("MOSAIK_ZONE", Form::Optional),
+    ("MOSAIK_BIND", Form::Optional),
+    ("MOSAIK_HTTP", Form::Optional),
+];
+
+fn form(variable: &str) -> Option<Form> {
+    Some(KNOWN.iter().find(|it| it.0 == variable)?.1)
+}
+
+pub(crate) fn counts_as_unset(variable: &str, text: &str) -> bool {
+    match form(variable) {
+        Some(Form::Optional | Form::Switch) => plain(text).is_empty(),
+        _ => variable == ALSO_ACCEPTED && text.is_empty(),
+    }
+}
+
+/// Returns a doubt if the value probably does not have the intended meaning. Fails for a blank secret.
+pub(crate) fn check(variable: &str, text: &str) -> Result<Option<Doubt>, String> {
+    let is_blank = plain(text).is_empty();
+    Ok(match (variable, form(variable)) {
+        (SECRET | ALSO_ACCEPTED, _) if is_blank => return Err(EMPTY.into()),
+        (SECRET_FILE, _) => return check_secret_file(text),
+        // The parser of a random id ignores quotes.
+        (NETWORK, _) if text.parse() == Ok(NetworkId::from(text)) => None,
+        (RELAYS, _) if is_blank => Some(Doubt {
+            cause: format!("{RELAYS} is blank, so the node uses no relay"),
+            remedy: "give a URL, or unset the variable",
+        }),
+        (_, Some(Form::Literal)) => literal(variable, text),
+        (_, Some(Form::Switch)) if switch(text).is_none() => Some(Doubt {
+            cause: format!("{variable} is neither yes nor no, and counts as yes"),
+            remedy: "write `true` or `false`",
+        }),
+        _ => None,
+    })
+}
+
+fn check_secret_file(path: &str) -> Result<Option<Doubt>, String> {
+    // A pipe can be read only once.
+    let is_file = |path: &str| std::path::Path::new(path).is_file();
+    if path.starts_with("/dev/") || !(is_file(path) || is_file(plain(path))) {
+        return Ok(None);
+    }
+    let secret = read_secret(path)?;
+    match plain(&secret) {
+        "" => Err("the secret in the file is blank".into()),
+        _ => Ok(literal(&format!("the secret in {SECRET_FILE}"), &secret)),
+    }
+}
+
+fn literal(subject: &str, text: &str) -> Option<Doubt> {
+    let flaw = if text.is_empty() {
+        "is empty, which differs from unset"
+    } else if plain(text) != text {
+        "has quotes, blanks or a line end around it, which count as part of the value"
+    } else if text.starts_with("${") && text.ends_with('}')
+        || text.starts_with("$(") && text.ends_with(')')
+    {
+        "holds a placeholder, which counts as the value"
+    } else {
+        return None;
+    };
+    Some(Doubt {
+        cause: format!("{subject} {flaw}"),
+        remedy: match subject {
+            NETWORK => {
+                "give all nodes exactly the same name; a corrected name is another network, which needs new data directories"
+            }
+            _ => "correct it on all nodes, since a corrected secret is another secret",
+        },
+    })
+}
+
+/// A variable that seems meant for mosaik, and that mosaik does not read.
+pub(crate) struct Unknown {
+    pub(crate) doubt: Doubt,
+    meant: Option<&'static str>,
+}
+
+impl Unknown {
+    /// Whether the mistake leaves the network open or the data volatile. Any other variable may be the program's own.
+    pub(crate) fn is_risk(&self, has_secret: bool, has_data_dir: bool) -> bool {
+        match self.meant {
+            Some(SECRET | SECRET_FILE) => !has_secret,
+            Some(DATA_DIR) => !has_data_dir,
+            _ => false,
+        }
+    }
+}
+
+pub(crate) fn unknown((name, value): &(OsString, OsString)) -> Option<Unknown> {
+    let name = name.to_string_lossy();
+    // After a line such as `NAME: secret=`, the name holds the value.
+    let mut words = name.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    let word = words.find(|word| !["", "export"].contains(word))?;
+    let upper = word.to_ascii_uppercase();
+    let rest = upper.strip_prefix(PREFIX)?;
+    if form(&name).is_some()
+        || rest.starts_with("SIM_")
+        || is_service_link(&name, &value.to_string_lossy())
+    {
+        return None;
+    }
+    let known = KNOWN.iter().map(|it| it.0);
+    let ranked = known.map(|known| (distance(rest, &known[PREFIX.len()..]), known));
+    let (distance, nearest) = ranked.min_by_key(|it| it.0)?;
+    let flaw = match word == name {
+        true => "is unknown to mosaik",
+        false => "has stray characters in its name",
+    };
+    Some(Unknown {
+        doubt: Doubt {
+            cause: format!("the variable {word} {flaw}, and the nearest known name is {nearest}"),
+            remedy: "correct the name, or unset the variable",
+        },
+        meant: (distance <= NEAR).then_some(nearest),
+    })
+}
+
+/// Whether Kubernetes sets this variable for a Service such as `mosaik` or `mosaik-http`.
+fn is_service_link(name: &str, value: &str) -> bool {
+    let words: Vec<_> = name.split('_').collect();
+    let has_port = |it: &[&str]| matches!(it, ["PORT", _, "TCP" | "UDP" | "SCTP"]);
+    name.ends_with("_SERVICE_HOST")
+        || name.contains("_SERVICE_PORT")
+        || name.ends_with("_PORT") && value.contains("://")
+        || words.windows(3).any(has_port)
+}
+
+/// The number of edits between two names. Missing or extra words count as one edit.
+fn distance(given: &str, known: &str) -> usize {
+    let whole = edit_distance(given, known);
+    let is_part = given.contains(known) || given.contains('_') && known.contains(given);
+    let words = known.split('_').map(|word| edit_distance(given, word) + 1);
+    words.chain(is_part.then_some(1)).fold(whole, usize::min)
+}
