@@ -4,7 +4,7 @@ use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 use clap::{
     ArgAction, Args, Parser, Subcommand,
-    builder::{FalseyValueParser, PossibleValuesParser, TypedValueParser as _},
+    builder::{PossibleValuesParser, TypedValueParser as _},
 };
 use clap_complete::Shell;
 
@@ -16,9 +16,11 @@ use super::{
     reach::Reach,
     secrets::SharedSecret,
     status, steer, ui,
+    variables::{Credential, parse_switch},
 };
 use crate::{
     id::SecretKey,
+    insight::Doubt,
     network::{
         Start,
         values::{PeerList, parse_access_ticket, parse_secret_key, read_secret},
@@ -325,6 +327,8 @@ pub(super) struct Subscribe {
 pub(super) struct Beacon {
     #[command(flatten)]
     pub(super) served: Served,
+    #[arg(skip)]
+    pub(super) doubts: Vec<Doubt>,
     /// Directory that keeps the secret key, and with it the id, across restarts
     #[arg(long, value_name = "DIR")]
     pub(super) data_dir: Option<PathBuf>,
@@ -362,10 +366,10 @@ pub(super) struct Dht {
     #[command(flatten)]
     pub(super) nodes: DhtNodes,
     /// Do not use the public DHT
-    #[arg(long, env = "MOSAIK_OFFLINE", action = ArgAction::SetTrue, value_parser = FalseyValueParser::new())]
+    #[arg(long, env = "MOSAIK_OFFLINE", action = ArgAction::SetTrue, value_parser = parse_switch)]
     pub(super) offline: bool,
     /// Same as `--offline`
-    #[arg(long, env = "MOSAIK_NO_DHT", action = ArgAction::SetTrue, value_parser = FalseyValueParser::new())]
+    #[arg(long, env = "MOSAIK_NO_DHT", action = ArgAction::SetTrue, value_parser = parse_switch)]
     pub(super) no_dht: bool,
     /// Log to standard error, `-vv` for more; without it RUST_LOG decides, else warnings only
     #[arg(short, long, action = ArgAction::Count)]
@@ -377,20 +381,15 @@ pub(super) struct Dht {
 pub(super) struct DhtNodes {
     /// Node of a DHT of your own to start from, as `host:port`, in place of the public ones; may be repeated, or
     /// separated by commas
-    #[arg(
-        long,
-        value_name = "ADDR",
-        env = "MOSAIK_DHT_BOOTSTRAP",
-        value_delimiter = ','
-    )]
+    #[arg(long, value_name = "ADDR", env = "MOSAIK_DHT_BOOTSTRAP")]
     dht_bootstrap: Vec<String>,
 }
 
 #[cfg(feature = "dht")]
 impl DhtNodes {
     pub(super) fn given(&self) -> Option<Vec<String>> {
-        let nodes = self.dht_bootstrap.iter().map(|node| node.trim());
-        let nodes = nodes.filter(|node| !node.is_empty());
+        let nodes = self.dht_bootstrap.iter();
+        let nodes = nodes.flat_map(|it| crate::network::values::list(it));
         let nodes: Vec<_> = nodes.map(ToOwned::to_owned).collect();
         (!nodes.is_empty()).then_some(nodes)
     }
@@ -654,18 +653,18 @@ pub(super) struct Node {
     #[arg(long, value_name = "PEER", env = "MOSAIK_BOOTSTRAP")]
     bootstrap: Vec<PeerList>,
     /// Use nothing outside the local networks: no relay, no DNS, no DHT
-    #[arg(long, env = "MOSAIK_OFFLINE", action = ArgAction::SetTrue, value_parser = FalseyValueParser::new())]
+    #[arg(long, env = "MOSAIK_OFFLINE", action = ArgAction::SetTrue, value_parser = parse_switch)]
     pub(super) offline: bool,
     /// Do not search or announce in the DHT
     #[cfg(feature = "dht")]
-    #[arg(long, env = "MOSAIK_NO_DHT", action = ArgAction::SetTrue, value_parser = FalseyValueParser::new())]
+    #[arg(long, env = "MOSAIK_NO_DHT", action = ArgAction::SetTrue, value_parser = parse_switch)]
     pub(super) no_dht: bool,
     #[cfg(feature = "dht")]
     #[command(flatten)]
     pub(super) dht: DhtNodes,
     /// Do not search or announce on the local network by multicast
     #[cfg(feature = "lan")]
-    #[arg(long, env = "MOSAIK_NO_LAN", action = ArgAction::SetTrue, value_parser = FalseyValueParser::new())]
+    #[arg(long, env = "MOSAIK_NO_LAN", action = ArgAction::SetTrue, value_parser = parse_switch)]
     pub(super) no_lan: bool,
     /// Socket address to bind, such as `0.0.0.0:4000`; may be repeated: `[::]:4000` is the same for IPv6. Any port on all
     /// interfaces unless given. With several networks, each takes the port after that of the one before
@@ -692,7 +691,7 @@ pub(super) struct Node {
         value_name = "KEY",
         env = "MOSAIK_SECRET_KEY",
         hide_env_values = true,
-        value_parser = parse_secret_key
+        value_parser = Credential(parse_secret_key)
     )]
     pub(super) secret_key: Option<SecretKey>,
     /// File that holds the secret key
@@ -704,7 +703,7 @@ pub(super) struct Node {
         value_name = "TICKET",
         env = "MOSAIK_ACCESS_TICKET",
         hide_env_values = true,
-        value_parser = parse_access_ticket
+        value_parser = Credential(parse_access_ticket)
     )]
     pub(super) access_tickets: Vec<AccessTicket>,
     /// File that holds an access ticket; may be repeated

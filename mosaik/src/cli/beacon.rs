@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 
 use super::{
+    admission,
     args::Beacon,
     networks::Served,
     node,
@@ -42,6 +43,7 @@ async fn serve(args: &Beacon, networks: &mut Vec<Network>) -> anyhow::Result<()>
     for (index, name) in names.iter().enumerate() {
         let index = u16::try_from(index).context("too many networks")?;
         let mut builder = node::builder(name, &args.node, index)?;
+        builder.doubts.clone_from(&args.doubts);
         if let Some(dir) = &args.data_dir {
             builder = match names.len() {
                 1 => builder.data_dir(dir),
@@ -75,6 +77,16 @@ async fn serve(args: &Beacon, networks: &mut Vec<Network>) -> anyhow::Result<()>
     // The beacon keeps serving if the reader closes the pipe.
     let _ = out.line(lines.join("\n").as_bytes())?;
     let _ = out.flush()?;
+    // Without bootstrap peers, the beacon's own secret is the right one.
+    if args.node.bootstrap().next().is_some() {
+        let has_secret = args.node.shared_secret.get().is_some();
+        join_all(
+            networks
+                .iter()
+                .map(|it| admission::warn_once(it, has_secret)),
+        )
+        .await;
+    }
     std::future::pending().await
 }
 

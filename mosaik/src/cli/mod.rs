@@ -16,6 +16,7 @@
 //! Results go to standard output, everything else to standard error. Exit codes: 0 for success, 1
 //! for a runtime failure, 2 for invalid arguments, 130 for an interruption.
 
+mod admission;
 mod args;
 mod backup;
 mod beacon;
@@ -51,6 +52,7 @@ mod steer;
 mod subscribe;
 mod timers;
 mod ui;
+mod variables;
 mod verify;
 mod wait;
 mod watcher;

@@ -5,6 +5,7 @@ use std::{fmt, net::SocketAddr, time::Duration};
 use anyhow::Context as _;
 
 use super::{
+    admission,
     args::Node,
     names,
     output::note,
@@ -99,11 +100,12 @@ pub(super) async fn with<F>(
 where
     F: Future<Output = anyhow::Result<End>>,
 {
+    let has_secret = builder.has_secret();
     let network = names::start(builder).await?;
     let end = tokio::select! {
         biased;
         () = interrupt.raised() => Ok(End::Interrupted),
-        end = work(network.clone()) => end,
+        end = admission::explained(&network, has_secret, Box::pin(work(network.clone()))) => end,
     };
     names::learn_blamed(&network, &end).await;
     network.shutdown().await;

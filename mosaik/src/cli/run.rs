@@ -3,22 +3,23 @@
 use std::{io, process::ExitCode};
 
 use anyhow::Context as _;
-use clap::Parser as _;
+use clap::{CommandFactory as _, FromArgMatches as _};
 use tracing_subscriber::EnvFilter;
 
 use super::{
     args::{Cli, Command, Group},
     beacon, charter, completions, export, groups, import, output, peers, publish, recover, schema,
     signal::{End, INTERRUPTED, Interrupt},
-    subscribe, timers, verify, wait,
+    subscribe, timers, variables, verify, wait,
 };
+use crate::network::variables::unknown;
 
 #[cfg(feature = "dht")]
 use super::dht;
 
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli = parse().unwrap_or_else(|error| error.exit());
     if !matches!(&cli.command, Command::Status(command) if command.owns_terminal()) {
         log(cli.command.verbosity());
     }
@@ -30,6 +31,29 @@ pub fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Parses the arguments and the variables, and warns of probable mistakes.
+fn parse() -> Result<Cli, clap::Error> {
+    let mut command = variables::without_blanks(Cli::command());
+    let matches = command.get_matches_mut();
+    let mut cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
+    // Each new shell runs this command.
+    if matches!(cli.command, Command::Completions(_)) {
+        return Ok(cli);
+    }
+    let doubts = variables::doubts(&command, &matches)?;
+    let mut unknown: Vec<_> = std::env::vars_os().filter_map(|it| unknown(&it)).collect();
+    for doubt in doubts.iter().chain(unknown.iter().map(|it| &it.doubt)) {
+        output::note(format_args!("warning: {doubt}"));
+    }
+    if let Command::Beacon(beacon) = &mut cli.command {
+        // No variable sets the data directory of a beacon.
+        unknown.retain(|it| it.is_risk(beacon.node.shared_secret.get().is_some(), true));
+        beacon.doubts = doubts;
+        beacon.doubts.extend(unknown.into_iter().map(|it| it.doubt));
+    }
+    Ok(cli)
 }
 
 fn run(command: Command) -> anyhow::Result<End> {

@@ -7,6 +7,7 @@ use clap::Args;
 use futures::future::OptionFuture;
 
 use super::{
+    admission,
     args::{NetworkName, Node},
     names,
     output::printable,
@@ -55,11 +56,12 @@ pub(super) async fn with(
     interrupt: &Interrupt,
     work: impl AsyncFnOnce(&Network) -> anyhow::Result<End>,
 ) -> anyhow::Result<End> {
+    let has_secret = builder.has_secret();
     let network = names::start(builder).await?;
     tokio::select! {
         biased;
         () = interrupt.raised() => Ok(End::Interrupted),
-        end = work(&network) => end,
+        end = admission::explained(&network, has_secret, Box::pin(work(&network))) => end,
     }
 }
 

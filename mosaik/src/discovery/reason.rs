@@ -31,10 +31,26 @@ impl Discovery {
         if !self.catalog().is_empty() {
             return None;
         }
-        let status = self.status();
-        let dials = status.recent_refusals();
-        let mut dials = dials.filter(|refusal| matches!(refusal.reason, Refusal::Dial(_)));
-        dials.find_map(lasting_refusal)
+        self.status().refused_dial(|_| true)
+    }
+
+    /// Why peers or bootstrap hosts refuse this node, unless a bootstrap peer has admitted it. If the catalog has an
+    /// entry that `is_proof` of admission, only the refusal of a bootstrap peer counts.
+    #[cfg(feature = "cli")]
+    pub(crate) fn rejection(&self, is_proof: impl Fn(&Entry) -> bool) -> Option<String> {
+        let (status, catalog) = (self.status(), self.catalog());
+        let is_given =
+            |peer: &PeerId| self.source(peer) == Some(super::proto::candidates::Source::Bootstrap);
+        if catalog.iter().any(|entry| is_given(&entry.peer())) {
+            return None;
+        }
+        let given = status.refused_dial(is_given);
+        if given.is_some() || catalog.iter().any(|entry| is_proof(&entry)) {
+            return given;
+        }
+        let mut errors = status.sources.iter().filter_map(|it| it.last_error.clone());
+        let dial = status.refused_dial(|peer| !catalog.contains(peer));
+        dial.or_else(|| errors.find(|error| error.contains(super::hosts::FOREIGN)))
     }
 
     /// Why no other node is known; `None` if one is.
@@ -65,6 +81,12 @@ impl DiscoveryStatus {
         let recent = self.recent_refusals();
         let mut of_others = recent.filter(|refusal| is_apart(&refusal.peer));
         of_others.find_map(lasting_refusal)
+    }
+
+    fn refused_dial(&self, concerns: impl Fn(&PeerId) -> bool) -> Option<String> {
+        self.recent_refusals()
+            .filter(|it| matches!(it.reason, Refusal::Dial(_)) && concerns(&it.peer))
+            .find_map(lasting_refusal)
     }
 
     /// The refusals of the last minute, the latest first.

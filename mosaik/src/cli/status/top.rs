@@ -22,7 +22,7 @@ use super::{
     tables::{self, Order, Table},
 };
 use crate::{
-    cli::{signal::End, watcher},
+    cli::{admission, signal::End, watcher},
     insight::{Finding, Severity, Survey},
     network::Network,
     rt,
@@ -56,6 +56,7 @@ pub(super) async fn run(network: &Network) -> anyhow::Result<End> {
         }
         if let Ok(Some(survey)) = rt::timeout(KEY_POLL, surveys.next()).await {
             screen.update(survey);
+            screen.refusal = admission::refusal(network);
             has_changed = true;
         }
         while event::poll(Duration::ZERO).context("cannot read the keyboard")? {
@@ -82,6 +83,8 @@ impl Drop for Restore {
 #[derive(Debug, Default)]
 pub(super) struct Screen {
     now: Survey,
+    /// Why the network refuses this command.
+    refusal: Option<String>,
     /// Empty until the first survey.
     tables: Vec<Table>,
     /// The index of the table that is shown.
@@ -143,6 +146,11 @@ impl Screen {
     }
 
     fn headline(&self) -> Line<'static> {
+        if self.now.nodes.is_empty()
+            && let Some(refusal) = &self.refusal
+        {
+            return Line::styled(refusal.clone(), style(Some(Severity::Fault)));
+        }
         match (self.now.nodes.is_empty(), self.has_seen_nodes) {
             (true, false) => Line::from("looking for nodes"),
             (true, true) => Line::styled(

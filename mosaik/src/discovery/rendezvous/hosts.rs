@@ -44,6 +44,8 @@ const BACKOFF: rt::Backoff = rt::Backoff::new(Duration::from_millis(500), Durati
 const MAX_ADDRS: usize = 64;
 /// Maximum number of questions that are answered concurrently. Further connections wait.
 const MAX_QUESTIONS: usize = 16;
+/// The error for a host that takes the question, and gives no valid answer.
+pub(in crate::discovery) const FOREIGN: &str = "no node of this network answers there; if a node runs there, the network names or the shared secrets differ";
 
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
@@ -96,7 +98,7 @@ async fn look_up(finder: Finder, key: Key, names: Vec<String>) {
             .await
             .into_iter()
             .filter_map(Result::err)
-            .next_back()
+            .max_by_key(|error| error.contains(FOREIGN))
         {
             // Hosts that start simultaneously may not answer yet. Leaving the first lookup
             // unfinished delays the founding of groups.
@@ -165,8 +167,7 @@ async fn ask(key: &Key, addr: SocketAddr) -> io::Result<PeerId> {
     let mut answer: Answer = [0; _];
     let read = stream.read_exact(&mut answer).await;
     let peer = read.ok().and_then(|_| key.read(&question, &answer));
-    let why = "no node of this network answers there; if a node runs there, the network names or the shared secrets differ";
-    peer.ok_or_else(|| io::Error::other(why))
+    peer.ok_or_else(|| io::Error::other(FOREIGN))
 }
 
 /// Answers questions on the TCP ports that match this node's UDP ports, until dropped.

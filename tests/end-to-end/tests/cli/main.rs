@@ -10,6 +10,7 @@ mod differences;
 mod encodings;
 mod history;
 mod importing;
+mod mistakes;
 mod names;
 mod operating;
 mod page;

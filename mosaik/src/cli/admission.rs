@@ -1,0 +1,82 @@
+//! Reports that the network refuses a command's node. To such a node, every group, service and peer seems absent.
+
+use std::time::Duration;
+
+use anyhow::anyhow;
+use tracing::warn;
+
+use super::{output::printable, signal::End};
+use crate::{discovery::Entry, insight::WATCHER, network::Network, rt};
+
+/// The time between two checks. A command that gives up after its search for peers ends before the first check.
+const INTERVAL: Duration = Duration::from_secs(6);
+/// A command that fails sooner has not failed for lack of peers.
+const SEARCH: Duration = Duration::from_secs(4);
+
+/// The DHT and the LAN show no node that has another secret, so no refusal arrives.
+const NOBODY: &str =
+    "no other node answered, so check `--network`, `--bootstrap` and the shared secret";
+const NO_SECRET: &str =
+    "this command has no secret: set MOSAIK_SHARED_SECRET, or give `--shared-secret-file`";
+
+/// Does the work, and adds a refusal to its outcome.
+pub(super) async fn explained(
+    network: &Network,
+    has_secret: bool,
+    work: impl Future<Output = anyhow::Result<End>>,
+) -> anyhow::Result<End> {
+    let (began, mut has_met) = (rt::now(), false);
+    let meeting = async {
+        let mut catalogs = network.discovery().watch();
+        while catalogs.next().await.is_some_and(|it| it.is_empty()) {}
+        has_met = true;
+    };
+    let watching = async {
+        tokio::join!(meeting, warn_once(network, has_secret));
+        std::future::pending().await
+    };
+    let end = tokio::select! {
+        biased;
+        end = work => end,
+        never = watching => never,
+    };
+    match (end, advice(network, has_secret)) {
+        (Err(error), Some(why)) => Err(anyhow!("{why}\n{error:#}")),
+        (Err(error), None) if !has_met && began.elapsed() >= SEARCH => {
+            Err(anyhow!("{}\n{NOBODY}", format!("{error:#}").trim_end()))
+        }
+        (end, Some(why)) => {
+            warn!("{why}");
+            end
+        }
+        (end, None) => end,
+    }
+}
+
+/// Waits until the node is refused, and logs the reason.
+pub(super) async fn warn_once(network: &Network, has_secret: bool) {
+    loop {
+        rt::sleep(INTERVAL).await;
+        if let Some(why) = advice(network, has_secret) {
+            return warn!("{why}");
+        }
+    }
+}
+
+fn advice(network: &Network, has_secret: bool) -> Option<String> {
+    let why = refusal(network)?;
+    Some(match !has_secret && why.contains("secrets differ") {
+        true => format!("{why}; {NO_SECRET}"),
+        false => why,
+    })
+}
+
+/// Why the network refuses this node.
+pub(super) fn refusal(network: &Network) -> Option<String> {
+    // Commands with the same wrong secret find each other, so not every peer proves that the secret is right.
+    let is_proof = |entry: &Entry| {
+        !entry.has_tag(WATCHER) && (!entry.groups().is_empty() || entry.services().next().is_some())
+    };
+    let why = network.discovery().rejection(is_proof)?;
+    Some(printable(&why).into())
+}
