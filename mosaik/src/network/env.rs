@@ -372,7 +372,7 @@ mod tests {
                 new().shared_secret("literal"),
             );
         }
-        doubted(DATA_DIR, "~/sesame");
+        let _ = doubted(DATA_DIR, "~/sesame");
     }
 
     #[test]
@@ -400,8 +400,8 @@ mod tests {
         for name in others.chain(VARIABLES.iter().map(|it| it.0.into())) {
             assert!(unknown(&name).is_none(), "{name}");
         }
-        doubted("MOSAIK_SECRET", "sesame");
-        doubted("MOSAIK_DATA", "sesame");
+        let _ = doubted("MOSAIK_SECRET", "sesame");
+        let _ = doubted("MOSAIK_DATA", "sesame");
         check(
             new().shared_secret("s"),
             "SECRET",
