@@ -12,6 +12,8 @@ use crate::{discovery::Entry, insight::WATCHER, network::Network, rt};
 const INTERVAL: Duration = Duration::from_secs(6);
 /// A command that fails sooner has not failed for lack of peers.
 const SEARCH: Duration = Duration::from_secs(4);
+/// How often a failed command checks for a late refusal.
+const POLL: Duration = Duration::from_millis(50);
 
 /// The DHT and the LAN show no node that has another secret, so no refusal arrives.
 const NOBODY: &str =
@@ -40,10 +42,13 @@ pub(super) async fn explained(
         end = work => end,
         never = watching => never,
     };
+    while end.is_err() && began.elapsed() < INTERVAL && may_be_refused_soon(network) {
+        rt::sleep(POLL).await;
+    }
     match (end, advice(network, has_secret)) {
-        (Err(error), Some(why)) => Err(anyhow!("{why}\n{error:#}")),
+        (Err(error), Some(why)) => Err(anyhow!("{why}; the result: {error:#}")),
         (Err(error), None) if !has_met && began.elapsed() >= SEARCH => {
-            Err(anyhow!("{}\n{NOBODY}", format!("{error:#}").trim_end()))
+            Err(anyhow!("{}; {NOBODY}", format!("{error:#}").trim_end()))
         }
         (end, Some(why)) => {
             warn!("{why}");
@@ -73,10 +78,18 @@ fn advice(network: &Network, has_secret: bool) -> Option<String> {
 
 /// Why the network refuses this node.
 pub(super) fn refusal(network: &Network) -> Option<String> {
-    // Commands with the same wrong secret find each other, so not every peer proves that the secret is right.
-    let is_proof = |entry: &Entry| {
-        !entry.has_tag(WATCHER) && (!entry.groups().is_empty() || entry.services().next().is_some())
-    };
     let why = network.discovery().rejection(is_proof)?;
     Some(printable(&why).into())
+}
+
+/// Commands with the same wrong secret find each other, so not every peer proves that the secret is right.
+fn is_proof(entry: &Entry) -> bool {
+    !entry.has_tag(WATCHER) && (!entry.groups().is_empty() || entry.services().next().is_some())
+}
+
+/// A node that has met other commands first dials the remaining nodes of its machine only after some seconds.
+fn may_be_refused_soon(network: &Network) -> bool {
+    let catalog = network.discovery().catalog();
+    let is_unproven = !catalog.is_empty() && !catalog.iter().any(|entry| is_proof(&entry));
+    is_unproven && network.discovery().unanswered().is_some() && refusal(network).is_none()
 }

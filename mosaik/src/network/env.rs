@@ -327,7 +327,10 @@ mod tests {
 
     #[test]
     fn name_and_secrets_stay_literal_with_a_risk() {
-        for text in spellings("sesame").into_iter().chain(["${sesame}".into()]) {
+        for text in spellings("sesame")
+            .into_iter()
+            .chain(["${sesame}".into(), "sesame # old".into()])
+        {
             assert_eq!(doubted(NETWORK, &text).network, (&text).into());
             assert_eq!(doubted(ALSO_ACCEPTED, &text).also_accepted, [&*text]);
             assert_eq!(doubted(SECRET, &text).shared_secret, Some(text));

@@ -108,6 +108,8 @@ fn literal(subject: &str, text: &str) -> Option<Doubt> {
         "is empty, which differs from unset"
     } else if plain(text) != text {
         "has quotes, blanks or a line end around it, which count as part of the value"
+    } else if text.contains(" #") {
+        "seems to end in a comment, which counts as part of the value"
     } else if text.starts_with("${") && text.ends_with('}')
         || text.starts_with("$(") && text.ends_with(')')
     {
