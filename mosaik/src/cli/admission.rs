@@ -6,7 +6,7 @@ use anyhow::anyhow;
 use tracing::warn;
 
 use super::{output::printable, signal::End};
-use crate::{discovery::Entry, insight::WATCHER, network::Network, rt};
+use crate::{network::Network, rt};
 
 /// The time between two checks. A command that gives up after its search for peers ends before the first check.
 const INTERVAL: Duration = Duration::from_secs(6);
@@ -78,18 +78,13 @@ fn advice(network: &Network, has_secret: bool) -> Option<String> {
 
 /// Why the network refuses this node.
 pub(super) fn refusal(network: &Network) -> Option<String> {
-    let why = network.discovery().rejection(is_proof)?;
+    let why = network.discovery().rejection()?;
     Some(printable(&why).into())
-}
-
-/// Commands with the same wrong secret find each other, so not every peer proves that the secret is right.
-fn is_proof(entry: &Entry) -> bool {
-    !entry.has_tag(WATCHER) && (!entry.groups().is_empty() || entry.services().next().is_some())
 }
 
 /// A node that has met other commands first dials the remaining nodes of its machine only after some seconds.
 fn may_be_refused_soon(network: &Network) -> bool {
     let catalog = network.discovery().catalog();
-    let is_unproven = !catalog.is_empty() && !catalog.iter().any(|entry| is_proof(&entry));
+    let is_unproven = !catalog.is_empty() && catalog.iter().all(|entry| entry.is_command());
     is_unproven && network.discovery().unanswered().is_some() && refusal(network).is_none()
 }

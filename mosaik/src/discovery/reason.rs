@@ -34,10 +34,10 @@ impl Discovery {
         self.status().refused_dial(|_| true)
     }
 
-    /// Why peers or bootstrap hosts refuse this node, unless a bootstrap peer has admitted it. If the catalog has an
-    /// entry that `is_proof` of admission, only the refusal of a bootstrap peer counts.
+    /// Why peers or bootstrap hosts refuse this node, unless a bootstrap peer has admitted it. If another node has,
+    /// only the refusal of a bootstrap peer counts. A command proves nothing, since it may have the same wrong secret.
     #[cfg(feature = "cli")]
-    pub(crate) fn rejection(&self, is_proof: impl Fn(&Entry) -> bool) -> Option<String> {
+    pub(crate) fn rejection(&self) -> Option<String> {
         let (status, catalog) = (self.status(), self.catalog());
         let is_given =
             |peer: &PeerId| self.source(peer) == Some(super::proto::candidates::Source::Bootstrap);
@@ -45,7 +45,7 @@ impl Discovery {
             return None;
         }
         let given = status.refused_dial(is_given);
-        if given.is_some() || catalog.iter().any(|entry| is_proof(&entry)) {
+        if given.is_some() || catalog.iter().any(|entry| !entry.is_command()) {
             return given;
         }
         let mut errors = status.sources.iter().filter_map(|it| it.last_error.clone());
