@@ -276,10 +276,13 @@ impl Discovery {
             body.consumes.retain(offer::is_foreign);
             body.consumes.splice(..0, consumes);
         })?;
-        match self.shared.own().left_out() {
-            Some((lists, why)) if lists.len() > lists.groups.len() => Err(why.clone()),
-            _ => Ok(()),
-        }
+        self.why_offers_are_left_out().map_or(Ok(()), Err)
+    }
+
+    pub(crate) fn why_offers_are_left_out(&self) -> Option<EntryError> {
+        let own = self.shared.own();
+        let (lists, why) = own.left_out()?;
+        (lists.len() > lists.groups.len()).then(|| why.clone())
     }
 
     /// Adds a server to the local entry.
@@ -312,6 +315,11 @@ impl Discovery {
     /// Replaces the groups in the local entry. A new group that does not fit is [left out](Self::left_out).
     pub(crate) fn set_groups(&self, groups: Vec<GroupInfo>) -> Result<(), EntryError> {
         self.edit(|body| body.groups = groups)
+    }
+
+    /// The groups of this node whose names no entry can hold.
+    pub(crate) fn misnamed_groups(&self) -> Vec<GroupInfo> {
+        self.shared.own().misnamed().to_vec()
     }
 
     /// Describes the topics and groups that the local entry cannot hold.

@@ -7,7 +7,10 @@ use std::{
 };
 
 use super::proto::{
-    entry::{Body, EntryError, Lists, MAX_ADDRS, Record, Version, check_name},
+    entry::{
+        Body, EntryError, GroupInfo, Lists, MAX_ADDRS, Record, TopicInfo, Version, check_name,
+    },
+    offer::{is_foreign, is_label},
     pages::MAX_LISTED,
 };
 use crate::{
@@ -30,6 +33,10 @@ pub(super) struct LocalEntry {
     identity: Arc<Identity>,
     record: Arc<Record>,
     left_out: Option<(Lists, EntryError)>,
+    /// The groups whose names no entry can hold. Older versions have stored such groups.
+    misnamed: Vec<GroupInfo>,
+    /// The node's name and its mark as a command.
+    labels: Vec<TopicInfo>,
 }
 
 impl LocalEntry {
@@ -43,12 +50,15 @@ impl LocalEntry {
         let addr = announced(addr);
         let mut body = Body::new(network, addr, identity.boot(), rt::unix_millis());
         edit(&mut body);
-        body.check_reserve()?;
-        let record = Arc::new(Record::sign(body, identity.key())?);
+        let mut labels = body.consumes.clone();
+        labels.retain(is_label);
+        let record = Arc::new(signed(body, &labels, &identity)?);
         Ok(Self {
             identity,
             record,
             left_out: None,
+            misnamed: Vec::new(),
+            labels,
         })
     }
 
@@ -70,17 +80,16 @@ impl LocalEntry {
         if self.departed() {
             return Err(EntryError::ShutDown);
         }
-        let before = self.record.body();
-        let mut body = before.clone();
+        let mut body = self.record.body().clone();
+        body.groups.extend_from_slice(&self.misnamed);
         if let Some((lists, _)) = &self.left_out {
             body.groups.extend_from_slice(&lists.groups);
             body.produces.extend_from_slice(&lists.produces);
             body.consumes.extend_from_slice(&lists.consumes);
         }
         edit(&mut body);
-        if body.tags.len() > before.tags.len() || body.tickets.len() > before.tickets.len() {
-            body.check_reserve()?;
-        }
+        let is_misnamed = |it: &mut GroupInfo| check_name(&it.name).is_err();
+        self.misnamed = body.groups.extract_if(.., is_misnamed).collect();
         let why = match self.replace(&body) {
             Ok(has_changed) => {
                 self.left_out = None;
@@ -88,12 +97,14 @@ impl LocalEntry {
             }
             Err(why) => why,
         };
-        let mut lists = Lists::default();
-        self.leave_out(&mut body, &mut lists, MAX_LISTED);
-        let has_changed = self.replace(&body).or_else(|_| {
-            self.leave_out(&mut body, &mut lists, 0);
-            self.replace(&body)
-        })?;
+        let (mut lists, mut limit) = (Lists::default(), MAX_LISTED);
+        let has_changed = loop {
+            let kept = self.leave_out(&mut body, &mut lists, limit);
+            match self.replace(&body) {
+                Err(_) if kept > 0 => limit = kept / 2,
+                outcome => break outcome?,
+            }
+        };
         if self.left_out.is_none() {
             tracing::warn!(%why, "the latest topics or groups are not announced");
         }
@@ -101,13 +112,18 @@ impl LocalEntry {
         Ok(has_changed)
     }
 
+    pub(super) fn misnamed(&self) -> &[GroupInfo] {
+        &self.misnamed
+    }
+
     /// The topics and groups that the entry cannot hold, and the reason.
     pub(super) fn left_out(&self) -> Option<&(Lists, EntryError)> {
         self.left_out.as_ref()
     }
 
-    /// Moves the invalid names to `out`, and also the new names that exceed `limit` items. Groups get room first.
-    fn leave_out(&self, body: &mut Body, out: &mut Lists, limit: usize) {
+    /// Moves the invalid names to `out`, and also the new names that exceed `limit`. Groups and services get room first.
+    /// Returns the number of new names that stay.
+    fn leave_out(&self, body: &mut Body, out: &mut Lists, limit: usize) -> usize {
         let record = &self.record;
         let has_group = |name: &str| record.group(GroupId::from_name(name)).is_some();
         let produces = |name: &str| record.produces(TopicId::from_name(name)).is_some();
@@ -115,7 +131,7 @@ impl LocalEntry {
         let announced = body.groups.iter().filter(|it| has_group(&it.name)).count()
             + body.produces.iter().filter(|it| produces(&it.name)).count()
             + body.consumes.iter().filter(|it| consumes(&it.name)).count();
-        let mut places = announced..limit;
+        let mut places = 0..limit.min(MAX_LISTED.saturating_sub(announced));
         let mut is_out = |name: &str, is_announced: &dyn Fn(&str) -> bool| {
             !is_announced(name) && (check_name(name).is_err() || places.next().is_none())
         };
@@ -123,14 +139,17 @@ impl LocalEntry {
             body.groups
                 .extract_if(.., |it| is_out(&it.name, &has_group)),
         );
+        let is_service_out = |it: &mut TopicInfo| is_foreign(it) && is_out(&it.name, &consumes);
+        (out.consumes).extend(body.consumes.extract_if(.., is_service_out));
         (out.produces).extend(
             body.produces
                 .extract_if(.., |it| is_out(&it.name, &produces)),
         );
         (out.consumes).extend(
             body.consumes
-                .extract_if(.., |it| is_out(&it.name, &consumes)),
+                .extract_if(.., |it| !is_foreign(it) && is_out(&it.name, &consumes)),
         );
+        places.start
     }
 
     /// Signs `body` unless the entry has this content, and returns whether the entry changed.
@@ -210,9 +229,20 @@ impl LocalEntry {
     }
 
     fn sign(&mut self, body: Body) -> Result<(), EntryError> {
-        self.record = Arc::new(Record::sign(body, self.identity.key())?);
+        self.record = Arc::new(signed(body, &self.labels, &self.identity)?);
         Ok(())
     }
+}
+
+/// Signs `body` with the labels, or without them if other content needs their room.
+fn signed(mut body: Body, labels: &[TopicInfo], identity: &Identity) -> Result<Record, EntryError> {
+    if !body.departed && !body.consumes.iter().any(is_label) {
+        body.consumes.extend_from_slice(labels);
+    }
+    Record::sign(body.clone(), identity.key()).or_else(|_| {
+        body.consumes.retain(|it| !is_label(it));
+        Record::sign(body, identity.key())
+    })
 }
 
 /// Truncates our addresses to the limits of an entry.
@@ -277,7 +307,7 @@ pub(super) fn reach(ip: IpAddr) -> u8 {
 mod tests {
     use super::*;
     use crate::{
-        discovery::proto::entry::{AccessTicket, GroupInfo, MAX_ENTRY, MAX_NAME, TopicInfo},
+        discovery::proto::entry::{AccessTicket, MAX_ENTRY, MAX_NAME},
         id::{NetworkId, SecretKey},
     };
 
@@ -382,7 +412,8 @@ mod tests {
     fn bad_or_excess_name_blocks_no_other_change() {
         let mut own = own();
         set_groups(&mut own, &["bad\n", "old"], 1);
-        check_groups(&own, &[("old", 1)], 1);
+        check_groups(&own, &[("old", 1)], 0);
+        assert_eq!(own.misnamed().len(), 1);
         set_topics(&mut own, MAX_LISTED - 1);
         set_groups(&mut own, &["new", "old"], 2);
         check_groups(&own, &[("old", 2)], 1);
@@ -391,25 +422,23 @@ mod tests {
     }
 
     #[test]
-    fn largest_ticket_blocks_no_other_change() {
+    fn excess_topics_hide_no_later_group_or_service() {
         let mut own = own();
-        let fits = |len| {
-            let (class, data) = ("c".into(), vec![0; len].into());
-            own.edit(|body| body.tickets.push(AccessTicket { class, data }))
-                .is_ok()
-        };
-        assert!((MAX_ENTRY - 1024..MAX_ENTRY).rev().any(fits));
-        set_topics(&mut own, 100);
+        let (class, data) = ("c".into(), vec![0; MAX_ENTRY - 512].into());
+        own.edit(|body| body.tickets.push(AccessTicket { class, data }))
+            .unwrap();
         set_groups(&mut own, &["g"], 1);
-        check_groups(&own, &[("g", 1)], 0);
         set_topics(&mut own, 10_100);
-        set_groups(&mut own, &["g"], 2);
-        check_groups(&own, &[("g", 2)], 10_000);
-        let longer = Version {
-            update: MAX_VERSION,
-            ..own.record().version()
+        set_groups(&mut own, &["g", "h"], 2);
+        let service = TopicInfo {
+            name: "mosaik/service/s".into(),
+            fingerprint: None,
         };
-        assert_eq!(own.supersede(longer), Ok(true));
+        own.edit(|body| body.consumes.push(service.clone()))
+            .unwrap();
+        let excess = own.left_out().unwrap().0.produces.len();
+        check_groups(&own, &[("g", 2), ("h", 2)], excess);
+        assert_eq!(own.record().body().consumes, [service]);
     }
 
     #[test]

@@ -28,5 +28,15 @@ pub(super) fn problems(node: &Subject, doubts: &[Doubt], discovery: &Discovery) 
     });
     let remedy = "give the node fewer topics, groups, tags or tickets";
     let left_out = discovery.left_out().map(|cause| node.fault(cause, remedy));
-    doubts.chain(tags).chain(left_out).collect()
+    let misnamed = discovery.misnamed_groups().into_iter().map(|it| {
+        let cause = format!(
+            "the name {:?} cannot be announced, so other nodes do not find this group",
+            it.name
+        );
+        node.risk(
+            cause,
+            "copy its data to a group whose name has at most 512 bytes and no control character",
+        )
+    });
+    doubts.chain(tags).chain(left_out).chain(misnamed).collect()
 }

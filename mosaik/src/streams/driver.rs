@@ -108,7 +108,6 @@ async fn announce(node: Node) {
         if let Err(error) = &announced {
             warn!(%error, "the latest topics are not announced, so nobody will find them");
         }
-        node.note_announced(announced.err().map(|error| error.to_string()));
         if changes.changed().await.is_err() {
             return;
         }

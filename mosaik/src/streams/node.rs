@@ -70,8 +70,6 @@ struct State {
     refusals: Vec<Refused>,
     /// The handles of this node that were refused, each with its topic and the reason.
     refused_handles: Vec<(Weak<dyn Any + Send + Sync>, String, String)>,
-    /// Why the latest topics are not announced.
-    unannounced: Option<String>,
     closed: bool,
 }
 
@@ -423,11 +421,6 @@ impl Node {
         state.refusals.push(refused);
     }
 
-    /// Records the result of the latest topic announcement. `None` means success.
-    pub(super) fn note_announced(&self, error: Option<String>) {
-        self.state().unannounced = error;
-    }
-
     /// Whether `peer` produces the topic of a consumer, or has open jobs for a worker.
     pub(super) fn offers(&self, peer: &PeerId, consumer: &ReceiveQueue) -> bool {
         let topic = &consumer.topic().id;
@@ -450,7 +443,7 @@ impl Node {
 
     /// Why the latest topics are not announced.
     pub(super) fn unannounced(&self) -> Option<String> {
-        self.state().unannounced.clone()
+        Some(self.discovery().why_offers_are_left_out()?.to_string())
     }
 
     /// The latest subscription to a topic that was refused here.

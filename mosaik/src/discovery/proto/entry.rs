@@ -34,8 +34,6 @@ pub(crate) const MAX_TICKETS: usize = 64;
 const SIGNATURE: usize = 64 + 4;
 /// Maximum growth of the length prefixes of the topic and group lists, in bytes.
 const LENGTHS: usize = 6;
-/// Bytes of an entry that tags and tickets cannot take: enough to reference the pages of about 3,000 names.
-const RESERVE: usize = 512;
 
 /// Domain separator before the signed bytes, so that signatures made for other purposes are invalid
 /// here.
@@ -156,31 +154,16 @@ impl Body {
     fn split(&self) -> Result<(Self, Vec<Arc<Page>>), EntryError> {
         let mut rest = self.clone();
         let lists = rest.take_lists();
-        let size = rest.fixed_size()?;
-        match pages::split(&lists, MAX_ENTRY.saturating_sub(size)).map_err(unencodable)? {
-            Some((kept, pages)) => {
-                check_size(size + pages.len() * pages::REFERENCE)?;
-                Ok((rest.with_lists(kept), pages))
-            }
+        let size = wire::encode(&rest).map_err(unencodable)?.len();
+        let room = MAX_ENTRY.saturating_sub(size + SIGNATURE + LENGTHS);
+        match pages::split(&lists, room).map_err(unencodable)? {
+            Some((kept, pages)) => Ok((rest.with_lists(kept), pages)),
             None => Err(EntryError::TooMany {
                 what: "topics and groups",
                 count: lists.len(),
                 limit: MAX_LISTED,
             }),
         }
-    }
-
-    /// Checks that the tags and tickets leave room for later topics, groups and addresses.
-    pub(crate) fn check_reserve(&self) -> Result<(), EntryError> {
-        self.check_names()?;
-        check_size(self.fixed_size()? + RESERVE)
-    }
-
-    /// The size of the entry without its topics and groups. It holds for any version, so a refresh always fits.
-    fn fixed_size(&self) -> Result<usize, EntryError> {
-        let mut rest = self.clone().with_lists(Lists::default());
-        (rest.version.started, rest.version.update) = (u64::MAX, u64::MAX);
-        Ok(wire::encode(&rest).map_err(unencodable)?.len() + SIGNATURE + LENGTHS)
     }
 
     fn check_counts(&self) -> Result<(), EntryError> {
@@ -222,13 +205,6 @@ pub(crate) fn check_name(name: &str) -> Result<(), EntryError> {
         return Err(EntryError::ControlCharacter);
     }
     Ok(())
-}
-
-fn check_size(len: usize) -> Result<(), EntryError> {
-    match len > MAX_ENTRY {
-        true => Err(EntryError::TooLarge { len }),
-        false => Ok(()),
-    }
 }
 
 fn unencodable(error: wire::EncodeError) -> EntryError {

@@ -165,9 +165,12 @@ pub(crate) fn as_service(topic: &TopicInfo) -> Option<&str> {
 
 /// Whether a consumed topic stands for an offer that streams do not make.
 pub(crate) fn is_foreign(topic: &TopicInfo) -> bool {
-    as_service(topic).is_some()
-        || [RESTORE, COMMAND].contains(&&*topic.name)
-        || topic.name.starts_with(NAME)
+    as_service(topic).is_some() || topic.name == RESTORE || is_label(topic)
+}
+
+/// Whether a consumed topic only describes the node, so that the node works without it.
+pub(crate) fn is_label(topic: &TopicInfo) -> bool {
+    topic.name == COMMAND || topic.name.starts_with(NAME)
 }
 
 /// Whether a consumed topic stands for another offer.

@@ -36,7 +36,7 @@ const FULL: usize = 64 * 1024;
 /// Largest accepted page, in bytes: `FULL` plus one item.
 const MAX_PAGE: usize = FULL + 1024;
 /// Bytes that a reference takes in an entry.
-pub(super) const REFERENCE: usize = 35;
+const REFERENCE: usize = 35;
 /// Domain separator for page digests.
 const CONTEXT: &str = "mosaik/discovery/page/1";
 

@@ -16,7 +16,6 @@ use super::{
 };
 use crate::{
     compact::VecMap,
-    discovery::check_name,
     groups::{
         admin,
         client::group_inner::GroupInner,
@@ -30,7 +29,7 @@ use crate::{
         storage::aside,
         supervisor::{
             facts::NodeFacts,
-            member_task::MemberTask,
+            member_task::{MemberTask, check_new_name},
             node::{Config, JoinedGroup, Node, Side},
             stored,
         },
@@ -247,12 +246,13 @@ impl Groups {
         options: Options,
         has_dir: bool,
     ) -> Result<(Program, ResolvedOptions), Refusal> {
-        check_name(name).map_err(|why| {
-            Refusal::BadOptions(format!("the name {name:?} cannot be announced: {why}"))
-        })?;
         let (program, fingerprint) =
             Program::of::<M>().map_err(|why| Refusal::BadOptions(why.to_string()))?;
         let resolved = options.resolve(self.inner.config.founders, has_dir, fingerprint)?;
+        // The disk may hold a group of any name. The member's task checks that.
+        if self.inner.config.dir.is_none() {
+            check_new_name(name)?;
+        }
         Ok((program, resolved))
     }
 

@@ -10,9 +10,13 @@ use super::{
     stored,
 };
 use crate::{
+    discovery::check_name,
     groups::{
         client::group_inner::{CloseReason, GroupInner},
-        common::{error::Unavailable, options::ResolvedOptions},
+        common::{
+            error::{Refusal, Unavailable},
+            options::ResolvedOptions,
+        },
         member::{
             driver::{Driver, DriverExit, DriverParts, MakeMachine, Stop},
             peers::Sickness,
@@ -171,6 +175,13 @@ impl MemberTask {
     }
 
     async fn drive(&self, storage: Storage) -> DriverExit {
+        if let Err(why) = check_new_name(self.shared.name()) {
+            match storage.states().await {
+                Ok(logs) if logs.iter().any(|(id, _)| *id == self.shared.id()) => {}
+                Ok(_) => return DriverExit::Refused(why),
+                Err(error) => return DriverExit::Storage(error.to_string()),
+            }
+        }
         let node = &self.node;
         let dir = node.config.dir.as_ref().map(|dir| dir.join(SNAPSHOTS));
         let parts = DriverParts {
@@ -199,6 +210,12 @@ impl MemberTask {
             Err(ending) => ending,
         }
     }
+}
+
+/// Checks the name of a group that has no log yet. Older versions have stored logs under any name.
+pub(crate) fn check_new_name(name: &str) -> Result<(), Refusal> {
+    check_name(name)
+        .map_err(|why| Refusal::BadOptions(format!("the name {name:?} cannot be announced: {why}")))
 }
 
 /// Attributes the end of a driver to the storage failure, if there was one.

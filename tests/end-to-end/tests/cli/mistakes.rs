@@ -163,3 +163,52 @@ fn bad_group_name_is_refused_for_its_group_only() {
         within(members[0].0.when().online()).await;
     });
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stored_group_opens_despite_its_bad_name() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../released/d94efbb0/data/odd-names.tar.gz"
+    );
+    let mut tar = std::process::Command::new("tar");
+    tar.args(["-xzf", archive]).current_dir(&dir);
+    assert!(tar.status().unwrap().success());
+    for value in [7, 8] {
+        let node = loopback("odd names")
+            .data_dir(dir.path())
+            .build()
+            .await
+            .unwrap();
+        let open = |name: &str| Map::<u8, u8>::builder(&node, name).writer();
+        let stored = ["tenant\n", &"x".repeat(513)].map(open);
+        for map in &stored {
+            assert_eq!(map.insert(1, value + 1).await.unwrap(), Some(value));
+        }
+        until(|| node.health().to_string().contains("do not find this group")).await;
+        let error = open("new\n").insert(1, 1).await.unwrap_err().to_string();
+        assert!(error.contains("cannot be announced"), "{error}");
+        node.shutdown().await;
+    }
+}
+
+#[tokio::test]
+async fn tags_may_fill_the_last_byte_of_an_entry() {
+    let tags = (0..126).map(|n| format!("{n:0512}"));
+    let named = loopback(&unique("full")).name("n".repeat(256));
+    let node = named.tags(tags).build().await.unwrap();
+    let discovery = node.discovery();
+    let entry = || discovery.me().to_bytes();
+    let before = entry().len();
+    discovery.add_tags(["a".repeat(300)]).unwrap();
+    let mut longest = (0..512).rev().map(|len| "b".repeat(len));
+    let last = longest
+        .find(|tag| discovery.add_tags([tag]).is_ok())
+        .unwrap();
+    assert!(entry().len() >= 64 * 1024 - 1);
+    // The tags are followed by an empty list of topics, so no page holds the node's name.
+    let end = [last.as_bytes(), &[0, 0]].concat();
+    assert!(entry().windows(end.len()).any(|it| it == end));
+    discovery.remove_tags(["a".repeat(300), last]);
+    assert_eq!(entry().len(), before);
+}
