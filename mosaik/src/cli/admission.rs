@@ -16,8 +16,7 @@ const SEARCH: Duration = Duration::from_secs(4);
 const POLL: Duration = Duration::from_millis(50);
 
 /// The DHT and the LAN show no node that has another secret, so no refusal arrives.
-const NOBODY: &str =
-    "no other node answered, so check `--network`, `--bootstrap` and the shared secret";
+const NOBODY: &str = "no other node answered, apart from any commands; if one should, check `--network`, `--bootstrap` and the shared secret";
 const NO_SECRET: &str =
     "this command has no secret: set MOSAIK_SHARED_SECRET, or give `--shared-secret-file`";
 
@@ -30,7 +29,11 @@ pub(super) async fn explained(
     let (began, mut has_met) = (rt::now(), false);
     let meeting = async {
         let mut catalogs = network.discovery().watch();
-        while catalogs.next().await.is_some_and(|it| it.is_empty()) {}
+        while catalogs
+            .next()
+            .await
+            .is_some_and(|it| it.iter().all(|entry| entry.is_command()))
+        {}
         has_met = true;
     };
     let watching = async {

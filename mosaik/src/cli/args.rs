@@ -390,8 +390,10 @@ impl DhtNodes {
     pub(super) fn given(&self) -> Option<Vec<String>> {
         let nodes = self.dht_bootstrap.iter();
         let nodes = nodes.flat_map(|it| crate::network::values::list(it));
-        let nodes: Vec<_> = nodes.map(ToOwned::to_owned).collect();
-        (!nodes.is_empty()).then_some(nodes)
+        // Empty quotes must not turn a private DHT into the public one.
+        let is_given =
+            (self.dht_bootstrap.concat()).contains(|c: char| c != ',' && !c.is_whitespace());
+        is_given.then(|| nodes.map(ToOwned::to_owned).collect())
     }
 }
 

@@ -2,6 +2,7 @@
 
 use clap::Args;
 
+use super::variables::Credential;
 use crate::network::values::read_secret;
 
 #[derive(Debug, Args)]
@@ -15,7 +16,7 @@ pub(super) struct SharedSecret {
     )]
     shared_secret: Option<String>,
     /// File that holds the shared secret
-    #[arg(long, value_name = "FILE", env = "MOSAIK_SHARED_SECRET_FILE", value_parser = read_secret, conflicts_with = "shared_secret")]
+    #[arg(long, value_name = "FILE", env = "MOSAIK_SHARED_SECRET_FILE", hide_env_values = true, value_parser = Credential(read_secret), conflicts_with = "shared_secret")]
     shared_secret_file: Option<String>,
 }
 
@@ -38,7 +39,7 @@ pub(super) struct GroupKey {
     )]
     key: Option<String>,
     /// File that holds the key of the group
-    #[arg(long, value_name = "FILE", env = "MOSAIK_GROUP_KEY_FILE", value_parser = read_secret, conflicts_with = "key")]
+    #[arg(long, value_name = "FILE", env = "MOSAIK_GROUP_KEY_FILE", hide_env_values = true, value_parser = Credential(read_secret), conflicts_with = "key")]
     key_file: Option<String>,
 }
 

@@ -11,7 +11,7 @@ use crate::{
     insight::Doubt,
     network::{
         values::{is_true, plain},
-        variables::{check, counts_as_unset},
+        variables::{check, counts_as_unset, names_file},
     },
 };
 
@@ -36,7 +36,10 @@ pub(super) fn doubts(command: &Command, matches: &ArgMatches) -> Result<Vec<Doub
         if let Some((name, text)) = variable(arg)
             && matches.value_source(arg.get_id().as_str()) == Some(ValueSource::EnvVariable)
         {
-            found.extend(check(name, &text).map_err(|why| invalid(name, &why))?);
+            let in_file =
+                names_file(name).then(|| matches.get_one::<String>(arg.get_id().as_str()));
+            let text = in_file.flatten().unwrap_or(&text);
+            found.extend(check(name, text).map_err(|why| invalid(name, &why))?);
         }
     }
     Ok(found)
@@ -56,7 +59,7 @@ pub(super) fn parse_switch(text: &str) -> Result<bool, Infallible> {
     Ok(is_true(text))
 }
 
-/// Parses a key or a ticket. Unlike the parsers of clap, it keeps the value out of an error.
+/// Parses a key or a ticket, or reads a secret. Unlike the parsers of clap, it keeps the value out of an error.
 #[derive(Clone)]
 pub(super) struct Credential<T>(pub(super) fn(&str) -> Result<T, String>);
 
@@ -78,7 +81,12 @@ impl<T: Clone + Send + Sync + 'static> TypedValueParser for Credential<T> {
     ) -> Result<T, Error> {
         match (source, arg.and_then(variable)) {
             (ValueSource::EnvVariable, Some((name, text))) => {
-                self.0(plain(&text)).map_err(|why| invalid(name, &why))
+                let text = if names_file(name) {
+                    text.as_str()
+                } else {
+                    plain(&text)
+                };
+                self.0(text).map_err(|why| invalid(name, &why))
             }
             _ => self.parse_ref(command, arg, value),
         }

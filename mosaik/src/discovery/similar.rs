@@ -18,6 +18,14 @@ pub(crate) fn is_similar(one: &str, other: &str) -> bool {
 
 /// Whether a tag was probably meant as `needed`. Also covers two swapped letters, and a list with a wrong separator.
 pub(crate) fn is_similar_tag(tag: &str, needed: &str) -> bool {
+    // `zone-a` and `zone-b` are two tags.
+    let [stem, needed_stem] = [tag, needed].map(|it| {
+        it.strip_suffix(char::is_alphabetic)
+            .filter(|stem| !stem.ends_with(char::is_alphabetic))
+    });
+    if stem.is_some() && stem == needed_stem {
+        return tag.eq_ignore_ascii_case(needed);
+    }
     let is_word = tag.len() >= MIN_LEN && !tag.contains(char::is_numeric);
     let is_swap = is_word && tag.len() == needed.len() && edit_distance(tag, needed) == 1;
     is_swap || is_similar(tag, needed) || tag.split([' ', ';', ',']).any(|it| it == needed)
@@ -82,6 +90,12 @@ mod tests {
         check("oracle.price", "oracle.prise", true);
         check("price", "", false);
         check("a/", "b/", false);
+    }
+
+    #[test]
+    fn other_letter_as_suffix_is_another_tag() {
+        assert!(!is_similar_tag("zone-b", "zone-a") && !is_similar_tag("east-1b", "east-1a"));
+        assert!(is_similar_tag("zone-A", "zone-a") && is_similar_tag("zome-a", "zone-a"));
     }
 
     #[test]

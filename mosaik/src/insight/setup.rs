@@ -24,7 +24,10 @@ impl fmt::Display for Doubt {
 pub(super) fn problems(node: &Subject, doubts: &[Doubt], discovery: &Discovery) -> Vec<Problem> {
     let doubts = doubts.iter().map(|it| node.risk(&it.cause, it.remedy));
     let tags = declare::own_mistaken_tags(discovery).map(|(group, cause)| {
-        Subject::new(Kind::Group, group).risk(cause, "correct the tag, and restart the node")
+        Subject::new(Kind::Group, group).risk(
+            cause,
+            "start the group's nodes, or correct the tag and restart this node",
+        )
     });
     let remedy = "give the node fewer topics, groups, tags or tickets";
     let left_out = discovery.left_out().map(|cause| node.fault(cause, remedy));

@@ -114,7 +114,13 @@ pub(super) fn apply(builder: &mut Builder, all: &[(OsString, OsString)]) -> Resu
             Some(_) if variable == SECRET_FILE && var(SECRET).is_some() => {
                 Err(format!("{SECRET} is set too; unset one of them"))
             }
-            Some(text) => setter(builder, text).and_then(|()| variables::check(variable, text)),
+            Some(text) => setter(builder, text).and_then(|()| {
+                let in_file = builder
+                    .shared_secret
+                    .as_deref()
+                    .filter(|_| variables::names_file(variable));
+                variables::check(variable, in_file.unwrap_or(text))
+            }),
         };
         let doubt = applied.map_err(|reason| BuildError::Variable { variable, reason })?;
         builder.doubts.extend(doubt);
@@ -147,13 +153,21 @@ fn set_data_dir(builder: &mut Builder, text: &str) -> Result<(), String> {
     } else {
         let needs_shell = meant.starts_with(['~', '$', '"', '\''])
             || meant.ends_with('"')
-            || meant.contains(" #");
+            || variables::has_comment(meant);
         let flaw = "holds a `~`, a `$`, a quote or a comment, which counts as part of the directory's name";
         (meant, needs_shell.then_some(flaw))
     };
+    let remedy = match dir != meant && matches!(datadir::is_used(meant.as_ref()), Ok(true)) {
+        true => {
+            "the intended directory holds a node too: stop the node, choose one directory, move the other aside, and overwrite nothing"
+        }
+        false => {
+            "stop the node, move its data to the intended directory if that is empty, and only then correct the variable"
+        }
+    };
     builder.doubts.extend(flaw.map(|flaw| Doubt {
         cause: format!("{DATA_DIR} {flaw}"),
-        remedy: "stop the node, move its data to the intended directory, and only then correct the variable",
+        remedy,
     }));
     set(&mut builder.data_dir, Some(dir.into()))
 }
@@ -325,6 +339,25 @@ mod tests {
         assert!(doubted("MOSAIK_OFFLINE", "sesame").offline);
     }
 
+    #[cfg(feature = "dht")]
+    #[test]
+    fn blank_dht_list_does_not_mean_the_public_dht() {
+        for blank in spellings("") {
+            assert_eq!(
+                doubted("MOSAIK_DHT_BOOTSTRAP", &blank).dht_bootstrap,
+                Some(Vec::new())
+            );
+        }
+        check(new(), "DHT_BOOTSTRAP", "", new());
+    }
+
+    #[test]
+    fn comment_in_a_value_is_a_risk() {
+        for name in ["TAGS", "FOUNDED_BY", "NAME", "ZONE"] {
+            let _ = doubted(&format!("MOSAIK_{name}"), "'sesame' # main");
+        }
+    }
+
     #[test]
     fn name_and_secrets_stay_literal_with_a_risk() {
         for text in spellings("sesame")
@@ -365,7 +398,9 @@ mod tests {
             std::fs::write(format!("{meant}/{file}"), "meant").unwrap();
             check(new(), "DATA_DIR", &literal, new().data_dir(&meant));
             std::fs::write(format!("{literal}/{file}"), "").unwrap();
-            assert_eq!(doubted(DATA_DIR, &literal).data_dir, Some(literal.into()));
+            let both = doubted(DATA_DIR, &literal);
+            assert!(both.doubts[0].remedy.contains("holds a node too"));
+            assert_eq!(both.data_dir, Some(literal.into()));
             let secret = format!("{meant}/{file} ");
             std::fs::write(&secret, "literal").unwrap();
             check(
@@ -383,6 +418,9 @@ mod tests {
         let unknown = |name: &str| variables::unknown(&(name.into(), "udp://sesame".into()));
         for (name, nearest) in [
             ("MOSAIK_SECRET", SECRET),
+            ("MOSAIK_SECERT", SECRET),
+            ("MOSAIK_NETWORK_SECRET", SECRET),
+            ("MOSAIK_ACCEPT_SECRET", ALSO_ACCEPTED),
             ("MOSAIK_SHARED_SECERT", SECRET),
             ("MOSAIK_SHARED_SECRET: sesame", SECRET),
             ("MOSAIK_SECRET_FILE", SECRET_FILE),
@@ -411,7 +449,9 @@ mod tests {
             "s",
             new().shared_secret("s"),
         );
-        check(new(), "COLOUR", "red", new());
+        for own in ["COLOUR", "SHARD", "FILE", "DATE"] {
+            check(new(), own, "red", new());
+        }
     }
 
     #[test]

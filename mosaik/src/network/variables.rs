@@ -4,7 +4,7 @@
 
 use std::ffi::OsString;
 
-use super::values::{plain, read_secret, switch};
+use super::values::{plain, switch};
 use crate::{discovery::edit_distance, id::NetworkId, insight::Doubt};
 
 pub(super) const NETWORK: &str = "MOSAIK_NETWORK";
@@ -13,9 +13,11 @@ pub(super) const SECRET_FILE: &str = "MOSAIK_SHARED_SECRET_FILE";
 pub(super) const ALSO_ACCEPTED: &str = "MOSAIK_ALSO_ACCEPT_SECRET";
 pub(super) const DATA_DIR: &str = "MOSAIK_DATA_DIR";
 pub(super) const RELAYS: &str = "MOSAIK_RELAYS";
+const DHT_BOOTSTRAP: &str = "MOSAIK_DHT_BOOTSTRAP";
 
 pub(super) const EMPTY: &str = "it is empty or blank; give a value, or unset it";
 
+const COMMENT: &str = "seems to end in a comment, which counts as part of the value";
 const PREFIX: &str = "MOSAIK_";
 /// Up to this distance, an unknown name is probably meant as a known name.
 const NEAR: usize = 2;
@@ -30,26 +32,28 @@ enum Form {
     Switch,
     /// A blank value is an error, or has a meaning of its own.
     Explicit,
+    /// The path of a file with a secret.
+    File,
 }
 
 /// The variables of all features. Of two equally near names, the first is suggested.
 const KNOWN: &[(&str, Form)] = &[
     (NETWORK, Form::Literal),
     (SECRET, Form::Literal),
-    (SECRET_FILE, Form::Explicit),
+    (SECRET_FILE, Form::File),
     (ALSO_ACCEPTED, Form::Literal),
     (DATA_DIR, Form::Explicit),
     (RELAYS, Form::Explicit),
     ("MOSAIK_SECRET_KEY", Form::Explicit),
     ("MOSAIK_GROUP_KEY", Form::Literal),
-    ("MOSAIK_GROUP_KEY_FILE", Form::Explicit),
+    ("MOSAIK_GROUP_KEY_FILE", Form::File),
     ("MOSAIK_FOUNDED_BY", Form::Explicit),
     ("MOSAIK_OFFLINE", Form::Switch),
     ("MOSAIK_NO_DHT", Form::Switch),
     ("MOSAIK_NO_LAN", Form::Switch),
     ("MOSAIK_AWAIT_RESTORE", Form::Switch),
     ("MOSAIK_BOOTSTRAP", Form::Optional),
-    ("MOSAIK_DHT_BOOTSTRAP", Form::Optional),
+    (DHT_BOOTSTRAP, Form::Explicit),
     ("MOSAIK_ACCESS_TICKET", Form::Optional),
     ("MOSAIK_TAGS", Form::Optional),
     ("MOSAIK_NAME", Form::Optional),
@@ -62,25 +66,44 @@ fn form(variable: &str) -> Option<Form> {
     Some(KNOWN.iter().find(|it| it.0 == variable)?.1)
 }
 
+pub(crate) fn names_file(variable: &str) -> bool {
+    form(variable) == Some(Form::File)
+}
+
 pub(crate) fn counts_as_unset(variable: &str, text: &str) -> bool {
     match form(variable) {
         Some(Form::Optional | Form::Switch) => plain(text).is_empty(),
-        _ => variable == ALSO_ACCEPTED && text.is_empty(),
+        _ => [ALSO_ACCEPTED, DHT_BOOTSTRAP].contains(&variable) && text.is_empty(),
     }
 }
 
 /// Returns a doubt if the value probably does not have the intended meaning. Fails for a blank secret.
+///
+/// If the variable names a file, `text` is the secret in that file.
 pub(crate) fn check(variable: &str, text: &str) -> Result<Option<Doubt>, String> {
     let is_blank = plain(text).is_empty();
     Ok(match (variable, form(variable)) {
         (SECRET | ALSO_ACCEPTED, _) if is_blank => return Err(EMPTY.into()),
-        (SECRET_FILE, _) => return check_secret_file(text),
+        (SECRET_FILE, _) if is_blank => return Err("the secret in the file is blank".into()),
+        (_, Some(Form::File)) => literal(&format!("the secret in {variable}"), text),
         // The parser of a random id ignores quotes.
         (NETWORK, _) if text.parse() == Ok(NetworkId::from(text)) => None,
         (RELAYS, _) if is_blank => Some(Doubt {
             cause: format!("{RELAYS} is blank, so the node uses no relay"),
             remedy: "give a URL, or unset the variable",
         }),
+        (DHT_BOOTSTRAP, _) if is_blank => Some(Doubt {
+            cause: format!("{DHT_BOOTSTRAP} is blank, so it names no node of a DHT"),
+            remedy: "give `host:port`, or unset the variable",
+        }),
+        ("MOSAIK_FOUNDED_BY" | DHT_BOOTSTRAP, _) | (_, Some(Form::Optional))
+            if has_comment(text) =>
+        {
+            Some(Doubt {
+                cause: format!("{variable} {COMMENT}"),
+                remedy: "move the comment to a line of its own",
+            })
+        }
         (_, Some(Form::Literal)) => literal(variable, text),
         (_, Some(Form::Switch)) if switch(text).is_none() => Some(Doubt {
             cause: format!("{variable} is neither yes nor no, and counts as yes"),
@@ -90,17 +113,8 @@ pub(crate) fn check(variable: &str, text: &str) -> Result<Option<Doubt>, String>
     })
 }
 
-fn check_secret_file(path: &str) -> Result<Option<Doubt>, String> {
-    // A pipe can be read only once.
-    let is_file = |path: &str| std::path::Path::new(path).is_file();
-    if path.starts_with("/dev/") || !(is_file(path) || is_file(plain(path))) {
-        return Ok(None);
-    }
-    let secret = read_secret(path)?;
-    match plain(&secret) {
-        "" => Err("the secret in the file is blank".into()),
-        _ => Ok(literal(&format!("the secret in {SECRET_FILE}"), &secret)),
-    }
+pub(super) fn has_comment(text: &str) -> bool {
+    text.contains(" #") || text.contains("\t#")
 }
 
 fn literal(subject: &str, text: &str) -> Option<Doubt> {
@@ -108,8 +122,8 @@ fn literal(subject: &str, text: &str) -> Option<Doubt> {
         "is empty, which differs from unset"
     } else if plain(text) != text {
         "has quotes, blanks or a line end around it, which count as part of the value"
-    } else if text.contains(" #") {
-        "seems to end in a comment, which counts as part of the value"
+    } else if has_comment(text) {
+        COMMENT
     } else if text.starts_with("${") && text.ends_with('}')
         || text.starts_with("$(") && text.ends_with(')')
     {
@@ -184,10 +198,19 @@ fn is_service_link(name: &str, value: &str) -> bool {
         || words.windows(3).any(has_port)
 }
 
-/// The number of edits between two names. Missing or extra words count as one edit.
+/// The number of edits between two names. Missing words count as one edit, and extra words as two.
 fn distance(given: &str, known: &str) -> usize {
-    let whole = edit_distance(given, known);
-    let is_part = given.contains(known) || given.contains('_') && known.contains(given);
-    let words = known.split('_').map(|word| edit_distance(given, word) + 1);
-    words.chain(is_part.then_some(1)).fold(whole, usize::min)
+    // Any other single word may be a variable of the program.
+    let is_specific = given.contains('_') || ["DATA", "DIR"].contains(&given);
+    let is_shorter = is_specific && known.contains(given);
+    let is_secret = given.ends_with("_SECRET") || edit_distance(given, "SECRET") <= 1;
+    let is_variant = match is_secret {
+        true => known == &SECRET[PREFIX.len()..],
+        false => given.contains(known),
+    };
+    let bounds = [is_shorter.then_some(1), is_variant.then_some(NEAR)];
+    bounds
+        .into_iter()
+        .flatten()
+        .fold(edit_distance(given, known), usize::min)
 }

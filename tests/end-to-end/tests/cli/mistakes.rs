@@ -32,6 +32,7 @@ fn wrong_secret_is_named_by_each_command() {
     let mut without = start(&world, "get s", &variables[..1]);
     let mut right = start(&world, "get s --shared-secret right", &variables);
     let elsewhere = World::new("elsewhere");
+    let _other_command = start(&elsewhere, "peers --watch", &[]);
     let mut alone = start(&elsewhere, "get s", &[]);
     for mut command in commands {
         let line = command.err.expect("refused this node");
@@ -46,12 +47,50 @@ fn wrong_secret_is_named_by_each_command() {
 #[test]
 fn wrong_secret_is_named_for_a_host_name() {
     let world = World::new("wrong secret by host");
-    // A node closes the connection after a question under another secret.
-    let host = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let line = format!("get s --bootstrap {}", host.local_addr().unwrap());
-    std::thread::spawn(move || host.incoming().for_each(drop));
-    let error = start(&world, &line, &[]).err.expect("mosaik: error");
-    assert!(error.contains(DIFFER), "{error}");
+    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let host = free.local_addr().unwrap();
+    drop(free);
+    let line = format!("beacon --offline --bind {host} --bootstrap {host} --shared-secret right");
+    let network = [("MOSAIK_NETWORK", &*world.network)];
+    // In another world, the commands find the beacon only by its host.
+    let apart = World::new("host");
+    let mut beacon = Mosaik::start_with(&apart, &Vec::from_iter(line.split(' ')), &network);
+    beacon.out.expect("mosaik1");
+    let get = |secret| {
+        start(
+            &world,
+            &format!("get s --bootstrap {host} --shared-secret {secret}"),
+            &[],
+        )
+    };
+    for (secret, differs) in [("wrong", true), ("right", false)] {
+        let error = get(secret).err.expect("mosaik: error");
+        assert_eq!(error.contains(DIFFER), differs, "{error}");
+    }
+}
+
+#[test]
+fn quoted_false_means_no() {
+    let world = World::new("quoted false");
+    let dht = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    dht.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    let line = format!("beacon --dht-bootstrap {}", dht.local_addr().unwrap());
+    let _beacon = start(&world, &line, &[("MOSAIK_NO_DHT", "\"false\"")]);
+    dht.recv(&mut [0; 2048]).expect("a query to the DHT");
+}
+
+#[cfg(unix)]
+#[test]
+fn secret_from_a_pipe_is_checked() {
+    let world = World::new("pipe");
+    for (variable, secret, expected) in [
+        ("MOSAIK_SHARED_SECRET_FILE", "''", "is blank"),
+        ("MOSAIK_GROUP_KEY_FILE", "'sesame'", "has quotes"),
+    ] {
+        let mut command = start(&world, "get s", &[(variable, "/dev/stdin")]);
+        command.feed(secret);
+        assert!(command.err.expect(variable).contains(expected));
+    }
 }
 
 #[test]
@@ -63,7 +102,6 @@ fn command_reads_variables_like_a_node() {
         ("MOSAIK_SECRET_KEY", &key),
         ("MOSAIK_ALSO_ACCEPT_SECRET", ""),
         ("MOSAIK_ACCESS_TICKET", "\"\"\r"),
-        ("MOSAIK_NO_LAN", "\"true\""),
         ("MOSAIK_SERVICE_HOST", "sesame"),
         ("MOSAIK_BOOTSRAP", "sesame"),
     ];
@@ -82,6 +120,7 @@ fn command_reads_variables_like_a_node() {
     for bad in [
         ("MOSAIK_SHARED_SECRET", "''"),
         ("MOSAIK_SECRET_KEY", "sesame"),
+        ("MOSAIK_SHARED_SECRET_FILE", "sesame"),
     ] {
         let mut command = start(&world, "group show g", &[bad]);
         assert!(!command.err.expect(bad.0).contains("sesame"));
