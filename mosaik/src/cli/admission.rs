@@ -48,9 +48,11 @@ pub(super) async fn explained(
     while end.is_err() && began.elapsed() < INTERVAL && may_be_refused_soon(network) {
         rt::sleep(POLL).await;
     }
+    // Another command ends the search early.
+    let has_searched = began.elapsed() >= SEARCH || !network.discovery().catalog().is_empty();
     match (end, advice(network, has_secret)) {
         (Err(error), Some(why)) => Err(anyhow!("{why}; the result: {error:#}")),
-        (Err(error), None) if !has_met && began.elapsed() >= SEARCH => {
+        (Err(error), None) if !has_met && has_searched => {
             Err(anyhow!("{}; {NOBODY}", format!("{error:#}").trim_end()))
         }
         (end, Some(why)) => {

@@ -240,10 +240,13 @@ async fn tags_may_fill_the_last_byte_of_an_entry() {
     let entry = || discovery.me().to_bytes();
     let before = entry().len();
     discovery.add_tags(["a".repeat(300)]).unwrap();
-    let mut longest = (0..512).rev().map(|len| "b".repeat(len));
-    let last = longest
-        .find(|tag| discovery.add_tags([tag]).is_ok())
-        .unwrap();
+    let longest = Vec::from_iter(1..512_usize).partition_point(|len| {
+        let fits = discovery.add_tags(["b".repeat(*len)]).is_ok();
+        discovery.remove_tags(["b".repeat(*len)]);
+        fits
+    });
+    let last = "b".repeat(longest);
+    discovery.add_tags([&last]).unwrap();
     assert!(entry().len() >= 64 * 1024 - 1);
     // The tags are followed by an empty list of topics, so no page holds the node's name.
     let end = [last.as_bytes(), &[0, 0]].concat();
