@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::{
-    compact::VecMap,
+    compact::{VecMap, VecSet},
     id::{PeerId, PeerNames},
     status::{Alert, Group, Kind, Problem, Role, Severity, Status, Subject, Voter, peer_text},
 };
@@ -96,7 +96,7 @@ impl Survey {
         let own = self.statuses().map(|(_, it)| (it.peer, &*it.name));
         let remembered = self.statuses().flat_map(|(_, it)| &it.names);
         // A node may have restarted under another name.
-        let answering: crate::compact::VecSet<_> = self.statuses().map(|(it, _)| it.peer).collect();
+        let answering: VecSet<_> = self.statuses().map(|(it, _)| it.peer).collect();
         let remembered = remembered.filter(move |it| !answering.contains(&it.peer));
         own.chain(remembered.map(|it| (it.peer, &*it.name)))
     }

@@ -6,7 +6,7 @@ use super::{
     facts::{ClientFacts, MethodFacts, RouteFacts, ServerFacts},
     problems,
 };
-use crate::compact::VecMap;
+use crate::{compact::VecMap, id::PeerNames};
 
 /// The state of a client or a server, for humans. The format may change.
 #[derive(Clone, Debug)]
@@ -22,7 +22,7 @@ impl ServiceExplanation {
         self.cause.clone()
     }
 
-    pub(super) fn with_names(mut self, names: &crate::id::PeerNames) -> Self {
+    pub(super) fn with_names(mut self, names: &PeerNames) -> Self {
         for text in self.lines.iter_mut().chain(&mut self.cause) {
             *text = names.apply(text);
         }
