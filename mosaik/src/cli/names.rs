@@ -66,11 +66,16 @@ pub(super) fn after_lines(text: &str) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Adds a line with the name below each line that begins with a full id. Scripts read the other lines, so those stay.
+/// Adds a line with the name below each line that begins with a full id. The members' notes get names too.
 pub(super) fn below_ids(text: &str) -> String {
     let (names, mut lines) = (known(), Vec::new());
     for line in text.split('\n') {
-        lines.push(line.to_owned());
+        let is_note = line.starts_with("    ");
+        lines.push(if is_note {
+            after_lines(line)
+        } else {
+            line.to_owned()
+        });
         let peer = line
             .split_whitespace()
             .next()

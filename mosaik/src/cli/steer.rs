@@ -192,6 +192,9 @@ impl Remove {
             "{} is removed; if its process was only frozen or cut off, stop it, or it joins again",
             peer.short()
         ));
+        if network.discovery().catalog().contains(&peer) {
+            note("the removed node seems to run; a restart makes it a member again");
+        }
         warn_of_few_voters(&removed);
         Ok(removed)
     }

@@ -4,7 +4,7 @@ use anyhow::bail;
 
 use super::{
     args::{Repair, Verify},
-    node,
+    names, node,
     output::{Output, note, printable},
     peers::settled,
     signal::{End, Interrupt},
@@ -35,15 +35,19 @@ pub(super) async fn run(args: Verify, interrupt: &Interrupt) -> anyhow::Result<E
                 "the state has no stable encoding, so only the results of commands were compared"
             ));
         }
-        for (peer, digest) in found.members.iter().filter(|_| !found.is_equal()) {
-            if let Ok(digest) = digest {
-                note(format_args!(
-                    "{} has the digest {digest:016x}",
-                    peer.short()
-                ));
+        let report = groups.report(&args.group).await?;
+        if !found.is_equal() {
+            names::learn_members(&network, std::slice::from_ref(&report)).await;
+            for (peer, digest) in &found.members {
+                match digest {
+                    Ok(digest) => note(format_args!(
+                        "{} has the digest {digest:016x}",
+                        peer.short()
+                    )),
+                    Err(_) => note(format_args!("{} has given no digest", peer.short())),
+                }
             }
         }
-        let report = groups.report(&args.group).await?;
         for member in report.answers() {
             if let Some(why) = member.changed_by_restart() {
                 note(format_args!("{} was {why}", member.peer.short()));

@@ -6,7 +6,7 @@ use super::survey::{Node, Survey};
 use crate::{
     compact::VecMap,
     id::PeerId,
-    status::{Group, Role, Severity, Status, Voter},
+    status::{Group, Recent, Role, Server, Severity, Status, Voter},
 };
 
 /// A voter that lacks more committed entries than this does not count. Under load, some entries are always in flight.
@@ -42,21 +42,45 @@ impl Survey {
                 Some(format!("group `{name}` {}", objection(views, node.peer)?))
             });
             let servers = node.status.iter().flat_map(|it| &it.servers);
-            let services = servers.map(|it| &it.service).filter(|name| {
-                let mut others = self.statuses().filter(|(it, _)| it.peer != node.peer);
-                !others.any(|(other, status)| {
-                    other.offers.services.contains(name) && serves(self, status, name)
-                })
-            });
             groups
-                .chain(
-                    services.map(|name| format!("service `{name}` has no other server that works")),
-                )
+                .chain(servers.filter_map(|it| service_objection(self, node.peer, it)))
                 .collect()
         };
         let wanted = self.nodes.iter().filter(|node| is_wanted(node));
         wanted.map(|node| (node.peer, reasons(node))).collect()
     }
+}
+
+/// Why a service needs the peer's server.
+fn service_objection(survey: &Survey, peer: PeerId, own: &Server) -> Option<String> {
+    let name = &own.service;
+    let others = survey.statuses().filter(|(it, status)| {
+        it.peer != peer && it.offers.services.contains(name) && serves(survey, status, name)
+    });
+    let others: Vec<_> = others.collect();
+    if others.is_empty() {
+        return Some(format!("service `{name}` has no other server that works"));
+    }
+    let is_served = |method: &str| {
+        let mut servers = others.iter().flat_map(|(_, it)| &it.servers);
+        servers.any(|it| it.service == *name && it.methods.iter().any(|it| it.method == method))
+    };
+    // A deployment may remove a method that no running client has called.
+    let is_called = |method: &str| {
+        let clients = survey
+            .statuses()
+            .filter(|(it, _)| it.peer != peer)
+            .flat_map(|(_, it)| &it.clients);
+        let mut calls = clients
+            .filter(|it| it.service == *name)
+            .flat_map(|it| &it.methods);
+        calls.any(|it| it.method == method && it.latency.count() > 0)
+    };
+    let mut methods = own.methods.iter().map(|it| &it.method);
+    let only = methods.find(|it| !is_served(it) && is_called(it))?;
+    Some(format!(
+        "method `{name}.{only}` has no other server that works"
+    ))
 }
 
 /// Whether a server is ready, and neither the server nor any client sees one of its methods fail.
@@ -67,8 +91,8 @@ fn serves(survey: &Survey, server: &Status, service: &str) -> bool {
     let mut recent = own
         .flat_map(|it| &it.recent)
         .chain(clients.flat_map(|it| &it.recent));
-    server.health.is_ready
-        && !recent.any(|it| it.server == server.peer && it.severity == Some(Severity::Fault))
+    let fails = |it: &Recent| it.has_last_failed || it.severity == Some(Severity::Fault);
+    server.health.is_ready && !recent.any(|it| it.server == server.peer && fails(it))
 }
 
 /// Why a group needs the peer, as the rest of a sentence.

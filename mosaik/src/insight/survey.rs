@@ -176,6 +176,13 @@ impl Survey {
         best
     }
 
+    /// The leader in a member's view, unless that leader is gone and the member is offline.
+    #[cfg(feature = "cli")]
+    pub(crate) fn leader_of(&self, group: &Group) -> Option<PeerId> {
+        (group.leader)
+            .filter(|peer| group.is_online || self.nodes.iter().any(|it| it.peer == *peer))
+    }
+
     /// The number of voters that a member's view counts as working, and that are alive in this survey.
     pub(crate) fn working_voters(&self, group: &Group) -> usize {
         let is_alive = |peer| self.nodes.iter().any(|it| it.peer == peer && it.is_alive());

@@ -30,6 +30,7 @@ pub(super) struct MethodFacts {
     /// The calls of the last minute.
     pub(super) counts: Counts,
     pub(super) failing: Option<(Extent, Symptom)>,
+    pub(super) has_last_failed: bool,
     /// The handlers that hang, with their number. Only the server knows them.
     pub(super) hung: Option<(Extent, usize)>,
 }

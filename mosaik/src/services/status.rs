@@ -74,6 +74,7 @@ fn recent(methods: &[MethodFacts]) -> Vec<Recent> {
             server: it.server,
             calls: it.counts.read(it.method),
             hung: it.hung.map_or(0, |it| it.1),
+            has_last_failed: it.has_last_failed,
             severity: extents.into_iter().flatten().min().map(|it| match it {
                 Extent::All => Severity::Fault,
                 Extent::Part => Severity::Risk,

@@ -318,7 +318,7 @@ impl View<'_> {
             let reachable = best.map_or(0, |it| self.now.working_voters(it));
             let spare = reachable.checked_sub(voters.clone().count() / 2 + 1);
             let cells = [
-                known(best.and_then(|it| Some(self.now.name_of(it.leader?)))),
+                known(best.and_then(|it| Some(self.now.name_of(self.now.leader_of(it)?)))),
                 known(
                     Some(voters.count())
                         .filter(|all| *all > 0)

@@ -438,7 +438,8 @@ fn risks(subject: &Subject, status: &GroupStatus, group: &Group) -> Vec<Problem>
             "voter {} is missing, and {spare}",
             missing.join(" and voter ")
         );
-        let remedy = "bring it back, or retire it with `mosaik group remove`";
+        // A successor with the same name may have taken the vote by the time that the operator acts.
+        let remedy = "bring it back, or retire it with `mosaik group remove` and its id; `mosaik group show` has the reason";
         found.push(subject.risk(cause, remedy).raising(match group.spare {
             Some(0) => Alert::NoVoterToSpare,
             _ => Alert::VoterMissing,

@@ -70,6 +70,10 @@ impl Episodes {
         self.undecodable.take_if(|it| it.answer(now, HOLD.0));
     }
 
+    pub(crate) fn has_last_failed(&self) -> bool {
+        self.failures.is_some_and(|it| it.failures > 0)
+    }
+
     /// The most urgent finding. `failed` and `answered` count the calls of the last minute.
     pub(crate) fn judge(
         &self,

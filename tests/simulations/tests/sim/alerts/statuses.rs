@@ -215,8 +215,58 @@ fn recent(server: mosaik::PeerId, severity: Severity) -> Recent {
         insight::Calls::default(),
         0usize,
         Some(severity),
+        false,
     );
     postcard::from_bytes(&postcard::to_allocvec(&fields).unwrap()).unwrap()
+}
+
+struct Whole;
+
+#[mosaik::service(name = "stopped pricing")]
+impl Whole {
+    #[call]
+    async fn quote(&self) {}
+
+    #[call]
+    async fn buy(&self) {}
+}
+
+struct Partial;
+
+#[mosaik::service(name = "stopped pricing")]
+impl Partial {
+    #[call]
+    async fn quote(&self) {
+        pending().await
+    }
+}
+
+#[test]
+fn only_working_server_of_a_method_must_not_stop() {
+    for (method, reason) in [
+        ("buy", "method `stopped pricing.buy`"),
+        ("quote", "service"),
+    ] {
+        crate::fleet::simulate(1, 3, async |fleet| {
+            let (nodes, whole) = (&fleet.nodes, fleet.hosts[0].peer());
+            let _servers = (Whole.serve(&nodes[0]), Partial.serve(&nodes[1]));
+            let client = Whole::client(&nodes[2]);
+            within(client.when().at_least(2)).await;
+            let reasons = async || {
+                nodes[2]
+                    .survey(mosaik_tests::DEADLINE)
+                    .await
+                    .needed_for(whole)
+                    .concat()
+            };
+            assert_eq!(reasons().await, "");
+            match method {
+                "buy" => client.buy().await.unwrap(),
+                _ => drop(client.at(fleet.hosts[1].peer()).quote().await.unwrap_err()),
+            }
+            assert!(reasons().await.starts_with(reason), "{method}");
+        });
+    }
 }
 
 #[test]
