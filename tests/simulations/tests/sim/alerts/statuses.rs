@@ -251,7 +251,7 @@ fn only_working_server_of_a_method_must_not_stop() {
             let (nodes, whole) = (&fleet.nodes, fleet.hosts[0].peer());
             let _servers = (Whole.serve(&nodes[0]), Partial.serve(&nodes[1]));
             let client = Whole::client(&nodes[2]);
-            within(client.when().at_least(2)).await;
+            within(Partial::client(&nodes[2]).when().at_least(2)).await;
             let reasons = async || {
                 nodes[2]
                     .survey(mosaik_tests::DEADLINE)
