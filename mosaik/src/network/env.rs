@@ -169,7 +169,21 @@ fn set_data_dir(builder: &mut Builder, text: &str) -> Result<(), String> {
         cause: format!("{DATA_DIR} {flaw}"),
         remedy,
     }));
+    if dir == meant && has_stray_data(meant) {
+        builder.doubts.push(Doubt {
+            cause: format!("a directory named like {DATA_DIR}, but with quotes, a blank or a line end, holds data that this node does not use"),
+            remedy: "stop the node, choose one directory, move the other aside, and overwrite nothing",
+        });
+    }
     set(&mut builder.data_dir, Some(dir.into()))
+}
+
+/// Whether a node has left data under a common misspelling of `dir`, before the variable was corrected.
+fn has_stray_data(dir: &str) -> bool {
+    let spellings = ["", "\"", "'"]
+        .map(|quote| ["", " ", "\r", "\n"].map(|end| format!("{quote}{dir}{quote}{end}")));
+    let mut others = spellings.iter().flatten().filter(|it| *it != dir);
+    others.any(|it| matches!(datadir::is_used(it.as_ref()), Ok(true)))
 }
 
 fn set<T>(option: &mut T, value: T) -> Result<(), String> {
@@ -401,6 +415,8 @@ mod tests {
             let both = doubted(DATA_DIR, &literal);
             assert!(both.doubts[0].remedy.contains("holds a node too"));
             assert_eq!(both.data_dir, Some(literal.into()));
+            let corrected = doubted(DATA_DIR, &meant);
+            assert!(corrected.doubts[0].cause.contains("does not use"));
             let secret = format!("{meant}/{file} ");
             std::fs::write(&secret, "literal").unwrap();
             check(
