@@ -45,8 +45,8 @@ pub(super) async fn explained(
         end = work => end,
         never = watching => never,
     };
-    while end.is_err() && began.elapsed() < INTERVAL && may_be_refused_soon(network) {
-        rt::sleep(POLL).await;
+    if end.is_err() {
+        await_late_refusal(network, began + INTERVAL).await;
     }
     // Another command ends the search early.
     let has_searched = began.elapsed() >= SEARCH || !network.discovery().catalog().is_empty();
@@ -60,6 +60,23 @@ pub(super) async fn explained(
             end
         }
         (end, None) => end,
+    }
+}
+
+/// Whether the node is refused, and has met only other commands. Those say nothing about the network.
+pub(super) async fn is_locked_out(network: &Network) -> bool {
+    await_late_refusal(network, rt::now() + SEARCH).await;
+    refusal(network).is_some()
+        && network
+            .discovery()
+            .catalog()
+            .iter()
+            .all(|it| it.is_command())
+}
+
+async fn await_late_refusal(network: &Network, deadline: rt::Instant) {
+    while rt::now() < deadline && may_be_refused_soon(network) {
+        rt::sleep(POLL).await;
     }
 }
 

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::tables::{self, Order, Table};
 use crate::{
     cli::{
+        admission,
         output::{Output, Reader},
         signal::End,
         watcher,
@@ -98,7 +99,7 @@ fn may_have_namesake(survey: &Survey, name: &str) -> bool {
 
 async fn nonempty_survey(network: &Network, limit: Duration) -> anyhow::Result<Survey> {
     let survey = watcher::first_survey(network, limit).await;
-    if survey.nodes.is_empty() {
+    if survey.nodes.is_empty() || admission::is_locked_out(network).await {
         bail!(
             "no node was found\n{}",
             escaped_lines(&network.explain().to_string()).trim_end()

@@ -30,6 +30,8 @@ fn wrong_secret_is_named_by_each_command() {
                  group wait g,top --json,peers --watch,beacon";
     let commands = Vec::from_iter(lines.split(',').map(|it| start(&world, it, &variables)));
     let mut without = start(&world, "get s", &variables[..1]);
+    let _also_without = start(&world, "peers --watch", &variables[..1]);
+    let mut status = start(&world, "status", &variables[..1]);
     let mut right = start(&world, "get s --shared-secret right", &variables);
     let elsewhere = World::new("elsewhere");
     let _other_command = start(&elsewhere, "peers --watch", &[]);
@@ -39,6 +41,8 @@ fn wrong_secret_is_named_by_each_command() {
         assert!(line.contains(DIFFER) && !line.contains("sesame"), "{line}");
     }
     without.err.expect("this command has no secret");
+    status.err.expect("no node was found");
+    assert_eq!(status.code(), 1);
     alone.err.expect("no other node answered");
     assert!(!right.err.expect("mosaik: error").contains(DIFFER));
     assert_eq!([without.code(), alone.code(), right.code()], [1; 3]);
