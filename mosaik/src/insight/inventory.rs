@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    discovery::{Catalog, Discovery},
+    discovery::{Catalog, Discovery, check_name},
     groups::Groups,
     id::{GroupId, PeerId},
     rt::{self, Instant, lock},
@@ -34,7 +34,9 @@ pub(crate) struct Inventory {
 impl Inventory {
     pub(super) async fn take(groups: &Groups, sightings: &Mutex<Sightings>) -> Self {
         let stored = groups.peer_table().own_writers().stored().await;
-        let used = groups.facts().report().groups.into_keys().collect();
+        let used = groups.facts().report().groups.into_keys();
+        // A group with a bad name exists only if it is stored.
+        let used = used.filter(|it| check_name(it).is_ok()).collect();
         let mut sightings = lock(sightings);
         sightings.read(&groups.peer_table().catalog());
         let is_full = sightings.0.len() >= MAX_SIGHTINGS;

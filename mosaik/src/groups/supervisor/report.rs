@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     compact::VecMap,
+    discovery::check_name,
     groups::{
         client::group_inner::CloseReason,
         common::{
@@ -324,7 +325,8 @@ fn offline(subject: &Subject, status: &GroupStatus, group: &Group) -> Option<Pro
         None if group.is_catching_up && group.role != Role::Ended => Alert::MemberLags,
         _ => Alert::GroupOffline,
     };
-    let fault = subject.fault(&waits.cause, remedy(status, waits.obstacle));
+    let obstacle = check_name(&group.name).map_or(Obstacle::Name, |_| waits.obstacle);
+    let fault = subject.fault(&waits.cause, remedy(status, obstacle));
     Some(fault.raising(alert).blocking())
 }
 
