@@ -166,7 +166,7 @@ impl History {
             method: self.options.name,
             failing: state.episodes.judge(age, failed, counts.of(Verdict::Ok)),
             counts,
-            has_last_failed: state.episodes.has_last_failed(),
+            has_last_failed: state.episodes.has_last_failed(age),
             hung: None,
         }
     }

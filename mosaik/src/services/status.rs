@@ -84,7 +84,7 @@ fn recent(methods: &[MethodFacts]) -> Vec<Recent> {
     let (mut listed, sound): (Vec<_>, Vec<_>) = methods
         .iter()
         .map(item)
-        .partition(|it| it.severity.is_some());
+        .partition(|it| it.severity.is_some() || it.has_last_failed);
     listed.extend(sound.into_iter().filter(|it| it.calls.latency.count() > 0));
     listed.truncate(MAX_RECENT);
     listed

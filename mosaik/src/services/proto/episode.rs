@@ -9,6 +9,8 @@ use std::time::Duration;
 const REPEATED: u32 = 3;
 /// A dead server is noticed within this time, so younger failures say nothing about its handlers.
 pub(crate) const SETTLING: Duration = Duration::from_secs(5);
+/// How long a failed call casts doubt on its server if no further call comes.
+const LAST_FAILURE: Duration = Duration::from_secs(3600);
 /// The least and the greatest time for which failures count without a further failure.
 const HOLD: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(25 * 3600));
 /// Failures among answers are tolerated if fewer than one in this many calls fail. Panics are never tolerated.
@@ -70,8 +72,9 @@ impl Episodes {
         self.undecodable.take_if(|it| it.answer(now, HOLD.0));
     }
 
-    pub(crate) fn has_last_failed(&self) -> bool {
-        self.failures.is_some_and(|it| it.failures > 0)
+    pub(crate) fn has_last_failed(&self, now: Duration) -> bool {
+        self.failures
+            .is_some_and(|it| it.failures > 0 && it.pause(now) < LAST_FAILURE)
     }
 
     /// The most urgent finding. `failed` and `answered` count the calls of the last minute.

@@ -264,7 +264,13 @@ fn only_working_server_of_a_method_must_not_stop() {
                 "buy" => client.buy().await.unwrap(),
                 _ => drop(client.at(fleet.hosts[1].peer()).quote().await.unwrap_err()),
             }
-            assert!(reasons().await.starts_with(reason), "{method}");
+            for quiet in [0, 180] {
+                fleet.world.sleep(Duration::from_secs(quiet)).await;
+                assert!(
+                    reasons().await.starts_with(reason),
+                    "{method} after {quiet} s"
+                );
+            }
         });
     }
 }
