@@ -14,7 +14,10 @@ use super::{
     history::Histories,
     method,
     pipe::Pipe,
-    proto::message::{Description, Hello, Opening, Signature, Welcome},
+    proto::{
+        message::{Description, Hello, Opening, Signature, Welcome},
+        revision::Revision,
+    },
     server::{
         session::{self, Bindings},
         state::Server,
@@ -71,7 +74,16 @@ struct Accepted {
     connection: Connection,
     sessions: Arc<Semaphore>,
     /// The sessions that wait for their bulk lane.
-    halfway: Mutex<VecMap<u64, oneshot::Sender<Halves>>>,
+    halfway: Mutex<VecMap<u64, oneshot::Sender<(Halves, Revision)>>>,
+}
+
+impl Accepted {
+    /// Passes a bulk lane and the client's revision to the session that waits for them.
+    fn join(&self, session: u64, bulk: Halves, revision: Revision) -> Result<(), LinkError> {
+        let waiting = lock(&self.halfway).remove(&session);
+        let passed = waiting.and_then(|it| it.send((bulk, revision)).ok());
+        passed.ok_or(LinkError::TIMED_OUT)
+    }
 }
 
 impl Node {
@@ -238,7 +250,7 @@ impl Node {
             halfway: Mutex::default(),
         });
         let acceptor = Acceptor::new(&connection, MAX_OPENINGS);
-        let mut number = 0;
+        let mut number = Revision::OWN.first_session();
         while let Some((halves, permit)) = acceptor.next().await {
             number += 1;
             let (node, accepted) = (self.clone(), accepted.clone());
@@ -248,11 +260,8 @@ impl Node {
                 drop(permit);
                 let served = match opening {
                     Ok(Opening::Session(hello)) => node.welcome(&accepted, number, link, hello).await,
-                    Ok(Opening::Bulk { session }) => {
-                        let waiting = lock(&accepted.halfway).remove(&session);
-                        let passed = waiting.and_then(|it| it.send(link.into_halves()).ok());
-                        passed.ok_or(LinkError::TIMED_OUT)
-                    }
+                    Ok(Opening::Bulk { session }) => accepted.join(session, link.into_halves(), Revision::FIRST),
+                    Ok(Opening::ExtendedBulk { session, revision }) => accepted.join(session, link.into_halves(), revision),
                     Ok(Opening::Describe { service }) => node.describe(&accepted.connection, &service, link.into_halves()).await,
                     Err(error) => Err(error),
                 };
@@ -323,11 +332,12 @@ impl Node {
             link.tx.send(&welcome).await?;
             bulk.await.or(Err(LinkError::Truncated))
         };
-        let bulk = within(OPEN_TIMEOUT, opened).await?;
+        let (bulk, revision) = within(OPEN_TIMEOUT, opened).await?;
         let pipe = Pipe::remote(
             &self.tcp,
             connection,
             [link.into_halves(), bulk],
+            revision,
             &self.mesh.tasks,
         );
         let mesh = self.mesh.clone();

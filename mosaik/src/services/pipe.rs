@@ -18,6 +18,7 @@ use tracing::warn;
 use super::proto::{
     frame::{FrameQueue, FrameReader, LARGE},
     message::Malformed,
+    revision::Revision,
 };
 use crate::{
     rt::{Tasks, lock},
@@ -34,14 +35,25 @@ const READ_SIZES: (usize, usize) = (4 * 1024, 256 * 1024);
 const ENDED: &str = "the other side has ended the session";
 
 /// The messages that one side of a session has queued.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Outbox {
+    /// The revision of the other side.
+    pub(super) revision: Revision,
     pub(super) main: Lane,
     pub(super) bulk: Lane,
     closed: CancellationToken,
 }
 
 impl Outbox {
+    fn new(revision: Revision) -> Arc<Self> {
+        Arc::new(Self {
+            revision,
+            main: Lane::default(),
+            bulk: Lane::default(),
+            closed: CancellationToken::new(),
+        })
+    }
+
     /// Waits while either lane holds too many messages that cannot be recalled.
     async fn until_writable(&self) {
         for lane in [&self.main, &self.bulk] {
@@ -148,11 +160,12 @@ impl Pipe {
         tcp: &TcpCarrier,
         connection: &Connection,
         streams: [Halves; 2],
+        revision: Revision,
         tasks: &Tasks,
     ) -> Self {
         let carried = |(send, recv)| (tcp.sender(connection, send), tcp.receiver(connection, recv));
         Self {
-            outbox: Arc::default(),
+            outbox: Outbox::new(revision),
             ends: streams.map(|it| End::Remote(Box::new(carried(it)))).into(),
             tasks: tasks.child(),
         }
@@ -160,7 +173,7 @@ impl Pipe {
 
     /// Both ends of a session within one node.
     pub(super) fn local(tasks: &Tasks) -> [Self; 2] {
-        let outboxes: [Arc<Outbox>; 2] = Default::default();
+        let outboxes = [Revision::OWN; 2].map(Outbox::new);
         [0, 1].map(|side| Self {
             outbox: outboxes[side].clone(),
             ends: [(); 2]

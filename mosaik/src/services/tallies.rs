@@ -64,13 +64,17 @@ pub(super) fn of_failure(failure: &Failure) -> Verdict {
     match failure.cause {
         Cause::Busy => Verdict::Busy,
         Cause::TimedOut => Verdict::TimedOut,
-        Cause::NoServer | Cause::Closing | Cause::Disconnected | Cause::ShutDown => {
-            Verdict::Unavailable
-        }
+        Cause::NoServer
+        | Cause::Closing
+        | Cause::Disconnected
+        | Cause::ShutDown
+        | Cause::Unavailable => Verdict::Unavailable,
         Cause::Panicked => Verdict::Panicked,
-        Cause::TooLarge | Cause::Unencodable | Cause::Undecodable | Cause::Misdeclared => {
-            Verdict::Failed
-        }
+        Cause::TooLarge
+        | Cause::Unencodable
+        | Cause::Undecodable
+        | Cause::Misdeclared
+        | Cause::Refused => Verdict::Failed,
     }
 }
 

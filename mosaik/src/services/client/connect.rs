@@ -15,7 +15,10 @@ use crate::{
         method::Declaration,
         node::OPEN_TIMEOUT,
         pipe::Pipe,
-        proto::message::{Cause, Hello, Malformed, Opening, Signature, Welcome},
+        proto::{
+            message::{Cause, Hello, Malformed, Opening, Signature, Welcome},
+            revision::Revision,
+        },
     },
     transport::{Link, LinkError, within},
     wire::MAX_FRAME,
@@ -206,10 +209,11 @@ async fn open_remote(routes: &Routes, peer: PeerId, hello: Hello) -> Result<Open
         }
         (Welcome::Denied(why), _) => return Err(Route::Denied(format!("{REFUSES}: {why}"))),
     };
-    let bulk = within(OPEN_TIMEOUT, request(Opening::Bulk { session })).await;
+    let bulk = within(OPEN_TIMEOUT, request(Opening::bulk(session))).await;
     let lanes = [main, bulk.map_err(failed)?].map(Link::into_halves);
+    let revision = Revision::of_session(session);
     Ok(Opened {
-        pipe: Pipe::remote(&routes.node.tcp, &connection, lanes, &mesh.tasks),
+        pipe: Pipe::remote(&routes.node.tcp, &connection, lanes, revision, &mesh.tasks),
         methods,
         admission,
         round_trip: connection.rtt().unwrap_or_default(),

@@ -112,6 +112,11 @@ impl Session {
         }
     }
 
+    /// Whether the server knows more than the first revision of the protocol.
+    pub(super) fn is_extended(&self) -> bool {
+        self.outbox.revision.is_extended()
+    }
+
     /// See [`Load::cost`].
     pub(super) fn cost(&self, now: Instant) -> f64 {
         lock(&self.state).load.cost(now.duration_since(self.began))

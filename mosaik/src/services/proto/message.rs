@@ -8,6 +8,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::revision::Revision;
 use crate::wire::trace_context::TraceContext;
 
 /// The largest encoded request, answer or item of a stream, in bytes: 16 MiB.
@@ -31,6 +32,22 @@ pub(crate) enum Opening {
     Describe {
         service: String,
     },
+    /// A `Bulk` with the client's revision, for a server whose own revision is extended.
+    ExtendedBulk {
+        session: u64,
+        revision: Revision,
+    },
+}
+
+impl Opening {
+    /// Opens the bulk lane of a session, in a form that its server knows.
+    pub(crate) fn bulk(session: u64) -> Self {
+        let revision = Revision::OWN;
+        match Revision::of_session(session).is_extended() {
+            true => Self::ExtendedBulk { session, revision },
+            false => Self::Bulk { session },
+        }
+    }
 }
 
 /// The declarations of a client and of the server for each method, or the reason for a refusal.
@@ -118,6 +135,7 @@ pub(crate) enum ToClient {
 
 /// The end of an attempt without an answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "SentFailure", into = "SentFailure")]
 pub(crate) struct Failure {
     pub(crate) outcome: Outcome,
     pub(crate) cause: Cause,
@@ -188,6 +206,56 @@ pub enum Cause {
     ShutDown,
     /// The client lacks this method, or its declaration is invalid.
     Misdeclared,
+    /// A handler or a hook has asked the client to try another server.
+    Unavailable,
+    /// A hook, a handler or a rule of the service has refused the call. No other server is asked.
+    Refused,
+}
+
+/// The encoding of a [`Failure`], which all revisions share. It never changes, because applications send and store a
+/// `CallError` in their own types.
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "Failure")]
+struct SentFailure {
+    outcome: Outcome,
+    cause: SentCause,
+    detail: String,
+}
+
+/// A later cause travels as the first cause to which clients react alike, with a tag before the detail.
+macro_rules! sent_causes {
+    ($($first:ident),*; $($later:ident as $stand_in:ident with $tag:literal),*) => {
+        #[derive(Serialize, Deserialize)]
+        #[serde(rename = "Cause")]
+        enum SentCause {
+            $($first),*
+        }
+
+        impl From<Failure> for SentFailure {
+            fn from(Failure { outcome, cause, detail }: Failure) -> Self {
+                let (cause, detail) = match cause {
+                    $(Cause::$first => (SentCause::$first, detail),)*
+                    $(Cause::$later => (SentCause::$stand_in, [$tag, &detail].concat()),)*
+                };
+                Self { outcome, cause, detail }
+            }
+        }
+
+        impl From<SentFailure> for Failure {
+            fn from(SentFailure { outcome, cause, detail }: SentFailure) -> Self {
+                let (cause, detail) = match cause {
+                    $(SentCause::$stand_in if detail.starts_with($tag) => (Cause::$later, detail[$tag.len()..].into()),)*
+                    $(SentCause::$first => (Cause::$first, detail),)*
+                };
+                Self { outcome, cause, detail }
+            }
+        }
+    };
+}
+
+sent_causes! {
+    NoServer, Busy, Closing, TimedOut, Disconnected, Panicked, TooLarge, Unencodable, Undecodable, ShutDown, Misdeclared;
+    Unavailable as Busy with "[unavailable] ", Refused as NoServer with "[refused] "
 }
 
 /// A peer has violated the protocol.

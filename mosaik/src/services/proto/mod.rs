@@ -6,3 +6,4 @@ pub(super) mod gate;
 pub(super) mod load;
 pub(super) mod message;
 pub(super) mod repeat;
+pub(super) mod revision;
