@@ -270,6 +270,7 @@ fn proved(connection: Connection, boot: u64) -> Connection {
             alpn: facts.alpn,
             dialed: facts.dialed,
             stable_id: facts.stable_id,
+            resets: facts.resets.clone(),
         }),
         carrier: connection.carrier,
     }

@@ -8,10 +8,12 @@ use futures::future::BoxFuture;
 #[cfg(any(test, feature = "sim"))]
 use super::memory;
 use super::{Alpn, CloseCode, LinkError, iroh};
-use crate::id::PeerId;
+use crate::{id::PeerId, rt::watch};
 
 /// Maximum length of a peer's close reason, in characters. Longer reasons are truncated.
 const MAX_REASON: usize = 256;
+/// After a reset, a live peer acknowledges a probe within this time and three round trips.
+const PROBE_AFTER_RESET: Duration = Duration::from_millis(100);
 
 /// A mutually authenticated connection.
 ///
@@ -22,7 +24,7 @@ pub(crate) struct Connection {
     pub(super) facts: Arc<Facts>,
 }
 
-/// The immutable properties of a connection.
+/// The properties that the clones of a connection share.
 #[derive(Debug)]
 pub(super) struct Facts {
     pub(super) peer: PeerId,
@@ -30,6 +32,8 @@ pub(super) struct Facts {
     pub(super) alpn: Alpn,
     pub(super) dialed: bool,
     pub(super) stable_id: u64,
+    /// Changes whenever the other end breaks a TCP socket that carries a stream of this connection.
+    pub(super) resets: watch::Sender<()>,
 }
 
 /// The underlying transport.
@@ -171,6 +175,23 @@ impl Connection {
             Carrier::Iroh(c) => c.answers(limit).await,
             #[cfg(any(test, feature = "sim"))]
             Carrier::Memory(c) => c.answers(limit).await,
+        }
+    }
+
+    /// Completes when the peer's process has probably died, seconds before the connection times out.
+    ///
+    /// The kernel resets the TCP sockets of a dead process. A live peer or a firewall may reset a socket too, but
+    /// then QUIC still answers. Never completes for a connection without a stream on TCP.
+    pub(crate) async fn seems_dead(&self) {
+        let mut resets = self.facts.resets.subscribe();
+        // This connection holds the sender, so the channel stays open.
+        while resets.changed().await.is_ok() {
+            let limit = PROBE_AFTER_RESET + 3 * self.rtt().unwrap_or_default();
+            // The last packets of a dead peer can arrive after the reset, and pass for the first answer.
+            let is_alive = self.answers(limit).await && self.answers(limit).await;
+            if !is_alive && self.is_open() {
+                return;
+            }
         }
     }
 

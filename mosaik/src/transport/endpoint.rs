@@ -338,6 +338,7 @@ fn unproved(carrier: Carrier, peer: PeerId, alpn: Alpn, dialed: bool) -> Connect
             alpn,
             dialed,
             stable_id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
+            resets: watch::Sender::default(),
         }),
     }
 }

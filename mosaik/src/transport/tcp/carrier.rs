@@ -180,6 +180,10 @@ impl Route for TcpRoute {
     fn rtt(&self) -> Duration {
         self.connection.rtt().unwrap_or_default()
     }
+
+    fn note_reset(&self) {
+        self.connection.facts.resets.send_replace(());
+    }
 }
 
 fn bind(mut addr: SocketAddr, port: u16) -> io::Result<TcpSocket> {

@@ -82,7 +82,7 @@ impl Receiver {
                 let limit = usize::try_from(self.remaining).unwrap_or(usize::MAX);
                 let len = tokio::select! {
                     biased;
-                    never = poll_fn(|cx| self.state.poll_paused(cx)) => match never {},
+                    never = poll_fn(|cx| self.state.poll_paused(cx, self.route.as_deref())) => match never {},
                     read = self.half.read_up_to(buffer, limit) => read?,
                 };
                 self.remaining -= len as u64;
@@ -93,7 +93,7 @@ impl Receiver {
             self.input.reserve(ahead);
             tokio::select! {
                 biased;
-                len = poll_fn(|cx| self.state.poll_read(cx, buffer)) => return Ok(len),
+                len = poll_fn(|cx| self.state.poll_read(cx, buffer, self.route.as_deref())) => return Ok(len),
                 read = self.half.read_up_to(&mut self.input, ahead) => if read? == 0 {
                     return Ok(0);
                 },
@@ -105,7 +105,7 @@ impl Receiver {
 
     /// Keeps the socket alive while the caller has no room for data. Cancel-safe.
     pub(crate) async fn pause(&mut self) -> Infallible {
-        poll_fn(|cx| self.state.poll_paused(cx)).await
+        poll_fn(|cx| self.state.poll_paused(cx, self.route.as_deref())).await
     }
 
     /// Asks the peer to stop sending.
@@ -169,34 +169,42 @@ impl Receiver {
 }
 
 impl State {
-    fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut BytesMut) -> Poll<usize> {
+    fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffer: &mut BytesMut,
+        route: Option<&dyn Route>,
+    ) -> Poll<usize> {
         if let Self::Tcp(reader) = self {
             match ready!(reader.poll_read(cx, buffer)) {
                 Ok(len) => return Poll::Ready(len),
-                Err(error) => self.close(&error),
+                Err(error) => self.close(&error, route),
             }
         }
-        self.poll_paused(cx).map(|never| match never {})
+        self.poll_paused(cx, route).map(|never| match never {})
     }
 
     /// Continues a handshake, or keeps a socket alive.
-    fn poll_paused(&mut self, cx: &mut Context<'_>) -> Poll<Infallible> {
+    fn poll_paused(&mut self, cx: &mut Context<'_>, route: Option<&dyn Route>) -> Poll<Infallible> {
         if let Self::Dialing(handshake) = self {
             match ready!(handshake.as_mut().poll(cx)) {
                 Ok(socket) => *self = Self::Connected(Box::new(SocketReader::new(socket))),
-                Err(error) => self.close(&error),
+                Err(error) => self.close(&error, route),
             }
         }
         if let Self::Connected(reader) | Self::Tcp(reader) = self {
             let error = ready!(reader.poll_paused(cx));
-            self.close(&error);
+            self.close(&error, route);
         }
         Poll::Pending
     }
 
     /// Drops a failed socket. The sender notices the failure too, and falls back.
-    fn close(&mut self, error: &io::Error) {
+    fn close(&mut self, error: &io::Error, route: Option<&dyn Route>) {
         debug!(%error, "the TCP socket is closed");
+        if let (Self::Tcp(_), Some(route)) = (&*self, route) {
+            route.note_reset();
+        }
         *self = match self {
             Self::Tcp(reader) => Self::Failed {
                 received: reader.received(),

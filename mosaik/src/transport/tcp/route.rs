@@ -11,7 +11,7 @@ use tokio::{
 use super::frame::Offer;
 
 /// Opens authenticated sockets to one peer.
-pub(super) trait Route: Send {
+pub(super) trait Route: Send + Sync {
     /// Listens for one socket. Returns `None` if the route has no socket for now.
     fn listen(&self) -> io::Result<Option<(Offer, Handshake)>>;
 
@@ -20,6 +20,9 @@ pub(super) trait Route: Send {
 
     /// The round-trip time to the peer.
     fn rtt(&self) -> Duration;
+
+    /// Notes that the other end has broken a socket.
+    fn note_reset(&self) {}
 }
 
 /// Connects and authenticates a socket within a time limit.

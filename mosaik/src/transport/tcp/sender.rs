@@ -162,6 +162,12 @@ impl Sender {
                 }
                 _ => info!(%error, "TCP is unavailable, so the stream continues over QUIC"),
             }
+            if let Some(route) = &self.route
+                && self.is_tcp()
+                && error.kind() != ErrorKind::TimedOut
+            {
+                route.note_reset();
+            }
             self.schedule.back_off();
         }
         if let State::Tcp(writer) = std::mem::replace(&mut self.state, State::Quic) {
