@@ -223,6 +223,14 @@ impl Schema {
         self.named.is_some()
     }
 
+    /// Whether the type is a `Result`. The encoding of an `Err` then starts with the byte 1.
+    pub(crate) fn is_result(&self) -> bool {
+        let Kind::Traced(table) = &self.kind else {
+            return false;
+        };
+        matches!(table.get(Table::ROOT), Type::Enum { variants, .. } if variants.iter().map(|it| it.name.as_str()).eq(["Ok", "Err"]))
+    }
+
     pub(crate) fn is_stated(&self) -> bool {
         matches!(self.kind, Kind::Stated { .. })
     }

@@ -147,13 +147,6 @@ impl<'de> Input<'de> {
 
     fn skip_one(&mut self, table: &Table, at: Ref) -> Result<(), Error> {
         match table.get(at) {
-            Type::Unit => Ok(()),
-            Type::Bool | Type::U8 | Type::I8 => self.take::<u8>().map(drop),
-            Type::U16 | Type::U32 | Type::U64 | Type::U128 => self.take::<u128>().map(drop),
-            Type::I16 | Type::I32 | Type::I64 | Type::I128 => self.take::<i128>().map(drop),
-            Type::F32 => self.take::<f32>().map(drop),
-            Type::F64 => self.take::<f64>().map(drop),
-            Type::Char | Type::Str | Type::Bytes => self.take::<&[u8]>().map(drop),
             Type::Option(item) => {
                 let is_some: bool = self.take()?;
                 self.skip(table, is_some.then_some(*item))
@@ -172,6 +165,20 @@ impl<'de> Input<'de> {
                 let variant = self.variant(variants)?;
                 self.skip_body(table, (at, index), &variant.body)
             }
+            primitive => self.skip_primitive(primitive),
+        }
+    }
+
+    pub(super) fn skip_primitive(&mut self, ty: &Type) -> Result<(), Error> {
+        match ty {
+            Type::Unit => Ok(()),
+            Type::Bool | Type::U8 | Type::I8 => self.take::<u8>().map(drop),
+            Type::U16 | Type::U32 | Type::U64 | Type::U128 => self.take::<u128>().map(drop),
+            Type::I16 | Type::I32 | Type::I64 | Type::I128 => self.take::<i128>().map(drop),
+            Type::F32 => self.take::<f32>().map(drop),
+            Type::F64 => self.take::<f64>().map(drop),
+            Type::Char | Type::Str | Type::Bytes => self.take::<&[u8]>().map(drop),
+            _ => Err(Error::custom("the plan does not fit its schema")),
         }
     }
 

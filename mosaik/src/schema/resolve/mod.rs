@@ -18,6 +18,7 @@ mod probe;
 #[cfg(feature = "apart")]
 mod tests;
 mod transcode;
+mod unknown;
 
 use std::{fmt, marker::PhantomData};
 
@@ -29,6 +30,7 @@ pub(crate) use self::{
     transcode::{Dropped, Losses, Transcoder},
 };
 use super::{Kind, Schema, SchemaError, trace};
+use crate::compact::VecSet;
 
 /// Reads a `T` from the bytes of another version of `T`, as a consumer does.
 ///
@@ -87,13 +89,22 @@ impl<T> fmt::Debug for Resolver<T> {
 impl Schema {
     /// Plans how `T`, whose schema this is, reads values of `written`. An error gives the reason.
     pub(crate) fn resolve<T: DeserializeOwned>(&self, written: &Self) -> Result<Plan, String> {
+        let (plan, trials) = self.plan_with_trials(written)?;
+        trace::run_trials::<T>(trials)?;
+        Ok(plan)
+    }
+
+    /// The plan by which a peer with this schema reads values of `written`, if its type accepts them.
+    pub(crate) fn plan_of_peer(&self, written: &Self) -> Result<Plan, String> {
+        self.plan_with_trials(written).map(|(plan, _)| plan)
+    }
+
+    fn plan_with_trials(&self, written: &Self) -> Result<(Plan, VecSet<trace::Trial>), String> {
         written.keeps_lengths(self)?;
         let kinds = (self.with_aliases().kind, written.with_aliases().kind);
         let (Kind::Traced(reader), Kind::Traced(writer)) = kinds else {
             return Err("a stated schema cannot be read by name".into());
         };
-        let (plan, trials) = Plan::new(&reader, writer)?;
-        trace::run_trials::<T>(trials)?;
-        Ok(plan)
+        Plan::new(&reader, writer)
     }
 }

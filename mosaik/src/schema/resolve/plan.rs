@@ -1,8 +1,11 @@
 //! Plans how a type of this program reads the values of another schema.
 
-use super::pairing::{Pair, Pairing, Shape, StepId, widens};
+use super::{
+    input::{FieldId, Owner},
+    pairing::{Pair, Pairing, Shape, StepId, widens},
+};
 use crate::{
-    compact::VecSet,
+    compact::{VecMap, VecSet},
     schema::{
         model::{Body, Field, OR, Ref, Table, Type, Variant},
         render::expression,
@@ -15,6 +18,8 @@ use crate::{
 pub(crate) struct Plan {
     pub(super) steps: Vec<Step>,
     pub(super) writer: Table,
+    /// The steps that skip a field which the reader lacks. Each has the writer's field and its path.
+    pub(super) unknown: VecMap<StepId, (FieldId, String)>,
 }
 
 /// The instruction for one value.
@@ -50,19 +55,28 @@ impl Plan {
         let mut planner = Planner {
             pairs: Pairing::new(&writer, reader),
             trials: VecSet::new(),
+            unknown: VecMap::new(),
         };
         while let Some(pair) = planner.pairs.next_pair()? {
             let step = planner.step(&pair)?;
             planner.pairs.set(&pair, step);
         }
-        let (steps, trials) = (planner.pairs.finish(), planner.trials);
-        Ok((Self { steps, writer }, trials))
+        let (steps, trials, unknown) = (planner.pairs.finish(), planner.trials, planner.unknown);
+        Ok((
+            Self {
+                steps,
+                writer,
+                unknown,
+            },
+            trials,
+        ))
     }
 }
 
 struct Planner<'a> {
     pairs: Pairing<'a, Step>,
     trials: VecSet<Trial>,
+    unknown: VecMap<StepId, (FieldId, String)>,
 }
 
 impl Planner<'_> {
@@ -74,13 +88,16 @@ impl Planner<'_> {
             format!("{label} is written as {written} and cannot be read as {read}")
         };
         let shape = self.pairs.shape(pair, |map| format!("the key of {map}"));
-        Ok(match shape.ok_or_else(mismatch)?.1 {
+        let ([source, _], shape) = shape.ok_or_else(mismatch)?;
+        Ok(match shape {
             Shape::Option(item) => Step::Option(item),
             Shape::Seq(item) => Step::Seq(item),
             Shape::Map(entry) => Step::Map(entry),
             Shape::Items(items) => Step::ByPosition(items),
-            Shape::Structs([_, name], bodies) => self.body(name, (name.clone(), None), bodies)?,
-            Shape::Enums([_, name], variants) => self.variants(name, variants)?,
+            Shape::Structs([_, name], bodies) => {
+                self.body(name, (name.clone(), None), (source, 0), bodies)?
+            }
+            Shape::Enums([_, name], variants) => self.variants(name, source, variants)?,
             Shape::Other(w, r) if w == r || (!self.pairs.in_key && widens(w, r)) => {
                 Step::Primitive(w.clone())
             }
@@ -93,32 +110,49 @@ impl Planner<'_> {
         self.pairs.push(Step::Skip(types))
     }
 
-    fn body(&mut self, owner: &str, id: StructId, bodies: [&Body; 2]) -> Result<Step, String> {
+    fn body(
+        &mut self,
+        owner: &str,
+        id: StructId,
+        source: Owner,
+        bodies: [&Body; 2],
+    ) -> Result<Step, String> {
         match bodies {
             [Body::Unit, Body::Unit] => Ok(Step::Primitive(Type::Unit)),
             [Body::Tuple(w), Body::Tuple(r)] if w.len() == r.len() => {
                 let label = format!("a field of `{owner}`");
                 Ok(Step::ByPosition(self.pairs.by_position(&label, w, r)))
             }
-            [Body::Struct(w), Body::Struct(r)] => self.fields(owner, id, [w, r]),
+            [Body::Struct(w), Body::Struct(r)] => self.fields(owner, id, source, [w, r]),
             _ => Err(format!(
                 "`{owner}` has changed, and only fields with names can be added or removed"
             )),
         }
     }
 
-    fn fields(&mut self, owner: &str, id: StructId, sides: [&[Field]; 2]) -> Result<Step, String> {
+    fn fields(
+        &mut self,
+        owner: &str,
+        id: StructId,
+        source: Owner,
+        sides: [&[Field]; 2],
+    ) -> Result<Step, String> {
         let [written, read] = sides;
         let (matches, is_unchanged) = self.pairs.members(owner, sides, |field| &field.name)?;
         let (mut steps, mut keys) = (Vec::new(), Vec::new());
-        for (field, found) in written.iter().zip(matches) {
+        for (index, (field, found)) in written.iter().zip(matches).enumerate() {
             let name = found.map_or(&*field.name, |(_, name)| name);
             let step = match found {
                 Some((at, _)) => {
                     let label = format!("field `{owner}.{name}`");
                     self.pairs.pair(&label, field.ty, read[at].ty)
                 }
-                None => self.skip(vec![field.ty]),
+                None => {
+                    let step = self.skip(vec![field.ty]);
+                    self.unknown
+                        .insert(step, ((source, index), format!("{owner}.{name}")));
+                    step
+                }
             };
             steps.push((name.to_owned(), step));
             keys.push((name.to_owned(), found.is_some()));
@@ -137,7 +171,12 @@ impl Planner<'_> {
         Ok(Step::ByName(steps))
     }
 
-    fn variants(&mut self, owner: &str, sides: [&[Variant]; 2]) -> Result<Step, String> {
+    fn variants(
+        &mut self,
+        owner: &str,
+        source: Ref,
+        sides: [&[Variant]; 2],
+    ) -> Result<Step, String> {
         let [written, read] = sides;
         let (matches, is_unchanged) = self.pairs.members(owner, sides, |variant| &variant.name)?;
         if !is_unchanged {
@@ -156,7 +195,12 @@ impl Planner<'_> {
                     self.pairs.pair(&format!("`{label}`"), *w, *r)
                 }
                 bodies => {
-                    let step = self.body(&label, (owner.into(), Some(index)), bodies)?;
+                    let step = self.body(
+                        &label,
+                        (owner.into(), Some(index)),
+                        (source, steps.len()),
+                        bodies,
+                    )?;
                     self.pairs.push(step)
                 }
             };

@@ -109,6 +109,7 @@ impl<'a> Prober<'a> {
         let plan = Plan {
             steps,
             writer: table.clone(),
+            unknown: VecMap::new(),
         };
         let mut prober = Self {
             plan,
