@@ -324,6 +324,7 @@ pub fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | `timeout = "…"` | replaces the service's timeout |
 /// | `name = "…"` | the name on the wire, by default the method's name |
 /// | `schema = "v1"` | a version for types that cannot be traced |
+/// | `deny_unknown_arguments` | a server that lacks an argument takes no call that gives it a value |
 ///
 /// Arguments are matched by name, and may have `#[serde(…)]` attributes.
 #[proc_macro_attribute]

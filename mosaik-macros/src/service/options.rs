@@ -33,6 +33,7 @@ const CALL: &[&str] = &[
     "timeout",
     "name",
     "schema",
+    "deny_unknown_arguments",
 ];
 const OF_SERVICE: Names<'static> = Names {
     valid: SERVICE,
@@ -103,6 +104,7 @@ pub(super) struct CallOptions {
     pub(super) name: Option<LitStr>,
     pub(super) is_idempotent: bool,
     pub(super) is_long_poll: bool,
+    pub(super) denies_unknown: bool,
     /// The place of the option `hedge`.
     pub(super) hedge: Option<Path>,
     pub(super) settings: Vec<Setting>,
@@ -124,6 +126,10 @@ impl CallOptions {
             "idempotent" => return Err(meta.error("`idempotent` takes no value")),
             "long_poll" if is_bare(meta) => self.is_long_poll = true,
             "long_poll" => return Err(meta.error("`long_poll` takes no value")),
+            "deny_unknown_arguments" if is_bare(meta) => self.denies_unknown = true,
+            "deny_unknown_arguments" => {
+                return Err(meta.error("`deny_unknown_arguments` takes no value"));
+            }
             "schema" => {
                 let version = literal::name(literal::text(value(meta)?)?)?;
                 self.settings.push(setting(key, parse_quote!(#version)));

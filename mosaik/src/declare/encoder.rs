@@ -54,6 +54,10 @@ impl DatumEncoder {
         })
     }
 
+    pub(crate) fn rules(&self) -> &Rules {
+        &self.rules
+    }
+
     pub(crate) fn with_key(self: Arc<Self>, key: Option<KeyOf>) -> Arc<Self> {
         match key {
             None => self,

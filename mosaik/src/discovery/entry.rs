@@ -141,6 +141,12 @@ impl Entry {
         offer::number(self.offer(&offer::service_name(service))?)
     }
 
+    /// Whether the peer offers a service, and is ready.
+    pub(crate) fn is_ready_for(&self, service: &str) -> bool {
+        self.offer(&offer::service_name(service))
+            .is_some_and(offer::is_ready)
+    }
+
     /// Describes the named topic if the peer has open jobs of a closed producer.
     pub(crate) fn open_jobs(&self, topic: &str) -> Option<&TopicInfo> {
         self.offer(&offer::jobs_name(topic))

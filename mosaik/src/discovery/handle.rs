@@ -289,8 +289,17 @@ impl Discovery {
     ///
     /// # Errors
     /// Fails if there are too many offers or the name is too long.
-    pub(crate) fn offer_service(&self, name: &str, instance: u64) -> Result<(), EntryError> {
-        let offer = Offer::Service { name, instance };
+    pub(crate) fn offer_service(
+        &self,
+        name: &str,
+        instance: u64,
+        is_ready: bool,
+    ) -> Result<(), EntryError> {
+        let offer = Offer::Service {
+            name,
+            instance,
+            is_ready,
+        };
         self.edit(|body| offer.encode(&mut body.produces, &mut body.consumes))?;
         let why = self.shared.own().left_out().map(|(_, why)| why.clone());
         if let Some(why) = why.filter(|_| self.me().server(name).is_none()) {
@@ -298,6 +307,13 @@ impl Discovery {
             return Err(why);
         }
         Ok(())
+    }
+
+    /// Announces with each service whether this node is ready. The entry keeps its size.
+    pub(crate) fn set_ready(&self, is_ready: bool) {
+        self.reduce(|body| {
+            (body.consumes.iter_mut()).for_each(|it| offer::set_ready(it, is_ready))
+        });
     }
 
     pub(crate) fn withdraw_service(&self, name: &str) {
@@ -447,7 +463,7 @@ impl Discovery {
         Ok(())
     }
 
-    /// Applies an edit that only removes data and so cannot exceed a limit. Does nothing after
+    /// Applies an edit that adds no data and so cannot exceed a limit. Does nothing after
     /// shutdown.
     fn reduce(&self, edit: impl FnOnce(&mut Body)) {
         if let Err(error) = self.edit(edit) {

@@ -22,6 +22,11 @@ pub(crate) fn start(
     mesh.serve(connections, move |connection| {
         exchange::serve(served.clone(), connection)
     });
+    let (services, changes) = (
+        &insight.sources.services,
+        insight.sources.readiness.changes(),
+    );
+    services.follow_readiness(insight.readiness_check(), changes);
     if is_simulated {
         return;
     }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use crate::{
-    rt::lock,
+    rt::{lock, watch},
     status::{Kind, Problem, Subject},
 };
 
@@ -28,22 +28,29 @@ pub struct Readiness(Arc<Mutex<Rules>>);
 struct Rules {
     unmet: BTreeSet<String>,
     ignored: BTreeSet<String>,
+    changed: watch::Sender<()>,
 }
 
 impl Readiness {
     /// Records whether a named condition holds. The node is not ready while any condition does not hold.
     pub fn set(&self, condition: &str, holds: bool) {
-        let unmet = &mut lock(&self.0).unmet;
-        match holds {
-            true => unmet.remove(condition),
-            false => unmet.insert(condition.into()),
+        let mut rules = lock(&self.0);
+        let has_changed = match holds {
+            true => rules.unmet.remove(condition),
+            false => rules.unmet.insert(condition.into()),
         };
+        rules.changed.send_if_modified(|()| has_changed);
     }
 
     /// Lets the node be ready while the named group or store is not online. Its problems are still listed.
     /// [`Network::run`](crate::Network::run) also continues if that member stops.
     pub fn ignore_group(&self, name: &str) {
         lock(&self.0).ignored.insert(name.into());
+    }
+
+    /// Changes with each condition of the program.
+    pub(super) fn changes(&self) -> watch::Receiver<()> {
+        lock(&self.0).changed.subscribe()
     }
 
     pub(crate) fn ignores(&self, group: &str) -> bool {

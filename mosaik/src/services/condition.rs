@@ -14,8 +14,16 @@ use crate::{
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Status {
     pub(super) is_online: bool,
+    /// Whether a server is paused. Unlike a closed server, it keeps `is_online`.
+    pub(super) is_paused: bool,
     /// The servers of a client, or the clients of a server.
     pub(super) peers: usize,
+}
+
+impl Status {
+    pub(super) fn takes_calls(self) -> bool {
+        self.is_online && !self.is_paused
+    }
 }
 
 /// Creates futures that wait for a state of a client or a server. Returned by `when()`.
@@ -80,7 +88,7 @@ impl Watched for When {
 
     fn holds(&self, count: &usize) -> bool {
         let status = *self.status.borrow();
-        status.is_online && status.peers >= *count
+        status.takes_calls() && status.peers >= *count
     }
 
     fn changed(&self, _: &usize) -> impl Future<Output = Result<(), watch::Closed>> + Send {

@@ -62,8 +62,14 @@ impl ServiceExplanation {
             match route {
                 RouteFacts::Connecting => lines.push(format!("{peer}: connecting")),
                 RouteFacts::NotAsked(why) => lines.push(format!("{peer}: not asked: {why}")),
-                RouteFacts::Ready { unfit } => {
-                    lines.push(format!("{peer}: ready"));
+                RouteFacts::Ready {
+                    is_node_ready,
+                    unfit,
+                } => {
+                    lines.push(match is_node_ready {
+                        true => format!("{peer}: ready"),
+                        false => format!("{peer}: asked last: its node is not ready"),
+                    });
                     for (method, why) in unfit {
                         lines.push(format!("{peer}: not asked for `{method}`: {why}"));
                     }

@@ -2,6 +2,7 @@
 
 use super::proto::episode::{Extent, Symptom};
 use crate::{
+    compact::VecSet,
     id::PeerId,
     status::{Counts, Missing},
 };
@@ -33,6 +34,8 @@ pub(super) struct MethodFacts {
     pub(super) has_last_failed: bool,
     /// The handlers that hang, with their number. Only the server knows them.
     pub(super) hung: Option<(Extent, usize)>,
+    /// The arguments of connected clients that the server does not know.
+    pub(super) unknown: VecSet<String>,
 }
 
 #[derive(Debug)]
@@ -54,6 +57,7 @@ pub(super) enum RouteFacts {
     /// The server gets no calls, for this reason.
     NotAsked(String),
     Ready {
+        is_node_ready: bool,
         /// The methods that this server is not asked for, each with the reason.
         unfit: Vec<(&'static str, String)>,
     },

@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     mesh::Mesh,
-    rt::lock,
+    rt::{lock, watch},
     status,
     transport::{Connection, tcp::TcpCarrier},
 };
@@ -141,6 +141,15 @@ impl Services {
     /// Closes all servers. Each gets its grace period, but at most `limit`.
     pub(crate) async fn close(&self, limit: Duration) {
         self.0.close(limit).await;
+    }
+
+    /// Lets the servers announce whether their node is ready.
+    pub(crate) fn follow_readiness(
+        &self,
+        is_ready: impl Fn() -> bool + Send + Sync + 'static,
+        changes: watch::Receiver<()>,
+    ) {
+        self.0.offers.follow(Box::new(is_ready), changes);
     }
 
     pub(crate) fn has_servers(&self) -> bool {
@@ -297,9 +306,25 @@ impl Serving {
         async move { server.drain(server.config.grace).await }
     }
 
+    /// Withdraws the offer until [`resume`](Self::resume). To clients, the server has left.
+    ///
+    /// Its keys, its queued calls and later calls move to other servers. Running calls and open streams continue.
+    pub fn pause(&self) {
+        self.node.set_paused(&self.server, true);
+    }
+
+    /// Ends a [`pause`](Self::pause), and returns whether the server is online.
+    ///
+    /// A closed server stays closed. If the node's entry has no room for the offer, the server logs a warning and
+    /// stays paused.
+    pub fn resume(&self) -> bool {
+        self.node.set_paused(&self.server, false);
+        self.is_online()
+    }
+
     /// Whether the server is announced and takes calls.
     pub fn is_online(&self) -> bool {
-        self.server.status.borrow().is_online
+        self.server.status.borrow().takes_calls()
     }
 
     /// Returns conditions to wait for.

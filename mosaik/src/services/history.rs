@@ -2,7 +2,7 @@
 
 use std::{
     collections::VecDeque,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, Weak},
     time::Duration,
 };
 
@@ -16,16 +16,19 @@ use super::{
     tallies::verdict,
 };
 use crate::{
-    compact::VecMap,
+    compact::{VecMap, VecSet},
     id::PeerId,
     mesh::Mesh,
     rt::{self, Instant, lock},
+    schema::Plan,
     status::{Counts, Verdict},
 };
 
 /// The last minute consists of `SLOTS` periods of `SLOT_SECS` seconds.
 const SLOTS: u64 = 6;
 const SLOT_SECS: u64 = 10;
+/// The most unknown arguments that are reported for one method.
+const MAX_UNKNOWN: usize = 16;
 
 #[derive(Debug)]
 pub(super) struct History {
@@ -42,6 +45,8 @@ struct State {
     last_answer: Option<Instant>,
     /// From this time on, an attempt that loses against its hedge continues.
     next_probe: Option<Instant>,
+    /// The plans by which the server skips arguments. Each plan ends with its session.
+    skipping: Vec<Weak<Plan>>,
 }
 
 /// The end of a call, and its evidence against the server.
@@ -125,6 +130,13 @@ impl History {
             .fail(Symptom::Undecodable, self.origin.elapsed());
     }
 
+    /// Reports the arguments that a plan skips, for as long as the plan exists.
+    pub(super) fn note_unknown(&self, plan: &Arc<Plan>) {
+        let skipping = &mut lock(&self.state).skipping;
+        skipping.retain(|it| it.strong_count() > 0);
+        skipping.push(Arc::downgrade(plan));
+    }
+
     /// Drops the evidence against a server that has closed, has died or was cut off.
     pub(super) fn forget_failures(&self) {
         lock(&self.state).episodes = Episodes::default();
@@ -161,6 +173,11 @@ impl History {
             Verdict::Failed,
         ];
         let failed = failures.into_iter().map(|it| counts.of(it)).sum();
+        let mut unknown = VecSet::new();
+        for plan in state.skipping.iter().filter_map(Weak::upgrade) {
+            let room = MAX_UNKNOWN - unknown.len();
+            unknown.extend(plan.unknown_fields().take(room).map(String::from));
+        }
         MethodFacts {
             server,
             method: self.options.name,
@@ -168,6 +185,7 @@ impl History {
             counts,
             has_last_failed: state.episodes.has_last_failed(age),
             hung: None,
+            unknown,
         }
     }
 }

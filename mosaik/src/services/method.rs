@@ -2,7 +2,13 @@
 //!
 //! Large values are encoded and decoded on the blocking pool, because a long poll can keep tokio from reading any socket.
 
-use std::{any::TypeId, fmt, marker::PhantomData, sync::Arc, time::Duration};
+use std::{
+    any::{TypeId, type_name},
+    fmt,
+    marker::PhantomData,
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -16,7 +22,7 @@ use crate::{
     compact::Order as _,
     declare::{self, DatumEncoder},
     rt,
-    schema::{Lengths, Plan, Schema, SchemaError},
+    schema::{FullSchema, Lengths, Plan, Schema, SchemaError},
     status::Verdict,
     wire,
 };
@@ -51,6 +57,8 @@ pub(super) struct MethodOptions {
     pub(super) hedge: Option<Duration>,
     pub(super) timeout: Option<Duration>,
     stated: Option<&'static str>,
+    /// Set if the method denies unknown arguments. Only such a method compiles the search for defaults.
+    request_defaults: Option<fn() -> Result<FullSchema, SchemaError>>,
 }
 
 impl MethodOptions {
@@ -77,6 +85,7 @@ impl<Req, Res> Method<Req, Res> {
             hedge: None,
             timeout: None,
             stated: None,
+            request_defaults: None,
         };
         Self {
             options,
@@ -112,6 +121,21 @@ impl<Req, Res> Method<Req, Res> {
         self
     }
 
+    /// Refuses a call that gives a value to an argument which the server does not know. By default, the server
+    /// ignores such an argument. Each field of the request counts as an argument, at any depth.
+    ///
+    /// The call goes to another server, or fails as [`Cause::Undecodable`]. Either side may declare this. A client
+    /// allows the argument's default. A server cannot know that default, and allows `None`, `false`, zero, a first
+    /// variant and empty values.
+    #[must_use]
+    pub const fn deny_unknown_arguments(mut self) -> Self
+    where
+        Req: Message,
+    {
+        self.options.request_defaults = Some(defaults::<Req>);
+        self
+    }
+
     /// States a version for types that cannot be traced. Only sides with the same version meet.
     #[must_use]
     pub const fn schema(mut self, version: &'static str) -> Self {
@@ -141,6 +165,10 @@ pub(super) struct Declaration {
     pub(super) signature: Signature,
     /// The written and the read type.
     pub(super) types: TypeId,
+    /// Whether the read type is a `Result`.
+    pub(super) reads_result: bool,
+    /// Set if the method denies unknown arguments.
+    pub(super) request_defaults: Option<Arc<FullSchema>>,
     encoder: Arc<DatumEncoder>,
     /// The schema of the type that this side reads.
     reads: Schema,
@@ -148,8 +176,11 @@ pub(super) struct Declaration {
 }
 
 /// The way in which one side reads the other side's values: by name with a plan, or else by position.
-#[derive(Clone, Debug)]
-pub(super) struct Reading(Option<Arc<Plan>>);
+#[derive(Clone, Debug, Default)]
+pub(super) struct Reading {
+    plan: Option<Arc<Plan>>,
+    denies_unknown: bool,
+}
 
 impl Declaration {
     /// Declares the side that writes `W` and reads `R`.
@@ -169,6 +200,8 @@ impl Declaration {
         }
         let refused = |error: SchemaError| format!("a type of `{name}` cannot be used: {error}");
         let writes = schema::<W>(&options).map_err(refused)?.with_aliases();
+        let reads = schema::<R>(&options).map_err(refused)?;
+        let defaults = options.request_defaults.filter(|_| !writes.is_stated());
         Ok(Self {
             options,
             signature: Signature {
@@ -180,7 +213,14 @@ impl Declaration {
             },
             types: TypeId::of::<(W, R)>(),
             encoder: DatumEncoder::of::<W>(writes.is_stated()).map_err(refused)?,
-            reads: schema::<R>(&options).map_err(refused)?,
+            // A stated schema has no types.
+            reads_result: reads.is_result()
+                || type_name::<R>().starts_with("core::result::Result<"),
+            request_defaults: defaults
+                .map(|find| find().map(Arc::new))
+                .transpose()
+                .map_err(refused)?,
+            reads,
             resolve: Schema::resolve::<R>,
         })
     }
@@ -231,9 +271,12 @@ impl Declaration {
         }
         let written = Self::written(other)?;
         match self.reads.with_aliases().difference(&written) {
-            None => Ok(Reading(None)),
+            None => Ok(Reading::default()),
             Some(difference) if self.reads.is_stated() || written.is_stated() => Err(difference),
-            Some(_) => (self.resolve)(&self.reads, &written).map(|it| Reading(Some(it.into()))),
+            Some(_) => (self.resolve)(&self.reads, &written).map(|it| Reading {
+                plan: Some(it.into()),
+                denies_unknown: false,
+            }),
         }
     }
 
@@ -260,14 +303,30 @@ impl Declaration {
 }
 
 impl Reading {
+    /// The plan, if it skips any field.
+    pub(super) fn skipping_plan(&self) -> Option<&Arc<Plan>> {
+        self.plan
+            .as_ref()
+            .filter(|it| it.unknown_fields().next().is_some())
+    }
+
+    /// Applies a server's rule for unknown arguments.
+    pub(super) fn of_requests(mut self, options: &MethodOptions) -> Self {
+        self.denies_unknown = options.request_defaults.is_some() && self.skipping_plan().is_some();
+        self
+    }
+
     /// Decodes a value of the read type. A failure has the given `outcome`.
     pub(super) async fn decode<R: Message>(
         &self,
         bytes: Bytes,
         outcome: Outcome,
     ) -> Result<R, Failure> {
-        let (is_large, plan) = (bytes.len() > LARGE, self.0.clone());
-        let decode = move || match plan {
+        let (is_large, reading) = (bytes.len() > LARGE, self.clone());
+        let decode = move || match reading.plan {
+            Some(plan) if reading.denies_unknown => plan
+                .check_unknown(&bytes, None)
+                .and_then(|()| plan.decode(&bytes)),
             Some(plan) => plan.decode(&bytes),
             None => wire::decode(&bytes).map_err(|error| error.to_string()),
         };
@@ -309,6 +368,14 @@ fn schema<T: Message>(options: &MethodOptions) -> Result<Schema, SchemaError> {
         Some(version) => declare::checked::<T>().map(|()| Schema::stated(options.name, version)),
         None => declare::traced::<T>(),
     }
+}
+
+fn defaults<T: Message>() -> Result<FullSchema, SchemaError> {
+    let encoder = DatumEncoder::of::<T>(false)?;
+    Ok(FullSchema::of::<T>(
+        &declare::traced::<T>()?,
+        encoder.rules(),
+    ))
 }
 
 /// Checks the name of a service or a method.

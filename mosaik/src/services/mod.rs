@@ -48,6 +48,7 @@ mod handle;
 mod history;
 mod method;
 mod node;
+mod offers;
 mod pipe;
 mod problems;
 mod proto;
@@ -56,6 +57,7 @@ mod server;
 mod status;
 mod tallies;
 mod tests;
+mod unknown;
 
 #[cfg(feature = "cli")]
 pub(crate) use client::DynamicMethod;

@@ -13,16 +13,19 @@ use super::{
     facts::{ClientFacts, MethodFacts, ServerFacts},
     history::Histories,
     method,
+    offers::Offers,
     pipe::Pipe,
     proto::{
         message::{Description, Hello, Opening, Signature, Welcome},
         revision::Revision,
     },
     server::{
+        pause::PAUSED,
         session::{self, Bindings},
         state::Server,
     },
     tallies::Tallies,
+    unknown::Warnings,
 };
 use crate::{
     compact::VecMap,
@@ -46,6 +49,8 @@ const SHUT_DOWN: &str = "the network has shut down";
 pub(super) struct Node {
     pub(super) mesh: Mesh,
     pub(super) tcp: TcpCarrier,
+    pub(super) offers: Arc<Offers>,
+    pub(super) warnings: Warnings,
     state: Mutex<State>,
     pub(super) served: Mutex<Tallies>,
     pub(super) called: Mutex<Tallies>,
@@ -57,11 +62,17 @@ pub(super) struct Node {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The servers that are announced.
+    /// The servers that are announced or paused.
     offered: VecMap<String, Arc<Server>>,
     /// All servers, including those that are closing or were refused.
     servers: Vec<Weak<Server>>,
     clients: Vec<Weak<dyn Calling>>,
+}
+
+impl State {
+    fn has(&self, server: &Arc<Server>) -> bool {
+        (self.offered.get(&server.config.name)).is_some_and(|it| Arc::ptr_eq(it, server))
+    }
 }
 
 /// A client, as its node sees it. The clients use the node, so the node cannot name their type.
@@ -93,6 +104,8 @@ impl Node {
         tcp: TcpCarrier,
     ) -> Arc<Self> {
         let node = Arc::new(Self {
+            offers: Offers::new(mesh.clone()),
+            warnings: Warnings::default(),
             mesh,
             tcp,
             state: Mutex::default(),
@@ -120,8 +133,7 @@ impl Node {
                 Err("this node serves it already: close that server first".into())
             }
             MAX_SERVERS.. => Err(format!("this node has {MAX_SERVERS} servers already")),
-            _ => (self.mesh.discovery.offer_service(name, rt::random_u64()))
-                .map_err(|it| it.to_string()),
+            _ => self.offers.add(name),
         });
         match announced {
             Ok(()) => drop(state.offered.insert(name.clone(), server.clone())),
@@ -150,14 +162,26 @@ impl Node {
     /// Withdraws the offer of a server.
     pub(super) fn withdraw(&self, server: &Arc<Server>) {
         let (mut state, name) = (lock(&self.state), &server.config.name);
-        if state
-            .offered
-            .get(name)
-            .is_some_and(|it| Arc::ptr_eq(it, server))
-        {
+        if state.has(server) {
             state.offered.remove(name);
             self.mesh.discovery.withdraw_service(name);
         }
+    }
+
+    /// Withdraws or renews the offer of a server that has not closed. A paused server keeps its name.
+    pub(super) fn set_paused(&self, server: &Arc<Server>, is_paused: bool) {
+        let (state, name) = (lock(&self.state), &server.config.name);
+        if !state.has(server) || server.pauses.is_paused() == is_paused {
+            return;
+        }
+        if is_paused {
+            self.mesh.discovery.withdraw_service(name);
+        } else if let Err(reason) = self.offers.add(name) {
+            warn!(service = name, reason, "the server stays paused");
+            return;
+        }
+        server.pauses.toggle();
+        server.status.send_modify(|it| it.is_paused = is_paused);
     }
 
     /// Closes all servers for good, in two stages. Each stage gives a server its grace period, but at most `limit`.
@@ -226,6 +250,12 @@ impl Node {
         Ok((near, methods))
     }
 
+    /// The methods of a server on this node.
+    pub(super) fn describe_local(&self, service: &str) -> Description {
+        let server = lock(&self.state).offered.get(service).cloned();
+        Ok(described(server.as_ref().ok_or("the server has closed")?))
+    }
+
     fn servers(&self) -> Vec<Arc<Server>> {
         let servers = lock(&self.state).servers.clone();
         servers.iter().filter_map(Weak::upgrade).collect()
@@ -240,6 +270,9 @@ impl Node {
             .offered
             .get(&hello.service)
             .ok_or("the server has closed")?;
+        if server.pauses.is_paused() {
+            return Err(PAUSED.into());
+        }
         Ok((server.clone(), server.sessions.token()))
     }
 
@@ -282,15 +315,14 @@ impl Node {
         halves: Halves,
     ) -> Result<(), LinkError> {
         let server = lock(&self.state).offered.get(service).cloned();
-        let described = async {
+        let description = async {
             let server = server.ok_or("the server has closed")?;
             let requirements = &server.config.requirements;
             requirements.admit(&self.mesh, connection).await?;
-            let handlers = server.config.handlers.iter();
-            Ok(handlers.map(|it| it.declaration.both_sides()).collect())
+            Ok(described(&server))
         };
         let link = Link::<Description, ()>::resume(halves, MAX_FRAME);
-        within(OPEN_TIMEOUT, link.tx.reply(&described.await)).await
+        within(OPEN_TIMEOUT, link.tx.reply(&description.await)).await
     }
 
     /// Answers a peer's `hello`, awaits its bulk lane, and starts the session.
@@ -333,6 +365,11 @@ impl Node {
             bulk.await.or(Err(LinkError::Truncated))
         };
         let (bulk, revision) = within(OPEN_TIMEOUT, opened).await?;
+        // A later client logs the warning itself.
+        if !revision.is_extended() {
+            self.warnings
+                .log(&hello.service, self.mesh.me, bindings.unknown_arguments());
+        }
         let pipe = Pipe::remote(
             &self.tcp,
             connection,
@@ -353,4 +390,9 @@ impl Node {
         );
         Ok(())
     }
+}
+
+fn described(server: &Server) -> Vec<(Signature, Signature)> {
+    let handlers = server.config.handlers.iter();
+    handlers.map(|it| it.declaration.both_sides()).collect()
 }

@@ -59,7 +59,21 @@ pub(super) fn of_methods(service: &str, methods: &[MethodFacts]) -> Vec<Problem>
             Extent::Part => subject.risk(format!("some {cause}"), remedy),
         }
     });
-    problems.collect()
+    let unknown = methods.iter().filter_map(|it| of_unknown(&subject, it));
+    problems.chain(unknown).collect()
+}
+
+fn of_unknown(service: &Subject, facts: &MethodFacts) -> Option<Problem> {
+    let names: Vec<_> = facts.unknown.iter().map(|it| format!("`{it}`")).collect();
+    (!names.is_empty()).then(|| {
+        let (method, names, server) = (facts.method, names.join(", "), facts.server.short());
+        service.risk(
+            format!(
+                "calls of `{method}` have arguments that server {server} does not know: {names}"
+            ),
+            "finish the deployment; a renamed argument keeps its old name with `#[serde(rename)]`",
+        )
+    })
 }
 
 fn words(trouble: Trouble) -> [&'static str; 3] {

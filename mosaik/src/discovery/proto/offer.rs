@@ -18,6 +18,8 @@ const NAME: &str = "mosaik/fence/ name/";
 pub(crate) const COMMAND: &str = "mosaik/fence/ command";
 /// A name has up to 256 bytes, and travels in the place of fingerprints.
 const NAME_PARTS: usize = 8;
+/// The byte after the instance of a service.
+const READINESS: usize = size_of::<u64>();
 
 /// Something that a node announces in its entry.
 #[derive(Clone, Debug)]
@@ -44,6 +46,8 @@ pub(crate) enum Offer<'a> {
     Service {
         name: &'a str,
         instance: u64,
+        /// Whether the node is ready. Older versions always announce that it is.
+        is_ready: bool,
     },
     Restore(RestoreStage),
     /// The node's name.
@@ -93,7 +97,14 @@ impl Offer<'_> {
                 epoch,
                 round,
             } => (ended_turn_name(topic), Some(padded(&[token, epoch, round]))),
-            Self::Service { name, instance } => (service_name(name), Some(padded(&[instance]))),
+            Self::Service {
+                name,
+                instance,
+                is_ready,
+            } => (
+                service_name(name),
+                Some(padded(&[instance, u64::from(!is_ready)])),
+            ),
             Self::Restore(stage) => (RESTORE.into(), Some(padded(&[stage as u64]))),
             Self::Name(name) => {
                 let parts = name_parts().zip(name.as_bytes().chunks(32));
@@ -148,6 +159,20 @@ pub(crate) fn number(offer: &TopicInfo) -> Option<u64> {
         .first_chunk()
         .copied()
         .map(u64::from_le_bytes)
+}
+
+/// The field `is_ready` of an encoded `Offer::Service`.
+pub(crate) fn is_ready(service: &TopicInfo) -> bool {
+    service.fingerprint.is_none_or(|it| it[READINESS] == 0)
+}
+
+/// Changes the field `is_ready`, if the offer is an encoded `Offer::Service`.
+pub(crate) fn set_ready(offer: &mut TopicInfo, is_ready: bool) {
+    if as_service(offer).is_some()
+        && let Some(bytes) = &mut offer.fingerprint
+    {
+        bytes[READINESS] = u8::from(!is_ready);
+    }
 }
 
 pub(crate) fn jobs_name(topic: &str) -> String {

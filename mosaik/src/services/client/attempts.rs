@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 
 use super::{
-    routes::{Choice, Routes, SHUT_DOWN, Target, Wish},
+    routes::{Choice, Routes, SHUT_DOWN, Target, Wish, is_ready},
     session::{Attempt, Session},
 };
 use crate::{
@@ -143,6 +143,7 @@ impl Request {
             running: Vec::new(),
             tried: Vec::new(),
             counted: 1,
+            is_refused: false,
             outcome: Outcome::DidNotRun,
             last: None,
         };
@@ -194,6 +195,8 @@ struct Attempts<'a> {
     tried: Vec<Arc<Session>>,
     /// The attempts that count against `MAX_ATTEMPTS`.
     counted: u32,
+    /// After a refusal, the attempts in flight may still answer, but no further attempt starts.
+    is_refused: bool,
     /// The greatest outcome of the attempts that have ended.
     outcome: Outcome,
     /// The failure of the last attempt that has ended.
@@ -266,7 +269,7 @@ impl Attempts<'_> {
         }
     }
 
-    async fn wait_for_server(&self) -> Result<Arc<Session>, Failure> {
+    async fn wait_for_server(&mut self) -> Result<Arc<Session>, Failure> {
         let mut changes = None;
         loop {
             // A cancelled token is always ready, so it may wake this loop only once.
@@ -276,7 +279,10 @@ impl Attempts<'_> {
                 _ if self.routes.tasks.is_cancelled() => {
                     return Err(Failure::not_run(Cause::ShutDown, SHUT_DOWN));
                 }
-                Choice::None if self.request.fail_fast => return Err(self.no_server()),
+                Choice::UnfitOwner(owner) => return Err(self.fail_at(owner)),
+                Choice::None if self.request.fail_fast || self.was_passed_on() => {
+                    return Err(self.no_server());
+                }
                 // A handler that waits here would be dropped at the end of the shutdown, without seeing an error.
                 Choice::None if self.routes.node.is_closed() => {
                     return Err(Failure::not_run(Cause::ShutDown, SHUT_DOWN));
@@ -296,6 +302,22 @@ impl Attempts<'_> {
         }
     }
 
+    /// The failure of a call that the owner of its key cannot take.
+    fn fail_at(&mut self, owner: Arc<Session>) -> Failure {
+        // An owner that has the method does not declare it idempotent, so the earlier failure stands.
+        let Err(why) = &owner.methods[self.request.method] else {
+            return self.no_server();
+        };
+        let detail = format!("the owner of the key cannot take the call: {why}");
+        self.tried.push(owner);
+        Failure::not_run(Cause::NoServer, detail)
+    }
+
+    /// Whether the last server has declined the call. The call then waits for no new server.
+    fn was_passed_on(&self) -> bool {
+        (self.last.as_ref()).is_some_and(|it| repeat::after(it, false) == Next::Pass)
+    }
+
     fn send(&mut self, session: Arc<Session>) -> Result<(), Failure> {
         let sent = session.send(
             self.request.method,
@@ -310,10 +332,17 @@ impl Attempts<'_> {
     /// Handles a failed attempt. Returns the failure if the call ends with it.
     async fn after(&mut self, mut failure: Failure, is_idempotent: bool) -> Result<(), Failure> {
         self.outcome = self.outcome.max(failure.outcome);
+        self.is_refused |= failure.cause == Cause::Refused;
         let continues = match repeat::after(&failure, is_idempotent) {
+            Next::Pass if !self.running.is_empty() => {
+                self.counted -= 1;
+                true
+            }
             _ if !self.running.is_empty() => true,
+            _ if self.is_refused => false,
             Next::Fail => false,
             Next::Move => true,
+            Next::Pass => matches!(self.request.target, Target::Any),
             Next::RepeatElsewhere if self.other_server().is_none() => false,
             Next::Repeat | Next::RepeatElsewhere => {
                 let is_allowed = self.count_repeat();
@@ -339,7 +368,7 @@ impl Attempts<'_> {
     fn hedge_delay(&self) -> Option<Duration> {
         let delay = self.routes.methods()[self.request.method].options.hedge?;
         let is_safe = self.running.iter().all(|it| it.agreed.is_idempotent);
-        (is_safe && self.counted < MAX_ATTEMPTS).then_some(delay)
+        (is_safe && !self.is_refused && self.counted < MAX_ATTEMPTS).then_some(delay)
     }
 
     fn hedge(&mut self) {
@@ -348,13 +377,19 @@ impl Attempts<'_> {
         {
             // The earlier attempts continue if this request cannot be sent.
             self.last = self.send(session).err();
+            self.counted -= u32::from(self.was_passed_on());
         }
     }
 
-    /// A server that is ready and was not tried. A call to one peer or to the owner of a key has none.
+    /// A connected server that was not tried. A call to one peer or to the owner of a key has none.
+    ///
+    /// A ready server that is busy or slow passes no call to a node that is not ready.
     fn other_server(&self) -> Option<Arc<Session>> {
+        let needs_ready = self.tried.last().is_some_and(|it| is_ready(it));
         match (self.request.target, self.routes.choose(self.wish())) {
-            (Target::Any, Choice::Session(session)) => Some(session),
+            (Target::Any, Choice::Session(session)) if is_ready(&session) || !needs_ready => {
+                Some(session)
+            }
             _ => None,
         }
     }

@@ -16,17 +16,19 @@ use crate::{
         node::OPEN_TIMEOUT,
         pipe::Pipe,
         proto::{
-            message::{Cause, Hello, Malformed, Opening, Signature, Welcome},
+            message::{Cause, Description, Hello, Malformed, Opening, Signature, Welcome},
             revision::Revision,
         },
+        unknown::Unknown,
     },
-    transport::{Link, LinkError, within},
+    transport::{Connection, Link, LinkError, within},
     wire::MAX_FRAME,
 };
 
 /// The delay before the next session with a server, unless its entry changes first.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 const REFUSES: &str = "the server refuses this node";
+const SEEMS_DEAD: &str = "the server has reset its sockets, and does not answer";
 
 /// Lists the servers that are known now, and follows the catalog from then on.
 pub(super) fn start(routes: &Arc<Routes>) {
@@ -46,6 +48,7 @@ pub(super) fn start(routes: &Arc<Routes>) {
                 else => pending().await,
             }
             supervisor.claim_servers();
+            supervisor.routes.refresh_readiness();
         }
     });
 }
@@ -139,8 +142,9 @@ async fn open(routes: &Arc<Routes>, peer: PeerId) -> Result<Arc<Session>, Route>
             Opened {
                 pipe,
                 methods,
+                described: routes.node.describe_local(&hello.service),
                 admission: None,
-                round_trip: Duration::ZERO,
+                connection: None,
             }
         }
         false => open_remote(routes, peer, hello).await?,
@@ -148,8 +152,11 @@ async fn open(routes: &Arc<Routes>, peer: PeerId) -> Result<Arc<Session>, Route>
     if opened.methods.len() != routes.methods().len() {
         return Err(Route::Unavailable(Malformed.to_string()));
     }
+    let described = opened.described.map_err(Route::Unavailable)?;
     let methods = routes.methods().iter().zip(opened.methods);
-    let methods = methods.map(|(own, other)| agree(own, &other?)).collect();
+    let methods = methods
+        .map(|(own, other)| agree(own, &other?, &described))
+        .collect();
     let (node, options) = (&routes.node, routes.methods().iter().map(|it| it.options));
     let histories = lock(&node.histories).get(&node.mesh, &routes.config.name, peer, options);
     let session = Arc::new(Session::new(
@@ -157,8 +164,9 @@ async fn open(routes: &Arc<Routes>, peer: PeerId) -> Result<Arc<Session>, Route>
         methods,
         histories,
         opened.pipe.outbox.clone(),
-        opened.round_trip,
+        (opened.connection.as_ref().and_then(Connection::rtt)).unwrap_or_default(),
     ));
+    report_unknown(routes, &session);
     let (running, mesh) = (RunningSession(session.clone()), routes.node.mesh.clone());
     routes.tasks.spawn(async move {
         let session = &running.0;
@@ -166,9 +174,17 @@ async fn open(routes: &Arc<Routes>, peer: PeerId) -> Result<Arc<Session>, Route>
             session.expel(mesh.lost(opened.admission).await.1);
             pending().await
         };
+        let probed = async {
+            if let Some(connection) = opened.connection {
+                connection.seems_dead().await;
+                session.suspect(SEEMS_DEAD.into());
+            }
+            pending().await
+        };
         tokio::select! {
             biased;
             () = session.drained() => {}
+            () = probed => {}
             () = watched => {}
             reason = opened.pipe.run(session.clone()) => match mesh.tasks.is_cancelled() {
                 true => {}
@@ -182,8 +198,11 @@ async fn open(routes: &Arc<Routes>, peer: PeerId) -> Result<Arc<Session>, Route>
 struct Opened {
     pipe: Pipe,
     methods: Vec<Result<Signature, String>>,
+    /// Read after the session has opened. If it describes a later server, the session takes no call anyway.
+    described: Description,
     admission: Option<Admission>,
-    round_trip: Duration,
+    /// A session within one node has no connection.
+    connection: Option<Connection>,
 }
 
 async fn open_remote(routes: &Routes, peer: PeerId, hello: Hello) -> Result<Opened, Route> {
@@ -211,22 +230,62 @@ async fn open_remote(routes: &Routes, peer: PeerId, hello: Hello) -> Result<Open
     };
     let bulk = within(OPEN_TIMEOUT, request(Opening::bulk(session))).await;
     let lanes = [main, bulk.map_err(failed)?].map(Link::into_halves);
+    let described = describe(&connection, &routes.config.name)
+        .await
+        .map_err(failed)?;
     let revision = Revision::of_session(session);
     Ok(Opened {
         pipe: Pipe::remote(&routes.node.tcp, &connection, lanes, revision, &mesh.tasks),
         methods,
         admission,
-        round_trip: connection.rtt().unwrap_or_default(),
+        described,
+        connection: Some(connection.clone()),
     })
 }
 
-fn agree(own: &Declaration, other: &Signature) -> Result<Agreed, String> {
+/// Asks a server for its methods. Unlike a `Welcome`, the answer has the types that the server reads.
+pub(super) async fn describe(
+    connection: &Connection,
+    service: &str,
+) -> Result<Description, LinkError> {
+    let opening = Opening::Describe {
+        service: service.into(),
+    };
+    let asked = within(OPEN_TIMEOUT, async {
+        let link = Link::<Opening, Description>::request(connection, MAX_FRAME, &opening);
+        link.await?.rx.answer().await
+    });
+    asked.await
+}
+
+fn agree(
+    own: &Declaration,
+    other: &Signature,
+    described: &[(Signature, Signature)],
+) -> Result<Agreed, String> {
+    let expected = described.iter().find(|it| it.0.name == other.name);
+    let (expected, _) = expected.ok_or("the server lacks this method")?;
     let reading = own.reading(other);
     Ok(Agreed {
         reading: reading.map_err(|why| format!("the client cannot read the answer: {why}"))?,
         is_stream: other.is_stream,
         is_idempotent: own.signature.is_idempotent && other.is_idempotent,
+        is_result: own.reads_result,
+        unknown: Unknown::find(own, expected)?.map(Arc::new),
     })
+}
+
+fn report_unknown(routes: &Routes, session: &Session) {
+    for (agreed, history) in session.methods.iter().zip(&session.histories) {
+        if let Some(unknown) = agreed.as_ref().ok().and_then(|it| it.unknown.as_ref()) {
+            history.note_unknown(&unknown.plan);
+            (routes.node.warnings).log(
+                &routes.config.name,
+                session.peer,
+                unknown.plan.unknown_fields(),
+            );
+        }
+    }
 }
 
 /// Fails the calls of a session whose task is cancelled.

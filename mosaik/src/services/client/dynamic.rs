@@ -17,14 +17,9 @@ use crate::{
     id::PeerId,
     schema::Schema,
     services::{
-        error::CallError,
-        method::Declaration,
-        node::{Node, OPEN_TIMEOUT},
-        proto::message::{Description, Opening, Signature},
+        error::CallError, method::Declaration, node::Node, proto::message::Signature,
         requirements::Requirements,
     },
-    transport::{Link, within},
-    wire::MAX_FRAME,
 };
 
 /// A method as a server describes it.
@@ -48,13 +43,7 @@ impl DynamicMethod {
     ) -> Result<Vec<Self>, String> {
         let connection = node.mesh.connect(&server).await;
         let connection = connection.map_err(|error| format!("it cannot be reached: {error}"))?;
-        let opening = Opening::Describe {
-            service: service.into(),
-        };
-        let asked = within(OPEN_TIMEOUT, async {
-            let link = Link::<Opening, Description>::request(&connection, MAX_FRAME, &opening);
-            link.await?.rx.answer().await
-        });
+        let asked = connect::describe(&connection, service);
         let methods = asked.await.map_err(|error| error.to_string())??;
         let method = |(signature, answer): (Signature, Signature)| {
             Ok(Self {

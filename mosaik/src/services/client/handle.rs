@@ -260,6 +260,8 @@ impl<M> Client<M> {
     /// Clients that reach the same servers choose the same owner for the same text. A key moves only when its
     /// owner leaves or cannot be reached, or when a new server takes it. So two servers can get calls for one key
     /// at the same time.
+    ///
+    /// A key has one owner for all methods. A call that the owner cannot take fails.
     #[must_use]
     pub fn by_key(&self, key: impl fmt::Display) -> Self {
         let mut hash = [0; 8];

@@ -78,6 +78,8 @@ pub(super) struct Wish<'a> {
 #[derive(Debug)]
 pub(super) enum Choice {
     Session(Arc<Session>),
+    /// The owner of the key cannot take the call.
+    UnfitOwner(Arc<Session>),
     /// A session that may fit is being opened.
     Connecting,
     None,
@@ -126,6 +128,7 @@ impl Routes {
             if self.tasks.is_cancelled() {
                 routes.clear();
             }
+            self.copy_readiness(routes);
             let servers = |method| {
                 routes
                     .values()
@@ -135,39 +138,91 @@ impl Routes {
             let peers = (0..self.methods().len()).map(servers).min().unwrap_or(0);
             self.status.send_replace(Status {
                 is_online: peers > 0,
+                is_paused: false,
                 peers,
             });
         });
     }
 
+    /// Copies the readiness of the servers from the catalog to their sessions, where a call reads it without a lock.
+    pub(super) fn refresh_readiness(&self) {
+        self.by_peer
+            .send_if_modified(|routes| self.copy_readiness(routes));
+    }
+
+    /// Returns whether any session has changed.
+    fn copy_readiness(&self, routes: &VecMap<PeerId, Route>) -> bool {
+        let mut has_changed = false;
+        for session in routes.values().filter_map(Route::session) {
+            // A session can outlast a gap in the catalog.
+            if let Some(is_ready) = self.announced_readiness(&session.peer) {
+                has_changed |= session.is_ready.swap(is_ready, Ordering::Relaxed) != is_ready;
+            }
+        }
+        has_changed
+    }
+
+    fn announced_readiness(&self, peer: &PeerId) -> Option<bool> {
+        let mesh = &self.node.mesh;
+        let entry = match *peer == mesh.me {
+            true => mesh.discovery.me(),
+            false => mesh.entry(peer)?,
+        };
+        Some(entry.is_ready_for(&self.config.name))
+    }
+
     pub(super) fn choose(&self, wish: Wish<'_>) -> Choice {
         let routes = self.by_peer.borrow();
-        let usable = routes.iter().filter(|(_, route)| route.may_serve(wish));
         let route = match wish.target {
+            Target::Any => return self.choose_any(&routes, wish),
             Target::Peer(peer) => routes.get(&peer).filter(|it| it.may_serve(wish)),
-            // Rendezvous hashing. A server that is still connecting keeps its keys, so all clients agree.
-            Target::Key(key) => usable
+            // Rendezvous hashing, whatever the method. A server that is still connecting keeps its keys, so all
+            // clients agree. A call by key continues only if its earlier sessions have closed.
+            Target::Key(key) => (routes.iter())
+                .filter(|(_, route)| route.is_untried(wish))
                 .max_by_key(|(peer, _)| rank(key, peer))
                 .map(|it| it.1),
-            Target::Any => {
-                let mut usable = usable.map(|it| it.1);
-                match self.better_of_two(usable.clone().filter_map(Route::session)) {
-                    Some(session) => return Choice::Session(session.clone()),
-                    None => usable.next(),
-                }
-            }
         };
         match route {
-            Some(Route::Ready(session)) => Choice::Session(session.clone()),
+            Some(Route::Ready(session)) if fits(session, wish) => Choice::Session(session.clone()),
+            Some(Route::Ready(session)) => Choice::UnfitOwner(session.clone()),
             Some(_) => Choice::Connecting,
             None => Choice::None,
         }
     }
 
-    /// Draws two sessions, and returns the session with the lower cost.
+    /// A node that is not ready is chosen only if no ready node may serve the call.
+    fn choose_any(&self, routes: &VecMap<PeerId, Route>, wish: Wish<'_>) -> Choice {
+        let sessions = routes
+            .values()
+            .filter(|it| it.may_serve(wish))
+            .filter_map(Route::session);
+        if let Some(session) =
+            self.better_of_two(sessions.clone().filter(|it| is_ready(it)), wish.method)
+        {
+            return Choice::Session(session.clone());
+        }
+        let mut connecting = routes
+            .iter()
+            .filter(|(_, it)| matches!(it, Route::Connecting));
+        if connecting
+            .clone()
+            .any(|(peer, _)| self.announced_readiness(peer) == Some(true))
+        {
+            return Choice::Connecting;
+        }
+        match self.better_of_two(sessions, wish.method) {
+            Some(session) => Choice::Session(session.clone()),
+            None if connecting.next().is_some() => Choice::Connecting,
+            None => Choice::None,
+        }
+    }
+
+    /// Draws two sessions, and returns the session with the better rating.
     fn better_of_two<'a>(
         &self,
         mut sessions: impl Iterator<Item = &'a Arc<Session>> + Clone,
+        method: usize,
     ) -> Option<&'a Arc<Session>> {
         let count = sessions.clone().count();
         if count < 2 {
@@ -181,7 +236,8 @@ impl Routes {
             sessions.nth(second)?,
             rt::now(),
         );
-        Some(if second.cost(now) < first.cost(now) {
+        let ratings = [first, second].map(|it| it.rating(method, now));
+        Some(if ratings[1].beats(ratings[0], random >> 24) {
             second
         } else {
             first
@@ -306,11 +362,12 @@ impl Route {
             Self::Unavailable(why) | Self::Denied(why) | Self::Excluded(why) => {
                 RouteFacts::NotAsked(why.clone())
             }
-            Self::Ready(_) => {
+            Self::Ready(session) => {
                 let names = methods.iter().map(|it| it.options.name).enumerate();
                 let unfit =
                     names.filter_map(|(at, name)| Some((name, self.obstacle(at)?.1.into())));
                 RouteFacts::Ready {
+                    is_node_ready: is_ready(session),
                     unfit: unfit.collect(),
                 }
             }
@@ -335,13 +392,26 @@ impl Route {
     }
 
     fn may_serve(&self, wish: Wish<'_>) -> bool {
-        let Self::Ready(session) = self else {
-            return matches!(self, Self::Connecting);
-        };
-        let agreed = session.methods[wish.method].as_ref();
-        agreed.is_ok_and(|it| it.is_idempotent || !wish.needs_idempotent)
-            && !wish.tried.iter().any(|it| Arc::ptr_eq(it, session))
+        self.is_untried(wish) && self.session().is_none_or(|it| fits(it, wish))
     }
+
+    /// Whether the route has or is opening a session that the call has not used.
+    fn is_untried(&self, wish: Wish<'_>) -> bool {
+        match self {
+            Self::Ready(session) => !wish.tried.iter().any(|it| Arc::ptr_eq(it, session)),
+            route => matches!(route, Self::Connecting),
+        }
+    }
+}
+
+fn fits(session: &Session, wish: Wish<'_>) -> bool {
+    let agreed = session.methods[wish.method].as_ref();
+    agreed.is_ok_and(|it| it.is_idempotent || !wish.needs_idempotent)
+}
+
+/// Whether the server's node is ready. Changes only under the write lock of the routes.
+pub(super) fn is_ready(session: &Session) -> bool {
+    session.is_ready.load(Ordering::Relaxed)
 }
 
 /// The rank of a server for a key. All versions must compute it alike.

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::AtomicBool},
     task::{Context, Poll, Waker},
     time::Duration,
 };
@@ -19,11 +19,12 @@ use crate::{
         pipe::{MAX_BACKLOG, Outbox, Recipient},
         proto::{
             frame::{COPIED, LARGE},
-            load::Load,
+            load::{Load, Rating},
             message::{
                 Cause, Failure, Malformed, Outcome, STREAM_WINDOW, ToClient, ToServer, item_cost,
             },
         },
+        unknown::Unknown,
     },
     status::Verdict,
     trace::TraceContext,
@@ -39,6 +40,9 @@ pub(super) struct Agreed {
     pub(super) is_stream: bool,
     /// Whether both sides declare the method idempotent.
     pub(super) is_idempotent: bool,
+    /// Whether the answers are `Result`s.
+    pub(super) is_result: bool,
+    pub(super) unknown: Option<Arc<Unknown>>,
 }
 
 #[derive(Debug)]
@@ -48,6 +52,8 @@ pub(super) struct Session {
     pub(super) methods: Vec<Result<Agreed, String>>,
     /// One history for each method of the client.
     pub(super) histories: Vec<Arc<History>>,
+    /// Whether the server's node is ready, according to the catalog.
+    pub(super) is_ready: AtomicBool,
     outbox: Arc<Outbox>,
     began: Instant,
     state: Mutex<State>,
@@ -64,7 +70,8 @@ struct State {
     open: usize,
     /// Why the session takes no further call.
     closing: Option<String>,
-    load: Load,
+    /// One load for each method of the client.
+    loads: Vec<Load>,
 }
 
 /// The messages that have arrived for one attempt.
@@ -99,12 +106,13 @@ impl Session {
             inboxes: BTreeMap::new(),
             open: 0,
             closing: None,
-            load: Load::new(round_trip),
+            loads: vec![Load::new(round_trip); methods.len()],
         };
         Self {
             peer,
             methods,
             histories,
+            is_ready: true.into(),
             outbox,
             began: rt::now(),
             state: Mutex::new(state),
@@ -117,9 +125,8 @@ impl Session {
         self.outbox.revision.is_extended()
     }
 
-    /// See [`Load::cost`].
-    pub(super) fn cost(&self, now: Instant) -> f64 {
-        lock(&self.state).load.cost(now.duration_since(self.began))
+    pub(super) fn rating(&self, method: usize, now: Instant) -> Rating {
+        lock(&self.state).loads[method].rating(now.duration_since(self.began))
     }
 
     /// Sends a request for a method that both sides have agreed on.
@@ -132,6 +139,9 @@ impl Session {
     ) -> Result<Attempt, Failure> {
         let agreed = self.methods[method].clone();
         let agreed = agreed.map_err(|why| Failure::not_run(Cause::NoServer, why))?;
+        if let Some(unknown) = &agreed.unknown {
+            unknown.check(&payload)?;
+        }
         let (is_large, lane, now) = (
             payload.len() > LARGE,
             self.outbox.lane_for(payload.len()),
@@ -160,7 +170,7 @@ impl Session {
         state.next_id += 1;
         state.open += 1;
         state.inboxes.insert(id, inbox);
-        state.load.sent(sent_at);
+        state.loads[method].sent(sent_at);
         let timeout_micros = deadline.saturating_duration_since(now).as_micros() as u64;
         let method = method as u32;
         let call = match trace {
@@ -193,6 +203,15 @@ impl Session {
     /// Closes the session, and fails its open streams.
     pub(super) fn expel(&self, reason: String) {
         self.fail(Cause::Closing, reason, |inbox| inbox.is_stream);
+    }
+
+    /// Closes the session, and fails the calls that can be repeated. The other calls wait, because the server may live.
+    pub(super) fn suspect(&self, reason: String) {
+        self.fail(Cause::Disconnected, reason, |inbox| {
+            let agreed = self.methods[inbox.method].as_ref();
+            inbox.sent_at.is_some() && agreed.is_ok_and(|it| it.is_idempotent)
+        });
+        self.histories.iter().for_each(|it| it.forget_failures());
     }
 
     /// Closes the session, and fails all its calls.
@@ -262,16 +281,40 @@ impl Session {
             let now = self.began.elapsed();
             let sample = inbox.ending.as_ref().map_or(Verdict::Ok.into(), Sample::of);
             self.record(inbox.method, sample, state.closing.is_some(), sent_at, now);
-            match &inbox.ending {
-                Some(Err(_)) => state.load.failed(now),
-                _ => state.load.answered(now, now.saturating_sub(sent_at)),
-            }
+            self.rate(
+                &mut state.loads[inbox.method],
+                inbox,
+                now,
+                now.saturating_sub(sent_at),
+            );
         }
         let (waker, has_ended) = (inbox.waker.take(), inbox.ending.is_some());
         if has_ended {
             self.count_ending(state);
         }
         waker.into_iter().for_each(Waker::wake);
+    }
+
+    /// Counts the first message of an attempt in the load of its method.
+    fn rate(&self, load: &mut Load, inbox: &Inbox, now: Duration, took: Duration) {
+        let answer = match &inbox.ending {
+            None => inbox.items.front(),
+            Some(Ok(answer)) => answer.as_ref(),
+            Some(Err(failure)) => {
+                return match (failure.cause, failure.outcome) {
+                    (Cause::Undecodable | Cause::TooLarge, Outcome::DidNotRun) => load.skipped(now),
+                    (Cause::Refused, _) => load.erred(now, took),
+                    _ => load.failed(now),
+                };
+            }
+        };
+        let is_result = self.methods[inbox.method]
+            .as_ref()
+            .is_ok_and(|it| it.is_result);
+        match is_result && answer.is_some_and(|it| it.first() == Some(&1)) {
+            true => load.erred(now, took),
+            false => load.answered(now, took),
+        }
     }
 
     fn record(
@@ -395,7 +438,7 @@ impl Attempt {
                         sent_at,
                         now,
                     );
-                    state.load.abandoned(now, now.saturating_sub(sent_at));
+                    state.loads[inbox.method].abandoned(now, now.saturating_sub(sent_at));
                 }
                 session.count_ending(&mut state);
                 session.cancel(self.id, &inbox)

@@ -1,4 +1,4 @@
-//! A client's estimate of the load of one server: the peak EWMA of its latency, times its calls in flight.
+//! A client's estimate of the load of one method at one server: the peak EWMA of its latency, times its calls in flight.
 //!
 //! The method is that of Finagle's load balancer. All times count from the start of the session.
 
@@ -10,6 +10,14 @@ const DECAY: f64 = 1.0;
 const LEAST: f64 = 0.000_05;
 /// The least and the greatest latency that a failure counts as, in seconds.
 const PENALTY: (f64, f64) = (0.1, 3600.0);
+/// The weight of an answer in the share of answers that are no `Err`.
+const ANSWER_WEIGHT: f64 = 0.125;
+/// Below this share of answers that are no `Err`, the latency of a server means nothing.
+const LEAST_SHARE: f64 = 0.25;
+/// Such a server still wins one of this many comparisons, so that its recovery is noticed.
+const TRIALS: u64 = 4;
+/// A server is overdue once it has been silent for this many times its latency.
+const OVERDUE: f64 = 4.0;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Load {
@@ -18,6 +26,35 @@ pub(crate) struct Load {
     /// The time of the last sample, or of the first call after an idle period.
     updated: Duration,
     in_flight: u32,
+    /// The latency of the last answer that was no `Err`, in seconds.
+    usual: f64,
+    /// The share of recent answers that were no `Err`.
+    share: f64,
+    /// Whether the last call has ended without an answer.
+    has_failed: bool,
+}
+
+/// A load at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rating {
+    cost: f64,
+    /// Whether most answers are an `Err`.
+    errs: bool,
+    /// Whether the server answers at its usual pace.
+    is_responsive: bool,
+}
+
+impl Rating {
+    /// Whether this server gets a call in place of `other`.
+    pub(crate) fn beats(self, other: Self, random: u64) -> bool {
+        let is_trial = random.is_multiple_of(TRIALS);
+        // An `Err` may be the right answer, so it drives no calls to a server that hangs or fails.
+        match (self.errs, other.errs) {
+            (true, false) if other.is_responsive && !is_trial => false,
+            (false, true) if self.is_responsive && !is_trial => true,
+            _ => self.cost < other.cost,
+        }
+    }
 }
 
 impl Load {
@@ -26,12 +63,27 @@ impl Load {
             latency: round_trip.as_secs_f64(),
             updated: Duration::ZERO,
             in_flight: 0,
+            usual: 0.0,
+            share: 1.0,
+            has_failed: false,
         }
     }
 
-    /// The lower the cost, the sooner an answer is expected.
-    pub(crate) fn cost(&self, now: Duration) -> f64 {
-        self.latency_at(now).max(LEAST) * f64::from(self.in_flight + 1)
+    pub(crate) fn rating(&self, now: Duration) -> Rating {
+        let silence = now.saturating_sub(self.updated).as_secs_f64();
+        let is_overdue = self.in_flight > 0 && silence > OVERDUE * self.latency.max(self.usual);
+        Rating {
+            cost: self.cost(now),
+            errs: self.share < LEAST_SHARE,
+            is_responsive: !self.has_failed && !is_overdue,
+        }
+    }
+
+    /// The lower the cost, the sooner an answer is expected. The share makes up for quick `Err`s, which are hardly
+    /// ever in flight.
+    fn cost(&self, now: Duration) -> f64 {
+        (self.latency_at(now) / self.share.max(LEAST_SHARE)).max(LEAST)
+            * f64::from(self.in_flight + 1)
     }
 
     pub(crate) fn sent(&mut self, now: Duration) {
@@ -43,19 +95,35 @@ impl Load {
 
     pub(crate) fn answered(&mut self, now: Duration, took: Duration) {
         let (sample, weight) = (took.as_secs_f64(), self.weight(now));
+        (self.usual, self.has_failed) = (sample, false);
+        self.share += (1.0 - self.share) * ANSWER_WEIGHT;
         self.end(
             now,
             sample.max(self.latency * weight + sample * (1.0 - weight)),
         );
     }
 
+    /// The application has answered with an `Err`, or has refused the call. That never lowers the latency.
+    pub(crate) fn erred(&mut self, now: Duration, took: Duration) {
+        self.has_failed = false;
+        self.share *= 1.0 - ANSWER_WEIGHT;
+        self.end(now, self.latency.max(self.usual).max(took.as_secs_f64()));
+    }
+
+    /// The server cannot read this request, which says nothing about other requests.
+    pub(crate) fn skipped(&mut self, now: Duration) {
+        self.end(now, self.latency);
+    }
+
     /// Each failure multiplies the latency, so a server that fails fast soon costs more than any other.
     pub(crate) fn failed(&mut self, now: Duration) {
+        self.has_failed = true;
         self.end(now, (self.latency * 4.0).clamp(PENALTY.0, PENALTY.1));
     }
 
     /// The caller gave up, so the latency is at least `waited`.
     pub(crate) fn abandoned(&mut self, now: Duration, waited: Duration) {
+        self.has_failed |= waited.as_secs_f64() > OVERDUE * self.usual;
         self.end(now, self.latency.max(waited.as_secs_f64()));
     }
 
@@ -90,6 +158,23 @@ mod tests {
         failing.failed(MS);
         assert!(failing.cost(MS * 2) > 50.0 * healthy);
         assert!(failing.cost(MS * 6000) < healthy);
+    }
+
+    #[test]
+    fn erring_server_yields_only_to_responsive_server() {
+        let (mut erring, mut other) = (Load::new(MS), Load::new(MS));
+        other.sent(Duration::ZERO);
+        other.answered(MS * 20, MS * 20);
+        other.sent(MS * 20);
+        for _ in 0..20 {
+            erring.sent(MS * 20);
+            erring.erred(MS * 20, Duration::ZERO);
+        }
+        let wins = [30, 500].map(|now| {
+            let [erring, other] = [erring, other].map(|it| it.rating(MS * now));
+            (0..100).filter(|it| erring.beats(other, *it)).count()
+        });
+        assert_eq!(wins, [25, 100]);
     }
 
     #[test]

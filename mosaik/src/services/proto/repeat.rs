@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::message::{Cause, Failure, Outcome};
 
-/// The most attempts of one call. An attempt that ends in [`Next::Move`] does not count.
+/// The most attempts of one call. An attempt that ends in [`Next::Move`] or [`Next::Pass`] does not count.
 pub(crate) const MAX_ATTEMPTS: u32 = 3;
 /// The repeats that each call adds to the budget.
 const PER_CALL: f64 = 0.2;
@@ -20,6 +20,8 @@ pub(crate) enum Next {
     Fail,
     /// Send the call again at no cost. The session takes no further call, so moves cannot multiply the load.
     Move,
+    /// Ask another server at no cost, if one is left. This server cannot take the call, whatever its load.
+    Pass,
     /// Repeat the call if another server is ready now.
     RepeatElsewhere,
     /// Repeat the call, and wait for a server if none is ready.
@@ -33,7 +35,10 @@ pub(crate) fn after(failure: &Failure, is_idempotent: bool) -> Next {
         _ if has_run && !is_idempotent => Next::Fail,
         Cause::Closing | Cause::Disconnected if has_run => Next::Repeat,
         Cause::Closing | Cause::Disconnected => Next::Move,
-        Cause::Busy | Cause::Undecodable | Cause::Panicked => Next::RepeatElsewhere,
+        Cause::Unavailable | Cause::Undecodable | Cause::TooLarge if !has_run => Next::Pass,
+        Cause::Busy | Cause::Unavailable | Cause::Undecodable | Cause::Panicked => {
+            Next::RepeatElsewhere
+        }
         _ => Next::Fail,
     }
 }
@@ -79,6 +84,8 @@ mod tests {
         let table = [
             (Outcome::DidNotRun, Cause::Closing, [Next::Move; 2]),
             (Outcome::DidNotRun, Cause::Busy, [Next::RepeatElsewhere; 2]),
+            (Outcome::DidNotRun, Cause::Unavailable, [Next::Pass; 2]),
+            (Outcome::DidNotRun, Cause::Refused, [Next::Fail; 2]),
             (Outcome::DidNotRun, Cause::TimedOut, [Next::Fail; 2]),
             (
                 Outcome::MayHaveRun,

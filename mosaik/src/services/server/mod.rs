@@ -6,6 +6,7 @@
 
 mod caller;
 pub(super) mod handler;
+pub(super) mod pause;
 pub(super) mod session;
 pub(super) mod state;
 

@@ -17,6 +17,7 @@ use tracing::debug;
 use super::{
     caller::Caller,
     handler::{Ending, Handler, Payload, Request},
+    pause::{PAUSED, Period},
     state::{Job, ReplyTo, Server},
 };
 use crate::{
@@ -59,14 +60,28 @@ impl Bindings {
             let handler = handlers.find(|it| it.declaration.signature.name == wanted.name);
             let handler = handler.ok_or("the server lacks this method")?.clone();
             let reading = handler.declaration.reading(wanted);
+            let reading =
+                reading.map_err(|why| format!("the server cannot read the request: {why}"))?;
+            if let Some(plan) = reading.skipping_plan() {
+                handler.history.note_unknown(plan);
+            }
             Ok(Binding {
-                reading: reading
-                    .map_err(|why| format!("the server cannot read the request: {why}"))?,
+                reading: reading.of_requests(&handler.declaration.options),
                 handler,
                 has_large_answers: false.into(),
             })
         };
         Self(hello.methods.iter().map(bind).collect())
+    }
+
+    /// The client's arguments that the server does not know.
+    pub(crate) fn unknown_arguments(&self) -> impl Iterator<Item = &str> {
+        let plans = self
+            .0
+            .iter()
+            .flatten()
+            .filter_map(|it| it.reading.skipping_plan());
+        plans.flat_map(|it| it.unknown_fields())
     }
 
     /// The methods of a `Welcome`.
@@ -93,6 +108,7 @@ pub(crate) fn spawn(
         server: server.clone(),
         peer,
         is_local: expelled.is_none(),
+        period: server.pauses.period(),
         bindings,
         outbox: pipe.outbox.clone(),
         calls: Mutex::default(),
@@ -103,9 +119,15 @@ pub(crate) fn spawn(
             session.close(closing(&session.server, expelled).await);
             pending().await
         };
+        let paused = async {
+            session.server.pauses.ended(session.period).await;
+            session.refuse_calls(PAUSED.into());
+            pending().await
+        };
         let reason = tokio::select! {
             biased;
             reason = closed => reason,
+            reason = paused => reason,
             reason = pipe.run(session.clone()) => reason,
         };
         debug!(peer = %peer.short(), reason, "a session has ended");
@@ -146,6 +168,7 @@ struct Session {
     server: Arc<Server>,
     peer: PeerId,
     is_local: bool,
+    period: Period,
     bindings: Bindings,
     outbox: Arc<Outbox>,
     calls: Mutex<Calls>,
@@ -235,7 +258,8 @@ impl Session {
             return Err(Malformed);
         }
         calls.open.insert(id, caller.clone());
-        Ok(calls.closing.clone())
+        let is_paused = self.server.pauses.has_ended(self.period);
+        Ok((calls.closing.clone()).or_else(|| is_paused.then(|| PAUSED.into())))
     }
 
     fn span(&self, parent: &TraceContext, binding: &Binding) -> RpcSpan {
@@ -262,11 +286,15 @@ impl Session {
 
     /// Refuses further and queued calls, and ends the open streams.
     fn close(&self, reason: String) {
-        let mut calls = lock(&self.calls);
-        calls.closing = Some(reason.clone());
+        self.refuse_calls(reason);
+        let calls = lock(&self.calls);
         let streams = calls.open.values().filter(|it| it.deadline().is_none());
         streams.for_each(Caller::cancel);
-        drop(calls);
+    }
+
+    /// Refuses further and queued calls.
+    fn refuse_calls(&self, reason: String) {
+        lock(&self.calls).closing = Some(reason.clone());
         self.server.refuse_queued(self.peer, &reason);
         (self.outbox.main).push(0, &ToClient::Closing { reason }, Bytes::new(), false);
     }

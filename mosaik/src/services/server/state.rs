@@ -14,6 +14,7 @@ use tracing::warn;
 use super::{
     caller::{Caller, Stage},
     handler::{Ending, Handler, Request},
+    pause::{PAUSED, Pauses},
 };
 use crate::{
     compact::Order as _,
@@ -54,6 +55,7 @@ pub(crate) struct Config {
 pub(crate) struct Server {
     pub(crate) config: Config,
     pub(crate) status: watch::Sender<Status>,
+    pub(crate) pauses: Pauses,
     /// Whether the node's own clients are still served. They are served for longer when the network shuts down.
     pub(super) serves_own_node: watch::Sender<bool>,
     /// Counts the calls that began while the server was online, without streams.
@@ -99,8 +101,9 @@ impl Server {
             config,
             status: watch::Sender::new(Status {
                 is_online: true,
-                peers: 0,
+                ..Status::default()
             }),
+            pauses: Pauses::default(),
             serves_own_node: watch::Sender::new(true),
             calls_before_closing: TaskTracker::new(),
             sessions: work.child(),
@@ -181,12 +184,13 @@ impl Server {
 
     pub(crate) fn facts(&self) -> ServerFacts {
         let [running, queued, streams] = self.counts();
-        let Status { is_online, peers } = *self.status.borrow();
+        let status = *self.status.borrow();
         ServerFacts {
             service: self.config.name.clone(),
-            is_online,
-            closed: lock(&self.closed).clone(),
-            clients: peers,
+            is_online: status.takes_calls(),
+            closed: (lock(&self.closed).clone())
+                .or_else(|| status.is_paused.then(|| PAUSED.into())),
+            clients: status.peers,
             running,
             queued,
             streams,

@@ -8,6 +8,7 @@ mod collections;
 mod dht;
 mod groups;
 mod handover;
+mod killed_server;
 mod network;
 mod processes;
 mod services;

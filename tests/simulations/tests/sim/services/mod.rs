@@ -1,10 +1,13 @@
 //! Services under faults, under load, and across versions.
 
+mod arguments;
+mod choice;
 mod endings;
 mod faults;
 mod health;
 mod load;
 mod outcomes;
+mod owners;
 mod versions;
 
 use std::{

@@ -1,0 +1,126 @@
+//! Requests with arguments and variants that some servers do not know.
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    choice::{nodes, until},
+    *,
+};
+
+#[derive(Serialize, Deserialize)]
+enum OldLeg {
+    Spot { size: u64 },
+}
+
+#[derive(Serialize, Deserialize)]
+enum Leg {
+    Future,
+    Spot { limit: Option<u64>, size: u64 },
+}
+
+struct OldDesk;
+
+#[mosaik::service(name = "desk")]
+impl OldDesk {
+    #[call]
+    fn buy(&self, _legs: Vec<OldLeg>) {}
+
+    #[call]
+    fn strict_client(&self, _legs: Vec<OldLeg>) {}
+
+    #[call(deny_unknown_arguments)]
+    fn strict_server(&self, _legs: Vec<OldLeg>) {}
+}
+
+struct Desk;
+
+#[mosaik::service(name = "desk")]
+impl Desk {
+    #[call]
+    fn buy(&self, _legs: Vec<Leg>, #[serde(default)] _dry_run: bool) {}
+
+    #[call(deny_unknown_arguments)]
+    fn strict_client(&self, _legs: Vec<Leg>, #[serde(default = "yes")] _commit: bool) {}
+
+    #[call]
+    fn strict_server(&self, _legs: Vec<Leg>, #[serde(default)] _dry_run: bool) {}
+}
+
+fn yes() -> bool {
+    true
+}
+
+fn legs(limit: Option<u64>) -> Vec<Leg> {
+    [None, limit]
+        .map(|limit| Leg::Spot { limit, size: 300 })
+        .into()
+}
+
+#[test]
+fn unknown_argument_is_named_until_its_client_ends() {
+    simulate(async |world| {
+        let nodes = nodes(world, 2).await;
+        let (serving, desk) = (OldDesk.serve(&nodes[0]), Desk::client(&nodes[1]));
+        assert_eq!(desk.buy(legs(Some(1)), true).await, Ok(()));
+        let reports = [desk.explain(), serving.explain()].map(|it| it.to_string());
+        for text in nodes
+            .iter()
+            .map(|it| it.health().to_string())
+            .chain(reports)
+        {
+            assert!(
+                text.contains("`buy.dry_run`") && text.contains("Spot.limit`"),
+                "{text}"
+            );
+        }
+        drop(desk);
+        until(|| {
+            nodes
+                .iter()
+                .all(|it| !it.health().to_string().contains("dry_run"))
+        })
+        .await;
+    });
+}
+
+#[test]
+fn option_refuses_unknown_argument_with_a_value() {
+    simulate(async |world| {
+        let nodes = nodes(world, 2).await;
+        let _serving = OldDesk.serve(&nodes[0]);
+        for desk in nodes.iter().map(Desk::client) {
+            assert_eq!(desk.strict_client(legs(None), true).await, Ok(()));
+            assert_eq!(desk.strict_server(legs(None), false).await, Ok(()));
+            for (call, name) in [
+                (desk.strict_client(legs(None), false), ".commit`"),
+                (desk.strict_client(legs(Some(0)), true), ".limit`"),
+                (desk.strict_server(legs(None), true), ".dry_run`"),
+                (desk.strict_server(legs(Some(0)), false), ".limit`"),
+            ] {
+                let text = check(call.await, Outcome::DidNotRun, Cause::Undecodable);
+                assert!(text.contains(name), "{text}");
+            }
+        }
+    });
+}
+
+#[test]
+fn new_request_finds_the_one_server_that_reads_it() {
+    simulate(async |world| {
+        let nodes = nodes(world, 7).await;
+        let _old: Vec<_> = nodes[2..].iter().map(|it| OldDesk.serve(it)).collect();
+        let (new, desk) = (Desk.serve(&nodes[1]), Desk::client(&nodes[0]));
+        desk.when().at_least(6).await;
+        let calls = (0..200).flat_map(|_| {
+            [
+                desk.buy(vec![Leg::Future], false),
+                desk.strict_client(legs(None), false),
+            ]
+        });
+        assert_eq!(join_all(calls).await, vec![Ok(()); 400]);
+
+        new.close().await;
+        let refused = timeout(SECOND, desk.buy(vec![Leg::Future], false)).await;
+        check(refused.unwrap(), Outcome::DidNotRun, Cause::Undecodable);
+    });
+}

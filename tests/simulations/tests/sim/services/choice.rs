@@ -1,0 +1,161 @@
+//! The choice among servers that err, wait, are not ready, or pause.
+
+use mosaik::services::Method;
+
+use super::*;
+
+pub(super) async fn nodes(world: &World, count: usize) -> Vec<Network> {
+    world.set_conditions(Conditions::lan());
+    join_all(
+        world
+            .make_hosts(count)
+            .iter()
+            .map(|it| simulated(world, it)),
+    )
+    .await
+}
+
+pub(super) async fn until(holds: impl Fn() -> bool) {
+    let began = Instant::now();
+    while !holds() {
+        assert!(began.elapsed() < SECOND * 3, "the condition does not hold");
+        sleep(MS * 10).await;
+    }
+}
+
+#[test]
+fn quick_errs_attract_no_calls() {
+    const QUOTE: Method<u64, Result<usize, usize>> = Method::new("quote");
+    for (method, in_flight, one_in) in [(QUOTE, 1, 1), (QUOTE.schema("v1"), 30, 1), (QUOTE, 30, 2)]
+    {
+        simulate(async |world| {
+            let nodes = nodes(world, 4).await;
+            let _servers = [0, 1, 2].map(|number| {
+                let quote = move |_, id: u64| async move {
+                    if number == 0 && id < 600 && id.is_multiple_of(one_in) {
+                        return Err(number);
+                    }
+                    sleep(MS * 20).await;
+                    Ok(number)
+                };
+                nodes[number]
+                    .services()
+                    .server_builder("prices")
+                    .call(method, quote)
+                    .serve()
+            });
+            let client = nodes[3]
+                .services()
+                .client_builder("prices")
+                .call(method)
+                .build();
+            client.when().at_least(3).await;
+            for (ids, expected) in [(0..600, 1..230), (600..1200, 130..280)] {
+                let calls = stream::iter(ids).map(|id| client.call(method, id));
+                let answers: Vec<_> = calls.buffer_unordered(in_flight).collect().await;
+                let share = answers
+                    .iter()
+                    .filter(|it| matches!(it, Ok(Ok(0) | Err(0))))
+                    .count();
+                assert!(
+                    expected.contains(&share),
+                    "{share} outside {expected:?}: {in_flight}, {one_in}"
+                );
+            }
+        });
+    }
+}
+
+#[test]
+fn long_call_repels_no_call_of_another_method() {
+    simulate(async |world| {
+        let venues = Venues::start(world, 2).await;
+        let _poll = tokio::spawn(venues.at(0).buy(0, 15_000));
+        sleep(SECOND).await;
+        for id in 1..=100 {
+            venues.client.quote(id, 20).await.unwrap();
+        }
+        assert!(venues.log.runs_on(0) > 25, "{}", venues.log.runs_on(0));
+    });
+}
+
+#[test]
+fn unready_node_is_asked_only_without_ready_server() {
+    simulate(async |world| {
+        let venues = Venues::start(world, 2).await;
+        let [(first, _), (_, second)] = [0, 1].map(|it| venues.servers[it].as_ref().unwrap());
+        let is_unready = || venues.client.explain().to_string().contains("not ready");
+        first.readiness().set("warm", false);
+        until(is_unready).await;
+        // A new client on the unready node reaches its own server first.
+        for client in [venues.client.clone(), Venue::client(first)] {
+            let answers = join_all((0..20).map(|id| client.hedged(id, 100))).await;
+            assert_eq!((answers, venues.log.runs_on(0)), (vec![Ok(1); 20], 0));
+        }
+        first.readiness().set("warm", true);
+        until(|| !is_unready()).await;
+        assert!(
+            join_all((0..20).map(|id| venues.client.quote(id, 1)))
+                .await
+                .contains(&Ok(0))
+        );
+
+        let _offline = first
+            .groups()
+            .builder::<mosaik_tests::machines::Counter>("counter")
+            .founders(3)
+            .join();
+        until(is_unready).await;
+        second.close().await;
+        assert_eq!(venues.client.buy(20, 0).await, Ok(0));
+    });
+}
+
+#[test]
+fn pause_moves_keys_and_fails_no_call() {
+    simulate(async |world| {
+        let mut venues = Venues::empty(world, 2).await;
+        for number in 0..2 {
+            venues
+                .serve_with(number, false, |it| it.max_concurrent(1))
+                .await;
+        }
+        venues.client.when().at_least(2).await;
+        let owned = venues.client.by_key("key");
+        let owner = owned.buy(0, 0).await.unwrap();
+        let (node, serving) = venues.servers[owner].as_ref().unwrap();
+        let mut items = owned.depth(1, 100_000);
+        items.recv().await.unwrap();
+        let pause = async {
+            until(|| serving.explain().to_string().contains("1 queued")).await;
+            serving.pause();
+            serving.pause();
+            owned.buy(4, 0).await
+        };
+        let (running, queued, late) =
+            tokio::join!(biased; owned.buy(2, 9000), owned.buy(3, 0), pause);
+        assert_eq!(
+            [running, queued, late],
+            [owner, 1 - owner, 1 - owner].map(Ok)
+        );
+        for _ in 0..30 {
+            assert!(items.recv().await.unwrap().is_some());
+        }
+        serving.when().offline().await;
+        assert!(serving.explain().cause().unwrap().ends_with("paused"));
+        assert_eq!(node.discovery().me().services().count(), 0);
+        assert!(!node.services().serve("venue", async |()| ()).is_online());
+
+        assert!(serving.resume());
+        venues.client.when().at_least(2).await;
+        assert_eq!(owned.buy(5, 0).await, Ok(owner));
+        serving.pause();
+        assert!(serving.resume());
+        assert_eq!(venues.at(owner).buy(6, 0).await, Ok(owner));
+
+        serving.pause();
+        serving.close().await;
+        assert!(!serving.resume());
+        assert!(items.any(|it| std::future::ready(it.is_err())).await);
+    });
+}
