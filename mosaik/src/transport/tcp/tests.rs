@@ -514,3 +514,13 @@ async fn socket_needs_the_token_and_a_quic_path() {
         assert_eq!(accepted.is_ok(), flipped == 0);
     }
 }
+
+#[tokio::test]
+async fn live_peer_does_not_seem_dead_after_reset() {
+    let [_, quic] = carriers();
+    let (a, _b, out, _near, _back, _far) = streams(quic).await;
+    let route = TcpCarrier::new(&a.endpoint, Some(0)).route(&out).unwrap();
+    let watched = rt::timeout(Duration::from_millis(500), out.seems_dead());
+    let (watched, ()) = tokio::join!(biased; watched, async { route.note_reset() });
+    assert!(watched.is_err());
+}
