@@ -344,8 +344,8 @@ impl Attempts<'_> {
             Next::Move => true,
             Next::Pass => matches!(self.request.target, Target::Any),
             Next::RepeatElsewhere if self.other_server().is_none() => false,
-            Next::Repeat | Next::RepeatElsewhere => {
-                let is_allowed = self.count_repeat();
+            next @ (Next::Repeat | Next::RepeatElsewhere) => {
+                let is_allowed = self.count_repeat(next);
                 if is_allowed {
                     self.last = Some(failure.clone());
                     rt::sleep(rt::jitter(REPEAT_DELAY)).await;
@@ -373,7 +373,7 @@ impl Attempts<'_> {
 
     fn hedge(&mut self) {
         if let Some(session) = self.other_server()
-            && self.count_repeat()
+            && self.count_repeat(Next::RepeatElsewhere)
         {
             // The earlier attempts continue if this request cannot be sent.
             self.last = self.send(session).err();
@@ -394,8 +394,9 @@ impl Attempts<'_> {
         }
     }
 
-    fn count_repeat(&mut self) -> bool {
-        let is_allowed = self.counted < MAX_ATTEMPTS && self.routes.take_repeat();
+    fn count_repeat(&mut self, next: Next) -> bool {
+        let is_allowed =
+            self.counted < MAX_ATTEMPTS && (next == Next::Repeat || self.routes.take_repeat());
         if is_allowed {
             self.counted += 1;
             metrics::call_repeated();

@@ -82,8 +82,8 @@ impl Load {
     /// The lower the cost, the sooner an answer is expected. The share makes up for quick `Err`s, which are hardly
     /// ever in flight.
     fn cost(&self, now: Duration) -> f64 {
-        (self.latency_at(now) / self.share.max(LEAST_SHARE)).max(LEAST)
-            * f64::from(self.in_flight + 1)
+        let in_flight = f64::from(self.in_flight) / self.share.max(LEAST_SHARE);
+        self.latency_at(now).max(LEAST) * (in_flight + 1.0)
     }
 
     pub(crate) fn sent(&mut self, now: Duration) {

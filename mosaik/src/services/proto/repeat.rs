@@ -24,7 +24,8 @@ pub(crate) enum Next {
     Pass,
     /// Repeat the call if another server is ready now.
     RepeatElsewhere,
-    /// Repeat the call, and wait for a server if none is ready.
+    /// Repeat the call, and wait for a server if none is ready. The lost server had these calls in flight, so they
+    /// add no load, and need no budget.
     Repeat,
 }
 

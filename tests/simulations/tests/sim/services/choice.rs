@@ -159,3 +159,19 @@ fn pause_moves_keys_and_fails_no_call() {
         assert!(items.any(|it| std::future::ready(it.is_err())).await);
     });
 }
+
+#[test]
+fn lost_server_moves_more_calls_than_the_budget() {
+    simulate(async |world| {
+        let venues = Venues::start(world, 2).await;
+        let owned = venues.client.by_key("key");
+        let owner = owned.quote(0, 0).await.unwrap();
+        let kill = async {
+            venues.begun(300).await;
+            venues.hosts[owner].kill().await;
+        };
+        let calls = join_all((1..=300).map(|id| owned.quote(id, 1000)));
+        let (answers, ()) = tokio::join!(biased; calls, kill);
+        assert_eq!(answers, vec![Ok(1 - owner); 300]);
+    });
+}
