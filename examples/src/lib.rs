@@ -12,6 +12,8 @@ mod book {
     mod streams {}
     #[doc = include_str!("../../book/src/services.md")]
     mod services {}
+    #[doc = include_str!("../../book/src/hooks.md")]
+    mod hooks {}
     #[doc = include_str!("../../book/src/groups.md")]
     mod groups {}
     #[doc = include_str!("../../book/src/commands.md")]

@@ -271,7 +271,8 @@ pub fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
 /// Declares a service: methods that other nodes call.
 ///
 /// Put the attribute on an `impl` block or on a trait, and `#[call]` on each method to offer. A method takes
-/// `&self`, optionally `caller: &Caller`, and owned serde values. It returns a serde value, or a stream of them.
+/// `&self`, optionally `caller: &Caller`, and owned serde values. It returns a serde value, a stream of them,
+/// or `Result<impl Stream<Item = T>, E>`.
 ///
 /// ```ignore
 /// #[mosaik::service(name = "pricing", timeout = "2s")]
@@ -296,7 +297,8 @@ pub fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | `VenueClient::new(&network)`, `::builder(&network)` | create a client; an `impl` block also gets `client(&network)` |
 /// | `VenueAll` | the result of `all()`, whose methods ask every server |
 ///
-/// A method of yours with the name of a client's method replaces that method.
+/// A method of yours with the name of a client's method replaces that method. The trait `services::WithMetadata` adds
+/// metadata to a client's calls.
 ///
 /// # Options of the service
 ///
@@ -309,7 +311,11 @@ pub fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | `max_queued = N` | 4,096 | calls that wait for a handler |
 /// | `max_streams = N` | 4,096 | open answer streams |
 /// | `max_bytes = N` | 512 MiB | the size of all requests that run or wait |
-/// | `grace = "5s"` | 5 s | the time that a closing server waits for its calls |
+/// | `max_request = N` | 16 MiB | the size of one request |
+/// | `max_hops = N` | 128 | the longest chain of calls from handler to handler |
+/// | `handler_timeout = "30s"` | none | the time after which any handler is dropped |
+/// | `grace = "5s"` | 5 s | the time that a closing server waits for its calls and streams |
+/// | `server_hook = hook`, `client_hook = hook` | | a `services::Hook` around each call; may be repeated |
 /// | `require`, `server_require`, `client_require` | | a predicate on the other side's `Entry`, which both sides, the server or the client apply |
 /// | `ticket = validator` | | a ticket that both sides require of each other |
 /// | `crate = path` | `::mosaik` | the path of the library |
@@ -321,7 +327,8 @@ pub fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | `idempotent` | the call may be repeated, and its handler dropped |
 /// | `hedge = "20ms"` | a further server is asked after this time; needs `idempotent` |
 /// | `long_poll` | calls may run into their deadline, which is no problem for the node's health |
-/// | `timeout = "…"` | replaces the service's timeout |
+/// | `refusable` | the method returns `Result<T, CallRefusal>`, and its caller gets `T` |
+/// | `timeout = "…"`, `handler_timeout = "…"` | replace the service's options |
 /// | `name = "…"` | the name on the wire, by default the method's name |
 /// | `schema = "v1"` | a version for types that cannot be traced |
 /// | `deny_unknown_arguments` | a server that lacks an argument takes no call that gives it a value |

@@ -1,12 +1,20 @@
 //! Harnesses for the messages and frames of services.
 
-use bytes::BytesMut;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
 
 use super::proto::{
+    express::Reorder,
     frame::{FrameQueue, FrameReader},
-    message::{Opening, ToClient, ToServer, Welcome},
+    message::{CallHeader, Opening, Part, ToClient, ToServer, Welcome},
+    metadata::MAX_METADATA,
+    transit::Transit,
 };
-use crate::fuzz::{harness, round_trips};
+use crate::{
+    fuzz::{encode, harness, round_trips},
+    wire,
+};
 
 round_trips!("frames": Opening, Welcome, ToServer, ToClient);
 
@@ -28,4 +36,42 @@ fn lane(bytes: &[u8]) -> Option<()> {
         assert!(payload.len() < bytes.len());
     }
     buffer.is_empty().then_some(())
+}
+
+harness!("frames", extended_calls, || {
+    let mut call = CallHeader::new(1, 0, 1000, None);
+    (call.stamp, call.extras.hops) = (Some(7), 2);
+    call.extras.metadata = [("tenant", "acme"), ("token", "")].into_iter().collect();
+    vec![encode(&[&call, &call])]
+});
+
+fn extended_calls(bytes: &[u8]) -> Option<()> {
+    let mut transit = Transit::default();
+    for call in wire::decode::<[CallHeader; 2]>(bytes).ok()? {
+        transit.delay(call.stamp, || Duration::from_micros(call.id));
+        let metadata = call.extras.metadata;
+        assert!(metadata.size() <= MAX_METADATA);
+        assert!(
+            metadata
+                .iter()
+                .all(|(key, value)| metadata.get(key) == Some(value))
+        );
+    }
+    Some(())
+}
+
+harness!("frames", numbered_parts, || vec![vec![2, 0, 3, 1]]);
+
+fn numbered_parts(indices: &[u8]) -> Option<()> {
+    let (mut order, mut expected) = (Reorder::default(), 0..=u8::MAX);
+    for &index in indices {
+        let mut due = order
+            .push(index.into(), Part::Item, Bytes::from(vec![index]))
+            .ok()?;
+        while let Some((_, payload)) = due {
+            assert_eq!(Some(payload[0]), expected.next());
+            due = order.pop();
+        }
+    }
+    Some(())
 }

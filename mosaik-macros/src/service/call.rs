@@ -26,6 +26,8 @@ pub(super) struct Call {
     pub(super) parameters: Vec<Parameter>,
     /// The answer, or the item of a stream.
     pub(super) answer: Type,
+    /// The error that the method may return in place of its stream.
+    pub(super) error: Option<Type>,
     pub(super) is_stream: bool,
     pub(super) is_async: bool,
 }
@@ -104,7 +106,8 @@ impl Call {
             ReturnType::Default => parse_quote!(()),
             ReturnType::Type(_, ty) => *ty,
         };
-        let item = stream_item(&output).cloned();
+        let (output, error) = unwrapped(&output, &options)?;
+        let item = stream_item(output).cloned();
         match &options.hedge {
             Some(hedge) if item.is_some() => {
                 return Err(Error::new_spanned(
@@ -125,7 +128,8 @@ impl Call {
         Ok(Self {
             name: options.name.clone().unwrap_or_else(own_name),
             is_stream: item.is_some(),
-            answer: sendable(item.unwrap_or(output), own)?,
+            answer: sendable(item.unwrap_or_else(|| output.clone()), own)?,
+            error: error.map(|it| sendable(it.clone(), own)).transpose()?,
             is_async: signature.asyncness.is_some(),
             ident,
             vis,
@@ -134,6 +138,37 @@ impl Call {
             parameters,
         })
     }
+}
+
+/// Removes the `Result`s for a refusal and around a stream. Returns the rest, and the error beside the stream.
+fn unwrapped<'a>(
+    mut output: &'a Type,
+    options: &CallOptions,
+) -> syn::Result<(&'a Type, Option<&'a Type>)> {
+    if let Some(option) = &options.refusable {
+        let message = "a refusable call returns `Result<…, CallRefusal>`";
+        (output, _) = result_types(output).ok_or_else(|| Error::new_spanned(option, message))?;
+    }
+    match result_types(output).filter(|(ok, _)| stream_item(ok).is_some()) {
+        Some((_, None)) => Err(Error::new_spanned(
+            output,
+            "the client must know the error: write `Result<…, E>` with a serde type `E`",
+        )),
+        fallible => Ok(fallible.unwrap_or((output, None))),
+    }
+}
+
+/// The types of `Result<T, E>`, or of an alias `Result<T>`.
+fn result_types(ty: &Type) -> Option<(&Type, Option<&Type>)> {
+    let segment = last_segment(ty).filter(|it| it.ident == "Result")?;
+    let PathArguments::AngleBracketed(arguments) = &segment.arguments else {
+        return None;
+    };
+    let mut types = arguments.args.iter().filter_map(|it| match it {
+        GenericArgument::Type(ty) => Some(ty),
+        _ => None,
+    });
+    Some((types.next()?, types.next()))
 }
 
 fn check_signature(signature: &Signature) -> syn::Result<()> {
@@ -208,7 +243,7 @@ fn sendable(mut ty: Type, own: Option<&Type>) -> syn::Result<Type> {
                     "a reference cannot be sent: use an owned type, such as `String` for `&str`"
                 }
                 Type::ImplTrait(_) => {
-                    "this type cannot be sent: use a serde type, or return `impl Stream<Item = …>` with errors in its items"
+                    "this type cannot be sent: use a serde type, or return `impl Stream<Item = …>` or `Result<impl Stream<Item = …>, E>`"
                 }
                 _ => return visit::visit_type(self, ty),
             };

@@ -4,7 +4,10 @@
 
 use proc_macro2::{Span, TokenStream, TokenTree};
 use quote::{format_ident, quote};
-use syn::{Generics, Ident, ItemTrait, ReturnType, TraitItem, ext::IdentExt as _, parse_quote};
+use syn::{
+    Generics, Ident, ItemTrait, ReturnType, TraitItem, ext::IdentExt as _, parse_quote,
+    visit_mut::VisitMut,
+};
 
 use super::{
     Service,
@@ -36,6 +39,7 @@ pub(super) fn service(service: &Service, options: &Options) -> TokenStream {
         .own
         .as_ref()
         .map(|own| entries(service, own, options));
+    let with_metadata = [&client, &all].map(|it| with_metadata(it, &root));
     let allowed = quote! {
         #[allow(dead_code, private_interfaces, clippy::too_many_arguments, clippy::used_underscore_binding)]
     };
@@ -52,6 +56,7 @@ pub(super) fn service(service: &Service, options: &Options) -> TokenStream {
         const _: () = {
             #(#declarations)*
             #entries
+            #(#with_metadata)*
 
             #allowed
             impl #client {
@@ -65,6 +70,22 @@ pub(super) fn service(service: &Service, options: &Options) -> TokenStream {
                 #(#on_all)*
             }
         };
+    }
+}
+
+/// A trait adds these methods, so the user's calls and methods with the same names hide them.
+fn with_metadata(client: &Ident, root: &TokenStream) -> TokenStream {
+    let [metadata, hops] = ["mosaik_metadata", "mosaik_hops"].map(local);
+    quote! {
+        impl #root::services::WithMetadata for #client {
+            fn __metadata(&self) -> &#root::services::Metadata {
+                self.0.__metadata()
+            }
+
+            fn __carrying(&self, #metadata: &#root::services::Metadata, #hops: ::core::primitive::u32) -> Self {
+                Self(self.0.__carrying(#metadata, #hops))
+            }
+        }
     }
 }
 
@@ -110,15 +131,7 @@ pub(super) fn extend_trait(declared: &mut ItemTrait, service: &Service, options:
         if service.calls.iter().all(|it| it.ident != method.sig.ident) {
             continue;
         }
-        if let ReturnType::Type(_, output) = &mut method.sig.output
-            && let syn::Type::ImplTrait(stream) = &mut **output
-            && !stream
-                .bounds
-                .iter()
-                .any(|it| quote!(#it).to_string().ends_with("Send"))
-        {
-            stream.bounds.push(parse_quote!(::core::marker::Send));
-        }
+        AddSend.visit_return_type_mut(&mut method.sig.output);
         if method.sig.asyncness.take().is_some() {
             let output = match &method.sig.output {
                 ReturnType::Default => quote!(()),
@@ -137,6 +150,21 @@ pub(super) fn extend_trait(declared: &mut ItemTrait, service: &Service, options:
         &options.runtime.root(),
     );
     declared.items.push(TraitItem::Verbatim(serving));
+}
+
+/// Adds `Send` to each `impl Stream`, also within a `Result`.
+struct AddSend;
+
+impl VisitMut for AddSend {
+    fn visit_type_impl_trait_mut(&mut self, stream: &mut syn::TypeImplTrait) {
+        if !stream
+            .bounds
+            .iter()
+            .any(|it| quote!(#it).to_string().ends_with("Send"))
+        {
+            stream.bounds.push(parse_quote!(::core::marker::Send));
+        }
+    }
 }
 
 impl Service {
@@ -180,8 +208,8 @@ fn names(at: usize) -> (Ident, Ident) {
 fn declaration(at: usize, call: &Call, options: &Options) -> TokenStream {
     let (root, serde) = (options.runtime.root(), options.runtime.serde());
     let ((arguments, method), serde_path) = (names(at), serde.to_string());
-    let (name, answer, cfgs) = (&call.name, &call.answer, call.cfgs().collect::<Vec<_>>());
-    let answer = checked(answer, options);
+    let (name, cfgs) = (&call.name, call.cfgs().collect::<Vec<_>>());
+    let answer = sent_type(call, options);
     let fields = call.arguments().map(|argument| {
         let (ident, ty, serde) = (&argument.ident, &argument.ty, &argument.serde);
         // An implementation that ignores an argument must still match it by name.
@@ -216,6 +244,15 @@ fn declaration(at: usize, call: &Call, options: &Options) -> TokenStream {
         #(#cfgs)*
         const #method: #root::services::Method<#arguments, #answer> =
             #root::services::Method::new(#name) #idempotent #long_poll #deny #settings;
+    }
+}
+
+/// The type of a call's answer or items on the wire.
+fn sent_type(call: &Call, options: &Options) -> TokenStream {
+    let answer = checked(&call.answer, options);
+    match call.error.as_ref().map(|it| checked(it, options)) {
+        Some(error) => quote!(::core::result::Result<#answer, #error>),
+        None => answer,
     }
 }
 
@@ -276,8 +313,10 @@ fn local(name: &str) -> Ident {
 
 /// The statement that adds a call's handler to the server's builder.
 fn handler(at: usize, call: &Call, own: &TokenStream, options: &Options) -> TokenStream {
-    let [this, builder, caller, request, items] =
-        ["this", "builder", "_caller", "_request", "items"].map(local);
+    let [this, builder, caller, request, items, opened, refusal] = [
+        "this", "builder", "_caller", "_request", "items", "opened", "refusal",
+    ]
+    .map(local);
     let (method, ident, cfgs) = (names(at).1, &call.ident, call.cfgs());
     let passed = call.parameters.iter().map(|it| match it {
         Parameter::Caller => quote!(&#caller),
@@ -288,15 +327,28 @@ fn handler(at: usize, call: &Call, own: &TokenStream, options: &Options) -> Toke
     });
     let awaited = call.is_async.then(|| quote!(.await));
     let answer = quote!(<#own>::#ident(&*#this, #(#passed),*) #awaited);
-    let checked = checked(&call.answer, options);
-    let (adder, items, body) = match call.is_stream {
-        true => (
-            local("borrowing_stream"),
-            Some(&items),
-            quote!(#items.send_all(#answer).await),
+    let checked = sent_type(call, options);
+    let send = local(if call.error.is_some() {
+        "send_fallible"
+    } else {
+        "send_all"
+    });
+    let (adder, body) = match (call.is_stream, call.options.refusable.is_some()) {
+        (false, false) => ("call", answer),
+        (false, true) => ("refusable_call", answer),
+        (true, false) => ("borrowing_stream", quote!(#items.#send(#answer).await)),
+        (true, true) => (
+            "borrowing_stream",
+            quote! {
+                let #opened = match #answer {
+                    ::core::result::Result::Ok(#opened) => #opened,
+                    ::core::result::Result::Err(#refusal) => return #items.refuse(#refusal),
+                };
+                #items.#send(#opened).await
+            },
         ),
-        false => (local("call"), None, answer),
     };
+    let (adder, items) = (local(adder), call.is_stream.then_some(&items));
     quote! {
         #(#cfgs)*
         let #builder = #builder.#adder::<_, #checked, _>(#method, {
@@ -318,21 +370,29 @@ fn client_method(at: usize, call: &Call, kind: &str, options: &Options) -> Token
         answer,
         ..
     } = call;
-    let (root, checked) = (options.runtime.root(), checked(answer, options));
+    let (root, sent) = (options.runtime.root(), checked(answer, options));
     let result = local(match kind {
         "call" => "Call",
         "stream" => "Answers",
         _ => "Replies",
     });
     let ((arguments, method), kind) = (names(at), local(kind));
+    let result = quote!(#root::services::#result<#answer>);
+    let (result, function) = match call.error.as_ref().map(|it| (it, checked(it, options))) {
+        Some((error, sent_error)) => (
+            quote!(#root::services::Call<::core::result::Result<#result, #error>>),
+            quote!(fallible_stream::<_, #sent, #sent_error>),
+        ),
+        None => (result, quote!(#kind::<_, #sent>)),
+    };
     let (fields, types): (Vec<_>, Vec<_>) = call.arguments().map(|it| (&it.ident, &it.ty)).unzip();
     let is_documented = attrs.iter().any(|it| it.path().is_ident("doc"));
     let doc =
         (!is_documented).then(|| quote!(#[doc = "Calls the service's method with this name."]));
     quote! {
         #(#attrs)* #doc
-        #vis fn #ident(&self, #(#fields: #types),*) -> #root::services::#result<#answer> {
-            self.0.#kind::<_, #checked>(#method, #arguments { #(#fields),* })
+        #vis fn #ident(&self, #(#fields: #types),*) -> #result {
+            self.0.#function(#method, #arguments { #(#fields),* })
         }
     }
 }

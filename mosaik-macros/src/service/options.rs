@@ -19,18 +19,25 @@ const SERVICE: &[&str] = &[
     "max_queued",
     "max_streams",
     "max_bytes",
+    "max_request",
+    "max_hops",
+    "handler_timeout",
     "grace",
     "require",
     "server_require",
     "client_require",
     "ticket",
+    "server_hook",
+    "client_hook",
     "crate",
 ];
 const CALL: &[&str] = &[
     "idempotent",
     "hedge",
     "long_poll",
+    "refusable",
     "timeout",
+    "handler_timeout",
     "name",
     "schema",
     "deny_unknown_arguments",
@@ -38,7 +45,14 @@ const CALL: &[&str] = &[
 const OF_SERVICE: Names<'static> = Names {
     valid: SERVICE,
     elsewhere: (CALL, "`#[call(…)]` on a method"),
-    repeated: &["require", "server_require", "client_require", "ticket"],
+    repeated: &[
+        "require",
+        "server_require",
+        "client_require",
+        "ticket",
+        "server_hook",
+        "client_hook",
+    ],
 };
 const OF_CALL: Names<'static> = Names {
     valid: CALL,
@@ -73,13 +87,15 @@ impl Options {
             "name" => self.name = Some(Name::parse(value(meta)?, MAX_NAME)?),
             "crate" => self.runtime = Runtime::at(Path::parse_mod_style(value(meta)?)?),
             "timeout" => self.client.push(setting(key, duration(meta)?)),
-            "grace" => self.server.push(setting(key, duration(meta)?)),
+            "grace" | "handler_timeout" => self.server.push(setting(key, duration(meta)?)),
             "fail_fast" => {
                 let is_set = is_bare(meta) || literal::flag(value(meta)?)?;
                 self.client.push(setting(key, parse_quote!(#is_set)));
             }
             "server_require" => self.server.push(setting("require", value(meta)?.parse()?)),
             "client_require" => self.client.push(setting("require", value(meta)?.parse()?)),
+            "server_hook" => self.server.push(setting("hook", value(meta)?.parse()?)),
+            "client_hook" => self.client.push(setting("hook", value(meta)?.parse()?)),
             "require" | "ticket" => {
                 let both = setting(key, value(meta)?.parse()?);
                 self.server.push(both.clone());
@@ -105,6 +121,8 @@ pub(super) struct CallOptions {
     pub(super) is_idempotent: bool,
     pub(super) is_long_poll: bool,
     pub(super) denies_unknown: bool,
+    /// The place of the option `refusable`.
+    pub(super) refusable: Option<Path>,
     /// The place of the option `hedge`.
     pub(super) hedge: Option<Path>,
     pub(super) settings: Vec<Setting>,
@@ -130,6 +148,8 @@ impl CallOptions {
             "deny_unknown_arguments" => {
                 return Err(meta.error("`deny_unknown_arguments` takes no value"));
             }
+            "refusable" if is_bare(meta) => self.refusable = Some(meta.path.clone()),
+            "refusable" => return Err(meta.error("`refusable` takes no value")),
             "schema" => {
                 let version = literal::name(literal::text(value(meta)?)?)?;
                 self.settings.push(setting(key, parse_quote!(#version)));

@@ -1,4 +1,4 @@
-//! The error of a call.
+//! The error of a call, and the refusal to run a call.
 
 use std::fmt;
 
@@ -43,6 +43,11 @@ impl CallError {
         self.0.failure.cause
     }
 
+    /// The cause in words. For a [`CallRefusal`], the text begins with its reason.
+    pub fn reason(&self) -> &str {
+        &self.0.failure.detail
+    }
+
     /// The server of the last attempt, if there was an attempt.
     pub fn peer(&self) -> Option<PeerId> {
         self.0.peer
@@ -65,3 +70,34 @@ impl fmt::Display for CallError {
 }
 
 impl std::error::Error for CallError {}
+
+/// The decision of a hook or a handler not to run a call. The caller gets a [`CallError`] with the reason.
+///
+/// The call counts as [`Outcome::DidNotRun`], even if it is not idempotent. So refuse only before the first effect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CallRefusal(Failure);
+
+impl CallRefusal {
+    /// Fails the call with [`Cause::Refused`]. No other server is asked.
+    pub fn new(reason: impl fmt::Display) -> Self {
+        Self(Failure::not_run(Cause::Refused, reason))
+    }
+
+    /// Sends the call to another server. The call fails with [`Cause::Unavailable`] if no other server may take it, or
+    /// if the refusal is from a client's hook.
+    pub fn unavailable(reason: impl fmt::Display) -> Self {
+        Self(Failure::not_run(Cause::Unavailable, reason))
+    }
+
+    pub(super) fn into_failure(self) -> Failure {
+        self.0
+    }
+}
+
+impl fmt::Display for CallRefusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.detail)
+    }
+}
+
+impl std::error::Error for CallRefusal {}

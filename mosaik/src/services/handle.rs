@@ -2,21 +2,24 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::Stream;
+use futures::{FutureExt as _, Stream};
 use tokio::sync::mpsc;
 
 use super::{
     client::{Client, ClientBuilder},
     condition::When,
+    error::CallRefusal,
     explanation::{Explained as _, ServiceExplanation},
+    hook::Hook,
     method::{self, Message, Method},
     node::Node,
     problems,
-    proto::gate::Limits,
+    proto::{gate::Limits, message::MAX_MESSAGE},
     requirements::{Requirements, requirement_setters},
     server::{
         Caller, Items,
         handler::Handler,
+        rules::Rules,
         state::{Config, Server},
     },
     status::{client_statuses, server_statuses},
@@ -80,6 +83,7 @@ impl Services {
             name: name.into(),
             handlers: Vec::new(),
             limits: Limits::default(),
+            rules: Rules::default(),
             grace: DEFAULT_GRACE,
             requirements: Requirements::NONE,
         }
@@ -173,6 +177,7 @@ pub struct ServerBuilder {
     name: String,
     handlers: Vec<Result<Handler, String>>,
     limits: Limits,
+    rules: Rules,
     grace: Duration,
     requirements: Requirements,
 }
@@ -180,6 +185,21 @@ pub struct ServerBuilder {
 impl ServerBuilder {
     /// Adds a method with one answer. Each call runs in its own task.
     pub fn call<Req: Message, Res: Message, F: Future<Output = Res> + Send + 'static>(
+        self,
+        method: Method<Req, Res>,
+        handler: impl Fn(Caller, Req) -> F + Send + Sync + 'static,
+    ) -> Self {
+        self.refusable_call(method, move |caller, request| {
+            handler(caller, request).map(Ok)
+        })
+    }
+
+    /// Like [`call`](Self::call), but the handler may refuse a call, or send it to another server.
+    pub fn refusable_call<
+        Req: Message,
+        Res: Message,
+        F: Future<Output = Result<Res, CallRefusal>> + Send + 'static,
+    >(
         mut self,
         method: Method<Req, Res>,
         handler: impl Fn(Caller, Req) -> F + Send + Sync + 'static,
@@ -196,6 +216,44 @@ impl ServerBuilder {
     ) -> Self {
         self.borrowing_stream(method, move |caller, request, items| {
             items.send_all(handler(caller, request))
+        })
+    }
+
+    /// Like [`stream`](Self::stream), but the handler is asynchronous, and may refuse a call or send it to another server.
+    pub fn refusable_stream<
+        Req: Message,
+        Item: Message,
+        S: Stream<Item = Item> + Send + 'static,
+        F: Future<Output = Result<S, CallRefusal>> + Send + 'static,
+    >(
+        self,
+        method: Method<Req, Item>,
+        handler: impl Fn(Caller, Req) -> F + Send + Sync + 'static,
+    ) -> Self {
+        self.borrowing_stream(method, move |caller, request, items| {
+            handler(caller, request).then(|opened| async move {
+                match opened {
+                    Ok(stream) => items.send_all(stream).await,
+                    Err(refusal) => items.refuse(refusal),
+                }
+            })
+        })
+    }
+
+    /// Adds a method that answers with a stream, or else with the service's own error. See [`Client::fallible_stream`].
+    pub fn fallible_stream<
+        Req: Message,
+        Item: Message,
+        E: Message,
+        S: Stream<Item = Item> + Send + 'static,
+        F: Future<Output = Result<S, E>> + Send + 'static,
+    >(
+        self,
+        method: Method<Req, Result<Item, E>>,
+        handler: impl Fn(Caller, Req) -> F + Send + Sync + 'static,
+    ) -> Self {
+        self.borrowing_stream(method, move |caller, request, items| {
+            handler(caller, request).then(|opened| items.send_fallible(opened))
         })
     }
 
@@ -237,7 +295,37 @@ impl ServerBuilder {
         self
     }
 
-    /// Sets how long a closing server waits for its calls. Default 5 s.
+    /// Sets the encoded size of one request, in bytes. The default and the most is [`MAX_MESSAGE`].
+    ///
+    /// A larger request fails as [`TooLarge`](super::Cause::TooLarge). The server neither awaits nor keeps its rest.
+    pub fn max_request(mut self, bytes: usize) -> Self {
+        self.rules.max_request = bytes.min(MAX_MESSAGE);
+        self
+    }
+
+    /// Sets the longest chain of calls from handler to handler that may end here. Default 128, at least 1.
+    ///
+    /// A call with more [hops](Caller::hops) is [refused](super::Cause::Refused), which ends a cycle of calls.
+    pub fn max_hops(mut self, hops: u32) -> Self {
+        self.rules.max_hops = hops.max(1);
+        self
+    }
+
+    /// Drops a handler that has run for this long, even if it is not idempotent. By default, there is no limit.
+    ///
+    /// The call fails as "may have run". The limit ends when a handler returns its answer stream.
+    pub fn handler_timeout(mut self, limit: Duration) -> Self {
+        self.rules.handler_timeout = Some(limit);
+        self
+    }
+
+    /// Adds a hook around each handler, inside the earlier hooks. Calls from this node pass it too.
+    pub fn hook(mut self, hook: impl Hook) -> Self {
+        self.rules.hooks.add(hook);
+        self
+    }
+
+    /// Sets how long a closing server waits for its calls and answer streams. Default 5 s.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self
@@ -268,6 +356,7 @@ impl ServerBuilder {
             name: self.name,
             handlers: handlers.unwrap_or_default(),
             limits: self.limits,
+            rules: self.rules,
             grace: self.grace,
             requirements: self.requirements,
         };
@@ -291,8 +380,8 @@ pub struct Serving {
 impl Serving {
     /// Withdraws the offer, and waits until the calls in flight are answered.
     ///
-    /// Queued and later calls move to other servers. Open answer streams end with an error. After the
-    /// [grace period](ServerBuilder::grace), the remaining calls fail as "may have run". Their handlers continue
+    /// Queued and later calls move to other servers. After the [grace period](ServerBuilder::grace), open
+    /// answer streams end with an error, and the remaining calls fail as "may have run". Their handlers continue
     /// until the network stops, unless they are idempotent.
     pub async fn close(&self) {
         self.begin_closing().await;

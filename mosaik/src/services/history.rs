@@ -11,7 +11,7 @@ use super::{
     method::MethodOptions,
     proto::{
         episode::{Episodes, SETTLING, Symptom},
-        message::{Cause, Failure},
+        message::{Cause, Failure, Outcome},
     },
     tallies::verdict,
 };
@@ -59,9 +59,11 @@ pub(super) struct Sample {
 impl Sample {
     pub(super) fn of<T>(ending: &Result<T, Failure>) -> Self {
         let mut sample = Self::from(verdict(ending));
-        sample.symptom = match ending.as_ref().err().map(|it| it.cause) {
-            Some(Cause::TooLarge | Cause::Unencodable) => Some(Symptom::Unsendable),
-            Some(Cause::Undecodable) => Some(Symptom::Undecodable),
+        sample.symptom = match ending.as_ref().err().map(|it| (it.cause, it.outcome)) {
+            // A request above the server's limit is the caller's mistake.
+            Some((Cause::TooLarge, Outcome::DidNotRun)) => None,
+            Some((Cause::TooLarge | Cause::Unencodable, _)) => Some(Symptom::Unsendable),
+            Some((Cause::Undecodable, _)) => Some(Symptom::Undecodable),
             _ => sample.symptom,
         };
         sample

@@ -56,6 +56,7 @@ pub(super) struct MethodOptions {
     pub(super) is_long_poll: bool,
     pub(super) hedge: Option<Duration>,
     pub(super) timeout: Option<Duration>,
+    pub(super) handler_timeout: Option<Duration>,
     stated: Option<&'static str>,
     /// Set if the method denies unknown arguments. Only such a method compiles the search for defaults.
     request_defaults: Option<fn() -> Result<FullSchema, SchemaError>>,
@@ -84,6 +85,7 @@ impl<Req, Res> Method<Req, Res> {
             is_long_poll: false,
             hedge: None,
             timeout: None,
+            handler_timeout: None,
             stated: None,
             request_defaults: None,
         };
@@ -133,6 +135,13 @@ impl<Req, Res> Method<Req, Res> {
         Req: Message,
     {
         self.options.request_defaults = Some(defaults::<Req>);
+        self
+    }
+
+    /// Replaces the server's [`handler_timeout`](super::ServerBuilder::handler_timeout) for this method.
+    #[must_use]
+    pub const fn handler_timeout(mut self, limit: Duration) -> Self {
+        self.options.handler_timeout = Some(limit);
         self
     }
 

@@ -27,7 +27,8 @@
 //! # Guarantees
 //!
 //! - Each [`CallError`] has an [`Outcome`]: the call did not run, may have run, or ran.
-//! - A call that is not idempotent runs at most once. Its handler runs to its end when the caller goes away.
+//! - A call that is not idempotent runs at most once. Its handler runs to its end when the caller goes away,
+//!   unless it has a [time limit](ServerBuilder::handler_timeout).
 //! - A call that did not run moves to another server. A call that may have run is repeated only if both
 //!   sides declare its method idempotent.
 //! - [`Serving::close`] fails no call that ends within the server's grace period.
@@ -46,6 +47,8 @@ mod facts;
 mod fuzz;
 mod handle;
 mod history;
+mod hook;
+mod hops;
 mod method;
 mod node;
 mod offers;
@@ -61,13 +64,17 @@ mod unknown;
 
 #[cfg(feature = "cli")]
 pub(crate) use client::DynamicMethod;
-pub use client::{Answers, Call, Client, ClientBuilder, Replies};
+pub use client::{Answers, Call, Client, ClientBuilder, Replies, WithMetadata};
 pub use condition::{Condition, When};
-pub use error::CallError;
+pub use error::{CallError, CallRefusal};
 pub use explanation::ServiceExplanation;
 pub use handle::{ServerBuilder, Services, Serving};
+pub use hook::{CallEnd, CallInfo, Hook};
 pub use method::{Message, Method};
-pub use proto::message::{Cause, MAX_MESSAGE, Outcome};
+pub use proto::{
+    message::{Cause, MAX_MESSAGE, Outcome},
+    metadata::{MAX_METADATA, Metadata},
+};
 pub use server::Caller;
 #[doc(hidden)]
 pub use server::Items;

@@ -30,7 +30,7 @@ use super::{
 use crate::{
     compact::VecMap,
     mesh::Mesh,
-    rt::{self, join_all, lock},
+    rt::{join_all, lock},
     transport::{Acceptor, Connection, Halves, Link, LinkError, tcp::TcpCarrier, within},
     wire::MAX_FRAME,
 };
@@ -186,7 +186,7 @@ impl Node {
 
     /// Closes all servers for good, in two stages. Each stage gives a server its grace period, but at most `limit`.
     ///
-    /// 1. Peers are refused, and the running handlers finish. They may still call the services of this node.
+    /// 1. Peers are refused, and the running handlers and streams finish. They may still call the services of this node.
     /// 2. The node's own clients are refused too, and their last calls finish.
     pub(super) async fn close(&self, limit: Duration) {
         self.closing.cancel();
@@ -197,9 +197,9 @@ impl Node {
         }
         let finish = async |server: &Arc<Server>| {
             let grace = server.config.grace.min(limit);
-            let finished = rt::timeout(grace, server.calls_before_closing.wait()).await;
+            let is_finished = server.finish(grace).await;
             // A handler that has outlasted one grace period gets no second.
-            finished.map_or(Duration::ZERO, |()| grace)
+            if is_finished { grace } else { Duration::ZERO }
         };
         let graces = join_all(servers.iter().map(finish)).await;
         servers.iter().for_each(|it| it.refuse_calls(SHUT_DOWN));

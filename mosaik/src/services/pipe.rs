@@ -2,7 +2,11 @@
 
 use std::{
     convert::Infallible,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex, Weak,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
 };
 
 use bytes::{Bytes, BytesMut};
@@ -16,12 +20,13 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::proto::{
+    express::EXPRESS_WINDOW,
     frame::{FrameQueue, FrameReader, LARGE},
     message::Malformed,
     revision::Revision,
 };
 use crate::{
-    rt::{Tasks, lock},
+    rt::{self, Tasks, lock},
     transport::{
         Connection, Halves, LinkError,
         tcp::{Receiver, Sender, TcpCarrier},
@@ -41,15 +46,18 @@ pub(super) struct Outbox {
     pub(super) revision: Revision,
     pub(super) main: Lane,
     pub(super) bulk: Lane,
+    /// The cost of the express items whose arrival the client has not reported.
+    express: AtomicU64,
     closed: CancellationToken,
 }
 
 impl Outbox {
-    fn new(revision: Revision) -> Arc<Self> {
+    pub(super) fn new(revision: Revision) -> Arc<Self> {
         Arc::new(Self {
             revision,
             main: Lane::default(),
             bulk: Lane::default(),
+            express: 0.into(),
             closed: CancellationToken::new(),
         })
     }
@@ -59,6 +67,23 @@ impl Outbox {
         for lane in [&self.main, &self.bulk] {
             lane.until(|it| it.small_len() <= 2 * MAX_BACKLOG).await;
         }
+    }
+
+    /// Takes room for an express item, if the window has some.
+    pub(super) fn reserve_express(&self, cost: u64) -> bool {
+        self.change_express(|it| Some(it + cost).filter(|it| *it <= EXPRESS_WINDOW))
+    }
+
+    pub(super) fn release_express(&self, cost: u64) -> Result<(), Malformed> {
+        self.change_express(|it| it.checked_sub(cost))
+            .then_some(())
+            .ok_or(Malformed)
+    }
+
+    fn change_express(&self, change: impl Fn(u64) -> Option<u64>) -> bool {
+        self.express
+            .fetch_update(Ordering::AcqRel, Ordering::Acquire, change)
+            .is_ok()
     }
 
     /// The lane for a payload of `len` bytes.
@@ -138,12 +163,24 @@ impl Lane {
 pub(super) trait Recipient: Send + Sync + 'static {
     type Header: DeserializeOwned + Send;
 
-    fn receive(self: &Arc<Self>, header: Self::Header, payload: Bytes) -> Result<(), Malformed>;
+    /// See [`FrameReader::limited`].
+    fn limit(&self) -> Option<usize> {
+        None
+    }
+
+    /// `transfer` is the time since the first piece of a large message.
+    fn receive(
+        self: &Arc<Self>,
+        header: Self::Header,
+        payload: Bytes,
+        transfer: Duration,
+    ) -> Result<(), Malformed>;
 }
 
 /// One side's end of a session. Dropping it ends the session.
 pub(super) struct Pipe {
     pub(super) outbox: Arc<Outbox>,
+    connection: Option<Arc<Connection>>,
     ends: Vec<End>,
     tasks: Tasks,
 }
@@ -166,6 +203,7 @@ impl Pipe {
         let carried = |(send, recv)| (tcp.sender(connection, send), tcp.receiver(connection, recv));
         Self {
             outbox: Outbox::new(revision),
+            connection: Some(Arc::new(connection.clone())),
             ends: streams.map(|it| End::Remote(Box::new(carried(it)))).into(),
             tasks: tasks.child(),
         }
@@ -176,11 +214,20 @@ impl Pipe {
         let outboxes = [Revision::OWN; 2].map(Outbox::new);
         [0, 1].map(|side| Self {
             outbox: outboxes[side].clone(),
+            connection: None,
             ends: [(); 2]
                 .map(|()| End::Local(outboxes[1 - side].clone()))
                 .into(),
             tasks: tasks.child(),
         })
+    }
+
+    /// The connection, for as long as the session lasts.
+    pub(super) fn connection(&self) -> Weak<Connection> {
+        self.connection
+            .as_ref()
+            .map(Arc::downgrade)
+            .unwrap_or_default()
     }
 
     /// Carries messages until the session breaks or the other side ends it. Returns the reason.
@@ -199,7 +246,7 @@ impl Pipe {
                 End::Remote(halves) => {
                     let (sender, receiver) = *halves;
                     spawn(write(sender, self.outbox.clone(), lane).boxed());
-                    spawn(read(receiver, self.outbox.clone(), recipient).boxed());
+                    spawn(read(receiver, self.outbox.clone(), lane, recipient).boxed());
                 }
                 End::Local(other) => spawn(read_local(other, lane, recipient).boxed()),
             }
@@ -248,10 +295,16 @@ async fn write(
 async fn read<R: Recipient>(
     mut receiver: Receiver,
     outbox: Arc<Outbox>,
+    lane: fn(&Outbox) -> &Lane,
     recipient: Arc<R>,
 ) -> Result<Infallible, Broken> {
-    let (mut frames, mut buffer, mut read_size) =
-        (FrameReader::default(), BytesMut::new(), READ_SIZES.0);
+    let (mut frames, mut buffer, mut read_size) = (
+        FrameReader::limited(recipient.limit()),
+        BytesMut::new(),
+        READ_SIZES.0,
+    );
+    // Only the bulk lane has large messages, so small calls save a reading of the clock.
+    let began = std::ptr::eq(lane(&outbox), &outbox.bulk).then(rt::now);
     loop {
         // A peer that sends calls and reads no answers must not fill the memory.
         tokio::select! {
@@ -264,6 +317,9 @@ async fn read<R: Recipient>(
         }
         if receiver.read_buf(&mut buffer).await? == 0 {
             return Err(Broken::Ended);
+        }
+        if let Some(began) = began {
+            frames.set_time(began.elapsed());
         }
         let is_full = buffer.len() == buffer.capacity();
         read_size = if is_full { READ_SIZES.1 } else { READ_SIZES.0 };
@@ -297,7 +353,7 @@ async fn deliver<R: Recipient>(
     recipient: &Arc<R>,
 ) -> Result<(), Malformed> {
     while let Some((header, payload)) = frames.next(buffer)? {
-        recipient.receive(header, payload)?;
+        recipient.receive(header, payload, frames.transfer())?;
     }
     // A large message must not keep the thread from small calls.
     if frames.is_assembling() {

@@ -1,7 +1,7 @@
 //! Tests that a peer which violates the protocol ends only its own calls.
 #![cfg(test)]
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt as _, stream};
@@ -10,11 +10,12 @@ use super::{
     Cause, Method, Outcome,
     method::Declaration,
     pipe::{Pipe, Recipient},
-    proto::message::{Hello, Malformed, ToClient, ToServer},
+    proto::message::{Failure, Hello, Malformed, ToClient, ToServer},
 };
 use crate::{
     Network,
     sim::{Host, World},
+    wire,
 };
 
 const ECHO: Method<u64, u64> = Method::new("echo");
@@ -26,7 +27,7 @@ struct Deaf;
 impl Recipient for Deaf {
     type Header = ToClient;
 
-    fn receive(self: &Arc<Self>, _: ToClient, _: Bytes) -> Result<(), Malformed> {
+    fn receive(self: &Arc<Self>, _: ToClient, _: Bytes, _: Duration) -> Result<(), Malformed> {
         Ok(())
     }
 }
@@ -43,7 +44,8 @@ fn garbage_from_client_ends_only_its_session() {
         method,
         timeout_micros: u64::MAX,
     };
-    let attacks: [&dyn Fn(&Pipe); 4] = [
+    let attacks: [&dyn Fn(&Pipe); 5] = [
+        &|pipe| (pipe.outbox.main).push(0, &ToServer::Arrived { cost: 1 }, Bytes::new(), false),
         &|pipe| pipe.outbox.main.push(0, &u64::MAX, Bytes::new(), false),
         &|pipe| {
             pipe.outbox
@@ -140,5 +142,18 @@ fn garbage_from_server_fails_only_its_calls() {
             assert!(error.to_string().ends_with("malformed message"), "{error}");
             assert_eq!(client.at(b.local().id()).call(ECHO, 2).await, Ok(2));
         });
+    }
+}
+
+#[test]
+fn later_causes_travel_as_causes_of_first_revision() {
+    for (cause, stand_in) in [
+        (Cause::Unavailable, Cause::Busy),
+        (Cause::Refused, Cause::NoServer),
+    ] {
+        let failure = Failure::not_run(cause, "why");
+        let bytes = wire::encode(&failure).unwrap();
+        let (_, read, _): (Outcome, Cause, &str) = wire::decode(&bytes).unwrap();
+        assert_eq!((read, wire::decode(&bytes).unwrap()), (stand_in, failure));
     }
 }

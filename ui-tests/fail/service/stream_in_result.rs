@@ -3,7 +3,7 @@ struct Venue;
 #[mosaik::service]
 impl Venue {
     #[call]
-    fn depth(&self) -> Result<impl futures::Stream<Item = u64>, String> {
+    fn depth(&self) -> std::io::Result<impl futures::Stream<Item = u64>> {
         Ok(futures::stream::empty())
     }
 }

@@ -1,6 +1,6 @@
 //! Service declarations under strict lints.
 
-use mosaik::services::Caller;
+use mosaik::services::{CallRefusal, Caller};
 
 /// A venue.
 #[derive(Debug)]
@@ -13,6 +13,12 @@ impl Venue {
     #[must_use]
     pub fn quote(&self, size: u64) -> u64 {
         self.0 * size
+    }
+
+    #[call(refusable, handler_timeout = "1s")]
+    fn share(&self, parts: u64) -> Result<u64, CallRefusal> {
+        let share = self.0.checked_div(parts);
+        share.ok_or_else(|| CallRefusal::new("no parts"))
     }
 
     #[call]

@@ -4,9 +4,14 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-use crate::cli::{
-    args::{GroupKey, parse_duration},
-    watcher::Watcher,
+use crate::{
+    cli::{
+        args::{GroupKey, parse_duration},
+        variables::Credential,
+        watcher::Watcher,
+    },
+    network::values::read_secret,
+    services::Metadata,
 };
 
 const GET_EXAMPLES: &str = "\
@@ -91,8 +96,47 @@ pub(in crate::cli) struct Call {
     /// Name, id or id prefix of the node that must serve a service's call
     #[arg(long, value_name = "NODE", conflicts_with = "write")]
     pub(super) at: Option<String>,
+    /// Metadata for a service's call; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = Credential(parse_metadata), conflicts_with = "write")]
+    metadata: Vec<Metadata>,
+    /// Metadata whose value is in a file, such as a token; may be repeated
+    #[arg(long, value_name = "KEY=FILE", value_parser = Credential(read_metadata), conflicts_with = "write")]
+    metadata_file: Vec<Metadata>,
     #[command(flatten)]
     pub(super) common: Common,
+}
+
+impl Call {
+    pub(super) fn metadata(&self) -> anyhow::Result<Metadata> {
+        let mut all = Metadata::new();
+        for (key, value) in self
+            .metadata
+            .iter()
+            .chain(&self.metadata_file)
+            .flat_map(Metadata::iter)
+        {
+            anyhow::ensure!(
+                all.get(key).is_none(),
+                "the metadata `{key}` is given twice"
+            );
+            all.insert(key, value);
+        }
+        Ok(all)
+    }
+}
+
+fn parse_metadata(entry: &str) -> Result<Metadata, String> {
+    Ok(Metadata::from_iter([split_entry(entry)?]))
+}
+
+fn read_metadata(entry: &str) -> Result<Metadata, String> {
+    let (key, file) = split_entry(entry)?;
+    Ok(Metadata::from_iter([(key, read_secret(file)?)]))
+}
+
+fn split_entry(entry: &str) -> Result<(&str, &str), &'static str> {
+    let parts = entry.split_once('=').filter(|it| !it.0.is_empty());
+    parts.ok_or("expected a key and `=`")
 }
 
 #[derive(Debug, Args)]

@@ -77,7 +77,11 @@ impl Calling<'_> {
         let is_list = method.takes.name() == Some(&method.signature.name);
         let request = self.encode(&method.takes, is_list, &method.returns)?;
         self.is_in_flight.set(!method.signature.is_idempotent);
-        let answers = method.call(request.into(), self.args.common.timeout);
+        let answers = method.call(
+            request.into(),
+            self.args.metadata()?,
+            self.args.common.timeout,
+        );
         let answers = answers.await;
         self.is_in_flight.set(false);
         let mut answers = answers.map_err(|error| match error.outcome() {
@@ -95,6 +99,10 @@ impl Calling<'_> {
     }
 
     async fn call_group(&self, network: &Network) -> anyhow::Result<()> {
+        ensure!(
+            self.args.metadata()?.is_empty(),
+            "nothing was sent: only a service takes metadata"
+        );
         let (client, schema) = connect(network, &self.args.subject, &self.args.common).await?;
         let method = self.find(&schema)?;
         let arguments = self.encode(method.takes, method.number.is_some(), method.returns)?;

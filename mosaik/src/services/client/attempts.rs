@@ -21,7 +21,7 @@ use crate::{
         error::CallError,
         method::Message,
         proto::{
-            message::{Cause, Failure, Outcome},
+            message::{Cause, Extras, Failure, Outcome},
             repeat::{self, MAX_ATTEMPTS, Next},
         },
         tallies::{self, verdict},
@@ -55,6 +55,7 @@ pub(super) struct Request {
     pub(super) deadline: Deadline,
     pub(super) fail_fast: bool,
     pub(super) trace: Option<TraceContext>,
+    pub(super) extras: Extras,
 }
 
 /// The time of a call, from its first poll.
@@ -324,6 +325,7 @@ impl Attempts<'_> {
             self.request.payload.clone(),
             self.deadline,
             self.request.trace.clone(),
+            &self.request.extras,
         );
         self.tried.push(session);
         sent.map(|attempt| self.running.push(attempt))

@@ -11,13 +11,21 @@ use bytes::Bytes;
 use super::{
     attempts::{Answered, Deadline, Lease, Request},
     connect,
+    hooked::Around,
     routes::{Config, Routes, Target},
 };
 use crate::{
     id::PeerId,
     schema::Schema,
     services::{
-        error::CallError, method::Declaration, node::Node, proto::message::Signature,
+        error::CallError,
+        hook::Hooks,
+        method::Declaration,
+        node::Node,
+        proto::{
+            message::{Extras, Signature},
+            metadata::Metadata,
+        },
         requirements::Requirements,
     },
 };
@@ -62,6 +70,7 @@ impl DynamicMethod {
     pub(crate) async fn call(
         &self,
         payload: Bytes,
+        metadata: Metadata,
         timeout: Duration,
     ) -> Result<DynamicAnswers, CallError> {
         let declaration = Declaration::fetched(self.signature.clone(), self.returns.clone());
@@ -71,10 +80,12 @@ impl DynamicMethod {
             timeout,
             fail_fast: false,
             requirements: Requirements::NONE,
+            hooks: Hooks::default(),
         };
         let routes = Arc::new(Routes::new(config, self.node.clone()));
         connect::start(&routes);
-        let request = Request {
+        let awaits_opening = self.signature.is_stream && self.returns.name() == Some("Result");
+        let mut request = Request {
             lease: Arc::new(Lease(routes)),
             method: 0,
             payload,
@@ -82,10 +93,19 @@ impl DynamicMethod {
             deadline: Deadline::after(timeout),
             fail_fast: false,
             trace: None,
+            extras: Extras {
+                metadata,
+                awaits_opening,
+                ..Extras::default()
+            },
         };
-        let answered = request.run().await?;
+        // Without hooks, this only checks the metadata.
+        Around::enter(&mut request).await?;
+        let mut answered = request.run().await?;
+        let continues = self.signature.is_stream && answered.first.is_some();
+        answered.first.take_if(|it| awaits_opening && it.is_empty());
         Ok(DynamicAnswers {
-            continues: self.signature.is_stream && answered.first.is_some(),
+            continues,
             answered,
         })
     }

@@ -17,9 +17,11 @@ use crate::{
         condition::When,
         error::CallError,
         explanation::{Explained as _, ServiceExplanation},
+        hook::{Hook, Hooks},
+        hops,
         method::{self, Declaration, Message, Method},
         node::Node,
-        proto::message::{Cause, Failure, Outcome},
+        proto::message::{Cause, Extras, Failure, Outcome},
         requirements::{Requirements, requirement_setters},
         tallies::verdict,
     },
@@ -38,6 +40,7 @@ pub struct ClientBuilder<C = Client> {
     timeout: Duration,
     fail_fast: bool,
     requirements: Requirements,
+    hooks: Hooks,
     wrap: fn(Client) -> C,
 }
 
@@ -50,6 +53,7 @@ impl ClientBuilder {
             timeout: DEFAULT_TIMEOUT,
             fail_fast: false,
             requirements: Requirements::NONE,
+            hooks: Hooks::default(),
             wrap: |client| client,
         }
     }
@@ -77,6 +81,7 @@ impl ClientBuilder {
             timeout: self.timeout,
             fail_fast: self.fail_fast,
             requirements: self.requirements,
+            hooks: self.hooks,
             wrap,
         }
     }
@@ -92,6 +97,12 @@ impl<C> ClientBuilder<C> {
     /// Fails a call at once if no server is ready or connecting. By default, the call waits until its deadline.
     pub fn fail_fast(mut self, fail_fast: bool) -> Self {
         self.fail_fast = fail_fast;
+        self
+    }
+
+    /// Adds a hook around each call with all its attempts, inside the earlier hooks.
+    pub fn hook(mut self, hook: impl Hook) -> Self {
+        self.hooks.add(hook);
         self
     }
 
@@ -115,6 +126,7 @@ impl<C> ClientBuilder<C> {
             timeout: self.timeout,
             fail_fast: self.fail_fast,
             requirements: self.requirements,
+            hooks: self.hooks,
         };
         (self.wrap)(Client::start(config, self.node))
     }
@@ -127,6 +139,7 @@ pub struct Client<M = ()> {
     lease: Arc<Lease>,
     target: Target,
     timeout: Option<Duration>,
+    pub(super) extras: Extras,
     methods: PhantomData<M>,
 }
 
@@ -142,6 +155,7 @@ impl Client {
             lease: Arc::new(Lease(routes)),
             target: Target::Any,
             timeout: None,
+            extras: Extras::default(),
             methods: PhantomData,
         }
     }
@@ -162,6 +176,16 @@ impl Client {
         request: Req,
     ) -> Answers<Item> {
         Answers::new(self.clone().encode(method, request, true))
+    }
+
+    /// Calls a method that answers with a stream, or else with the service's own error. The builder declares it with
+    /// [`stream`](ClientBuilder::stream). The timeout ends when the stream is open.
+    pub fn fallible_stream<Req: Message, Item: Message, E: Message>(
+        &self,
+        method: Method<Req, Result<Item, E>>,
+        request: Req,
+    ) -> Call<Result<Answers<Item>, E>> {
+        Call::of_fallible_stream(self.clone().encode(method, request, true))
     }
 
     /// Calls a method on each server that is known now. A server that cannot take the call yields an error.
@@ -205,6 +229,10 @@ impl Client {
             deadline,
             fail_fast: config.fail_fast,
             trace,
+            extras: Extras {
+                hops: self.extras.hops.max(hops::current()),
+                ..self.extras
+            },
             lease: self.lease,
         })
     }
@@ -314,6 +342,7 @@ impl<M> Client<M> {
             lease: self.lease.clone(),
             target: self.target,
             timeout: self.timeout,
+            extras: self.extras.clone(),
             methods: PhantomData,
         }
     }

@@ -1,6 +1,7 @@
 //! The calling side.
 //!
 //! - `handle` has the public client, and `results` the futures and streams that it returns.
+//! - `with_metadata` derives clients, and `hooked` runs the hooks around a call.
 //! - `attempts` repeats and hedges one call.
 //! - `connect` keeps a session with each server, and `routes` chooses among them.
 //! - `session` has the calls in flight to one server.
@@ -10,11 +11,14 @@ mod connect;
 #[cfg(feature = "cli")]
 mod dynamic;
 mod handle;
+mod hooked;
 mod results;
 mod routes;
 mod session;
+mod with_metadata;
 
 #[cfg(feature = "cli")]
 pub(crate) use dynamic::DynamicMethod;
 pub use handle::{Client, ClientBuilder};
 pub use results::{Answers, Call, Replies};
+pub use with_metadata::WithMetadata;

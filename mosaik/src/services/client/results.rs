@@ -14,13 +14,18 @@ use futures::{
 };
 
 use super::{
-    attempts::Request,
+    attempts::{Answered, Request},
+    hooked::Around,
     routes::{Route, Target},
 };
 use crate::{
     id::PeerId,
     rt::{next_method, wrapped_stream},
-    services::{error::CallError, method::Message},
+    services::{
+        error::CallError,
+        method::Message,
+        proto::message::{Cause, Failure, Outcome},
+    },
 };
 
 /// A future that encodes a call.
@@ -31,14 +36,56 @@ pub(super) trait Encoding:
 
 impl<F: Future<Output = Result<Request, CallError>> + Send + 'static> Encoding for F {}
 
-async fn answer<T: Message>(request: Request) -> Result<T, CallError> {
-    let mut answered = request.run().await?;
+async fn answer<T: Message>(mut request: Request) -> Result<T, CallError> {
+    let around = Around::enter(&mut request).await?;
+    let mut call = Started::new(request.run().await, around)?;
     // The session accepts the end of a stream only for a stream, so the answer is there.
-    let bytes = answered.first.take().unwrap_or_default();
-    answered
-        .decode(bytes)
-        .await
-        .inspect(|_| answered.complete())
+    let bytes = call.answered.first.take().unwrap_or_default();
+    let answer = call.answered.decode(bytes).await;
+    answer
+        .map_err(|it| call.around.failed(it))
+        .inspect(|_| call.complete())
+}
+
+/// A call whose answer or first item has arrived.
+struct Started {
+    answered: Answered,
+    around: Around,
+}
+
+impl Started {
+    fn new(answered: Result<Answered, CallError>, mut around: Around) -> Result<Self, CallError> {
+        let answered = answered.map_err(|it| around.failed(it))?;
+        around.answered_by(answered.attempt.session.peer);
+        Ok(Self { answered, around })
+    }
+
+    async fn open(mut request: Request) -> Result<Self, CallError> {
+        let around = Around::enter(&mut request).await?;
+        Self::new(request.run().await, around)
+    }
+
+    async fn next<T: Message>(&mut self) -> Result<Option<T>, CallError> {
+        let bytes = match self.answered.first.take() {
+            None => poll_fn(|cx| self.answered.attempt.poll_next(cx)).await,
+            first => Ok(first),
+        };
+        let Some(bytes) = bytes.map_err(|failure| self.fail(failure))? else {
+            self.complete();
+            return Ok(None);
+        };
+        let item = self.answered.decode(bytes).await;
+        item.map(Some).map_err(|it| self.around.failed(it))
+    }
+
+    fn fail(&mut self, failure: Failure) -> CallError {
+        self.around.failed(self.answered.error(failure))
+    }
+
+    fn complete(&mut self) {
+        self.answered.complete();
+        self.around.complete();
+    }
 }
 
 /// The answer to a call. The call starts at the first poll, and dropping the future cancels it.
@@ -48,6 +95,33 @@ pub struct Call<T>(BoxFuture<'static, Result<T, CallError>>);
 impl<T: Message> Call<T> {
     pub(super) fn new(request: impl Encoding) -> Self {
         Self(Box::pin(async move { answer(request.await?).await }))
+    }
+}
+
+impl<T: Message, E: Message> Call<Result<Answers<T>, E>> {
+    /// The server may also declare a stream of `Result`s. Its first item then decides.
+    pub(super) fn of_fallible_stream(request: impl Encoding) -> Self {
+        const LATE: &str = "an `Err` has followed the first item: declare a stream of `Result`s, as the server does";
+        Self(Box::pin(async move {
+            let mut request = request.await?;
+            request.extras.awaits_opening = true;
+            let mut call = Started::open(request).await?;
+            let first = match call.answered.first.take_if(|it| it.is_empty()) {
+                Some(_) => Ok(None),
+                None => call.next::<Result<T, E>>().await?.transpose(),
+            };
+            Ok(first.inspect_err(|_| call.complete()).map(|first| {
+                let rest = stream::try_unfold(call, |mut call| async move {
+                    match call.next::<Result<T, E>>().await?.transpose() {
+                        Ok(item) => Ok(item.map(|item| (item, call))),
+                        Err(_) => {
+                            Err(call.fail(Failure::new(Outcome::Ran, Cause::Undecodable, LATE)))
+                        }
+                    }
+                });
+                Answers(stream::iter(first.map(Ok)).chain(rest).boxed().fuse())
+            }))
+        }))
     }
 }
 
@@ -68,21 +142,10 @@ pub struct Answers<T>(Fuse<BoxStream<'static, Result<T, CallError>>>);
 impl<T: Message> Answers<T> {
     pub(super) fn new(request: impl Encoding) -> Self {
         let opened = async move {
-            let items =
-                stream::try_unfold(request.await?.run().await?, |mut answered| async move {
-                    let bytes = match answered.first.take() {
-                        None => poll_fn(|cx| answered.attempt.poll_next(cx)).await,
-                        first => Ok(first),
-                    };
-                    match bytes.map_err(|failure| answered.error(failure))? {
-                        Some(bytes) => Ok(Some((answered.decode(bytes).await?, answered))),
-                        None => {
-                            answered.complete();
-                            Ok(None)
-                        }
-                    }
-                });
-            Ok(items)
+            let call = Started::open(request.await?).await?;
+            Ok(stream::try_unfold(call, |mut call| async move {
+                Ok(call.next().await?.map(|item| (item, call)))
+            }))
         };
         Self(
             futures::TryFutureExt::try_flatten_stream(opened)

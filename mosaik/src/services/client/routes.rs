@@ -18,6 +18,7 @@ use crate::{
         condition::Status,
         explanation::{Explained, ServiceExplanation},
         facts::{ClientFacts, RouteFacts},
+        hook::Hooks,
         method::Declaration,
         node::{Calling, Node, OPEN_TIMEOUT},
         proto::repeat::Budget,
@@ -39,6 +40,7 @@ pub(super) struct Config {
     pub(super) timeout: Duration,
     pub(super) fail_fast: bool,
     pub(super) requirements: Requirements,
+    pub(super) hooks: Hooks,
 }
 
 /// The state of the way to one node that offers the service.

@@ -18,11 +18,14 @@ use crate::{
         method::Reading,
         pipe::{MAX_BACKLOG, Outbox, Recipient},
         proto::{
+            express::{REPORT_STEP, Reorder},
             frame::{COPIED, LARGE},
             load::{Load, Rating},
             message::{
-                Cause, Failure, Malformed, Outcome, STREAM_WINDOW, ToClient, ToServer, item_cost,
+                CallHeader, Cause, Extras, Failure, Malformed, Outcome, Part, STREAM_WINDOW,
+                ToClient, ToServer, item_cost,
             },
+            transit::BURST_BYTES,
         },
         unknown::Unknown,
     },
@@ -32,6 +35,7 @@ use crate::{
 
 /// The cost of read items at which the server gets new credit.
 const CREDIT_STEP: u64 = STREAM_WINDOW / 4;
+const TOO_OLD: &str = "the server's version of mosaik cannot read metadata";
 
 /// A method that both sides can use.
 #[derive(Clone, Debug)]
@@ -68,6 +72,10 @@ struct State {
     inboxes: BTreeMap<u64, Inbox>,
     /// The number of inboxes without an ending.
     open: usize,
+    /// The bytes of their requests.
+    open_bytes: usize,
+    /// The cost of the express items whose arrival the server does not know.
+    unreported: u64,
     /// Why the session takes no further call.
     closing: Option<String>,
     /// One load for each method of the client.
@@ -82,6 +90,8 @@ struct Inbox {
     deadline: Duration,
     is_stream: bool,
     is_large: bool,
+    request_len: usize,
+    order: Option<Box<Reorder>>,
     /// The time of sending, until the first message arrives.
     sent_at: Option<Duration>,
     items: VecDeque<Bytes>,
@@ -105,6 +115,8 @@ impl Session {
             next_id: 0,
             inboxes: BTreeMap::new(),
             open: 0,
+            open_bytes: 0,
+            unreported: 0,
             closing: None,
             loads: vec![Load::new(round_trip); methods.len()],
         };
@@ -120,11 +132,6 @@ impl Session {
         }
     }
 
-    /// Whether the server knows more than the first revision of the protocol.
-    pub(super) fn is_extended(&self) -> bool {
-        self.outbox.revision.is_extended()
-    }
-
     pub(super) fn rating(&self, method: usize, now: Instant) -> Rating {
         lock(&self.state).loads[method].rating(now.duration_since(self.began))
     }
@@ -136,11 +143,15 @@ impl Session {
         payload: Bytes,
         deadline: Instant,
         trace: Option<TraceContext>,
+        extras: &Extras,
     ) -> Result<Attempt, Failure> {
         let agreed = self.methods[method].clone();
         let agreed = agreed.map_err(|why| Failure::not_run(Cause::NoServer, why))?;
         if let Some(unknown) = &agreed.unknown {
             unknown.check(&payload)?;
+        }
+        if !extras.metadata.is_empty() && !self.outbox.revision.is_extended() {
+            return Err(Failure::not_run(Cause::Unavailable, TOO_OLD));
         }
         let (is_large, lane, now) = (
             payload.len() > LARGE,
@@ -164,28 +175,22 @@ impl Session {
             deadline: deadline.duration_since(self.began),
             is_stream: agreed.is_stream,
             is_large,
+            request_len: payload.len(),
             sent_at: Some(sent_at),
             ..Inbox::default()
         };
         state.next_id += 1;
         state.open += 1;
+        state.open_bytes += payload.len();
         state.inboxes.insert(id, inbox);
         state.loads[method].sent(sent_at);
         let timeout_micros = deadline.saturating_duration_since(now).as_micros() as u64;
-        let method = method as u32;
-        let call = match trace {
-            None => ToServer::Call {
-                id,
-                method,
-                timeout_micros,
-            },
-            Some(trace) => ToServer::TracedCall {
-                id,
-                method,
-                timeout_micros,
-                trace,
-            },
+        let header = CallHeader {
+            stamp: (state.open_bytes >= BURST_BYTES).then_some(sent_at.as_micros() as u64),
+            extras: extras.clone(),
+            ..CallHeader::new(id, method as u32, timeout_micros, trace)
         };
+        let call = header.into_message(self.outbox.revision);
         lane.push(id, &call, payload, is_large || state.open > 1);
         Ok(Attempt {
             session: self.clone(),
@@ -290,7 +295,8 @@ impl Session {
         }
         let (waker, has_ended) = (inbox.waker.take(), inbox.ending.is_some());
         if has_ended {
-            self.count_ending(state);
+            let request_len = inbox.request_len;
+            self.count_ending(state, request_len);
         }
         waker.into_iter().for_each(Waker::wake);
     }
@@ -334,7 +340,8 @@ impl Session {
         self.histories[method].record(sample, now.saturating_sub(sent_at), self.began + now);
     }
 
-    fn count_ending(&self, state: &mut State) {
+    fn count_ending(&self, state: &mut State, request_len: usize) {
+        state.open_bytes -= request_len;
         state.open -= 1;
         if state.open == 0 && state.closing.is_some() {
             self.changed.notify_waiters();
@@ -345,19 +352,76 @@ impl Session {
 impl Recipient for Session {
     type Header = ToClient;
 
-    fn receive(self: &Arc<Self>, header: ToClient, payload: Bytes) -> Result<(), Malformed> {
-        let (id, is_stream, ending) = match header {
+    fn receive(
+        self: &Arc<Self>,
+        header: ToClient,
+        payload: Bytes,
+        _: Duration,
+    ) -> Result<(), Malformed> {
+        let (id, part) = match header {
             ToClient::Closing { reason } => {
                 self.close(reason);
                 self.histories.iter().for_each(|it| it.forget_failures());
                 return Ok(());
             }
-            ToClient::Answer { id } => (id, Some(false), Some(Ok(Some(payload.clone())))),
-            ToClient::Item { id } => (id, Some(true), None),
-            ToClient::End { id } => (id, Some(true), Some(Ok(None))),
-            ToClient::Failed { id, failure } => (id, None, Some(Err(failure))),
+            ToClient::Numbered { id, index, part } => {
+                return self.reorder(id, index, part, payload);
+            }
+            ToClient::Answer { id } => (id, None),
+            ToClient::Item { id } => (id, Some(Part::Item)),
+            ToClient::End { id } => (id, Some(Part::End)),
+            ToClient::Failed { id, failure } => (id, Some(Part::Failed(failure))),
         };
+        self.accept(&mut lock(&self.state), id, part, payload)
+    }
+}
+
+impl Session {
+    /// Takes a part of a stream from either lane.
+    fn reorder(&self, id: u64, index: u64, part: Part, payload: Bytes) -> Result<(), Malformed> {
         let mut state = lock(&self.state);
+        if part == Part::Express {
+            state.unreported += item_cost(payload.len());
+        }
+        if state.unreported >= REPORT_STEP {
+            let cost = std::mem::take(&mut state.unreported);
+            (self.outbox.main).push(id, &ToServer::Arrived { cost }, Bytes::new(), false);
+        }
+        let Some(inbox) = state.inboxes.get_mut(&id) else {
+            return Ok(());
+        };
+        let mut due = inbox
+            .order
+            .get_or_insert_default()
+            .push(index, part, payload)?;
+        while let Some((part, payload)) = due {
+            self.accept(&mut state, id, Some(part), payload)?;
+            due = state
+                .inboxes
+                .get_mut(&id)
+                .and_then(|it| it.order.as_mut()?.pop());
+        }
+        Ok(())
+    }
+
+    /// Takes the next message of an attempt. A message without a `part` is an answer.
+    fn accept(
+        &self,
+        state: &mut State,
+        id: u64,
+        part: Option<Part>,
+        payload: Bytes,
+    ) -> Result<(), Malformed> {
+        let (is_stream, ending) = match part {
+            None => (Some(false), Some(Ok(Some(payload.clone())))),
+            Some(Part::Item | Part::Express) => (Some(true), None),
+            Some(Part::End) => (Some(true), Some(Ok(None))),
+            Some(Part::Failed(failure)) => {
+                // A server refuses a request that is too large before its end.
+                self.outbox.bulk.recall(id);
+                (None, Some(Err(failure)))
+            }
+        };
         let is_invalid = |inbox: &Inbox| {
             is_stream.is_some_and(|it| it != inbox.is_stream)
                 || ending.is_none() && inbox.uncredited >= STREAM_WINDOW
@@ -365,7 +429,7 @@ impl Recipient for Session {
         if state.inboxes.get(&id).is_some_and(is_invalid) {
             return Err(Malformed);
         }
-        self.deliver(&mut state, id, |inbox| match ending {
+        self.deliver(state, id, |inbox| match ending {
             Some(ending) => inbox.ending = Some(ending),
             None => {
                 inbox.uncredited += item_cost(payload.len());
@@ -440,7 +504,7 @@ impl Attempt {
                     );
                     state.loads[inbox.method].abandoned(now, now.saturating_sub(sent_at));
                 }
-                session.count_ending(&mut state);
+                session.count_ending(&mut state, inbox.request_len);
                 session.cancel(self.id, &inbox)
             }
         }
@@ -450,5 +514,48 @@ impl Attempt {
 impl Drop for Attempt {
     fn drop(&mut self) {
         self.cancel();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::services::{
+        method::{Declaration, Method},
+        proto::revision::Revision,
+    };
+
+    #[test]
+    fn first_revision_gets_no_metadata_and_no_new_header() {
+        let own = Declaration::new::<(), ()>(Method::<(), ()>::DEFAULT.options, false).unwrap();
+        let agreed = Agreed {
+            reading: own.reading(&own.signature).unwrap(),
+            is_stream: false,
+            is_idempotent: false,
+            is_result: false,
+            unknown: None,
+        };
+        let (peer, outbox) = (PeerId::from_bytes([1; 32]), Outbox::new(Revision::FIRST));
+        let histories = vec![History::new(own.options)];
+        let session = Arc::new(Session::new(
+            peer,
+            vec![Ok(agreed)],
+            histories,
+            outbox,
+            Duration::ZERO,
+        ));
+        let mut header = CallHeader::default();
+        header.extras.hops = 1;
+        assert!(matches!(
+            header.clone().into_message(Revision::FIRST),
+            ToServer::Call { .. }
+        ));
+        header.extras.metadata.insert("tenant", "acme");
+        let sent = session.send(0, Bytes::new(), rt::now(), None, &header.extras);
+        assert_eq!(
+            sent.err(),
+            Some(Failure::not_run(Cause::Unavailable, TOO_OLD))
+        );
+        assert_eq!(session.outbox.main.backlog(), 0);
     }
 }

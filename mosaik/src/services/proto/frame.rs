@@ -4,7 +4,7 @@
 //! a postcard header followed by a payload. A small message is the body of one frame. A large message travels in
 //! pieces that take turns, so the messages behind it need not wait for its end.
 
-use std::{collections::VecDeque, mem};
+use std::{collections::VecDeque, mem, time::Duration};
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use serde::{Serialize, de::DeserializeOwned};
@@ -157,10 +157,40 @@ fn prefix(body: usize, kind: u8) -> [u8; PREFIX] {
 /// Turns the bytes of a lane into messages.
 #[derive(Debug, Default)]
 pub(crate) struct FrameReader {
-    slots: [Vec<u8>; SLOTS],
+    slots: [Partial; SLOTS],
+    limit: Option<usize>,
+    now: Duration,
+    transfer: Duration,
+}
+
+/// A large message that has arrived in part.
+#[derive(Debug, Default)]
+struct Partial {
+    bytes: Vec<u8>,
+    began: Duration,
+    /// Whether the start of the message was delivered, and the rest is skipped.
+    is_cut: bool,
 }
 
 impl FrameReader {
+    /// A reader that cuts a message off soon after its payload exceeds `limit`. The recipient must refuse such a message.
+    pub(crate) fn limited(limit: Option<usize>) -> Self {
+        Self {
+            limit,
+            ..Self::default()
+        }
+    }
+
+    /// Sets the time at which the next bytes have arrived.
+    pub(crate) fn set_time(&mut self, now: Duration) {
+        self.now = now;
+    }
+
+    /// The time between the first and the last piece of the latest message.
+    pub(crate) fn transfer(&self) -> Duration {
+        self.transfer
+    }
+
     /// Takes the next message from `buffer`. Returns `None` if more bytes are needed.
     pub(crate) fn next<M: DeserializeOwned>(
         &mut self,
@@ -186,27 +216,43 @@ impl FrameReader {
 
     /// Whether a large message has arrived in part.
     pub(crate) fn is_assembling(&self) -> bool {
-        self.slots.iter().any(|it| !it.is_empty())
+        self.slots
+            .iter()
+            .any(|it| it.is_cut || !it.bytes.is_empty())
     }
 
     /// Returns the message that the frame completes.
     fn assemble(&mut self, kind: u8, body: BytesMut) -> Result<Option<Bytes>, Malformed> {
         if kind == WHOLE {
+            self.transfer = Duration::ZERO;
             return Ok(Some(body.freeze()));
         }
         let slot = self
             .slots
             .get_mut(usize::from(kind & 0x0f))
             .ok_or(Malformed)?;
-        if slot.len() + body.len() > MAX_MESSAGE + MAX_HEADER {
+        if slot.bytes.len() + body.len() > MAX_MESSAGE + MAX_HEADER {
             return Err(Malformed);
         }
-        slot.extend_from_slice(&body);
+        if slot.bytes.is_empty() {
+            slot.began = self.now;
+        }
+        if !slot.is_cut {
+            slot.bytes.extend_from_slice(&body);
+        }
+        self.transfer = self.now.saturating_sub(slot.began);
         match kind & 0xf0 {
+            MORE if self
+                .limit
+                .is_some_and(|it| slot.bytes.len() > it + MAX_HEADER) =>
+            {
+                slot.is_cut = true;
+                Ok(Some(mem::take(&mut slot.bytes).into()))
+            }
             MORE => Ok(None),
-            LAST => Ok(Some(mem::take(slot).into())),
-            RECALLED => {
-                *slot = Vec::new();
+            LAST if !slot.is_cut => Ok(Some(mem::take(slot).bytes.into())),
+            LAST | RECALLED => {
+                *slot = Partial::default();
                 Ok(None)
             }
             _ => Err(Malformed),
@@ -273,6 +319,18 @@ mod tests {
         assert!(lane.queue.holds(4) && !lane.queue.holds(10));
         let expected = [0, 1, 2, 4, 5, 6, 7, 8, 9, 11].map(|id| (id, 2 * LARGE));
         assert_eq!(lane.finish(), expected);
+    }
+
+    #[test]
+    fn message_above_limit_is_cut_and_frees_its_slot() {
+        let mut lane = Lane {
+            reader: FrameReader::limited(Some(2 * LARGE)),
+            ..Lane::default()
+        };
+        lane.push(1, 8 * LARGE);
+        (0..8 * LARGE / PIECE).for_each(|_| lane.step());
+        lane.push(2, 2 * LARGE);
+        assert_eq!(lane.finish(), [(1, 2 * LARGE + PIECE), (2, 2 * LARGE)]);
     }
 
     #[test]

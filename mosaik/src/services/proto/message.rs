@@ -2,13 +2,17 @@
 //!
 //! A client opens a stream with [`Opening::Session`], and gets a [`Welcome`]. It then opens a second stream with
 //! [`Opening::Bulk`]. Both streams continue as the *lanes* of the session, with the messages [`ToServer`] and
-//! [`ToClient`]. The main lane carries small calls. The bulk lane carries large messages and answer streams.
+//! [`ToClient`]. The main lane carries small calls and light answer streams. The bulk lane carries large messages and
+//! heavy answer streams.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::revision::Revision;
+use super::{
+    metadata::{self, Metadata},
+    revision::Revision,
+};
 use crate::wire::trace_context::TraceContext;
 
 /// The largest encoded request, answer or item of a stream, in bytes: 16 MiB.
@@ -107,6 +111,74 @@ pub(crate) enum ToServer {
         timeout_micros: u64,
         trace: TraceContext,
     },
+    /// A call with [`Extras`] or a stamp. Only for an extended server.
+    ExtendedCall(CallHeader),
+    /// Express items of this cost have arrived. Only for an extended server.
+    Arrived {
+        cost: u64,
+    },
+}
+
+/// The header of any form of a call.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CallHeader {
+    pub(crate) id: u64,
+    pub(crate) method: u32,
+    pub(crate) timeout_micros: u64,
+    pub(crate) trace: Option<TraceContext>,
+    /// The client's clock in microseconds, during a [burst](super::transit).
+    pub(crate) stamp: Option<u64>,
+    pub(crate) extras: Extras,
+}
+
+impl CallHeader {
+    /// The header of a call of the first revision.
+    pub(crate) fn new(
+        id: u64,
+        method: u32,
+        timeout_micros: u64,
+        trace: Option<TraceContext>,
+    ) -> Self {
+        Self {
+            id,
+            method,
+            timeout_micros,
+            trace,
+            ..Self::default()
+        }
+    }
+
+    /// The shortest message with all of the header that the server can read.
+    pub(crate) fn into_message(self, server: Revision) -> ToServer {
+        if server.is_extended() && (self.stamp.is_some() || self.extras != Extras::default()) {
+            return ToServer::ExtendedCall(self);
+        }
+        let (id, method, timeout_micros) = (self.id, self.method, self.timeout_micros);
+        match self.trace {
+            None => ToServer::Call {
+                id,
+                method,
+                timeout_micros,
+            },
+            Some(trace) => ToServer::TracedCall {
+                id,
+                method,
+                timeout_micros,
+                trace,
+            },
+        }
+    }
+}
+
+/// The properties of a call that only an extended server reads.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Extras {
+    #[serde(with = "metadata")]
+    pub(crate) metadata: Metadata,
+    /// The number of handlers that have led to this call.
+    pub(crate) hops: u32,
+    /// Asks a fallible stream for an empty first item once it is open. Its other items are `Result`s, and never empty.
+    pub(crate) awaits_opening: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -131,6 +203,33 @@ pub(crate) enum ToClient {
     Closing {
         reason: String,
     },
+    /// A part of a stream, on [either lane](super::express). Only for an extended client.
+    Numbered {
+        id: u64,
+        index: u64,
+        part: Part,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Part {
+    /// An item follows.
+    Item,
+    /// An item follows, whose arrival the client reports.
+    Express,
+    End,
+    Failed(Failure),
+}
+
+impl Part {
+    /// The message for this part where the order is safe.
+    pub(crate) fn unnumbered(self, id: u64) -> ToClient {
+        match self {
+            Self::Item | Self::Express => ToClient::Item { id },
+            Self::End => ToClient::End { id },
+            Self::Failed(failure) => ToClient::Failed { id, failure },
+        }
+    }
 }
 
 /// The end of an attempt without an answer.
@@ -162,7 +261,7 @@ impl Failure {
 /// Whether the handler of a failed call has run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Outcome {
-    /// No handler has started, and none will start. The call is safe to repeat.
+    /// No handler has started, and none will start, or each handler has refused the call. The call is safe to repeat.
     DidNotRun,
     /// A handler may have run in whole or in part. It may still be running, or start later.
     MayHaveRun,
@@ -190,13 +289,13 @@ pub enum Cause {
     Busy,
     /// The server is closing, or one side no longer admits the other side.
     Closing,
-    /// The deadline passed before the answer arrived.
+    /// The deadline passed before the answer arrived, or the handler has reached its time limit.
     TimedOut,
     /// The connection ended before the answer arrived.
     Disconnected,
-    /// The handler panicked.
+    /// The handler or a hook panicked.
     Panicked,
-    /// A message exceeds [`MAX_MESSAGE`].
+    /// A message exceeds [`MAX_MESSAGE`] or the server's own limit, or the metadata is too large.
     TooLarge,
     /// A value cannot be encoded.
     Unencodable,

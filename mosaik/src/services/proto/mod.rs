@@ -1,9 +1,12 @@
 //! The messages and decisions of services, without I/O.
 
 pub(super) mod episode;
+pub(super) mod express;
 pub(super) mod frame;
 pub(super) mod gate;
 pub(super) mod load;
 pub(super) mod message;
+pub(super) mod metadata;
 pub(super) mod repeat;
 pub(super) mod revision;
+pub(super) mod transit;

@@ -2,9 +2,10 @@
 
 use std::{
     future::pending,
+    panic::{RefUnwindSafe, UnwindSafe},
     sync::{
-        Arc, OnceLock,
-        atomic::{AtomicU8, AtomicU64, Ordering},
+        Arc, OnceLock, Weak,
+        atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -14,7 +15,14 @@ use tokio::sync::Notify;
 use crate::{
     id::PeerId,
     rt::{self, Instant},
-    services::proto::message::STREAM_WINDOW,
+    services::{
+        hook::{Attachment, CallInfo},
+        proto::{
+            message::{Extras, STREAM_WINDOW},
+            metadata::Metadata,
+        },
+    },
+    transport::Connection,
 };
 
 /// A caller cancels its call at the deadline, and that notice can arrive this much before the server's deadline.
@@ -23,6 +31,10 @@ const JITTER: Duration = Duration::from_millis(20);
 /// The node that waits for the answer to a call. Clones share the call.
 #[derive(Clone, Debug)]
 pub struct Caller(Arc<State>);
+
+// The state changes only atomically, so a panic cannot leave it broken.
+impl UnwindSafe for Caller {}
+impl RefUnwindSafe for Caller {}
 
 #[derive(Debug)]
 struct State {
@@ -38,6 +50,23 @@ struct State {
     /// The cost of the items that the caller has not read.
     unread: AtomicU64,
     changed: Notify,
+    extras: Extras,
+    adopted: OnceLock<Box<Adopted>>,
+    connection: Weak<Connection>,
+    /// Half of the connection's round trip, which is read only for a handler that needs it.
+    latency: OnceLock<Duration>,
+    /// Whether the handler has returned its stream.
+    is_streaming: AtomicBool,
+    /// The number of items that were queued.
+    items: AtomicU64,
+}
+
+/// The results of a call's hooks.
+#[derive(Debug)]
+struct Adopted {
+    metadata: Metadata,
+    /// A `Caller` can outlive its call, and must not keep a permit then.
+    attached: Vec<Weak<Attachment>>,
 }
 
 /// The progress of a call in its server.
@@ -49,7 +78,14 @@ pub(super) enum Stage {
 }
 
 impl Caller {
-    pub(super) fn new(peer: PeerId, method: &'static str, due: Instant, is_stream: bool) -> Self {
+    pub(super) fn new(
+        peer: PeerId,
+        method: &'static str,
+        due: Instant,
+        is_stream: bool,
+        extras: Extras,
+        connection: Weak<Connection>,
+    ) -> Self {
         Self(Arc::new(State {
             peer,
             deadline: (!is_stream).then_some(due),
@@ -59,6 +95,12 @@ impl Caller {
             stage: (Stage::Queued as u8).into(),
             unread: 0.into(),
             changed: Notify::new(),
+            extras,
+            adopted: OnceLock::new(),
+            connection,
+            latency: OnceLock::new(),
+            is_streaming: false.into(),
+            items: 0.into(),
         }))
     }
 
@@ -67,14 +109,46 @@ impl Caller {
         self.0.peer
     }
 
-    /// The time until the caller's deadline. `None` for an answer stream.
+    /// The metadata of the call, with the changes of the server's hooks. A calling node can send any values.
+    pub fn metadata(&self) -> &Metadata {
+        self.0
+            .adopted
+            .get()
+            .map_or(&self.0.extras.metadata, |it| &it.metadata)
+    }
+
+    /// The last value of this type that a hook has [attached](CallInfo::attach). The call keeps it until its end.
+    pub fn attached<T: Send + Sync + 'static>(&self) -> Option<Arc<T>> {
+        let attached = &self.0.adopted.get()?.attached;
+        attached
+            .iter()
+            .rev()
+            .find_map(|it| it.upgrade()?.downcast().ok())
+    }
+
+    /// The length of the chain of calls that ends with this call: 1 if no handler has made the call.
+    pub fn hops(&self) -> u32 {
+        self.0.extras.hops.saturating_add(1)
+    }
+
+    /// The time until the caller's deadline, in which the answer must also travel. The time that the request has
+    /// spent on its way is estimated and deducted. `None` for an answer stream.
     pub fn time_left(&self) -> Option<Duration> {
+        let round_trip = || self.0.connection.upgrade()?.rtt();
+        let latency = self
+            .0
+            .latency
+            .get_or_init(|| round_trip().unwrap_or_default() / 2);
+        Some(self.until_deadline()?.saturating_sub(*latency))
+    }
+
+    fn until_deadline(&self) -> Option<Duration> {
         Some(self.0.deadline?.saturating_duration_since(rt::now()))
     }
 
     /// Whether the caller has dropped the call, has lost its connection, or is past its deadline.
     pub fn is_cancelled(&self) -> bool {
-        self.is_dropped() || self.time_left() == Some(Duration::ZERO)
+        self.is_dropped() || self.until_deadline() == Some(Duration::ZERO)
     }
 
     /// Completes once [`is_cancelled`](Self::is_cancelled) holds. Cancel-safe.
@@ -90,6 +164,30 @@ impl Caller {
             () = self.until(|| self.is_dropped()) => {}
             () = expired => {}
         }
+    }
+
+    pub(super) fn adopt(&self, call: &CallInfo) {
+        let (metadata, attached) = (call.metadata().clone(), call.attachments());
+        self.0
+            .adopted
+            .get_or_init(|| Box::new(Adopted { metadata, attached }));
+    }
+
+    pub(super) fn awaits_opening(&self) -> bool {
+        self.0.extras.awaits_opening
+    }
+
+    pub(super) fn begin_streaming(&self) {
+        self.0.is_streaming.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_streaming(&self) -> bool {
+        self.0.is_streaming.load(Ordering::Relaxed)
+    }
+
+    /// Numbers the next part of the stream.
+    pub(super) fn next_index(&self) -> u64 {
+        self.0.items.fetch_add(1, Ordering::Relaxed)
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
@@ -125,7 +223,7 @@ impl Caller {
 
     /// Whether the call was dropped, and its deadline is still ahead.
     pub(super) fn is_dropped_in_time(&self) -> bool {
-        self.is_dropped() && self.time_left().is_none_or(|left| left > JITTER)
+        self.is_dropped() && self.until_deadline().is_none_or(|left| left > JITTER)
     }
 
     pub(super) fn cancel(&self) {

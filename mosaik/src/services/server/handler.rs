@@ -3,8 +3,6 @@
 use std::{
     fmt,
     future::poll_fn,
-    marker::PhantomData,
-    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicU32, Ordering},
@@ -14,21 +12,22 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{FutureExt as _, Stream, StreamExt as _, future::BoxFuture};
+use futures::{FutureExt as _, future::BoxFuture};
 use tracing::warn;
 
-use super::caller::{Caller, Stage};
+use super::{
+    caller::{Caller, Stage},
+    items::{Items, broken_stream},
+};
 use crate::{
-    metrics,
-    rt::{self, Instant},
+    metrics, rt,
     services::{
+        error::CallRefusal,
         history::History,
+        hops,
         method::{Declaration, Message, Method, Reading},
         pipe::Outbox,
-        proto::{
-            frame::LARGE,
-            message::{Cause, Failure, Outcome, STREAM_WINDOW, ToClient, item_cost},
-        },
+        proto::message::{Cause, Failure, Outcome},
     },
     status::{Tally, Verdict},
     trace::RpcSpan,
@@ -79,13 +78,18 @@ impl Payload {
 }
 
 impl Handler {
-    pub(crate) fn of_call<Req: Message, Res: Message, F: Future<Output = Res> + Send + 'static>(
+    pub(crate) fn of_call<
+        Req: Message,
+        Res: Message,
+        F: Future<Output = Result<Res, CallRefusal>> + Send + 'static,
+    >(
         method: Method<Req, Res>,
         handler: impl Fn(Caller, Req) -> F + Send + Sync + 'static,
     ) -> Result<Self, String> {
         Self::new(method, false, handler, async |shared, request| {
             let (declaration, _, handler) = &*shared;
             let answer = handler(request.caller, request.payload.decode().await?).await;
+            let answer = answer.map_err(CallRefusal::into_failure)?;
             declaration.encode(answer, Outcome::Ran).await.map(Some)
         })
     }
@@ -102,17 +106,18 @@ impl Handler {
             let (declaration, history, handler) = &*shared;
             let began = rt::now();
             let arguments = request.payload.decode().await?;
-            let items = Items {
-                id: request.id,
-                caller: request.caller.clone(),
-                outbox: request.outbox,
-                declaration: declaration.clone(),
-                history: history.clone(),
+            let items = Items::new(
+                request.id,
+                request.caller.clone(),
+                request.outbox,
+                declaration.clone(),
+                history.clone(),
                 began,
-                ending: Ok(None),
-                item: PhantomData,
-            };
-            handler(request.caller, arguments, items).await.ending
+            );
+            handler(request.caller, arguments, items)
+                .await
+                .ending
+                .map(|()| None)
         })
     }
 
@@ -145,7 +150,7 @@ impl Handler {
         let signature = &self.declaration.signature;
         let mut running = self.caught(|| (self.start)(request))?;
         let polled = poll_fn(|cx| {
-            let polled = self.timed(|| span.in_scope(|| self.caught(|| running.poll_unpin(cx))));
+            let polled = self.scoped(caller, span, || running.poll_unpin(cx));
             polled.unwrap_or_else(|failure| Poll::Ready(Err(failure)))
         });
         let ending = match caller.deadline() {
@@ -162,6 +167,16 @@ impl Handler {
             },
         };
         self.caught(|| drop(running)).and(ending)
+    }
+
+    /// Runs a step of the application's code for a call.
+    pub(super) fn scoped<T>(
+        &self,
+        caller: &Caller,
+        span: &RpcSpan,
+        step: impl FnOnce() -> T,
+    ) -> Result<T, Failure> {
+        self.timed(|| span.in_scope(|| hops::scope(caller.hops(), || self.caught(step))))
     }
 
     /// Counts a call that has ended, and notes the outcome in its span.
@@ -227,76 +242,19 @@ fn too_late() -> Failure {
     )
 }
 
-/// Only the closing of its session cancels a stream whose caller still listens.
-fn broken_stream() -> Failure {
-    Failure::new(Outcome::MayHaveRun, Cause::Closing, "the server is closing")
+/// The failure of a call that was cancelled at a `place` before its handler.
+pub(super) fn unwanted(caller: &Caller, place: &str) -> Failure {
+    match caller.deadline() {
+        None => Failure::not_run(Cause::Closing, "the server is closing"),
+        Some(_) => Failure::not_run(
+            Cause::TimedOut,
+            format!("the deadline passed in the server's {place}"),
+        ),
+    }
 }
 
 impl fmt::Debug for Handler {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.declaration.options.fmt(f)
-    }
-}
-
-/// Sends the items of an answer stream. Generated code uses it for streams that borrow from the service.
-#[derive(Debug)]
-pub struct Items<T> {
-    id: u64,
-    caller: Caller,
-    outbox: Arc<Outbox>,
-    declaration: Arc<Declaration>,
-    history: Arc<History>,
-    began: Instant,
-    ending: Ending,
-    item: PhantomData<fn(T)>,
-}
-
-impl<T: Message> Items<T> {
-    #[cfg(test)]
-    pub(in crate::services) fn outbox(&self) -> Arc<Outbox> {
-        self.outbox.clone()
-    }
-
-    /// Sends all items of `stream`, as fast as the caller reads them. Drops `stream` if the caller goes away.
-    pub async fn send_all(mut self, stream: impl Stream<Item = T>) -> Self {
-        self.ending = tokio::select! {
-            biased;
-            () = self.caller.cancelled() => Err(broken_stream()),
-            sent = self.forward(stream) => sent.map(|()| None),
-        };
-        self
-    }
-
-    async fn forward(&self, stream: impl Stream<Item = T>) -> Result<(), Failure> {
-        let (mut stream, id, lane) = (pin!(stream), self.id, &self.outbox.bulk);
-        let mut next = self.encode(stream.next().await).await?;
-        self.history
-            .record(Verdict::Ok.into(), self.began.elapsed(), rt::now());
-        while let Some(payload) = next {
-            // The items of a dropped stream stay queued, so credit alone does not limit the lane.
-            lane.until(|it| it.small_len() as u64 <= STREAM_WINDOW)
-                .await;
-            let len = payload.len();
-            lane.push(id, &ToClient::Item { id }, payload, true);
-            self.caller.spend(item_cost(len)).await;
-            if len > LARGE {
-                // The next message would overtake this item.
-                lane.until(|it| !it.holds(id)).await;
-            }
-            tokio::task::consume_budget().await;
-            // In `block_in_place` the budget is unlimited, so `send_all` may get no turn.
-            if self.caller.is_cancelled() {
-                return Err(broken_stream());
-            }
-            next = self.encode(stream.next().await).await?;
-        }
-        Ok(())
-    }
-
-    async fn encode(&self, item: Option<T>) -> Result<Option<Bytes>, Failure> {
-        match item {
-            Some(item) => self.declaration.encode(item, Outcome::Ran).await.map(Some),
-            None => Ok(None),
-        }
     }
 }

@@ -4,37 +4,42 @@ use std::{
     collections::BTreeMap,
     future::pending,
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, Weak,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use tracing::debug;
 
 use super::{
     caller::Caller,
     handler::{Ending, Handler, Payload, Request},
+    items,
     pause::{PAUSED, Period},
     state::{Job, ReplyTo, Server},
 };
 use crate::{
     id::PeerId,
     metrics,
-    rt::{self, lock},
+    rt::{self, Instant, lock},
     services::{
         method::Reading,
         pipe::{MAX_BACKLOG, Outbox, Pipe, Recipient},
         proto::{
             frame::LARGE,
             gate::Demand,
-            message::{Cause, Failure, Hello, Malformed, Signature, ToClient, ToServer},
+            message::{
+                CallHeader, Cause, Failure, Hello, Malformed, Part, Signature, ToClient, ToServer,
+            },
+            transit::Transit,
         },
+        tallies,
     },
-    status::Verdict,
     trace::{RpcSpan, TraceContext},
+    transport::Connection,
 };
 
 /// The unwritten bytes of a bulk lane at which methods with large answers are busy.
@@ -111,17 +116,19 @@ pub(crate) fn spawn(
         period: server.pauses.period(),
         bindings,
         outbox: pipe.outbox.clone(),
+        connection: pipe.connection(),
+        began: rt::now(),
         calls: Mutex::default(),
     }));
     server.sessions.spawn(async move {
         let session = &open.0;
         let closed = async {
-            session.close(closing(&session.server, expelled).await);
+            close_when_due(session, expelled).await;
             pending().await
         };
         let paused = async {
             session.server.pauses.ended(session.period).await;
-            session.refuse_calls(PAUSED.into());
+            session.close(PAUSED.into());
             pending().await
         };
         let reason = tokio::select! {
@@ -134,19 +141,26 @@ pub(crate) fn spawn(
     });
 }
 
-/// Waits until a session must close, and returns the reason. The server's channels never close before it.
-async fn closing(server: &Server, expelled: Option<BoxFuture<'static, String>>) -> String {
-    let Some(expelled) = expelled else {
-        let mut serves_own_node = server.serves_own_node.subscribe();
-        drop(serves_own_node.wait_for(|it| !it).await);
-        return CLOSING.into();
+/// Closes a session when its server closes, or its client is expelled. Only the first gives the streams a grace period.
+async fn close_when_due(session: &Session, expelled: Option<BoxFuture<'static, String>>) {
+    let server = &session.server;
+    let closed = async {
+        // The server's channels never close before the server.
+        match session.is_local {
+            true => drop(server.serves_own_node.subscribe().wait_for(|it| !it).await),
+            false => drop(server.status.subscribe().wait_for(|it| !it.is_online).await),
+        }
+        session.close(CLOSING.into());
+        server.streams_end.cancelled().await;
     };
-    let mut status = server.status.subscribe();
     tokio::select! {
         biased;
-        _ = status.wait_for(|it| !it.is_online) => CLOSING.into(),
-        reason = expelled => reason,
+        () = closed => {}
+        Some(reason) = OptionFuture::from(expelled) => session.close(reason),
     }
+    let calls = lock(&session.calls);
+    let streams = calls.open.values().filter(|it| it.deadline().is_none());
+    streams.for_each(Caller::cancel);
 }
 
 /// Cancels the calls of a session when its task ends.
@@ -171,6 +185,8 @@ struct Session {
     period: Period,
     bindings: Bindings,
     outbox: Arc<Outbox>,
+    connection: Weak<Connection>,
+    began: Instant,
     calls: Mutex<Calls>,
 }
 
@@ -180,46 +196,51 @@ struct Calls {
     open: BTreeMap<u64, Caller>,
     /// Why further calls are refused.
     closing: Option<String>,
+    transit: Transit,
 }
 
 impl Session {
     fn call(
         self: &Arc<Self>,
-        id: u64,
-        method: u32,
-        timeout_micros: u64,
-        trace: Option<TraceContext>,
+        header: CallHeader,
         payload: Bytes,
+        transfer: Duration,
     ) -> Result<(), Malformed> {
-        let (method, timeout) = (method as usize, Duration::from_micros(timeout_micros));
+        let (id, method, config) = (header.id, header.method as usize, &self.server.config);
         let Some(Ok(binding)) = self.bindings.0.get(method) else {
             return Err(Malformed);
         };
         let is_stream = binding.handler.declaration.signature.is_stream;
         let arrived = rt::now();
-        let name = binding.handler.declaration.options.name;
-        let caller = Caller::new(self.peer, name, arrived + timeout, is_stream);
-        let closing = self.open(id, &caller)?;
-        // The token comes first, so a closing server either waits for a peer's call or refuses it.
-        let tracker = &self.server.calls_before_closing;
-        let before_closing = Some(tracker.token()).filter(|_| !tracker.is_closed());
+        let span = header
+            .trace
+            .as_ref()
+            .map(|it| self.span(it, binding))
+            .unwrap_or_default();
+        let (caller, closing) = self.open(header, binding, arrived, transfer)?;
+        let before_closing = self.server.before_closing(is_stream);
         let is_late = before_closing.is_none() && !self.is_local;
-        let span = trace.map(|it| self.span(&it, binding)).unwrap_or_default();
-        let refuse = |verdict, cause, reason: String| {
+        let refuse = |failure| {
+            let verdict = tallies::of_failure(&failure);
             binding
                 .handler
                 .record_refusal(&caller, verdict, Duration::ZERO, &span);
-            self.reply(id, method, Err(Failure::not_run(cause, reason)));
+            self.reply(id, method, Err(failure));
         };
-        if let Some(reason) = closing.or_else(|| is_late.then(|| CLOSING.into())) {
-            refuse(Verdict::Unavailable, Cause::Closing, reason);
+        let checked = match closing.or_else(|| is_late.then(|| CLOSING.into())) {
+            Some(reason) => Err(Failure::not_run(Cause::Closing, reason)),
+            None => config.rules.check(&config.name, &caller, payload.len()),
+        };
+        if let Err(failure) = checked {
+            refuse(failure);
             return Ok(());
         }
+        let timeout = caller.deadline().map_or(Duration::MAX, |it| it - arrived);
         let job = Job {
             handler: binding.handler.clone(),
             demand: Demand {
                 caller: self.peer,
-                bytes: payload.len(),
+                bytes: payload.len() + caller.metadata().size(),
                 is_stream,
             },
             request: Request {
@@ -232,7 +253,7 @@ impl Session {
                 outbox: self.outbox.clone(),
             },
             reply_to: self.clone(),
-            before_closing: before_closing.filter(|_| !is_stream),
+            before_closing,
             method,
             arrived,
             span: span.clone(),
@@ -242,24 +263,46 @@ impl Session {
             .and_then(|()| self.server.submit(job, timeout));
         if let Err(limit) = submitted {
             metrics::call_busy();
-            refuse(
-                Verdict::Busy,
+            refuse(Failure::not_run(
                 Cause::Busy,
                 format!("the server is busy: {limit}"),
-            );
+            ));
         }
         Ok(())
     }
 
-    /// Registers a call. Returns the reason if the session is closing.
-    fn open(&self, id: u64, caller: &Caller) -> Result<Option<String>, Malformed> {
+    /// Registers a call, whose time began when the client sent it. Also returns the reason if the session is closing.
+    fn open(
+        &self,
+        header: CallHeader,
+        binding: &Binding,
+        arrived: Instant,
+        transfer: Duration,
+    ) -> Result<(Caller, Option<String>), Malformed> {
         let mut calls = lock(&self.calls);
-        if calls.open.contains_key(&id) {
+        if calls.open.contains_key(&header.id) {
             return Err(Malformed);
         }
-        calls.open.insert(id, caller.clone());
-        let is_paused = self.server.pauses.has_ended(self.period);
-        Ok((calls.closing.clone()).or_else(|| is_paused.then(|| PAUSED.into())))
+        let first_piece = || (arrived - self.began).saturating_sub(transfer);
+        let spent = transfer + calls.transit.delay(header.stamp, first_piece);
+        let due = arrived + Duration::from_micros(header.timeout_micros).saturating_sub(spent);
+        let declaration = &binding.handler.declaration;
+        let caller = Caller::new(
+            self.peer,
+            declaration.options.name,
+            due,
+            declaration.signature.is_stream,
+            header.extras,
+            self.connection.clone(),
+        );
+        calls.open.insert(header.id, caller.clone());
+        let paused = || {
+            self.server
+                .pauses
+                .has_ended(self.period)
+                .then(|| PAUSED.into())
+        };
+        Ok((caller, calls.closing.clone().or_else(paused)))
     }
 
     fn span(&self, parent: &TraceContext, binding: &Binding) -> RpcSpan {
@@ -284,16 +327,8 @@ impl Session {
         }
     }
 
-    /// Refuses further and queued calls, and ends the open streams.
-    fn close(&self, reason: String) {
-        self.refuse_calls(reason);
-        let calls = lock(&self.calls);
-        let streams = calls.open.values().filter(|it| it.deadline().is_none());
-        streams.for_each(Caller::cancel);
-    }
-
     /// Refuses further and queued calls.
-    fn refuse_calls(&self, reason: String) {
+    fn close(&self, reason: String) {
         lock(&self.calls).closing = Some(reason.clone());
         self.server.refuse_queued(self.peer, &reason);
         (self.outbox.main).push(0, &ToClient::Closing { reason }, Bytes::new(), false);
@@ -303,19 +338,31 @@ impl Session {
 impl Recipient for Session {
     type Header = ToServer;
 
-    fn receive(self: &Arc<Self>, header: ToServer, payload: Bytes) -> Result<(), Malformed> {
+    fn limit(&self) -> Option<usize> {
+        Some(self.server.config.rules.max_request)
+    }
+
+    fn receive(
+        self: &Arc<Self>,
+        header: ToServer,
+        payload: Bytes,
+        transfer: Duration,
+    ) -> Result<(), Malformed> {
+        let call = |header| self.call(header, payload, transfer);
         match header {
             ToServer::Call {
                 id,
                 method,
                 timeout_micros,
-            } => self.call(id, method, timeout_micros, None, payload)?,
+            } => call(CallHeader::new(id, method, timeout_micros, None))?,
             ToServer::TracedCall {
                 id,
                 method,
                 timeout_micros,
                 trace,
-            } => self.call(id, method, timeout_micros, Some(trace), payload)?,
+            } => call(CallHeader::new(id, method, timeout_micros, Some(trace)))?,
+            ToServer::ExtendedCall(header) => call(header)?,
+            ToServer::Arrived { cost } => self.outbox.release_express(cost)?,
             ToServer::Cancel { id } => {
                 let open = lock(&self.calls).open.remove(&id);
                 open.into_iter().for_each(|it| self.server.abandon(it));
@@ -342,29 +389,29 @@ impl ReplyTo for Session {
         };
         let (expects_more, closing) = (!calls.open.is_empty(), calls.closing.clone());
         drop(calls);
-        let (header, payload) = match ending {
-            Ok(Some(payload)) => (ToClient::Answer { id }, payload),
-            Ok(None) => (ToClient::End { id }, Bytes::new()),
+        let part = match ending {
+            Ok(Some(payload)) => {
+                if let Ok(binding) = &self.bindings.0[method]
+                    && payload.len() > LARGE
+                {
+                    binding.has_large_answers.store(true, Ordering::Relaxed);
+                }
+                let lane = self.outbox.lane_for(payload.len());
+                return lane.push(id, &ToClient::Answer { id }, payload, expects_more);
+            }
+            Ok(None) => Part::End,
             Err(mut failure) => {
                 if let Some(reason) = closing.filter(|_| failure.cause == Cause::Closing) {
                     failure.detail = reason;
                 }
-                (ToClient::Failed { id, failure }, Bytes::new())
+                Part::Failed(failure)
             }
         };
-        if let Ok(binding) = &self.bindings.0[method]
-            && payload.len() > LARGE
-        {
-            binding.has_large_answers.store(true, Ordering::Relaxed);
+        match caller.deadline() {
+            Some(_) => {
+                (self.outbox.main).push(id, &part.unnumbered(id), Bytes::new(), expects_more)
+            }
+            None => items::finish(&self.outbox, id, &caller, part, expects_more),
         }
-        let lane = match caller.deadline() {
-            Some(_) => self.outbox.lane_for(payload.len()),
-            // The end of a stream follows its items. A failure must not overtake a large item.
-            None => {
-                self.outbox.bulk.recall(id);
-                &self.outbox.bulk
-            }
-        };
-        lane.push(id, &header, payload, expects_more);
     }
 }

@@ -2,19 +2,23 @@
 
 use std::{
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
-use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
+use tokio_util::{
+    sync::CancellationToken,
+    task::{TaskTracker, task_tracker::TaskTrackerToken},
+};
 use tracing::warn;
 
 use super::{
     caller::{Caller, Stage},
-    handler::{Ending, Handler, Request},
+    handler::{Ending, Handler, Request, unwanted},
     pause::{PAUSED, Pauses},
+    rules::Rules,
 };
 use crate::{
     compact::Order as _,
@@ -39,6 +43,8 @@ use crate::{
 
 /// A handler hangs if it still runs this long after its deadline.
 const HUNG: Duration = Duration::from_secs(10);
+/// The time for the notice that a stream has outlasted the grace period.
+const FAREWELL: Duration = Duration::from_millis(250);
 
 /// The settings of a server.
 #[derive(Debug)]
@@ -47,6 +53,7 @@ pub(crate) struct Config {
     pub(crate) name: String,
     pub(crate) handlers: Vec<Arc<Handler>>,
     pub(crate) limits: Limits,
+    pub(in crate::services) rules: Rules,
     pub(crate) grace: Duration,
     pub(crate) requirements: Requirements,
 }
@@ -59,7 +66,12 @@ pub(crate) struct Server {
     /// Whether the node's own clients are still served. They are served for longer when the network shuts down.
     pub(super) serves_own_node: watch::Sender<bool>,
     /// Counts the calls that began while the server was online, without streams.
-    pub(crate) calls_before_closing: TaskTracker,
+    calls_before_closing: TaskTracker,
+    streams_before_closing: TaskTracker,
+    /// Cancelled when the streams of closing sessions must end.
+    pub(super) streams_end: CancellationToken,
+    /// The time until which the sessions stay for the notices of those streams.
+    farewell: OnceLock<Instant>,
     /// The sessions, which end with the grace period at the latest.
     pub(crate) sessions: Tasks,
     /// The handlers and the sessions. Only the network's end cancels the handlers.
@@ -84,7 +96,7 @@ pub(super) struct Job {
     pub(super) method: usize,
     pub(super) arrived: Instant,
     pub(super) span: RpcSpan,
-    /// Counts the job in the server's `calls_before_closing`.
+    /// See [`Server::before_closing`].
     pub(super) before_closing: Option<TaskTrackerToken>,
 }
 
@@ -106,12 +118,26 @@ impl Server {
             pauses: Pauses::default(),
             serves_own_node: watch::Sender::new(true),
             calls_before_closing: TaskTracker::new(),
+            streams_before_closing: TaskTracker::new(),
+            streams_end: CancellationToken::new(),
+            farewell: OnceLock::new(),
             sessions: work.child(),
             work,
             closed: Mutex::default(),
             is_refused: false.into(),
             abandoned: Mutex::default(),
         }
+    }
+
+    /// A token for which a closing server waits, or `None` if the server is closing already.
+    pub(super) fn before_closing(&self, is_stream: bool) -> Option<TaskTrackerToken> {
+        let tracker = if is_stream {
+            &self.streams_before_closing
+        } else {
+            &self.calls_before_closing
+        };
+        // The token comes first, so a closing server either waits for a peer's call or refuses it.
+        Some(tracker.token()).filter(|_| !tracker.is_closed())
     }
 
     /// Starts or queues a call.
@@ -134,13 +160,14 @@ impl Server {
             let (id, caller, began) = (job.request.id, job.request.caller.clone(), rt::now());
             caller.enter(Stage::Running);
             let is_wanted = !caller.is_cancelled();
-            let ending = match (is_wanted, job.demand.is_stream) {
-                (true, _) => job.handler.run(job.request, &caller, &job.span).await,
-                (false, true) => Err(Failure::not_run(Cause::Closing, "the server is closing")),
-                (false, false) => Err(Failure::not_run(
-                    Cause::TimedOut,
-                    "the deadline passed in the server's queue",
-                )),
+            let Config { name, rules, .. } = &server.config;
+            let ending = match (is_wanted, rules.apply_to(&job.handler)) {
+                (true, false) => job.handler.run(job.request, &caller, &job.span).await,
+                // The box keeps the task of a plain call small.
+                (true, true) => {
+                    Box::pin(rules.run(name, &job.handler, job.request, &job.span)).await
+                }
+                (false, _) => Err(unwanted(&caller, "queue")),
             };
             let verdict = match verdict(&ending) {
                 Verdict::TimedOut | Verdict::Unavailable if caller.is_dropped_in_time() => {
@@ -253,14 +280,39 @@ impl Server {
     /// Like `refuse_calls`, but the open sessions of this node's own clients continue.
     pub(crate) fn refuse_peers(&self, reason: &str) {
         self.calls_before_closing.close();
+        self.streams_before_closing.close();
         lock(&self.closed).get_or_insert_with(|| reason.into());
         self.status.send_modify(|it| it.is_online = false);
+    }
+
+    /// Waits for the calls and streams that began before the closing, for at most `limit`. Then ends the streams.
+    /// Returns whether the calls have ended.
+    pub(crate) async fn finish(&self, limit: Duration) -> bool {
+        let finished = async {
+            self.calls_before_closing.wait().await;
+            self.streams_before_closing.wait().await;
+        };
+        let is_finished = rt::timeout(limit, finished).await.is_ok();
+        self.end_streams();
+        is_finished || self.calls_before_closing.is_empty()
+    }
+
+    fn end_streams(&self) {
+        let [_, _, streams] = self.counts();
+        if streams > 0 {
+            self.farewell.get_or_init(|| rt::now() + FAREWELL);
+        }
+        self.streams_end.cancel();
     }
 
     /// Waits until all clients have their answers and all handlers have ended, for at most `limit`.
     /// Then ends all sessions.
     pub(crate) async fn drain(&self, limit: Duration) {
-        let drained = rt::timeout(limit, self.work.wait()).await;
+        let mut drained = rt::timeout(limit, self.work.wait()).await;
+        self.end_streams();
+        if let Some(farewell) = self.farewell.get() {
+            drained = rt::timeout_at(*farewell, self.work.wait()).await;
+        }
         let [running, queued, _] = self.counts();
         if drained.is_err() && running + queued > 0 {
             warn!(
@@ -282,6 +334,7 @@ impl Server {
 fn sample(caller: &Caller, ending: &Ending, now: Instant) -> Option<Sample> {
     Some(match (verdict(ending), caller.deadline()) {
         (Verdict::Panicked | Verdict::Failed, _) => Sample::of(ending),
+        (Verdict::TimedOut, None) => Verdict::TimedOut.into(),
         (_, None) => return None,
         _ if caller.has_left_early() => Verdict::Cancelled.into(),
         // A hang has just ended, which must not begin a problem.

@@ -13,7 +13,7 @@ use futures::{Stream, future::join_all, stream};
 use mosaik::{
     Ctx, Network, SecretKey,
     collections::{self, Cell, Counter, Lock, Map, Once, PriorityQueue, Set, SortedMap},
-    services::Method,
+    services::{Caller, Method},
     tickets::{Algorithm, Jwt, JwtIssuer},
 };
 use mosaik_tests::{loopback, machines, node, within};
@@ -283,6 +283,11 @@ async fn group_is_called_and_followed() {
                 "`argument 2` must be an integer from 0",
             ),
             (r#"call bank balance "ada""#, 0, "9007199254740993"),
+            (
+                "call bank audit --metadata a=b",
+                1,
+                "only a service takes metadata",
+            ),
             ("call bank audit", 1, "its queries are `balance`"),
             ("call counter command 4 --write", 0, "4"),
             ("follow counter", 1, "declares no events"),
@@ -320,6 +325,12 @@ impl Venue {
     }
 
     #[call]
+    fn tokens(&self, caller: &Caller) -> Result<impl Stream<Item = String>, u8> {
+        let token = caller.metadata().get("token").ok_or(7)?;
+        Ok(stream::iter([token.to_owned()]))
+    }
+
+    #[call]
     async fn hang(&self) {
         std::future::pending().await
     }
@@ -333,6 +344,12 @@ async fn service_gets_only_calls_that_fit() {
         calls: calls.clone(),
     }
     .serve(&network);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "filed\n").unwrap();
+    let from_file = format!(
+        "call venue tokens --metadata-file token={}",
+        file.path().display()
+    );
     let (largest, quoted) = (u128::MAX, format!(r#"{{"Ok":"{}"}}"#, u128::MAX));
     shell
         .check(&[
@@ -367,6 +384,14 @@ async fn service_gets_only_calls_that_fit() {
                 "`order.size` is given twice",
             ),
             ("call venue depth 3", 0, "0\n1\n2"),
+            (
+                "call venue tokens --metadata a=b --metadata token=x=",
+                0,
+                r#"{"Ok":"x="}"#,
+            ),
+            (&from_file, 0, r#"{"Ok":"filed"}"#),
+            ("call venue tokens", 1, r#"{"Err":7}"#),
+            ("call venue tokens --metadata token", 2, "a key and `=`"),
             ("call venue depth 0", 0, ""),
             ("call venue depth", 1, "`levels` is missing"),
             ("call venue hang --timeout 3s", 1, "the outcome is unknown"),

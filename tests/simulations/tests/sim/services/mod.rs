@@ -5,9 +5,12 @@ mod choice;
 mod endings;
 mod faults;
 mod health;
+mod hooks;
+mod limits;
 mod load;
 mod outcomes;
 mod owners;
+mod streams;
 mod versions;
 
 use std::{

@@ -1,0 +1,54 @@
+//! Adds metadata to the calls of any client.
+
+use super::handle::Client;
+use crate::services::{proto::metadata::Metadata, server::Caller};
+
+/// Derives a client whose calls carry [`Metadata`]. [`Client`] and all generated clients have these methods.
+///
+/// The new client shares the sessions of the original, so it is cheap to derive one for each call. A call with metadata
+/// never goes to a server whose version of mosaik cannot read metadata.
+///
+/// If a service has a call with one of these names, write `WithMetadata::with_metadata(&client, …)`.
+pub trait WithMetadata: Sized {
+    /// Sets or replaces the value of a key.
+    #[must_use]
+    fn with_metadata(&self, key: impl AsRef<str>, value: impl AsRef<str>) -> Self {
+        self.with_all_metadata(&Metadata::from_iter([(key, value)]))
+    }
+
+    /// Sets or replaces the values of several keys.
+    #[must_use]
+    fn with_all_metadata(&self, metadata: &Metadata) -> Self {
+        self.__carrying(metadata, 0)
+    }
+
+    /// Passes on the metadata of a handler's own call. The keys that this client has already keep their values, so
+    /// that a caller cannot replace the client's credentials.
+    ///
+    /// The calls also count as further [hops](crate::services::ServerBuilder::max_hops) if another task makes them.
+    #[must_use]
+    fn on_behalf_of(&self, caller: &Caller) -> Self {
+        let mut metadata = caller.metadata().clone();
+        metadata.merge(self.__metadata());
+        self.__carrying(&metadata, caller.hops())
+    }
+
+    #[doc(hidden)]
+    fn __metadata(&self) -> &Metadata;
+
+    #[doc(hidden)]
+    fn __carrying(&self, metadata: &Metadata, hops: u32) -> Self;
+}
+
+impl<M> WithMetadata for Client<M> {
+    fn __metadata(&self) -> &Metadata {
+        &self.extras.metadata
+    }
+
+    fn __carrying(&self, metadata: &Metadata, hops: u32) -> Self {
+        let mut client = self.clone();
+        client.extras.metadata.merge(metadata);
+        client.extras.hops = hops.max(self.extras.hops);
+        client
+    }
+}

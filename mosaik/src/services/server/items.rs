@@ -1,0 +1,174 @@
+//! Sends the items of an answer stream, as fast as the caller reads them.
+
+use std::{marker::PhantomData, pin::pin, sync::Arc};
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt as _, stream};
+
+use super::caller::Caller;
+use crate::{
+    rt::{self, Instant},
+    services::{
+        error::CallRefusal,
+        history::History,
+        method::{Declaration, Message},
+        pipe::Outbox,
+        proto::{
+            express::Pace,
+            frame::LARGE,
+            message::{Cause, Failure, Outcome, Part, STREAM_WINDOW, ToClient, item_cost},
+        },
+    },
+    status::Verdict,
+};
+
+/// Sends the items of an answer stream. Generated code uses it for streams that borrow from the service.
+#[derive(Debug)]
+pub struct Items<T> {
+    id: u64,
+    caller: Caller,
+    outbox: Arc<Outbox>,
+    declaration: Arc<Declaration>,
+    history: Arc<History>,
+    began: Instant,
+    pub(super) ending: Result<(), Failure>,
+    item: PhantomData<fn(T)>,
+}
+
+impl<T: Message> Items<T> {
+    pub(super) fn new(
+        id: u64,
+        caller: Caller,
+        outbox: Arc<Outbox>,
+        declaration: Arc<Declaration>,
+        history: Arc<History>,
+        began: Instant,
+    ) -> Self {
+        Self {
+            id,
+            caller,
+            outbox,
+            declaration,
+            history,
+            began,
+            ending: Ok(()),
+            item: PhantomData,
+        }
+    }
+
+    #[cfg(test)]
+    pub(in crate::services) fn outbox(&self) -> Arc<Outbox> {
+        self.outbox.clone()
+    }
+
+    /// Sends all items of `stream`, as fast as the caller reads them. Drops `stream` if the caller goes away.
+    pub async fn send_all(self, stream: impl Stream<Item = T>) -> Self {
+        self.send_after(None, stream).await
+    }
+
+    /// Ends the call without a stream.
+    #[must_use]
+    pub fn refuse(mut self, refusal: CallRefusal) -> Self {
+        self.ending = Err(refusal.into_failure());
+        self
+    }
+
+    async fn send_after(mut self, opening: Option<Bytes>, stream: impl Stream<Item = T>) -> Self {
+        self.caller.begin_streaming();
+        self.ending = tokio::select! {
+            biased;
+            () = self.caller.cancelled() => Err(broken_stream()),
+            sent = self.forward(opening, stream) => sent,
+        };
+        self
+    }
+
+    async fn forward(
+        &self,
+        opening: Option<Bytes>,
+        stream: impl Stream<Item = T>,
+    ) -> Result<(), Failure> {
+        let (mut stream, id, lane) = (pin!(stream), self.id, &self.outbox.bulk);
+        let mut pace = Pace::default();
+        let mut next = match opening {
+            None => self.encode(stream.next().await).await?,
+            opening => opening,
+        };
+        self.history
+            .record(Verdict::Ok.into(), self.began.elapsed(), rt::now());
+        while let Some(payload) = next {
+            let len = payload.len();
+            self.push(payload, &mut pace).await;
+            self.caller.spend(item_cost(len)).await;
+            if len > LARGE {
+                // The next message would overtake this item.
+                lane.until(|it| !it.holds(id)).await;
+            }
+            tokio::task::consume_budget().await;
+            // In `block_in_place` the budget is unlimited, so `send_all` may get no turn.
+            if self.caller.is_cancelled() {
+                return Err(broken_stream());
+            }
+            next = self.encode(stream.next().await).await?;
+        }
+        Ok(())
+    }
+
+    async fn push(&self, payload: Bytes, pace: &mut Pace) {
+        let (id, outbox, cost) = (self.id, &self.outbox, item_cost(payload.len()));
+        let is_extended = outbox.revision.is_extended();
+        let is_light = is_extended && pace.admits(cost, self.began.elapsed());
+        let (lane, part) = if is_light && outbox.reserve_express(cost) {
+            (&outbox.main, Part::Express)
+        } else {
+            // The items of a dropped stream stay queued, so credit alone does not limit the lane.
+            outbox
+                .bulk
+                .until(|it| it.small_len() as u64 <= STREAM_WINDOW)
+                .await;
+            (&outbox.bulk, Part::Item)
+        };
+        let index = self.caller.next_index();
+        let header = match is_extended {
+            true => ToClient::Numbered { id, index, part },
+            false => part.unnumbered(id),
+        };
+        lane.push(id, &header, payload, true);
+    }
+
+    async fn encode(&self, item: Option<T>) -> Result<Option<Bytes>, Failure> {
+        match item {
+            Some(item) => self.declaration.encode(item, Outcome::Ran).await.map(Some),
+            None => Ok(None),
+        }
+    }
+}
+
+impl<T: Message, E: Message> Items<Result<T, E>> {
+    /// Sends the items of a stream as `Ok`, or else the error as the only item.
+    pub async fn send_fallible(self, opened: Result<impl Stream<Item = T>, E>) -> Self {
+        let opening = self.caller.awaits_opening().then(Bytes::new);
+        match opened {
+            Ok(stream) => self.send_after(opening, stream.map(Ok)).await,
+            Err(error) => self.send_all(stream::iter([Err(error)])).await,
+        }
+    }
+}
+
+/// Queues the last part of a stream.
+pub(super) fn finish(outbox: &Outbox, id: u64, caller: &Caller, part: Part, expects_more: bool) {
+    // A failure does not wait for a large item. Only the last item can still be recalled.
+    let index = caller
+        .next_index()
+        .saturating_sub(outbox.bulk.recall(id).into());
+    let (lane, header) = match outbox.revision.is_extended() {
+        true => (&outbox.main, ToClient::Numbered { id, index, part }),
+        false => (&outbox.bulk, part.unnumbered(id)),
+    };
+    lane.push(id, &header, Bytes::new(), expects_more);
+}
+
+/// Only the closing of its session cancels a stream whose caller still listens.
+pub(super) fn broken_stream() -> Failure {
+    Failure::new(Outcome::MayHaveRun, Cause::Closing, "the server is closing")
+}

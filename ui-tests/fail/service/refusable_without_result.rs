@@ -1,0 +1,9 @@
+struct Venue;
+
+#[mosaik::service]
+impl Venue {
+    #[call(refusable)]
+    fn quote(&self) {}
+}
+
+fn main() {}
