@@ -1,6 +1,6 @@
 //! The choice among servers that err, wait, are not ready, or pause.
 
-use mosaik::services::Method;
+use mosaik::services::{CallRefusal, Method};
 
 use super::*;
 
@@ -64,6 +64,35 @@ fn quick_errs_attract_no_calls() {
             }
         });
     }
+}
+
+#[test]
+fn unavailable_server_attracts_few_calls() {
+    const QUOTE: Method<(), ()> = Method::new("quote");
+    simulate(async |world| {
+        let (nodes, refused) = (nodes(world, 3).await, Arc::new(Mutex::new(0)));
+        let [cold, warm] = [0, 1].map(|it| nodes[it].services().server_builder("prices"));
+        let count = refused.clone();
+        let cold = cold.refusable_call(QUOTE, move |_, ()| {
+            *count.lock().unwrap() += 1;
+            std::future::ready(Err(CallRefusal::unavailable("cold")))
+        });
+        let _servers = [
+            cold.serve(),
+            warm.call(QUOTE, |_, ()| sleep(MS * 20)).serve(),
+        ];
+        let client = nodes[2]
+            .services()
+            .client_builder("prices")
+            .call(QUOTE)
+            .build();
+        client.when().at_least(2).await;
+        for _ in 0..100 {
+            client.call(QUOTE, ()).await.unwrap();
+        }
+        let refused = *refused.lock().unwrap();
+        assert!((1..10).contains(&refused), "{refused}");
+    });
 }
 
 #[test]

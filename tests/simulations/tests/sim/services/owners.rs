@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use mosaik::services::{Client, Method};
+use mosaik::services::{CallRefusal, Client, Method};
 
 use super::{choice::nodes, *};
 
@@ -31,7 +31,12 @@ fn campaign(seeds: Range<u64>) {
         let world = World::new(seed);
         seen.extend(world.run(scenario(&world)));
     }
-    for cause in [Cause::NoServer, Cause::Busy, Cause::Panicked] {
+    for cause in [
+        Cause::NoServer,
+        Cause::Busy,
+        Cause::Panicked,
+        Cause::Unavailable,
+    ] {
         assert!(seen.contains(&cause), "no call ended in {cause:?}");
     }
 }
@@ -92,19 +97,22 @@ async fn scenario(world: &World) -> Vec<Cause> {
 
 fn serve(world: &World, node: &Network) -> Serving {
     let me = node.local().id();
+    // Servers differ, so that a call which wrongly moves can end elsewhere.
+    let shift = world.random(0..8);
     let handler = move |_caller: Caller, behaviour: u64| async move {
-        match behaviour {
+        match behaviour ^ shift {
             0 => std::panic::resume_unwind(Box::new("broken")),
+            1 => return Err(CallRefusal::unavailable("cold")),
             _ => sleep(MS * 20).await,
         }
-        me
+        Ok(me)
     };
     let mut server = node
         .services()
         .server_builder("orders")
-        .call(METHODS[0], handler);
+        .refusable_call(METHODS[0], handler);
     for method in METHODS[1..].iter().filter(|_| world.random(0..2) == 0) {
-        server = server.call(*method, handler);
+        server = server.refusable_call(*method, handler);
     }
     server.max_concurrent(1).max_queued(0).serve()
 }
