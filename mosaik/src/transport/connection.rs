@@ -151,6 +151,11 @@ impl Connection {
         !matches!(&self.carrier, Carrier::Iroh(c) if !c.is_streams_v3())
     }
 
+    /// Whether the peer knows the leases of workers.
+    pub(crate) fn is_streams_v4(&self) -> bool {
+        !matches!(&self.carrier, Carrier::Iroh(c) if !c.is_streams_v4())
+    }
+
     /// Whether both ends know the frames with which a stream's data can move to TCP.
     pub(super) fn has_tcp_frames(&self) -> bool {
         matches!(&self.carrier, Carrier::Iroh(c) if c.has_tcp_frames())

@@ -49,8 +49,9 @@ impl Alpn {
     ];
 
     /// The later identifiers of `Streams`, the preferred one first. Version 2 adds the frames of TCP and paced
-    /// acknowledgements. Version 3 adds the messages of mosaik 0.1.2.
-    pub(super) const NEWER_STREAMS: [&str; 2] = ["mosaik/streams/3", "mosaik/streams/2"];
+    /// acknowledgements. Version 3 adds the messages of mosaik 0.1.2, and version 4 the leases of workers.
+    pub(super) const NEWER_STREAMS: [&str; 3] =
+        ["mosaik/streams/4", "mosaik/streams/3", "mosaik/streams/2"];
 
     /// The first ALPN identifier of the protocol.
     pub(crate) const fn name(self) -> &'static str {

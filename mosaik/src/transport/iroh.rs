@@ -355,6 +355,10 @@ impl Connection {
     }
 
     pub(super) fn is_streams_v3(&self) -> bool {
+        self.is_streams_v4() || self.0.alpn() == Alpn::NEWER_STREAMS[1].as_bytes()
+    }
+
+    pub(super) fn is_streams_v4(&self) -> bool {
         self.0.alpn() == Alpn::NEWER_STREAMS[0].as_bytes()
     }
 
