@@ -40,6 +40,7 @@ use proc_macro::TokenStream;
 /// | `lag = …` | `block` | the policy for a full buffer: `block`, `drop_oldest` or `disconnect` |
 /// | `history = N` | 0 | past datums for a new consumer, per key if a field has `#[key]` |
 /// | `history_bytes = N` | 16 MiB | memory for the history of all keys |
+/// | `reserve_bytes = N` | 64 MiB | memory of each share for the jobs of failing keys |
 /// | `require = …` | none | a predicate on the other side's `mosaik::Entry`; if repeated, all must hold |
 /// | `producer_require = …`, `consumer_require = …` | none | a predicate that only the named side applies |
 /// | `stall = "…"` | `"5s"` | how long a consumer may make no progress while other consumers wait for it; a number with `ms`, `s`, `m` or `h` |

@@ -13,7 +13,7 @@ use crate::{
     path::Runtime,
 };
 
-const VALID: [&str; 16] = [
+const VALID: [&str; 17] = [
     "name",
     "capacity",
     "capacity_bytes",
@@ -23,6 +23,7 @@ const VALID: [&str; 16] = [
     "online_when",
     "history",
     "history_bytes",
+    "reserve_bytes",
     "require",
     "producer_require",
     "consumer_require",
@@ -72,7 +73,7 @@ impl Options {
             "history_bytes" | "capacity" | "capacity_bytes" | "max_consumers" => {
                 self.count(meta, 1)?
             }
-            "online_when" | "history" => self.count(meta, 0)?,
+            "online_when" | "history" | "reserve_bytes" => self.count(meta, 0)?,
             "stall" => {
                 let millis = literal::duration(&literal::time(value(meta)?)?)?;
                 self.setting(meta, millis);

@@ -119,6 +119,9 @@ pub struct TopicOptions {
     pub history: usize,
     /// Memory for the history of all keys, in bytes. Beyond it the oldest datums go. Default 16 MiB.
     pub history_bytes: usize,
+    /// Memory of each share for the jobs of failing keys, in bytes. Each job counts 256 bytes more than its size.
+    /// Beyond this reserve, such jobs take capacity from other keys. Default 64 MiB.
+    pub reserve_bytes: usize,
     /// The predicates that a producer applies to its consumers.
     pub(crate) producer_requires: Predicates,
     /// The predicates that a consumer applies to its producers.
@@ -138,6 +141,7 @@ impl TopicOptions {
         tickets: RequiredTickets::new(),
         history: 0,
         history_bytes: 16 * 1024 * 1024,
+        reserve_bytes: 64 * 1024 * 1024,
         producer_requires: Predicates::NONE,
         consumer_requires: Predicates::NONE,
         key: None,
@@ -201,6 +205,13 @@ macro_rules! topic_setters {
         #[must_use]
         pub fn history_bytes(mut self, bytes: usize) -> Self {
             self.options.history_bytes = bytes;
+            self
+        }
+
+        /// Sets [`TopicOptions::reserve_bytes`].
+        #[must_use]
+        pub fn reserve_bytes(mut self, bytes: usize) -> Self {
+            self.options.reserve_bytes = bytes;
             self
         }
 

@@ -254,6 +254,11 @@ impl Families<'_> {
                     Sum(share.open),
                 );
                 self.add(
+                    "mosaik_share_blocked_jobs",
+                    "Jobs that wait behind a failing job of their key.",
+                    Sum(share.blocked),
+                );
+                self.add(
                     "mosaik_share_abandoned_jobs_total",
                     "Jobs that were abandoned.",
                     Counter(share.abandoned),

@@ -1,7 +1,8 @@
 //! Finds the problems of topics, services and disks in a status.
 
 use crate::status::{
-    Alert, Channel, Consumer, Disk, Kind, Missing, Obstacle, Problem, Producer, Status, Subject,
+    Alert, Channel, Consumer, Disk, Kind, Missing, Obstacle, Problem, Producer, Share, Status,
+    Subject,
 };
 
 /// A disk is nearly full if less than this part of it is free, in per cent, and also less than `AMPLE_BYTES`.
@@ -80,10 +81,32 @@ fn of_producer(producer: &Producer, found: &mut Vec<Problem>) {
                 share.failing_workers
             );
             found.push(topic.risk(cause, "see the logs of the workers"));
-        } else if share.holds_back {
+        } else if share.holds_back && !share.is_reserve_full {
             let cause = format!("the workers of share `{name}` lag, and hold the producer back");
             found.push(topic.risk(cause, "start further workers"));
         }
+        found.extend(of_failing_keys(&topic, share));
+    }
+}
+
+/// A failing job that delays no other job is no problem before it is abandoned.
+fn of_failing_keys(topic: &Subject, share: &Share) -> Option<Problem> {
+    let stops_all = share.holds_back && share.is_reserve_full;
+    let (name, keys, blocked) = (&share.name, share.failing_keys, share.blocked);
+    let cause = match &share.failure {
+        Some(failure) => format!(
+            "{keys} key(s) of share `{name}` fail, with {blocked} job(s) behind them: {failure}"
+        ),
+        None => format!("jobs of share `{name}` have failed"),
+    };
+    let remedy =
+        "see the logs of the workers; mend the failure, or end such jobs with `never_retry`";
+    match stops_all {
+        true => Some(topic.risk(
+            format!("{cause}; they exceed `reserve_bytes`, and hold the producer back"),
+            remedy,
+        )),
+        false => (blocked > 0).then(|| topic.risk(cause, remedy)),
     }
 }
 

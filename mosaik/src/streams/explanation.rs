@@ -147,6 +147,13 @@ fn notes(f: &mut fmt::Formatter<'_>, producer: &ProducerFacts) -> fmt::Result {
             write!(f, ", of which {} fail most jobs", share.failing_workers)?;
         }
         writeln!(f, ", {open} open job(s), {abandoned} abandoned")?;
+        if let Some(failure) = &share.failure {
+            let (keys, blocked) = (share.failing_keys, share.blocked);
+            writeln!(
+                f,
+                "    {keys} key(s) fail, with {blocked} job(s) behind them: {failure}"
+            )?;
+        }
     }
     Ok(())
 }

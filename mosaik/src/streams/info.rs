@@ -1,7 +1,10 @@
 //! State and statistics of a channel between a producer and a consumer, and of a share.
 
 use std::{
-    sync::atomic::{AtomicBool, AtomicU64, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -84,6 +87,14 @@ pub struct ShareInfo {
     pub open: u64,
     /// The number of jobs that the share has abandoned since it began.
     pub abandoned: u64,
+    /// The number of keys whose jobs have failed for 2 s or more. A job without a key counts as a key.
+    pub failing_keys: u64,
+    /// The number of jobs that wait behind the first job of a failing key.
+    pub blocked: u64,
+    /// Describes the last failure of the failing key with the most jobs.
+    pub failure: Option<String>,
+    /// Whether the jobs of failing keys exceed the topic's `reserve_bytes`, and take capacity from other keys.
+    pub is_reserve_full: bool,
 }
 
 /// The totals that all consumers of one topic and share have in common. The totals do not fall when a handle is dropped.
@@ -91,6 +102,8 @@ pub struct ShareInfo {
 pub(crate) struct Totals {
     pub(crate) received: Counters,
     pub(crate) missed: AtomicU64,
+    /// Held by the one worker that runs a suspect, because the workers of a node die together.
+    pub(crate) suspect_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Debug, Default)]

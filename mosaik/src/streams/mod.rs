@@ -21,8 +21,8 @@
 //!   closed meanwhile. Any gap is reported in place, with its size, by [`Event::Lagged`].
 //! - The schemas of both sides are compared before any datum is sent. If they differ, the consumer
 //!   reads fields and variants by name. If it cannot, the subscription is refused with the reason.
-//! - Memory is bounded on both sides: by `capacity` and `capacity_bytes` at a producer, by the window at
-//!   a consumer.
+//! - Memory is bounded on both sides: by `capacity`, `capacity_bytes` and `reserve_bytes` at a producer, by the
+//!   window at a consumer.
 //!
 //! A producer starts a new sequence, its *epoch*, when its process restarts or it is recreated
 //! after the last handle was dropped. Undelivered datums of an earlier process are lost. Within the

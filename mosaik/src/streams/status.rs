@@ -65,11 +65,22 @@ impl Report {
             .extend(producer.channels.into_iter().map(channel));
         for info in producer.shares {
             match all.shares.iter_mut().find(|share| share.name == info.name) {
-                Some(known) => known.open += info.open,
+                Some(known) => {
+                    known.open += info.open;
+                    known.failing_keys += info.failing_keys;
+                    known.blocked += info.blocked;
+                    known.failure = known.failure.take().or(info.failure);
+                }
                 None => all.shares.push(share(info)),
             }
         }
-        if let Some(fullest) = all.shares.iter_mut().max_by_key(|share| share.open) {
+        let beside_reserve = |share: &&mut Share| match share.is_reserve_full {
+            true => share.open,
+            false => share
+                .open
+                .saturating_sub(share.failing_keys + share.blocked),
+        };
+        if let Some(fullest) = all.shares.iter_mut().max_by_key(beside_reserve) {
             fullest.holds_back |= blocker == Some(Blocker::Share);
         }
     }
@@ -106,6 +117,10 @@ fn share(info: ShareInfo) -> Share {
         is_unattended: info.is_unattended,
         open: info.open,
         abandoned: info.abandoned,
+        failing_keys: info.failing_keys,
+        blocked: info.blocked,
+        failure: info.failure,
+        is_reserve_full: info.is_reserve_full,
         holds_back: false,
     }
 }

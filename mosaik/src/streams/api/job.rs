@@ -41,7 +41,7 @@ impl<T> Job<T> {
         let Claim { control, ticket } = &self.claim;
         // An acknowledgement after the time-out may still prevent the next try.
         if !control.desk.settle(control.number, None) && !ticket.header.is_abandoned {
-            ticket.acknowledge();
+            ticket.acknowledge_late();
         }
         self.datum
     }

@@ -282,7 +282,7 @@ impl<T: Serialize + Send + 'static> Producer<T> {
         &self.topic_producer().topic().name
     }
 
-    /// Bytes buffered for consumers. At most the topic's `capacity_bytes` plus one datum.
+    /// Bytes buffered for consumers, without the reserves of shares. At most the topic's `capacity_bytes` plus one datum.
     pub fn buffered_bytes(&self) -> usize {
         self.topic_producer().buffered_bytes()
     }

@@ -2,6 +2,9 @@
 //!
 //! The desk times each job from the moment that the application takes it. While the application is busy with
 //! an unusually long job, the desk pauses the subscriptions, and the receive queue hands the unseen jobs back.
+//!
+//! A suspect gets a *trial*: it is the only job in hand, whichever producers the other jobs have. The suspect starts
+//! once its producer knows that, and other jobs start once that producer knows the result.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -10,10 +13,10 @@ use std::{
     time::Duration,
 };
 
-use tokio::sync::Notify;
+use tokio::sync::{Notify, OwnedMutexGuard};
 use tracing::warn;
 
-use super::receipts::{Receipts, Ticket};
+use super::receipts::{Dialect, Receipts, Ticket};
 use crate::{
     id::PeerId,
     rt::{self, Instant, Tasks, lock},
@@ -22,7 +25,7 @@ use crate::{
 
 /// The interval at which a desk with jobs checks its times.
 pub(super) const TICK: Duration = Duration::from_millis(100);
-/// The interval at which a desk with jobs sends `Receipt::Alive`.
+/// The interval at which a desk with jobs renews its leases.
 const ALIVE_EVERY: Duration = Duration::from_secs(1);
 /// No shorter job counts as long.
 const MIN_LONG: Duration = Duration::from_millis(500);
@@ -61,6 +64,21 @@ struct State {
     /// The average time of a job.
     usual: Option<Duration>,
     last_alive: Option<Instant>,
+    trial: Option<Trial>,
+}
+
+#[derive(Debug)]
+struct Trial {
+    suspect: Ticket,
+    /// Set once the start is announced: the number of receipts so far, and the node's lock for suspects.
+    announced: Option<(u64, OwnedMutexGuard<()>)>,
+}
+
+impl Trial {
+    /// Whether the trial keeps the jobs of another producer waiting.
+    fn blocks(&self, subscription: &Subscription) -> bool {
+        !Arc::ptr_eq(&self.suspect.receipts, &subscription.receipts)
+    }
 }
 
 #[derive(Debug)]
@@ -100,6 +118,7 @@ impl Desk {
         if let Some(earlier) = earlier.and_then(|at| state.ended.remove(at)) {
             earlier.hand_over(&receipts);
         }
+        receipts.renew();
         if state.has_asked && state.pause.is_none() {
             receipts.add(Receipt::Ready);
         }
@@ -119,6 +138,8 @@ impl Desk {
             state.ended.truncate(MAX_ENDED - 1);
             state.ended.push_front(subscription.receipts);
         }
+        // A job's handle can keep the desk of a dropped worker alive, but must not keep the node's lock.
+        state.end_trial();
         self.ending.notify_waiters();
     }
 
@@ -141,6 +162,36 @@ impl Desk {
             subscriptions.for_each(|it| it.receipts.add(Receipt::Ready));
         }
         true
+    }
+
+    /// Whether the application may take a job now. If the job is a suspect, this advances its trial.
+    pub(super) fn admits(
+        &self,
+        ticket: &Ticket,
+        suspect_lock: &Arc<tokio::sync::Mutex<()>>,
+    ) -> bool {
+        if !ticket.is_leased() {
+            return false;
+        }
+        let state = &mut *lock(&self.state);
+        state.end_trial();
+        if state.trial.is_none() && !ticket.is_suspect() {
+            return true;
+        }
+        let trial = state.trial.get_or_insert_with(|| Trial {
+            suspect: ticket.clone(),
+            announced: None,
+        });
+        if !trial.suspect.is_same_suspect(ticket) || !state.in_hand.is_empty() {
+            return false;
+        }
+        if trial.announced.is_none()
+            && let Ok(guard) = suspect_lock.clone().try_lock_owned()
+        {
+            ticket.receipts.add(Receipt::Starting(ticket.header.seq));
+            trial.announced = Some((ticket.receipts.renew(), guard));
+        }
+        matches!(trial.announced, Some((count, _)) if ticket.receipts.is_confirmed(count))
     }
 
     /// Starts the time-out of a job, and returns the job's number.
@@ -213,24 +264,29 @@ impl Desk {
             );
             self.ending.notify_waiters();
         }
+        state.end_trial();
         state.judge(now, has_unseen, &self.terms);
         state.announce();
-        let is_at_work =
-            has_unseen || !state.in_hand.is_empty() || state.pause == Some(Pause::Busy);
-        if is_at_work && state.last_alive.is_none_or(|at| at + ALIVE_EVERY <= now) {
+        if state.last_alive.is_none_or(|at| at + ALIVE_EVERY <= now) {
             state.last_alive = Some(now);
-            let subscriptions = state.subscriptions.values();
-            subscriptions.for_each(|it| it.receipts.add(Receipt::Alive));
+            for subscription in state.subscriptions.values() {
+                subscription.receipts.renew();
+            }
         }
-        is_at_work
+        has_unseen
+            || !state.in_hand.is_empty()
+            || state.pause == Some(Pause::Busy)
+            || state.trial.is_some()
     }
 
     /// The producers that take their unseen jobs back, because the worker has paused. A legacy producer cannot.
     pub(super) fn paused_producers(&self) -> Vec<PeerId> {
         let state = lock(&self.state);
         let subscriptions = state.subscriptions.iter();
-        let paused =
-            subscriptions.filter(|(_, it)| state.pause.is_some() && !it.receipts.is_legacy);
+        let paused = subscriptions.filter(|(_, it)| {
+            let is_blocked = state.trial.as_ref().is_some_and(|trial| trial.blocks(it));
+            (state.pause.is_some() || is_blocked) && it.receipts.dialect != Dialect::Legacy
+        });
         paused.map(|(peer, _)| *peer).collect()
     }
 
@@ -261,6 +317,12 @@ impl Desk {
 }
 
 impl State {
+    fn end_trial(&mut self) {
+        if self.trial.take_if(|it| it.suspect.is_cleared()).is_some() {
+            self.announce();
+        }
+    }
+
     /// Decides whether the application is busy or hangs.
     fn judge(&mut self, now: Instant, has_unseen: bool, terms: &Terms) {
         let usual = self.usual.unwrap_or_default();
@@ -289,7 +351,12 @@ impl State {
     /// Notifies the producers whose pause has changed.
     fn announce(&mut self) {
         for subscription in self.subscriptions.values_mut() {
-            let pause = (self.pause).or(subscription.is_clogged.then_some(Pause::Busy));
+            let is_busy = subscription.is_clogged
+                || self
+                    .trial
+                    .as_ref()
+                    .is_some_and(|trial| trial.blocks(subscription));
+            let pause = (self.pause).or(is_busy.then_some(Pause::Busy));
             if std::mem::replace(&mut subscription.known, pause) != pause {
                 let receipt = pause.map_or(Receipt::Ready, Receipt::Paused);
                 subscription.receipts.add(receipt);

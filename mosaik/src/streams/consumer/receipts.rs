@@ -8,26 +8,38 @@
 //! them, and does not show these jobs to the application again.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
-    sync::{Arc, Mutex},
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::{Arc, Mutex, OnceLock},
 };
 
 use crate::{
-    rt::lock,
+    rt::{Instant, lock},
     streams::{
         consumed::ConsumedBytes,
         proto::{
+            lease::{Grant, Lease},
             receipt::{Outcome, Receipt},
-            record::{JobHeader, KeyOrder},
+            record::{JobHeader, KeyOrder, Marks},
         },
     },
 };
 
-/// The receipts of one subscription.
+/// The messages about jobs that a producer knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    /// Version 0.1.1 knows only `Done`, `Failed` and `Ready`.
+    Legacy,
+    /// Version 0.1.2 knows no leases.
+    Unleased,
+    Leased,
+}
+
+/// The receipts and the lease of one subscription.
 #[derive(Debug)]
 pub(crate) struct Receipts {
-    /// Whether the producer runs version 0.1.1, which knows only `Done`, `Failed` and `Ready`.
-    pub(crate) is_legacy: bool,
+    pub(crate) dialect: Dialect,
+    /// A time before the request for the subscription, from which the lease counts.
+    began: Instant,
     /// The producer's epoch.
     pub(crate) epoch: u64,
     /// The number of jobs that the worker may hold, so no more acknowledgements can be lost.
@@ -46,21 +58,29 @@ struct State {
     setbacks: VecDeque<KeyOrder>,
     /// The last acknowledged jobs.
     done: VecDeque<u64>,
-    /// The jobs that were acknowledged in an earlier subscription.
+    /// The jobs that were acknowledged after their delivery had ended.
     done_before: BTreeSet<u64>,
+    /// The keys of which an older job has come again, each with the last job that must follow.
+    rewound: BTreeMap<u64, u64>,
     /// The next subscription, once this one has ended.
     successor: Option<Arc<Receipts>>,
+    lease: Lease,
+    /// The number of times that a producer with leases has revoked all jobs.
+    revocations: u64,
+    has_ended: bool,
 }
 
 impl Receipts {
     pub(crate) fn new(
         session: Arc<ConsumedBytes>,
-        is_legacy: bool,
+        dialect: Dialect,
+        began: Instant,
         epoch: u64,
         prefetch: u32,
     ) -> Arc<Self> {
         Arc::new(Self {
-            is_legacy,
+            dialect,
+            began,
             epoch,
             prefetch: prefetch.max(1) as usize,
             state: Mutex::default(),
@@ -76,47 +96,120 @@ impl Receipts {
             std::mem::take(&mut state.done)
         };
         done.into_iter()
-            .for_each(|seq| successor.acknowledge(seq, true));
+            .for_each(|seq| successor.acknowledge(seq, None));
     }
 
-    fn acknowledge(&self, seq: u64, is_inherited: bool) {
+    /// Acknowledges a job. Without a `ticket`, the delivery has ended before.
+    fn acknowledge(&self, seq: u64, ticket: Option<&Ticket>) {
         let mut state = lock(&self.state);
         if let Some(successor) = state.successor.clone() {
             drop(state);
-            return successor.acknowledge(seq, true);
+            return successor.acknowledge(seq, None);
         }
         if state.done.len() >= self.prefetch {
             state.done.pop_front();
         }
         state.done.push_back(seq);
-        state.done_before.extend(is_inherited.then_some(seq));
-        drop(state);
-        self.add(Receipt::Done(seq));
+        if let Some(ticket) = ticket.filter(|it| it.revocations == state.revocations) {
+            return self.answer(&mut state, ticket, Receipt::Done(seq));
+        }
+        state.done_before.insert(seq);
+        if state.done_before.len() > self.prefetch.saturating_mul(2) {
+            state.done_before.pop_first();
+        }
+        self.push(&mut state, Receipt::DoneLate(seq));
+    }
+
+    /// Sends the receipt that ends a delivery.
+    fn answer(&self, state: &mut State, ticket: &Ticket, receipt: Receipt) {
+        self.push(state, receipt);
+        if let Some(answered) = &ticket.suspect {
+            answered.get_or_init(|| state.count);
+            self.push_renewal(state);
+        }
     }
 
     pub(crate) fn add(&self, receipt: Receipt) {
-        self.add_with_setback(receipt, None);
+        self.push(&mut lock(&self.state), receipt);
     }
 
-    fn add_with_setback(&self, receipt: Receipt, key: Option<u64>) {
+    fn push(&self, state: &mut State, receipt: Receipt) {
         let receipt = match receipt {
-            _ if !self.is_legacy => receipt,
-            Receipt::Unfinished(_, Outcome::Unseen) | Receipt::Paused(_) | Receipt::Alive => return,
+            _ if self.dialect == Dialect::Leased => receipt,
+            Receipt::DoneLate(seq) => Receipt::Done(seq),
+            Receipt::Starting(_) | Receipt::Revoked | Receipt::Leaving => return,
+            Receipt::Renew(_) if self.dialect == Dialect::Unleased => Receipt::Alive,
+            _ if self.dialect == Dialect::Unleased => receipt,
+            Receipt::Unfinished(_, Outcome::Unseen)
+            | Receipt::Paused(_)
+            | Receipt::Alive
+            | Receipt::Renew(_) => return,
             Receipt::Unfinished(seq, _) => Receipt::Failed(seq),
             Receipt::Done(_) | Receipt::Failed(_) | Receipt::Ready => receipt,
         };
-        {
-            let mut state = lock(&self.state);
-            let receipts = state.count;
-            (state.setbacks).extend(key.map(|key| KeyOrder { key, receipts }));
-            state.count += 1;
-            state.unsent.push(receipt);
-        }
+        state.count += 1;
+        state.unsent.push(receipt);
         self.session.wake();
+    }
+
+    fn push_renewal(&self, state: &mut State) {
+        let renewal = state.lease.renewal(self.began.elapsed());
+        self.push(state, Receipt::Renew(renewal));
+    }
+
+    /// Asks for a grant. Returns the number of receipts that the grant will confirm.
+    pub(super) fn renew(&self) -> u64 {
+        let mut state = lock(&self.state);
+        self.push_renewal(&mut state);
+        state.count
+    }
+
+    pub(crate) fn extend_lease(&self, grant: Grant) {
+        let mut state = lock(&self.state);
+        state.lease.extend(grant);
+        if state.lease.needs_renewal(self.began.elapsed()) {
+            self.push_renewal(&mut state);
+        }
+    }
+
+    /// Whether the producer has handled this number of receipts.
+    pub(super) fn is_confirmed(&self, count: u64) -> bool {
+        lock(&self.state).lease.confirmed >= count
+    }
+
+    /// Ends all deliveries so far, so that their receipts are not taken for those of later deliveries.
+    pub(crate) fn revoke(&self) {
+        let mut state = lock(&self.state);
+        state.revocations += u64::from(self.dialect == Dialect::Leased);
+        self.push(&mut state, Receipt::Revoked);
+    }
+
+    /// Gives the lease up.
+    pub(crate) fn end(&self) {
+        let mut state = lock(&self.state);
+        if !std::mem::replace(&mut state.has_ended, true) {
+            self.push(&mut state, Receipt::Leaving);
+        }
     }
 
     pub(crate) fn take(&self) -> Vec<Receipt> {
         std::mem::take(&mut lock(&self.state).unsent)
+    }
+
+    pub(crate) fn ticket(
+        self: &Arc<Self>,
+        header: JobHeader,
+        order: Option<KeyOrder>,
+        marks: Marks,
+    ) -> Ticket {
+        Ticket {
+            header,
+            order,
+            receipts: self.clone(),
+            revocations: lock(&self.state).revocations,
+            must_repeat: marks.must_repeat,
+            suspect: marks.is_suspect.then(Arc::default),
+        }
     }
 }
 
@@ -124,26 +217,80 @@ impl Receipts {
 #[derive(Clone, Debug)]
 pub(crate) struct Ticket {
     pub(crate) header: JobHeader,
-    pub(crate) order: Option<KeyOrder>,
+    order: Option<KeyOrder>,
     pub(crate) receipts: Arc<Receipts>,
+    /// The number of revocations before the delivery.
+    revocations: u64,
+    must_repeat: bool,
+    /// Set for a suspect. Gets the number of receipts up to the job's answer.
+    suspect: Option<Arc<OnceLock<u64>>>,
 }
 
 impl Ticket {
     pub(crate) fn acknowledge(&self) {
-        self.receipts.acknowledge(self.header.seq, false);
+        self.receipts.acknowledge(self.header.seq, Some(self));
     }
 
-    /// Whether the application has acknowledged the job in an earlier subscription.
+    /// Acknowledges a job that has gone back.
+    pub(crate) fn acknowledge_late(&self) {
+        self.receipts.acknowledge(self.header.seq, None);
+    }
+
+    /// Whether the application has acknowledged an earlier delivery of the job, and that still counts.
     pub(crate) fn is_repeat(&self) -> bool {
         let mut state = lock(&self.receipts.state);
-        state.done_before.remove(&self.header.seq) && !self.header.is_abandoned
+        let (seq, key) = (self.header.seq, self.order.map(|order| order.key));
+        let Some(&last) = state.done_before.last().filter(|last| seq <= **last) else {
+            return false;
+        };
+        let is_rewound = key.and_then(|key| state.rewound.get(&key)) >= Some(&seq);
+        let is_void = self.header.is_abandoned || self.must_repeat || is_rewound;
+        if state.done_before.remove(&seq) && !is_void {
+            return true;
+        }
+        let oldest = state.done_before.first().copied().unwrap_or(u64::MAX);
+        state.rewound.extend(key.map(|key| (key, last)));
+        state.rewound.retain(|_, last| oldest <= *last);
+        false
     }
 
     pub(crate) fn give_back(&self, outcome: Outcome) {
+        let mut state = lock(&self.receipts.state);
+        if self.revocations != state.revocations {
+            return;
+        }
         let is_retried = !matches!(outcome, Outcome::Rejected(_) | Outcome::Fenced);
-        let key = self.order.filter(|_| is_retried).map(|order| order.key);
+        let (order, receipts) = (self.order.filter(|_| is_retried), state.count);
+        (state.setbacks).extend(order.map(|order| KeyOrder { receipts, ..order }));
         let receipt = Receipt::Unfinished(self.header.seq, outcome);
-        self.receipts.add_with_setback(receipt, key);
+        self.receipts.answer(&mut state, self, receipt);
+    }
+
+    /// Whether the job is still this worker's. This reads the clock, because no other task may have run since a pause.
+    pub(super) fn is_leased(&self) -> bool {
+        let (receipts, state) = (&self.receipts, lock(&self.receipts.state));
+        !self.is_void(&state)
+            && (receipts.dialect != Dialect::Leased || state.lease.holds(receipts.began.elapsed()))
+    }
+
+    pub(super) fn is_suspect(&self) -> bool {
+        self.suspect.is_some()
+    }
+
+    /// Whether both tickets stand for one delivery of a suspect.
+    pub(super) fn is_same_suspect(&self, other: &Self) -> bool {
+        matches!((&self.suspect, &other.suspect), (Some(one), Some(other)) if Arc::ptr_eq(one, other))
+    }
+
+    /// Whether the producer has the answer to this suspect, or expects none.
+    pub(super) fn is_cleared(&self) -> bool {
+        let state = lock(&self.receipts.state);
+        let answered = self.suspect.as_ref().and_then(|it| it.get());
+        self.is_void(&state) || answered.is_some_and(|count| state.lease.confirmed >= *count)
+    }
+
+    fn is_void(&self, state: &State) -> bool {
+        state.has_ended || self.revocations != state.revocations
     }
 
     /// Whether an earlier job of the key has gone back since the producer sent this job. Tickets must be

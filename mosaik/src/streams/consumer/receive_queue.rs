@@ -41,6 +41,7 @@ use crate::{
         subscribers::{Status, Subscriber},
         topic::Topic,
     },
+    wire::MAX_FRAME,
 };
 
 /// Maximum number of departed producers whose positions are kept. Gaps of evicted producers are not
@@ -167,6 +168,8 @@ pub(crate) struct Start {
     pub(crate) position: Option<Position>,
     /// Bytes of the window already in use.
     pub(crate) held: u64,
+    /// A time before the producer gets the request.
+    pub(crate) began: Instant,
 }
 
 /// An entry in a source's queue.
@@ -299,8 +302,13 @@ impl ReceiveQueue {
             let mut is_at_work = true;
             while is_at_work {
                 rt::sleep(TICK).await;
-                is_at_work = desk.check(&self.topic.name, rt::now(), self.has_jobs());
+                let has_jobs = self.has_jobs();
+                is_at_work = desk.check(&self.topic.name, rt::now(), has_jobs);
                 self.hand_back(desk);
+                if has_jobs {
+                    // If the desk withholds the jobs, a waiting application asks again, and so does not seem busy.
+                    self.wake();
+                }
             }
         }
     }
@@ -421,6 +429,20 @@ impl ReceiveQueue {
         self.waker.register(cx.waker());
     }
 
+    /// Wakes the application, because a queued job may have become free to start.
+    pub(crate) fn wake(&self) {
+        self.waker.wake();
+    }
+
+    /// Whether a worker continues to read with `held` bytes in a full window, because its lease follows the jobs.
+    /// A producer that keeps to its credit stays below this limit.
+    pub(crate) fn has_room_for_lease(&self, held: u64) -> bool {
+        self.desk.as_ref().is_some_and(|desk| {
+            held.saturating_sub(self.window)
+                < 2 * MAX_FRAME as u64 + ITEM_COST * u64::from(desk.prefetch())
+        })
+    }
+
     pub(crate) fn filter(&self) -> &Filter {
         &self.filter
     }
@@ -473,12 +495,17 @@ impl ReceiveQueue {
 
     /// Removes the queued jobs of a producer, and hands them back.
     pub(crate) fn drop_jobs(&self, peer: PeerId) {
+        self.drop_jobs_if(peer, |_| true);
+    }
+
+    /// Like `drop_jobs`, for the jobs whose sequence number `is_chosen`.
+    pub(crate) fn drop_jobs_if(&self, peer: PeerId, is_chosen: impl Fn(u64) -> bool) {
         let mut state = self.state();
         let Some(source) = state.sources.get_mut(&peer) else {
             return;
         };
         source.queue.retain(|queued| match &queued.item {
-            Item::Datums(records, Envelope { job: Some(job), .. }) => {
+            Item::Datums(records, Envelope { job: Some(job), .. }) if is_chosen(job.header.seq) => {
                 source.consumed_bytes.take(records.as_slice().len());
                 job.give_back(Outcome::Unseen);
                 false
@@ -517,6 +544,7 @@ impl ReceiveQueue {
             counters: source.counters.clone(),
             position: source.position,
             held: source.held(),
+            began: rt::now(),
         }
     }
 
@@ -674,13 +702,25 @@ impl ReceiveQueue {
         }
     }
 
-    /// Pops the next item without waiting.
+    /// Pops the next item without waiting. Passes over the producers whose next job must not start yet.
     pub(crate) fn take(&self) -> Taken {
         let mut state = self.state();
-        while let Some(peer) = state.turns.pop_front() {
+        let mut withheld = 0;
+        while withheld < state.turns.len()
+            && let Some(peer) = state.turns.pop_front()
+        {
             let Some(source) = state.sources.get_mut(&peer) else {
                 continue;
             };
+            if let Some(desk) = &self.desk
+                && let Some(Item::Datums(_, envelope)) = source.queue.front().map(|it| &it.item)
+                && let Some(job) = &envelope.job
+                && !desk.admits(job, &self.totals.suspect_lock)
+            {
+                state.turns.push_back(peer);
+                withheld += 1;
+                continue;
+            }
             let item = source.queue.pop_front();
             source.has_turn = !source.queue.is_empty();
             let (consumed_bytes, ended) = (source.consumed_bytes.clone(), source.ended);

@@ -69,6 +69,8 @@ pub(crate) struct SubscribeOptions<'a> {
     pub(crate) filter: &'a Filter,
     /// `None` if the consumer is older than version 0.1.2.
     pub(crate) extras: Option<Extras>,
+    /// Whether the consumer runs version 0.1.3 or later.
+    pub(crate) has_leases: bool,
 }
 
 /// The mutable state of a `TopicProducer`.
@@ -309,7 +311,7 @@ impl Channels {
                 break;
             }
         }
-        let (mut jobs, has_work) = self.shares.take(cursor).unwrap_or_default();
+        let (mut jobs, has_work) = self.shares.take(cursor, limit).unwrap_or_default();
         channel.probe.add_to(&mut jobs);
         pieces.extend(jobs);
         has_work
@@ -569,6 +571,7 @@ impl Channels {
             terms: *terms,
             retry_delay: options.extras.unwrap_or_default().retry_delay,
             is_legacy: options.extras.is_none(),
+            has_leases: options.has_leases,
         };
         let member = (channel.cursor, channel.wake.clone());
         self.shares.join(name, self.ring.next(), member, profile);
@@ -701,7 +704,7 @@ impl Channels {
     /// connected.
     pub(crate) fn lose(&mut self, cursor: CursorId, until: Instant) -> Option<PeerId> {
         if self.shares.held_by(cursor).is_some() {
-            // The member's jobs go to other members at once.
+            // The member's jobs go to other members when its lease ends.
             self.remove(cursor);
             return None;
         }

@@ -29,6 +29,11 @@ impl Letters {
         }
     }
 
+    /// Raises the limits, so that all jobs of an ending share fit, with those of its reserve.
+    pub(super) fn make_room(&mut self, (jobs, bytes): (usize, usize)) {
+        self.limits = (self.limits.0.max(jobs), self.limits.1.max(bytes));
+    }
+
     pub(crate) fn push(&mut self, share: &str, job: Abandoned) {
         while (self.queue.len() >= self.limits.0 || self.bytes >= self.limits.1)
             && self.pop_front().is_some()

@@ -1,7 +1,7 @@
 //! Connects a producer's shares to the clock, to the members' channels and to the dead letters.
 //!
 //! A share copies its jobs, so one open job keeps no other datum in memory. The topic's `capacity` and
-//! `capacity_bytes` limit the open jobs of each share.
+//! `capacity_bytes` limit the open jobs of each share, beside the jobs in its `reserve_bytes`.
 
 use std::{
     ops::Range,
@@ -9,6 +9,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -36,6 +37,8 @@ use crate::{
 
 /// Maximum number of shares of one producer.
 const MAX_SHARES: usize = 64;
+/// A share is swept each second. After this time without a sweep, the process must have been paused.
+const PAUSED_AFTER: Duration = Duration::from_secs(3);
 
 /// The state of a closed producer's shares. The node's next producer of the topic takes this state.
 #[derive(Debug, Default)]
@@ -86,6 +89,8 @@ struct Attached {
     first: u64,
     /// When the share was last seen with an active member.
     last_active: Instant,
+    /// When the process was last seen to run.
+    last_awake: Instant,
     /// Whether the share has lacked active members for so long that writers no longer wait for it.
     has_lapsed: bool,
     abandoned: u64,
@@ -105,8 +110,15 @@ impl Attached {
     }
 
     fn is_full(&self, topic: &Topic) -> bool {
-        let (jobs, bytes) = self.share.size();
+        let (jobs, bytes) = self.share.size_beside(topic.options.reserve_bytes);
         jobs > 0 && (jobs >= topic.options.capacity || bytes >= topic.options.capacity_bytes)
+    }
+
+    /// Notices a pause of this process, which is no fault of the workers. `now` is on the shares' clock.
+    fn notice_pause(&mut self, now: Duration) {
+        if std::mem::replace(&mut self.last_awake, rt::now()).elapsed() >= PAUSED_AFTER {
+            self.share.resume(now);
+        }
     }
 
     fn is_unused(&self) -> bool {
@@ -173,7 +185,8 @@ impl Shares {
         (member, wake): (CursorId, Arc<Notify>),
         profile: Profile,
     ) {
-        self.attached(name, next).share.join(member, profile);
+        let now = self.began.elapsed();
+        self.attached(name, next).share.join(member, profile, now);
         self.wakers.insert(member, wake);
     }
 
@@ -222,6 +235,7 @@ impl Shares {
             share: Share::new(),
             first: next,
             last_active: rt::now(),
+            last_awake: rt::now(),
             has_lapsed: false,
             abandoned: 0,
             unserved: 0,
@@ -236,6 +250,7 @@ impl Shares {
             if one.share.has_active_members() {
                 one.last_active = rt::now();
             }
+            one.notice_pause(now);
             one.share.leave(member, now);
         }
         self.wakers.remove(&member).is_some()
@@ -250,6 +265,7 @@ impl Shares {
             return Err(RemoveShareError::HasWorkers(workers));
         }
         let removed = (one.share.open_before(u64::MAX).count() as u64, one.first);
+        self.letters.make_room(one.share.size());
         while one.share.abandon_oldest(&AbandonReason::Removed) {}
         self.advance();
         if let Some(mut one) = self.shares.remove(name) {
@@ -261,6 +277,7 @@ impl Shares {
     /// Abandons the open jobs of all shares.
     pub(super) fn abandon_all(&mut self, reason: &AbandonReason) {
         for one in self.shares.values_mut() {
+            self.letters.make_room(one.share.size());
             while one.share.abandon_oldest(reason) {}
         }
         self.advance();
@@ -270,7 +287,12 @@ impl Shares {
     /// Makes a datum a job of each share. A lapsed share makes room by abandoning its oldest jobs.
     pub(crate) fn push(&mut self, seq: u64, key: Option<Key>, record: &Bytes) {
         for one in self.shares.values_mut() {
-            while one.is_full(&self.topic) && one.share.abandon_oldest(&AbandonReason::NoWorker) {}
+            // A job of the reserve frees no capacity, but it makes room in memory.
+            let bytes = one.share.size().1;
+            while one.is_full(&self.topic)
+                && bytes - one.share.size().1 < record.len()
+                && one.share.abandon_oldest(&AbandonReason::NoWorker)
+            {}
             one.share.push(seq, key, record.clone());
         }
     }
@@ -284,10 +306,10 @@ impl Shares {
         }
     }
 
-    /// Takes a member's records. Also returns whether its share has open jobs.
-    pub(crate) fn take(&mut self, member: CursorId) -> Option<(Vec<Piece>, bool)> {
+    /// Takes a member's records, up to about `limit` bytes. Also returns whether its share has open jobs.
+    pub(crate) fn take(&mut self, member: CursorId, limit: u64) -> Option<(Vec<Piece>, bool)> {
         let one = self.of(member)?;
-        Some((one.share.take(member), one.has_work()))
+        Some((one.share.take(member, limit), one.has_work()))
     }
 
     /// The number of jobs that a channel holds, or `None` if it is no member.
@@ -339,6 +361,7 @@ impl Shares {
             if one.share.has_active_members() {
                 one.last_active = rt::now();
             }
+            one.notice_pause(self.began.elapsed());
             let members = one.share.expire(self.began.elapsed());
             if members > 0 {
                 warn!(
@@ -397,15 +420,20 @@ impl Shares {
             .sum()
     }
 
-    /// The size of the jobs of the fullest share.
+    /// The size of the jobs of the fullest share, beside its reserve.
     pub(crate) fn bytes(&self) -> usize {
-        let sizes = self.shares.values().map(|one| one.share.size().1);
+        let reserve = self.topic.options.reserve_bytes;
+        let sizes = self
+            .shares
+            .values()
+            .map(|one| one.share.size_beside(reserve).1);
         sizes.max().unwrap_or(0)
     }
 
     pub(crate) fn infos(&self) -> Vec<ShareInfo> {
         let info = |(name, one): (&String, &Attached)| {
             let (workers, failing_workers) = one.share.member_counts();
+            let failing = one.share.reserve.failing(self.began.elapsed());
             ShareInfo {
                 name: name.clone(),
                 workers,
@@ -413,6 +441,10 @@ impl Shares {
                 is_unattended: one.has_lapsed,
                 open: one.share.open_before(u64::MAX).count() as u64,
                 abandoned: one.abandoned,
+                failing_keys: failing.keys,
+                blocked: failing.blocked,
+                failure: failing.cause.map(Into::into),
+                is_reserve_full: one.share.reserve.cost() > self.topic.options.reserve_bytes,
             }
         };
         self.shares.iter().map(info).collect()

@@ -73,12 +73,13 @@ impl SubscriberSlot {
         if let Some((code, reason)) = state.forced_end(self.cursor) {
             return Next::End(code, reason);
         }
-        if limit == 0 {
+        // A member's lease needs no credit.
+        if limit == 0 && !self.is_member {
             return Next::Go;
         }
         let before = pieces.len();
         let has_jobs = state.read(self.cursor, limit, pieces);
-        if pieces.len() > before {
+        if pieces.len() > before || limit == 0 {
             return Next::Go;
         }
         if let Some((code, reason)) = state.closing.filter(|_| !has_jobs) {

@@ -528,6 +528,7 @@ mod tests {
                 resume,
                 consumed,
                 SubscribeOptions {
+                    has_leases: false,
                     filter: &Filter::All,
                     extras: None,
                 },
@@ -676,6 +677,7 @@ mod tests {
                 terms,
             };
             let options = SubscribeOptions {
+                has_leases: false,
                 filter,
                 extras: None,
             };

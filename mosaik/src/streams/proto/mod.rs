@@ -4,6 +4,7 @@ pub(crate) mod credit;
 pub(crate) mod fence_probe;
 pub(crate) mod history;
 pub(crate) mod key;
+pub(crate) mod lease;
 pub(crate) mod losses;
 pub(crate) mod reader;
 pub(crate) mod receipt;

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::lease::Renewal;
+
 /// The delay before a job's second try, unless the worker sets another delay.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(500);
 
@@ -31,6 +33,16 @@ pub(crate) enum Receipt {
     Paused(Pause),
     /// The worker still watches the time-outs of its jobs.
     Alive,
+    /// Like `Alive`, and asks for a grant. Version 0.1.2 knows neither this message nor the following ones.
+    Renew(Renewal),
+    /// The application has acknowledged a job whose delivery has ended. This answers no later delivery.
+    DoneLate(u64),
+    /// The worker has no job in hand, and starts this suspect once the producer has confirmed this receipt.
+    Starting(u64),
+    /// The worker has received `Control::Revoked`.
+    Revoked,
+    /// The worker starts no further job of this subscription.
+    Leaving,
 }
 
 /// Why a worker gives a job back.

@@ -10,7 +10,7 @@ use std::ops::Range;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-use super::subscription::MAX_SEQUENCE;
+use super::{lease::Grant, subscription::MAX_SEQUENCE};
 use crate::wire::{self, DecodeError, EncodeError, HEADER_LEN, MAX_FRAME};
 
 /// The header bit that marks a control message.
@@ -48,6 +48,21 @@ pub(crate) enum Control {
     HistoryEnd,
     /// The next gap may hide the last datum of a key, or the deletion of a key.
     HistoryIncomplete,
+    /// Extends the worker's lease. Version 0.1.2 knows neither this message nor the following ones.
+    Lease(Grant),
+    /// The worker hands these jobs back, unless it has started them. The numbers ascend.
+    Recall(Vec<u64>),
+    /// Like `Job` or `KeyedJob`, for a job that needs special care.
+    MarkedJob(JobHeader, Option<KeyOrder>, Marks),
+}
+
+/// The special care that a job needs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Marks {
+    /// The job may have killed workers, and must run alone.
+    pub(crate) is_suspect: bool,
+    /// An earlier acknowledgement is void, because an older job of the key has run again since.
+    pub(crate) must_repeat: bool,
 }
 
 /// Relates a job of a key to the receipts of its worker.

@@ -8,10 +8,10 @@ use crate::{
     schema::Plan,
     streams::{
         consumer::{
-            receipts::{Receipts, Ticket},
+            receipts::{Dialect, Receipts, Ticket},
             receive_queue::{Envelope, Item, ReceiveQueue, Start},
         },
-        proto::record::{Control, JobHeader, KeyOrder, Piece},
+        proto::record::{Control, Marks, Piece},
     },
 };
 
@@ -22,7 +22,7 @@ pub(super) struct Intake<'a> {
     plan: Option<Arc<Plan>>,
     fence: u64,
     /// Describes the next record.
-    job: Option<(JobHeader, Option<KeyOrder>)>,
+    job: Option<Ticket>,
     /// Whether the producer knows that the consumer drops its datums, or cannot be notified.
     knows_fence: bool,
     /// The fencing token arrives before the first datum.
@@ -31,17 +31,22 @@ pub(super) struct Intake<'a> {
 }
 
 impl<'a> Intake<'a> {
-    /// A producer that `is_legacy` is older than version 0.1.2.
     pub(crate) fn new(
         queue: &'a ReceiveQueue,
         peer: PeerId,
         plan: Option<Arc<Plan>>,
         start: &Start,
         epoch: u64,
-        is_legacy: bool,
+        dialect: Dialect,
     ) -> Self {
         let prefetch = queue.desk().map_or(0, |desk| desk.prefetch());
-        let receipts = Receipts::new(start.consumed_bytes.clone(), is_legacy, epoch, prefetch);
+        let receipts = Receipts::new(
+            start.consumed_bytes.clone(),
+            dialect,
+            start.began,
+            epoch,
+            prefetch,
+        );
         if let Some(desk) = queue.desk() {
             desk.subscribed(peer, receipts.clone());
         }
@@ -51,7 +56,7 @@ impl<'a> Intake<'a> {
             plan,
             fence: 0,
             job: None,
-            knows_fence: is_legacy,
+            knows_fence: dialect == Dialect::Legacy,
             has_datums: false,
             receipts,
         }
@@ -63,8 +68,11 @@ impl<'a> Intake<'a> {
         is_fenced && !std::mem::replace(&mut self.knows_fence, true)
     }
 
-    /// Hands back the jobs that the application has not seen.
+    /// Gives a worker's lease up, and hands back the jobs that the application has not seen.
     pub(super) fn drop_jobs(&self) {
+        if self.queue.desk().is_some() {
+            self.receipts.end();
+        }
         self.queue.drop_jobs(self.peer);
     }
 
@@ -74,15 +82,10 @@ impl<'a> Intake<'a> {
         match piece {
             Piece::Datums { count, records } => {
                 self.has_datums = true;
-                let job = self.job.take().map(|(header, order)| Ticket {
-                    header,
-                    order,
-                    receipts: self.receipts.clone(),
-                });
                 let envelope = Envelope {
                     plan: self.plan.clone(),
                     fence: self.fence,
-                    job,
+                    job: self.job.take(),
                 };
                 queue.deliver(peer, count, Item::Datums(records.into(), envelope));
                 if let Some(desk) = queue.desk() {
@@ -103,13 +106,26 @@ impl<'a> Intake<'a> {
                 self.fence = token;
                 queue.raise_fence(token);
             }
-            Piece::Control(Control::Job(header)) => self.job = Some((header, None)),
+            Piece::Control(Control::Job(header)) => {
+                self.job = Some(self.receipts.ticket(header, None, Marks::default()))
+            }
             Piece::Control(Control::KeyedJob(header, order)) => {
-                self.job = Some((header, Some(order)))
+                self.job = Some(self.receipts.ticket(header, Some(order), Marks::default()));
+            }
+            Piece::Control(Control::MarkedJob(header, order, marks)) => {
+                self.job = Some(self.receipts.ticket(header, order, marks));
+            }
+            Piece::Control(Control::Lease(grant)) => {
+                self.receipts.extend_lease(grant);
+                queue.wake();
+            }
+            Piece::Control(Control::Recall(jobs)) => {
+                queue.drop_jobs_if(peer, |seq| jobs.binary_search(&seq).is_ok());
             }
             Piece::Control(Control::HistoryEnd) => queue.deliver(peer, 0, Item::HistoryEnd),
             Piece::Control(Control::HistoryIncomplete) => queue.report_incomplete_history(peer),
             Piece::Control(Control::Revoked) => {
+                self.receipts.revoke();
                 queue.drop_jobs(peer);
                 queue.deliver(peer, 0, Item::Revoked(self.receipts.clone()));
             }

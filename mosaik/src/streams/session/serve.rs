@@ -267,7 +267,7 @@ async fn subscribed(
     request: Subscribe,
     checks: Checks,
 ) -> Result<(), LinkError> {
-    let peer = connection.peer();
+    let (peer, consumer, resume) = (connection.peer(), request.consumer, request.resume);
     let topic_producer = match find(node, &request) {
         ProducerLookup::Serving(it) if checks.excludes(&it) => {
             return answer(link, &ProducerMessage::Outdated).await;
@@ -283,11 +283,11 @@ async fn subscribed(
         Err((code, reason)) => return refuse(link, code, &reason).await,
     };
     node.forget_restarted(&topic_producer, &peer);
-    let (consumer, resume) = (request.consumer, request.resume);
     let consumer = Identity { peer, consumer };
     let options = SubscribeOptions {
         filter: &request.filter,
         extras: checks.extras,
+        has_leases: checks.extras.is_some() && connection.is_streams_v4(),
     };
     let slot = match SubscriberSlot::open(&topic_producer, consumer, resume, None, options) {
         Ok(slot) => slot,

@@ -20,6 +20,7 @@ use crate::{
     streams::{
         consumer::{
             negotiation::Negotiation,
+            receipts::Dialect,
             receive_queue::{ReceiveQueue, Start},
         },
         info::{ChannelState, obstacle},
@@ -402,6 +403,7 @@ impl Session {
             SubscribeOptions {
                 filter: self.receive_queue.filter(),
                 extras: Some(self.receive_queue.extras()),
+                has_leases: true,
             },
         ) {
             Ok(slot) => slot,
@@ -414,7 +416,7 @@ impl Session {
             negotiation.plan(),
             &start,
             topic_producer.epoch(),
-            false,
+            Dialect::Leased,
         );
         let ended = self.read_local(&slot, &mut intake, &start).await;
         intake.drop_jobs();
@@ -597,7 +599,7 @@ impl Session {
                 negotiation.plan(),
                 &start,
                 accept.epoch,
-                is_legacy,
+                dialect(connection),
             ),
             start,
             flow,
@@ -607,6 +609,14 @@ impl Session {
             tx: link.tx,
             has_unconfirmed_plan: has_plan && is_legacy,
         })
+    }
+}
+
+fn dialect(connection: &Connection) -> Dialect {
+    match (connection.is_streams_v4(), connection.is_streams_v3()) {
+        (true, _) => Dialect::Leased,
+        (_, true) => Dialect::Unleased,
+        _ => Dialect::Legacy,
     }
 }
 
@@ -685,8 +695,10 @@ impl ActiveSubscription<'_> {
             self.start
                 .consumed_bytes
                 .set_paced(self.flow.due() == Due::Paced);
+            let reads_lease = self.intake.receipts.dialect == Dialect::Leased
+                && self.session.receive_queue.has_room_for_lease(held);
             let read = async {
-                if self.flow.has_room() {
+                if self.flow.has_room() || reads_lease {
                     return self.half.read_buf(&mut self.buffer).await;
                 }
                 // Reads are paused while the window is full, so watch for the close separately.

@@ -3,6 +3,9 @@
 //! A member holds several jobs at once, so its death does not show which job has caused it. Most deaths
 //! have another cause, and cost the jobs nothing. A job that was held in two deaths is a *suspect*, and is
 //! the only job of its next holder. Only the death of a suspect's holder uses up a try.
+//!
+//! No job leaves a member during its lease, unless the worker hands that job back. A lost member may have run jobs
+//! whose acknowledgements are lost too. If such a job is repeated, the later jobs of its key are repeated as well.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +15,10 @@ use std::{
 
 use bytes::Bytes;
 
-use super::member::{Member, Profile};
+use super::{
+    member::{Member, Profile},
+    reserve::{Owner, Reserve},
+};
 use crate::streams::proto::{
     key::Key,
     receipt::{Outcome, Pause, Receipt},
@@ -27,6 +33,8 @@ const MAX_REPORTS: u32 = 3;
 const MAX_FAILED_BY: usize = 16;
 /// How long a failed job waits for a busy worker, before a worker that has failed the job tries again.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// After a pause of the producer, workers have this long to reconnect and to repeat their acknowledgements.
+const RETURN_TIME: Duration = Duration::from_secs(15);
 
 /// Why a share has given up on a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,14 +97,21 @@ pub(crate) struct Share<M> {
     pub(super) unrouted: BTreeSet<u64>,
     /// The jobs that any member may take.
     pub(super) pool: BTreeSet<u64>,
-    /// The jobs that no member may take now.
+    /// The jobs that no member may take until a member changes.
     pub(super) parked: BTreeSet<u64>,
-    /// The parked jobs that wait for a time.
+    /// The jobs that wait for a time.
     pub(super) timers: BTreeSet<(Duration, u64)>,
     /// Whether a member has left since the last dispatch.
     pub(super) has_lost_member: bool,
     /// Counts deliveries, so that equally busy members take turns.
     pub(super) turn: u64,
+    /// The earliest time of the next search for jobs to recall.
+    pub(super) next_search: Duration,
+    /// Whether that search may find jobs without a further event.
+    pub(super) awaits_search: bool,
+    /// Until when the silence of a member may stem from a pause of the producer.
+    excused_until: Duration,
+    pub(crate) reserve: Reserve,
     /// The jobs that were abandoned since the last call of `take_abandoned`.
     abandoned: Vec<Abandoned>,
 }
@@ -123,6 +138,12 @@ pub(super) struct Job<M> {
     pub(super) lost_reports: Option<u32>,
     /// Whether an earlier holder has acknowledged the job late.
     is_done: bool,
+    /// The time of the last delivery.
+    pub(super) delivered: Duration,
+    /// Whether the last delivery was recalled.
+    pub(super) is_recalled: bool,
+    /// The member of the last recall.
+    pub(super) recalled_from: Option<M>,
 }
 
 /// The collection that lists a job.
@@ -147,6 +168,12 @@ pub(super) struct Lane<M> {
     pub(super) is_halted: bool,
     /// The member that got a failed job, and the last job that follows that job there.
     pub(super) detour: Option<(M, u64)>,
+    /// The id of the last holder that was lost or silent, and the last job that such a worker may have run.
+    pub(super) doubted: Option<(u64, u64)>,
+    /// The jobs before this number must run again. Zero once they have.
+    pub(super) repeats_before: u64,
+    /// Until when no further job joins the held jobs, because these are likely to fail.
+    pub(super) probed_until: Duration,
 }
 
 impl<M> Job<M> {
@@ -173,12 +200,17 @@ impl<M: Copy + Ord> Share<M> {
             timers: BTreeSet::new(),
             has_lost_member: false,
             turn: 0,
+            next_search: Duration::ZERO,
+            awaits_search: false,
+            excused_until: Duration::ZERO,
+            reserve: Reserve::default(),
             abandoned: Vec::new(),
         }
     }
 
     pub(crate) fn push(&mut self, seq: u64, key: Option<Key>, record: Bytes) {
         self.bytes += record.len();
+        self.reserve.add(Owner::of(seq, key), record.len());
         let job = Job {
             key,
             record,
@@ -192,21 +224,45 @@ impl<M: Copy + Ord> Share<M> {
             readable_by: Duration::MAX,
             lost_reports: None,
             is_done: false,
+            delivered: Duration::ZERO,
+            is_recalled: false,
+            recalled_from: None,
         };
         self.jobs.insert(seq, job);
         self.enqueue(seq);
     }
 
-    pub(crate) fn join(&mut self, id: M, profile: Profile) {
-        self.members.insert(id, Member::new(profile));
+    pub(crate) fn join(&mut self, id: M, profile: Profile, now: Duration) {
+        self.members.insert(id, Member::new(profile, now));
     }
 
-    /// Removes a member. A worker that leaves in good order has settled its jobs before.
+    /// Removes a member when its lease ends. A worker that leaves in good order has given its lease up.
     pub(crate) fn leave(&mut self, id: M, now: Duration) {
-        self.revoke(id, AbandonReason::WorkerDied, now);
-        let queue = self.members.remove(&id).map(|member| member.queue);
-        self.unrouted.extend(queue.into_iter().flatten());
-        self.has_lost_member = true;
+        if let Some(member) = self.members.get_mut(&id) {
+            let promise = member.promise.as_ref().filter(|_| !member.held.is_empty());
+            member.lost_until = Some(promise.map_or(now, |it| it.until.max(self.excused_until)));
+            member.pause = Some(Pause::Hung);
+        }
+        self.doubt_jobs(id);
+        self.remove_lost(None, now);
+    }
+
+    /// Removes the lost members whose time is over, and those of a worker that has `returned`.
+    pub(super) fn remove_lost(&mut self, returned: Option<u64>, now: Duration) {
+        let is_over = |it: &Member| {
+            (it.lost_until).is_some_and(|until| until <= now || returned == Some(it.profile.id))
+        };
+        while let Some((&id, _)) = self.members.iter().find(|(_, it)| is_over(it)) {
+            self.revoke(id, AbandonReason::WorkerDied, now);
+            let queue = self.members.remove(&id).map(|member| member.queue);
+            self.unrouted.extend(queue.into_iter().flatten());
+            self.has_lost_member = true;
+        }
+    }
+
+    /// Records that the producer's process was paused until `now`.
+    pub(crate) fn resume(&mut self, now: Duration) {
+        self.excused_until = now + RETURN_TIME;
     }
 
     pub(crate) fn receive(&mut self, id: M, receipt: Receipt, now: Duration) {
@@ -221,22 +277,75 @@ impl<M: Copy + Ord> Share<M> {
             member.since = now;
         }
         match receipt {
+            Receipt::Ready | Receipt::Paused(_) if member.is_barred => {}
             Receipt::Ready => (member.pause, member.has_asked) = (None, true),
             Receipt::Paused(pause) => member.pause = Some(pause),
             Receipt::Alive => {}
             Receipt::Failed(seq) => self.take_back(id, seq, Outcome::Dropped, now),
             Receipt::Unfinished(seq, outcome) => self.take_back(id, seq, outcome, now),
-            Receipt::Done(seq) => match self.jobs.get_mut(&seq) {
+            Receipt::Done(seq) => match self.jobs.get(&seq) {
                 Some(job) if job.place == Place::Held(id) => {
                     if job.lost_reports.is_none() {
                         member.count_success();
                     }
-                    self.remove(seq);
+                    self.complete(seq);
                 }
-                // A late acknowledgement counts too. Another holder keeps the job until its own receipt.
-                Some(job) if matches!(job.place, Place::Held(_)) => job.is_done = true,
-                _ => drop(self.remove(seq)),
+                _ => self.complete_late(seq),
             },
+            Receipt::DoneLate(seq) => self.complete_late(seq),
+            Receipt::Renew(renewal) => {
+                if let Some(promise) = &mut member.promise {
+                    promise.renew(renewal, now);
+                }
+                // The worker has dropped the jobs of its earlier subscriptions, and has repeated their receipts.
+                let returned = Some(member.profile.id);
+                self.remove_lost(returned, now);
+            }
+            Receipt::Starting(seq) => {
+                member.runs_suspect = member.holds_suspect && member.held == [seq]
+            }
+            Receipt::Revoked => member.is_barred = false,
+            Receipt::Leaving => {
+                member.pause.get_or_insert(Pause::Busy);
+                (member.promise, member.is_barred) = (None, true);
+            }
+        }
+    }
+
+    /// Removes an acknowledged job. Its key has recovered, unless the next job has failed too.
+    fn complete(&mut self, seq: u64) {
+        let key = self.remove(seq).and_then(|job| job.key);
+        if let Some(key) = key.filter(|key| self.reserve.contains(Owner::Key(*key))) {
+            let next = self
+                .lanes
+                .get(&key)
+                .and_then(|lane| self.jobs.get(lane.waiting.first()?));
+            if next.is_none_or(|job| job.failures == 0 && job.unreadable_by.is_empty()) {
+                self.reserve.recover(Owner::Key(key));
+            }
+        }
+    }
+
+    /// Counts the acknowledgement of an earlier delivery. A holder keeps the job until its own receipt.
+    fn complete_late(&mut self, seq: u64) {
+        let key = self.jobs.get(&seq).and_then(|job| job.key);
+        if let Some(lane) = key.and_then(|key| self.lanes.get_mut(&key))
+            && let Some((_, last)) = lane.doubted.filter(|(_, last)| seq <= *last)
+        {
+            let holder = lane.holder.and_then(|(id, _)| self.members.get(&id));
+            let mut open = holder
+                .into_iter()
+                .flat_map(|it| &it.held)
+                .chain(lane.waiting.first());
+            let will_run = |job: &Job<M>| job.key == key && !job.is_done;
+            if lane.repeats_before > 0 || open.any(|it| *it < seq && will_run(&self.jobs[it])) {
+                lane.repeats_before = last + 1;
+                return;
+            }
+        }
+        match self.jobs.get_mut(&seq) {
+            Some(job) if matches!(job.place, Place::Held(_)) => job.is_done = true,
+            _ => self.complete(seq),
         }
     }
 
@@ -247,12 +356,19 @@ impl<M: Copy + Ord> Share<M> {
             return;
         };
         let profile = member.profile;
+        // A job that fails at several workers says nothing about this worker.
+        if matches!(outcome, Outcome::Dropped | Outcome::TimedOut)
+            && job.failed_by.iter().all(|other| *other == profile.id)
+        {
+            member.count_failure(now);
+        }
         match outcome {
             Outcome::Unseen => self.retry(seq),
             Outcome::Unreadable => {
                 job.unreadable_by.push(profile.id);
                 let deadline = now.saturating_add(profile.all_delays());
                 job.readable_by = job.readable_by.min(deadline);
+                self.note_failure(seq, &AbandonReason::Unreadable, now);
                 self.retry(seq);
             }
             Outcome::Fenced => self.abandon(seq, AbandonReason::Fenced),
@@ -260,25 +376,36 @@ impl<M: Copy + Ord> Share<M> {
             Outcome::RetryAfter(delay) => {
                 self.fail(seq, profile, AbandonReason::Failed, Some(delay), now);
             }
-            Outcome::Dropped => {
-                member.count_failure(now);
-                self.fail(seq, profile, AbandonReason::Failed, None, now);
-            }
-            Outcome::TimedOut => {
-                member.count_failure(now);
-                self.fail(seq, profile, AbandonReason::TimedOut, None, now);
-            }
+            Outcome::Dropped => self.fail(seq, profile, AbandonReason::Failed, None, now),
+            Outcome::TimedOut => self.fail(seq, profile, AbandonReason::TimedOut, None, now),
         }
     }
 
     /// Revokes the jobs of the members that have been silent for too long, and returns their number.
     pub(crate) fn expire(&mut self, now: Duration) -> usize {
+        if now < self.excused_until {
+            return 0;
+        }
         let late = self.members.iter().filter(|(_, it)| it.is_late(now));
         let late: Vec<M> = late.map(|(id, _)| *id).collect();
         for id in &late {
+            self.doubt_jobs(*id);
             self.revoke(*id, AbandonReason::TimedOut, now);
         }
         late.len()
+    }
+
+    /// Records that a member may run its jobs without the producer's knowledge.
+    fn doubt_jobs(&mut self, id: M) {
+        let Some(member) = self.members.get(&id) else {
+            return;
+        };
+        for &seq in &member.held {
+            if let Some(lane) = self.jobs[&seq].key.and_then(|key| self.lanes.get_mut(&key)) {
+                let last = lane.doubted.map_or(seq, |(_, last)| last.max(seq));
+                lane.doubted = Some((member.profile.id, last));
+            }
+        }
     }
 
     fn revoke(&mut self, id: M, reason: AbandonReason, now: Duration) {
@@ -286,11 +413,13 @@ impl<M: Copy + Ord> Share<M> {
             return;
         };
         member.pause = Some(Pause::Hung);
-        member.outbox = vec![Piece::Control(Control::Revoked)];
+        member.is_barred = member.profile.has_leases;
+        member.outbox.clear();
+        member.notices = vec![Control::Revoked];
         let (profile, held) = (member.profile, member.held.clone());
         // A legacy member has no time-out of its own.
         let is_overdue = profile.is_legacy && reason == AbandonReason::TimedOut;
-        let is_to_blame = held.len() == 1 && (member.holds_suspect || is_overdue);
+        let is_to_blame = held.len() == 1 && (member.runs_suspect || is_overdue);
         for seq in held {
             (self.jobs.entry(seq)).and_modify(|job| job.deaths = job.deaths.saturating_add(1));
             match is_to_blame {
@@ -309,6 +438,7 @@ impl<M: Copy + Ord> Share<M> {
         delay: Option<Duration>,
         now: Duration,
     ) {
+        self.note_failure(seq, &reason, now);
         let Some(job) = self.jobs.get_mut(&seq) else {
             return;
         };
@@ -329,10 +459,36 @@ impl<M: Copy + Ord> Share<M> {
         self.retry(seq);
     }
 
+    /// Moves a held job to the reserve, with all jobs of its key.
+    fn note_failure(&mut self, seq: u64, reason: &AbandonReason, now: Duration) {
+        let job = self.jobs.get(&seq);
+        let Some(job) = job.filter(|job| job.lost_reports.is_none() && !job.is_done) else {
+            return;
+        };
+        let cause = match reason {
+            AbandonReason::TimedOut => "a job took longer than `ack_timeout`",
+            AbandonReason::WorkerDied => "a worker died during a job",
+            AbandonReason::Unreadable => "a worker cannot decode a job",
+            _ => "a worker dropped a job, or asked for a retry",
+        };
+        let lane = job.key.and_then(|key| self.lanes.get(&key));
+        let holder = lane.and_then(|lane| self.members.get(&lane.holder?.0));
+        let held = holder.into_iter().flat_map(|member| &member.held);
+        let waiting = lane.into_iter().flat_map(|lane| &lane.waiting);
+        let others = held
+            .filter(|it| **it != seq)
+            .chain(waiting)
+            .map(|it| &self.jobs[it]);
+        let open = others.filter(|it| it.key == job.key).chain([job]);
+        let lengths = open.map(|it| it.record.len());
+        self.reserve
+            .fail(Owner::of(seq, job.key), cause, now, lengths);
+    }
+
     /// Takes a job from its holder, and queues the job again.
-    fn retry(&mut self, seq: u64) {
+    pub(super) fn retry(&mut self, seq: u64) {
         if self.jobs.get(&seq).is_none_or(|job| job.is_done) {
-            return drop(self.remove(seq));
+            return self.complete(seq);
         }
         self.unplace(seq);
         self.enqueue(seq);
@@ -374,10 +530,15 @@ impl<M: Copy + Ord> Share<M> {
         self.unrouted.remove(&seq);
         let job = self.jobs.remove(&seq)?;
         self.bytes -= job.record.len();
+        self.reserve
+            .remove(Owner::of(seq, job.key), job.record.len());
         if let Some(key) = job.key
             && let Some(lane) = self.lanes.get_mut(&key)
         {
             lane.waiting.remove(&seq);
+            if seq + 1 >= lane.repeats_before {
+                lane.repeats_before = 0;
+            }
             self.unrouted.extend(lane.waiting.first());
             if lane.waiting.is_empty() && lane.holder.is_none() {
                 self.lanes.remove(&key);
@@ -397,6 +558,9 @@ impl<M: Copy + Ord> Share<M> {
             holder: None,
             is_halted: false,
             detour: None,
+            doubted: None,
+            repeats_before: 0,
+            probed_until: Duration::ZERO,
         });
         let overtaken = lane.waiting.first().copied().filter(|first| seq < *first);
         lane.waiting.insert(seq);
@@ -435,11 +599,11 @@ impl<M: Copy + Ord> Share<M> {
         }
     }
 
-    /// Takes the records that are ready for a member.
-    pub(crate) fn take(&mut self, id: M) -> Vec<Piece> {
+    /// Takes the records that are ready for a member, until `limit` bytes of jobs are reached.
+    pub(crate) fn take(&mut self, id: M, limit: u64) -> Vec<Piece> {
         self.members
             .get_mut(&id)
-            .map(|member| std::mem::take(&mut member.outbox))
+            .map(|member| member.take(limit))
             .unwrap_or_default()
     }
 
@@ -449,13 +613,15 @@ impl<M: Copy + Ord> Share<M> {
 
     /// The number of jobs that a member holds, or `None` if it is no member.
     pub(crate) fn held_by(&self, id: M) -> Option<u64> {
-        self.members.get(&id).map(|member| member.held.len() as u64)
+        let member = self.members.get(&id).filter(|it| it.lost_until.is_none());
+        member.map(|member| member.held.len() as u64)
     }
 
     /// The number of members, and the number of those that fail most jobs.
     pub(crate) fn member_counts(&self) -> (usize, usize) {
-        let sick = self.members.values().filter(|it| it.eligibility.is_sick);
-        (self.members.len(), sick.count())
+        let connected = self.members.values().filter(|it| it.lost_until.is_none());
+        let sick = connected.clone().filter(|it| it.eligibility.is_sick);
+        (connected.count(), sick.count())
     }
 
     /// Whether any member works on jobs, or will take some.
@@ -466,6 +632,12 @@ impl<M: Copy + Ord> Share<M> {
     /// The number of jobs and reports, and their bytes.
     pub(crate) fn size(&self) -> (usize, usize) {
         (self.jobs.len(), self.bytes)
+    }
+
+    /// Like `size`, without the jobs that fit a reserve of `reserve_bytes`.
+    pub(crate) fn size_beside(&self, reserve_bytes: usize) -> (usize, usize) {
+        let (jobs, bytes) = self.reserve.within(reserve_bytes);
+        (self.jobs.len() - jobs, self.bytes - bytes)
     }
 
     /// Lists the jobs before `seq` that are neither acknowledged nor abandoned.

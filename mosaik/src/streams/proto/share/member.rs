@@ -5,9 +5,12 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
+
 use crate::streams::proto::{
+    lease::Promise,
     receipt::{Pause, Terms},
-    record::Piece,
+    record::{Control, Piece},
 };
 
 /// Each delay of a job is this many times the delay before.
@@ -33,6 +36,8 @@ pub(crate) struct Profile {
     pub(crate) retry_delay: Duration,
     /// Whether the worker runs version 0.1.1, which only acknowledges and fails jobs.
     pub(crate) is_legacy: bool,
+    /// Whether the worker knows leases, recalls and marks, which version 0.1.3 has added.
+    pub(crate) has_leases: bool,
 }
 
 impl Profile {
@@ -64,7 +69,15 @@ pub(super) struct Member {
     pub(super) since: Duration,
     /// Whether the last delivered job must stay the only job.
     pub(super) holds_suspect: bool,
+    /// Whether the member may have started that job. A worker with leases announces the start.
+    pub(super) runs_suspect: bool,
     pub(super) pause: Option<Pause>,
+    /// Whether the pause is fixed, because the worker leaves or does not know of a revocation yet.
+    pub(super) is_barred: bool,
+    /// `None` if the worker knows no leases, or has given its lease up.
+    pub(super) promise: Option<Promise>,
+    /// Set once the connection is lost. The member keeps its jobs until this time.
+    pub(super) lost_until: Option<Duration>,
     /// Whether the application has ever asked for a job.
     pub(super) has_asked: bool,
     /// The number of receipts so far.
@@ -76,7 +89,10 @@ pub(super) struct Member {
     /// The standing by which the waiting jobs were routed.
     pub(super) eligibility: Eligibility,
     pub(super) turn: u64,
-    pub(super) outbox: Vec<Piece>,
+    /// The messages that need no credit, and pass the unsent jobs.
+    pub(super) notices: Vec<Control>,
+    /// The number, header and record of each unsent job.
+    pub(super) outbox: VecDeque<(u64, Control, Bytes)>,
 }
 
 /// The facts about a member that decide which jobs it gets.
@@ -92,14 +108,18 @@ pub(super) struct Eligibility {
 }
 
 impl Member {
-    pub(super) fn new(profile: Profile) -> Self {
+    pub(super) fn new(profile: Profile, now: Duration) -> Self {
         Self {
             profile,
             queue: BTreeSet::new(),
             held: VecDeque::new(),
             since: Duration::ZERO,
             holds_suspect: false,
+            runs_suspect: false,
             pause: None,
+            is_barred: false,
+            promise: profile.has_leases.then(|| Promise::new(now)),
+            lost_until: None,
             has_asked: profile.is_legacy,
             receipts: 0,
             surplus: 0,
@@ -107,8 +127,43 @@ impl Member {
             rests_until: Duration::ZERO,
             eligibility: Eligibility::default(),
             turn: 0,
-            outbox: Vec::new(),
+            notices: Vec::new(),
+            outbox: VecDeque::new(),
         }
+    }
+
+    pub(super) fn has_records(&self) -> bool {
+        let owes_grant = self.promise.as_ref().is_some_and(|it| it.owes_grant);
+        self.lost_until.is_none()
+            && (owes_grant || !self.notices.is_empty() || !self.outbox.is_empty())
+    }
+
+    /// Takes the notices, and jobs until `limit` bytes are reached.
+    pub(super) fn take(&mut self, mut limit: u64) -> Vec<Piece> {
+        // The grant follows a revocation, so that it covers no revoked job.
+        let grant = self
+            .promise
+            .as_mut()
+            .and_then(|it| it.take_grant(self.receipts));
+        let notices = self.notices.drain(..).chain(grant.map(Control::Lease));
+        let mut pieces = Vec::from_iter(notices.map(Piece::Control));
+        while limit > 0
+            && let Some((_, header, records)) = self.outbox.pop_front()
+        {
+            limit = limit.saturating_sub(records.len() as u64);
+            pieces.extend([Piece::Control(header), Piece::Datums { count: 1, records }]);
+        }
+        pieces
+    }
+
+    /// Whether the member has no job, and should get some.
+    pub(super) fn is_idle(&self) -> bool {
+        self.held.is_empty() && self.has_asked && self.is_sound()
+    }
+
+    /// Whether a recall can free jobs. A paused worker hands its jobs back unasked.
+    pub(super) fn can_hand_back(&self) -> bool {
+        self.profile.has_leases && self.pause.is_none() && !self.held.is_empty()
     }
 
     /// Whether the member takes jobs, and completes most of them.
@@ -146,7 +201,11 @@ impl Member {
             false => timeout.saturating_add(SILENCE_GRACE),
         };
         let is_at_work = !self.held.is_empty() || self.pause == Some(Pause::Busy);
-        is_at_work && now.saturating_sub(self.since) >= limit
+        let is_leased = self.promise.as_ref().is_some_and(|it| now < it.until);
+        is_at_work
+            && !is_leased
+            && self.lost_until.is_none()
+            && now.saturating_sub(self.since) >= limit
     }
 
     pub(super) fn count_success(&mut self) {

@@ -1,11 +1,14 @@
 //! Divides the datums of one producer among the members of a share, until each is acknowledged or abandoned.
 //!
 //! `jobs` holds the life of a job: delivery, failure, retry and abandonment. `routing` chooses the member
-//! for each job, and `member` is the producer's view of one worker.
+//! for each job, and `member` is the producer's view of one worker. `takeover` moves jobs to idle members, and
+//! `reserve` accounts for failing keys.
 
 mod jobs;
 mod member;
+mod reserve;
 mod routing;
+mod takeover;
 #[cfg(test)]
 mod tests;
 

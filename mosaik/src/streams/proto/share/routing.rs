@@ -7,17 +7,22 @@
 use std::time::Duration;
 
 use super::{
-    jobs::{AbandonReason, Job, Place, Share},
+    jobs::{AbandonReason, Job, Lane, Place, Share},
     member::Member,
+    reserve::Owner,
 };
 use crate::{
-    streams::proto::record::{Control, JobHeader, KeyOrder, Piece},
+    streams::proto::record::{Control, JobHeader, KeyOrder, Marks},
     wire,
 };
+
+/// How long a job of a key that keeps failing is held alone. Jobs that were sent with it would only come back.
+const PROBE_TIME: Duration = Duration::from_secs(1);
 
 impl<M: Copy + Ord> Share<M> {
     /// Gives waiting jobs to members, oldest first. Calls `wake` for each member that has records to send.
     pub(crate) fn dispatch(&mut self, now: Duration, mut wake: impl FnMut(M)) {
+        self.remove_lost(None, now);
         let due = self.timers.range(..=(now, u64::MAX));
         self.unrouted.extend(due.map(|(_, seq)| seq));
         loop {
@@ -25,20 +30,29 @@ impl<M: Copy + Ord> Share<M> {
             while let Some(seq) = self.unrouted.pop_first() {
                 self.route(seq, now);
             }
-            let Some((id, seq)) = self.next_delivery() else {
+            if let Some((id, seq)) = self.next_delivery() {
+                self.deliver(id, seq, now);
+            } else if !self.take_over(now) {
                 break;
-            };
-            self.deliver(id, seq, now);
+            }
         }
-        let waiting = self.members.iter().filter(|(_, it)| !it.outbox.is_empty());
+        let waiting = self.members.iter().filter(|(_, it)| it.has_records());
         waiting.for_each(|(id, _)| wake(*id));
     }
 
     /// The time by which to dispatch again.
     pub(crate) fn deadline(&self, now: Duration) -> Option<Duration> {
-        let rests = self.members.values().map(|member| member.rests_until);
+        let rests = self
+            .members
+            .values()
+            .map(|it| it.lost_until.unwrap_or(it.rests_until));
         let retry = self.timers.first().map(|(at, _)| *at);
-        rests.filter(|at| *at > now).chain(retry).min()
+        let search = self.awaits_search.then_some(self.next_search);
+        rests
+            .filter(|at| *at > now)
+            .chain(retry)
+            .chain(search)
+            .min()
     }
 
     /// Routes the waiting jobs again if a member has changed.
@@ -58,8 +72,15 @@ impl<M: Copy + Ord> Share<M> {
     fn route(&mut self, seq: u64, now: Duration) {
         self.unplace(seq);
         let job = &self.jobs[&seq];
-        let place = if job.due > now {
-            Place::Parked(Some(job.due))
+        let failing = job
+            .key
+            .filter(|key| self.reserve.keeps_failing(Owner::Key(*key)));
+        let probed = failing
+            .and_then(|key| self.lanes.get(&key))
+            .filter(|lane| lane.holder.is_some());
+        let due = probed.map_or(job.due, |lane| lane.probed_until.max(job.due));
+        let place = if due > now {
+            Place::Parked(Some(due))
         } else if job.key.is_none() && !job.excludes_members() {
             Place::Pool
         } else if let Some(id) = self.choose(seq, job, now) {
@@ -75,7 +96,7 @@ impl<M: Copy + Ord> Share<M> {
             Place::Pool => drop(self.pool.insert(seq)),
             Place::Queued(id) => drop(self.members.get_mut(&id).map(|it| it.queue.insert(seq))),
             Place::Parked(until) => {
-                self.parked.insert(seq);
+                self.parked.extend((due <= now).then_some(seq));
                 self.timers.extend(until.map(|until| (until, seq)));
             }
             Place::Nowhere | Place::Held(_) => {}
@@ -92,6 +113,21 @@ impl<M: Copy + Ord> Share<M> {
 
     /// Returns the member for a job, or `None` if the job must wait.
     fn choose(&self, seq: u64, job: &Job<M>, now: Duration) -> Option<M> {
+        let lane = job.key.and_then(|key| self.lanes.get(&key));
+        let id = self.owner(seq, job, lane, now)?;
+        let is_held_back = |holder| holder != id || lane.is_some_and(|lane| lane.is_halted);
+        let holder = lane.and_then(|lane| lane.holder);
+        (!holder.is_some_and(|(holder, _)| is_held_back(holder))).then_some(id)
+    }
+
+    /// The member that gets a job once no other member holds its key.
+    pub(super) fn owner(
+        &self,
+        seq: u64,
+        job: &Job<M>,
+        lane: Option<&Lane<M>>,
+        now: Duration,
+    ) -> Option<M> {
         let able = self.members.iter().filter(|(_, member)| {
             member.eligibility.is_present
                 && (member.eligibility.is_open || job.patient_until > now)
@@ -106,7 +142,6 @@ impl<M: Copy + Ord> Share<M> {
         };
         let fewest = able.clone().map(|(_, member)| flaws(member)).min()?;
         let open = able.filter(|(_, member)| member.eligibility.is_open && flaws(member) == fewest);
-        let lane = job.key.and_then(|key| self.lanes.get(&key));
         let detour = lane.and_then(|lane| lane.detour.filter(|(_, last)| seq <= *last));
         let hash = job.key.map_or(seq, |key| key.short());
         let (id, _) = open.max_by_key(|(id, member)| {
@@ -116,13 +151,12 @@ impl<M: Copy + Ord> Share<M> {
             let oldest_held = if job.is_suspect() { oldest } else { 0 };
             (
                 oldest_held,
+                job.is_suspect() && job.recalled_from != Some(**id),
                 is_detour,
                 wire::mix(wire::mix(0, hash), member.profile.id),
             )
         })?;
-        let is_held_back = |holder| holder != *id || lane.is_some_and(|lane| lane.is_halted);
-        let holder = lane.and_then(|lane| lane.holder);
-        (!holder.is_some_and(|(holder, _)| is_held_back(holder))).then_some(*id)
+        Some(*id)
     }
 
     /// Finds a member that can take a job. The jobs that wait for one member come before the pool.
@@ -145,10 +179,24 @@ impl<M: Copy + Ord> Share<M> {
         let (Some(job), Some(member)) = (self.jobs.get_mut(&seq), self.members.get_mut(&id)) else {
             return;
         };
-        job.place = Place::Held(id);
+        (job.place, job.delivered, job.is_recalled) = (Place::Held(id), now, false);
+        let mut marks = Marks {
+            is_suspect: job.is_suspect(),
+            must_repeat: false,
+        };
         if let Some(lane) = job.key.and_then(|key| self.lanes.get_mut(&key)) {
             if job.excludes_members() {
                 lane.detour = lane.waiting.last().map(|last| (id, *last));
+            }
+            if let Some((worker, last)) = lane.doubted
+                && (worker != member.profile.id || lane.repeats_before > 0)
+                && seq < last
+            {
+                lane.repeats_before = last + 1;
+            }
+            marks.must_repeat = seq < lane.repeats_before;
+            if lane.holder.is_none() {
+                lane.probed_until = now + PROBE_TIME;
             }
             lane.waiting.remove(&seq);
             lane.holder = Some((id, lane.holder.map_or(1, |(_, count)| count + 1)));
@@ -156,9 +204,13 @@ impl<M: Copy + Ord> Share<M> {
         }
         if member.held.is_empty() {
             member.since = now;
+            if let Some(promise) = &mut member.promise {
+                promise.offer(now);
+            }
         }
         self.turn += 1;
         (member.turn, member.holds_suspect) = (self.turn, job.is_suspect());
+        member.runs_suspect = job.is_suspect() && !member.profile.has_leases;
         member.held.push_back(seq);
         let header = JobHeader {
             seq,
@@ -170,13 +222,12 @@ impl<M: Copy + Ord> Share<M> {
             receipts: member.receipts,
         });
         let control = match order.filter(|_| !member.profile.is_legacy) {
+            order if member.profile.has_leases && marks != Marks::default() => {
+                Control::MarkedJob(header, order, marks)
+            }
             Some(order) => Control::KeyedJob(header, order),
             None => Control::Job(header),
         };
-        let datum = Piece::Datums {
-            count: 1,
-            records: job.record.clone(),
-        };
-        member.outbox.extend([Piece::Control(control), datum]);
+        member.outbox.push_back((seq, control, job.record.clone()));
     }
 }

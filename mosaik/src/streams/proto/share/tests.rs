@@ -23,6 +23,7 @@ fn profile(member: u8) -> Profile {
         terms: TERMS,
         retry_delay: RETRY_DELAY,
         is_legacy: false,
+        has_leases: false,
     }
 }
 
@@ -44,7 +45,7 @@ impl Bench {
     }
 
     fn join(&mut self, member: u8) {
-        self.share.join(member, profile(member));
+        self.share.join(member, profile(member), self.now);
         self.send(member, Receipt::Ready);
     }
 
@@ -54,7 +55,7 @@ impl Bench {
 
     fn headers(&mut self, member: u8) -> Vec<JobHeader> {
         self.share.dispatch(self.now, drop);
-        let pieces = self.share.take(member).into_iter();
+        let pieces = self.share.take(member, u64::MAX).into_iter();
         let headers = pieces.filter_map(|piece| match piece {
             Piece::Control(Control::Job(header) | Control::KeyedJob(header, _)) => Some(header),
             _ => None,
@@ -144,7 +145,7 @@ fn silent_member_gets_no_job_until_ready() {
             is_legacy,
             ..profile(0)
         };
-        bench.share.join(0, profile);
+        bench.share.join(0, profile, bench.now);
         assert_eq!(bench.jobs(0), [0, 1]);
         assert_eq!(bench.share.expire(TERMS.timeout / 2), 0);
         assert_eq!(bench.share.expire(TERMS.timeout * 2), 1);
@@ -273,4 +274,63 @@ fn holder_of_a_suspect_gives_up_its_other_keys() {
     bench.join(3);
     (1..5).for_each(|seq| bench.share.push(seq, own_key(seq), Bytes::new()));
     assert_eq!(bench.jobs(3), [1, 2, 3, 4]);
+}
+
+/// A share whose only member has a lease, and holds two jobs of one key.
+fn leased() -> Bench {
+    let mut bench = Bench::new(0..0, 0..2, |_| Some(Key::EMPTY));
+    let profile = Profile {
+        has_leases: true,
+        ..profile(0)
+    };
+    bench.share.join(0, profile, bench.now);
+    assert_eq!(bench.jobs(0), [0, 1]);
+    bench
+}
+
+#[test]
+fn lost_member_keeps_its_jobs_for_its_lease() {
+    for (receipt, secs) in [(Receipt::Alive, 3), (Receipt::Leaving, 0)] {
+        let mut bench = leased();
+        bench.send(0, receipt);
+        bench.share.leave(0, bench.now);
+        bench.join(1);
+        assert_eq!(bench.share.member_counts(), (1, 0));
+        bench.wait();
+        assert_eq!((bench.jobs(1), bench.now.as_secs()), (vec![0, 1], secs));
+    }
+}
+
+#[test]
+fn revoked_member_gets_no_job_before_it_knows() {
+    let mut bench = leased();
+    assert_eq!(bench.share.expire(TERMS.timeout * 2), 1);
+    bench.send(0, Receipt::Ready);
+    assert!(bench.jobs(0).is_empty());
+    bench.send(0, Receipt::Revoked);
+    bench.send(0, Receipt::Ready);
+    assert_eq!(bench.jobs(0), [0, 1]);
+    bench.send(0, Receipt::DoneLate(0));
+    assert_eq!(bench.share.held_by(0), Some(2));
+}
+
+#[test]
+fn recovered_key_keeps_its_room_in_the_reserve() {
+    let mut bench = Bench::new(0..1, 0..1, |_| Some(Key::EMPTY));
+    bench.jobs(0);
+    bench.send(0, Receipt::Failed(0));
+    (1..10).for_each(|seq| bench.share.push(seq, Some(Key::EMPTY), Bytes::new()));
+    assert_eq!(
+        [0, 1024, 4096].map(|it| bench.share.size_beside(it).0),
+        [10, 6, 0]
+    );
+    bench.wait();
+    bench.jobs(0);
+    assert_eq!(bench.share.reserve.failing(TERMS.timeout).blocked, 9);
+    bench.send(0, Receipt::Done(0));
+    assert_eq!(bench.share.reserve.failing(TERMS.timeout).keys, 0);
+    bench.share.push(10, Some(Key::EMPTY), Bytes::new());
+    assert_eq!(bench.share.size_beside(4096).0, 1);
+    while bench.share.abandon_oldest(&AbandonReason::Removed) {}
+    assert_eq!(bench.share.reserve.cost(), 0);
 }

@@ -2,7 +2,10 @@
 
 mod endings;
 mod failures;
+mod pauses;
+mod reserve;
 mod rule;
+mod takeover;
 
 use std::{cell::RefCell, collections::BTreeMap, time::Duration};
 
@@ -34,6 +37,26 @@ fn worker(node: &Network, tries: u32) -> Worker<Task> {
         .prefetch(4)
         .tries(tries)
         .build()
+}
+
+/// Checks the starts of one key's jobs. A lost acknowledgement repeats a job, and then all later jobs follow again.
+fn assert_in_order(started: &[u64], sent: &[u64]) {
+    let mut next = 0;
+    for id in started {
+        let at = sent.binary_search(id).unwrap();
+        assert!(at <= next, "{id} is out of order in {started:?}");
+        next = at + 1;
+    }
+    assert_eq!(started.last(), sent.last(), "{started:?}");
+}
+
+/// Runs `test` beside work that never ends.
+async fn beside<T>(work: impl Future, test: impl Future<Output = T>) -> T {
+    tokio::select! {
+        biased;
+        output = test => output,
+        _ = work => unreachable!(),
+    }
 }
 
 #[test]

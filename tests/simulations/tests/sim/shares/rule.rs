@@ -1,5 +1,5 @@
 //! Holds the rule of shares under random workers: each datum is acknowledged by a worker that handled it, or
-//! counted in what `flush` returns.
+//! counted in what `flush` returns. And `next` hands out each key's jobs in order, whoever is paused.
 
 use std::collections::BTreeSet;
 
@@ -45,21 +45,29 @@ fn orders<K: 'static>(node: &Network, has_keys: bool) -> NamedTopic<Order<K>> {
     }
 }
 
+/// The ids of the jobs that all applications have seen.
+#[derive(Default)]
+struct Log {
+    started: Vec<u64>,
+    handled: Vec<u64>,
+}
+
 /// Runs one worker, whose application misbehaves at random, until that worker leaves.
 async fn work<K: DeserializeOwned + Send + 'static>(
     world: &World,
     node: &Network,
-    handled: &RefCell<Vec<u64>>,
+    log: &RefCell<Log>,
 ) {
     let builder = orders::<K>(node, false).consumer_builder().share("desk");
     let builder = builder.prefetch(world.random(1..9) as u32).tries(3);
     let mut worker = builder.ack_timeout(Duration::from_secs(2)).build();
     let failing_percent = [0, 10, 100][world.random(0..3) as usize];
-    let until = world.elapsed() + world.random_duration(Duration::from_secs(10));
+    let until = world.elapsed() + world.random_duration(Duration::from_secs(20));
     while let Ok(job) =
         tokio::time::timeout(until.saturating_sub(world.elapsed()), worker.recv()).await
     {
         let job = job.unwrap();
+        log.borrow_mut().started.push(job.id);
         match world.random(0..100) {
             _ if world.random(0..100) < failing_percent => {}
             0..3 => world.sleep(Duration::from_secs(8)).await,
@@ -69,7 +77,12 @@ async fn work<K: DeserializeOwned + Send + 'static>(
                 world
                     .sleep(world.random_duration(Duration::from_millis(50)))
                     .await;
-                handled.borrow_mut().push(job.ack().id);
+                log.borrow_mut().handled.push(job.ack().id);
+                if world.random(0..10) == 0 {
+                    world
+                        .sleep(world.random_duration(Duration::from_secs(8)))
+                        .await;
+                }
             }
         }
     }
@@ -79,12 +92,12 @@ async fn work<K: DeserializeOwned + Send + 'static>(
 }
 
 /// Runs workers of both types on one host, and sometimes kills its process.
-async fn staff(fleet: &Fleet<'_>, at: usize, handled: &RefCell<Vec<u64>>) {
+async fn staff(fleet: &Fleet<'_>, at: usize, log: &RefCell<Log>) {
     let (world, mut node) = (fleet.world, fleet.nodes[at].clone());
     loop {
         let life = match world.random(0..3) {
-            0 => work::<Old>(world, &node, handled).boxed_local(),
-            _ => work::<New>(world, &node, handled).boxed_local(),
+            0 => work::<Old>(world, &node, log).boxed_local(),
+            _ => work::<New>(world, &node, log).boxed_local(),
         };
         let mut life = life.fuse();
         let lasts = world.random_duration(Duration::from_secs(30));
@@ -93,6 +106,22 @@ async fn staff(fleet: &Fleet<'_>, at: usize, handled: &RefCell<Vec<u64>>) {
             drop(life);
             node = restarted;
         }
+    }
+}
+
+/// Pauses producers and workers. The applications continue, so `next` runs before any task of a paused node.
+async fn pause_hosts(fleet: &Fleet<'_>) {
+    let world = fleet.world;
+    loop {
+        world
+            .sleep(world.random_duration(Duration::from_secs(5)))
+            .await;
+        let host = &fleet.hosts[world.random(0..fleet.hosts.len() as u64) as usize];
+        host.pause();
+        world
+            .sleep(world.random_duration(Duration::from_secs(12)))
+            .await;
+        host.resume();
     }
 }
 
@@ -124,14 +153,15 @@ async fn produce(fleet: &Fleet<'_>, at: usize, has_keys: bool) -> (u64, BTreeSet
 }
 
 async fn check(fleet: Fleet<'_>) {
-    let (has_keys, handled) = (fleet.world.random(0..2) == 0, RefCell::new(Vec::new()));
-    let workers = (PRODUCERS..PRODUCERS + WORKERS).map(|at| staff(&fleet, at, &handled));
+    let (has_keys, log) = (fleet.world.seed() % 4 > 0, RefCell::default());
+    let workers = (PRODUCERS..PRODUCERS + WORKERS).map(|at| staff(&fleet, at, &log));
     let outcomes = tokio::select! {
         biased;
         outcomes = join_all((0..PRODUCERS).map(|at| produce(&fleet, at, has_keys))) => outcomes,
         _ = join_all(workers) => unreachable!(),
+        () = pause_hosts(&fleet) => unreachable!(),
     };
-    let (handled, mut lost) = (handled.take(), BTreeSet::new());
+    let (Log { started, handled }, mut lost) = (log.take(), BTreeSet::new());
     for (counted, letters) in outcomes {
         assert_eq!(letters.len() as u64, counted);
         lost.extend(letters);
@@ -140,6 +170,15 @@ async fn check(fleet: Fleet<'_>) {
     let unaccounted = unaccounted.find(|id| !handled.contains(id) && !lost.contains(id));
     assert_eq!(unaccounted, None);
     assert!(handled.len() > 30, "{handled:?}");
+    let counts = |id: &u64| has_keys && !lost.contains(id);
+    for key in 0..PRODUCERS as u64 * ACCOUNTS {
+        let is_of_key = |id: &u64| id / DATUMS * ACCOUNTS + id % ACCOUNTS == key && counts(id);
+        let sent = Vec::from_iter((0..PRODUCERS as u64 * DATUMS).filter(is_of_key));
+        assert_in_order(
+            &Vec::from_iter(started.iter().copied().filter(is_of_key)),
+            &sent,
+        );
+    }
     // A lost acknowledgement repeats a job, so only first runs are in order.
     let (mut seen, mut latest) = (BTreeSet::new(), BTreeMap::new());
     for id in handled
@@ -159,5 +198,5 @@ fn each_datum_is_handled_or_counted() {
 #[test]
 #[ignore = "long"]
 fn each_datum_is_handled_or_counted_for_many_seeds() {
-    simulate(40, PRODUCERS + WORKERS, check);
+    simulate(24, PRODUCERS + WORKERS, check);
 }
