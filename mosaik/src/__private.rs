@@ -38,6 +38,7 @@ use crate::{
     schema::{Schema, SchemaError},
     tickets::TicketValidator,
 };
+pub use crate::{groups::layer::Layer, outbox::declare as outbox};
 
 /// Builds the topic declaration of `T`.
 pub fn declaration<T: Declared>(

@@ -91,6 +91,7 @@ pub mod insight;
 mod mesh;
 mod metrics;
 mod network;
+pub mod outbox;
 mod rt;
 mod schema;
 pub mod services;

@@ -19,7 +19,7 @@ use scanner::{Target, code, functions, paths, shipped, tokens, use_tree};
 /// The modules of `mosaik/src` that each module may use. Higher layers may use lower layers:
 /// `id, wire ← rt ← transport ← discovery ← tickets, schema ← declare ← mesh ← {streams, groups, services}`,
 /// `groups ← collections`, and `network` on top. `id` uses `wire` to encode tickets. All modules may use `compact`.
-const DIRECTION: [(&str, &str); 23] = [
+const DIRECTION: [(&str, &str); 24] = [
     ("compact", ""),
     ("wire", ""),
     ("id", "wire"),
@@ -49,6 +49,7 @@ const DIRECTION: [(&str, &str); 23] = [
         "collections",
         "id wire rt transport discovery tickets schema declare groups metrics",
     ),
+    ("outbox", "id wire rt schema groups status"),
     ("explain", "id discovery streams groups services"),
     (
         "insight",
@@ -61,11 +62,11 @@ const DIRECTION: [(&str, &str); 23] = [
     ("sim", "id rt transport network"),
     (
         "cli",
-        "id wire rt transport discovery tickets schema declare streams groups services collections explain insight status network metrics",
+        "id wire rt transport discovery tickets schema declare streams groups services collections outbox explain insight status network metrics",
     ),
     (
         "__private",
-        "discovery tickets schema declare groups services collections network",
+        "discovery tickets schema declare groups services collections outbox network",
     ),
 ];
 

@@ -26,11 +26,14 @@ impl Expansion<'_> {
         let (interface, decode) = (self.interface(), self.decode());
         let (run_timer, timer_handles) = (self.run_timer(), self.timer_handles());
         let (run, ask) = (self.run(), self.ask());
+        let (wrapped, markers) = self.wrapped().unzip();
+        let declared = self.declared();
         let checks = self.hazards.iter().filter(|_| !self.is_generic);
         let checks = checks.map(|hazard| hazard.constant(&quote!(#state), private));
         quote! {
             #operation
             #timer_handles
+            #markers
             #(#checks)*
 
             #[automatically_derived]
@@ -39,13 +42,11 @@ impl Expansion<'_> {
                 type Operation = #operation_type;
                 type Image = Self;
                 #tasks
+                #wrapped
+                #declared
 
                 fn interface() -> #private::Interface {
                     #interface
-                }
-
-                fn previous_type() -> ::core::option::Option<#private::Previous<Self>> {
-                    <Self as #private::DeclaredGroup>::declared_previous()
                 }
 
                 fn decode(bytes: &[u8]) -> ::core::result::Result<(Self::Operation, &[u8]), #private::Unknown> {
@@ -78,6 +79,20 @@ impl Expansion<'_> {
                 fn from_image(image: Self) -> Self {
                     image
                 }
+            }
+        }
+    }
+
+    /// Generates the methods that pass on what the attribute on the state declares.
+    fn declared(&self) -> TokenStream {
+        let private = &self.private;
+        quote! {
+            fn previous_type() -> ::core::option::Option<#private::Previous<Self>> {
+                <Self as #private::DeclaredGroup>::declared_previous()
+            }
+
+            fn layer_of_state() -> ::core::option::Option<&'static dyn #private::Layer> {
+                <Self as #private::DeclaredGroup>::declared_layer()
             }
         }
     }
@@ -130,6 +145,9 @@ impl Expansion<'_> {
             #timers
             #(#hazards)*
             <Self as #private::DeclaredGroup>::declare_event(&mut interface);
+            if let ::core::option::Option::Some(__layer) = <Self as #private::Application>::layer_of_state() {
+                __layer.declare(&mut interface);
+            }
             interface
         }
     }

@@ -10,6 +10,7 @@ use syn::{
 use super::{
     signature::{self, Argument},
     timers,
+    wrapped::{self, Wrapper},
 };
 
 /// Methods that every handle has. Commands and queries cannot use these names.
@@ -88,6 +89,7 @@ pub(super) struct Method {
     pub(super) output: Type,
     /// The period of a timer, in milliseconds.
     pub(super) every: Option<u64>,
+    pub(super) wrapper: Option<Wrapper>,
     /// Whether the handle gets a `_many` variant.
     pub(super) has_many: bool,
     /// Whether the signature allows a call to be sent over the network.
@@ -102,22 +104,7 @@ pub(super) struct Method {
 /// recognize. Returns `None` if the method has no `#[command]`, `#[query]` or `#[timer]`.
 pub(super) fn take(function: &mut ImplItemFn) -> Option<(Method, Vec<syn::Error>)> {
     let mut errors = Vec::new();
-    let mut kind = None;
-    function.attrs.retain(|attribute| {
-        let Some(found) = kind_of(attribute) else {
-            return true;
-        };
-        if !matches!(attribute.meta, Meta::Path(_)) {
-            let text = format!("`#[{found}]` takes no arguments");
-            errors.push(syn::Error::new_spanned(&attribute.meta, text));
-        }
-        if kind.is_some() {
-            let text = "a method takes only one `#[command]` or `#[query]`";
-            errors.push(syn::Error::new_spanned(attribute, text));
-        }
-        kind.get_or_insert(found);
-        false
-    });
+    let (kind, wrapper) = take_kind(function, &mut errors);
     let (kind, every) = match kind {
         // Beside `#[command]` or `#[query]`, `#[timer]` is the attribute of another crate.
         Some(kind) => (kind, None),
@@ -144,10 +131,14 @@ pub(super) fn take(function: &mut ImplItemFn) -> Option<(Method, Vec<syn::Error>
     if kind == Kind::Timer && errors.is_empty() {
         errors.extend(timers::check(signature, &parsed.arguments, every.is_some()));
     }
+    if let Some(wrapper) = wrapper.as_ref().filter(|_| errors.is_empty()) {
+        errors.extend(wrapper.check(signature, &parsed.arguments));
+    }
     let attributes = &function.attrs;
     let method = Method {
         kind,
         every,
+        wrapper,
         ident: signature.ident.clone(),
         visibility: function.vis.clone(),
         conditions: outer(attributes, &["cfg"]),
@@ -165,6 +156,32 @@ pub(super) fn take(function: &mut ImplItemFn) -> Option<(Method, Vec<syn::Error>
         sound: errors.is_empty(),
     };
     Some((method, errors))
+}
+
+/// Removes `#[command]` or `#[query]`.
+fn take_kind(
+    function: &mut ImplItemFn,
+    errors: &mut Vec<syn::Error>,
+) -> (Option<Kind>, Option<Wrapper>) {
+    let (mut kind, mut wrapper) = (None, None);
+    function.attrs.retain(|attribute| {
+        let Some(found) = kind_of(attribute) else {
+            return true;
+        };
+        if found == Kind::Command && kind.is_none() {
+            wrapper = wrapped::parse(attribute, errors);
+        } else if kind.is_none() && !matches!(attribute.meta, Meta::Path(_)) {
+            let text = format!("`#[{found}]` takes no arguments");
+            errors.push(syn::Error::new_spanned(&attribute.meta, text));
+        }
+        if kind.is_some() {
+            let text = "a method takes only one `#[command]` or `#[query]`";
+            errors.push(syn::Error::new_spanned(attribute, text));
+        }
+        kind.get_or_insert(found);
+        false
+    });
+    (kind, wrapper)
 }
 
 fn kind_of(attribute: &Attribute) -> Option<Kind> {

@@ -5,6 +5,7 @@
 //! that a state already has commands.
 
 mod application;
+mod fields;
 mod handles;
 mod hazards;
 mod lead;
@@ -16,6 +17,7 @@ mod signature;
 mod state;
 mod timers;
 mod valid;
+mod wrapped;
 
 use proc_macro2::TokenStream;
 use quote::ToTokens;

@@ -4,7 +4,7 @@ use proc_macro2::TokenStream;
 use quote::quote;
 use syn::{Generics, Ident, Visibility, parse_quote};
 
-use super::{borrowing, derived_ident, valid};
+use super::{borrowing, derived_ident, fields, valid};
 use crate::common::{
     checks, declaration, derives, error,
     item::{self, Declared},
@@ -37,6 +37,7 @@ pub(super) fn group(args: TokenStream, item: TokenStream) -> TokenStream {
         );
         errors.push(syn::Error::new(declared.ident.span(), text));
     }
+    let fields = fields::take(&mut declared, !options.skip.deserialize, &mut errors);
     declared.strip(valid::is_exception);
     let item = derives::complete(&declared, options.skip, &options.runtime);
     let error = error::combined(errors).map(|error| error.to_compile_error());
@@ -45,7 +46,7 @@ pub(super) fn group(args: TokenStream, item: TokenStream) -> TokenStream {
         return quote!(#error #item);
     }
     let expansion = Expansion::new(&declared, &options);
-    let (declaration, joining) = (expansion.declaration(), expansion.joining());
+    let (declaration, joining) = (expansion.declaration(&fields), expansion.joining());
     let (member, client) = (expansion.member(), expansion.client());
     let local = expansion.local();
     let batch = expansion.batch();
@@ -100,13 +101,14 @@ impl<'a> Expansion<'a> {
     }
 
     /// Generates `impl DeclaredGroup` and the submission to the registry.
-    fn declaration(&self) -> TokenStream {
+    fn declaration(&self, fields: &[fields::Field]) -> TokenStream {
         let Self { root, private, .. } = self;
         let (ident, options) = (&self.declared.ident, self.options);
         let name = declaration::name(self.declared, options.name.as_ref(), &options.runtime);
         let schema = declaration::schema(options.schema.as_ref(), &options.runtime);
         let (settings, is_strict) = (options.statements(), options.is_strict);
         let (previous, replaced) = self.previous().unzip();
+        let (layer, markers) = fields::expand(fields, ident, private).unzip();
         let is_generic = self.declared.is_generic();
         let submission = (!is_generic).then(|| {
             let shared = checks::assume_shared(ident);
@@ -151,10 +153,12 @@ impl<'a> Expansion<'a> {
 
                 #previous
                 #event
+                #layer
             }
 
             #emits
             #replaced
+            #markers
             #submission
         }
     }

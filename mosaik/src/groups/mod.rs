@@ -108,6 +108,17 @@ pub(crate) mod turns {
     pub use super::supervisor::turn::Hold;
     pub(crate) use super::supervisor::{
         turn::{Grant, Turn},
-        turn_task::{Body, TurnTask},
+        turn_task::{Body, TurnTask, caught},
+    };
+}
+
+/// The parts of a group on which outboxes are built.
+pub(crate) mod layer {
+    pub use super::machine::layer::Layer;
+    pub(crate) use super::{
+        api::caller::Caller,
+        machine::layer::{Decoded, LayerCommand},
+        proto::founding::charter::CharterId,
+        schema::{Setting, SettingId, Settings},
     };
 }

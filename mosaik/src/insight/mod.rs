@@ -39,8 +39,8 @@ mod tests;
 
 pub use crate::status::{
     Alert, Calls, Channel, Client, Consumer, Disk, Group, Health, Kind, Latency, Link, Missing,
-    NamedPeer, Obstacle, Problem, Producer, Recent, Role, Route, Server, Severity, Share, Status,
-    Subject, Voter,
+    NamedPeer, Obstacle, OutboxFlow, OutboxStatus, Problem, Producer, Recent, Role, Route, Server,
+    Severity, Share, Status, Subject, Voter,
 };
 pub(crate) use driver::start;
 pub(crate) use exchange::survey;

@@ -6,6 +6,7 @@ mod calls;
 mod health;
 mod latency;
 mod node;
+mod outbox;
 pub(crate) mod peer_text;
 pub(crate) mod text;
 
@@ -17,3 +18,4 @@ pub use node::{
     Calls, Channel, Client, Consumer, Disk, Group, Link, Missing, NamedPeer, Obstacle, Producer,
     Recent, Role, Route, Server, Share, Status, Voter,
 };
+pub use outbox::{OutboxFlow, OutboxStatus};

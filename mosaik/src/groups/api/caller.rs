@@ -24,7 +24,7 @@ use crate::{
         leader::permit::Permit,
         machine::{MAX_COMMANDS, StateMachine, lost_event, number},
         message::client::Unanswered,
-        proto::blob::Blob,
+        proto::{blob::Blob, founding::charter::CharterId},
         remote::Connected,
     },
     metrics,
@@ -50,6 +50,19 @@ impl Caller {
     /// The encoding rules for the program's types.
     pub(crate) fn rules(&self) -> &Rules {
         self.shared.program().rules()
+    }
+
+    /// The charter of the leader that calls go to.
+    pub(crate) fn charter(&self) -> Option<CharterId> {
+        Some(
+            self.shared
+                .routes()
+                .borrow()
+                .as_ref()
+                .ok()?
+                .as_ref()?
+                .charter_id(),
+        )
     }
 
     /// Applies a command of a hand-written state machine.

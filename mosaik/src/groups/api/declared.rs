@@ -8,7 +8,7 @@ use crate::{
     groups::{
         Options,
         common::error::Refusal,
-        machine::{Application, Interface, Previous},
+        machine::{Application, Interface, Previous, layer::Layer},
     },
 };
 
@@ -32,6 +32,12 @@ pub trait DeclaredGroup: Sized + 'static {
     /// Adds the type that the attribute names as `event`.
     #[doc(hidden)]
     fn declare_event(_interface: &mut Interface) {}
+
+    /// The layer for the fields with `#[outbox]`, `#[inbox]` and `#[remember]`.
+    #[doc(hidden)]
+    fn declared_layer() -> Option<&'static dyn Layer> {
+        None
+    }
 
     /// The type that the attribute names as `previous`.
     #[doc(hidden)]

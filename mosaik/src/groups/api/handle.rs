@@ -109,6 +109,20 @@ impl Groups {
         }
     }
 
+    /// The groups of the node that holds `member`, unless that node has stopped.
+    pub(crate) fn of_member(member: &Group<()>) -> Option<Self> {
+        member.joined().node.upgrade().map(|inner| Self { inner })
+    }
+
+    /// The options of this node's member of a group.
+    pub(crate) fn joined_options(&self, name: &str) -> Option<Options> {
+        let state = lock(&self.inner.state);
+        state
+            .joined
+            .get(&GroupId::from_name(name))
+            .map(|it| (*it.options).clone())
+    }
+
     pub(crate) fn peer_table(&self) -> &PeerTable {
         &self.inner.peer_table
     }

@@ -24,13 +24,13 @@ use crate::{
         },
         leader::{alarm::AlarmState, reads::Reads},
         machine::{Program, applied_index::AppliedIndex},
-        message::result::SubmitError,
+        message::result::{NO_ROOM, SubmitError},
         proto::{founding::message::Awaited, upgrade::Wait},
         schema::Untranslatable,
     },
     id::{GroupId, PeerId},
     rt::{self, Instant, Tasks, watch},
-    status::{Calls, Tally},
+    status::{Calls, OutboxStatus, Problem, Tally},
     transport::CONNECTION_IDLE,
 };
 
@@ -65,6 +65,10 @@ pub(crate) struct GroupInner {
     /// The number of open steps of all leader tasks.
     pub(crate) leader_steps: watch::Sender<usize>,
     pub(crate) alarm: Arc<AlarmState>,
+    /// The outboxes and their problems, while this member leads.
+    pub(crate) outboxes: Mutex<(Vec<OutboxStatus>, Vec<Problem>)>,
+    /// Whether this client delivers the messages of an outbox. The node's status and readiness leave such a client out.
+    pub(crate) is_link: AtomicBool,
 }
 
 /// Recovery requests from operators to the driver.
@@ -180,6 +184,8 @@ impl GroupInner {
             task_records: Mutex::default(),
             leader_steps: watch::Sender::default(),
             alarm: Arc::default(),
+            outboxes: Mutex::default(),
+            is_link: AtomicBool::new(false),
         })
     }
 
@@ -263,6 +269,9 @@ impl GroupInner {
 
     /// The error for a command or query that `peer` does not know.
     pub(crate) fn unsupported(&self, number: u64, peer: PeerId) -> GroupError {
+        if number == NO_ROOM {
+            return GroupError::Busy;
+        }
         if self.program.schemas().get().is_early(number) {
             let why = "the command exists only in the new types".into();
             return self.untranslatable(

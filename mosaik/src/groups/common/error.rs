@@ -30,6 +30,8 @@ pub enum GroupError {
     /// The command was not applied. Either too many commands were in flight for the whole
     /// `command_timeout`, or the group is at its session limit. Try again when earlier commands are
     /// answered.
+    ///
+    /// A group with a full [outbox](crate::outbox) or a full table of keys gives this error at once.
     #[error("too many requests are in flight; the command was not applied")]
     Busy,
     /// Nothing was written, because another writer changed the transaction's reads on every attempt

@@ -9,7 +9,7 @@ use super::permit::Permit;
 use crate::{
     groups::{
         machine::{CheckError, Item, Machine},
-        message::result::SubmitError,
+        message::result::{NO_ROOM, SubmitError},
         proto::versions::Gaps,
     },
     id::PeerId,
@@ -30,6 +30,8 @@ pub(crate) struct SupportedCommands {
     me: PeerId,
     /// Used to decode commands.
     machine: Arc<dyn Machine>,
+    /// Whether the state can lack room for a command.
+    has_layer: bool,
     has_gaps: AtomicBool,
     gaps: Mutex<Arc<Gaps>>,
     is_paused: AtomicBool,
@@ -62,6 +64,7 @@ impl SupportedCommands {
     pub(crate) fn new(me: PeerId, machine: Arc<dyn Machine>) -> Self {
         Self {
             me,
+            has_layer: machine.layer().is_some(),
             machine,
             has_gaps: AtomicBool::new(false),
             gaps: Mutex::default(),
@@ -101,6 +104,7 @@ impl SupportedCommands {
         // Read the counter before the check, so that a concurrent change causes another check.
         let change = self.change();
         self.check(&item)?;
+        self.check_room(&item)?;
         Ok(Admitted {
             item,
             permit: None,
@@ -115,6 +119,7 @@ impl SupportedCommands {
         if self.has_gaps.load(Ordering::Acquire) || self.is_closed() {
             self.check(&item)?;
         }
+        self.check_room(&item)?;
         Ok(Admitted {
             item,
             permit: None,
@@ -162,6 +167,18 @@ impl SupportedCommands {
                 return checked;
             }
         }
+    }
+
+    fn check_room(&self, item: &Item) -> Result<(), SubmitError> {
+        if self.has_layer
+            && let Some(batch) = item.batch()
+            && batch.schema == self.machine.schema()
+            && self.machine.lacks_room(batch.count, batch.commands)
+        {
+            let (command, peer) = (NO_ROOM, self.me);
+            return Err(SubmitError::Unsupported { command, peer });
+        }
+        Ok(())
     }
 
     fn check_commands(&self, count: u32, commands: &[u8]) -> Result<(), SubmitError> {

@@ -4,7 +4,9 @@ use std::{any::type_name, sync::Arc};
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{Ctx, Here, Interface, Previous, StateMachine, interface::number, lost_event};
+use super::{
+    Ctx, Here, Interface, Previous, StateMachine, interface::number, layer::Layer, lost_event,
+};
 use crate::{
     groups::proto::{cursor::Cursor, timers::AnyKey},
     schema::{Dropped, Transcoder},
@@ -40,6 +42,16 @@ pub trait Application: Default + Send + Sync + 'static {
     fn declared_lead_tasks() -> Box<dyn std::any::Any> {
         Box::new(())
     }
+
+    /// The layer of a state with outboxes, an inbox or remembered keys.
+    #[doc(hidden)]
+    fn layer_of_state() -> Option<&'static dyn Layer> {
+        None
+    }
+
+    /// Adds the commands with `inbox` or `once` to the declaration of that layer.
+    #[doc(hidden)]
+    fn declare_layer_commands(_declaration: &mut dyn std::any::Any) {}
 
     /// Whether each command begins with its method number. If not, all members must use the same
     /// command type.
@@ -187,6 +199,8 @@ pub struct Reply {
     pub(super) released: Option<Released>,
     /// Converts the next output, if the group writes an older type.
     pub(super) transcoder: Option<Arc<Transcoder>>,
+    /// Whether a snapshot must replace the log up to these commands.
+    pub(crate) wants_snapshot: bool,
 }
 
 /// Command outputs in the encoding of the released version.
@@ -218,6 +232,7 @@ impl Reply {
             rules,
             released: None,
             transcoder: None,
+            wants_snapshot: false,
         }
     }
 

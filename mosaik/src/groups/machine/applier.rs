@@ -72,6 +72,8 @@ pub(crate) struct Applier {
     recorder: Arc<Recorder>,
     /// A digest of the schema of the program's events.
     event_schema: u64,
+    /// The last entry whose command has asked for a snapshot.
+    snapshot_wanted_at: Option<u64>,
     broken: bool,
     /// Whether the state is hidden from readers.
     hidden: bool,
@@ -151,6 +153,7 @@ impl Applier {
             timer_panics: Default::default(),
             kept: None,
             recorder: Arc::default(),
+            snapshot_wanted_at: None,
             broken: false,
             hidden: true,
             hidden_until: known,
@@ -185,6 +188,9 @@ impl Applier {
             }
             Kind::Commands { format } => {
                 self.apply_entry(record.id, format, &record.payload, &mut answers)?;
+                if self.machine.take_snapshot_wish() {
+                    self.snapshot_wanted_at = Some(record.id.index);
+                }
             }
         }
         let events = self.journal().map(|mut journal| {
@@ -390,6 +396,11 @@ impl Applier {
         self.state.schema.switched_at
     }
 
+    /// The last entry that a later program might replay differently. A snapshot must replace the log up to there.
+    pub(crate) fn unrepeatable(&self) -> Option<u64> {
+        self.switched_at().max(self.snapshot_wanted_at)
+    }
+
     /// Returns the reply for a batch that must not be applied, or `None` if the batch may be
     /// applied.
     fn begin(&mut self, index: u64, request: Request) -> Result<Option<ItemReply>, FatalError> {
@@ -522,6 +533,7 @@ impl Applier {
             members: None,
             emitter: None,
             timers: None,
+            settings: None,
             lost_event: Default::default(),
         }
     }

@@ -16,7 +16,7 @@ use super::{
 use crate::{
     groups::{
         proto::{founding::charter::CharterId, timers::AnyKey},
-        schema::Members,
+        schema::{Members, Settings},
     },
     id::PeerId,
 };
@@ -41,6 +41,7 @@ pub struct Ctx {
     pub(super) members: Option<Arc<Members>>,
     pub(super) emitter: Option<Arc<Emitter>>,
     pub(super) timers: Option<Arc<Scope>>,
+    pub(super) settings: Option<Arc<Settings>>,
     /// Why the first lost event of the command is lost.
     pub(super) lost_event: OnceCell<String>,
 }
@@ -165,6 +166,15 @@ impl Ctx {
         scope.unwrap_or_else(|| panic!("this group has no timer `{method}`"))
     }
 
+    /// The index of the entry, the position of the item, and the position of the command.
+    pub(crate) fn place(&self) -> (u64, u32, u32) {
+        (self.index, self.item, self.command)
+    }
+
+    pub(crate) fn settings(&self) -> Option<&Settings> {
+        self.settings.as_deref()
+    }
+
     pub(crate) fn charter_id(&self) -> [u8; 16] {
         *self.charter_id.as_bytes()
     }
@@ -184,6 +194,7 @@ impl Ctx {
             members: self.members.clone(),
             emitter: self.emitter.clone(),
             timers: self.timers.clone(),
+            settings: self.settings.clone(),
             lost_event: OnceCell::new(),
             ..*self
         }
@@ -210,6 +221,7 @@ impl Ctx {
             members: None,
             emitter: None,
             timers: None,
+            settings: None,
             lost_event: Default::default(),
         }
     }
@@ -245,6 +257,7 @@ mod tests {
             members: None,
             emitter: None,
             timers: None,
+            settings: None,
             lost_event: Default::default(),
         };
         ctx.begin_command(command);

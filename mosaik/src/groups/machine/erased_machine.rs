@@ -13,6 +13,7 @@ use super::{
     emitter::Emitter,
     entry::{MAX_CALLS_OUTPUT, MAX_COMMANDS},
     interface::number,
+    layer::{AnyState, Layer, LayerCommand},
     timers::{Fired, Firing, TimerStatus},
 };
 use crate::{
@@ -197,6 +198,17 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
         None
     }
 
+    /// The layer of the newest type that has one, with the state of that type.
+    fn layer(&self) -> Option<(&'static dyn Layer, &dyn AnyState)>;
+
+    /// Whether the leader must refuse these commands for now, because the state has no room for them.
+    fn lacks_room(&self, _count: u32, _commands: &[u8]) -> bool {
+        false
+    }
+
+    /// Whether a command has asked for a snapshot since the last call.
+    fn take_snapshot_wish(&mut self) -> bool;
+
     /// Sets the conversion of each output of the next batch.
     fn convert_outputs(&mut self, _transcoders: Vec<Option<Arc<Transcoder>>>) {}
 
@@ -330,6 +342,7 @@ pub(crate) struct ErasedMachine<M> {
     rules: Arc<Rules>,
     released: Option<Released>,
     transcoders: Vec<Option<Arc<Transcoder>>>,
+    wants_snapshot: bool,
 }
 
 /// Typed read access to the local state. Clones share the state.
@@ -371,6 +384,7 @@ impl<M: Application> ErasedMachine<M> {
             rules,
             released: None,
             transcoders: Vec::new(),
+            wants_snapshot: false,
         }
     }
 
@@ -480,6 +494,19 @@ impl<M> SharedState<M> {
     }
 }
 
+impl<M: 'static> AnyState for SharedState<M> {
+    fn look(&self, look: &mut dyn FnMut(&dyn Any)) {
+        let slot = self.read();
+        if !slot.torn {
+            look(&slot.state);
+        }
+    }
+
+    fn change(&self, change: &mut dyn FnMut(&mut dyn Any)) {
+        change(&mut self.write().state);
+    }
+}
+
 impl<M: Application> Machine for ErasedMachine<M> {
     fn apply(
         &mut self,
@@ -506,7 +533,10 @@ impl<M: Application> Machine for ErasedMachine<M> {
                 }
                 reply.transcoder = transcoders.next().flatten();
                 ctx.begin_command(command);
-                slot.state.run(&ctx, next, &mut reply)?;
+                within_layer(&mut slot.state, &ctx, |state| match next {
+                    Command::Own(own) => state.run(&ctx, own, &mut reply),
+                    Command::Layer(added) => added(state, &ctx, &mut reply),
+                })?;
                 command += 1;
                 if let Some(independent) = &mut independent {
                     reply.report_lost_event(ctx.lost_event.take());
@@ -517,6 +547,7 @@ impl<M: Application> Machine for ErasedMachine<M> {
             Ok(())
         });
         *out = reply.bytes;
+        self.wants_snapshot |= reply.wants_snapshot;
         let applied = applied.map(|applied| applied.map_err(|Unencodable(why)| why));
         let applied = applied.flatten();
         self.released = reply.released.filter(|_| applied.is_ok());
@@ -528,10 +559,19 @@ impl<M: Application> Machine for ErasedMachine<M> {
 
     fn run_timer(&mut self, ctx: &Ctx, method: &str, key: &AnyKey) -> Result<(), String> {
         let mut slot = self.shared.write();
-        let ran = guarded(|| slot.state.run_timer(ctx, method, key));
+        let ran =
+            guarded(|| within_layer(&mut slot.state, ctx, |it| it.run_timer(ctx, method, key)));
         let ran = ran.and_then(|ran| ran.ok_or_else(|| "its key has another type".to_owned()));
         slot.torn |= ran.is_err();
         ran
+    }
+
+    fn layer(&self) -> Option<(&'static dyn Layer, &dyn AnyState)> {
+        Some((M::layer_of_state()?, &*self.shared))
+    }
+
+    fn take_snapshot_wish(&mut self) -> bool {
+        std::mem::take(&mut self.wants_snapshot)
     }
 
     fn convert_outputs(&mut self, transcoders: Vec<Option<Arc<Transcoder>>>) {
@@ -552,7 +592,12 @@ impl<M: Application> Machine for ErasedMachine<M> {
     fn query(&self, query: &[u8]) -> Result<Vec<u8>, QueryError> {
         let answered = guarded(|| {
             let mut reply = Reply::of_query(self.rules.clone());
-            match M::ask(&Here(&self.shared), query, &mut reply) {
+            let here = Here(&self.shared);
+            let added = M::layer_of_state().and_then(|layer| {
+                here.look(|state| layer.ask(state, query, &mut reply))
+                    .transpose()
+            });
+            match added.map_or_else(|| M::ask(&here, query, &mut reply), Result::flatten) {
                 Ok(()) => Ok(reply.bytes),
                 Err(AskError::Unknown(why)) => Err(QueryError::Unknown(why)),
                 Err(AskError::Restoring) => Err(QueryError::Restoring),
@@ -733,6 +778,7 @@ impl<M> Clone for ErasedMachine<M> {
             rules: self.rules.clone(),
             released: None,
             transcoders: Vec::new(),
+            wants_snapshot: false,
         }
     }
 }
@@ -770,12 +816,30 @@ fn state_of<M: Application>(bytes: &[u8]) -> Result<M, RestoreError> {
     Ok(state)
 }
 
+/// A decoded command.
+enum Command<Own> {
+    Own(Own),
+    Layer(LayerCommand),
+}
+
+/// Runs a command or a timer between the hooks of the state's layer.
+#[inline]
+fn within_layer<M: Application, T>(state: &mut M, ctx: &Ctx, run: impl FnOnce(&mut M) -> T) -> T {
+    let Some(layer) = M::layer_of_state() else {
+        return run(state);
+    };
+    layer.begin(state, ctx);
+    let result = run(state);
+    layer.end(state, ctx);
+    result
+}
+
 /// Decodes a whole batch. Does not allocate for a single command, which is the common case.
 fn decode<M: Application>(
     count: u32,
     bytes: &[u8],
     numbers: Numbers<'_>,
-) -> Result<impl Iterator<Item = M::Operation> + use<M>, CheckError> {
+) -> Result<impl Iterator<Item = Command<M::Operation>> + use<M>, CheckError> {
     if count > MAX_COMMANDS {
         return Err(CheckError::TooMany { count });
     }
@@ -784,7 +848,10 @@ fn decode<M: Application>(
         let (mut first, mut others) = (None, Vec::new());
         let mut rest = bytes;
         for _ in 0..count {
-            let (command, left) = M::decode(rest)?;
+            let (command, left) = match M::layer_of_state().and_then(|it| it.decode(rest)) {
+                Some(added) => added.map(|(it, left)| (Command::Layer(it), left))?,
+                None => M::decode(rest).map(|(it, left)| (Command::Own(it), left))?,
+            };
             if M::NAMED {
                 numbers(Unknown::number(rest)?.0);
             }

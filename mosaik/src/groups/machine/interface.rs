@@ -17,7 +17,7 @@ use crate::{
             timers::TimerMethod,
             versions::{Announced, MAX_METHODS, Methods, Signature},
         },
-        schema::{self, Compound, ProgramSchema, Role},
+        schema::{self, Compound, ProgramSchema, Role, Setting},
     },
     schema::{Effort, FullSchema, Schema, SchemaError},
     wire::{self, Rules},
@@ -254,11 +254,15 @@ impl Interface {
 
     /// Adds a timer method. `every` is its period in milliseconds, or 0.
     pub fn timer(&mut self, name: &str, key_type: &str, every: u64) {
-        self.program.schema_mut().add_timer(&TimerMethod {
+        self.program.schema_mut().add_clause(&TimerMethod {
             name: name.into(),
             key: key_type.into(),
             every: every.try_into().ok(),
         });
+    }
+
+    pub(crate) fn setting(&mut self, setting: &Setting) {
+        self.program.schema_mut().add_clause(setting);
     }
 
     /// Adds a query.
@@ -361,7 +365,7 @@ impl Interface {
         for digest in &self.layout {
             hasher.update(digest);
         }
-        self.program.schema.hash_timers(&mut hasher);
+        self.program.schema.hash_clauses(&mut hasher);
         hasher.update(&[u8::from(checks_overflow)]);
         *hasher.finalize().as_bytes()
     }

@@ -27,6 +27,7 @@ mod fatal_error;
 mod fuzz;
 mod import;
 mod interface;
+pub(crate) mod layer;
 pub(crate) mod local_results;
 pub(crate) mod lost_event;
 mod previous;

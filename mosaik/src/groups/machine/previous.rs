@@ -54,7 +54,7 @@ pub(super) trait PreviousState: Send + Sync {
     /// Returns a machine that shares the state.
     fn machine(&self) -> Box<dyn Machine>;
 
-    /// Converts a copy of the state to the current type. An error is the message of a panic.
+    /// Converts a copy of the state to the current type. An error says why the switch fails.
     fn convert(&self) -> Result<Encode, String>;
 
     /// Notifies readers of the current type that the state has changed.
@@ -74,11 +74,28 @@ impl<Old: Application + Clone + Into<New>, New: Application> PreviousState for P
 
     fn convert(&self) -> Result<Encode, String> {
         // During a replay the state is hidden from readers, but complete.
-        let new: New = guarded(|| self.old.local().beside(Old::clone).into())?;
+        let local = self.old.local();
+        let new: New = guarded(|| local.beside(Old::clone).into())
+            .map_err(|message| format!("`From` panicked: {message}"))?;
+        check_kept(&local.beside(contents), contents(&new))?;
         Ok(ErasedMachine::holding(new, self.rules.clone()).snapshot())
     }
 
     fn changed(&self) {
         self.converted.invalidate();
     }
+}
+
+fn contents<M: Application>(state: &M) -> Vec<(String, [u8; 32])> {
+    M::layer_of_state().map_or_else(Vec::new, |layer| layer.contents(state))
+}
+
+fn check_kept(old: &[(String, [u8; 32])], mut new: Vec<(String, [u8; 32])>) -> Result<(), String> {
+    for (what, digest) in old {
+        let at = new.iter().position(|(_, kept)| kept == digest);
+        new.remove(at.ok_or_else(|| {
+            format!("`From` would drop {what}; move that field into the new state")
+        })?);
+    }
+    Ok(())
 }

@@ -10,6 +10,7 @@ use super::{
         CheckError, CommandError, Encode, ErasedMachine, FireError, FrozenState, IndependentCalls,
         Local, Machine, Numbers, QueryError, Restore, RestoreError, RestoreIn, SwitchError,
     },
+    layer::{AnyState, Layer},
     previous::PreviousState,
     timers::{Fired, Firing, Scope, SharedTimers, TimerStatus, key_text, trailer},
 };
@@ -131,6 +132,7 @@ impl Translating {
             members: Some(selection.members.clone()),
             emitter: self.emitters[usize::from(selection.runs == Ok(Runs::Previous))].clone(),
             timers: self.timers.clone().map(scope),
+            settings: selection.settings.clone(),
             ..ctx.of_first_command()
         }
     }
@@ -216,9 +218,7 @@ impl Translating {
             let (_, previous) = previous.ok_or_else(|| {
                 SwitchError::Unfit("it lacks the conversion from the previous type".into())
             })?;
-            let state = previous
-                .convert()
-                .map_err(|message| SwitchError::Failed(format!("`From` panicked: {message}")))?;
+            let state = previous.convert().map_err(SwitchError::Failed)?;
             return Ok((next, Some(encoded(&state)?)));
         }
         let changed = now
@@ -492,6 +492,33 @@ impl Machine for Translating {
     fn imported(&mut self, charter_id: [u8; 16], index: u64) {
         self.running().imported(charter_id, index);
         self.change_journal(Journal::lose);
+        let selection = self.schemas.get();
+        if let (Some((layer, state)), Some(settings)) =
+            (self.machine(&selection).layer(), &selection.settings)
+        {
+            state.change(&mut |state| layer.imported(state, settings, charter_id));
+        }
+    }
+
+    fn layer(&self) -> Option<(&'static dyn Layer, &dyn AnyState)> {
+        self.current
+            .layer()
+            .or_else(|| self.previous.as_ref()?.0.layer())
+    }
+
+    fn lacks_room(&self, count: u32, commands: &[u8]) -> bool {
+        let (selection, mut lacks) = (self.schemas.get(), false);
+        if let (Some((layer, state)), Some(settings)) =
+            (self.machine(&selection).layer(), &selection.settings)
+            && let Ok((commands, _)) = read_commands(&selection, count, commands)
+        {
+            state.look(&mut |state| lacks = layer.lacks_room(state, settings, &commands));
+        }
+        lacks
+    }
+
+    fn take_snapshot_wish(&mut self) -> bool {
+        self.running().take_snapshot_wish()
     }
 
     fn emitter(&self) -> Option<&Emitter> {

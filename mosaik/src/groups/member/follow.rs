@@ -571,7 +571,7 @@ async fn compact(
     if !machine.allows_snapshot() {
         return Ok(());
     }
-    compaction.drop_through(machine.last_switch());
+    compaction.drop_through(machine.unrepeatable());
     compaction.set_stored(store.bytes_on_disk());
     let covered = || LogId::behind(store.current().map(|snapshot| snapshot.header().last));
     let (before, applied) = (covered(), LogId::behind(machine.last()));

@@ -29,6 +29,10 @@ pub(crate) enum SubmitError {
     },
 }
 
+/// The command in a [`SubmitError::Unsupported`] which says that the state has no room for the item. Callers of all
+/// versions can read that variant, and withdraw their earlier attempts.
+pub(crate) const NO_ROOM: u64 = 0;
+
 /// An item's log position and reply, or the reason why it has none.
 pub(crate) type SubmitResult = Result<(LogId, ItemReply), SubmitError>;
 

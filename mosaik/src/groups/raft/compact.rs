@@ -17,7 +17,7 @@ pub(super) async fn compact(
     server: Arc<Server>,
     mut compaction: Compaction,
     mut status: watch::Receiver<Status>,
-    switched_at: impl Fn() -> Option<u64>,
+    unrepeatable: impl Fn() -> Option<u64>,
 ) {
     loop {
         let (covered, applied) = {
@@ -27,7 +27,7 @@ pub(super) async fn compact(
                 LogId::behind(status.applied),
             )
         };
-        compaction.drop_through(switched_at());
+        compaction.drop_through(unrepeatable());
         compaction.set_stored(server.store.bytes_on_disk());
         let (is_due, purge) = server.log.sizes(|log| {
             let is_due = compaction.snapshot(log, covered, applied);

@@ -42,8 +42,8 @@ pub(crate) trait SnapshotSource {
     /// Returns the current state, or `None` if no entry has been applied.
     fn image(&self) -> Option<Image>;
 
-    /// Returns a function that reads the index of the last attempt to switch the schema.
-    fn switched_at(&self) -> Box<dyn Fn() -> Option<u64> + Send> {
+    /// Returns a function that reads the index of the last entry that a later program might replay differently.
+    fn unrepeatable(&self) -> Box<dyn Fn() -> Option<u64> + Send> {
         Box::new(|| None)
     }
 }

@@ -122,6 +122,8 @@ pub(crate) struct Progress {
     pub(crate) used: Arc<UsedCommands>,
     /// The index of the last attempt to switch the schema.
     pub(crate) switched_at: Option<u64>,
+    /// See [`Applier::unrepeatable`].
+    pub(crate) unrepeatable: Option<u64>,
     pub(crate) timers: TimerStatus,
     /// The number of timers that have panicked, and a description of the latest.
     pub(crate) timer_panics: (u32, TimerPanic),
@@ -324,9 +326,9 @@ impl RaftMachine {
         }
     }
 
-    /// The index of the last attempt to switch the schema.
-    pub(crate) fn last_switch(&self) -> Option<u64> {
-        self.applier.switched_at()
+    /// See [`Applier::unrepeatable`].
+    pub(crate) fn unrepeatable(&self) -> Option<u64> {
+        self.applier.unrepeatable()
     }
 
     /// The last entry that was applied.
@@ -513,9 +515,9 @@ impl SnapshotSource for RaftMachine {
         self.applier.image()
     }
 
-    fn switched_at(&self) -> Box<dyn Fn() -> Option<u64> + Send> {
+    fn unrepeatable(&self) -> Box<dyn Fn() -> Option<u64> + Send> {
         let progress = self.applied.watch();
-        Box::new(move || progress.borrow().switched_at)
+        Box::new(move || progress.borrow().unrepeatable)
     }
 }
 
@@ -654,6 +656,7 @@ impl Applied {
                 progress.used = Arc::new(applier.used().clone());
             }
             progress.switched_at = applier.switched_at();
+            progress.unrepeatable = applier.unrepeatable();
             progress.commands = applier.has_commands();
             progress.timers = applier.timers();
             if progress.timer_panics.0 != applier.timer_panics().0 {

@@ -188,7 +188,7 @@ impl Node {
             store: store.clone(),
             caution: caution.clone(),
         });
-        let switched_at = machine.switched_at();
+        let unrepeatable = machine.unrepeatable();
         let raft = Raft::new(me, raft_config, network.clone(), log.clone(), machine);
         let raft = scope.boxed(raft).await;
         let raft = raft.map_err(|error| StartError::Storage(error.to_string()))?;
@@ -211,7 +211,7 @@ impl Node {
         let tasks = tasks.child();
         let status = spawn_upkeep(&server, &tasks);
         let compaction = Compaction::new(config.limits);
-        let compacting = compact::compact(server.clone(), compaction, status.clone(), switched_at);
+        let compacting = compact::compact(server.clone(), compaction, status.clone(), unrepeatable);
         tasks.spawn(compacting);
         let ask = move |voter| network.clone().last_of(voter);
         tasks.spawn(power_cut::survey(caution, me, status.clone(), ask));

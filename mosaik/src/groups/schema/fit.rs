@@ -31,8 +31,8 @@ pub(crate) fn runs(
     // Members tell two programs apart by digests, so a changed length alone cannot start a conversion.
     let mut changes = current.replicated_differences(written);
     let (timers, written_timers) = (current.timers(), written.timers());
-    let has_other_types =
-        timers != written_timers || changes.any(|(_, new, old)| new.full.schema != old.full.schema);
+    let has_other_types = current.clauses() != written.clauses()
+        || changes.any(|(_, new, old)| new.full.schema != old.full.schema);
     if has_other_types && previous.is_some_and(|old| !old.differs_from(written)) {
         return Ok(Runs::Previous);
     }
@@ -41,6 +41,18 @@ pub(crate) fn runs(
         return Err(format!(
             "this program lacks the group's {}; only `previous` can remove a timer or change its key",
             lost.escape_debug()
+        ));
+    }
+    let settings = current.settings();
+    if let Some(lost) = written
+        .settings()
+        .iter()
+        .find(|it| it.among(&settings).is_none())
+    {
+        return Err(format!(
+            "this program lacks the group's `{} {}`; only `previous` can remove or change that declaration",
+            lost.kind.escape_debug(),
+            lost.names[0].escape_debug()
         ));
     }
     for ((role, _), new, old) in current.replicated_differences(written) {

@@ -19,6 +19,7 @@ pub(crate) mod methods;
 mod model;
 mod program;
 mod selector;
+mod settings;
 mod switch;
 mod translation;
 
@@ -29,5 +30,6 @@ pub(crate) use fit::{Runs, runs};
 pub(crate) use model::{GroupSchema, Role, STATE, SchemaId};
 pub(crate) use program::{Compound, Cursor, Members, ProgramSchema};
 pub(crate) use selector::{Selection, Selector, TimerMethods};
+pub(crate) use settings::{EarlySends, Setting, SettingId, Settings};
 pub(crate) use switch::{SchemaState, SchemaTag, Switch};
 pub(crate) use translation::{Translation, Untranslatable};

@@ -4,6 +4,7 @@ use std::{fmt, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
+use super::settings::Setting;
 use crate::{
     compact::{Order as _, VecMap},
     groups::proto::{timers::TimerMethod, versions::Signature},
@@ -46,7 +47,7 @@ pub(crate) struct GroupSchema {
     pub(crate) is_named: bool,
     /// The state's fingerprint without and with overflow checks.
     pub(crate) fingerprints: [[u8; 32]; 2],
-    /// The write commands of a store's collections, in order, or the sorted [timer methods](Self::timers).
+    /// The write commands of a store's collections, in order, or the sorted [timer methods](Self::timers) and [settings](Self::settings).
     ///
     /// Version 0.1.1 holds no replica unless this list equals its own. So it never misses a group's timers.
     pub(crate) collections: Vec<String>,
@@ -76,7 +77,11 @@ impl GroupSchema {
     /// The write commands of a store's collections. Empty for other groups.
     pub(super) fn store_commands(&self) -> &[String] {
         match self.collections.first() {
-            Some(first) if TimerMethod::parse(first).is_some() => &[],
+            Some(first)
+                if TimerMethod::parse(first).is_some() || Setting::parse(first).is_some() =>
+            {
+                &[]
+            }
             _ => &self.collections,
         }
     }
@@ -86,22 +91,32 @@ impl GroupSchema {
         texts.filter_map(|text| TimerMethod::parse(text)).collect()
     }
 
-    pub(crate) fn add_timer(&mut self, method: &TimerMethod) {
-        self.collections.push(method.to_string());
+    pub(crate) fn settings(&self) -> Vec<Setting> {
+        let texts = self.collections.iter();
+        texts.filter_map(|text| Setting::parse(text)).collect()
+    }
+
+    /// The timer methods and the settings, which change only at a switch although they are no types.
+    pub(super) fn clauses(&self) -> &[String] {
+        &self.collections[self.store_commands().len()..]
+    }
+
+    pub(crate) fn add_clause(&mut self, clause: &dyn fmt::Display) {
+        self.collections.push(clause.to_string());
         self.collections.order();
     }
 
-    /// The digest of the state's type and the timer methods.
-    pub(super) fn timers_id(&self) -> SchemaId {
+    /// The digest of the state's type and the clauses.
+    pub(super) fn clauses_id(&self) -> SchemaId {
         let mut hasher = hashed(self.parts.get(&STATE).map(|part| (&STATE, part)));
-        self.hash_timers(hasher.update(b"timers"));
+        self.hash_clauses(hasher.update(b"timers"));
         finished(&hasher)
     }
 
-    /// Adds nothing for a group without timers, whose digests older versions compute too.
-    pub(crate) fn hash_timers(&self, hasher: &mut blake3::Hasher) {
-        for method in self.timers() {
-            hasher.update(method.to_string().as_bytes());
+    /// Adds nothing for a group without clauses, whose digests older versions compute too.
+    pub(crate) fn hash_clauses(&self, hasher: &mut blake3::Hasher) {
+        for clause in self.clauses() {
+            hasher.update(clause.as_bytes());
         }
     }
 
@@ -109,10 +124,10 @@ impl GroupSchema {
         self.parts.get(&STATE).map(|part| &part.full)
     }
 
-    /// The digest of all replicated types and timer methods.
+    /// The digest of all replicated types and clauses.
     pub(crate) fn id(&self) -> SchemaId {
         let mut hasher = hashed(self.parts.iter().filter(|(key, _)| key.0.is_replicated()));
-        self.hash_timers(&mut hasher);
+        self.hash_clauses(&mut hasher);
         finished(&hasher)
     }
 
@@ -137,9 +152,9 @@ impl GroupSchema {
             .filter(|(key, ..)| key.0.is_replicated())
     }
 
-    /// Whether the two schemas have other timer methods, or different versions of a replicated type.
+    /// Whether the two schemas have other clauses, or different versions of a replicated type.
     pub(crate) fn differs_from(&self, other: &Self) -> bool {
-        self.replicated_differences(other).next().is_some() || self.timers() != other.timers()
+        self.replicated_differences(other).next().is_some() || self.clauses() != other.clauses()
     }
 
     /// Adds the wanted commands that only `other` has. Returns the same allocation if there are none.
@@ -269,8 +284,8 @@ impl fmt::Display for GroupSchema {
                 part.full.schema
             )?;
         }
-        for method in self.timers() {
-            write!(f, "\n\n// {}", method.to_string().escape_debug())?;
+        for clause in self.clauses() {
+            write!(f, "\n\n// {}", clause.escape_debug())?;
         }
         Ok(())
     }

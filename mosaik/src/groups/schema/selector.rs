@@ -10,6 +10,7 @@ use super::{
     fit::{Runs, runs},
     model::{GroupSchema, SchemaId},
     program::{Members, ProgramSchema},
+    settings::{EarlySends, Settings},
     switch::{SchemaState, Switch},
     translation::Translation,
 };
@@ -47,6 +48,7 @@ pub(crate) struct Counted {
 struct Versions {
     current: Arc<ProgramSchema>,
     previous: Option<Arc<ProgramSchema>>,
+    early_sends: Arc<Mutex<EarlySends>>,
 }
 
 /// A group's schema, and how the local program works with it.
@@ -62,6 +64,7 @@ pub(crate) struct Selection {
     pub(crate) running: Arc<ProgramSchema>,
     pub(crate) members: Arc<Members>,
     pub(crate) timers: Arc<TimerMethods>,
+    pub(crate) settings: Option<Arc<Settings>>,
     /// Converts between `written` and the current types.
     pub(crate) translation: Arc<Translation>,
     /// The program's commands with their signatures in the base, which members compare.
@@ -93,7 +96,11 @@ pub(crate) struct UpgradeState {
 impl Selector {
     /// Starts with the program's own types as the base.
     pub(crate) fn new(current: Arc<ProgramSchema>, previous: Option<Arc<ProgramSchema>>) -> Self {
-        let versions = Versions { current, previous };
+        let versions = Versions {
+            current,
+            previous,
+            early_sends: Arc::default(),
+        };
         let selection = versions.select(versions.current.schema.clone(), SchemaState::default());
         Self {
             versions,
@@ -180,6 +187,10 @@ impl Selector {
         })
     }
 
+    pub(crate) fn early_sends(&self) -> EarlySends {
+        lock(&self.versions.early_sends).clone()
+    }
+
     pub(crate) fn upgrade(&self) -> MutexGuard<'_, UpgradeState> {
         lock(&self.upgrade)
     }
@@ -209,7 +220,7 @@ impl Versions {
         }
         let mut translation =
             Translation::new(current, &written.with_queries(&current.schema), state.tag);
-        translation.has_other_timers = written.timers() != current.schema.timers();
+        translation.has_other_clauses = written.clauses() != current.schema.clauses();
         let (running, members) = match (&runs, previous) {
             (Ok(Runs::Previous), Some(previous)) => (previous.clone(), previous.members.clone()),
             _ => (current.clone(), translation.members(&written)),
@@ -229,6 +240,11 @@ impl Versions {
                 written: written.timers(),
                 running: running.schema.timers(),
             }),
+            settings: Settings::new(
+                &running.schema.settings(),
+                &written.settings(),
+                &self.early_sends,
+            ),
             base,
             state,
             written,

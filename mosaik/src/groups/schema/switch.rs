@@ -57,11 +57,11 @@ impl Switch {
             .replicated_differences(new)
             .map(|(key, part, _)| digest([(&key, part)]));
         // `From` may have changed values although no type differs, so the older program must not return.
-        let timers = (converts && old.timers() != new.timers()).then(|| old.timers_id());
+        let clauses = (converts && old.clauses() != new.clauses()).then(|| old.clauses_id());
         Self {
             from,
             schema: new.clone(),
-            retired: retired.chain(timers).collect(),
+            retired: retired.chain(clauses).collect(),
             converts,
             is_ordered: false,
         }
@@ -111,6 +111,7 @@ impl SchemaState {
         program
             .replicated_differences(written)
             .any(|(key, part, _)| self.retired.contains(&digest([(&key, part)])))
-            || (program.timers() != written.timers() && self.retired.contains(&program.timers_id()))
+            || (program.clauses() != written.clauses()
+                && self.retired.contains(&program.clauses_id()))
     }
 }

@@ -23,8 +23,8 @@ pub(crate) struct Translation {
     program: Arc<ProgramSchema>,
     inbound: Transcoders,
     outbound: Transcoders,
-    /// Whether the timer methods differ. Only a replica compares them.
-    pub(super) has_other_timers: bool,
+    /// Whether the timer methods or the settings differ. Only a replica compares them.
+    pub(super) has_other_clauses: bool,
 }
 
 /// Converted calls.
@@ -59,7 +59,7 @@ impl Translation {
             program: program.clone(),
             inbound,
             outbound,
-            has_other_timers: false,
+            has_other_clauses: false,
         }
     }
 
@@ -67,9 +67,9 @@ impl Translation {
         self.tag
     }
 
-    /// Whether no type and no timer method differs.
+    /// Whether no type and no clause differs.
     pub(crate) fn is_identity(&self) -> bool {
-        self.inbound.is_empty() && !self.has_other_timers
+        self.inbound.is_empty() && !self.has_other_clauses
     }
 
     /// Whether every value of the group has the same bytes in the program, as after appending variants.

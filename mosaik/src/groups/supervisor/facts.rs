@@ -3,7 +3,10 @@
 //! `explain()`, the node's status and a member's report are rendered from these copies. A new fact is added
 //! here, and reaches all three. Each source is read under its own lock, so the facts are no atomic snapshot.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{
+    path::PathBuf,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
 use super::{
     disk::Disk,
@@ -23,10 +26,11 @@ use crate::{
         leader::alarm::Looping,
         member::{local_member::LocalMember, replica::Replica},
         proto::{founding::charter::CharterId, upgrade::Wait},
+        schema::EarlySends,
     },
     id::{GroupId, MemberId},
     rt::lock,
-    status::{Calls, Latency},
+    status::{Calls, Latency, OutboxStatus, Problem},
 };
 
 /// The facts about all groups of a node, and about their storage.
@@ -73,7 +77,8 @@ impl NodeFacts {
         let failed = failed
             .iter()
             .map(|((_, side), shared)| (*side, GroupFacts::of_handle(shared)));
-        let clients = node.clients();
+        let mut clients = node.clients();
+        clients.retain(|it| !it.is_link.load(Relaxed));
         let syncs = match &*node.durable.borrow() {
             Disk::Open(storage) => storage.syncs(),
             Disk::Opening | Disk::OpenFailed { .. } => Latency::default(),
@@ -110,6 +115,9 @@ pub(crate) struct GroupFacts {
     pub(crate) tasks: TaskRecords,
     pub(crate) timer_lateness: Latency,
     pub(crate) timer_loop: Option<Looping>,
+    pub(crate) outboxes: Vec<OutboxStatus>,
+    pub(crate) outbox_problems: Vec<Problem>,
+    pub(crate) early_sends: EarlySends,
     pub(crate) commands: Calls,
     pub(crate) queries: Calls,
     /// The zone of each voter that has announced a zone.
@@ -141,6 +149,7 @@ impl GroupFacts {
         };
         let tasks = lock(&shared.task_records).clone();
         let timer_loop = *lock(&shared.alarm.looping);
+        let (outboxes, outbox_problems) = lock(&shared.outboxes).clone();
         let (commands, queries) = shared.calls();
         let voters = status.membership.iter().flat_map(|it| &it.voters);
         let zone_of = |it: MemberId| member?.standing_of(&it.peer)?.zone;
@@ -160,6 +169,9 @@ impl GroupFacts {
             tasks,
             timer_lateness: shared.alarm.lateness.read(),
             timer_loop,
+            outboxes,
+            outbox_problems,
+            early_sends: shared.program().schemas().early_sends(),
             commands,
             queries,
             zones,

@@ -192,6 +192,7 @@ impl Report {
         for failures in facts.tasks.failing.values() {
             self.problems.extend(failures.problem(&subject));
         }
+        self.problems.extend(facts.outbox_problems.iter().cloned());
         self.incidents.extend(incidents(&subject, facts));
         if facts
             .replica
@@ -271,6 +272,7 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
         timer_lateness: facts.timer_lateness.clone(),
         task_turns: facts.tasks.turns,
         task_failures: facts.tasks.failures,
+        outboxes: facts.outboxes.clone(),
         running_tasks: facts.tasks.running,
         snapshot_bytes: replica.map_or(0, |it| it.snapshot_bytes),
         commands: facts.commands.clone(),
@@ -507,6 +509,13 @@ fn incidents(subject: &Subject, facts: &GroupFacts) -> Vec<Problem> {
         let cause = format!("commands were lost {count} time(s): {latest}");
         let fault = subject.fault(cause, "check the application's data");
         found.push(fault.raising(Alert::CommandsLost));
+    }
+    for (outbox, (first, last)) in &facts.early_sends {
+        let cause = format!(
+            "the outbox `{outbox}` has dropped the messages of versions {first} to {last}, because it opens only at the switch"
+        );
+        let remedy = "switch with `mosaik group upgrade`, and make up for those messages; a command can ask `Outbox::is_open` first";
+        found.push(subject.fault(cause, remedy));
     }
     let mut add =
         |cause: String, remedy| found.push(subject.risk(cause, remedy).raising(Alert::Incident));

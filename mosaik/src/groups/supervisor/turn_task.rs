@@ -507,7 +507,9 @@ fn blocks() -> anyhow::Error {
 }
 
 /// Turns a panic of `future` into an error.
-async fn caught(future: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+pub(crate) async fn caught<T>(
+    future: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
     let mut future = pin!(future);
     poll_fn(|cx| {
         rt::caught(|| future.as_mut().poll(cx)).unwrap_or_else(|panic| {

@@ -1,0 +1,54 @@
+//! The hooks by which a higher layer adds fields, commands and queries to a declared state.
+//!
+//! Outboxes are that layer. The hooks see the state as [`Any`], so a user's crate does not compile them again.
+
+use std::any::Any;
+
+use super::{AskError, Ctx, Interface, Reply, Unencodable, Unknown};
+use crate::groups::schema::Settings;
+
+/// A decoded command of a layer.
+pub(crate) type LayerCommand =
+    Box<dyn FnOnce(&mut dyn Any, &Ctx, &mut Reply) -> Result<(), Unencodable> + Send>;
+
+/// The result of decoding a command, with the bytes that follow the command.
+pub(crate) type Decoded<'a> = Result<(LayerCommand, &'a [u8]), Unknown>;
+
+/// The additions to one type of state.
+pub trait Layer: Send + Sync {
+    /// Adds the layer's commands, queries and settings.
+    fn declare(&self, interface: &mut Interface);
+
+    /// Decodes the first command. Returns `None` if the state runs that command itself.
+    fn decode<'a>(&'static self, bytes: &'a [u8]) -> Option<Decoded<'a>>;
+
+    /// Answers a query. Returns `None` if the query is not the layer's.
+    fn ask(&self, state: &dyn Any, query: &[u8], reply: &mut Reply)
+    -> Option<Result<(), AskError>>;
+
+    /// Runs before each command and timer.
+    fn begin(&self, state: &mut dyn Any, ctx: &Ctx);
+
+    /// Runs after each command and timer, and may panic to undo it.
+    fn end(&self, state: &mut dyn Any, ctx: &Ctx);
+
+    /// Runs after an import into the given charter.
+    fn imported(&self, state: &mut dyn Any, settings: &Settings, charter: [u8; 16]);
+
+    /// Whether the leader must refuse these commands for now, because the state has no room for them.
+    fn lacks_room(&self, state: &dyn Any, settings: &Settings, commands: &[u8]) -> bool;
+
+    /// Lists the contents that a conversion from a `previous` type must keep, each in words and as a digest.
+    fn contents(&self, state: &dyn Any) -> Vec<(String, [u8; 32])>;
+
+    /// The leader tasks for one member, as a `Vec<LeadTask<M>>`. That type belongs to a higher folder.
+    fn tasks(&'static self) -> Box<dyn Any>;
+}
+
+/// A locked state without its type.
+pub(crate) trait AnyState {
+    /// Calls `look`, unless the state is torn.
+    fn look(&self, look: &mut dyn FnMut(&dyn Any));
+
+    fn change(&self, change: &mut dyn FnMut(&mut dyn Any));
+}

@@ -1,0 +1,125 @@
+//! Declarations that change what commands do, and therefore take effect only at a switch.
+
+use std::{
+    fmt,
+    sync::{Arc, Mutex},
+};
+
+use crate::{compact::VecMap, rt::lock};
+
+/// One declaration of a layer, as a group's schema records it. No word contains a space.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Setting {
+    pub(crate) kind: String,
+    /// The name, followed by its aliases. Never empty.
+    pub(crate) names: Vec<String>,
+    pub(crate) values: Vec<u64>,
+}
+
+impl Setting {
+    /// Reads the text that `Display` writes. That text is part of the disk format.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let (kind, rest) = text.strip_prefix("with ")?.split_once(' ')?;
+        let (names, values) = rest.split_once(" = ").unwrap_or((rest, ""));
+        let values = values.split_whitespace().map(|it| it.parse().ok());
+        Some(Self {
+            kind: kind.into(),
+            names: names.split(' ').map(Into::into).collect(),
+            values: values.collect::<Option<_>>()?,
+        })
+    }
+
+    /// Identifies the setting within its program.
+    pub(crate) fn id(&self) -> SettingId {
+        let digest = blake3::hash(self.to_string().as_bytes());
+        SettingId(u64::from_le_bytes(std::array::from_fn(|at| {
+            digest.as_bytes()[at]
+        })))
+    }
+
+    /// Finds the version of this setting that another program has. Its values may differ.
+    pub(crate) fn among<'a>(&self, others: &'a [Self]) -> Option<&'a Self> {
+        let mut others = others.iter().filter(|it| it.kind == self.kind);
+        others.find(|other| self.names.iter().any(|it| other.names.contains(it)))
+    }
+}
+
+impl fmt::Display for Setting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "with {} {}", self.kind, self.names.join(" "))?;
+        if !self.values.is_empty() {
+            f.write_str(" =")?;
+        }
+        self.values.iter().try_for_each(|it| write!(f, " {it}"))
+    }
+}
+
+/// A digest of a setting of the local program.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SettingId(u64);
+
+/// For each outbox that has dropped a message before its switch, the first and the last index of such commands.
+pub(crate) type EarlySends = VecMap<&'static str, (u64, u64)>;
+
+/// The settings of the running type that are in effect, with the values that the group's schema gives them.
+#[derive(Debug)]
+pub struct Settings {
+    written: VecMap<SettingId, Setting>,
+    early_sends: Arc<Mutex<EarlySends>>,
+}
+
+impl Settings {
+    /// Returns `None` if the running type has no settings.
+    pub(super) fn new(
+        running: &[Setting],
+        written: &[Setting],
+        early_sends: &Arc<Mutex<EarlySends>>,
+    ) -> Option<Arc<Self>> {
+        running.first()?;
+        let in_effect = |own: &Setting| Some((own.id(), own.among(written)?.clone()));
+        Some(Arc::new(Self {
+            written: running.iter().filter_map(in_effect).collect(),
+            early_sends: early_sends.clone(),
+        }))
+    }
+
+    pub(crate) fn get(&self, id: SettingId) -> Option<&Setting> {
+        self.written.get(&id)
+    }
+
+    /// Records that the entry at `index` has sent to an outbox that the group lacks.
+    pub(crate) fn note_early_send(&self, outbox: &'static str, index: u64) {
+        let mut all = lock(&self.early_sends);
+        let (_, last) = all.entry(outbox).or_insert_with(|| {
+            tracing::warn!(
+                outbox,
+                index,
+                "a message is dropped, because the group gets its outbox only at the switch"
+            );
+            (index, index)
+        });
+        *last = index.max(*last);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn renamed_setting_has_the_written_values() {
+        let texts = [
+            "with remember old = 5 6",
+            "with remember new old = 7 8",
+            "with outbox old",
+        ];
+        let [written, renamed, added] = texts.map(|it| Setting::parse(it).unwrap());
+        assert_eq!([&written, &renamed, &added].map(Setting::to_string), texts);
+        let ids = [renamed.id(), added.id()];
+        let settings = Settings::new(&[renamed, added], &[written], &Arc::default()).unwrap();
+        assert_eq!(
+            ids.map(|id| Some(settings.get(id)?.values[0])),
+            [Some(5), None]
+        );
+    }
+}

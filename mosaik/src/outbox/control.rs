@@ -1,0 +1,168 @@
+//! Applies orders to the fields of a state, and answers the queries about them.
+
+use std::any::Any;
+
+use super::{
+    fields::Fields,
+    message::{Change, Holding, Listed, Listing, Order, Page, Read},
+    state::{
+        ledger::{Head, Lease},
+        queue::Queue,
+    },
+};
+use crate::groups::Ctx;
+
+/// A page takes no further message once it has this size: 1 MiB.
+const PAGE_BYTES: usize = 1024 * 1024;
+/// The most messages in a page.
+const PAGE_MESSAGES: usize = 1000;
+
+/// Returns whether the order took effect.
+pub(super) fn apply(fields: &Fields, state: &mut dyn Any, ctx: &Ctx, order: Order) -> bool {
+    let (settings, inbox) = (ctx.settings(), fields.inbox.as_ref());
+    match order {
+        Order::Outbox(name, what) => {
+            let queue = fields
+                .named(state, &name)
+                .and_then(|it| it.field.open(state, settings));
+            queue.is_some_and(|queue| change(queue, ctx, what))
+        }
+        Order::Holds(holding) => {
+            let mut has_all = true;
+            for outbox in fields.outboxes.iter().filter(|it| it.is_link()) {
+                if let Some(queue) = outbox.field.open(state, settings) {
+                    has_all &= hold(&mut queue.ledger_mut().head, holding, ctx.index());
+                }
+            }
+            has_all
+        }
+        Order::Relocate { link, from, to } => {
+            let inbox = inbox.and_then(|it| it.open(state, settings));
+            inbox.is_some_and(|it| it.relocate(link, from, to))
+        }
+        Order::Refuse(groups) => {
+            let inbox = inbox.and_then(|it| it.open(state, settings));
+            inbox.map(|it| it.refusal = groups).is_some()
+        }
+    }
+}
+
+fn change(queue: &mut dyn Queue, ctx: &Ctx, change: Change) -> bool {
+    let ledger = queue.ledger_mut();
+    match change {
+        Change::Address(receiver) => {
+            ledger.head.receiver = receiver;
+            ledger.head.enter(ctx.charter_id());
+        }
+        Change::Drop(position) => {
+            let Some(count) = ledger.applied(position).filter(|_| !ledger.head.is_held()) else {
+                return false;
+            };
+            ledger.head.dropped = position;
+            (0..count).for_each(|_| queue.remove(0));
+        }
+        Change::Remove(positions) => {
+            let mut has_any = false;
+            for position in positions {
+                if let Some(at) = queue.ledger().find(position) {
+                    queue.remove(at);
+                    queue
+                        .ledger_mut()
+                        .head
+                        .block
+                        .take_if(|it| it.number == position.number);
+                    has_any = true;
+                }
+            }
+            return has_any;
+        }
+        Change::Keep(outputs, mut block) => {
+            for output in outputs {
+                let position = output.position;
+                if ledger.find(position).is_none() {
+                    continue;
+                }
+                ledger.kept.retain(|it| it.position != position);
+                ledger.kept.push(output);
+                if let Some(block) = block.take_if(|it| it.number == position.number) {
+                    ledger.head.block.get_or_insert(block);
+                }
+            }
+        }
+        Change::Retry(number) => {
+            return ledger
+                .head
+                .block
+                .take_if(|it| it.number == number)
+                .is_some();
+        }
+    }
+    true
+}
+
+fn hold(head: &mut Head, holding: Holding, renewed: u64) -> bool {
+    match holding {
+        Holding::Take(id) => head.hold(Lease { id, renewed }),
+        Holding::Renew(id) => head.release(id) && head.hold(Lease { id, renewed }),
+        Holding::Release(id) => head.release(id),
+        Holding::Lapse(lease) => head.holds.contains(&lease) && head.release(lease.id),
+        Holding::EndRestore => std::mem::take(&mut head.is_restoring),
+    }
+}
+
+pub(super) fn list(fields: &Fields, state: &dyn Any) -> Listing {
+    let outboxes = fields.outboxes.iter().map(|outbox| {
+        let ledger = outbox.field.of(state).ledger();
+        Listed {
+            head: Head {
+                name: outbox.name(state).into(),
+                ..ledger.head.clone()
+            },
+            is_link: outbox.is_link(),
+            backlog: ledger.marks.len() as u64,
+            oldest: ledger.marks.front().copied(),
+        }
+    });
+    Listing {
+        outboxes: outboxes.collect(),
+        inbox: fields
+            .inbox
+            .iter()
+            .flat_map(|it| it.of(state).links.clone())
+            .collect(),
+    }
+}
+
+pub(super) fn read(fields: &Fields, state: &dyn Any, read: &Read) -> Page {
+    let unused = || {
+        fields
+            .outboxes
+            .iter()
+            .find(|it| it.name(state) == read.outbox)
+    };
+    let queue = fields
+        .named(state, &read.outbox)
+        .or_else(unused)?
+        .field
+        .of(state);
+    let (ledger, mut messages, mut bytes) = (queue.ledger(), Vec::new(), 0);
+    let indices = ledger.count_before(read.from)..ledger.marks.len();
+    for at in indices.take(PAGE_MESSAGES.min(read.most as usize)) {
+        let mut json = if read.wants_values {
+            queue.json(at)
+        } else {
+            String::new()
+        };
+        if json.len() > PAGE_BYTES {
+            let start = &json[..json.floor_char_boundary(PAGE_BYTES)];
+            json = serde_json::Value::from(format!("{} bytes, which begin: {start}", json.len()))
+                .to_string();
+        }
+        bytes += json.len();
+        messages.push((ledger.marks[at], json));
+        if bytes >= PAGE_BYTES {
+            break;
+        }
+    }
+    Some((ledger.head.clone(), messages))
+}

@@ -1,0 +1,213 @@
+//! The typed commands that wrap a user's methods: a delivery, a `then`, and a command with `once`.
+//!
+//! Each has a schema of its own. So translation applies to it, as does the check that all voters know a command.
+
+use std::any::Any;
+
+use serde::{Serialize, de::DeserializeOwned};
+
+use crate::{
+    groups::{
+        Application, Ctx, DeclaredGroup, Interface, Unknown,
+        layer::{Decoded, LayerCommand, Setting, SettingId, Settings},
+    },
+    outbox::{
+        fields::Fields,
+        hooks::{Command, Demand},
+        message::naming_panics,
+        state::{
+            inbox::{Envelope, Receipt},
+            position::Position,
+            queue::{Outbox, Queue as _},
+            seen::{Seen, Window},
+        },
+    },
+    rt,
+};
+
+/// A value in a command.
+pub trait Value: Serialize + DeserializeOwned + Send + 'static {}
+
+impl<T: Serialize + DeserializeOwned + Send + 'static> Value for T {}
+
+/// A state with an inbox.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has no inbox",
+    label = "needs an inbox",
+    note = "add the field `#[inbox] inbox: mosaik::outbox::Inbox` to the state"
+)]
+pub trait HasInbox {}
+
+/// A state whose delivery command with the number `COMMAND` takes messages of type `T`.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has no `#[command(inbox)]` of this name that takes `{T}`",
+    label = "cannot receive the messages of this outbox"
+)]
+pub trait Receives<T, const COMMAND: u64>: Application + DeclaredGroup {}
+
+/// A state with a table of type `Table`, whose name has the number `FIELD`.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has no field of this name with `#[remember(…)]` and the type `{Table}`",
+    label = "needs a table with the command's key and its return type"
+)]
+pub trait Remembers<Table, const FIELD: u64> {}
+
+/// A method that `then` can name.
+#[diagnostic::on_unimplemented(
+    message = "this method cannot be the `then` of this outbox",
+    label = "wrong signature",
+    note = "it takes `&mut self`, optionally `&Ctx`, the message and the effect's output, and returns nothing"
+)]
+pub trait Then<M, T, O, Form>: Send + Sync + 'static {
+    /// Calls the method.
+    fn call(&self, state: &mut M, ctx: &Ctx, message: T, output: O);
+}
+
+impl<M, T, O, F: Fn(&mut M, T, O) + Send + Sync + 'static> Then<M, T, O, ()> for F {
+    fn call(&self, state: &mut M, _: &Ctx, message: T, output: O) {
+        self(state, message, output);
+    }
+}
+
+impl<M, T, O, F: Fn(&mut M, &Ctx, T, O) + Send + Sync + 'static> Then<M, T, O, Ctx> for F {
+    fn call(&self, state: &mut M, ctx: &Ctx, message: T, output: O) {
+        self(state, ctx, message, output);
+    }
+}
+
+const DECLARED: &str = "a declaration is used only with its own types";
+
+pub(super) fn cast<T: 'static>(value: &dyn Any) -> &T {
+    value.downcast_ref().expect(DECLARED)
+}
+
+pub(super) fn cast_mut<T: 'static>(value: &mut dyn Any) -> &mut T {
+    value.downcast_mut().expect(DECLARED)
+}
+
+/// Applies a batch of messages with a `#[command(inbox)]`.
+pub(super) struct Deliver<M, T> {
+    pub(super) name: &'static str,
+    pub(super) run: fn(&mut M, &Ctx, T),
+}
+
+impl<M: 'static, T: Value> Command for Deliver<M, T> {
+    fn declare(&self, interface: &mut Interface) {
+        interface.command::<(Envelope, Vec<T>), Receipt>(self.name);
+    }
+
+    fn decode<'a>(&'static self, fields: &'static Fields, arguments: &'a [u8]) -> Decoded<'a> {
+        let ((envelope, messages), rest) = Unknown::arguments::<(Envelope, Vec<T>)>(arguments)?;
+        let run: LayerCommand = Box::new(move |state, ctx, reply| {
+            let inbox = fields.inbox.as_ref().expect(DECLARED);
+            if inbox
+                .open(state, ctx.settings())
+                .is_some_and(|it| it.accept(&envelope))
+            {
+                for (number, message) in (envelope.first.number..).zip(messages) {
+                    naming_panics(number, || (self.run)(cast_mut(state), ctx, message));
+                }
+            }
+            // A corrected program would replay the batch that has panicked with another result.
+            reply.wants_snapshot |= envelope.block.is_some();
+            reply.put(&inbox.of(state).receipt(&envelope.link))
+        });
+        Ok((run, rest))
+    }
+}
+
+/// Removes messages whose effects have run, and calls `then` for each. Returns `false` while the outbox is blocked.
+pub(super) struct Finish<M, T, O, Form> {
+    pub(super) name: &'static str,
+    pub(super) then: Box<dyn Then<M, T, O, Form>>,
+}
+
+impl<M: 'static, T: Value, O: Value, Form: 'static> Command for Finish<M, T, O, Form> {
+    fn declare(&self, interface: &mut Interface) {
+        interface.command::<(String, Vec<(Position, O)>), bool>(self.name);
+    }
+
+    fn decode<'a>(&'static self, fields: &'static Fields, arguments: &'a [u8]) -> Decoded<'a> {
+        let ((name, outputs), rest) =
+            Unknown::arguments::<(String, Vec<(Position, O)>)>(arguments)?;
+        let run: LayerCommand = Box::new(move |state, ctx, reply| {
+            let field = fields.named(state, &name).map(|it| &it.field);
+            let Some(field) = field.filter(|it| it.of(state).ledger().head.block.is_none()) else {
+                return reply.put(&false);
+            };
+            for (position, output) in outputs {
+                let outbox = cast_mut::<Outbox<T>>((field.get_mut)(state));
+                if let Some(message) = outbox
+                    .ledger()
+                    .find(position)
+                    .and_then(|at| outbox.take(at))
+                {
+                    naming_panics(position.number, || {
+                        self.then.call(cast_mut(state), ctx, message, output)
+                    });
+                }
+            }
+            reply.put(&true)
+        });
+        Ok((run, rest))
+    }
+}
+
+/// Runs a command with the arguments `A`, unless a table has the answer for its key.
+pub(super) struct Once<M, A, K, V> {
+    pub(super) setting: Setting,
+    pub(super) id: SettingId,
+    pub(super) table: usize,
+    pub(super) key: fn(&A) -> K,
+    pub(super) run: fn(&mut M, &Ctx, A) -> V,
+}
+
+impl<M, A, K, V> Once<M, A, K, V> {
+    /// `None` until the switch that brings `once`.
+    fn window(&self, fields: &Fields, settings: Option<&Settings>, now: u64) -> Option<Window> {
+        settings?.get(self.id)?;
+        fields.tables[self.table].window(settings, now)
+    }
+}
+
+impl<M: 'static, A: Value, K: Ord + Clone + 'static, V: Value> Command for Once<M, A, K, V> {
+    fn declare(&self, interface: &mut Interface) {
+        interface.setting(&self.setting);
+    }
+
+    fn decode<'a>(&'static self, fields: &'static Fields, arguments: &'a [u8]) -> Decoded<'a> {
+        let (arguments, rest) = Unknown::arguments::<A>(arguments)?;
+        let run: LayerCommand = Box::new(move |state, ctx, reply| {
+            let Some(window) = self.window(fields, ctx.settings(), ctx.now_millis()) else {
+                return reply.put(&(self.run)(cast_mut(state), ctx, arguments));
+            };
+            let (key, table) = ((self.key)(&arguments), &fields.tables[self.table]);
+            if let Some(first) = cast::<Seen<K, V>>(table.of(state)).recall(&key, window) {
+                return reply.put(first);
+            }
+            let answer = (self.run)(cast_mut(state), ctx, arguments);
+            reply.put(&answer)?;
+            cast_mut::<Seen<K, V>>((table.get_mut)(state)).insert(key, answer, window.now);
+            Ok(())
+        });
+        Ok((run, rest))
+    }
+
+    fn demand(
+        &self,
+        fields: &Fields,
+        state: &dyn Any,
+        settings: &Settings,
+        arguments: &[u8],
+    ) -> Demand {
+        let window = self.window(fields, Some(settings), rt::unix_millis());
+        let (Some(window), Ok((arguments, _))) = (window, Unknown::arguments(arguments)) else {
+            return Demand::Messages;
+        };
+        let table = cast::<Seen<K, V>>(fields.tables[self.table].of(state));
+        match table.recall(&(self.key)(&arguments), window) {
+            Some(_) => Demand::Nothing,
+            None => Demand::Key(self.table),
+        }
+    }
+}

@@ -1,0 +1,279 @@
+//! Collects the fields and commands of one type of state.
+
+use std::{any::Any, fmt, marker::PhantomData};
+
+use futures::FutureExt as _;
+
+use super::{
+    commands::{Deliver, Finish, HasInbox, Once, Receives, Remembers, Then, Value, cast, cast_mut},
+    destination::locate,
+    effect::{Pace, Run},
+};
+use crate::{
+    compact::VecMap,
+    groups::{
+        Application, Ctx, GroupError, LeadTask, append_arguments, decode_all,
+        layer::{Caller, Layer, Setting},
+        number,
+    },
+    outbox::{
+        fields::{Delivery, Field, Fields, OutboxField, Receiver, Target},
+        hooks::{Command, Hooks, Orders},
+        message::ORDER,
+        state::{
+            binding::Label,
+            inbox::Inbox,
+            queue::{Outbox, Queue},
+            seen::{Seen, Table},
+        },
+        tasks::plan::{Task, plan},
+    },
+};
+
+/// A field of type `F` in the state `M`.
+#[derive(Debug)]
+pub struct Access<M, F> {
+    /// The name in the source.
+    pub name: &'static str,
+    /// The name that serde writes, followed by the aliases.
+    pub stored: &'static [&'static str],
+    /// Borrows the field.
+    pub get: fn(&M) -> &F,
+    /// Borrows the field mutably.
+    pub get_mut: fn(&mut M) -> &mut F,
+}
+
+impl<M: 'static, F: 'static> Access<M, F> {
+    fn erased<P: ?Sized + 'static>(
+        self,
+        kind: &str,
+        values: Vec<u64>,
+        erase: fn(&F) -> &P,
+        erase_mut: fn(&mut F) -> &mut P,
+    ) -> Field<P> {
+        let Self {
+            name,
+            stored,
+            get,
+            get_mut,
+        } = self;
+        let names = stored.iter().map(|it| (*it).into()).collect();
+        let setting = Setting {
+            kind: kind.into(),
+            names,
+            values,
+        };
+        Field {
+            label: Label {
+                name,
+                setting: setting.id(),
+            },
+            setting,
+            get: Box::new(move |state| erase(get(cast(state)))),
+            get_mut: Box::new(move |state| erase_mut(get_mut(cast_mut(state)))),
+        }
+    }
+}
+
+/// The layer of the state `M`, while it is declared. The attribute on the state adds the fields, and then the attribute on its
+/// `impl` block adds the commands.
+pub struct Declaration<M> {
+    fields: Fields,
+    commands: VecMap<u64, Box<dyn Command>>,
+    state: PhantomData<M>,
+}
+
+impl<M: Application> Declaration<M> {
+    /// Builds the layer with the fields that `declare` adds.
+    pub fn build(declare: fn(&mut Self)) -> Box<dyn Layer> {
+        let mut all = Self {
+            fields: Fields::default(),
+            commands: VecMap::new(),
+            state: PhantomData,
+        };
+        all.add(ORDER, Orders);
+        declare(&mut all);
+        M::declare_layer_commands(&mut all);
+        Box::new(Hooks {
+            fields: all.fields,
+            commands: all.commands,
+            skip: |bytes| Some(M::decode(bytes).ok()?.1),
+            tasks: |fields| Box::new(Vec::from_iter(plan(fields).into_iter().map(lead_task::<M>))),
+        })
+    }
+}
+
+impl<M: 'static> Declaration<M> {
+    /// Recovers the argument of [`Application::declare_layer_commands`].
+    pub fn of(declaration: &mut dyn Any) -> &mut Self {
+        cast_mut(declaration)
+    }
+
+    /// Adds `#[outbox(to = …)]`.
+    pub fn link<R: Receives<T, COMMAND>, T: Value, const COMMAND: u64>(
+        &mut self,
+        field: Access<M, Outbox<T>>,
+        limit: usize,
+    ) {
+        let receiver = Receiver {
+            locate: locate::<R>,
+            deliver: |caller, envelope, queue, indices| {
+                let outbox = cast::<Outbox<T>>(queue);
+                let messages: Vec<_> = indices.map(|at| outbox.get(at)).collect();
+                let start = COMMAND.to_le_bytes().to_vec();
+                let command =
+                    append_arguments(caller.rules(), start, COMMAND, &(envelope, messages));
+                submit(caller, command)
+            },
+        };
+        self.outbox("outbox", field, limit, Target::Group(receiver));
+    }
+
+    /// Adds `#[outbox(run = …)]`.
+    pub fn effect<T: Value + Clone>(
+        &mut self,
+        field: Access<M, Outbox<T>>,
+        limit: usize,
+        pace: Pace,
+        run: Run<T, ()>,
+    ) {
+        self.outbox(
+            "effect",
+            field,
+            limit,
+            Target::Effect(run.erased(pace, None)),
+        );
+    }
+
+    /// Adds `#[outbox(run = …, then = …)]`. `name` is the name of the added command.
+    pub fn effect_then<T: Value + Clone, O: Value, Form: 'static>(
+        &mut self,
+        field: Access<M, Outbox<T>>,
+        limit: usize,
+        pace: Pace,
+        run: Run<T, O>,
+        name: &'static str,
+        then: impl Then<M, T, O, Form>,
+    ) {
+        self.add(
+            name,
+            Finish {
+                name,
+                then: Box::new(then),
+            },
+        );
+        self.outbox(
+            "effect",
+            field,
+            limit,
+            Target::Effect(run.erased(pace, Some(number(name)))),
+        );
+    }
+
+    /// Adds `#[inbox]`.
+    pub fn inbox(&mut self, field: Access<M, Inbox>) {
+        self.fields.inbox = Some(field.erased("inbox", Vec::new(), |it| it, |it| it));
+    }
+
+    /// Adds `#[remember(…)]`.
+    pub fn table<K: Ord + 'static, V: 'static>(
+        &mut self,
+        field: Access<M, Seen<K, V>>,
+        millis: u64,
+        keys: u64,
+    ) {
+        self.fields.tables.push(field.erased::<dyn Table>(
+            "remember",
+            vec![millis, keys],
+            |it| it,
+            |it| it,
+        ));
+    }
+
+    /// Adds `#[command(inbox)]`. `name` is the name of the added command.
+    pub fn receive<T: Value>(&mut self, name: &'static str, run: fn(&mut M, &Ctx, T))
+    where
+        M: HasInbox,
+    {
+        self.add(name, Deliver { name, run });
+    }
+
+    /// Adds `#[command(once = …)]`. `text` is the expression of the key, without spaces.
+    pub fn once<A: Value, K: Ord + Clone + 'static, V: Value, const FIELD: u64>(
+        &mut self,
+        name: &str,
+        text: &str,
+        key: fn(&A) -> K,
+        run: fn(&mut M, &Ctx, A) -> V,
+    ) where
+        M: Remembers<Seen<K, V>, FIELD>,
+    {
+        let table = self
+            .fields
+            .tables
+            .iter()
+            .position(|it| number(it.label.name) == FIELD);
+        let table = table.expect("the state has each table that it remembers");
+        let names = self.fields.tables[table].setting.names.iter();
+        let names = names
+            .map(|table| format!("{name}:{table}[{text}]"))
+            .collect();
+        let setting = Setting {
+            kind: "once".into(),
+            names,
+            values: Vec::new(),
+        };
+        self.add(
+            name,
+            Once {
+                id: setting.id(),
+                setting,
+                table,
+                key,
+                run,
+            },
+        );
+    }
+
+    fn outbox<T: Value>(
+        &mut self,
+        kind: &str,
+        field: Access<M, Outbox<T>>,
+        limit: usize,
+        target: Target,
+    ) {
+        let field = field.erased::<dyn Queue>(kind, Vec::new(), |it| it, |it| it);
+        self.fields.outboxes.push(OutboxField {
+            field,
+            limit,
+            target,
+        });
+    }
+
+    fn add(&mut self, name: &str, command: impl Command + 'static) {
+        self.commands.insert(number(name), Box::new(command));
+    }
+}
+
+impl<M> fmt::Debug for Declaration<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Declaration").finish_non_exhaustive()
+    }
+}
+
+fn submit(caller: Caller, command: Result<Vec<u8>, GroupError>) -> Delivery {
+    async move { caller.run(1, command?.into(), decode_all).await }.boxed()
+}
+
+fn lead_task<M: Application>(task: Task) -> LeadTask<M> {
+    LeadTask::of_layer(task.name(), task.needs(), move |group, hold, resources| {
+        task.start(
+            group.without_state(),
+            hold,
+            resources,
+            Box::new(move |look| {
+                group.local(|state| look(state));
+            }),
+        )
+    })
+}

@@ -1,0 +1,12 @@
+//! The functions that the attributes expand to. Not part of the public API.
+//!
+//! They check the user's types, and then erase them.
+
+mod commands;
+mod declaration;
+pub(super) mod destination;
+mod effect;
+
+pub use commands::{HasInbox, Receives, Remembers, Then};
+pub use declaration::{Access, Declaration};
+pub use effect::{Effect, Pace, Run};

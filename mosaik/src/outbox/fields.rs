@@ -1,0 +1,156 @@
+//! The declared fields of one type of state, without their types.
+
+use std::{
+    any::{Any, TypeId},
+    ops::Range,
+    time::Duration,
+};
+
+use futures::future::BoxFuture;
+
+use super::state::{
+    binding::{Bound, Label},
+    inbox::{Envelope, Inbox, Receipt},
+    ledger::Kept,
+    queue::Queue,
+    seen::{Table, Window},
+};
+use crate::groups::{
+    GroupError, Groups, Resources,
+    layer::{Caller, Setting, Settings},
+};
+
+/// A group takes no outside commands while its outboxes together hold this much: 256 MiB.
+const MAX_BYTES: usize = 256 * 1024 * 1024;
+
+#[derive(Default)]
+pub(super) struct Fields {
+    pub(super) outboxes: Vec<OutboxField>,
+    pub(super) inbox: Option<Field<Inbox>>,
+    pub(super) tables: Vec<Field<dyn Table>>,
+}
+
+type Get<P> = dyn Fn(&dyn Any) -> &P + Send + Sync;
+type GetMut<P> = dyn Fn(&mut dyn Any) -> &mut P + Send + Sync;
+
+pub(super) struct Field<P: ?Sized> {
+    pub(super) label: Label,
+    pub(super) setting: Setting,
+    pub(super) get: Box<Get<P>>,
+    pub(super) get_mut: Box<GetMut<P>>,
+}
+
+impl<P: ?Sized> Field<P> {
+    pub(super) fn of<'a>(&self, state: &'a dyn Any) -> &'a P {
+        (self.get)(state)
+    }
+
+    /// The field, from the switch that brings it. Until then the field must keep its default.
+    pub(super) fn open<'a>(
+        &self,
+        state: &'a mut dyn Any,
+        settings: Option<&Settings>,
+    ) -> Option<&'a mut P> {
+        settings?
+            .get(self.label.setting)
+            .map(|_| (self.get_mut)(state))
+    }
+}
+
+impl Field<dyn Table> {
+    pub(super) fn window(&self, settings: Option<&Settings>, now: u64) -> Option<Window> {
+        Window::of(settings?.get(self.label.setting), now)
+    }
+}
+
+pub(super) struct OutboxField {
+    pub(super) field: Field<dyn Queue>,
+    /// The backlog at which the group takes no outside commands.
+    pub(super) limit: usize,
+    pub(super) target: Target,
+}
+
+impl OutboxField {
+    pub(super) fn is_link(&self) -> bool {
+        matches!(self.target, Target::Group(_))
+    }
+
+    /// The name by which operators know the outbox.
+    pub(super) fn name<'a>(&'a self, state: &'a dyn Any) -> &'a str {
+        match &*self.field.of(state).ledger().head.name {
+            "" => &self.field.setting.names[0],
+            name => name,
+        }
+    }
+}
+
+pub(super) enum Target {
+    Group(Receiver),
+    Effect(Effect),
+}
+
+pub(super) type Delivery = BoxFuture<'static, Result<Receipt, GroupError>>;
+pub(super) type Connect = Box<dyn FnOnce() -> Caller + Send>;
+
+/// The `to` of an outbox.
+pub(super) struct Receiver {
+    /// Takes the sender's name, and returns the receiver's name.
+    pub(super) locate: fn(&Groups, &Resources, &str) -> (String, Connect),
+    /// Encodes the messages at these indices.
+    pub(super) deliver: fn(Caller, &Envelope, &dyn Queue, Range<usize>) -> Delivery,
+}
+
+/// Runs an effect once, and returns one encoded output for each message.
+pub(super) type Attempt = BoxFuture<'static, Result<Vec<Vec<u8>>, String>>;
+type Start = dyn Fn(&dyn Queue, &[usize], Resources, Caller) -> Attempt + Send + Sync;
+pub(super) type Needs = Vec<(TypeId, &'static str)>;
+
+/// The `run` of an outbox.
+pub(super) struct Effect {
+    pub(super) needs: Needs,
+    pub(super) batch: usize,
+    pub(super) concurrency: usize,
+    pub(super) timeout: Duration,
+    /// Copies the messages at these indices.
+    pub(super) start: Box<Start>,
+    pub(super) then: Option<Then>,
+}
+
+/// The `then` of an outbox.
+pub(super) struct Then {
+    pub(super) command: u64,
+    /// The encoded schema of the output.
+    pub(super) schema: fn() -> Vec<u8>,
+    /// Converts a stored output to this program's type.
+    pub(super) revive: fn(&Kept) -> Result<Vec<u8>, String>,
+}
+
+impl Fields {
+    /// The outbox with this stored name.
+    pub(super) fn named(&self, state: &dyn Any, name: &str) -> Option<&OutboxField> {
+        let mut all = self.outboxes.iter().filter(|_| !name.is_empty());
+        all.find(|it| it.field.of(state).ledger().head.name == name)
+    }
+
+    pub(super) fn each(&self, state: &mut dyn Any, mut visit: impl FnMut(Label, &mut dyn Bound)) {
+        for OutboxField { field, .. } in &self.outboxes {
+            visit(field.label, (field.get_mut)(state));
+        }
+        if let Some(field) = &self.inbox {
+            visit(field.label, (field.get_mut)(state));
+        }
+        for field in &self.tables {
+            visit(field.label, (field.get_mut)(state));
+        }
+    }
+
+    /// Whether the outboxes have reached a limit.
+    pub(super) fn is_full(&self, state: &dyn Any) -> bool {
+        let mut bytes = 0;
+        self.outboxes.iter().any(|outbox| {
+            let queue = outbox.field.of(state);
+            bytes += queue.bytes();
+            queue.ledger().marks.len() >= outbox.limit || bytes >= MAX_BYTES
+        })
+    }
+}

@@ -1,0 +1,239 @@
+//! Ties the declared fields and commands to a group, as its [`Layer`].
+
+use std::any::Any;
+
+use super::{
+    control,
+    fields::Fields,
+    message::{Change, LIST, Listing, ORDER, Order, Page, READ, RECEIPT, Read},
+    state::inbox::{LinkId, Receipt},
+};
+use crate::{
+    compact::VecMap,
+    groups::{
+        AskError, Ctx, Interface, Reply, Unknown,
+        layer::{Decoded, Layer, LayerCommand, Settings},
+        number,
+    },
+    rt,
+};
+
+/// The layer of one type of state.
+pub(super) struct Hooks {
+    pub(super) fields: Fields,
+    /// The commands that the layer runs, by number.
+    pub(super) commands: VecMap<u64, Box<dyn Command>>,
+    /// Returns the bytes after one of the state's own commands.
+    pub(super) skip: fn(&[u8]) -> Option<&[u8]>,
+    pub(super) tasks: fn(&'static Fields) -> Box<dyn Any>,
+}
+
+/// A command that the layer adds or wraps.
+pub(super) trait Command: Send + Sync {
+    fn declare(&self, interface: &mut Interface);
+
+    fn decode<'a>(&'static self, fields: &'static Fields, arguments: &'a [u8]) -> Decoded<'a>;
+
+    /// The room that the command needs.
+    fn demand(&self, _: &Fields, _state: &dyn Any, _: &Settings, _arguments: &[u8]) -> Demand {
+        Demand::Nothing
+    }
+}
+
+pub(super) enum Demand {
+    /// The command repeats an answer, or empties an outbox.
+    Nothing,
+    /// The command may send messages.
+    Messages,
+    /// The command may send messages, and adds a key to the table at this index.
+    Key(usize),
+}
+
+/// The command [`ORDER`].
+pub(super) struct Orders;
+
+impl Command for Orders {
+    fn declare(&self, interface: &mut Interface) {
+        interface.command::<(Order,), bool>(ORDER);
+    }
+
+    fn decode<'a>(&'static self, fields: &'static Fields, arguments: &'a [u8]) -> Decoded<'a> {
+        let (order, rest) = Unknown::arguments::<Order>(arguments)?;
+        let run: LayerCommand = Box::new(|state, ctx, reply| {
+            reply.wants_snapshot |= matches!(order, Order::Outbox(_, Change::Keep(_, Some(_))));
+            reply.put(&control::apply(fields, state, ctx, order))
+        });
+        Ok((run, rest))
+    }
+}
+
+impl Layer for Hooks {
+    fn declare(&self, interface: &mut Interface) {
+        let Fields {
+            outboxes,
+            inbox,
+            tables,
+        } = &self.fields;
+        outboxes
+            .iter()
+            .for_each(|it| interface.setting(&it.field.setting));
+        inbox.iter().for_each(|it| interface.setting(&it.setting));
+        tables.iter().for_each(|it| interface.setting(&it.setting));
+        self.commands.values().for_each(|it| it.declare(interface));
+        interface.query::<(LinkId,), Receipt>(RECEIPT);
+        interface.query::<(), Listing>(LIST);
+        interface.query::<(Read,), Page>(READ);
+    }
+
+    fn decode<'a>(&'static self, bytes: &'a [u8]) -> Option<Decoded<'a>> {
+        let (number, arguments) = Unknown::number(bytes).ok()?;
+        Some(self.commands.get(&number)?.decode(&self.fields, arguments))
+    }
+
+    fn ask(
+        &self,
+        state: &dyn Any,
+        query: &[u8],
+        reply: &mut Reply,
+    ) -> Option<Result<(), AskError>> {
+        let (fields, (asked, arguments)) = (&self.fields, Unknown::number(query).ok()?);
+        let answered = if asked == const { number(RECEIPT) } {
+            let inbox = fields.inbox.as_ref()?.of(state);
+            Unknown::all_arguments(arguments).map(|link| reply.put(&inbox.receipt(&link)))
+        } else if asked == const { number(LIST) } {
+            Ok(reply.put(&control::list(fields, state)))
+        } else if asked == const { number(READ) } {
+            Unknown::all_arguments(arguments)
+                .map(|it| reply.put(&control::read(fields, state, &it)))
+        } else {
+            return None;
+        };
+        Some(answered.map_err(AskError::from).and_then(|put| Ok(put?)))
+    }
+
+    fn begin(&self, state: &mut dyn Any, ctx: &Ctx) {
+        for table in &self.fields.tables {
+            if let Some(window) = table.window(ctx.settings(), ctx.now_millis()) {
+                (table.get_mut)(state).expire(window);
+            }
+        }
+        self.fields
+            .each(state, |label, field| field.binding().bind(ctx, label));
+    }
+
+    fn end(&self, state: &mut dyn Any, ctx: &Ctx) {
+        self.fields.each(state, |label, field| {
+            let is_same = field.binding().label(ctx).is_some_and(|it| it.setting == label.setting);
+            assert!(
+                is_same || label.in_effect(ctx).is_none(),
+                "a command must not replace the field `{}`, which would lose or repeat messages or commands",
+                label.name
+            );
+        });
+        for outbox in &self.fields.outboxes {
+            let head = &outbox.field.of(state).ledger().head;
+            if head.name.is_empty()
+                && head.last.number > 0
+                && let Some(setting) = outbox.field.label.in_effect(ctx)
+            {
+                // A renamed outbox may still have this name.
+                let mut name = setting.names[0].clone();
+                while self.fields.named(state, &name).is_some() {
+                    name.push('+');
+                }
+                (outbox.field.get_mut)(state).ledger_mut().head.name = name;
+            }
+        }
+    }
+
+    fn imported(&self, state: &mut dyn Any, settings: &Settings, charter: [u8; 16]) {
+        for outbox in &self.fields.outboxes {
+            if let Some(queue) = outbox.field.open(state, Some(settings)) {
+                queue.ledger_mut().head.imported(charter);
+            }
+        }
+        if let Some(inbox) = self
+            .fields
+            .inbox
+            .as_ref()
+            .and_then(|it| it.open(state, Some(settings)))
+        {
+            inbox.is_imported = true;
+        }
+    }
+
+    fn lacks_room(&self, state: &dyn Any, settings: &Settings, commands: &[u8]) -> bool {
+        // If a key panics here, it panics again in its command, whose caller then gets the error.
+        rt::caught(|| self.find_excess(state, settings, commands).is_some()).unwrap_or(false)
+    }
+
+    fn contents(&self, state: &dyn Any) -> Vec<(String, [u8; 32])> {
+        let mut contents = Vec::new();
+        let mut add =
+            |what, facts: String| contents.push((what, blake3::hash(facts.as_bytes()).into()));
+        for outbox in &self.fields.outboxes {
+            let ledger = outbox.field.of(state).ledger();
+            if let count @ 1.. = ledger.marks.len() {
+                let facts = format!("{count} {:?} {}", ledger.head, outbox.is_link());
+                add(
+                    format!("{count} message(s) of the outbox `{}`", ledger.head.name),
+                    facts,
+                );
+            }
+        }
+        for ((group, outbox), it) in self.fields.inbox.iter().flat_map(|it| &it.of(state).links) {
+            add(
+                format!("the inbox's position for `{outbox}` of `{group}`"),
+                format!("{it:?}"),
+            );
+        }
+        for table in &self.fields.tables {
+            if let count @ 1.. = table.of(state).keys() {
+                add(
+                    format!("{count} key(s) of `{}`", table.label.name),
+                    count.to_string(),
+                );
+            }
+        }
+        contents
+    }
+
+    fn tasks(&'static self) -> Box<dyn Any> {
+        (self.tasks)(&self.fields)
+    }
+}
+
+impl Hooks {
+    /// Looks for a command that does not fit. The commands in flight are not counted, so they may exceed a limit.
+    fn find_excess(&self, state: &dyn Any, settings: &Settings, mut rest: &[u8]) -> Option<()> {
+        let (is_full, now) = (self.fields.is_full(state), rt::unix_millis());
+        let windows = self
+            .fields
+            .tables
+            .iter()
+            .map(|it| (it, it.window(Some(settings), now)));
+        let mut rooms: Vec<_> = windows
+            .map(|(it, window)| window.map_or(u64::MAX, |window| it.of(state).room(window)))
+            .collect();
+        // Each command begins with its number.
+        let most = (rest.len() / size_of::<u64>()) as u64;
+        if !is_full && rooms.iter().all(|room| *room >= most) {
+            return None;
+        }
+        loop {
+            let (number, arguments) = Unknown::number(rest).ok()?;
+            let command = self.commands.get(&number);
+            match command.map_or(Demand::Messages, |it| {
+                it.demand(&self.fields, state, settings, arguments)
+            }) {
+                Demand::Nothing => {}
+                _ if is_full => return Some(()),
+                Demand::Messages => {}
+                Demand::Key(table) if rooms[table] == 0 => return Some(()),
+                Demand::Key(table) => rooms[table] -= 1,
+            }
+            // The state does not know the added commands. Those never share an item with its own commands.
+            rest = (self.skip)(rest)?;
+        }
+    }
+}

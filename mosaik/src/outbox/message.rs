@@ -1,0 +1,119 @@
+//! The command and the queries that each group with one of the fields gains. No method of a user can have their names.
+//!
+//! The commands are in the log, so their names and encodings are part of the disk format.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::state::{
+    inbox::{LinkId, Progress},
+    ledger::{Head, Kept, Lease, Mark},
+    position::{Block, Position},
+};
+use crate::{groups::GroupError, rt};
+
+/// Takes an [`Order`], and returns whether it took effect.
+pub(super) const ORDER: &str = "outbox.order";
+/// Takes a [`LinkId`], and returns a receipt.
+pub(super) const RECEIPT: &str = "outbox.receipt";
+/// Takes nothing, and returns a [`Listing`].
+pub(super) const LIST: &str = "outbox.list";
+/// Takes a [`Read`], and returns a [`Page`].
+pub(super) const READ: &str = "outbox.read";
+
+/// A hold lapses after this time without a renewal.
+pub(super) const LEASE: Duration = Duration::from_secs(15);
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename = "OutboxOrder")]
+pub(super) enum Order {
+    /// Changes the named outbox.
+    Outbox(String, Change),
+    /// Changes the holds of all outboxes that have a receiver.
+    Holds(Holding),
+    /// Moves and unblocks a link in the inbox.
+    Relocate {
+        link: LinkId,
+        from: Position,
+        to: Position,
+    },
+    /// Sets the refusal of the inbox.
+    Refuse(Vec<String>),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename = "OutboxChange")]
+pub(super) enum Change {
+    /// Notes the receiving group and the charter.
+    Address(String),
+    /// Drops the messages that the receiver has applied.
+    Drop(Position),
+    /// Removes messages whose effects have run or are skipped.
+    Remove(Vec<Position>),
+    /// Stores outputs whose `then` cannot run, and the panic that is the cause.
+    Keep(Vec<Kept>, Option<Block>),
+    /// Lets the `then` of this message run again.
+    Retry(u64),
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename = "OutboxHolding")]
+pub(super) enum Holding {
+    Take(u64),
+    Renew(u64),
+    Release(u64),
+    /// Releases a hold, unless it was renewed meanwhile.
+    Lapse(Lease),
+    EndRestore,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Listing {
+    pub(super) outboxes: Vec<Listed>,
+    pub(super) inbox: Vec<(LinkId, Progress)>,
+}
+
+/// One outbox. Before its first message, the head has the name of the field.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Listed {
+    pub(super) head: Head,
+    pub(super) is_link: bool,
+    pub(super) backlog: u64,
+    pub(super) oldest: Option<Mark>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Read {
+    pub(super) outbox: String,
+    pub(super) from: u64,
+    pub(super) most: u32,
+    pub(super) wants_values: bool,
+}
+
+/// The head of an outbox, and messages with their values as JSON. `None` if there is no such outbox.
+pub(super) type Page = Option<(Head, Vec<(Mark, String)>)>;
+
+/// Runs the user's command for one message of a batch. A panic continues with the message's number before its text.
+pub(super) fn naming_panics(number: u64, run: impl FnOnce()) {
+    if let Err(panic) = rt::caught(run) {
+        let text = rt::panic_text(&*panic).unwrap_or("no message");
+        std::panic::resume_unwind(Box::new(format!("message {number}: {text}")));
+    }
+}
+
+/// The message that has made a batch panic. A panic that names none is charged to the message `first`.
+pub(super) fn culprit(error: &GroupError, first: u64) -> Option<Block> {
+    let GroupError::Panicked { message, .. } = error else {
+        return None;
+    };
+    let named = message
+        .strip_prefix("message ")
+        .and_then(|it| it.split_once(": "));
+    let named = named.and_then(|(number, text)| Some((number.parse().ok()?, text)));
+    let (number, text) = named.unwrap_or((first, message));
+    Some(Block {
+        number,
+        panic: text.into(),
+    })
+}

@@ -1,0 +1,66 @@
+//! Messages that leave a group, and keys against repeated commands.
+//!
+//! An [`Outbox`] is a field of a group's state. A message is queued if and only if its command is applied. Another group
+//! then applies the message exactly once and in order, or the leader runs an effect for it at least once. A [`Seen`] table
+//! gives a repeated command its first answer.
+//!
+//! ```
+//! use mosaik::{Ctx, outbox::{EffectKey, Inbox, Outbox, Seen}};
+//!
+//! #[mosaik::group(name = "shop")]
+//! #[derive(Default)]
+//! struct Shop {
+//!     #[remember("24h")]
+//!     orders: Seen<u64, ()>,
+//!     #[outbox(to = Depot::ship)]
+//!     parcels: Outbox<String>,
+//! }
+//!
+//! #[mosaik::group]
+//! impl Shop {
+//!     #[command(once = orders[id])]
+//!     fn buy(&mut self, ctx: &Ctx, id: u64, item: String) {
+//!         self.parcels.send(ctx, format!("{id}: {item}"));
+//!     }
+//! }
+//!
+//! #[mosaik::group(name = "depot")]
+//! #[derive(Default)]
+//! struct Depot {
+//!     #[inbox]
+//!     inbox: Inbox,
+//!     #[outbox(run = print)]
+//!     labels: Outbox<String>,
+//! }
+//!
+//! #[mosaik::group]
+//! impl Depot {
+//!     #[command(inbox)]
+//!     fn ship(&mut self, ctx: &Ctx, parcel: String) {
+//!         self.labels.send(ctx, parcel);
+//!     }
+//! }
+//!
+//! async fn print(key: EffectKey, label: String) -> anyhow::Result<()> {
+//!     println!("{key}: {label}");
+//!     Ok(())
+//! }
+//! # fn main() {}
+//! ```
+
+// `state` has the fields, and decides everything without I/O. `message` has the commands and queries that a group gains, and
+// `control` applies them. `fields` finds the fields in a state, and `hooks` ties them to the group. `tasks` run on the leader.
+// `declare` is the only generic code besides the fields, and the macros call it.
+mod control;
+#[doc(hidden)]
+pub mod declare;
+mod fields;
+mod hooks;
+mod message;
+#[cfg(feature = "cli")]
+pub mod operator;
+mod state;
+mod tasks;
+
+pub use declare::destination::Destination;
+pub use state::{inbox::Inbox, position::EffectKey, queue::Outbox, seen::Seen};

@@ -1,0 +1,88 @@
+//! Calls the added command and queries of a group whose types this program lacks.
+
+use std::time::Duration;
+
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::view::OperatorError;
+use crate::{
+    groups::{DynamicClient, GroupError, Groups, decode_all, number},
+    outbox::message::{LIST, Listing, ORDER, Order},
+    wire,
+};
+
+#[derive(Debug)]
+pub(super) struct Connection {
+    group: String,
+    client: DynamicClient,
+    /// Whether the group's schema has any of the fields.
+    has_fields: bool,
+}
+
+impl Connection {
+    pub(super) async fn open(
+        groups: Groups,
+        group: &str,
+        key: Option<String>,
+        timeout: Duration,
+    ) -> Result<Self, OperatorError> {
+        let failed = |error| OperatorError::Group {
+            group: group.into(),
+            error,
+        };
+        let (client, schema) = DynamicClient::connect(groups, group, key, timeout)
+            .await
+            .map_err(failed)?;
+        let has_fields = !schema.settings().is_empty();
+        Ok(Self {
+            group: group.into(),
+            client: client.with_types(schema).map_err(failed)?,
+            has_fields,
+        })
+    }
+
+    pub(super) async fn list(&self) -> Result<Listing, OperatorError> {
+        match self.has_fields {
+            true => self.ask(LIST, &()).await,
+            false => Ok(Listing::default()),
+        }
+    }
+
+    pub(super) async fn ask<T: DeserializeOwned>(
+        &self,
+        query: &str,
+        arguments: &impl Serialize,
+    ) -> Result<T, OperatorError> {
+        if !self.has_fields {
+            return Err(OperatorError::Unfit(format!(
+                "`{}` has no outbox and no inbox",
+                self.group
+            )));
+        }
+        let answer = self
+            .client
+            .query(Some(number(query)), &encoded(arguments))
+            .await;
+        answer
+            .and_then(|it| decode_all(&it))
+            .map_err(|error| self.failed(error))
+    }
+
+    pub(super) async fn order(&self, order: Order) -> Result<bool, OperatorError> {
+        let output = Box::pin(self.client.command(Some(number(ORDER)), &encoded(&order))).await;
+        output
+            .and_then(|it| decode_all(&it))
+            .map_err(|error| self.failed(error))
+    }
+
+    fn failed(&self, error: GroupError) -> OperatorError {
+        OperatorError::Group {
+            group: self.group.clone(),
+            error,
+        }
+    }
+}
+
+fn encoded(value: &impl Serialize) -> Vec<u8> {
+    wire::encode(value).expect("postcard can encode every order and query")
+}

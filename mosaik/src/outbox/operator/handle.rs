@@ -1,0 +1,352 @@
+//! Lists, shows, retries, skips and resumes.
+//!
+//! Each mend is one command, which names the position that the operator has seen. So an interrupted or repeated mend does no harm.
+
+use std::{
+    fmt,
+    sync::{Arc, Mutex},
+    time::{Duration, UNIX_EPOCH},
+};
+
+use super::{
+    connection::Connection,
+    view::{Condition, Message, OperatorError, OutboxView},
+};
+use crate::{
+    compact::VecMap,
+    groups::Groups,
+    outbox::{
+        message::{Change, Holding, Listed, Order, Page, READ, RECEIPT, Read},
+        state::{
+            inbox::Receipt,
+            ledger::{Head, Mark},
+            position::{Block, Position},
+        },
+    },
+    rt::lock,
+};
+
+type KeyOf = dyn Fn(&str) -> Option<String> + Send + Sync;
+type Result<T> = std::result::Result<T, OperatorError>;
+
+/// A client of the outboxes of all groups. It keeps its connections, so make a new operator after a restore or a switch.
+///
+/// Each method takes the name of the sending group, and fails with an [`OperatorError`].
+pub struct Operator {
+    groups: Groups,
+    key_of: Box<KeyOf>,
+    timeout: Duration,
+    connections: Mutex<VecMap<String, Arc<Connection>>>,
+}
+
+impl Operator {
+    /// Creates an operator for groups without keys, which waits 10 s for each answer.
+    pub fn new(groups: &Groups) -> Self {
+        Self {
+            groups: groups.clone(),
+            key_of: Box::new(|_| None),
+            timeout: Duration::from_secs(10),
+            connections: Mutex::default(),
+        }
+    }
+
+    /// Sets the function that gives the key for a group's name.
+    #[must_use]
+    pub fn keys(self, key_of: impl Fn(&str) -> Option<String> + Send + Sync + 'static) -> Self {
+        Self {
+            key_of: Box::new(key_of),
+            ..self
+        }
+    }
+
+    /// Sets the time to wait for each answer.
+    #[must_use]
+    pub fn timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
+    /// The outboxes of a group. Their receivers are asked too.
+    pub async fn list(&self, group: &str) -> Result<Vec<OutboxView>> {
+        let mut views = Vec::new();
+        for listed in self.connect(group).await?.list().await?.outboxes {
+            views.push(self.examine(group, listed).await?.0);
+        }
+        Ok(views)
+    }
+
+    /// One outbox of a group.
+    pub async fn get(&self, group: &str, outbox: &str) -> Result<OutboxView> {
+        Ok(self.find(group, outbox).await?.0)
+    }
+
+    /// Up to `most` queued messages, from the number `from` on.
+    pub async fn messages(
+        &self,
+        group: &str,
+        outbox: &str,
+        mut from: u64,
+        most: u32,
+    ) -> Result<Vec<Message>> {
+        let mut found = Vec::new();
+        loop {
+            let read = Read {
+                outbox: outbox.into(),
+                from,
+                most: most.saturating_sub(found.len() as u32),
+                wants_values: true,
+            };
+            let (_, page) = self.read(group, read).await?;
+            let Some((last, _)) = page.last() else {
+                return Ok(found);
+            };
+            from = last.position.number.saturating_add(1);
+            found.extend(
+                page.into_iter()
+                    .map(|(Mark { position, sent }, json)| Message {
+                        number: position.number,
+                        key: position.stamp.into(),
+                        sent: UNIX_EPOCH + Duration::from_millis(sent),
+                        json,
+                    }),
+            );
+        }
+    }
+
+    /// Lets a blocked message run again, and returns its number. All replicas must have the corrected program.
+    pub async fn retry(&self, group: &str, outbox: &str) -> Result<u64> {
+        let (view, at) = self.find(group, outbox).await?;
+        let Condition::Blocked { number, .. } = view.condition else {
+            return Err(unfit(&view, "is not blocked"));
+        };
+        match view.is_effect {
+            true => {
+                self.order(group, Order::Outbox(view.name, Change::Retry(number)))
+                    .await?
+            }
+            false => self.relocate(group, &view, at, at).await?,
+        }
+        Ok(number)
+    }
+
+    /// Gives a message up for good. On a link, that must be the next message for the receiver. An effect that is running may still
+    /// succeed, but its `then` does not run.
+    pub async fn skip(&self, group: &str, outbox: &str, number: u64) -> Result<()> {
+        let (view, at) = self.find(group, outbox).await?;
+        let is_next = view
+            .applied
+            .is_some_and(|it| it.checked_add(1) == Some(number));
+        match self.position(group, outbox, number).await?.1 {
+            _ if matches!(view.condition, Condition::Waiting { .. }) => {
+                Err(unfit(&view, "waits, so resume it"))
+            }
+            None => Err(unfit(&view, &format!("holds no message {number}"))),
+            Some(it) if view.is_effect => {
+                self.order(group, Order::Outbox(view.name, Change::Remove(vec![it])))
+                    .await
+            }
+            Some(to) if is_next => self.relocate(group, &view, at, to).await,
+            Some(_) => Err(unfit(
+                &view,
+                &format!(
+                    "can skip only the receiver's next message, which is {}",
+                    at.number.saturating_add(1)
+                ),
+            )),
+        }
+    }
+
+    /// Lets a waiting link deliver from the message `first` on. The earlier messages are dropped.
+    pub async fn resume(&self, group: &str, outbox: &str, first: u64) -> Result<()> {
+        let (view, at) = self.find(group, outbox).await?;
+        if !matches!(view.condition, Condition::Waiting { .. }) {
+            return Err(unfit(&view, "does not wait"));
+        }
+        let (head, to) = self.position(group, outbox, first.wrapping_sub(1)).await?;
+        let [least, most] = [head.dropped, head.last].map(|it| it.number.saturating_add(1));
+        let to = to.ok_or_else(|| {
+            unfit(
+                &view,
+                &format!("can resume only at a message from {least} to {most}"),
+            )
+        })?;
+        self.relocate(group, &view, at, to).await
+    }
+
+    /// Releases the holds that a group has imported with a backup. Call this once all groups of that backup are restored.
+    pub async fn end_restore(&self, group: &str) -> Result<()> {
+        let connection = self.connect(group).await?;
+        if connection
+            .list()
+            .await?
+            .outboxes
+            .iter()
+            .any(|it| it.head.is_restoring)
+        {
+            connection.order(Order::Holds(Holding::EndRestore)).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn connect(&self, group: &str) -> Result<Arc<Connection>> {
+        if let Some(known) = lock(&self.connections).get(group) {
+            return Ok(known.clone());
+        }
+        let opening = Connection::open(
+            self.groups.clone(),
+            group,
+            (self.key_of)(group),
+            self.timeout,
+        );
+        let connection = Arc::new(Box::pin(opening).await?);
+        lock(&self.connections).insert(group.into(), connection.clone());
+        Ok(connection)
+    }
+
+    async fn find(&self, group: &str, outbox: &str) -> Result<(OutboxView, Position)> {
+        let all = self.connect(group).await?.list().await?.outboxes;
+        let listed = all
+            .into_iter()
+            .filter(|it| it.head.name == outbox)
+            .max_by_key(|it| it.head.last.number);
+        self.examine(group, listed.ok_or_else(|| absent(group, outbox))?)
+            .await
+    }
+
+    /// Returns the view and the receiver's position.
+    async fn examine(&self, group: &str, listed: Listed) -> Result<(OutboxView, Position)> {
+        let head = listed.head;
+        let mut view = OutboxView {
+            is_effect: !listed.is_link,
+            to: Some(head.receiver.clone()).filter(|it| listed.is_link && !it.is_empty()),
+            sent: head.last.number,
+            backlog: listed.backlog,
+            oldest: listed
+                .oldest
+                .map(|it| UNIX_EPOCH + Duration::from_millis(it.sent)),
+            applied: None,
+            condition: condition(group, &head, Receipt::default()),
+            name: head.name,
+        };
+        let link = (group, &view.name);
+        if let Some(to) = &view.to {
+            let receipt: Receipt =
+                match async { self.connect(to).await?.ask(RECEIPT, &link).await }.await {
+                    Ok(receipt) => receipt,
+                    Err(error) => {
+                        view.condition = Condition::Unreachable(error.to_string());
+                        return Ok((view, Position::default()));
+                    }
+                };
+            let at = receipt.progress.position;
+            let (now, own) = self.position(group, &view.name, at.number).await?;
+            // A busy link drops messages between the two queries, which also proves that the link works.
+            let has_moved = now.dropped.number > head.dropped.number;
+            view.condition = match own == Some(at) || has_moved {
+                true => condition(group, &now, receipt),
+                false => waiting(&now, at),
+            };
+            view.applied = Some(at.number);
+            return Ok((view, at));
+        }
+        Ok((view, Position::default()))
+    }
+
+    /// The head of an outbox, and its position with this number if it still has that position.
+    pub(super) async fn position(
+        &self,
+        group: &str,
+        outbox: &str,
+        number: u64,
+    ) -> Result<(Head, Option<Position>)> {
+        let (head, page) = self
+            .read(
+                group,
+                Read {
+                    outbox: outbox.into(),
+                    from: number,
+                    most: 1,
+                    wants_values: false,
+                },
+            )
+            .await?;
+        let found = page
+            .iter()
+            .map(|(it, _)| it.position)
+            .chain([head.dropped])
+            .find(|it| it.number == number);
+        Ok((head, found))
+    }
+
+    async fn read(&self, group: &str, read: Read) -> Result<(Head, Vec<(Mark, String)>)> {
+        let page: Page = self.connect(group).await?.ask(READ, &read).await?;
+        page.ok_or_else(|| absent(group, &read.outbox))
+    }
+
+    async fn relocate(
+        &self,
+        group: &str,
+        view: &OutboxView,
+        from: Position,
+        to: Position,
+    ) -> Result<()> {
+        let receiver = view
+            .to
+            .as_ref()
+            .ok_or_else(|| unfit(view, "has no receiver yet"))?;
+        self.order(
+            receiver,
+            Order::Relocate {
+                link: (group.into(), view.name.clone()),
+                from,
+                to,
+            },
+        )
+        .await
+    }
+
+    async fn order(&self, group: &str, order: Order) -> Result<()> {
+        match self.connect(group).await?.order(order).await? {
+            true => Ok(()),
+            false => Err(OperatorError::Unfit(
+                "the outbox has changed meanwhile; look at it again".into(),
+            )),
+        }
+    }
+}
+
+impl fmt::Debug for Operator {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Operator").finish_non_exhaustive()
+    }
+}
+
+/// The condition of an outbox whose receiver fits.
+fn condition(group: &str, head: &Head, receipt: Receipt) -> Condition {
+    match head.block.clone().or(receipt.progress.block.clone()) {
+        Some(Block { number, panic }) => Condition::Blocked { number, panic },
+        None if head.is_restoring => Condition::HeldByRestore,
+        None if head.is_held() => Condition::HeldByBackup,
+        None if receipt.refuses(group) => Condition::Refused(receipt.refusal),
+        None => Condition::Open,
+    }
+}
+
+fn waiting(head: &Head, receiver: Position) -> Condition {
+    // A receiver that is ahead has applied the messages from before the sender's import or recovery.
+    let applied = head.inherited.min(receiver.number).max(head.dropped.number);
+    Condition::Waiting {
+        why: head.misfit(receiver),
+        proposed: applied.saturating_add(1),
+    }
+}
+
+fn unfit(view: &OutboxView, what: &str) -> OperatorError {
+    OperatorError::Unfit(match &view.condition {
+        Condition::Unreachable(why) => format!("the receiver does not answer: {why}"),
+        _ => format!("the outbox `{}` {what}", view.name),
+    })
+}
+
+fn absent(group: &str, outbox: &str) -> OperatorError {
+    OperatorError::Unfit(format!("`{group}` has no outbox `{outbox}`"))
+}

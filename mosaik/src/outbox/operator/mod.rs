@@ -1,0 +1,8 @@
+//! Inspects and mends the outboxes of any group, as `mosaik outbox` does. Needs the feature `cli`.
+
+mod connection;
+mod handle;
+mod view;
+
+pub use handle::Operator;
+pub use view::{Condition, Message, OperatorError, OutboxView};

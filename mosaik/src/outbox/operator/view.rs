@@ -1,0 +1,88 @@
+//! The findings of an operator.
+
+use std::time::SystemTime;
+
+use crate::{groups::GroupError, outbox::state::position::EffectKey};
+
+/// One outbox, as its group and its receiver have it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OutboxView {
+    /// The name that the field had at its first message.
+    pub name: String,
+    /// Whether the outbox runs an effect.
+    pub is_effect: bool,
+    /// The receiving group, from the first attempt to deliver.
+    pub to: Option<String>,
+    /// The number of the last message. Numbers begin at 1.
+    pub sent: u64,
+    /// The number of messages that the outbox still holds.
+    pub backlog: u64,
+    /// The time of the oldest such message.
+    pub oldest: Option<SystemTime>,
+    /// The number of the last message that the receiver has applied, if it has answered.
+    pub applied: Option<u64>,
+    /// What the states of the groups say about the outbox. Only the leader's status knows of failing attempts.
+    pub condition: Condition,
+}
+
+/// What keeps the messages of an outbox from moving.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Condition {
+    /// Nothing in the states does.
+    Open,
+    /// A backup holds the outbox.
+    HeldByBackup,
+    /// The outbox was imported from a backup, and the restore has not ended.
+    HeldByRestore,
+    /// The receiver does not answer the operator, for this reason.
+    Unreachable(String),
+    /// The outboxes of these groups are full.
+    Refused(Vec<String>),
+    /// The sender or the receiver has gone back in time.
+    Waiting {
+        /// Names both positions.
+        why: String,
+        /// The first message that the receiver cannot have applied.
+        proposed: u64,
+    },
+    /// A message has caused a panic.
+    Blocked {
+        /// The number of the message.
+        number: u64,
+        /// The text of the panic.
+        panic: String,
+    },
+}
+
+/// A queued message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Message {
+    /// The number within its outbox.
+    pub number: u64,
+    /// The stamp, which is also the key of an effect.
+    pub key: EffectKey,
+    /// The group's time at the `send`.
+    pub sent: SystemTime,
+    /// The value as JSON. A value above 1 MiB is cut, and becomes a string.
+    pub json: String,
+}
+
+/// Why an operator's request has failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum OperatorError {
+    /// A group does not answer.
+    #[error("`{group}`: {error}")]
+    Group {
+        /// The name of the sender or the receiver.
+        group: String,
+        /// The failure of the call.
+        error: GroupError,
+    },
+    /// The request does not fit the outbox, and has changed nothing. The text says why.
+    #[error("{0}")]
+    Unfit(String),
+}

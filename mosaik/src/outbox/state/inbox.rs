@@ -1,0 +1,111 @@
+//! The receiving end of links.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    binding::{Binding, Bound},
+    position::{Block, Position},
+};
+
+/// The number of histories of a volatile sender that a link remembers.
+const MAX_ORIGINS: usize = 8;
+
+/// Remembers the last message that the group has applied from each outbox. Declare it with `#[inbox]`.
+///
+/// One inbox serves all senders and all `#[command(inbox)]` methods. A command that replaces the inbox panics, and is undone.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inbox {
+    pub(crate) links: BTreeMap<LinkId, Progress>,
+    /// The full groups because of which senders must pause.
+    pub(crate) refusal: Vec<String>,
+    pub(crate) is_imported: bool,
+    #[serde(skip)]
+    binding: Binding,
+}
+
+/// The names of a sending group and of its outbox.
+pub(crate) type LinkId = (String, String);
+
+/// The receiver's record of one link.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "InboxProgress")]
+pub(crate) struct Progress {
+    pub(crate) position: Position,
+    pub(crate) block: Option<Block>,
+    /// The stamp of message 1 in each of the sender's latest histories.
+    pub(crate) origins: Vec<u128>,
+}
+
+/// The receiver's answer to a delivery or a query.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "InboxReceipt")]
+pub(crate) struct Receipt {
+    pub(crate) progress: Progress,
+    pub(crate) refusal: Vec<String>,
+    /// Whether the receiver began empty, and has never heard of the link.
+    pub(crate) is_blank: bool,
+}
+
+/// The positions of a batch of messages.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename = "InboxEnvelope")]
+pub(crate) struct Envelope {
+    pub(crate) link: LinkId,
+    /// The position that precedes the batch.
+    pub(crate) after: Position,
+    pub(crate) first: Position,
+    pub(crate) last: Position,
+    /// Set if the message after the batch has panicked. Such a batch may be empty.
+    pub(crate) block: Option<Block>,
+}
+
+impl Inbox {
+    /// Moves a link past a batch, and returns whether to apply its messages. Late, repeated and overlapping batches change nothing.
+    pub(crate) fn accept(&mut self, envelope: &Envelope) -> bool {
+        let mut link = self.links.get(&envelope.link).cloned().unwrap_or_default();
+        if link.position != envelope.after || link.block.is_some() {
+            return false;
+        }
+        if envelope.first.number == 1 && !link.origins.contains(&envelope.first.stamp) {
+            link.origins.insert(0, envelope.first.stamp);
+            link.origins.truncate(MAX_ORIGINS);
+        }
+        (link.position, link.block) = (envelope.last, envelope.block.clone());
+        self.links.insert(envelope.link.clone(), link);
+        true
+    }
+
+    /// Moves and unblocks a link, if it is still at `from`.
+    pub(crate) fn relocate(&mut self, id: LinkId, from: Position, to: Position) -> bool {
+        let is_there = self.receipt(&id).progress.position == from;
+        if is_there {
+            let link = self.links.entry(id).or_default();
+            (link.position, link.block) = (to, None);
+        }
+        is_there
+    }
+
+    pub(crate) fn receipt(&self, id: &LinkId) -> Receipt {
+        let link = self.links.get(id);
+        Receipt {
+            progress: link.cloned().unwrap_or_default(),
+            refusal: self.refusal.clone(),
+            is_blank: link.is_none() && !self.is_imported,
+        }
+    }
+}
+
+impl Receipt {
+    /// Whether a sender must pause. A sender ignores a refusal that it has caused itself, so a cycle cannot block.
+    pub(crate) fn refuses(&self, sender: &str) -> bool {
+        !self.refusal.is_empty() && !self.refusal.iter().any(|it| it == sender)
+    }
+}
+
+impl Bound for Inbox {
+    fn binding(&mut self) -> &mut Binding {
+        &mut self.binding
+    }
+}

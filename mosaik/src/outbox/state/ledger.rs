@@ -1,0 +1,150 @@
+//! Everything in an outbox but the values of its messages.
+
+use std::collections::VecDeque;
+
+use serde::{Deserialize, Serialize};
+
+use super::position::{Block, Position};
+use crate::groups::Ctx;
+
+/// The most backups that can hold an outbox at a time.
+const MAX_HOLDS: usize = 16;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "OutboxLedger")]
+pub(crate) struct Ledger {
+    pub(crate) head: Head,
+    /// One for each queued message, by number. Concurrent effects leave gaps.
+    pub(crate) marks: VecDeque<Mark>,
+    /// The outputs of finished effects whose `then` has yet to run.
+    pub(crate) kept: Vec<Kept>,
+}
+
+/// The part of a ledger that does not grow.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "OutboxHead")]
+pub(crate) struct Head {
+    /// Set with the first message, so that a renamed field stays the same link.
+    pub(crate) name: String,
+    /// The receiving group, from the first delivery.
+    pub(crate) receiver: String,
+    /// The last message that was dropped because the receiver had applied it.
+    pub(crate) dropped: Position,
+    pub(crate) last: Position,
+    /// The number of messages from before the last import or recovery.
+    pub(crate) inherited: u64,
+    /// The charter in which `inherited` was set.
+    pub(crate) charter: u128,
+    pub(crate) is_imported: bool,
+    pub(crate) holds: Vec<Lease>,
+    /// Whether the state was imported with a hold. That hold has no lease.
+    pub(crate) is_restoring: bool,
+    /// Set if `then` has panicked.
+    pub(crate) block: Option<Block>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "OutboxMark")]
+pub(crate) struct Mark {
+    pub(crate) position: Position,
+    /// The group's time at the `send`, in milliseconds since 1970.
+    pub(crate) sent: u64,
+}
+
+/// The hold of one backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename = "OutboxLease")]
+pub(crate) struct Lease {
+    pub(crate) id: u64,
+    /// The index of the latest renewal.
+    pub(crate) renewed: u64,
+}
+
+/// The output of an effect. The program that corrects `then` may have another version of its type.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "OutboxOutput")]
+pub(crate) struct Kept {
+    pub(crate) position: Position,
+    pub(crate) schema: Vec<u8>,
+    pub(crate) value: Vec<u8>,
+}
+
+impl Ledger {
+    pub(crate) fn push(&mut self, ctx: &Ctx, field: &str) {
+        self.head.enter(ctx.charter_id());
+        self.head.last = self.head.last.next(ctx, field);
+        self.marks.push_back(Mark {
+            position: self.head.last,
+            sent: ctx.now_millis(),
+        });
+    }
+
+    /// The number of queued messages below `number`.
+    pub(crate) fn count_before(&self, number: u64) -> usize {
+        self.marks.partition_point(|it| it.position.number < number)
+    }
+
+    /// The index of a queued message.
+    pub(crate) fn find(&self, position: Position) -> Option<usize> {
+        let at = self.count_before(position.number);
+        (self.marks.get(at)?.position == position).then_some(at)
+    }
+
+    /// The number of queued messages that a receiver at this position has applied. `None` if either side has gone back in time.
+    pub(crate) fn applied(&self, receiver: Position) -> Option<usize> {
+        match receiver == self.head.dropped {
+            true => Some(0),
+            false => Some(self.find(receiver)? + 1),
+        }
+    }
+}
+
+impl Head {
+    pub(crate) fn is_in(&self, charter: [u8; 16]) -> bool {
+        self.charter == u128::from_be_bytes(charter)
+    }
+
+    /// Notes the running charter, which is new after a recovery.
+    pub(crate) fn enter(&mut self, charter: [u8; 16]) {
+        if !self.is_in(charter) {
+            (self.charter, self.inherited) = (u128::from_be_bytes(charter), self.last.number);
+        }
+    }
+
+    pub(crate) fn imported(&mut self, charter: [u8; 16]) {
+        self.enter(charter);
+        (self.inherited, self.is_imported) = (self.last.number, true);
+        self.is_restoring |= !std::mem::take(&mut self.holds).is_empty();
+    }
+
+    /// A held outbox delivers nothing and drops nothing.
+    pub(crate) fn is_held(&self) -> bool {
+        self.is_restoring || !self.holds.is_empty()
+    }
+
+    /// Takes or renews a hold. Returns `false` if there are too many.
+    pub(crate) fn hold(&mut self, lease: Lease) -> bool {
+        self.release(lease.id);
+        let has_room = self.holds.len() < MAX_HOLDS;
+        self.holds.extend(has_room.then_some(lease));
+        has_room
+    }
+
+    /// Returns whether the hold was there.
+    pub(crate) fn release(&mut self, id: u64) -> bool {
+        self.holds.extract_if(.., |it| it.id == id).count() > 0
+    }
+
+    /// Says why a receiver's position does not fit.
+    pub(crate) fn misfit(&self, receiver: Position) -> String {
+        let Self { dropped, last, .. } = self;
+        match receiver.number < dropped.number {
+            true => format!(
+                "the receiver has gone back to message {receiver}, and the sender has dropped all up to {dropped}"
+            ),
+            false => format!(
+                "the receiver has applied a message {receiver} that the sender does not know; the sender's last message is {last}"
+            ),
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! The fields that a group's state can have. Their serde names and encodings are part of the disk format.
+
+pub(super) mod binding;
+pub(super) mod inbox;
+pub(super) mod ledger;
+pub(super) mod position;
+pub(super) mod queue;
+pub(super) mod seen;
+#[cfg(test)]
+mod tests;

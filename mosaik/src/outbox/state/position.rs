@@ -1,0 +1,88 @@
+//! The number and the stamp of a message.
+//!
+//! After a restore, a sender gives the same numbers to other messages. The stamps tell those messages apart.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::groups::Ctx;
+
+/// A message, and by its stamp all messages before it. The default precedes the first message.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "OutboxPosition")]
+pub(crate) struct Position {
+    pub(crate) number: u64,
+    pub(crate) stamp: u128,
+}
+
+impl Position {
+    /// The position of the next message, which the command of `ctx` sends. No version may change this function.
+    pub(crate) fn next(self, ctx: &Ctx, outbox: &str) -> Self {
+        let (index, item, command) = ctx.place();
+        let mut hasher = blake3::Hasher::new();
+        hasher
+            .update(&self.stamp.to_le_bytes())
+            .update(&ctx.charter_id());
+        hasher
+            .update(&ctx.term().to_le_bytes())
+            .update(&index.to_le_bytes());
+        hasher
+            .update(&item.to_le_bytes())
+            .update(&command.to_le_bytes());
+        if self.number == 0 {
+            // One command may send the first messages of two outboxes.
+            hasher.update(outbox.as_bytes());
+        }
+        let digest = hasher.finalize();
+        Self {
+            number: self.number + 1,
+            stamp: u128::from_le_bytes(std::array::from_fn(|at| digest.as_bytes()[at])),
+        }
+    }
+}
+
+impl fmt::Display for Position {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} (stamp {:08x})", self.number, self.stamp >> 96)
+    }
+}
+
+/// Identifies one message of an outbox with `run`. Each repetition of the effect gets the same key, on any leader.
+///
+/// The text is 32 hexadecimal digits. If a restore loses a command, the repeated command makes another key.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct EffectKey(u128);
+
+impl From<u128> for EffectKey {
+    fn from(bits: u128) -> Self {
+        Self(bits)
+    }
+}
+
+impl From<EffectKey> for u128 {
+    fn from(key: EffectKey) -> Self {
+        key.0
+    }
+}
+
+impl fmt::Display for EffectKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:032x}", self.0)
+    }
+}
+
+impl fmt::Debug for EffectKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "EffectKey({self})")
+    }
+}
+
+/// A message whose command has panicked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "OutboxBlock")]
+pub(crate) struct Block {
+    pub(crate) number: u64,
+    /// Can hold the application's data, so no status shows it.
+    pub(crate) panic: String,
+}

@@ -1,0 +1,183 @@
+//! The typed queue of an outbox.
+
+use std::{any::Any, collections::VecDeque, sync::OnceLock};
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    binding::{Binding, Bound, Label, Unstored},
+    ledger::Ledger,
+};
+use crate::{groups::Ctx, wire};
+
+/// Messages that leave a group. Declare it directly in the state, with `#[outbox(to = …)]` or `#[outbox(run = …)]`.
+///
+/// A command that replaces an outbox panics, and is undone. See [the module](crate::outbox) for an example.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outbox<T> {
+    ledger: Ledger,
+    /// The value for each mark of the ledger.
+    messages: VecDeque<T>,
+    #[serde(skip)]
+    binding: Binding,
+    /// The encoded size of `messages`, once it was needed. Two versions of a type have different sizes.
+    #[serde(skip)]
+    bytes: Unstored<OnceLock<usize>>,
+}
+
+impl<T: Serialize> Outbox<T> {
+    /// Queues a message. If the command panics, the message is undone with it.
+    ///
+    /// Returns `false` only if the outbox is not [open](Self::is_open). The message is then dropped, and health reports a fault.
+    ///
+    /// # Panics
+    /// Panics if this outbox is not a declared field of the state.
+    pub fn send(&mut self, ctx: &Ctx, message: T) -> bool {
+        let is_open = append(&mut self.ledger, label(&self.binding, ctx), ctx);
+        if is_open {
+            if let Some(bytes) = self.bytes.0.get_mut() {
+                *bytes += size(&message);
+            }
+            self.messages.push_back(message);
+        }
+        is_open
+    }
+
+    /// Removes the message at an index.
+    pub(crate) fn take(&mut self, at: usize) -> Option<T> {
+        let (mark, message) = (self.ledger.marks.remove(at)?, self.messages.remove(at)?);
+        self.ledger.kept.retain(|it| it.position != mark.position);
+        if let Some(bytes) = self.bytes.0.get_mut() {
+            *bytes = bytes.saturating_sub(size(&message));
+        }
+        Some(message)
+    }
+}
+
+impl<T> Outbox<T> {
+    /// Whether the group has this outbox. A new group has its outboxes from its founding. A running group gets a new
+    /// outbox at the switch, and until then a command must do what it does on the older members.
+    ///
+    /// # Panics
+    /// Panics if this outbox is not a declared field of the state.
+    pub fn is_open(&self, ctx: &Ctx) -> bool {
+        label(&self.binding, ctx).in_effect(ctx).is_some()
+    }
+
+    /// The backlog, by which a command can refuse new work. A delivered message still counts for a moment.
+    pub fn len(&self) -> usize {
+        self.messages.len()
+    }
+
+    /// Whether all messages have arrived.
+    pub fn is_empty(&self) -> bool {
+        self.messages.is_empty()
+    }
+
+    /// The messages of the backlog, oldest first.
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &T> + ExactSizeIterator {
+        self.messages.iter()
+    }
+
+    /// Converts the messages, for the `From` of a `previous` type. The link and the keys stay the same.
+    pub fn map<U>(self, convert: impl FnMut(T) -> U) -> Outbox<U> {
+        Outbox {
+            ledger: self.ledger,
+            messages: self.messages.into_iter().map(convert).collect(),
+            binding: self.binding,
+            bytes: Unstored::default(),
+        }
+    }
+
+    pub(crate) fn get(&self, at: usize) -> &T {
+        &self.messages[at]
+    }
+}
+
+impl<T> Default for Outbox<T> {
+    fn default() -> Self {
+        Self {
+            ledger: Ledger::default(),
+            messages: VecDeque::new(),
+            binding: Unstored::default(),
+            bytes: Unstored::default(),
+        }
+    }
+}
+
+fn label(binding: &Binding, ctx: &Ctx) -> Label {
+    binding.label(ctx).expect(
+        "this outbox is not declared: make it a direct field of the group's state, with `#[outbox(…)]`, and do not replace it",
+    )
+}
+
+fn append(ledger: &mut Ledger, label: Label, ctx: &Ctx) -> bool {
+    if let Some(setting) = label.in_effect(ctx) {
+        ledger.push(ctx, &setting.names[0]);
+        return true;
+    }
+    if let Some(settings) = ctx.settings() {
+        settings.note_early_send(label.name, ctx.index());
+    }
+    false
+}
+
+/// A message that cannot be encoded counts as empty. Its delivery reports the error.
+fn size<T: Serialize>(message: &T) -> usize {
+    postcard::serialize_with_flavor(message, postcard::ser_flavors::Size::default()).unwrap_or(0)
+}
+
+/// An [`Outbox`] without its type.
+pub(crate) trait Queue: Bound + Any {
+    fn ledger(&self) -> &Ledger;
+
+    fn ledger_mut(&mut self) -> &mut Ledger;
+
+    fn remove(&mut self, at: usize);
+
+    /// The encoded size of all messages.
+    fn bytes(&self) -> usize;
+
+    fn size_of(&self, at: usize) -> usize;
+
+    /// A message as JSON. If JSON cannot express the value, the result is a string with its encoding in hexadecimal.
+    fn json(&self, at: usize) -> String;
+}
+
+impl<T: Serialize + 'static> Queue for Outbox<T> {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+
+    fn ledger_mut(&mut self) -> &mut Ledger {
+        &mut self.ledger
+    }
+
+    fn remove(&mut self, at: usize) {
+        self.take(at);
+    }
+
+    fn bytes(&self) -> usize {
+        *self.bytes.0.get_or_init(|| self.iter().map(size).sum())
+    }
+
+    fn size_of(&self, at: usize) -> usize {
+        size(self.get(at))
+    }
+
+    fn json(&self, at: usize) -> String {
+        serde_json::to_string(self.get(at)).unwrap_or_else(|_| {
+            let text = match wire::encode(self.get(at)) {
+                Ok(bytes) => format!("postcard:{}", data_encoding::HEXLOWER.encode(&bytes)),
+                Err(error) => error.to_string(),
+            };
+            serde_json::Value::String(text).to_string()
+        })
+    }
+}
+
+impl<T> Bound for Outbox<T> {
+    fn binding(&mut self) -> &mut Binding {
+        &mut self.binding
+    }
+}

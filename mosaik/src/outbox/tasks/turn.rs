@@ -1,0 +1,155 @@
+//! A task's access to its own group during one turn as the leader.
+
+use std::{any::Any, time::Duration};
+
+use tracing::{info, warn};
+
+use crate::{
+    groups::{Group, GroupError, Resources, TaskControl, number},
+    outbox::{
+        fields::Fields,
+        message::{Change, ORDER, Order},
+        state::queue::Queue,
+    },
+    rt::{self, Backoff, watch},
+    status::OutboxFlow,
+};
+
+/// The delay between two attempts to deliver, to run an effect or to commit.
+pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
+/// The polling interval while a panicked command is being undone.
+const RESTORING: Duration = Duration::from_millis(10);
+
+/// Calls a closure with the local state, unless that state is being restored.
+pub(super) type Look = dyn Fn(&mut dyn FnMut(&dyn Any)) + Send + Sync;
+
+/// The trouble of each outbox, which its task posts for the upkeep.
+pub(super) type Board = watch::Sender<Vec<Option<Trouble>>>;
+
+/// Why the messages of an outbox do not move. The texts hold no data of the application.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Trouble {
+    Down(String),
+    /// The full groups that the receiver's refusal names.
+    Refused(Vec<String>),
+    Waiting(String),
+    /// The number of the message.
+    Blocked(u64),
+}
+
+impl Trouble {
+    pub(super) fn flow(&self) -> OutboxFlow {
+        match self {
+            Self::Down(_) => OutboxFlow::Down,
+            Self::Refused(_) => OutboxFlow::Refused,
+            Self::Waiting(_) => OutboxFlow::Waiting,
+            Self::Blocked(_) => OutboxFlow::Blocked,
+        }
+    }
+
+    /// Completes a sentence about the outbox.
+    pub(super) fn text(&self) -> String {
+        match self {
+            Self::Down(why) => format!("is down: {why}"),
+            Self::Refused(groups) => format!(
+                "is refused, because the outboxes of `{}` are full",
+                groups.join("`, `")
+            ),
+            Self::Waiting(why) => format!("waits: {why}"),
+            Self::Blocked(number) => {
+                format!("is blocked, because message {number} has caused a panic")
+            }
+        }
+    }
+}
+
+pub(super) struct Turn {
+    pub(super) fields: &'static Fields,
+    pub(super) board: Board,
+    /// Its commands are confined to the turn.
+    pub(super) group: Group<()>,
+    pub(super) control: TaskControl,
+    pub(super) resources: Resources,
+    pub(super) look: Box<Look>,
+}
+
+impl Turn {
+    /// Calls `find` after each applied entry, until it returns a value.
+    pub(super) async fn until<T>(&self, mut find: impl FnMut(&dyn Any) -> Option<T>) -> T {
+        loop {
+            let (changed, mut found) = (self.next_entry(), None);
+            (self.look)(&mut |state| found = Some(find(state)));
+            match found {
+                Some(Some(found)) => return found,
+                Some(None) => changed.await,
+                None => rt::sleep(RESTORING).await,
+            }
+        }
+    }
+
+    /// Completes once an entry is applied after this call.
+    pub(super) fn next_entry(&self) -> impl Future<Output = ()> {
+        let progress = self.group.joined().shared.progress();
+        progress.wait_for(progress.get().map_or(0, |it| it + 1))
+    }
+
+    pub(super) async fn order(&self, order: Order) -> Result<bool, GroupError> {
+        self.group.call(number(ORDER), &order).await
+    }
+
+    /// Waits for the first message of an outbox, which gives the outbox its name.
+    pub(super) async fn outbox(&self, at: usize) -> OwnOutbox<'_> {
+        let mut outbox = OwnOutbox {
+            turn: self,
+            at,
+            name: String::new(),
+        };
+        let name = |it: &dyn Queue| Some(it.ledger().head.name.clone()).filter(|it| !it.is_empty());
+        outbox.name = outbox.until(name).await;
+        outbox
+    }
+}
+
+/// The outbox of a task.
+pub(super) struct OwnOutbox<'a> {
+    pub(super) turn: &'a Turn,
+    at: usize,
+    pub(super) name: String,
+}
+
+impl OwnOutbox<'_> {
+    pub(super) async fn until<T>(&self, mut find: impl FnMut(&dyn Queue) -> Option<T>) -> T {
+        let field = &self.turn.fields.outboxes[self.at].field;
+        self.turn.until(|state| find(field.of(state))).await
+    }
+
+    pub(super) async fn read<T>(&self, mut read: impl FnMut(&dyn Queue) -> T) -> T {
+        self.until(|queue| Some(read(queue))).await
+    }
+
+    pub(super) async fn change(&self, change: Change) -> Result<bool, GroupError> {
+        self.turn
+            .order(Order::Outbox(self.name.clone(), change))
+            .await
+    }
+
+    /// Posts the outbox's trouble, and logs each change of its kind.
+    pub(super) fn post(&self, trouble: Option<Trouble>) {
+        self.turn.board.send_if_modified(|board| {
+            let before = std::mem::replace(&mut board[self.at], trouble);
+            let (now, group) = (&board[self.at], self.turn.group.name());
+            match now {
+                _ if now.as_ref().map(Trouble::flow) == before.as_ref().map(Trouble::flow) => {}
+                Some(now) => warn!(group, "the outbox `{}` {}", self.name, now.text()),
+                None => info!(group, "the outbox `{}` works again", self.name),
+            }
+            *now != before
+        });
+    }
+}
+
+impl Drop for OwnOutbox<'_> {
+    fn drop(&mut self) {
+        self.turn.board.send_modify(|board| board[self.at] = None);
+    }
+}

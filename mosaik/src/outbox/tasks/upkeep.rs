@@ -1,0 +1,78 @@
+//! Publishes the report, lets holds lapse, and tells senders when the group is full.
+
+use std::time::Duration;
+
+use tracing::{debug, warn};
+
+use super::{report::Report, turn::Turn};
+use crate::{
+    compact::VecMap,
+    groups::Groups,
+    outbox::{
+        fields::Target,
+        message::{Holding, LEASE, Order},
+    },
+    rt::{self, lock},
+};
+
+/// The least time between two reports.
+const PACE: Duration = Duration::from_millis(100);
+/// The interval of the reports while time alone changes them.
+const TICK: Duration = Duration::from_secs(1);
+
+/// Returns only if the node has stopped.
+pub(super) async fn run(turn: &Turn) {
+    let Some(groups) = Groups::of_member(&turn.group) else {
+        return;
+    };
+    let (group, published) = (turn.group.name(), Published(turn));
+    let receivers = Vec::from_iter(turn.fields.outboxes.iter().map(|it| match &it.target {
+        Target::Group(receiver) => Some((receiver.locate)(&groups, &turn.resources, group).0),
+        Target::Effect(_) => None,
+    }));
+    let (mut board, mut leases) = (turn.board.subscribe(), VecMap::new());
+    loop {
+        let (applied, troubles) = (turn.next_entry(), board.borrow_and_update().clone());
+        let report = turn
+            .until(|state| Some(Report::of(turn, state, &receivers, &troubles)))
+            .await;
+        published.set(&report);
+        // A lease runs from the time at which this leader has first seen it.
+        leases.retain(|lease, _| report.leases.contains(lease));
+        let mut orders = Vec::from_iter(report.new_refusal.clone().map(Order::Refuse));
+        for lease in &report.leases {
+            if leases.entry(*lease).or_insert_with(rt::now).elapsed() >= LEASE {
+                warn!(group, "the hold of a backup lapses");
+                orders.push(Order::Holds(Holding::Lapse(*lease)));
+            }
+        }
+        for order in orders {
+            if let Err(error) = turn.order(order).await {
+                debug!(%error, "an order is repeated with the next report");
+            }
+        }
+        rt::sleep(PACE).await;
+        tokio::select! {
+            biased;
+            () = applied => {}
+            _ = board.changed() => {}
+            () = rt::sleep(TICK), if !report.is_at_rest() => {}
+        }
+    }
+}
+
+/// Withdraws the report at the end of the turn.
+struct Published<'a>(&'a Turn);
+
+impl Published<'_> {
+    fn set(&self, report: &Report) {
+        *lock(&self.0.group.joined().shared.outboxes) =
+            (report.outboxes.clone(), report.problems.clone());
+    }
+}
+
+impl Drop for Published<'_> {
+    fn drop(&mut self) {
+        self.set(&Report::default());
+    }
+}

@@ -1,0 +1,45 @@
+//! The status of a group's outboxes.
+
+use serde::{Deserialize, Serialize};
+
+/// One outbox, as the leader of its group sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct OutboxStatus {
+    /// The name that the field had at its first message.
+    pub name: String,
+    /// The receiving group. `None` if the outbox runs an effect.
+    pub to: Option<String>,
+    /// Whether the messages move.
+    pub flow: OutboxFlow,
+    /// The number of messages that were ever queued.
+    pub sent: u64,
+    /// The number of messages that the outbox still holds.
+    pub backlog: u64,
+    /// The encoded size of the backlog, in bytes.
+    pub backlog_bytes: u64,
+    /// The age of the oldest message in the backlog, in milliseconds.
+    pub oldest_millis: u64,
+}
+
+/// Whether the messages of an outbox move.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum OutboxFlow {
+    /// The messages move, or there are none.
+    #[default]
+    Flowing,
+    /// A backup or a restore holds the outbox.
+    Held,
+    /// The receiver's own outboxes are full.
+    Refused,
+    /// The sender or the receiver has gone back in time. An operator must resume the link.
+    Waiting,
+    /// A message has caused a panic. An operator must retry or skip the message.
+    Blocked,
+    /// The receiver does not take the messages, or the effect fails. The leader keeps trying.
+    #[serde(other)]
+    Down,
+}
