@@ -6,17 +6,46 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::view::OperatorError;
 use crate::{
-    groups::{DynamicClient, GroupError, Groups, decode_all, number},
+    groups::{DynamicClient, GroupError, GroupSchema, Groups, decode_all, number},
     outbox::message::{LIST, Listing, ORDER, Order},
     wire,
 };
 
+/// The kinds of fields that a group's schema has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct FieldKinds {
+    /// An outbox with `to`.
+    pub(crate) sends: bool,
+    /// An outbox with `run`.
+    pub(crate) runs: bool,
+    pub(crate) receives: bool,
+}
+
+impl FieldKinds {
+    pub(crate) fn of(schema: &GroupSchema) -> Self {
+        let settings = schema.settings();
+        let has = |kind: &str| settings.iter().any(|it| it.kind == kind);
+        Self {
+            sends: has("outbox"),
+            runs: has("effect"),
+            receives: has("inbox"),
+        }
+    }
+
+    pub(crate) fn is_linked(self) -> bool {
+        self.sends || self.receives
+    }
+
+    fn has_any(self) -> bool {
+        self.is_linked() || self.runs
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Connection {
-    group: String,
+    pub(super) group: String,
     client: DynamicClient,
-    /// Whether the group's schema has any of the fields.
-    has_fields: bool,
+    pub(super) fields: FieldKinds,
 }
 
 impl Connection {
@@ -33,16 +62,16 @@ impl Connection {
         let (client, schema) = DynamicClient::connect(groups, group, key, timeout)
             .await
             .map_err(failed)?;
-        let has_fields = !schema.settings().is_empty();
+        let fields = FieldKinds::of(&schema);
         Ok(Self {
             group: group.into(),
             client: client.with_types(schema).map_err(failed)?,
-            has_fields,
+            fields,
         })
     }
 
     pub(super) async fn list(&self) -> Result<Listing, OperatorError> {
-        match self.has_fields {
+        match self.fields.has_any() {
             true => self.ask(LIST, &()).await,
             false => Ok(Listing::default()),
         }
@@ -53,7 +82,7 @@ impl Connection {
         query: &str,
         arguments: &impl Serialize,
     ) -> Result<T, OperatorError> {
-        if !self.has_fields {
+        if !self.fields.has_any() {
             return Err(OperatorError::Unfit(format!(
                 "`{}` has no outbox and no inbox",
                 self.group

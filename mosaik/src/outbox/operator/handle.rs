@@ -8,6 +8,8 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
+use tokio_util::task::TaskTracker;
+
 use super::{
     connection::Connection,
     view::{Condition, Message, OperatorError, OutboxView},
@@ -37,6 +39,8 @@ pub struct Operator {
     key_of: Box<KeyOf>,
     timeout: Duration,
     connections: Mutex<VecMap<String, Arc<Connection>>>,
+    /// The tasks that keep holds.
+    pub(super) keepers: TaskTracker,
 }
 
 impl Operator {
@@ -47,6 +51,7 @@ impl Operator {
             key_of: Box::new(|_| None),
             timeout: Duration::from_secs(10),
             connections: Mutex::default(),
+            keepers: TaskTracker::new(),
         }
     }
 

@@ -2,7 +2,9 @@
 
 mod connection;
 mod handle;
+mod holds;
 mod view;
 
 pub use handle::Operator;
+pub use holds::Holds;
 pub use view::{Condition, Message, OperatorError, OutboxView};

@@ -82,6 +82,11 @@ pub enum OperatorError {
         /// The failure of the call.
         error: GroupError,
     },
+    /// The hold on the named group has ended before its release.
+    #[error(
+        "the hold on the outboxes of `{0}` has lapsed, or the group has changed its state or its outboxes"
+    )]
+    HoldLost(String),
     /// The request does not fit the outbox, and has changed nothing. The text says why.
     #[error("{0}")]
     Unfit(String),

@@ -1,0 +1,112 @@
+//! Holds the links of several groups, so that their states can be captured one after another.
+//!
+//! A held outbox delivers nothing and drops nothing. So its receiver stays at a position that the sender still has.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::{join_all, try_join_all};
+use tokio::sync::oneshot;
+use tracing::{Span, debug, warn};
+
+use super::{connection::Connection, handle::Operator, view::OperatorError};
+use crate::{
+    groups::GroupError,
+    outbox::message::{Holding, LEASE, Order},
+    rt::{self, Tasks},
+};
+
+/// The pause between two renewals.
+const RENEWAL: Duration = Duration::from_secs(LEASE.as_secs() / 5);
+
+type Reply = oneshot::Sender<Result<(), OperatorError>>;
+
+/// The holds of one backup, which are renewed in the background.
+///
+/// Dropping the value releases them without a result. If the process dies, they lapse after 15 s.
+#[derive(Debug)]
+#[must_use = "dropping the holds releases them"]
+pub struct Holds {
+    /// Each group, with the channel that tells its task to release.
+    keepers: Vec<(String, oneshot::Sender<Reply>)>,
+}
+
+impl Operator {
+    /// Holds each outbox of these groups that sends to a group. Commands and effects continue. A group without such an outbox gets no command.
+    ///
+    /// States that are exported until [`Holds::release`] fit together. After their import, call [`end_restore`](Self::end_restore).
+    pub async fn hold(&self, groups: &[impl AsRef<str>]) -> Result<Holds, OperatorError> {
+        let connecting = Vec::from_iter(groups.iter().map(|it| self.connect(it.as_ref())));
+        let (mut keepers, mut answers) = (Vec::new(), Vec::new());
+        for connection in try_join_all(connecting).await? {
+            if connection.fields.sends {
+                let ((reply, taken), (end, ended)) = (oneshot::channel(), oneshot::channel());
+                keepers.push((connection.group.clone(), end));
+                answers.push(answer(connection.group.clone(), taken));
+                Tasks::new(Span::current())
+                    .spawn(self.keepers.track_future(keep(connection, reply, ended)));
+            }
+        }
+        try_join_all(answers).await?;
+        Ok(Holds { keepers })
+    }
+
+    /// Waits for the release of the holds that were dropped.
+    pub(crate) async fn released(&self) {
+        self.keepers.close();
+        self.keepers.wait().await;
+    }
+}
+
+impl Holds {
+    /// Releases all holds, even if some fail.
+    ///
+    /// # Errors
+    /// If a group does not confirm that its hold has lasted until now. The exported states then may not fit together.
+    pub async fn release(self) -> Result<(), OperatorError> {
+        let mut answers = Vec::new();
+        for (group, end) in self.keepers {
+            let (reply, released) = oneshot::channel();
+            // If the task is gone, the answer says so.
+            drop(end.send(reply));
+            answers.push(answer(group, released));
+        }
+        join_all(answers).await.into_iter().collect()
+    }
+}
+
+async fn answer(
+    group: String,
+    from: oneshot::Receiver<Result<(), OperatorError>>,
+) -> Result<(), OperatorError> {
+    let error = GroupError::Closed;
+    from.await
+        .unwrap_or(Err(OperatorError::Group { group, error }))
+}
+
+/// Takes, renews and releases the hold of one group. A failed attempt to take it may have taken effect, so it is released too.
+async fn keep(connection: Arc<Connection>, taken: Reply, mut ended: oneshot::Receiver<Reply>) {
+    let (id, group) = (rt::random_u64(), &connection.group);
+    let order = |holding| connection.order(Order::Holds(holding));
+    let crowded = OperatorError::Unfit(format!("too many backups hold the outboxes of `{group}`"));
+    let result = order(Holding::Take(id)).await;
+    // The caller may have been cancelled.
+    drop(taken.send(result.and_then(|it| it.then_some(()).ok_or(crowded))));
+    let reply = loop {
+        let renewal = async {
+            rt::sleep(RENEWAL).await;
+            order(Holding::Renew(id)).await
+        };
+        tokio::select! {
+            biased;
+            reply = &mut ended => break reply,
+            // A renewal never brings a lost hold back, so the release finds each loss.
+            result = renewal => debug!(group, ?result, "the renewal of a hold has ended"),
+        }
+    };
+    let lost = OperatorError::HoldLost(group.clone());
+    match (reply, order(Holding::Release(id)).await) {
+        (Ok(reply), result) => drop(reply.send(result.and_then(|it| it.then_some(()).ok_or(lost)))),
+        (Err(_), Err(error)) => warn!(%error, "a hold is not released, and lapses by itself"),
+        (Err(_), Ok(_)) => {}
+    }
+}
