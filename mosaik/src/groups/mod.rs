@@ -116,8 +116,8 @@ pub(crate) mod turns {
 pub(crate) mod layer {
     pub use super::machine::layer::Layer;
     pub(crate) use super::{
-        api::caller::Caller,
-        machine::layer::{Decoded, LayerCommand},
+        api::{caller::Caller, layer_task::LayerTask},
+        machine::layer::{Content, Decoded, LayerCommand, Look, Worth},
         proto::founding::charter::CharterId,
         schema::{Setting, SettingId, Settings},
     };

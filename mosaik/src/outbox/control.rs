@@ -51,14 +51,17 @@ fn change(queue: &mut dyn Queue, ctx: &Ctx, change: Change) -> bool {
     let ledger = queue.ledger_mut();
     match change {
         Change::Address(receiver) => {
-            ledger.head.receiver = receiver;
+            ledger.head.address(receiver);
             ledger.head.enter(ctx.charter_id());
+        }
+        Change::Confirm(to) => {
+            return ledger.head.receiver == to && ledger.head.former.take().is_some();
         }
         Change::Drop(position) => {
             let Some(count) = ledger.applied(position).filter(|_| !ledger.head.is_held()) else {
                 return false;
             };
-            ledger.head.dropped = position;
+            (ledger.head.dropped, ledger.head.is_unproven) = (position, false);
             (0..count).for_each(|_| queue.remove(0));
         }
         Change::Remove(positions) => {

@@ -7,12 +7,13 @@ use super::{
     fields::Fields,
     message::{Change, LIST, Listing, ORDER, Order, Page, READ, RECEIPT, Read},
     state::inbox::{LinkId, Receipt},
+    tasks::plan::plan,
 };
 use crate::{
     compact::VecMap,
     groups::{
         AskError, Ctx, Interface, Reply, Unknown,
-        layer::{Decoded, Layer, LayerCommand, Settings},
+        layer::{Content, Decoded, Layer, LayerCommand, Settings, Worth},
         number,
     },
     rt,
@@ -25,7 +26,6 @@ pub(super) struct Hooks {
     pub(super) commands: VecMap<u64, Box<dyn Command>>,
     /// Returns the bytes after one of the state's own commands.
     pub(super) skip: fn(&[u8]) -> Option<&[u8]>,
-    pub(super) tasks: fn(&'static Fields) -> Box<dyn Any>,
 }
 
 /// A command that the layer adds or wraps.
@@ -167,30 +167,53 @@ impl Layer for Hooks {
         rt::caught(|| self.find_excess(state, settings, commands).is_some()).unwrap_or(false)
     }
 
-    fn contents(&self, state: &dyn Any) -> Vec<(String, [u8; 32])> {
+    fn contents(&self, state: &dyn Any) -> Vec<Content> {
         let mut contents = Vec::new();
-        let mut add =
-            |what, facts: String| contents.push((what, blake3::hash(facts.as_bytes()).into()));
+        let mut add = |field, worth, what, facts| {
+            contents.push(Content {
+                field,
+                what,
+                facts,
+                worth,
+            })
+        };
         for outbox in &self.fields.outboxes {
-            let ledger = outbox.field.of(state).ledger();
-            if let count @ 1.. = ledger.marks.len() {
-                let facts = format!("{count} {:?} {}", ledger.head, outbox.is_link());
+            let (field, ledger) = (outbox.field.label.name, outbox.field.of(state).ledger());
+            let facts = format!(
+                "{} {:?} {}",
+                ledger.marks.len(),
+                ledger.head,
+                outbox.is_link()
+            );
+            let (worth, what) = match ledger.marks.len() {
+                0 if ledger.head.dropped.number == 0 => (Worth::Never, "nothing".into()),
+                0 => (Worth::WhileDeclared, "the position".into()),
+                count => (Worth::Always, format!("{count} message(s)")),
+            };
+            add(
+                field,
+                worth,
+                format!("{what} of the outbox `{field}`"),
+                facts,
+            );
+        }
+        if let Some(inbox) = &self.fields.inbox {
+            for ((group, outbox), progress) in &inbox.of(state).links {
+                let what = format!("the inbox's position for `{outbox}` of `{group}`");
                 add(
-                    format!("{count} message(s) of the outbox `{}`", ledger.head.name),
-                    facts,
+                    inbox.label.name,
+                    Worth::Always,
+                    what,
+                    format!("{progress:?}"),
                 );
             }
         }
-        for ((group, outbox), it) in self.fields.inbox.iter().flat_map(|it| &it.of(state).links) {
-            add(
-                format!("the inbox's position for `{outbox}` of `{group}`"),
-                format!("{it:?}"),
-            );
-        }
         for table in &self.fields.tables {
-            if let count @ 1.. = table.of(state).keys() {
+            if let (field, count @ 1..) = (table.label.name, table.of(state).keys()) {
                 add(
-                    format!("{count} key(s) of `{}`", table.label.name),
+                    field,
+                    Worth::Always,
+                    format!("{count} key(s) of `{field}`"),
                     count.to_string(),
                 );
             }
@@ -199,7 +222,7 @@ impl Layer for Hooks {
     }
 
     fn tasks(&'static self) -> Box<dyn Any> {
-        (self.tasks)(&self.fields)
+        Box::new(plan(&self.fields))
     }
 }
 

@@ -47,6 +47,8 @@ pub(super) enum Order {
 pub(super) enum Change {
     /// Notes the receiving group and the charter.
     Address(String),
+    /// Accepts the change to this receiver.
+    Confirm(String),
     /// Drops the messages that the receiver has applied.
     Drop(Position),
     /// Removes messages whose effects have run or are skipped.

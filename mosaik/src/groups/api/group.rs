@@ -15,9 +15,10 @@ use crate::{
             status::GroupExplanation,
         },
         leader::permit::Permit,
-        machine::{Local, StateMachine},
+        machine::{Local, StateMachine, layer::Look},
         member::driver::Stop,
         remote::Dialer,
+        schema::Runs,
         supervisor::{explanation, node::JoinedGroup},
     },
     id::{GroupId, PeerId},
@@ -169,6 +170,13 @@ impl<M> Group<M> {
             local: self.local.clone(),
             permit,
         }
+    }
+
+    pub(super) fn erased_state(&self, of: Runs) -> Arc<Look>
+    where
+        M: Send + Sync + 'static,
+    {
+        self.local.erased(of)
     }
 
     pub(crate) fn joined(&self) -> &JoinedGroup {

@@ -13,6 +13,7 @@ use futures::{FutureExt as _, future::BoxFuture};
 use super::{
     follow::{Emits, Follower},
     group::Group,
+    layer_task::Scheduled,
     transfer,
 };
 use crate::groups::{
@@ -190,28 +191,26 @@ impl<M: Leadable> LeadTask<M> {
 }
 
 impl<M: Application> LeadTask<M> {
-    /// Declares a task of a layer. Its handle is confined to the turn, as a [`Lead`] is.
-    pub(crate) fn of_layer(
-        name: &'static str,
-        needs: Vec<(TypeId, &'static str)>,
-        body: impl Fn(Group<M>, Hold, Resources) -> Running + Send + Sync + 'static,
-    ) -> Self {
-        let body = Box::new(move |group: &Group<M>, hold: Hold, resources| {
-            body(group.under(hold.grant.permit.clone()), hold, resources)
-        });
-        Self { name, needs, body }
+    fn of_layer(scheduled: Scheduled) -> Self {
+        Self {
+            name: scheduled.task.name,
+            needs: scheduled.task.needs.clone(),
+            body: Box::new(move |group, hold, resources| {
+                scheduled.run(
+                    &group.without_state(),
+                    hold,
+                    resources,
+                    group.erased_state(scheduled.runs),
+                )
+            }),
+        }
     }
 
     /// Returns the tasks that `M` declares. Fails if one of them lacks a resource.
     pub(super) fn all(resources: &Resources) -> Result<Vec<Self>, Refusal> {
-        let lists = [
-            Some(M::declared_lead_tasks()),
-            M::layer_of_state().map(|it| it.tasks()),
-        ];
-        let lists = lists
-            .into_iter()
-            .filter_map(|it| it?.downcast::<Vec<Self>>().ok());
-        let tasks: Vec<Self> = lists.flat_map(|it| *it).collect();
+        let tasks = M::declared_lead_tasks().downcast::<Vec<Self>>();
+        let mut tasks = tasks.map_or_else(|_| Vec::new(), |tasks| *tasks);
+        tasks.extend(Scheduled::all::<M>().into_iter().map(Self::of_layer));
         for Self { name, needs, .. } in &tasks {
             if let Some((_, missing)) = needs.iter().find(|(id, _)| !resources.has(*id)) {
                 return Err(Refusal::BadOptions(format!(

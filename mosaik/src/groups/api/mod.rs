@@ -10,5 +10,6 @@ pub(crate) mod follow;
 pub(crate) mod group;
 pub(crate) mod group_client;
 pub(crate) mod handle;
+pub(crate) mod layer_task;
 pub(crate) mod lead;
 mod transfer;

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use super::layer::Look;
 use crate::{
     groups::schema::{Runs, Selector},
     rt::lock,
@@ -15,17 +16,24 @@ pub(super) struct Converted<M>(Mutex<Cache<M>>);
 
 struct Cache<M> {
     schemas: Arc<Selector>,
+    source: Arc<Look>,
     convert: Convert<M>,
     copy: Option<Arc<M>>,
 }
 
 impl<M> Converted<M> {
-    pub(super) fn new(schemas: Arc<Selector>, convert: Convert<M>) -> Self {
+    pub(super) fn new(schemas: Arc<Selector>, source: Arc<Look>, convert: Convert<M>) -> Self {
         Self(Mutex::new(Cache {
             schemas,
+            source,
             convert,
             copy: None,
         }))
+    }
+
+    /// Read access to the previous state itself.
+    pub(super) fn source(&self) -> Arc<Look> {
+        lock(&self.0).source.clone()
     }
 
     /// Returns `None` if the current type runs, and `Some(None)` if the state cannot be read now.

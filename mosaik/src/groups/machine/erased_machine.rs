@@ -13,7 +13,7 @@ use super::{
     emitter::Emitter,
     entry::{MAX_CALLS_OUTPUT, MAX_COMMANDS},
     interface::number,
-    layer::{AnyState, Layer, LayerCommand},
+    layer::{AnyState, Layer, LayerCommand, Look},
     timers::{Fired, Firing, TimerStatus},
 };
 use crate::{
@@ -25,7 +25,7 @@ use crate::{
             group_time::Source,
             timers::{AnyKey, Timers},
         },
-        schema::{SchemaState, SchemaTag, Switch},
+        schema::{Runs, SchemaState, SchemaTag, Switch},
     },
     rt,
     schema::{Losses, Transcoder},
@@ -414,6 +414,17 @@ impl<M> Local<M> {
         }
         let slot = self.shared.read();
         (!slot.torn).then(|| read(&slot.state))
+    }
+
+    /// Read access to the state of the current or the previous type, which never converts.
+    pub(crate) fn erased(&self, of: Runs) -> Arc<Look>
+    where
+        M: Send + Sync + 'static,
+    {
+        match (&self.converted, self.shared.clone()) {
+            (Some(converted), _) if of == Runs::Previous => converted.source(),
+            (_, shared) => Arc::new(move |look| shared.look(look)),
+        }
     }
 
     fn converted(&self) -> Option<Option<Arc<M>>> {

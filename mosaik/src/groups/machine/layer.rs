@@ -38,12 +38,35 @@ pub trait Layer: Send + Sync {
     /// Whether the leader must refuse these commands for now, because the state has no room for them.
     fn lacks_room(&self, state: &dyn Any, settings: &Settings, commands: &[u8]) -> bool;
 
-    /// Lists the contents that a conversion from a `previous` type must keep, each in words and as a digest.
-    fn contents(&self, state: &dyn Any) -> Vec<(String, [u8; 32])>;
+    /// Lists the contents that a conversion from a `previous` type must keep.
+    fn contents(&self, state: &dyn Any) -> Vec<Content>;
 
-    /// The leader tasks for one member, as a `Vec<LeadTask<M>>`. That type belongs to a higher folder.
+    /// The leader tasks for one member, as a `Vec<LayerTask>`. That type belongs to a higher folder.
     fn tasks(&'static self) -> Box<dyn Any>;
 }
+
+/// A part of a state that belongs to a layer.
+#[derive(Debug)]
+pub struct Content {
+    pub(crate) field: &'static str,
+    /// The part in words.
+    pub(crate) what: String,
+    /// The same before and after a conversion that keeps the part.
+    pub(crate) facts: String,
+    pub(crate) worth: Worth,
+}
+
+/// When a conversion must keep a [`Content`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Worth {
+    Never,
+    /// If the new type has a field of the same name.
+    WhileDeclared,
+    Always,
+}
+
+/// Calls a closure with the local state, unless that state is being restored.
+pub(crate) type Look = dyn Fn(&mut dyn FnMut(&dyn Any)) + Send + Sync;
 
 /// A locked state without its type.
 pub(crate) trait AnyState {

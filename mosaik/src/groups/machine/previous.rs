@@ -6,14 +6,19 @@ use super::{
     Application, Interface,
     converted::Converted,
     erased_machine::{Encode, ErasedMachine, Machine, guarded},
+    layer::{Content, Layer, Worth},
 };
-use crate::{groups::schema::Selector, wire::Rules};
+use crate::{
+    groups::schema::{Runs, Selector},
+    wire::Rules,
+};
 
 /// The type that `#[mosaik::group(previous = …)]` names.
 #[derive(Debug)]
 pub struct Previous<M> {
     pub(super) type_id: TypeId,
     pub(super) interface: fn() -> Interface,
+    pub(crate) layer: fn() -> Option<&'static dyn Layer>,
     pub(super) start: Start<M>,
 }
 
@@ -26,16 +31,18 @@ impl<M: Application> Previous<M> {
         Self {
             type_id: TypeId::of::<Old>(),
             interface: Old::interface,
+            layer: Old::layer_of_state,
             start: |[old_rules, rules], schemas| {
                 let old = ErasedMachine::<Old>::with(old_rules);
                 let local = old.local();
+                let source = local.erased(Runs::Current);
                 let convert = move || {
                     guarded(|| local.read(Old::clone).map(Old::into)).unwrap_or_else(|why| {
                         tracing::error!(why, "converting the previous state panicked");
                         None
                     })
                 };
-                let converted = Arc::new(Converted::new(schemas, Box::new(convert)));
+                let converted = Arc::new(Converted::new(schemas, source, Box::new(convert)));
                 (
                     Arc::new(Pair {
                         old,
@@ -86,16 +93,28 @@ impl<Old: Application + Clone + Into<New>, New: Application> PreviousState for P
     }
 }
 
-fn contents<M: Application>(state: &M) -> Vec<(String, [u8; 32])> {
+fn contents<M: Application>(state: &M) -> Vec<Content> {
     M::layer_of_state().map_or_else(Vec::new, |layer| layer.contents(state))
 }
 
-fn check_kept(old: &[(String, [u8; 32])], mut new: Vec<(String, [u8; 32])>) -> Result<(), String> {
-    for (what, digest) in old {
-        let at = new.iter().position(|(_, kept)| kept == digest);
-        new.remove(at.ok_or_else(|| {
-            format!("`From` would drop {what}; move that field into the new state")
-        })?);
+fn check_kept(old: &[Content], mut new: Vec<Content>) -> Result<(), String> {
+    for Content {
+        field,
+        what,
+        facts,
+        worth,
+    } in old
+    {
+        let is_declared = new.iter().any(|it| it.field == *field);
+        match new.iter().position(|it| it.facts == *facts) {
+            Some(at) => drop(new.remove(at)),
+            None if *worth == Worth::Always || (*worth == Worth::WhileDeclared && is_declared) => {
+                return Err(format!(
+                    "`From` would drop {what}; move that field into the new state"
+                ));
+            }
+            None => {}
+        }
     }
     Ok(())
 }

@@ -158,6 +158,7 @@ pub(super) struct Once<M, A, K, V> {
     pub(super) setting: Setting,
     pub(super) id: SettingId,
     pub(super) table: usize,
+    pub(super) warning: std::sync::Once,
     pub(super) key: fn(&A) -> K,
     pub(super) run: fn(&mut M, &Ctx, A) -> V,
 }
@@ -179,6 +180,12 @@ impl<M: 'static, A: Value, K: Ord + Clone + 'static, V: Value> Command for Once<
         let (arguments, rest) = Unknown::arguments::<A>(arguments)?;
         let run: LayerCommand = Box::new(move |state, ctx, reply| {
             let Some(window) = self.window(fields, ctx.settings(), ctx.now_millis()) else {
+                self.warning.call_once(|| {
+                    tracing::warn!(
+                        once = self.setting.names[0],
+                        "a command runs without its `once` until the switch"
+                    )
+                });
                 return reply.put(&(self.run)(cast_mut(state), ctx, arguments));
             };
             let (key, table) = ((self.key)(&arguments), &fields.tables[self.table]);

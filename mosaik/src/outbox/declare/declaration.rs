@@ -12,7 +12,7 @@ use super::{
 use crate::{
     compact::VecMap,
     groups::{
-        Application, Ctx, GroupError, LeadTask, append_arguments, decode_all,
+        Application, Ctx, GroupError, append_arguments, decode_all,
         layer::{Caller, Layer, Setting},
         number,
     },
@@ -26,7 +26,6 @@ use crate::{
             queue::{Outbox, Queue},
             seen::{Seen, Table},
         },
-        tasks::plan::{Task, plan},
     },
 };
 
@@ -98,7 +97,6 @@ impl<M: Application> Declaration<M> {
             fields: all.fields,
             commands: all.commands,
             skip: |bytes| Some(M::decode(bytes).ok()?.1),
-            tasks: |fields| Box::new(Vec::from_iter(plan(fields).into_iter().map(lead_task::<M>))),
         })
     }
 }
@@ -227,6 +225,7 @@ impl<M: 'static> Declaration<M> {
             name,
             Once {
                 id: setting.id(),
+                warning: std::sync::Once::new(),
                 setting,
                 table,
                 key,
@@ -263,17 +262,4 @@ impl<M> fmt::Debug for Declaration<M> {
 
 fn submit(caller: Caller, command: Result<Vec<u8>, GroupError>) -> Delivery {
     async move { caller.run(1, command?.into(), decode_all).await }.boxed()
-}
-
-fn lead_task<M: Application>(task: Task) -> LeadTask<M> {
-    LeadTask::of_layer(task.name(), task.needs(), move |group, hold, resources| {
-        task.start(
-            group.without_state(),
-            hold,
-            resources,
-            Box::new(move |look| {
-                group.local(|state| look(state));
-            }),
-        )
-    })
 }

@@ -174,7 +174,14 @@ impl Operator {
                 &format!("can resume only at a message from {least} to {most}"),
             )
         })?;
-        self.relocate(group, &view, at, to).await
+        self.relocate(group, &view, at, to).await?;
+        match head.former.and(view.to) {
+            Some(to) => {
+                self.order(group, Order::Outbox(view.name, Change::Confirm(to)))
+                    .await
+            }
+            None => Ok(()),
+        }
     }
 
     /// Releases the holds that a group has imported with a backup. Call this once all groups of that backup are restored.
@@ -246,7 +253,7 @@ impl Operator {
             let (now, own) = self.position(group, &view.name, at.number).await?;
             // A busy link drops messages between the two queries, which also proves that the link works.
             let has_moved = now.dropped.number > head.dropped.number;
-            view.condition = match own == Some(at) || has_moved {
+            view.condition = match now.former.is_none() && (own == Some(at) || has_moved) {
                 true => condition(group, &now, receipt),
                 false => waiting(&now, at),
             };

@@ -28,12 +28,16 @@ pub(crate) struct Head {
     pub(crate) name: String,
     /// The receiving group, from the first delivery.
     pub(crate) receiver: String,
+    /// The earlier receiver, until an operator has confirmed the change. That group may have applied queued messages.
+    pub(crate) former: Option<String>,
     /// The last message that was dropped because the receiver had applied it.
     pub(crate) dropped: Position,
     pub(crate) last: Position,
     /// The number of messages from before the last import or recovery.
     pub(crate) inherited: u64,
-    /// The charter in which `inherited` was set.
+    /// Whether no message was dropped since then. A further import or recovery then leaves `inherited` alone.
+    pub(crate) is_unproven: bool,
+    /// The latest known charter.
     pub(crate) charter: u128,
     pub(crate) is_imported: bool,
     pub(crate) holds: Vec<Lease>,
@@ -107,14 +111,31 @@ impl Head {
     /// Notes the running charter, which is new after a recovery.
     pub(crate) fn enter(&mut self, charter: [u8; 16]) {
         if !self.is_in(charter) {
-            (self.charter, self.inherited) = (u128::from_be_bytes(charter), self.last.number);
+            self.charter = u128::from_be_bytes(charter);
+            self.inherit();
         }
     }
 
     pub(crate) fn imported(&mut self, charter: [u8; 16]) {
         self.enter(charter);
-        (self.inherited, self.is_imported) = (self.last.number, true);
+        self.inherit();
+        self.is_imported = true;
         self.is_restoring |= !std::mem::take(&mut self.holds).is_empty();
+    }
+
+    fn inherit(&mut self) {
+        if !self.is_unproven {
+            (self.inherited, self.is_unproven) = (self.last.number, self.last.number > 0);
+        }
+    }
+
+    pub(crate) fn address(&mut self, receiver: String) {
+        let before = std::mem::replace(&mut self.receiver, receiver);
+        self.former = self
+            .former
+            .take()
+            .or(Some(before))
+            .filter(|it| !it.is_empty() && *it != self.receiver);
     }
 
     /// A held outbox delivers nothing and drops nothing.
@@ -138,6 +159,11 @@ impl Head {
     /// Says why a receiver's position does not fit.
     pub(crate) fn misfit(&self, receiver: Position) -> String {
         let Self { dropped, last, .. } = self;
+        if let Some(former) = &self.former {
+            return format!(
+                "its receiver has changed from `{former}`, which has at least the messages up to {dropped}"
+            );
+        }
         match receiver.number < dropped.number {
             true => format!(
                 "the receiver has gone back to message {receiver}, and the sender has dropped all up to {dropped}"

@@ -37,6 +37,11 @@ fn restored_sender_does_not_take_old_numbers_for_its_own() {
     assert_eq!(restored.applied(backup.head.last), Some(2));
     assert_eq!(restored.applied(lost.head.last), None);
     assert_eq!(restored.head.inherited, 2);
+    assert_eq!(
+        grown(restored, 3, 1).head.inherited,
+        2,
+        "after a further recovery"
+    );
 }
 
 #[test]
@@ -77,4 +82,13 @@ fn reused_key_outlives_its_first_entry() {
     seen.insert(99, "second", 11);
     seen.expire(at(11));
     assert_eq!((seen.recall(&99, at(21)), seen.len()), (Some(&"second"), 1));
+}
+
+#[test]
+fn changed_receiver_is_doubted_until_the_first_returns() {
+    let mut head = Ledger::default().head;
+    for (receiver, former) in [("a", None), ("b", Some("a")), ("c", Some("a")), ("a", None)] {
+        head.address(receiver.into());
+        assert_eq!(head.former.as_deref(), former, "{receiver}");
+    }
 }

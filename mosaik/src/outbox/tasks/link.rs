@@ -108,6 +108,10 @@ impl Link<'_> {
             GroupError::Unsupported(it) if it.command == RECEIPT => {
                 "the receiver's program has no inbox".into()
             }
+            GroupError::Unsupported(it) if it.schema.is_none() => format!(
+                "the receiver takes `{}` only once all its voters have that command, and it has switched to their types; see `mosaik group show`",
+                it.command
+            ),
             GroupError::Panicked { .. } | GroupError::QueryPanicked(_) => {
                 "the receiver panics".into()
             }
@@ -147,7 +151,7 @@ impl Link<'_> {
     }
 
     /// Tells operators where the messages go, and which messages precede a recovery.
-    async fn address(&self) -> Result<(), GroupError> {
+    async fn address(&self) -> Result<(), Stop> {
         let (charter, to) = (
             self.outbox.turn.group.caller().charter(),
             self.client.name(),
@@ -156,7 +160,11 @@ impl Link<'_> {
         if head.receiver != to || charter.is_some_and(|it| !head.is_in(*it.as_bytes())) {
             self.outbox.change(Change::Address(to.into())).await?;
         }
-        Ok(())
+        let head = self.outbox.read(|it| it.ledger().head.clone()).await;
+        match head.former {
+            Some(_) => Err(Stop::Troubled(Trouble::Waiting(head.misfit(head.dropped)))),
+            None => Ok(()),
+        }
     }
 
     async fn keep_delivering(

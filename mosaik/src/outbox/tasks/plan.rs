@@ -1,84 +1,56 @@
 //! Lists and starts the tasks of one member.
 
-use futures::future::BoxFuture;
+use futures::FutureExt as _;
 
 use super::{
     effects::Effects,
     link::Link,
-    turn::{Board, Look, Trouble, Turn},
+    turn::{Board, Turn},
     upkeep,
 };
 use crate::{
-    groups::{Group, Resources, turns::Hold},
-    outbox::fields::{Fields, Needs, Target},
+    groups::{layer::LayerTask, turns::Hold},
+    outbox::fields::{Fields, Target},
 };
 
-#[derive(Clone)]
-pub(in crate::outbox) struct Task {
-    fields: &'static Fields,
-    board: Board,
-    /// The index of the task's outbox. `None` for the upkeep.
-    outbox: Option<usize>,
-}
-
-pub(in crate::outbox) fn plan(fields: &'static Fields) -> Vec<Task> {
+pub(in crate::outbox) fn plan(fields: &'static Fields) -> Vec<LayerTask> {
     let count = fields.outboxes.len();
-    let board = Board::new(vec![None::<Trouble>; count]);
-    let task = |outbox| Task {
-        fields,
-        board: board.clone(),
-        outbox,
+    let board = Board::new(vec![None; count]);
+    let task = |at| {
+        let (outbox, board) = (fields.outboxes.get::<usize>(at), board.clone());
+        LayerTask {
+            name: outbox.map_or("outbox.upkeep", |it| it.field.label.name),
+            needs: match outbox.map(|it| &it.target) {
+                Some(Target::Effect(effect)) => effect.needs.clone(),
+                _ => Vec::new(),
+            },
+            body: Box::new(move |group, hold, resources, look| {
+                let (board, control) = (board.clone(), Hold::control(&hold));
+                run(
+                    Turn {
+                        fields,
+                        board,
+                        group,
+                        control,
+                        resources,
+                        look,
+                    },
+                    at,
+                )
+                .boxed()
+            }),
+        }
     };
-    (0..count).map(Some).chain([None]).map(task).collect()
+    (0..=count).map(task).collect()
 }
 
-impl Task {
-    pub(in crate::outbox) fn name(&self) -> &'static str {
-        self.outbox.map_or("outbox.upkeep", |at| {
-            self.fields.outboxes[at].field.label.name
-        })
-    }
-
-    pub(in crate::outbox) fn needs(&self) -> Needs {
-        match self.outbox.map(|at| &self.fields.outboxes[at].target) {
-            Some(Target::Effect(effect)) => effect.needs.clone(),
-            _ => Needs::new(),
-        }
-    }
-
-    pub(in crate::outbox) fn start(
-        &self,
-        group: Group<()>,
-        hold: Hold,
-        resources: Resources,
-        look: Box<Look>,
-    ) -> BoxFuture<'static, anyhow::Result<()>> {
-        let Self {
-            fields,
-            board,
-            outbox,
-        } = self.clone();
-        let turn = Turn {
-            fields,
-            board,
-            group,
-            control: Hold::control(&hold),
-            resources,
-            look,
-        };
-        // A message that panics while it is copied or encoded does so on each node.
-        turn.control.excuse_failure();
-        Box::pin(async move {
-            let Some(at) = outbox else {
-                upkeep::run(&turn).await;
-                return Ok(());
-            };
-            let outbox = turn.outbox(at).await;
-            match &fields.outboxes[at].target {
-                Target::Group(receiver) => Link::run(&outbox, receiver).await,
-                Target::Effect(effect) => Effects::new(&outbox, effect).run().await,
-            }
-            Ok(())
-        })
+/// Runs the task of the outbox at an index. The index after the last outbox is the upkeep's.
+async fn run(turn: Turn, at: usize) {
+    // A message that panics while it is copied or encoded does so on each node.
+    turn.control.excuse_failure();
+    match turn.fields.outboxes.get(at).map(|it| &it.target) {
+        Some(Target::Group(receiver)) => Link::run(&turn.outbox(at).await, receiver).await,
+        Some(Target::Effect(effect)) => Effects::new(&turn.outbox(at).await, effect).run().await,
+        None => upkeep::run(&turn).await,
     }
 }

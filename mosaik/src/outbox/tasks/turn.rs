@@ -1,11 +1,11 @@
 //! A task's access to its own group during one turn as the leader.
 
-use std::{any::Any, time::Duration};
+use std::{any::Any, sync::Arc, time::Duration};
 
 use tracing::{info, warn};
 
 use crate::{
-    groups::{Group, GroupError, Resources, TaskControl, number},
+    groups::{Group, GroupError, Resources, TaskControl, layer::Look, number},
     outbox::{
         fields::Fields,
         message::{Change, ORDER, Order},
@@ -19,9 +19,6 @@ use crate::{
 pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
 /// The polling interval while a panicked command is being undone.
 const RESTORING: Duration = Duration::from_millis(10);
-
-/// Calls a closure with the local state, unless that state is being restored.
-pub(super) type Look = dyn Fn(&mut dyn FnMut(&dyn Any)) + Send + Sync;
 
 /// The trouble of each outbox, which its task posts for the upkeep.
 pub(super) type Board = watch::Sender<Vec<Option<Trouble>>>;
@@ -70,7 +67,7 @@ pub(super) struct Turn {
     pub(super) group: Group<()>,
     pub(super) control: TaskControl,
     pub(super) resources: Resources,
-    pub(super) look: Box<Look>,
+    pub(super) look: Arc<Look>,
 }
 
 impl Turn {

@@ -1,0 +1,93 @@
+//! Runs the leader tasks of a layer while their type applies the commands.
+//!
+//! Until a switch, that is the `previous` type. Its outboxes must drain even if the new type lacks them.
+
+use std::{
+    any::{Any, TypeId},
+    sync::Arc,
+};
+
+use futures::{FutureExt as _, future::BoxFuture};
+use tokio::sync::RwLock;
+
+use super::group::Group;
+use crate::groups::{
+    machine::{Application, layer::Look},
+    schema::Runs,
+    supervisor::{resources::Resources, turn::Hold},
+};
+
+type Body = dyn Fn(Group<()>, Hold, Resources, Arc<Look>) -> BoxFuture<'static, ()> + Send + Sync;
+
+/// A leader task of a layer. Its handle is confined to the turn.
+pub(crate) struct LayerTask {
+    pub(crate) name: &'static str,
+    pub(crate) needs: Vec<(TypeId, &'static str)>,
+    pub(crate) body: Box<Body>,
+}
+
+/// A task, and the type that it belongs to.
+pub(super) struct Scheduled {
+    pub(super) task: LayerTask,
+    pub(super) runs: Runs,
+    /// Each running task of the previous type holds a read guard, so the tasks of two types never overlap.
+    previous: Arc<RwLock<()>>,
+}
+
+impl Scheduled {
+    pub(super) fn all<M: Application>() -> Vec<Self> {
+        let previous = M::previous_type().and_then(|it| (it.layer)());
+        Self::of([previous, M::layer_of_state()].map(|layer| Some(layer?.tasks())))
+    }
+
+    fn of(lists: [Option<Box<dyn Any>>; 2]) -> Vec<Self> {
+        let (mut all, previous) = (Vec::new(), Arc::<RwLock<()>>::default());
+        for (runs, list) in [Runs::Previous, Runs::Current].into_iter().zip(lists) {
+            let tasks = list
+                .and_then(|it| it.downcast::<Vec<LayerTask>>().ok())
+                .unwrap_or_default();
+            all.extend(tasks.into_iter().map(|task| Self {
+                task,
+                runs,
+                previous: previous.clone(),
+            }));
+        }
+        all
+    }
+
+    pub(super) fn run(
+        &self,
+        group: &Group<()>,
+        hold: Hold,
+        resources: Resources,
+        look: Arc<Look>,
+    ) -> BoxFuture<'static, anyhow::Result<()>> {
+        let (runs, previous) = (self.runs, self.previous.clone());
+        let mut selection = group.joined().shared.program().schemas().watch();
+        let body = (self.task.body)(
+            group.under(hold.grant.permit.clone()),
+            hold,
+            resources,
+            look,
+        );
+        Box::pin(async move {
+            // The body's handle keeps the channel open.
+            let switched = selection
+                .wait_for(|it| it.runs != Ok(Runs::Previous))
+                .map(drop);
+            if runs == Runs::Current {
+                switched.await;
+                drop(previous.write().await);
+                body.await;
+            } else {
+                let _running = previous.read().await;
+                tokio::select! {
+                    biased;
+                    () = switched => {}
+                    () = body => {}
+                }
+            }
+            Ok(())
+        })
+    }
+}
