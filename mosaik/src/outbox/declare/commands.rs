@@ -26,8 +26,13 @@ use crate::{
 };
 
 /// A value in a command.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be sent to other nodes",
+    label = "this type, or a type in it, lacks `Serialize`, `Deserialize` or `Send`"
+)]
 pub trait Value: Serialize + DeserializeOwned + Send + 'static {}
 
+#[diagnostic::do_not_recommend]
 impl<T: Serialize + DeserializeOwned + Send + 'static> Value for T {}
 
 /// A state with an inbox.
@@ -40,7 +45,7 @@ pub trait HasInbox {}
 
 /// A state whose delivery command with the number `COMMAND` takes messages of type `T`.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` has no `#[command(inbox)]` of this name that takes `{T}`",
+    message = "`{Self}` has no `#[command(inbox)]` of this name",
     label = "cannot receive the messages of this outbox"
 )]
 pub trait Receives<T, const COMMAND: u64>: Application + DeclaredGroup {}
