@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use mosaik::{
-    groups::{Followed, Lead},
+    outbox::{EffectKey, Outbox},
     *,
 };
 
@@ -19,13 +19,12 @@ struct Lot {
 /// Lots, each with its highest bid.
 type Sold = Vec<(u64, u64)>;
 
-#[mosaik::stream(name = "sales", online_when = 0)]
-struct Block(Sold);
-
-#[mosaik::group(name = "auction", founders = 3, event = Sold, join = tag("auctioneer"))]
+#[mosaik::group(name = "auction", founders = 3, join = tag("auctioneer"))]
 #[derive(Default)]
 struct Auction {
     lots: BTreeMap<u64, Lot>,
+    #[outbox(run = record)]
+    sales: Outbox<Sold>,
 }
 
 #[mosaik::group]
@@ -52,22 +51,15 @@ impl Auction {
     #[timer(every = "1s")]
     fn seal(&mut self, ctx: &Ctx) {
         let closed = self.lots.extract_if(.., |_, lot| lot.is_closed);
-        ctx.emit(Sold::from_iter(closed.map(|(id, lot)| (id, lot.cents))));
+        let sold = closed.map(|(id, lot)| (id, lot.cents)).collect();
+        self.sales.send(ctx, sold);
     }
+}
 
-    /// A live feed, which may miss a block when the lead moves. `order_flow` shows a feed without gaps.
-    #[lead]
-    async fn publish(lead: Lead<Self>) -> anyhow::Result<()> {
-        let blocks = lead.producer::<Block>();
-        let mut sealed = Lead::follow_turn(&lead);
-        while let Followed::Events { events, .. } = sealed.recv().await? {
-            for sold in events {
-                blocks.send(Block(sold.clone())).await?;
-                println!("sold {sold:?}");
-            }
-        }
-        anyhow::bail!("the feed has fallen behind")
-    }
+/// Stands in for a database. After a crash, the next leader may repeat a call with the same key.
+async fn record(key: EffectKey, sold: Sold) -> anyhow::Result<()> {
+    println!("sold {sold:?} with key {key}");
+    Ok(())
 }
 
 #[tokio::main]

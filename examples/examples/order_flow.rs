@@ -9,14 +9,15 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, bail};
 use mosaik::{
     groups::{Followed, Lead},
+    outbox::{EffectKey, Inbox, Outbox},
     *,
 };
 
 /// The sequencer keeps at most this many blocks for the archive, and this many orders for a block.
 const BACKLOG: usize = 1024;
 
-#[mosaik::stream(name = "blocks", history = 1024)]
-#[derive(Debug, Default, PartialEq)]
+#[mosaik::stream(name = "blocks", online_when = 0)]
+#[derive(Debug, Default)]
 struct Block {
     height: usize,
     parent: u64,
@@ -46,8 +47,8 @@ impl Simulator {
 #[derive(Default)]
 struct Sequencer {
     open: Block,
-    /// A sealed block stays here until it is archived, so it outlives the leader that sealed it.
-    sealed: Vec<Block>,
+    #[outbox(to = Archive::append)]
+    sealed: Outbox<Block>,
 }
 
 #[mosaik::group]
@@ -66,34 +67,20 @@ impl Sequencer {
         if !self.open.orders.is_empty() && self.sealed.len() < BACKLOG {
             let block = std::mem::take(&mut self.open);
             (self.open.height, self.open.parent) = (block.height + 1, block.hash());
-            self.sealed.push(block.clone());
+            self.sealed.send(ctx, block.clone());
             ctx.emit(block);
         }
     }
 
-    #[query]
-    fn sealed(&self) -> Vec<Block> {
-        self.sealed.clone()
-    }
-
-    #[command]
-    fn archived(&mut self, height: usize) {
-        self.sealed.retain(|block| block.height > height);
-    }
-
-    /// Begins with the blocks that the last leader may not have published.
+    /// A live feed for spectators, which may miss a block when the lead moves.
     #[lead]
     async fn publish(lead: Lead<Self>) -> Result<()> {
         println!("sequencing with token {}", lead.token());
-        let (mut blocks, cursor) = lead.with_cursor(lead.sealed()).await?;
-        let (feed, mut later) = (lead.producer::<Block>(), lead.follow_from(cursor));
-        loop {
-            feed.send_all(futures::stream::iter(blocks)).await?;
-            blocks = match later.recv().await? {
-                Followed::Events { events, .. } => events,
-                Followed::Reset(_) => bail!("the feed has fallen behind"),
-            };
+        let (feed, mut sealed) = (lead.producer::<Block>(), Lead::follow_turn(&lead));
+        while let Followed::Events { events, .. } = sealed.recv().await? {
+            feed.send_all(futures::stream::iter(events)).await?;
         }
+        bail!("the feed has fallen behind")
     }
 }
 
@@ -101,39 +88,25 @@ impl Sequencer {
 #[derive(Default)]
 struct Archive {
     chain: Vec<Block>,
+    #[inbox]
+    inbox: Inbox,
+    #[outbox(run = report)]
+    reports: Outbox<Block>,
 }
 
 #[mosaik::group]
 impl Archive {
-    /// Accepts the next block of the chain, or a repetition.
-    #[command]
-    fn append(&mut self, block: Block) -> Result<(), String> {
-        let next = (self.chain.len(), self.chain.last().map_or(0, Block::hash));
-        if (block.height, block.parent) == next {
-            self.chain.push(block);
-        } else if self.chain.get(block.height) != Some(&block) {
-            return Err(format!("block {} does not fit the chain", block.height));
-        }
-        Ok(())
+    /// Gets each block exactly once, in order.
+    #[command(inbox)]
+    fn append(&mut self, ctx: &Ctx, block: Block) {
+        self.chain.push(block.clone());
+        self.reports.send(ctx, block);
     }
+}
 
-    /// Catches up, and then reads the feed. After a gap, the task fails and so catches up again.
-    #[lead]
-    async fn record(lead: Lead<Self>) -> Result<()> {
-        let sequencer = Sequencer::connect(&lead.network());
-        sequencer.when().online().await;
-        let mut feed = Block::consumer(&lead.network());
-        let mut blocks = sequencer.sealed().await?;
-        loop {
-            for block in blocks {
-                let appended = lead.append(block.clone()).await?;
-                appended.map_err(|why| anyhow!(why))?;
-                println!("archived {block:?}");
-                sequencer.archived(block.height).await?;
-            }
-            blocks = vec![feed.recv().await?];
-        }
-    }
+async fn report(_key: EffectKey, block: Block) -> Result<()> {
+    println!("archived {block:?}");
+    Ok(())
 }
 
 /// Makes up twenty orders a second, and submits those that would succeed.

@@ -91,6 +91,7 @@ impl Processes {
 
     /// Waits until five blocks after the last placed order are archived.
     fn archive_more(&mut self) {
+        self.lines.extend(self.receiver.try_iter());
         let height = self.printed("placed").map(|it| it.0[1]).max().unwrap();
         self.wait("archived", |block, _| block[0] >= height + 5);
     }
@@ -103,7 +104,7 @@ struct Block {
     orders: Vec<u64>,
 }
 
-/// Returns the first three blocks of the feed, each as its height, its parent and its orders.
+/// Returns the next three blocks of the feed, each as its height, its parent and its orders.
 #[tokio::main]
 async fn read_feed(network: &str) -> Vec<Vec<u64>> {
     let builder = Network::builder(network).offline();
@@ -126,11 +127,10 @@ fn order_flow_keeps_one_chain_when_leaders_are_killed() {
     let mut flow = Processes::new("order_flow");
     (0..3).for_each(|at| flow.start(at, "sequencer,simulator"));
     flow.start(3, "gateway");
-    // The feed has no consumer yet, so the leader dies with blocks that are sealed and not published.
+    // There is no archive yet, so the leader dies with blocks in its outbox.
     flow.wait("placed", |order, _| order[1] >= 3);
     let killed = flow.kill_latest("sequencing");
     let published = read_feed(&flow.network);
-    assert_eq!(published[0][0], 0, "the next leader has skipped blocks");
 
     flow.start(killed, "sequencer,simulator");
     (4..7).for_each(|at| flow.start(at, "archive"));
@@ -141,8 +141,8 @@ fn order_flow_keeps_one_chain_when_leaders_are_killed() {
     flow.archive_more();
 
     // A fork would leave two blocks of one height in the set.
-    let archived = flow.printed("archived").map(|it| it.0);
-    let chain: BTreeSet<_> = archived.chain(published).collect();
+    let chain: BTreeSet<_> = flow.printed("archived").map(|it| it.0).collect();
+    assert!(published.iter().all(|block| chain.contains(block)));
     let (mut hash, mut heights) = (0, BTreeMap::new());
     for (height, block) in (0..).zip(&chain) {
         assert_eq!(block[..2], [height, hash], "{chain:?}");
