@@ -80,6 +80,10 @@ mod book {
     mod backup {}
     #[doc = include_str!("../../book/src/timers.md")]
     mod timers {}
+    #[doc = include_str!("../../book/src/outboxes.md")]
+    mod outboxes {}
+    #[doc = include_str!("../../book/src/once.md")]
+    mod once {}
     #[doc = include_str!("../../book/src/discovery.md")]
     mod discovery {}
     #[doc = include_str!("../../book/src/command-line.md")]
