@@ -16,6 +16,7 @@ mod idle;
 mod leave;
 mod memory;
 mod openraft;
+mod outboxes;
 mod reads;
 mod restart;
 mod start;
@@ -32,7 +33,7 @@ use crate::{
 /// The subject's name on the command line.
 pub(crate) const SUBJECT: &str = "groups";
 
-const SECTIONS: [Section; 12] = [
+const SECTIONS: [Section; 13] = [
     Section {
         name: "start",
         run: |plan| start::run(plan).boxed(),
@@ -80,6 +81,10 @@ const SECTIONS: [Section; 12] = [
     Section {
         name: "timers",
         run: |plan| timers::run(plan).boxed(),
+    },
+    Section {
+        name: "outboxes",
+        run: |plan| outboxes::run(plan).boxed(),
     },
 ];
 
