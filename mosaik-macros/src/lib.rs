@@ -181,6 +181,30 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// A state has one such block, which must use the state's real name, not an alias. The generated
 /// types below must be in scope under the same path as the state.
 ///
+/// # Outboxes and keys
+///
+/// These attributes go on named fields of a struct without generic parameters. `mosaik::outbox` has the types and an example.
+///
+/// | attribute | type | meaning |
+/// |---|---|---|
+/// | `#[outbox(to = Group::command)]` | `Outbox<T>` | that group applies each message exactly once, in order |
+/// | `#[outbox(run = function)]` | `Outbox<T>` | the leader calls an `async fn(EffectKey, T, &Resource, …) -> Result<_, _>` for each message, at least once |
+/// | `#[inbox]` | `Inbox` | lets the group receive messages from any number of outboxes |
+/// | `#[remember("24h")]` | `Seen<K, V>` | keeps the answer `V` for each key `K` for this time |
+///
+/// | option | beside | default | meaning |
+/// |---|---|---|---|
+/// | `limit = N` | `to`, `run`, a time | 1,000,000 | the number of messages or keys at which commands fail with `Busy` |
+/// | `then = Self::method` | `run` | none | is applied exactly once, with an optional `&Ctx`, the message and the function's output |
+/// | `batch = N` | `run` | none | the function takes a `Vec<(EffectKey, T)>`; with `then`, it returns a `Vec` of outputs |
+/// | `concurrency = N` | `run` | 1 | the most calls at a time |
+/// | `timeout = "…"` | `run` | `"60s"` | the time after which a call is cancelled and retried |
+///
+/// `to` names a `#[command(inbox)]`, which takes one message and returns nothing.
+///
+/// A `#[command(once = field[key])]` does not run for a key that the `Seen` field has, and returns the first answer. The key
+/// is an expression of the borrowed arguments, such as `order.id` or `(customer, request)`.
+///
 /// # What it makes
 ///
 /// For a state called `Bank`:

@@ -26,14 +26,15 @@ impl Expansion<'_> {
         let (interface, decode) = (self.interface(), self.decode());
         let (run_timer, timer_handles) = (self.run_timer(), self.timer_handles());
         let (run, ask) = (self.run(), self.ask());
-        let (wrapped, markers) = self.wrapped().unzip();
+        let wrapped = self.wrapped();
+        let markers = self.methods.iter().filter_map(|it| self.marker(it));
         let declared = self.declared();
         let checks = self.hazards.iter().filter(|_| !self.is_generic);
         let checks = checks.map(|hazard| hazard.constant(&quote!(#state), private));
         quote! {
             #operation
             #timer_handles
-            #markers
+            #(#markers)*
             #(#checks)*
 
             #[automatically_derived]

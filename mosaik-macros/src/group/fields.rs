@@ -3,16 +3,19 @@
 use proc_macro2::{TokenStream, TokenTree};
 use quote::{ToTokens, quote, quote_spanned};
 use syn::{
-    Attribute, Ident, Item, LitStr, Meta, Path, Token, Type, ext::IdentExt as _,
+    Attribute, Generics, Ident, Item, LitStr, Meta, Path, Token, Type, ext::IdentExt as _,
     parse::ParseStream, parse_quote, spanned::Spanned as _,
 };
 
 use super::variable;
-use crate::common::{
-    arguments::{self, Names, value},
-    checks,
-    item::Declared,
-    literal,
+use crate::{
+    common::{
+        arguments::{self, Names, value},
+        checks,
+        item::Declared,
+        literal,
+    },
+    path::Runtime,
 };
 
 /// The default limit of an outbox's messages, and of a table's keys.
@@ -92,7 +95,9 @@ pub(super) fn take(
                     refuse(skip, "this field must be in each snapshot: remove `skip`")
                 }
                 _ if attribute.path().is_ident("inbox")
-                    && found.iter().any(|it| it.is("inbox")) =>
+                    && found
+                        .iter()
+                        .any(|it| it.is("inbox") && it.conditions.is_empty()) =>
                 {
                     errors.push(syn::Error::new_spanned(
                         attribute,
@@ -100,7 +105,7 @@ pub(super) fn take(
                     ));
                     continue;
                 }
-                _ => parse(&attribute),
+                _ => parse(&attribute, &item.ident),
             };
             if derives_serde && !serde.iter().any(|(name, _)| name == "default") {
                 field.attrs.push(parse_quote!(#[serde(default)]));
@@ -186,7 +191,7 @@ fn stored_names(ident: &Ident, serde: &[(Ident, Option<String>)]) -> Vec<String>
         .collect()
 }
 
-fn parse(attribute: &Attribute) -> syn::Result<Role> {
+fn parse(attribute: &Attribute, state: &Ident) -> syn::Result<Role> {
     let is = |name| attribute.path().is_ident(name);
     match &attribute.meta {
         Meta::Path(_) if is("inbox") => Ok(Role::Inbox),
@@ -198,8 +203,8 @@ fn parse(attribute: &Attribute) -> syn::Result<Role> {
             meta,
             "say how long a key is kept, as in `#[remember(\"24h\")]`",
         ),
-        Meta::List(list) => outbox(&attribute.meta, list.tokens.clone()),
-        meta => outbox(meta, TokenStream::new()),
+        Meta::List(list) => outbox(&attribute.meta, list.tokens.clone(), state),
+        meta => outbox(meta, TokenStream::new(), state),
     }
 }
 
@@ -213,7 +218,7 @@ fn table(input: ParseStream<'_>) -> syn::Result<Role> {
         ..Names::default()
     };
     let errors = arguments::parse(input.parse()?, names, |_, meta| {
-        limit = literal::count(&literal::number(value(meta)?)?, 1)?;
+        limit = count(value(meta)?)?;
         Ok(())
     });
     errors
@@ -222,7 +227,7 @@ fn table(input: ParseStream<'_>) -> syn::Result<Role> {
         .map_or(Ok(Role::Table { millis, limit }), Err)
 }
 
-fn outbox(whole: &Meta, args: TokenStream) -> syn::Result<Role> {
+fn outbox(whole: &Meta, args: TokenStream, state: &Ident) -> syn::Result<Role> {
     const FORMS: &str = "an outbox has either `to = Group::command` or `run = function`";
     let (mut to, mut run, mut options, mut of_effects) =
         (None::<Path>, None, Options::default(), None);
@@ -240,17 +245,12 @@ fn outbox(whole: &Meta, args: TokenStream) -> syn::Result<Role> {
     };
     let errors = arguments::parse(args, names, |name, meta| {
         let input = value(meta)?;
-        let count = || literal::count(&literal::number(input)?, 1).map(Some);
-        let path = || {
-            input.parse().map(Some).map_err(|it| {
-                syn::Error::new(it.span(), "expected the path of a function, without quotes")
-            })
-        };
+        let (count, path) = (|| count(input).map(Some), || function(input).map(Some));
         match name {
             "to" | "run" if to.is_some() || run.is_some() => return refuse(&meta.path, FORMS),
             "to" => to = path()?,
             "run" => run = path()?,
-            "then" => options.then = path()?,
+            "then" => options.then = Some(own_method(function(input)?, state)?),
             "batch" => options.batch = count()?,
             "concurrency" => options.concurrency = count()?,
             "limit" => options.limit = count()?,
@@ -285,6 +285,38 @@ fn outbox(whole: &Meta, args: TokenStream) -> syn::Result<Role> {
     }
 }
 
+fn count(input: ParseStream<'_>) -> syn::Result<u64> {
+    // The usual advice names the builder, which lacks these options.
+    let text = "write a whole number in digits, without quotes";
+    literal::count(
+        &literal::number(input).map_err(|it| syn::Error::new(it.span(), text))?,
+        1,
+    )
+}
+
+fn function(input: ParseStream<'_>) -> syn::Result<Path> {
+    let text = "expected the path of a function, without quotes or arguments";
+    match input.parse() {
+        Ok(_) if input.peek(syn::token::Paren) => Err(input.error(text)),
+        path => path.map_err(|it| syn::Error::new(it.span(), text)),
+    }
+}
+
+/// The log knows a `then` by its last name, which functions of two modules could share.
+fn own_method(path: Path, state: &Ident) -> syn::Result<Path> {
+    match Vec::from_iter(&path.segments)[..] {
+        [owner, method]
+            if (owner.ident == "Self" || owner.ident == *state) && method.arguments.is_none() =>
+        {
+            Ok(path)
+        }
+        _ => refuse(
+            path,
+            "name a method of this state, as in `then = Self::paid`",
+        ),
+    }
+}
+
 /// The name of the command that delivers messages to a `#[command(inbox)]`.
 pub(super) fn delivery(command: &Ident) -> String {
     format!("{}.deliver", command.unraw())
@@ -294,13 +326,13 @@ pub(super) fn delivery(command: &Ident) -> String {
 pub(super) fn expand(
     fields: &[Field],
     state: &Ident,
-    private: &TokenStream,
+    runtime: &Runtime,
 ) -> Option<(TokenStream, TokenStream)> {
     fields.first()?;
-    let all = variable("declaration");
-    let statements = fields.iter().filter_map(|it| it.statement(&all, private));
+    let (all, private) = (variable("declaration"), runtime.private());
+    let statements = fields.iter().filter_map(|it| it.statement(&all, runtime));
     let method = quote! {
-        #[allow(deprecated, clippy::all, clippy::pedantic)]
+        #[allow(deprecated, unused_qualifications, clippy::all, clippy::pedantic)]
         fn declared_layer() -> ::core::option::Option<&'static dyn #private::Layer> {
             static __LAYER: ::std::sync::OnceLock<::std::boxed::Box<dyn #private::Layer>> = ::std::sync::OnceLock::new();
             ::core::option::Option::Some(&**__LAYER.get_or_init(|| {
@@ -310,13 +342,27 @@ pub(super) fn expand(
     };
     let markers = fields.iter().filter(|it| !it.is("outbox")).map(|field| {
         let (conditions, ty, name) = (&field.conditions, &field.ty, field.ident.unraw().to_string());
+        let check = field.check(runtime);
         let marker = match field.is("inbox") {
             true => quote!(HasInbox),
-            false => quote!(Remembers<#ty, { #private::number(#name) }>),
+            false => quote!(Remembers<#private::checks::Checked<#ty, { #check }>, { #private::number(#name) }>),
         };
-        quote!(#(#conditions)* #[diagnostic::do_not_recommend] impl #private::outbox::#marker for #state {})
+        quote!(#(#conditions)* #[allow(deprecated, unused_qualifications)] #[diagnostic::do_not_recommend] impl #private::outbox::#marker for #state {})
     });
     Some((method, markers.collect()))
+}
+
+/// Generates all markers, so that a misplaced attribute causes no further error at a command.
+pub(super) fn fallback(declared: &Declared, private: &TokenStream) -> TokenStream {
+    let (state, mut generics) = (&declared.ident, declared.generics.clone());
+    generics.params.push(parse_quote!(__Table));
+    generics.params.push(parse_quote!(const __FIELD: u64));
+    let (with_table, ..) = generics.split_for_impl();
+    let (parameters, arguments, bounds) = declared.generics.split_for_impl();
+    quote! {
+        impl #parameters #private::outbox::HasInbox for #state #arguments #bounds {}
+        impl #with_table #private::outbox::Remembers<__Table, __FIELD> for #state #arguments #bounds {}
+    }
 }
 
 impl Field {
@@ -324,7 +370,31 @@ impl Field {
         self.attribute.path().is_ident(attribute)
     }
 
-    fn statement(&self, all: &Ident, private: &TokenStream) -> Option<TokenStream> {
+    /// Generates the body of a constant that compiles if the field's type fits the attribute.
+    fn check(&self, runtime: &Runtime) -> TokenStream {
+        let (ty, root, private) = (&self.ty, runtime.root(), runtime.private());
+        if !checks::is_concrete(ty, &Generics::default()) {
+            return quote!(true);
+        }
+        let (expected, inner) = if self.is("outbox") {
+            (
+                quote!(Outbox<_>),
+                checks::encodable(ty, &Generics::default(), &private),
+            )
+        } else if self.is("inbox") {
+            (quote!(Inbox), quote!(#ty))
+        } else {
+            (quote!(Seen<_, _>), quote!(#ty))
+        };
+        let value = variable("field");
+        let check = checks::located(
+            ty.span(),
+            quote!(|#value: #ty| -> #root::outbox::#expected { #value }),
+        );
+        quote!(let _ = (#check, ::core::marker::PhantomData::<#inner>); true)
+    }
+
+    fn statement(&self, all: &Ident, runtime: &Runtime) -> Option<TokenStream> {
         let Self {
             ident,
             ty,
@@ -333,6 +403,7 @@ impl Field {
             ..
         } = self;
         let (name, state) = (ident.unraw().to_string(), variable("state"));
+        let (private, check) = (&runtime.private(), self.check(runtime));
         let access = checks::located(
             ty.span(),
             quote! {
@@ -353,11 +424,20 @@ impl Field {
                 limit,
             } => {
                 let (name, limit) = (delivery(command), *limit as usize);
+                // The projection moves an error from the group's name to the command's name.
+                let receiver = quote_spanned!(command.span()=> <#receiver as #private::checks::Identity<true>>::Same);
                 quote_spanned!(command.span()=> link::<#receiver, _, { #private::number(#name) }>(#access, #limit))
             }
             Role::Effect(run, options) => options.effect(run, &access, private),
         };
-        Some(quote!(#(#conditions)* #all.#call;))
+        // If the field's check fails, the receiver has no type, and the call causes no further error.
+        Some(quote! {
+            #(#conditions)*
+            {
+                let #all: &mut #private::checks::Checked<#private::outbox::Declaration<Self>, { #check }> = #all;
+                #all.#call;
+            }
+        })
     }
 }
 

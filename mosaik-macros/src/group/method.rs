@@ -133,8 +133,9 @@ pub(super) fn take(function: &mut ImplItemFn) -> Option<(Method, Vec<syn::Error>
     }
     if let Some(wrapper) = wrapper.as_ref().filter(|_| errors.is_empty()) {
         errors.extend(wrapper.check(signature, &parsed.arguments));
+        wrapper.allow_unused(&mut function.sig);
     }
-    let attributes = &function.attrs;
+    let (signature, attributes) = (&function.sig, &function.attrs);
     let method = Method {
         kind,
         every,

@@ -5,7 +5,7 @@
 //! that a state already has commands.
 
 mod application;
-mod fields;
+pub(crate) mod fields;
 mod handles;
 mod hazards;
 mod lead;

@@ -37,7 +37,14 @@ pub(super) fn group(args: TokenStream, item: TokenStream) -> TokenStream {
         );
         errors.push(syn::Error::new(declared.ident.span(), text));
     }
-    let fields = fields::take(&mut declared, !options.skip.deserialize, &mut errors);
+    let has_attributes = declared
+        .field_attributes()
+        .into_iter()
+        .any(fields::is_attribute);
+    let derives_serde = declared.derives.deserialize || !options.skip.deserialize;
+    let fields = fields::take(&mut declared, derives_serde, &mut errors);
+    let fallback = (has_attributes && fields.is_empty())
+        .then(|| fields::fallback(&declared, &options.runtime.private()));
     declared.strip(valid::is_exception);
     let item = derives::complete(&declared, options.skip, &options.runtime);
     let error = error::combined(errors).map(|error| error.to_compile_error());
@@ -57,7 +64,7 @@ pub(super) fn group(args: TokenStream, item: TokenStream) -> TokenStream {
         #client
         #local
         #batch
-        const _: () = { #declaration #joining };
+        const _: () = { #declaration #joining #fallback };
     }
 }
 
@@ -108,7 +115,7 @@ impl<'a> Expansion<'a> {
         let schema = declaration::schema(options.schema.as_ref(), &options.runtime);
         let (settings, is_strict) = (options.statements(), options.is_strict);
         let (previous, replaced) = self.previous().unzip();
-        let (layer, markers) = fields::expand(fields, ident, private).unzip();
+        let (layer, markers) = fields::expand(fields, ident, &options.runtime).unzip();
         let is_generic = self.declared.is_generic();
         let submission = (!is_generic).then(|| {
             let shared = checks::assume_shared(ident);

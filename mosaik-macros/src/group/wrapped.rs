@@ -1,19 +1,13 @@
 //! `#[command(inbox)]` and `#[command(once = …)]`: commands that the layer of outboxes wraps.
 
-use proc_macro2::{Span, TokenStream};
-use quote::{ToTokens, format_ident, quote};
+use proc_macro2::{Delimiter, Group, Span, TokenStream};
+use quote::{ToTokens, format_ident, quote, quote_spanned};
 use syn::{
-    Attribute, Expr, ExprPath, Ident, Meta, ReturnType, Signature, Type, ext::IdentExt as _,
-    spanned::Spanned as _, visit_mut::VisitMut,
+    Attribute, Expr, ExprPath, FnArg, Ident, Meta, Pat, ReturnType, Signature, Token, Type,
+    ext::IdentExt as _, parse_quote, spanned::Spanned as _, visit_mut::VisitMut,
 };
 
-use super::{
-    fields::delivery,
-    method::{Kind, Method},
-    methods::Expansion,
-    signature::Argument,
-    variable,
-};
+use super::{fields::delivery, method::Method, methods::Expansion, signature::Argument, variable};
 use crate::common::{
     arguments::{self, Names, value},
     checks,
@@ -54,7 +48,10 @@ pub(super) fn parse(attribute: &Attribute, errors: &mut Vec<syn::Error>) -> Opti
         }
         if name == "inbox" {
             wrapper = Some(Wrapper::Inbox(meta.path.span()));
-            return Ok(());
+            return match meta.input.is_empty() || meta.input.peek(Token![,]) {
+                true => Ok(()),
+                false => Err(meta.error("`inbox` takes no value")),
+            };
         }
         let written: Expr = value(meta)?.parse()?;
         if let Expr::Index(index) = &written
@@ -82,7 +79,7 @@ impl Wrapper {
         let (at, text): (&dyn ToTokens, _) = match (self, arguments, &signature.output) {
             (Self::Once { key, .. }, ..)
                 if checks::mentions(key, &["self"])
-                    || !by_position(key, arguments).contains(ARGUMENT) =>
+                    || !arguments.iter().any(|it| uses(key, &it.ident)) =>
             {
                 (
                     key,
@@ -102,10 +99,28 @@ impl Wrapper {
         };
         Some(syn::Error::new_spanned(at, text))
     }
+
+    /// Spares the warning about an argument that only the key uses.
+    pub(super) fn allow_unused(&self, signature: &mut Signature) {
+        for input in &mut signature.inputs {
+            if let (Self::Once { key, .. }, FnArg::Typed(input)) = (self, input)
+                && matches!(&*input.pat, Pat::Ident(it) if uses(key, &it.ident))
+            {
+                input.attrs.push(parse_quote!(#[allow(unused_variables)]));
+            }
+        }
+    }
 }
 
-/// Precedes the position of an argument in the text of a key.
-const ARGUMENT: &str = "argument_";
+/// Whether a key names an argument, perhaps in a format string.
+fn uses(key: &Expr, argument: &Ident) -> bool {
+    let (text, name) = (key.to_token_stream().to_string(), argument.unraw());
+    let is_formatted = ['}', ':']
+        .iter()
+        .any(|end| text.contains(&format!("{{{name}{end}")));
+    checks::mentions(key, &[&argument.to_string()])
+        || (is_formatted && checks::mentions(key, &["!"]))
+}
 
 /// The text of a key in the group's schema. Renaming an argument does not change it.
 fn by_position(key: &Expr, arguments: &[Argument]) -> String {
@@ -113,7 +128,7 @@ fn by_position(key: &Expr, arguments: &[Argument]) -> String {
     impl VisitMut for Rename<'_> {
         fn visit_expr_path_mut(&mut self, path: &mut ExprPath) {
             if let Some(at) = self.0.iter().position(|it| path.path.is_ident(&it.ident)) {
-                path.path = format_ident!("{ARGUMENT}{at}").into();
+                path.path = format_ident!("argument_{at}").into();
             }
         }
     }
@@ -130,48 +145,62 @@ fn owned(key: &Expr) -> TokenStream {
     match key {
         Expr::Tuple(tuple) => {
             let parts = tuple.elems.iter().map(owned);
-            quote!((#(#parts,)*))
+            let mut group = Group::new(Delimiter::Parenthesis, quote!(#(#parts,)*));
+            group.set_span(tuple.span());
+            group.into_token_stream()
         }
-        key => quote!((#key).to_owned()),
+        key => {
+            let span = Span::call_site().located_at(key.span());
+            quote_spanned!(span=> (#key).to_owned())
+        }
     }
 }
 
 impl Expansion<'_> {
-    /// Generates `Application::declare_layer_commands`, and the markers that the senders check.
-    pub(super) fn wrapped(&self) -> Option<(TokenStream, TokenStream)> {
-        let Self { private, state, .. } = self;
-        let (all, mut statements, mut markers) =
-            (variable("declaration"), Vec::new(), TokenStream::new());
-        let (parameters, _, bounds) = self.generics.split_for_impl();
-        for method in self.of(Kind::Command) {
-            let (Some(wrapper), conditions) = (&method.wrapper, &method.conditions) else {
-                continue;
-            };
-            if let Wrapper::Inbox(_) = wrapper {
-                // A command with an error takes any message, so that its senders cause no further error.
-                let (parameters, message) = match method.arguments.first().filter(|_| method.sound)
-                {
-                    Some(message) => (quote!(#parameters), message.ty.to_token_stream()),
-                    None => (quote!(<__Message>), quote!(__Message)),
-                };
-                let name = delivery(&method.ident);
-                markers.extend(quote! {
-                    #(#conditions)*
-                    #[diagnostic::do_not_recommend]
-                    impl #parameters #private::outbox::Receives<#message, { #private::number(#name) }> for #state #bounds {}
-                });
-            }
-            let call = method.sound.then(|| self.wrap(method, wrapper));
-            statements.push(call.map(|call| quote!(#(#conditions)* #all.#call;)));
-        }
+    /// Generates `Application::declare_layer_commands`.
+    pub(super) fn wrapped(&self) -> Option<TokenStream> {
+        let (private, all) = (&self.private, variable("declaration"));
+        let statements = self
+            .methods
+            .iter()
+            .filter(|it| it.sound)
+            .filter_map(|method| {
+                let (conditions, call) = (
+                    &method.conditions,
+                    self.wrap(method, method.wrapper.as_ref()?),
+                );
+                Some(quote!(#(#conditions)* #all.#call;))
+            });
+        let statements = Vec::from_iter(statements);
         statements.first()?;
-        let function = quote! {
+        Some(quote! {
             fn declare_layer_commands(#all: &mut dyn ::core::any::Any) {
                 let #all = #private::outbox::Declaration::<Self>::of(#all);
                 #(#statements)*
             }
+        })
+    }
+
+    /// Generates the marker that the senders to a method check.
+    pub(super) fn marker(&self, method: &Method) -> Option<TokenStream> {
+        let (private, state, mut generics) = (&self.private, &self.state, self.generics.clone());
+        let message = match (&method.wrapper, &method.arguments[..]) {
+            // A method with an error takes any message, so that its senders cause no further error.
+            _ if !method.sound => {
+                generics.params.push(parse_quote!(__Message));
+                quote!(__Message)
+            }
+            (Some(Wrapper::Inbox(_)), [message]) => message.ty.to_token_stream(),
+            _ => return None,
         };
-        Some((function, markers))
+        let (parameters, _, bounds) = generics.split_for_impl();
+        let (conditions, name) = (&method.conditions, delivery(&method.ident));
+        Some(quote! {
+            #(#conditions)*
+            #[allow(deprecated)]
+            #[diagnostic::do_not_recommend]
+            impl #parameters #private::outbox::Receives<#message, { #private::number(#name) }> for #state #bounds {}
+        })
     }
 
     fn wrap(&self, method: &Method, wrapper: &Wrapper) -> TokenStream {
@@ -191,16 +220,12 @@ impl Expansion<'_> {
                 quote!(#receive::<#message>(#name, |#state, #ctx, #(#names)*| #run))
             }
             Wrapper::Once { table, key } => {
-                let (name, field, once) = (
-                    method.name(),
-                    table.unraw().to_string(),
-                    Ident::new("once", table.span()),
-                );
+                let (name, field) = (method.name(), table.unraw().to_string());
                 let (arguments, output) = (self.sent(method), self.checked(&method.output));
                 let (text, key) = (by_position(key, &method.arguments), owned(key));
-                quote! {
-                    #once::<#arguments, _, #output, { #private::number(#field) }>(
-                        #name, #text, |(#(#names,)*)| #key, |#state, #ctx, (#(#names,)*)| #run,
+                quote_spanned! {table.span()=>
+                    once::<#arguments, _, #output, { #private::number(#field) }>(
+                        #name, #text, |(#(#names,)*)| { #key }, |#state, #ctx, (#(#names,)*)| { #run },
                     )
                 }
             }

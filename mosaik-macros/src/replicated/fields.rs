@@ -7,7 +7,7 @@ use syn::{
 };
 
 use super::literal;
-use crate::common::item::Declared;
+use crate::{common::item::Declared, group::fields::is_attribute};
 
 pub(super) enum Shape {
     /// Named fields, each of which is a collection.
@@ -124,6 +124,7 @@ fn attributes(attributes: &[Attribute]) -> Vec<syn::Error> {
             "serde" => {
                 "mosaik encodes collections itself, so `serde` attributes have no effect here"
             }
+            _ if is_attribute(attribute) => "a store has no commands of its own: this attribute belongs in the state of a `#[mosaik::group]`",
             _ => return None,
         };
         Some(syn::Error::new_spanned(attribute, message))

@@ -25,7 +25,7 @@ const UNSUPPORTED_ITEM: &str =
 const BORROWS: &str = "a replicated struct cannot borrow: it must own its data";
 
 pub(crate) fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
-    let declared = match item::parse(item.clone(), UNSUPPORTED_ITEM) {
+    let mut declared = match item::parse(item.clone(), UNSUPPORTED_ITEM) {
         Ok(declared) => declared,
         Err(error) => return error::unsupported(&error, &item),
     };
@@ -37,6 +37,7 @@ pub(crate) fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
     errors.extend(lifetimes);
     let shape = fields::of(&declared).map_err(|wrong| errors.extend(wrong));
     let error = error::combined(errors).map(|error| error.to_compile_error());
+    declared.strip(crate::group::fields::is_attribute);
     let item = &declared.item;
     let Ok(shape) = shape else {
         return quote!(#error #item);

@@ -12,15 +12,16 @@
 )]
 
 pub mod group;
+pub mod outbox;
 pub mod replicated;
 pub mod service;
 pub mod stream;
 
 #[cfg(test)]
 mod tests {
-    /// Expects two declarations of each kind. Generic declarations only register on first use.
+    /// Expects two declarations of each kind, and one with outboxes. Generic declarations only register on first use.
     #[test]
     fn non_generic_declarations_are_registered() {
-        assert_eq!(mosaik::declarations().len(), 6);
+        assert_eq!(mosaik::declarations().len(), 7);
     }
 }

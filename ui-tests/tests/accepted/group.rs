@@ -9,6 +9,7 @@ mod generics;
 mod lead;
 mod names;
 mod options;
+mod outboxes;
 mod own_derives;
 mod refused;
 mod strict;
