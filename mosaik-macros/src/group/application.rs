@@ -26,9 +26,8 @@ impl Expansion<'_> {
         let (interface, decode) = (self.interface(), self.decode());
         let (run_timer, timer_handles) = (self.run_timer(), self.timer_handles());
         let (run, ask) = (self.run(), self.ask());
-        let wrapped = self.wrapped();
+        let (wrapped, declared) = (self.wrapped(), self.declared());
         let markers = self.methods.iter().filter_map(|it| self.marker(it));
-        let declared = self.declared();
         let checks = self.hazards.iter().filter(|_| !self.is_generic);
         let checks = checks.map(|hazard| hazard.constant(&quote!(#state), private));
         quote! {
@@ -146,7 +145,7 @@ impl Expansion<'_> {
             #timers
             #(#hazards)*
             <Self as #private::DeclaredGroup>::declare_event(&mut interface);
-            if let ::core::option::Option::Some(__layer) = <Self as #private::Application>::layer_of_state() {
+            if let ::core::option::Option::Some(__layer) = <Self as #private::DeclaredGroup>::declared_layer() {
                 __layer.declare(&mut interface);
             }
             interface

@@ -21,7 +21,7 @@ struct Parcel {
 type Parcels = Outbox<Parcel>;
 type Rows = Arc<Mutex<BTreeSet<u64>>>;
 
-#[mosaik::group(strict)]
+#[mosaik::group(name = "outboxes.shop", strict)]
 #[derive(Default)]
 pub struct Shop {
     log: Vec<String>,
@@ -106,7 +106,7 @@ async fn store(batch: Vec<(EffectKey, u64)>, rows: &Rows) -> std::io::Result<()>
 /// The names in the attributes can be arguments of a macro.
 macro_rules! relay {
     ($ty:ty, $to:path, $limit:literal) => {
-        #[mosaik::group]
+        #[mosaik::group(name = "outboxes.depot")]
         #[derive(Default)]
         pub struct Depot {
             #[inbox]
@@ -154,7 +154,7 @@ async fn each_form_of_outbox_delivers() -> anyhow::Result<()> {
     Ok(())
 }
 
-#[mosaik::group]
+#[mosaik::group(name = "outboxes.till")]
 #[derive(Default, serde::Serialize, serde::Deserialize)]
 pub struct Till {
     count: u64,
