@@ -1,6 +1,10 @@
 //! Collects the fields and commands of one type of state.
 
-use std::{any::Any, fmt, marker::PhantomData};
+use std::{
+    any::{Any, TypeId},
+    fmt,
+    marker::PhantomData,
+};
 
 use futures::FutureExt as _;
 
@@ -79,6 +83,8 @@ impl<M: 'static, F: 'static> Access<M, F> {
 pub struct Declaration<M> {
     fields: Fields,
     commands: VecMap<u64, Box<dyn Command>>,
+    /// The type of each command. A generic `then` could give one name two types.
+    types: VecMap<u64, TypeId>,
     state: PhantomData<M>,
 }
 
@@ -88,6 +94,7 @@ impl<M: Application> Declaration<M> {
         let mut all = Self {
             fields: Fields::default(),
             commands: VecMap::new(),
+            types: VecMap::new(),
             state: PhantomData,
         };
         all.add(ORDER, Orders);
@@ -249,7 +256,12 @@ impl<M: 'static> Declaration<M> {
         });
     }
 
-    fn add(&mut self, name: &str, command: impl Command + 'static) {
+    fn add<C: Command + 'static>(&mut self, name: &str, command: C) {
+        let known = self.types.entry(number(name)).or_insert(TypeId::of::<C>());
+        assert!(
+            *known == TypeId::of::<C>(),
+            "two outboxes use `{name}` with different types: give each its own method"
+        );
         self.commands.insert(number(name), Box::new(command));
     }
 }

@@ -1,5 +1,7 @@
 //! Lists and starts the tasks of one member.
 
+use std::any::TypeId;
+
 use futures::FutureExt as _;
 
 use super::{
@@ -21,10 +23,16 @@ pub(in crate::outbox) fn plan(fields: &'static Fields) -> Vec<LayerTask> {
         LayerTask {
             name: outbox.map_or("outbox.upkeep", |it| it.field.label.name),
             needs: match outbox.map(|it| &it.target) {
-                Some(Target::Effect(effect)) => effect.needs.clone(),
+                Some(Target::Effect(effect)) => {
+                    let needs = effect.needs.iter().copied();
+                    needs
+                        .filter(|(id, _)| *id != TypeId::of::<Hold>())
+                        .collect()
+                }
                 _ => Vec::new(),
             },
-            body: Box::new(move |group, hold, resources, look| {
+            body: Box::new(move |group, hold, mut resources, look| {
+                resources.insert(hold.clone());
                 let (board, control) = (board.clone(), Hold::control(&hold));
                 run(
                     Turn {

@@ -9,6 +9,7 @@ use std::{
 
 use mosaik::{
     Ctx, Network, NetworkId,
+    collections::Hold,
     outbox::{EffectKey, Inbox, Outbox, Seen},
 };
 
@@ -74,7 +75,8 @@ impl Shop {
         self.log.push(format!("{} weighs {grams}", parcel.id));
     }
 
-    async fn check(_: EffectKey, _: Parcel) -> Result<(), Infallible> {
+    async fn check(_: EffectKey, _: Parcel, turn: &Hold) -> Result<(), Infallible> {
+        assert!(turn.is_held());
         Ok(())
     }
 
