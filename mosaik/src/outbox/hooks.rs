@@ -5,7 +5,7 @@ use std::any::Any;
 use super::{
     control,
     fields::Fields,
-    message::{Change, LIST, Listing, ORDER, Order, Page, READ, RECEIPT, Read},
+    message::{LIST, Listing, ORDER, Order, Page, READ, RECEIPT, Read},
     state::inbox::{LinkId, Receipt},
     tasks::plan::plan,
 };
@@ -59,10 +59,8 @@ impl Command for Orders {
 
     fn decode<'a>(&'static self, fields: &'static Fields, arguments: &'a [u8]) -> Decoded<'a> {
         let (order, rest) = Unknown::arguments::<Order>(arguments)?;
-        let run: LayerCommand = Box::new(|state, ctx, reply| {
-            reply.wants_snapshot |= matches!(order, Order::Outbox(_, Change::Keep(_, Some(_))));
-            reply.put(&control::apply(fields, state, ctx, order))
-        });
+        let run: LayerCommand =
+            Box::new(|state, ctx, reply| reply.put(&control::apply(fields, state, ctx, order)));
         Ok((run, rest))
     }
 }

@@ -199,7 +199,7 @@ pub struct Reply {
     pub(super) released: Option<Released>,
     /// Converts the next output, if the group writes an older type.
     pub(super) transcoder: Option<Arc<Transcoder>>,
-    /// Whether a snapshot must replace the log up to these commands.
+    /// Whether a snapshot must replace the log if these commands panic. A corrected program would replay them with another result.
     pub(crate) wants_snapshot: bool,
 }
 

@@ -72,7 +72,7 @@ pub(crate) struct Applier {
     recorder: Arc<Recorder>,
     /// A digest of the schema of the program's events.
     event_schema: u64,
-    /// The last entry whose command has asked for a snapshot.
+    /// The last entry whose panic needs a snapshot.
     snapshot_wanted_at: Option<u64>,
     broken: bool,
     /// Whether the state is hidden from readers.
@@ -188,9 +188,6 @@ impl Applier {
             }
             Kind::Commands { format } => {
                 self.apply_entry(record.id, format, &record.payload, &mut answers)?;
-                if self.machine.take_snapshot_wish() {
-                    self.snapshot_wanted_at = Some(record.id.index);
-                }
             }
         }
         let events = self.journal().map(|mut journal| {
@@ -469,6 +466,9 @@ impl Applier {
                 *outputs = Vec::new();
                 tracing::error!(index, command, %message, "a command panicked, and is undone");
                 self.panicked.insert((index, place), (command, message));
+                if self.machine.take_snapshot_wish() {
+                    self.snapshot_wanted_at = Some(index);
+                }
                 self.hide();
                 Err(ApplyError::Panicked { index })
             }

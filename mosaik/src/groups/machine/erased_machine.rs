@@ -206,7 +206,7 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
         false
     }
 
-    /// Whether a command has asked for a snapshot since the last call.
+    /// Whether a panic of the last batch needs a snapshot.
     fn take_snapshot_wish(&mut self) -> bool;
 
     /// Sets the conversion of each output of the next batch.
@@ -558,7 +558,7 @@ impl<M: Application> Machine for ErasedMachine<M> {
             Ok(())
         });
         *out = reply.bytes;
-        self.wants_snapshot |= reply.wants_snapshot;
+        self.wants_snapshot = reply.wants_snapshot;
         let applied = applied.map(|applied| applied.map_err(|Unencodable(why)| why));
         let applied = applied.flatten();
         self.released = reply.released.filter(|_| applied.is_ok());

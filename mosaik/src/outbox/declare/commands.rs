@@ -104,6 +104,7 @@ impl<M: 'static, T: Value> Command for Deliver<M, T> {
     fn decode<'a>(&'static self, fields: &'static Fields, arguments: &'a [u8]) -> Decoded<'a> {
         let ((envelope, messages), rest) = Unknown::arguments::<(Envelope, Vec<T>)>(arguments)?;
         let run: LayerCommand = Box::new(move |state, ctx, reply| {
+            reply.wants_snapshot = true;
             let inbox = fields.inbox.as_ref().expect(DECLARED);
             if inbox
                 .open(state, ctx.settings())
@@ -113,8 +114,6 @@ impl<M: 'static, T: Value> Command for Deliver<M, T> {
                     naming_panics(number, || (self.run)(cast_mut(state), ctx, message));
                 }
             }
-            // A corrected program would replay the batch that has panicked with another result.
-            reply.wants_snapshot |= envelope.block.is_some();
             reply.put(&inbox.of(state).receipt(&envelope.link))
         });
         Ok((run, rest))
@@ -140,6 +139,7 @@ impl<M: 'static, T: Value, O: Value, Form: 'static> Command for Finish<M, T, O, 
             let Some(field) = field.filter(|it| it.of(state).ledger().head.block.is_none()) else {
                 return reply.put(&false);
             };
+            reply.wants_snapshot = true;
             for (position, output) in outputs {
                 let outbox = cast_mut::<Outbox<T>>((field.get_mut)(state));
                 if let Some(message) = outbox
