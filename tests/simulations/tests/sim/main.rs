@@ -33,6 +33,7 @@ mod named_options;
 mod one_group;
 mod one_way_partition;
 mod online;
+mod outboxes;
 mod peers_of_topics;
 mod placement;
 mod quiesce;

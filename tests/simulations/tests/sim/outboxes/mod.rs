@@ -1,0 +1,10 @@
+//! Outboxes, inboxes and keys against repetition, under faults and across deployments.
+
+mod banks;
+mod campaign;
+mod deployments;
+mod effects;
+mod keys;
+mod links;
+mod restores;
+mod site;
