@@ -87,6 +87,28 @@ groups:
         labels: { severity: warning }
         annotations: { summary: "A leader task or lock task of group {{ $labels.group }} fails every few minutes." }
 
+      # Outboxes. Only the leader reports them, so each rule bridges an election.
+      - alert: MosaikOutboxStuck
+        expr: max by (network, group) (max_over_time(mosaik_node_alerts{alert="OutboxStuck"}[1m])) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations: { summary: "An outbox of group {{ $labels.group }} needs an operator: run `mosaik outbox list`." }
+      - alert: MosaikOutboxDown
+        expr: max by (network, group) (max_over_time(mosaik_node_alerts{alert="OutboxDown"}[1m])) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations: { summary: "An outbox of group {{ $labels.group }} delivers nothing: run `mosaik outbox list`." }
+      - alert: MosaikOutboxFull
+        expr: max by (network, group) (max_over_time(mosaik_node_alerts{alert="OutboxFull"}[1m])) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations: { summary: "Full outboxes make group {{ $labels.group }} refuse commands: run `mosaik outbox list`." }
+      - alert: MosaikOutboxLags
+        expr: max by (network, group) (max_over_time(mosaik_node_alerts{alert="OutboxLags"}[1m])) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations: { summary: "An outbox of group {{ $labels.group }} is over a minute behind: run `mosaik outbox list`." }
+
       # Topics and services
       - alert: MosaikNoProducer
         expr: max by (network, topic) (mosaik_consumer_producers == 0 or mosaik_node_alerts{alert="NoProducer"} > 0)

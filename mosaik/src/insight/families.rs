@@ -2,7 +2,9 @@
 
 use crate::{
     compact::{VecMap, VecSet},
-    status::{Alert, Calls, Channel, Group, Kind, Latency, Role, Route, Severity, Status},
+    status::{
+        Alert, Calls, Channel, Group, Kind, Latency, OutboxFlow, Role, Route, Severity, Status,
+    },
 };
 
 /// The number of values that each of the labels `topic`, `share`, `group` and `service` can have at a time.
@@ -88,6 +90,7 @@ pub(super) fn of(status: &Status, names: &mut Names) -> Vec<Family> {
     all.consumers(status);
     all.services(status);
     status.groups.iter().for_each(|group| all.group(group));
+    status.groups.iter().for_each(|group| all.outboxes(group));
     all.families.into_values().collect()
 }
 
@@ -448,6 +451,38 @@ impl Families<'_> {
                 ("group", &it.name),
                 calls,
                 ["mosaik_group_calls_total", "mosaik_group_call_seconds"],
+            );
+        }
+    }
+
+    /// Only the leader has these families. A counter would jump with each election, so all are gauges.
+    fn outboxes(&mut self, group: &Group) {
+        for it in &group.outboxes {
+            self.at(&[("group", &group.name), ("outbox", &it.name)]);
+            self.add(
+                "mosaik_outbox_is_flowing",
+                "1 if the messages move, or there are none.",
+                Least((it.flow == OutboxFlow::Flowing).into()),
+            );
+            self.add(
+                "mosaik_outbox_sent_messages",
+                "Messages that were ever queued.",
+                Sum(it.sent),
+            );
+            self.add(
+                "mosaik_outbox_backlog_messages",
+                "Messages that the outbox still holds.",
+                Sum(it.backlog),
+            );
+            self.add(
+                "mosaik_outbox_backlog_bytes",
+                "Size of the messages that the outbox still holds.",
+                Sum(it.backlog_bytes),
+            );
+            self.add(
+                "mosaik_outbox_oldest_seconds",
+                "Age of the oldest message that the outbox still holds.",
+                Greatest(it.oldest_millis / 1000),
             );
         }
     }

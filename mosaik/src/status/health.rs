@@ -69,6 +69,14 @@ pub enum Alert {
     JobsAbandoned,
     /// A past event has left work for an operator.
     Incident,
+    /// An outbox waits or is blocked until an operator acts.
+    OutboxStuck,
+    /// The receiver of an outbox takes no messages, its effect fails, or a restore holds it.
+    OutboxDown,
+    /// The oldest message of an outbox is late.
+    OutboxLags,
+    /// A group refuses commands, because its outboxes are full.
+    OutboxFull,
     /// The problem has no rule of its own, so `MosaikFault` or `MosaikRisk` reports it.
     #[default]
     #[serde(other)]

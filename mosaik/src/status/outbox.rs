@@ -1,6 +1,10 @@
 //! The status of a group's outboxes.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
+
+use super::health::Severity;
 
 /// One outbox, as the leader of its group sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -13,6 +17,10 @@ pub struct OutboxStatus {
     pub to: Option<String>,
     /// Whether the messages move.
     pub flow: OutboxFlow,
+    /// Why the messages do not move or are late, as the end of a sentence about the outbox. The text may change.
+    pub cause: Option<String>,
+    /// Set if health lists a problem for the outbox. A short outage is no problem.
+    pub severity: Option<Severity>,
     /// The number of messages that were ever queued.
     pub sent: u64,
     /// The number of messages that the outbox still holds.
@@ -42,4 +50,35 @@ pub enum OutboxFlow {
     /// The receiver does not take the messages, or the effect fails. The leader keeps trying.
     #[serde(other)]
     Down,
+}
+
+impl fmt::Display for OutboxStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "outbox `{}`", self.name)?;
+        if let Some(to) = &self.to {
+            write!(f, " to `{to}`")?;
+        }
+        write!(f, " {}", self.cause.as_deref().unwrap_or("flows"))?;
+        match self.backlog {
+            0 => Ok(()),
+            count => write!(
+                f,
+                "; the oldest of {count} message(s) is {} s old",
+                self.oldest_millis / 1000
+            ),
+        }
+    }
+}
+
+impl fmt::Display for OutboxFlow {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Flowing => "flowing",
+            Self::Held => "held",
+            Self::Refused => "refused",
+            Self::Waiting => "waiting",
+            Self::Blocked => "blocked",
+            Self::Down => "down",
+        })
+    }
 }

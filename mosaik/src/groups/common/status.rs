@@ -13,6 +13,7 @@ use crate::{
         timing::Timing,
     },
     id::{GroupId, MemberId, PeerId, PeerNames},
+    status::OutboxStatus,
 };
 
 /// Begins the note of a member that a majority has outvoted. Reports have no field for that fact.
@@ -241,6 +242,7 @@ pub struct GroupExplanation {
     pub(crate) obstacle: Option<Obstacle>,
     pub(crate) status: GroupStatus,
     pub(crate) tasks: Vec<TaskFailures>,
+    pub(crate) outboxes: Vec<OutboxStatus>,
     pub(crate) names: PeerNames,
 }
 
@@ -291,6 +293,9 @@ impl GroupExplanation {
         }
         for failures in &self.tasks {
             writeln!(f, "  {failures}")?;
+        }
+        for outbox in &self.outboxes {
+            writeln!(f, "  {outbox}")?;
         }
         status.notes(f)
     }

@@ -37,6 +37,7 @@ fn render(facts: GroupFacts, names: PeerNames) -> GroupExplanation {
         version: facts.version,
         obstacle: facts.obstacle.filter(|_| !is_over),
         status: facts.status,
+        outboxes: facts.outboxes,
         tasks: facts.tasks.failing.into_values().collect(),
     }
 }

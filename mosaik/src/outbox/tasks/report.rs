@@ -4,9 +4,9 @@ use std::{any::Any, collections::BTreeSet};
 
 use super::turn::{Trouble, Turn};
 use crate::{
-    outbox::state::ledger::Lease,
+    outbox::{fields::OutboxField, state::ledger::Lease},
     rt,
-    status::{Kind, OutboxFlow, OutboxStatus, Problem, Subject},
+    status::{Alert, Kind, OutboxFlow, OutboxStatus, Problem, Subject},
 };
 
 /// A failing outbox is a fault once its oldest message has this age, in milliseconds. An election takes less.
@@ -38,41 +38,30 @@ impl Report {
         );
         let mut refusal = BTreeSet::new();
         for (at, outbox) in fields.outboxes.iter().enumerate() {
-            let queue = outbox.field.of(state);
-            let (head, marks) = (&queue.ledger().head, &queue.ledger().marks);
+            let head = &outbox.field.of(state).ledger().head;
             let blocked = head.block.as_ref().map(|it| Trouble::Blocked(it.number));
             let trouble = blocked.as_ref().or(troubles[at].as_ref());
-            let calm = if head.is_held() {
-                OutboxFlow::Held
-            } else {
-                OutboxFlow::Flowing
-            };
-            let status = OutboxStatus {
-                name: outbox.name(state).into(),
-                to: receivers[at].clone(),
-                flow: trouble.map_or(calm, Trouble::flow),
-                sent: head.last.number,
-                backlog: marks.len() as u64,
-                backlog_bytes: queue.bytes() as u64,
-                oldest_millis: marks.front().map_or(0, |it| now.saturating_sub(it.sent)),
-            };
+            let mut status = status(outbox, state, trouble, now);
+            status.to.clone_from(&receivers[at]);
             if is_full && status.flow != OutboxFlow::Flowing && status.backlog > 0 {
                 refusal.insert(subject.name.clone());
                 if let Some(Trouble::Refused(groups)) = trouble {
                     refusal.extend(groups.iter().cloned());
                 }
             }
-            report
-                .problems
-                .extend(problem(&subject, &status, trouble, head.is_restoring));
+            let problem = problem(&subject, &status, trouble, head.is_restoring);
+            status.severity = problem.as_ref().map(|it| it.severity);
+            report.problems.extend(problem);
             report.outboxes.push(status);
             report.leases.extend(&head.holds);
         }
         if is_full {
             let cause = "its outboxes are full, so it refuses commands as `Busy`";
-            report
-                .problems
-                .push(subject.fault(cause, "`mosaik outbox list` shows the backlogs"));
+            report.problems.push(
+                subject
+                    .fault(cause, "`mosaik outbox list` shows the backlogs")
+                    .raising(Alert::OutboxFull),
+            );
         }
         let settings = turn
             .group
@@ -111,64 +100,82 @@ impl Report {
     }
 }
 
+fn status(
+    outbox: &OutboxField,
+    state: &dyn Any,
+    trouble: Option<&Trouble>,
+    now: u64,
+) -> OutboxStatus {
+    let queue = outbox.field.of(state);
+    let (head, marks) = (&queue.ledger().head, &queue.ledger().marks);
+    let age = marks.front().map_or(0, |it| now.saturating_sub(it.sent));
+    let (flow, cause) = match trouble {
+        _ if head.is_restoring => (OutboxFlow::Held, Some("is held by a restore".into())),
+        Some(trouble) => (trouble.flow(), Some(trouble.text())),
+        None if head.is_held() => (OutboxFlow::Held, Some("is held by a backup".into())),
+        None => (
+            OutboxFlow::Flowing,
+            (age >= SLOW).then(|| "is behind".into()),
+        ),
+    };
+    OutboxStatus {
+        name: outbox.name(state).into(),
+        flow,
+        cause,
+        sent: head.last.number,
+        backlog: marks.len() as u64,
+        backlog_bytes: queue.bytes() as u64,
+        oldest_millis: age,
+        ..OutboxStatus::default()
+    }
+}
+
 fn problem(
     subject: &Subject,
     outbox: &OutboxStatus,
     trouble: Option<&Trouble>,
     is_restoring: bool,
 ) -> Option<Problem> {
-    let OutboxStatus {
-        name,
-        to,
-        backlog,
-        oldest_millis: age,
-        ..
-    } = outbox;
-    let cause = |what: &str| {
-        let to = to
-            .as_ref()
-            .map_or(String::new(), |to| format!(" to `{to}`"));
-        let mut cause = format!("its outbox `{name}`{to} {what}");
-        cause.extend((*backlog > 0).then(|| {
-            format!(
-                "; the oldest of {backlog} message(s) is {} s old",
-                age / 1000
-            )
-        }));
-        cause
-    };
-    let Some(trouble) = trouble else {
-        return match outbox.flow {
-            _ if is_restoring => Some(subject.fault(
-                cause("is held by a restore"),
-                "finish `mosaik restore`, or run `mosaik outbox resume`",
-            )),
-            _ if *age < SLOW => None,
-            OutboxFlow::Held => Some(subject.risk(
-                cause("is held by a backup"),
-                "wait for the backup, or interrupt it",
-            )),
-            _ => Some(subject.risk(
-                cause("is behind"),
-                "send less, or speed up the receiver or the effect",
-            )),
-        };
-    };
-    let remedy = match trouble {
-        Trouble::Waiting(_) => "restore both groups from one backup, or run `mosaik outbox resume`",
-        Trouble::Blocked(_) => {
-            "`mosaik outbox show` prints the message; correct the program on all nodes and `retry`, or `skip`"
+    use Alert::{OutboxDown, OutboxLags, OutboxStuck};
+    let age = outbox.oldest_millis;
+    let (alert, remedy) = match trouble {
+        _ if is_restoring => (
+            OutboxDown,
+            "finish `mosaik restore`, or run `mosaik outbox resume`",
+        ),
+        None if age < SLOW => return None,
+        None if outbox.flow == OutboxFlow::Held => {
+            (OutboxLags, "wait for the backup, or interrupt it")
         }
-        _ if *age < FAILING && *age > 0 || *backlog == 0 => return None,
-        Trouble::Refused(_) => "mend the outboxes of those groups",
-        Trouble::Down(_) if to.is_some() => {
-            "start or update the receiver; the delivery then continues by itself"
-        }
-        Trouble::Down(_) => {
-            "the leader's log has the error; the effect is retried, and `mosaik outbox skip` gives a message up"
-        }
+        None => (
+            OutboxLags,
+            "send less, or speed up the receiver or the effect",
+        ),
+        Some(Trouble::Waiting(_)) => (
+            OutboxStuck,
+            "restore both groups from one backup, or run `mosaik outbox resume`",
+        ),
+        Some(Trouble::Blocked(_)) => (
+            OutboxStuck,
+            "`mosaik outbox show` prints the message; correct the program on all nodes and `retry`, or `skip`",
+        ),
+        _ if age < FAILING && age > 0 || outbox.backlog == 0 => return None,
+        Some(Trouble::Refused(_)) => (OutboxDown, "mend the outboxes of those groups"),
+        Some(Trouble::Down(_)) if outbox.to.is_some() => (
+            OutboxDown,
+            "start or update the receiver; the delivery then continues by itself",
+        ),
+        Some(Trouble::Down(_)) => (
+            OutboxDown,
+            "the leader's log has the error; the effect is retried, and `mosaik outbox skip` gives a message up",
+        ),
     };
-    Some(subject.fault(cause(&trouble.text()), remedy))
+    let cause = format!("its {outbox}");
+    let problem = match alert {
+        OutboxLags => subject.risk(cause, remedy),
+        _ => subject.fault(cause, remedy),
+    };
+    Some(problem.raising(alert))
 }
 
 fn crowded(subject: &Subject, table: &str, room: u64, keys: u64) -> Option<Problem> {
