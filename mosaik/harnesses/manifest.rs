@@ -1,6 +1,6 @@
 //! The harness for the manifest of a backup.
 
-use super::{Gaps, Manifest, Saved, file_name};
+use super::{Gaps, Links, Manifest, Saved, file_name};
 use crate::fuzz::harness;
 
 harness!("json", manifest, || {
@@ -17,7 +17,12 @@ harness!("json", manifest, || {
         skipped: ["old".into()].into(),
         ..Gaps::default()
     };
-    let seed = Manifest::new("shop", 1, vec![saved], gaps).unwrap();
+    let link = r#"{"from":"a","outbox":"o","to":"b","sender":{"dropped":1,"last":3,"stamp":"7"},"receiver":{"number":2,"stamp":"7"}}"#;
+    let links = Links {
+        outboxes: vec![serde_json::from_str(link).unwrap()],
+        ..Links::default()
+    };
+    let seed = Manifest::new("shop", 1, vec![saved], gaps, links).unwrap();
     vec![serde_json::to_vec(&seed).unwrap()]
 });
 

@@ -13,6 +13,7 @@ use super::{
     backup, data,
     encoding::Encoding,
     networks::{DEFAULT_NETWORK, Served},
+    outbox,
     reach::Reach,
     secrets::SharedSecret,
     status, steer, ui,
@@ -216,6 +217,9 @@ pub(super) enum Command {
     Steer(steer::Command),
     #[command(flatten)]
     Backup(backup::Command),
+    /// List the outboxes of groups, and mend one that is stuck
+    #[command(subcommand, after_help = outbox::EXAMPLES)]
+    Outbox(outbox::Command),
     /// Print the script that completes this command in a shell
     #[command(after_help = COMPLETIONS_EXAMPLES)]
     Completions(Completions),
@@ -748,6 +752,7 @@ impl Command {
             Self::Ui(command) => command.verbosity(),
             Self::Data(command) => command.verbosity(),
             Self::Steer(command) => command.verbosity(),
+            Self::Outbox(command) => command.verbosity(),
             Self::Backup(command) => command.verbosity(),
             Self::Group(Group::Steer(command)) => command.verbosity(),
             Self::Completions(_) => 0,

@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::Context as _;
 use data_encoding::HEXLOWER;
-use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use indicatif::{HumanBytes, ProgressBar, ProgressFinish, ProgressStyle};
 
 use super::{
     args::Export,
@@ -57,34 +57,43 @@ async fn export(network: &Network, args: &Export) -> anyhow::Result<()> {
 }
 
 /// Writes an export to a file, which exists only once it is complete on disk. Returns the file's digest.
-pub(super) async fn save(mut exporting: Exporting, path: &Path) -> anyhow::Result<[u8; 32]> {
+pub(super) async fn save(exporting: Exporting, path: &Path) -> anyhow::Result<[u8; 32]> {
+    let bar = bar(exporting.header().length)?;
+    copy(exporting, path, &bar).await
+}
+
+/// Like [`save`], with a progress bar that several exports can share.
+pub(super) async fn copy(
+    mut exporting: Exporting,
+    path: &Path,
+    bar: &ProgressBar,
+) -> anyhow::Result<[u8; 32]> {
     let header = exporting.header().clone();
-    note(format_args!(
-        "exporting `{}` at version {} of charter {} from {}, {}",
-        printable(&header.group),
-        header.version,
-        HEXLOWER.encode(&header.charter),
-        exporting.at(),
-        HumanBytes(header.length)
-    ));
+    bar.suspend(|| {
+        note(format_args!(
+            "exporting `{}` at version {} of charter {} from {}, {}",
+            printable(&header.group),
+            header.version,
+            HEXLOWER.encode(&header.charter),
+            exporting.at(),
+            HumanBytes(header.length)
+        ))
+    });
     let failed = || format!("cannot export `{}`", printable(&header.group));
     let cannot_write = || format!("cannot write {}", path.display());
     let mut draft = Draft::create(path, header.clone()).with_context(cannot_write)?;
-    let bar = bar(&draft.header)?;
     while let Some(chunk) = exporting.next().await.with_context(failed)? {
         draft.push(&chunk).with_context(cannot_write)?;
         bar.inc(chunk.len() as u64);
     }
-    let digest = draft.finish().with_context(cannot_write)?;
-    bar.finish_and_clear();
-    Ok(digest)
+    draft.finish().with_context(cannot_write)
 }
 
 /// Creates a progress bar, which is visible only if standard error is a terminal.
-fn bar(header: &ExportHeader) -> anyhow::Result<ProgressBar> {
-    let bar = ProgressBar::new(header.length).with_style(ProgressStyle::with_template(BAR)?);
+pub(super) fn bar(length: u64) -> anyhow::Result<ProgressBar> {
+    let bar = ProgressBar::new(length).with_style(ProgressStyle::with_template(BAR)?);
     bar.enable_steady_tick(TICK);
-    Ok(bar)
+    Ok(bar.with_finish(ProgressFinish::AndClear))
 }
 
 /// A temporary file next to the destination. Dropping an unfinished draft removes the file.

@@ -10,6 +10,7 @@
 //! - `mosaik status`, `top` and `explain` show the statuses of the nodes, and `ui` and `graph` draw them.
 //! - `mosaik get`, `call` and `follow` use stores, services and groups by their schemas (`data`).
 //! - `mosaik drain` retires a node (`steer`); `backup`, `restore` and `verify` handle backups.
+//! - `mosaik outbox` lists and mends outboxes.
 //! - `mosaik schema` prints and compares schemas.
 //! - `mosaik completions` prints a shell completion script.
 //!
@@ -18,6 +19,7 @@
 
 mod admission;
 mod args;
+mod backlogs;
 mod backup;
 mod beacon;
 mod charter;
@@ -32,10 +34,13 @@ mod formats;
 mod groups;
 mod import;
 mod input;
+mod keys;
 mod methods;
 mod names;
 mod networks;
 mod node;
+mod operator;
+mod outbox;
 mod output;
 mod peers;
 mod publish;

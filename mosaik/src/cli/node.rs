@@ -100,6 +100,19 @@ pub(super) async fn with<F>(
 where
     F: Future<Output = anyhow::Result<End>>,
 {
+    with_cleanup(builder, interrupt, work, async {}).await
+}
+
+/// Like [`with`]. Runs `cleanup` after the work is dropped, and before the shutdown.
+pub(super) async fn with_cleanup<F>(
+    builder: Builder,
+    interrupt: &Interrupt,
+    work: impl FnOnce(Network) -> F,
+    cleanup: impl Future<Output = ()>,
+) -> anyhow::Result<End>
+where
+    F: Future<Output = anyhow::Result<End>>,
+{
     let has_secret = builder.has_secret();
     let network = names::start(builder).await?;
     let end = tokio::select! {
@@ -107,6 +120,7 @@ where
         () = interrupt.raised() => Ok(End::Interrupted),
         end = admission::explained(&network, has_secret, Box::pin(work(network.clone()))) => end,
     };
+    cleanup.await;
     names::learn_blamed(&network, &end).await;
     network.shutdown().await;
     end

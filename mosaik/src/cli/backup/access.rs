@@ -1,13 +1,15 @@
 //! Finds the key and an online member of each group.
 
-use std::{fs, path::Path, time::Duration};
+use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::anyhow;
 
-use super::{args::Target, manifest::without_bom};
+use super::args::Target;
 use crate::{
-    cli::output::{note, printable},
-    compact::VecMap,
+    cli::{
+        keys::Keys,
+        output::{note, printable},
+    },
     groups::Unavailable,
     id::PeerId,
     network::Network,
@@ -20,8 +22,7 @@ pub(super) const RETRY: Duration = Duration::from_millis(250);
 /// The keys of the groups, and the time to wait for each group.
 #[derive(Clone)]
 pub(super) struct Access {
-    keys: VecMap<String, Option<String>>,
-    default_key: Option<String>,
+    pub(super) keys: Keys,
     timeout: Duration,
     /// Whether a member that awaits a restore counts as online.
     is_for_import: bool,
@@ -44,10 +45,8 @@ impl From<Failure> for anyhow::Error {
 
 impl Access {
     pub(super) fn new(target: &Target) -> anyhow::Result<Self> {
-        let keys = target.keys.as_deref().map(read_keys).transpose()?;
         Ok(Self {
-            keys: keys.unwrap_or_default(),
-            default_key: target.key.get().map(str::to_owned),
+            keys: target.keys.read()?,
             timeout: target.timeout,
             is_for_import: false,
         })
@@ -60,8 +59,15 @@ impl Access {
         }
     }
 
+    pub(super) fn without_wait(&self) -> Self {
+        Self {
+            timeout: Duration::ZERO,
+            ..self.clone()
+        }
+    }
+
     pub(super) fn key(&self, group: &str) -> Option<&str> {
-        self.keys.get(group).unwrap_or(&self.default_key).as_deref()
+        self.keys.of(group)
     }
 
     /// Runs `attempt` on the online members of a group in turn, until one succeeds or the time is over.
@@ -117,16 +123,4 @@ impl Access {
         }
         Err(Failure::Passing(why))
     }
-}
-
-fn read_keys(path: &Path) -> anyhow::Result<VecMap<String, Option<String>>> {
-    let bytes = fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
-    // The parser's own message may quote a key.
-    serde_json::from_slice(without_bom(&bytes)).map_err(|error| {
-        anyhow!(
-            "{}, line {}: expected a JSON object in UTF-8, with a string or null for each group",
-            path.display(),
-            error.line()
-        )
-    })
 }

@@ -4,11 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
 
-use crate::cli::{
-    args::{GroupKey, parse_duration},
-    replace::Saving,
-    watcher::Watcher,
-};
+use crate::cli::{args::parse_duration, keys::KeyOptions, replace::Saving, watcher::Watcher};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Backup {
@@ -68,11 +64,8 @@ pub(super) struct Target {
     /// How long to wait for a group that is not found, not online or busy
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_duration)]
     pub(super) timeout: Duration,
-    /// JSON file with the keys of groups, such as `{"orders": "sesame", "book": null}`; other groups use `--key`
-    #[arg(long, value_name = "FILE")]
-    pub(super) keys: Option<PathBuf>,
     #[command(flatten)]
-    pub(super) key: GroupKey,
+    pub(super) keys: KeyOptions,
     #[command(flatten)]
     pub(super) watcher: Watcher,
 }

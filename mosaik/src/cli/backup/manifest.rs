@@ -14,8 +14,12 @@ use data_encoding::HEXLOWER;
 use indicatif::HumanBytes;
 use serde::{Deserialize, Serialize};
 
+use super::links::Links;
 use crate::{
-    cli::output::{note, print, printable},
+    cli::{
+        keys::without_bom,
+        output::{note, print, printable},
+    },
     compact::VecMap,
     groups::ExportHeader,
 };
@@ -36,6 +40,9 @@ pub(super) struct Manifest {
     pub(super) groups: Vec<Saved>,
     #[serde(default, skip_serializing_if = "Gaps::is_empty")]
     pub(super) gaps: Gaps,
+    /// Earlier versions refuse this field, and so never import a hold that they cannot end.
+    #[serde(default, skip_serializing_if = "Links::is_empty")]
+    pub(super) links: Links,
     /// The BLAKE3 digest of the compact JSON of this manifest with an empty checksum.
     checksum: String,
 }
@@ -91,6 +98,7 @@ impl Manifest {
         began_ms: u64,
         groups: Vec<Saved>,
         gaps: Gaps,
+        links: Links,
     ) -> anyhow::Result<Self> {
         let manifest = Self {
             format: FORMAT,
@@ -98,6 +106,7 @@ impl Manifest {
             began_ms,
             groups,
             gaps,
+            links,
             checksum: String::new(),
         };
         manifest.sealed()
@@ -194,9 +203,4 @@ pub(super) fn file_name(group: &str) -> String {
         "{stem}-{}.export",
         &blake3::hash(group.as_bytes()).to_hex()[..16]
     )
-}
-
-/// Removes the byte-order mark that some editors add.
-pub(super) fn without_bom(bytes: &[u8]) -> &[u8] {
-    bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)
 }

@@ -2,16 +2,21 @@
 //!
 //! A backup is a directory with one export for each group, and a `manifest`. The manifest is written last
 //! (`directory`), so a backup without it is partial. `create`, `restore` and `verify` are the commands.
-//! `search` finds the groups, and `access` finds the members and the key of each group.
+//! `search` finds the groups, and `access` finds the members and the key of each group. `saver` exports one group.
+//! `together` saves the groups that outboxes link, `links` records their positions, and `release` ends their holds after a restore.
 
 mod access;
 mod args;
 mod command;
 mod create;
 mod directory;
+mod links;
 mod manifest;
+mod release;
 mod restore;
+mod saver;
 mod search;
+mod together;
 mod verify;
 
 pub(super) use command::Command;

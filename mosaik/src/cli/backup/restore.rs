@@ -12,23 +12,28 @@ use serde_json::json;
 use super::{
     access::{Access, Failure, RETRY},
     args::Restore,
-    create,
     directory::Directory,
+    links::Links,
     manifest::{Gaps, Manifest, Saved},
+    release::Release,
+    saver::Saver,
+    together,
     verify::{self, Checked},
 };
 use crate::{
     cli::{
         import, node,
+        operator::{self, fields_at},
         output::{note, print, printable},
         peers::settled,
         replace::{self, UNSAVED},
         signal::{End, Interrupt},
     },
-    compact::VecMap,
+    compact::{Order as _, VecMap},
     groups::{Export, ImportError, ImportRefused},
     id::GroupId,
     network::Network,
+    outbox::operator::Operator,
     rt,
 };
 
@@ -53,7 +58,7 @@ pub(super) async fn run(args: Restore, interrupt: &Interrupt) -> anyhow::Result<
         .canonicalize()?
         .file_name()
         .is_some_and(|it| it.to_string_lossy().starts_with(replace::COPY));
-    let groups = chosen(manifest, args).context(UNCHANGED)?;
+    let groups = chosen(&manifest, args).context(UNCHANGED)?;
     let checked = verify::check(dir, &groups, interrupt).await;
     let Some(checked) = checked.context(UNCHANGED)? else {
         return Ok(End::Interrupted);
@@ -65,28 +70,38 @@ pub(super) async fn run(args: Restore, interrupt: &Interrupt) -> anyhow::Result<
         replace::name_network(args.target.watcher.network());
     }
     let builder = args.target.watcher.builder()?;
-    node::with(builder, interrupt, |network| async move {
-        settled(&network).await;
+    let work = async |network: &Network, operator: &Operator| {
+        settled(network).await;
         let restorer = Restorer {
-            network: &network,
+            network,
+            operator,
+            links: &manifest.links,
             args,
             dir,
             groups: &groups,
             checked,
             access: access.for_import(),
-            export_access: access,
+            export_access: access.clone(),
         };
         let versions = restorer.restore_all().await?;
+        restorer.release().await?;
         if network.groups().is_restore_awaited() {
             match args.lift || (args.groups.is_empty() && !is_copy) {
-                true => lift(&network).await.context(UNLIFTED)?,
+                true => lift(network).await.context(UNLIFTED)?,
                 false => note(STILL_WAITING),
             }
         }
         print(results(&groups, &versions, args.json))?;
         note(format_args!("the backup in {} is restored", dir.display()));
         Ok(End::Done)
-    })
+    };
+    operator::with(
+        builder,
+        interrupt,
+        access.keys.clone(),
+        args.target.timeout,
+        work,
+    )
     .await
 }
 
@@ -127,9 +142,9 @@ async fn lift(network: &Network) -> anyhow::Result<()> {
 }
 
 /// The groups of the backup that the arguments name.
-fn chosen(manifest: Manifest, args: &Restore) -> anyhow::Result<Vec<Saved>> {
+fn chosen(manifest: &Manifest, args: &Restore) -> anyhow::Result<Vec<Saved>> {
     manifest.gaps.warn();
-    let mut groups = manifest.groups;
+    let mut groups = manifest.groups.clone();
     for name in &args.groups {
         let is_saved = groups.iter().any(|saved| saved.group == *name);
         ensure!(
@@ -138,6 +153,8 @@ fn chosen(manifest: Manifest, args: &Restore) -> anyhow::Result<Vec<Saved>> {
             printable(name)
         );
     }
+    manifest.links.check();
+    manifest.links.warn_of_halves(&args.groups);
     groups.retain(|saved| args.groups.is_empty() || args.groups.contains(&saved.group));
     for saved in groups.iter().filter(|saved| !saved.current) {
         note(format_args!(
@@ -150,6 +167,8 @@ fn chosen(manifest: Manifest, args: &Restore) -> anyhow::Result<Vec<Saved>> {
 
 struct Restorer<'a> {
     network: &'a Network,
+    operator: &'a Operator,
+    links: &'a Links,
     args: &'a Restore,
     dir: &'a Path,
     groups: &'a [Saved],
@@ -157,6 +176,14 @@ struct Restorer<'a> {
     checked: Vec<Checked>,
     access: Access,
     export_access: Access,
+}
+
+/// The groups whose states `--replace` discards.
+#[derive(Default)]
+struct Live<'a> {
+    linked: Vec<String>,
+    /// Each other group, and whether it has members before 0.1.2. Those confirm no state, and a stale copy is better than none.
+    others: Vec<(&'a str, bool)>,
 }
 
 /// By position in the backup, the version at which a group got its state, or `None` if an earlier run restored the group.
@@ -167,18 +194,32 @@ impl Restorer<'_> {
         let (mut versions, all) = (Versions::new(), self.groups.len());
         let partial =
             |done| format!("only {done} of {all} groups are restored; run the command again");
+        let mut holds = Vec::new();
         while versions.len() < all {
             let outcome = || match versions.len() {
                 0 => UNCHANGED.into(),
                 done => partial(done),
             };
             let ready = self.next_round(&versions).await.with_context(outcome)?;
-            if self.args.replace && !self.args.saving.no_save {
-                self.save(&ready)
-                    .await
-                    .context(UNSAVED)
-                    .with_context(outcome)?;
+            if self.args.replace {
+                let live = self.live(&ready).await.with_context(outcome)?;
+                // A live sender would give a restored receiver messages that the restored sender lacks.
+                let held = self.operator.hold(&live.linked).await;
+                holds.push(
+                    held.context("cannot hold the outboxes")
+                        .with_context(outcome)?,
+                );
+                if !self.args.saving.no_save {
+                    self.save(&live)
+                        .await
+                        .context(UNSAVED)
+                        .with_context(outcome)?;
+                }
             }
+            // A sender without a hold delivers from its import on.
+            let mut ready = Vec::from_iter(ready);
+            ready
+                .order_by_key(|(at, _)| (self.links.unheld.contains(&self.groups[*at].group), *at));
             for (at, is_missing) in ready {
                 let (saved, done) = (&self.groups[at], versions.len());
                 note(format_args!("group {} of {all}", done + 1));
@@ -190,7 +231,24 @@ impl Restorer<'_> {
                 note(format_args!("`{}` is restored", printable(&saved.group)));
             }
         }
+        // The imports have replaced these holds, so a release would not find them.
+        drop(holds);
         Ok(versions.into_values().collect())
+    }
+
+    async fn release(&self) -> anyhow::Result<()> {
+        let release = Release {
+            network: self.network,
+            operator: self.operator,
+            access: &self.export_access,
+            links: self.links,
+            restored: self.groups.iter().map(|it| &it.group).collect(),
+            is_last: self.args.lift,
+        };
+        if self.args.replace {
+            release.check_replaced().await?;
+        }
+        release.run().await
     }
 
     /// Waits until all remaining groups accept their states, or some do in a network that awaits a restore. Returns for each
@@ -260,29 +318,59 @@ impl Restorer<'_> {
         Ok(answer.is_some())
     }
 
-    /// Saves the current states of these groups as a backup of its own. A group that awaits a restore has no state.
-    async fn save(&self, ready: &VecMap<usize, bool>) -> anyhow::Result<()> {
-        let (began, mut names) = (rt::unix_millis(), Vec::new());
+    /// A group that awaits a restore has no state.
+    async fn live(&self, ready: &VecMap<usize, bool>) -> anyhow::Result<Live<'_>> {
+        let (groups, mut live) = (self.network.groups(), Live::default());
         for name in ready.keys().map(|at| &self.groups[*at].group) {
-            let report = self.network.groups().report(name).await?;
-            if !report.answers().any(|it| it.leads() && it.awaits_restore()) {
-                // Members before 0.1.2 confirm no state, and a stale copy is better than none.
-                let is_old = report
-                    .answers()
-                    .any(|it| self.network.groups().is_before_0_1_2(it.peer));
-                names.push((name, is_old));
+            let report = groups.report(name).await?;
+            if report.answers().any(|it| it.leads() && it.awaits_restore()) {
+                continue;
+            }
+            let silent = || format!("`{}` does not answer", printable(name));
+            let member = report.best().with_context(silent)?.peer;
+            if fields_at(self.network, name, member)
+                .await
+                .with_context(silent)?
+                .is_linked()
+            {
+                live.linked.push(name.clone());
+            } else {
+                let is_old = report.answers().any(|it| groups.is_before_0_1_2(it.peer));
+                live.others.push((name, is_old));
             }
         }
-        if names.is_empty() {
+        Ok(live)
+    }
+
+    /// Saves the current states as a backup of its own.
+    async fn save(&self, live: &Live<'_>) -> anyhow::Result<()> {
+        if live.linked.is_empty() && live.others.is_empty() {
             return Ok(());
         }
-        let dir = self.args.saving.create_dir(Some(self.dir))?;
-        let (directory, mut saved) = (Directory::claim(&dir)?, Vec::new());
-        for (name, is_old) in names {
-            saved.push(create::save(self.network, name, &self.export_access, is_old, &dir).await?);
+        let (began, dir) = (
+            rt::unix_millis(),
+            self.args.saving.create_dir(Some(self.dir))?,
+        );
+        let directory = Directory::claim(&dir)?;
+        let saver = |allow_stale| Saver {
+            network: self.network,
+            access: &self.export_access,
+            allow_stale,
+            dir: &dir,
+        };
+        let (mut saved, links) = together::save(saver(false), self.operator, &live.linked).await?;
+        for (name, is_old) in &live.others {
+            saved.push(saver(*is_old).save(name).await?);
         }
+        saved.order_by(|a, b| a.group.cmp(&b.group));
         let network = self.args.target.watcher.network();
-        directory.finish(&Manifest::new(network, began, saved, Gaps::default())?)?;
+        directory.finish(&Manifest::new(
+            network,
+            began,
+            saved,
+            Gaps::default(),
+            links,
+        )?)?;
         note(format_args!(
             "the current states are saved in {}",
             dir.display()

@@ -1,4 +1,4 @@
-//! `mosaik verify`: checks the files of a backup against its manifest.
+//! `mosaik verify`: checks the files of a backup against its manifest, and the positions of its links.
 
 use std::{
     fs::File,
@@ -39,6 +39,12 @@ pub(super) async fn run(args: Verify, interrupt: &Interrupt) -> anyhow::Result<E
     }
     manifest.print(args.json)?;
     manifest.gaps.warn();
+    let misfits = manifest.links.check();
+    ensure!(
+        misfits == 0,
+        "the files in {} are intact, but {misfits} link(s) do not fit; after a restore, they need `mosaik outbox resume`",
+        args.dir.display()
+    );
     note(format_args!(
         "the backup in {} is intact",
         args.dir.display()

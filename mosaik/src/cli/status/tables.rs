@@ -1,10 +1,10 @@
-//! The tables of nodes, topics, services, groups and methods that `status` prints and `top` draws. All cells are escaped.
+//! The tables of nodes, topics, services, groups, outboxes and methods that `status` prints and `top` draws. All cells are escaped.
 
 use indicatif::HumanBytes;
 use ratatui::text::Span;
 
 use crate::{
-    cli::methods,
+    cli::{backlogs, methods},
     compact::{Order as _, VecMap, VecSet},
     id::PeerId,
     insight::{Calls, Finding, Kind, Node, Offers, Role, Severity, Silence, Status, Survey},
@@ -121,8 +121,31 @@ pub(super) fn all(now: &Survey, before: Option<&Survey>) -> Vec<Table> {
         problems: now.problems(),
     };
     let mut tables = vec![view.nodes(), view.topics(), view.services(), view.groups()];
-    tables.extend(Some(of_methods(now)).filter(|it| !it.rows.is_empty()));
+    tables.extend(
+        [of_outboxes(now), of_methods(now)]
+            .into_iter()
+            .filter(|it| !it.rows.is_empty()),
+    );
     tables
+}
+
+fn of_outboxes(survey: &Survey) -> Table {
+    let row = |(rank, row): (usize, backlogs::Row)| Row {
+        cells: row.cells.map(|cell| escaped(&cell)).into(),
+        worst: row.worst,
+        rank,
+        rate: row.sent as f64,
+        lag: row.backlog,
+    };
+    Table {
+        title: "Outboxes",
+        headers: backlogs::HEADERS.map(str::to_uppercase).into(),
+        rows: backlogs::rows(survey)
+            .into_iter()
+            .enumerate()
+            .map(row)
+            .collect(),
+    }
 }
 
 fn of_methods(survey: &Survey) -> Table {

@@ -7,7 +7,7 @@ use crate::{
     compact::{Order as _, VecMap, VecSet},
     id::PeerId,
     insight::{Finding, Node, Survey},
-    status::{Kind, Missing, Obstacle, Producer, Severity},
+    status::{Kind, Missing, Obstacle, OutboxFlow, OutboxStatus, Producer, Severity},
 };
 
 /// A label leaves out a lag below this, or below one second of the edge's rate. Such a lag is in flight.
@@ -53,7 +53,7 @@ pub(super) enum State {
     Silent,
 }
 
-/// The handles of a program for one topic, service or group.
+/// The handles of a program for one topic, service or group, or an outbox from one group to another.
 #[derive(Debug, Serialize)]
 pub(super) struct Edge {
     /// The index of the box that sends.
@@ -65,7 +65,7 @@ pub(super) struct Edge {
     pub(super) name: String,
     /// The sum of the replicas' rates, per second.
     pub(super) rate: Option<f64>,
-    /// The greatest lag of a replica.
+    /// The greatest lag of a replica, or the backlog of an outbox.
     pub(super) lag: u64,
     /// The replicas that hold a producer back.
     pub(super) holding_back: Vec<String>,
@@ -121,6 +121,7 @@ impl Flow {
         for ((handles, program), replicas) in &programs {
             folder.add_program(*program, handles, replicas);
         }
+        folder.add_links();
         folder.describe_hubs();
         folder.flow
     }
@@ -239,7 +240,11 @@ impl Folder<'_> {
             Some(it) if !self.provided.contains(&own) && self.provided.contains(&it) => it,
             _ => own,
         };
-        let name = &key.1;
+        self.hub_of(&key)
+    }
+
+    fn hub_of(&mut self, key: &(Kind, String)) -> usize {
+        let (kind, name) = (key.0, &key.1);
         *self.hubs.entry(key.clone()).or_insert_with(|| {
             self.flow.boxes.push(Block {
                 kind,
@@ -250,6 +255,22 @@ impl Folder<'_> {
             });
             self.flow.boxes.len() - 1
         })
+    }
+
+    /// An effect, and a link from a group to itself, have no second box.
+    fn add_links(&mut self) {
+        for (name, group) in self.survey.groups() {
+            for outbox in &group.outboxes {
+                if let Some(to) = outbox.to.as_deref().filter(|to| *to != name) {
+                    let [from, to] = [name, to].map(|it| self.hub_of(&(Kind::Group, it.into())));
+                    self.flow.edges.push(Edge {
+                        from,
+                        to,
+                        ..Edge::of_link(outbox)
+                    });
+                }
+            }
+        }
     }
 
     fn describe_hubs(&mut self) {
@@ -287,6 +308,30 @@ impl Edge {
         }
     }
 
+    fn of_link(outbox: &OutboxStatus) -> Self {
+        let mut label = vec![
+            outbox.name.clone(),
+            format!("backlog {}", rounded(outbox.backlog as f64)),
+        ];
+        label.extend((outbox.flow != OutboxFlow::Flowing).then(|| outbox.flow.to_string()));
+        let is_stopped = !matches!(outbox.flow, OutboxFlow::Flowing | OutboxFlow::Held);
+        Self {
+            lag: outbox.backlog,
+            missing: is_stopped.then(|| Missing {
+                obstacle: Obstacle::Other,
+                cause: outbox.to_string(),
+                similar: None,
+            }),
+            state: match outbox.severity {
+                Some(Severity::Fault) => State::Fault,
+                None if !is_stopped => State::Ok,
+                _ => State::Risk,
+            },
+            label,
+            ..Self::new(&(Verb::Sends, outbox.name.clone()))
+        }
+    }
+
     fn label(&self) -> Vec<String> {
         let mut lines = Vec::new();
         let rate = self.rate.filter(|it| *it > 0.0 || self.missing.is_none());
@@ -304,7 +349,7 @@ impl Edge {
                 Verb::Produces => "no consumer",
                 Verb::Consumes => "no producer",
                 Verb::Calls | Verb::Serves => "no server",
-                Verb::Uses | Verb::Replicates => "no member",
+                Verb::Uses | Verb::Replicates | Verb::Sends => "no member",
             },
             Some(Obstacle::Other) => "waits",
             None if holds_back => "holds back",

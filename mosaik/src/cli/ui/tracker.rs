@@ -47,6 +47,8 @@ pub(super) enum Verb {
     /// Calls a group, without a replica.
     Uses,
     Replicates,
+    /// A group sends to another group through an outbox. No node has this relation.
+    Sends,
 }
 
 /// The readings of a node, for each verb and the name of its object.
@@ -158,7 +160,7 @@ impl Verb {
         match self {
             Self::Produces | Self::Consumes => Kind::Topic,
             Self::Calls | Self::Serves => Kind::Service,
-            Self::Uses | Self::Replicates => Kind::Group,
+            Self::Uses | Self::Replicates | Self::Sends => Kind::Group,
         }
     }
 

@@ -11,15 +11,15 @@ use super::{
     tracker::Tracker,
 };
 use crate::{
-    cli::methods,
+    cli::{backlogs, methods},
     compact::VecMap,
     id::PeerId,
     insight::{Finding, Node, Survey},
     status::{Group, Obstacle, Role, Severity},
 };
 
-/// The most rows in the table of methods.
-const MAX_METHODS: usize = 200;
+/// The most rows in the tables of methods and of outboxes.
+const MAX_ROWS: usize = 200;
 /// Dead nodes leave the catalog one by one. An outage lists the nodes of its last minute, in milliseconds.
 const LAST_SEEN_MS: u64 = 60_000;
 
@@ -50,8 +50,6 @@ impl Viewer {
                     .map(|it| (it.peer, (it.name.clone(), at))),
             );
         }
-        let methods = methods::rows(&survey);
-        let (shown, hidden) = methods.split_at(methods.len().min(MAX_METHODS));
 
         let problems = survey.problems();
         let flow = Flow::new(&survey, &self.tracker, &problems);
@@ -76,7 +74,8 @@ impl Viewer {
             "groups": columns.collect::<Vec<_>>(),
             "nodes": rows,
             "last_seen": self.seen.values().map(|it| it.1).max(),
-            "methods": { "headers": methods::HEADERS, "rows": shown, "hidden": hidden.len() },
+            "methods": table(&methods::HEADERS, &methods::rows(&survey)),
+            "outboxes": table(&backlogs::HEADERS, &backlogs::rows(&survey)),
             "events": self.timeline.events,
         }))
     }
@@ -180,6 +179,11 @@ fn role(own: &Group, is_voter: bool, best: &Group) -> Value {
         Role::Joining if best.voters.is_empty() && !lacks_members => json!("offline"),
         role => json!(role),
     }
+}
+
+fn table(headers: &[&str], rows: &[impl serde::Serialize]) -> Value {
+    let (shown, hidden) = rows.split_at(rows.len().min(MAX_ROWS));
+    json!({ "headers": headers, "rows": shown, "hidden": hidden.len() })
 }
 
 #[cfg(test)]

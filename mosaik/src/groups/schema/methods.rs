@@ -20,8 +20,10 @@ pub(crate) struct Method<'a> {
 }
 
 impl GroupSchema {
+    /// Leaves out the methods that a layer has added, whose names have a dot.
     pub(crate) fn methods(&self) -> impl Iterator<Item = Method<'_>> {
-        self.parts.iter().filter_map(|(&(role, number), part)| {
+        let has_layer = !self.settings().is_empty();
+        let all = self.parts.iter().filter_map(|(&(role, number), part)| {
             let (result, unnamed) = match role {
                 Role::Arguments => (Role::Output, "command"),
                 Role::Query => (Role::Answer, "query"),
@@ -34,7 +36,8 @@ impl GroupSchema {
                 takes: &part.full.schema,
                 returns: &self.parts.get(&(result, number))?.full.schema,
             })
-        })
+        });
+        all.filter(move |it| !(has_layer && it.name.contains('.')))
     }
 
     /// The kinds and keys of a store's collections.

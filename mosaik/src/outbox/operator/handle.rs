@@ -186,17 +186,18 @@ impl Operator {
 
     /// Releases the holds that a group has imported with a backup. Call this once all groups of that backup are restored.
     pub async fn end_restore(&self, group: &str) -> Result<()> {
-        let connection = self.connect(group).await?;
-        if connection
-            .list()
-            .await?
-            .outboxes
-            .iter()
-            .any(|it| it.head.is_restoring)
-        {
-            connection.order(Order::Holds(Holding::EndRestore)).await?;
+        if self.is_restoring(group).await? {
+            self.connect(group)
+                .await?
+                .order(Order::Holds(Holding::EndRestore))
+                .await?;
         }
         Ok(())
+    }
+
+    pub(crate) async fn is_restoring(&self, group: &str) -> Result<bool> {
+        let listing = self.connect(group).await?.list().await?;
+        Ok(listing.outboxes.iter().any(|it| it.head.is_restoring))
     }
 
     pub(super) async fn connect(&self, group: &str) -> Result<Arc<Connection>> {
@@ -236,6 +237,7 @@ impl Operator {
                 .oldest
                 .map(|it| UNIX_EPOCH + Duration::from_millis(it.sent)),
             applied: None,
+            is_restoring: head.is_restoring,
             condition: condition(group, &head, Receipt::default()),
             name: head.name,
         };

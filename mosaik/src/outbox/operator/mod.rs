@@ -3,8 +3,13 @@
 mod connection;
 mod handle;
 mod holds;
+mod positions;
 mod view;
 
 pub use handle::Operator;
 pub use holds::Holds;
 pub use view::{Condition, Message, OperatorError, OutboxView};
+pub(crate) use {
+    connection::FieldKinds,
+    positions::{Ends, SavedLink},
+};

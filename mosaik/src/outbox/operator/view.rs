@@ -22,6 +22,8 @@ pub struct OutboxView {
     pub oldest: Option<SystemTime>,
     /// The number of the last message that the receiver has applied, if it has answered.
     pub applied: Option<u64>,
+    /// Whether a restore holds the outbox, whatever else stops it.
+    pub is_restoring: bool,
     /// What the states of the groups say about the outbox. Only the leader's status knows of failing attempts.
     pub condition: Condition,
 }

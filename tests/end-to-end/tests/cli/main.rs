@@ -13,6 +13,7 @@ mod importing;
 mod mistakes;
 mod names;
 mod operating;
+mod outboxes;
 mod page;
 mod peer_names;
 mod schemas;
@@ -271,6 +272,7 @@ fn help_has_examples_and_exit_codes() {
         &["backup"],
         &["restore"],
         &["verify"],
+        &["outbox"],
         &["group", "show"],
         &["completions"],
     ] {

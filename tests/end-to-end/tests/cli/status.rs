@@ -52,7 +52,7 @@ async fn exchange(node: &Network, request: &[u8]) -> String {
     String::from_utf8(response).expect("text")
 }
 
-async fn get(node: &Network, path: &str) -> (u16, String) {
+pub(crate) async fn get(node: &Network, path: &str) -> (u16, String) {
     let response = exchange(
         node,
         format!("GET {path} HTTP/1.1\r\nHost: pod\r\n\r\n").as_bytes(),

@@ -240,7 +240,9 @@ function drawLabel(edge, [x, y], group) {
 }
 
 function describe(edge) {
-  const program = [edge.from, edge.to].map((index) => view.flow.boxes[index]).find((box) => box.kind === "node");
+  const ends = [edge.from, edge.to].map((index) => view.flow.boxes[index]);
+  if (edge.verb === "sends") return `\`${ends[0].name}\` sends to \`${ends[1].name}\`: ${edge.missing?.cause ?? edge.label.join(", ")}`;
+  const program = ends.find((box) => box.kind === "node");
   const facts = edge.missing ? edge.missing.cause : edge.label.join(", ");
   const culprits = edge.holding_back.length ? ` (${some(edge.holding_back)})` : "";
   return `\`${program.name}\` ${edge.verb} \`${edge.name}\`${facts && ": "}${facts}${culprits}`;
@@ -277,7 +279,7 @@ function drawBox(box, { x, y, width, height, lines }, emphasis) {
 
 // Lists the nodes and edges of the chosen box. Otherwise it lists the missing edges whose cause no problem gives.
 function drawDetails(box, edges) {
-  const isReported = (edge) => view.problems.some((problem) => problem.subject.name === edge.name);
+  const isReported = (edge) => edge.verb === "sends" ? edge.state === "fault" : view.problems.some((problem) => problem.subject.name === edge.name);
   const listed = box ? edges : view.flow.edges.filter((edge) => edge.missing && !isReported(edge));
   const names = box?.nodes.map(({ name, state }) => (state === "ok" ? name : `${name} (${state})`));
   patch(
@@ -335,15 +337,15 @@ function drawNode(node) {
   );
 }
 
-function drawMethods() {
-  const { headers, rows, hidden } = view.methods;
-  const row = ({ cells: [method, server, state, ...figures], worst }) => {
-    const cells = [server, worst ? marked(worst, worst, state) : marked("ok plain", "yes", state), ...figures];
-    return html("tr", {}, html("th", {}, method), cells.map((cell) => html("td", {}, cell)));
+function drawTable(id) {
+  const { headers, rows, hidden } = view[id];
+  const row = ({ cells: [name, target, state, ...figures], worst }) => {
+    const cells = [target, worst ? marked(worst, worst, state) : marked("ok plain", "yes", state), ...figures];
+    return html("tr", {}, html("th", {}, name), cells.map((cell) => html("td", {}, cell)));
   };
   const more = hidden > 0 && html("tr", {}, html("td", { colspan: headers.length }, prose(`… and ${hidden} more; \`mosaik status --all\` prints them`)));
-  byId("methods").closest("section").hidden = !rows.length;
-  patch(byId("methods"), html("thead", {}, html("tr", {}, headers.map((text) => html("th", {}, text)))), html("tbody", {}, rows.map(row), more));
+  byId(id).closest("section").hidden = !rows.length;
+  patch(byId(id), html("thead", {}, html("tr", {}, headers.map((text) => html("th", {}, text)))), html("tbody", {}, rows.map(row), more));
 }
 
 function drawTimeline() {
@@ -361,7 +363,8 @@ let changedAt = 0;
 function draw() {
   document.querySelector("main").hidden = !view;
   if (!view) return patch(byId("verdict"), html("span", { class: "pill" }, icon("dot"), "Looking for nodes…"));
-  for (const part of [drawHeader, drawProblems, drawFlow, drawNodes, drawMethods, drawTimeline]) part();
+  for (const part of [drawHeader, drawProblems, drawFlow, drawNodes, drawTimeline]) part();
+  ["outboxes", "methods"].forEach(drawTable);
 }
 
 async function refresh() {

@@ -1,0 +1,53 @@
+//! The outboxes that the leaders report, for `status`, `top` and the page.
+
+use std::cmp::Reverse;
+
+use serde::Serialize;
+
+use crate::{
+    compact::Order as _,
+    insight::{Severity, Survey},
+};
+
+pub(super) const HEADERS: [&str; 7] =
+    ["Outbox", "To", "State", "Flow", "Sent", "Backlog", "Oldest"];
+
+#[derive(Debug, Serialize)]
+pub(super) struct Row {
+    /// One cell for each of [`HEADERS`], not escaped.
+    pub(super) cells: [String; 7],
+    pub(super) worst: Option<Severity>,
+    #[serde(skip)]
+    pub(super) sent: u64,
+    #[serde(skip)]
+    pub(super) backlog: u64,
+}
+
+/// The rows with problems come first, then the greatest backlogs.
+pub(super) fn rows(survey: &Survey) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for (name, group) in survey.groups() {
+        for it in &group.outboxes {
+            let cells = [
+                format!("{name}.{}", it.name),
+                it.to.clone().unwrap_or_else(|| "(effect)".into()),
+                it.severity.map_or_else(|| "ok".into(), |it| it.to_string()),
+                it.flow.to_string(),
+                it.sent.to_string(),
+                it.backlog.to_string(),
+                match it.backlog {
+                    0 => "-".into(),
+                    _ => format!("{}s", it.oldest_millis / 1000),
+                },
+            ];
+            rows.push(Row {
+                cells,
+                worst: it.severity,
+                sent: it.sent,
+                backlog: it.backlog,
+            });
+        }
+    }
+    rows.order_by_key(|it| (it.worst.is_none(), it.worst, Reverse(it.backlog)));
+    rows
+}

@@ -1,0 +1,98 @@
+//! The links of a backup, as its manifest records them.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    cli::output::{note, printable},
+    compact::VecSet,
+    outbox::operator::SavedLink,
+};
+
+/// Empty in a backup without links, whose manifest then has no such field.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Links {
+    pub(super) outboxes: Vec<SavedLink>,
+    /// The saved groups to which an outbox without a known receiver may send.
+    pub(super) inboxes: Vec<String>,
+    /// The linked groups that `--allow-stale` has saved without a hold and without positions.
+    pub(super) unheld: Vec<String>,
+}
+
+impl Links {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Warns of each link that does not fit or cannot be checked. Returns the number of links that do not fit.
+    pub(super) fn check(&self) -> usize {
+        for group in &self.unheld {
+            warn(&format!(
+                "`{group}` was saved without a hold, so its links may wait after a restore"
+            ));
+        }
+        let mut misfits = 0;
+        for link in &self.outboxes {
+            let Some(to) = &link.to else { continue };
+            let (Some(sent), Some(applied)) = (&link.sender, &link.receiver) else {
+                let other = if link.sender.is_some() {
+                    to
+                } else {
+                    &link.from
+                };
+                warn(&format!(
+                    "{} may wait after a restore, because the backup has no position of `{other}`",
+                    name(link, to)
+                ));
+                continue;
+            };
+            if !link.fits() {
+                misfits += 1;
+                warn(&format!(
+                    "{} does not fit, and waits after a restore: the sender lacks the receiver's position at message {}; it has sent {}, and dropped {}",
+                    name(link, to),
+                    applied.number,
+                    sent.last,
+                    sent.dropped
+                ));
+            }
+        }
+        misfits
+    }
+
+    /// Warns of each link of which a restore names only one end.
+    pub(super) fn warn_of_halves(&self, named: &[String]) {
+        for link in &self.outboxes {
+            if let Some(to) = &link.to
+                && named.contains(to) != named.contains(&link.from)
+            {
+                warn(&format!(
+                    "only one end of {} is named; the link may wait unless both come from this backup",
+                    name(link, to)
+                ));
+            }
+        }
+    }
+
+    /// The groups whose saved states may have a hold.
+    pub(super) fn senders(&self) -> VecSet<&String> {
+        let held = self.outboxes.iter().filter(|it| it.sender.is_some());
+        held.map(|it| &it.from).chain(&self.unheld).collect()
+    }
+
+    /// The saved groups that may receive from a sender.
+    pub(super) fn receivers(&self, sender: &str) -> impl Iterator<Item = &String> {
+        self.inboxes.iter().filter(move |inbox| {
+            let mut own = self.outboxes.iter().filter(|it| it.from == sender);
+            own.any(|it| it.to.as_ref().is_none_or(|to| to == *inbox))
+        })
+    }
+}
+
+fn name(link: &SavedLink, to: &str) -> String {
+    format!("the link `{}` from `{}` to `{to}`", link.outbox, link.from)
+}
+
+pub(super) fn warn(text: &str) {
+    note(format_args!("warning: {}", printable(text)));
+}

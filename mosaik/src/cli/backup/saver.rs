@@ -1,0 +1,156 @@
+//! Exports one group into the directory of a backup.
+
+use std::path::Path;
+
+use anyhow::{Context as _, anyhow, ensure};
+use indicatif::ProgressBar;
+
+use super::{
+    access::{Access, Failure},
+    manifest::{Saved, file_name},
+};
+use crate::{
+    cli::{
+        export,
+        operator::{fields_at, fields_of},
+        output::{note, printable},
+    },
+    groups::{ExportError, Exporting, MemberRole, Unavailable},
+    id::GroupId,
+    network::Network,
+    outbox::operator::FieldKinds,
+};
+
+#[derive(Clone, Copy)]
+pub(super) struct Saver<'a> {
+    pub(super) network: &'a Network,
+    pub(super) access: &'a Access,
+    pub(super) allow_stale: bool,
+    pub(super) dir: &'a Path,
+}
+
+impl Saver<'_> {
+    pub(super) async fn save(self, group: &str) -> anyhow::Result<Saved> {
+        self.copy_alone(self.open(group).await?).await
+    }
+
+    /// Saves nothing if the group has an inbox, or an outbox to a group.
+    pub(super) async fn save_unless_linked(self, group: &str) -> anyhow::Result<Option<Saved>> {
+        if fields_of(self.network, group)
+            .await
+            .is_some_and(FieldKinds::is_linked)
+        {
+            return Ok(None);
+        }
+        let exporting = self.open(group).await?;
+        // Only the exporting member is sure to know a switch that precedes the capture.
+        match fields_at(self.network, group, exporting.at()).await {
+            Ok(fields) if fields.is_linked() => Ok(None),
+            Err(error) if exporting.is_current() => Err(error).context(failed(group)),
+            // A stopped member exports its state, but describes no types.
+            _ => self.copy_alone(exporting).await.map(Some),
+        }
+    }
+
+    pub(super) async fn open(self, group: &str) -> anyhow::Result<Exporting> {
+        let opened = Box::pin(open(self.network, group, self.access, self.allow_stale)).await;
+        opened.with_context(|| failed(group))
+    }
+
+    async fn copy_alone(self, exporting: Exporting) -> anyhow::Result<Saved> {
+        if !exporting.is_current() {
+            note(format_args!(
+                "warning: the state of `{}` may lack acknowledged writes",
+                printable(&exporting.header().group)
+            ));
+        }
+        let bar = export::bar(exporting.header().length)?;
+        self.copy(exporting, &bar).await
+    }
+
+    pub(super) async fn copy(
+        self,
+        exporting: Exporting,
+        bar: &ProgressBar,
+    ) -> anyhow::Result<Saved> {
+        let (header, is_current) = (exporting.header().clone(), exporting.is_current());
+        let digest = export::copy(exporting, &self.dir.join(file_name(&header.group)), bar).await?;
+        Ok(Saved::new(&header, digest, is_current))
+    }
+}
+
+fn failed(group: &str) -> String {
+    format!("cannot export `{}`", printable(group))
+}
+
+/// Starts an export that holds all acknowledged writes of the group.
+async fn open(
+    network: &Network,
+    group: &str,
+    access: &Access,
+    allow_stale: bool,
+) -> anyhow::Result<Exporting> {
+    let (groups, key) = (network.groups(), access.key(group));
+    let attempt = async |member| {
+        // An export delays the member's commands, so a state that would be discarded is not requested.
+        let is_old = groups.is_before_0_1_2(member);
+        if is_old {
+            let why = anyhow!(
+                "its online members run a version before 0.1.2, and cannot confirm that the state is \
+                 current; `--allow-stale` accepts the state"
+            );
+            if has_newer_member(network, group) {
+                return Err(Failure::Passing(why));
+            } else if !allow_stale {
+                return Err(Failure::Lasting(why));
+            }
+        }
+        match groups.export(group, Some(member), key).await {
+            Ok(exporting) if exporting.is_current() || is_old => Ok(exporting),
+            Ok(_) => Err(Failure::Passing(anyhow!(
+                "no quorum confirms that its state is current; `--allow-stale` accepts the state"
+            ))),
+            Err(error @ ExportError::Refused(_)) => Err(Failure::Lasting(error.into())),
+            Err(error) => Err(Failure::Passing(error.into())),
+        }
+    };
+    match access.on_member(network, group, attempt).await {
+        Err(Failure::Passing(_)) if allow_stale => Ok(open_stale(network, group, key)
+            .await
+            .map_err(Failure::Lasting)?),
+        opened => Ok(opened?),
+    }
+}
+
+/// Whether the catalog lists a member of the group with version 0.1.2 or later.
+fn has_newer_member(network: &Network, group: &str) -> bool {
+    let (catalog, id) = (network.discovery().catalog(), GroupId::from_name(group));
+    let mut newer = catalog.iter().filter(|entry| !entry.is_before_0_1_2());
+    newer.any(|entry| entry.group(id).is_some_and(|info| info.writer))
+}
+
+/// Starts an export from the member that has applied the most.
+async fn open_stale(
+    network: &Network,
+    group: &str,
+    key: Option<&str>,
+) -> anyhow::Result<Exporting> {
+    let report = network.groups().report(group).await?;
+    ensure!(
+        report.charters().len() <= 1,
+        "its members hold different charters; `mosaik group end` ends one"
+    );
+    ensure!(
+        !report.answers().any(|it| it.awaits_restore()),
+        Unavailable::AwaitsRestore
+    );
+    let members = report
+        .answers()
+        .filter(|it| matches!(it.role, MemberRole::Voter | MemberRole::Learner));
+    let member = members.max_by_key(|member| member.version);
+    let member = member.context("no member with a state answers")?;
+    Ok(network
+        .groups()
+        .export(group, Some(member.peer), key)
+        .await?)
+}

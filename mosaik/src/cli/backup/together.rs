@@ -1,0 +1,191 @@
+//! Saves linked groups so that they fit together: holds all senders, captures all states, releases, and copies.
+//!
+//! Each group with an inbox counts as linked, because its first message may be in flight.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use futures::{
+    TryStreamExt as _,
+    future::{join_all, try_join},
+    stream::FuturesUnordered,
+};
+use indicatif::ProgressBar;
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    links::{Links, warn},
+    manifest::Saved,
+    saver::Saver,
+};
+use crate::{
+    cli::{
+        export,
+        operator::fields_of,
+        output::{note, printable},
+    },
+    compact::VecMap,
+    groups::Exporting,
+    id::PeerId,
+    outbox::operator::{Ends, Operator},
+    rt,
+};
+
+/// A captured state waits this long for the release. A member gives an unread export up, and many unread exports stall a connection.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// The most captures of one group. Only a delivery from before the holds makes a further capture necessary.
+const MAX_CAPTURES: usize = 8;
+
+pub(super) async fn save(
+    saver: Saver<'_>,
+    operator: &Operator,
+    groups: &[String],
+) -> anyhow::Result<(Vec<Saved>, Links)> {
+    let (mut members, mut links) = (VecMap::new(), Links::default());
+    let found = join_all(groups.iter().map(|group| prepare(saver, operator, group))).await;
+    for (group, member) in groups.iter().zip(found) {
+        match member {
+            Ok(member) => _ = members.insert(group.as_str(), member),
+            Err(error) if saver.allow_stale => {
+                warn(&format!("cannot hold `{group}`: {error:#}"));
+                links.unheld.push(group.clone());
+            }
+            Err(error) => {
+                return Err(error.context(format!("cannot export `{}`", printable(group))));
+            }
+        }
+    }
+    let mut saved = Vec::new();
+    if !members.is_empty() {
+        let cut = Cut {
+            saver: Saver {
+                allow_stale: false,
+                ..saver
+            },
+            operator,
+            groups: members.keys().copied().collect(),
+            released: CancellationToken::new(),
+            bar: export::bar(0)?,
+        };
+        saved = cut.save(&members, &mut links).await?;
+    }
+    // The wait for these groups is over.
+    let access = &saver.access.without_wait();
+    for group in &links.unheld {
+        saved.push(Saver { access, ..saver }.save(group).await?);
+        if fields_of(saver.network, group)
+            .await
+            .is_none_or(|it| it.receives)
+        {
+            links.inboxes.push(group.clone());
+        }
+    }
+    if links.outboxes.is_empty() {
+        links.inboxes.clear();
+    }
+    Ok((saved, links))
+}
+
+/// Does all waiting before the holds. Returns an online member.
+async fn prepare(saver: Saver<'_>, operator: &Operator, group: &str) -> anyhow::Result<PeerId> {
+    let member = saver
+        .access
+        .on_member(saver.network, group, async |member| Ok(member))
+        .await?;
+    operator.ends(group).await?;
+    Ok(member)
+}
+
+/// The groups that are captured under one set of holds.
+struct Cut<'a> {
+    saver: Saver<'a>,
+    operator: &'a Operator,
+    groups: Vec<&'a str>,
+    released: CancellationToken,
+    bar: ProgressBar,
+}
+
+impl Cut<'_> {
+    async fn save(
+        &self,
+        members: &VecMap<&str, PeerId>,
+        links: &mut Links,
+    ) -> anyhow::Result<Vec<Saved>> {
+        let began = rt::now();
+        let holds = self
+            .operator
+            .hold(&self.groups)
+            .await
+            .context("cannot hold the outboxes")?;
+        let (copies, mut captures) = (FuturesUnordered::new(), Vec::new());
+        for (group, member) in members {
+            let (captured, capture) = oneshot::channel();
+            copies.push(self.copy(group, *member, captured));
+            captures.push(capture);
+        }
+        let release = async {
+            let mut all = VecMap::new();
+            for (group, capture) in self.groups.iter().zip(captures) {
+                let Ok(ends) = capture.await else {
+                    // The copy of this group returns the error.
+                    return Ok(());
+                };
+                links
+                    .inboxes
+                    .extend(ends.has_inbox.then(|| (*group).to_owned()));
+                all.insert(*group, ends);
+            }
+            links.outboxes = self.operator.links(&all).await?;
+            holds.release().await?;
+            let (count, millis) = (all.len(), (rt::now() - began).as_millis());
+            self.bar.suspend(|| {
+                note(format_args!(
+                    "the links of {count} group(s) were held for {millis} ms"
+                ))
+            });
+            self.released.cancel();
+            anyhow::Ok(())
+        };
+        let (saved, ()) = try_join(copies.try_collect(), release).await?;
+        Ok(saved)
+    }
+
+    async fn copy(
+        &self,
+        group: &str,
+        member: PeerId,
+        captured: oneshot::Sender<Ends>,
+    ) -> anyhow::Result<Saved> {
+        let (exporting, ends) = self.capture(group, member).await?;
+        // The receiver outlives this future.
+        drop(captured.send(ends));
+        self.bar.inc_length(exporting.header().length);
+        // After the time limit, the copy runs beside the slower captures.
+        let _ = rt::timeout(PATIENCE, self.released.cancelled()).await;
+        self.saver.copy(exporting, &self.bar).await
+    }
+
+    /// If the inbox has the same positions before and after a capture, the captured state has them too.
+    async fn capture(&self, group: &str, member: PeerId) -> anyhow::Result<(Exporting, Ends)> {
+        let (groups, key) = (self.saver.network.groups(), self.saver.access.key(group));
+        let mut before = self.operator.ends(group).await?;
+        for _ in 0..MAX_CAPTURES {
+            // If this member fails, `open` tries all members, and reports a failure that lasts.
+            let quick = groups.export(group, Some(member), key).await.ok();
+            let exporting = match quick.filter(Exporting::is_current) {
+                Some(exporting) => exporting,
+                None => self.saver.open(group).await?,
+            };
+            let after = self.operator.ends(group).await?;
+            if before.agrees_with(&after, &self.groups) {
+                return Ok((exporting, before));
+            }
+            before = after;
+        }
+        bail!(
+            "the inbox of `{}` keeps changing, although its senders are held",
+            printable(group)
+        )
+    }
+}

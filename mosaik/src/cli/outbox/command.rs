@@ -1,0 +1,168 @@
+//! The subcommands about outboxes, with their arguments and help texts.
+
+use std::time::Duration;
+
+use anyhow::{anyhow, ensure};
+use clap::Args;
+
+use super::{list, mend::Mender};
+use crate::{
+    cli::{
+        args::parse_duration,
+        keys::KeyOptions,
+        operator,
+        peers::settled,
+        signal::{End, Interrupt},
+        watcher::Watcher,
+    },
+    id::GroupId,
+    network::Network,
+    outbox::operator::Operator,
+    status::text::escaped_lines,
+};
+
+pub(in crate::cli) const EXAMPLES: &str = "\
+Examples:
+  mosaik outbox list                         the outboxes of all groups, and what stops them
+  mosaik outbox show market fills            the oldest messages of an outbox
+  mosaik outbox retry market fills           run a blocked message again, after the fix is deployed
+  mosaik outbox skip market fills 17         give message 17 up
+  mosaik outbox resume market fills          propose where a waiting link resumes, or end a restore's hold
+  mosaik outbox resume market fills 75       deliver from message 75 on, and drop the earlier messages
+
+Exit codes:
+  0    done; `list` succeeds whatever the outboxes' conditions are
+  1    failed at run time, or `resume` has only made a proposal
+  2    invalid arguments
+  130  interrupted by Ctrl-C or SIGTERM";
+
+#[derive(Debug, clap::Subcommand)]
+pub(in crate::cli) enum Command {
+    /// List outboxes, with their backlogs and what stops them
+    #[command(after_help = EXAMPLES)]
+    List {
+        /// The sending group; by default all groups
+        group: Option<String>,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Print queued messages, the oldest first
+    #[command(after_help = EXAMPLES)]
+    Show {
+        #[command(flatten)]
+        one: One,
+        /// Begin at this message
+        #[arg(long, value_name = "NUMBER", default_value_t = 1)]
+        from: u64,
+        /// The most messages to print
+        #[arg(long, value_name = "COUNT", default_value_t = 10)]
+        limit: u32,
+    },
+    /// Run a blocked message again; all nodes must have the corrected program
+    #[command(after_help = EXAMPLES)]
+    Retry(One),
+    /// Print a message, and give it up for good
+    #[command(after_help = EXAMPLES)]
+    Skip {
+        #[command(flatten)]
+        one: One,
+        /// The message, as `list` and `show` number it
+        number: u64,
+    },
+    /// Let a waiting link deliver again, and end the hold of a restore
+    #[command(after_help = EXAMPLES)]
+    Resume {
+        #[command(flatten)]
+        one: One,
+        /// The first message to deliver; without it, a waiting link only gets a proposal
+        first: Option<u64>,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct One {
+    /// The sending group
+    group: String,
+    /// The outbox, as `list` names it
+    outbox: String,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Common {
+    /// Print one JSON object a line
+    #[arg(long)]
+    json: bool,
+    /// How long to wait for each answer of a group
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse_duration)]
+    timeout: Duration,
+    #[command(flatten)]
+    keys: KeyOptions,
+    #[command(flatten)]
+    watcher: Watcher,
+}
+
+impl Command {
+    pub(in crate::cli) fn verbosity(&self) -> u8 {
+        self.target().1.watcher.verbosity()
+    }
+
+    pub(in crate::cli) async fn run(self, interrupt: &Interrupt) -> anyhow::Result<End> {
+        let (_, common) = self.target();
+        let (builder, keys) = (common.watcher.builder()?, common.keys.read()?);
+        operator::with(
+            builder,
+            interrupt,
+            keys,
+            common.timeout,
+            async |network, operator| {
+                settled(network).await;
+                // A member may have written a part of the text.
+                let safe = |error| anyhow!("{}", escaped_lines(&format!("{error:#}")).trim_end());
+                self.work(network, operator).await.map_err(safe)?;
+                Ok(End::Done)
+            },
+        )
+        .await
+    }
+
+    async fn work(&self, network: &Network, operator: &Operator) -> anyhow::Result<()> {
+        let (group, common) = self.target();
+        if let Some(name) = group {
+            let (catalog, id) = (network.discovery().catalog(), GroupId::from_name(name));
+            ensure!(
+                catalog.iter().any(|it| it.group(id).is_some()),
+                "no live peer takes part in a group `{name}`"
+            );
+        }
+        match self {
+            Self::List { .. } => list::run(network, operator, group, common.json).await,
+            Self::Show { one, from, limit } => one.mender(operator).show(*from, *limit).await,
+            Self::Retry(one) => one.mender(operator).retry().await,
+            Self::Skip { one, number } => one.mender(operator).skip(*number).await,
+            Self::Resume { one, first } => one.mender(operator).resume(*first).await,
+        }
+    }
+
+    fn target(&self) -> (Option<&str>, &Common) {
+        match self {
+            Self::List { group, common } => (group.as_deref(), common),
+            Self::Show { one, .. }
+            | Self::Retry(one)
+            | Self::Skip { one, .. }
+            | Self::Resume { one, .. } => (Some(&one.group), &one.common),
+        }
+    }
+}
+
+impl One {
+    fn mender<'a>(&'a self, operator: &'a Operator) -> Mender<'a> {
+        Mender {
+            operator,
+            group: &self.group,
+            outbox: &self.outbox,
+            json: self.common.json,
+        }
+    }
+}

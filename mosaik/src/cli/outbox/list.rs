@@ -1,0 +1,191 @@
+//! `mosaik outbox list`: joins the states of the groups with the statuses of their leaders.
+//!
+//! Only the states have the text of a panic, and only a leader knows of failing attempts. An outbox flows only if both say so.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use anyhow::ensure;
+use futures::{StreamExt as _, stream};
+use serde::Serialize;
+
+use crate::{
+    cli::{
+        admission,
+        operator::fields_of,
+        output::{note, print},
+        watcher,
+    },
+    compact::VecSet,
+    network::Network,
+    outbox::operator::{Condition, Operator, OutboxView},
+    rt,
+    status::{OutboxFlow, OutboxStatus, text::escaped},
+};
+
+/// The number of groups that are asked at a time.
+const MAX_ASKED: usize = 32;
+const UNKNOWN: &str = "unknown";
+
+#[derive(Serialize)]
+struct Row<'a> {
+    group: &'a str,
+    outbox: String,
+    to: Option<String>,
+    is_effect: bool,
+    flow: String,
+    cause: Option<String>,
+    sent: u64,
+    applied: Option<u64>,
+    backlog: u64,
+    oldest_millis: u64,
+    /// The number of the message that has caused a panic.
+    blocked: Option<u64>,
+    is_restoring: bool,
+}
+
+pub(super) async fn run(
+    network: &Network,
+    operator: &Operator,
+    only: Option<&str>,
+    json: bool,
+) -> anyhow::Result<()> {
+    let survey = watcher::survey(network).await;
+    ensure!(
+        !survey.nodes.is_empty() && !admission::is_locked_out(network).await,
+        "no node was found\n{}",
+        network.explain()
+    );
+    let reports = survey.groups();
+    let reported = |name: &str| reports.get(name).map_or(&[][..], |it| &it.outboxes);
+    let offered = survey.nodes.iter().flat_map(|it| &it.offers.groups);
+    let names: VecSet<&str> = match only {
+        Some(name) => [name].into_iter().collect(),
+        None => offered.map(String::as_str).collect(),
+    };
+    let asked = stream::iter(names).map(|name| async move {
+        // A group without outboxes needs neither its key nor a quorum.
+        let has_none = reported(name).is_empty()
+            && fields_of(network, name)
+                .await
+                .is_some_and(|it| !it.sends && !it.runs);
+        (
+            name,
+            if has_none {
+                Ok(Vec::new())
+            } else {
+                operator.list(name).await
+            },
+        )
+    });
+    let (mut rows, mut failed) = (Vec::new(), 0);
+    for (name, views) in asked.buffered(MAX_ASKED).collect::<Vec<_>>().await {
+        match views {
+            Ok(views) => rows.extend(
+                views
+                    .into_iter()
+                    .map(|it| Row::new(name, it, reported(name))),
+            ),
+            Err(error) => {
+                note(escaped(&error.to_string()));
+                failed += 1;
+            }
+        }
+    }
+    match json {
+        true => print(
+            rows.iter()
+                .map(serde_json::to_string)
+                .collect::<Result<Vec<_>, _>>()?,
+        )?,
+        false => print(rows.iter().flat_map(Row::lines))?,
+    }
+    ensure!(
+        failed == 0,
+        "the list lacks {failed} group(s); `mosaik status` needs no key and no quorum"
+    );
+    if rows.is_empty() {
+        note("no outbox was found");
+    }
+    Ok(())
+}
+
+impl<'a> Row<'a> {
+    fn new(group: &'a str, view: OutboxView, reported: &[OutboxStatus]) -> Self {
+        let status = reported
+            .iter()
+            .filter(|it| it.name == view.name)
+            .max_by_key(|it| it.sent);
+        let (flow, cause) = judge(&view.condition, status);
+        let now = UNIX_EPOCH + Duration::from_millis(rt::unix_millis());
+        let age = view.oldest.and_then(|it| now.duration_since(it).ok());
+        Self {
+            group,
+            to: status.and_then(|it| it.to.clone()).or(view.to),
+            outbox: view.name,
+            is_effect: view.is_effect,
+            flow: flow.map_or_else(|| UNKNOWN.into(), |it| it.to_string()),
+            cause,
+            sent: view.sent,
+            applied: view.applied,
+            backlog: view.backlog,
+            oldest_millis: age.map_or(0, |it| it.as_millis() as u64),
+            blocked: match view.condition {
+                Condition::Blocked { number, .. } => Some(number),
+                _ => None,
+            },
+            is_restoring: view.is_restoring,
+        }
+    }
+
+    fn lines(&self) -> impl Iterator<Item = String> {
+        let Self {
+            group,
+            outbox,
+            flow,
+            sent,
+            backlog,
+            ..
+        } = self;
+        let to = self.to.as_deref().unwrap_or(if self.is_effect {
+            "(effect)"
+        } else {
+            "(a group)"
+        });
+        let mut line = format!("{group} {outbox} → {to}: {flow}, {sent} sent, backlog {backlog}");
+        line.extend((*backlog > 0).then(|| format!(", oldest {}s", self.oldest_millis / 1000)));
+        let cause = self.cause.as_ref().map(|it| format!("  it {it}"));
+        [line].into_iter().chain(cause).map(|it| escaped(&it))
+    }
+}
+
+/// The flow if it is known, and the end of a sentence with its cause.
+fn judge(
+    condition: &Condition,
+    status: Option<&OutboxStatus>,
+) -> (Option<OutboxFlow>, Option<String>) {
+    use OutboxFlow::{Blocked, Flowing, Held, Refused, Waiting};
+    let (flow, cause) = match (condition, status) {
+        (Condition::Blocked { number, panic }, _) => (
+            Some(Blocked),
+            format!("is blocked, because message {number} has caused a panic: {panic}"),
+        ),
+        (Condition::Waiting { why, .. }, _) => (Some(Waiting), format!("waits: {why}")),
+        (Condition::HeldByRestore, _) => (Some(Held), "is held by a restore".into()),
+        (_, Some(it)) if it.flow != Flowing => return (Some(it.flow), it.cause.clone()),
+        (Condition::HeldByBackup, _) => (Some(Held), "is held by a backup".into()),
+        (Condition::Refused(groups), _) => (
+            Some(Refused),
+            format!(
+                "is refused, because the outboxes of `{}` are full",
+                groups.join("`, `")
+            ),
+        ),
+        (Condition::Unreachable(why), _) => (
+            None,
+            format!("has a receiver that does not answer this command: {why}"),
+        ),
+        (Condition::Open, None) => (None, "has no leader that reports on it".into()),
+        (Condition::Open, Some(it)) => return (Some(Flowing), it.cause.clone()),
+    };
+    (flow, Some(cause))
+}

@@ -1,0 +1,167 @@
+//! `mosaik outbox show`, `retry`, `skip` and `resume`.
+
+use std::time::UNIX_EPOCH;
+
+use anyhow::{Context as _, bail, ensure};
+use serde_json::{Value, json};
+
+use crate::{
+    cli::output::{note, print},
+    outbox::operator::{Condition, Message, Operator, OutboxView},
+    status::text::escaped,
+};
+
+/// The commands on one outbox.
+pub(super) struct Mender<'a> {
+    pub(super) operator: &'a Operator,
+    pub(super) group: &'a str,
+    pub(super) outbox: &'a str,
+    pub(super) json: bool,
+}
+
+impl Mender<'_> {
+    pub(super) async fn show(&self, from: u64, limit: u32) -> anyhow::Result<()> {
+        let messages = self
+            .operator
+            .messages(self.group, self.outbox, from, limit.saturating_add(1))
+            .await?;
+        print(messages.iter().take(limit as usize).map(|it| self.line(it)))?;
+        match messages.get(limit as usize) {
+            Some(next) => note(format_args!(
+                "`--from {}` prints further messages",
+                next.number
+            )),
+            None if messages.is_empty() => {
+                note(format_args!("the outbox holds no message from {from} on"))
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    pub(super) async fn retry(&self) -> anyhow::Result<()> {
+        let number = self.operator.retry(self.group, self.outbox).await?;
+        self.conclude(
+            &json!({ "retried": number }),
+            &format!("message {number} runs again; `mosaik outbox list` shows the result"),
+        )
+    }
+
+    pub(super) async fn skip(&self, number: u64) -> anyhow::Result<()> {
+        let found = self
+            .operator
+            .messages(self.group, self.outbox, number, 1)
+            .await?;
+        let message = found.first().filter(|it| it.number == number);
+        let message = message
+            .with_context(|| format!("the outbox `{}` holds no message {number}", self.outbox))?;
+        // The output comes first, because it may be the last copy of the message.
+        print([self.line(message)])?;
+        self.operator.skip(self.group, self.outbox, number).await?;
+        note(format_args!("message {number} is given up"));
+        Ok(())
+    }
+
+    pub(super) async fn resume(&self, first: Option<u64>) -> anyhow::Result<()> {
+        let view = self.operator.get(self.group, self.outbox).await?;
+        let (mut result, text) = match (first, &view.condition) {
+            (Some(first), _) => {
+                self.operator.resume(self.group, self.outbox, first).await?;
+                let drops = drops(&view, first);
+                (
+                    json!({ "first": first, "drops": drops }),
+                    format!("the link resumes at message {first}, and drops {drops} message(s)"),
+                )
+            }
+            (None, Condition::Waiting { why, proposed }) => {
+                return self.propose(&view, why, *proposed);
+            }
+            (None, Condition::Unreachable(why)) if !view.is_restoring => {
+                bail!("the receiver does not answer: {why}")
+            }
+            (None, _) => {
+                ensure!(
+                    view.is_restoring,
+                    "the outbox `{}` does not wait, and no restore holds it",
+                    self.outbox
+                );
+                (
+                    json!({ "first": null, "drops": 0 }),
+                    "the hold has ended, and no message is dropped".into(),
+                )
+            }
+        };
+        if view.is_restoring {
+            let ended = self.operator.end_restore(self.group).await;
+            ended
+                .context("the restore may still hold the outbox; run `resume` without a number")?;
+            note(escaped(&format!(
+                "the restore no longer holds any outbox of `{}`",
+                self.group
+            )));
+        }
+        result["resumed"] = true.into();
+        self.conclude(&result, &text)
+    }
+
+    /// Always fails, because the link still waits.
+    fn propose(&self, view: &OutboxView, why: &str, first: u64) -> anyhow::Result<()> {
+        let drops = drops(view, first);
+        let lost = view.applied.map_or(0, |it| gone(view).saturating_sub(it));
+        note(format_args!("the link waits: {why}"));
+        if lost > 0 {
+            note(format_args!(
+                "warning: the receiver lacks {lost} message(s) that the sender no longer has"
+            ));
+        }
+        self.conclude(
+            &json!({ "resumed": false, "first": first, "drops": drops, "lost": lost }),
+            &format!(
+                "proposal: resume at message {first}, which drops {drops} of {} queued message(s)",
+                view.backlog
+            ),
+        )?;
+        bail!(
+            "nothing has changed; to accept the proposal, repeat the command with the number {first}"
+        )
+    }
+
+    fn conclude(&self, json: &Value, text: &str) -> anyhow::Result<()> {
+        print([if self.json {
+            json.to_string()
+        } else {
+            text.into()
+        }])
+    }
+
+    /// The value is not parsed, which would round numbers of 128 bits.
+    fn line(
+        &self,
+        Message {
+            number,
+            key,
+            sent,
+            json,
+        }: &Message,
+    ) -> String {
+        let sent = sent
+            .duration_since(UNIX_EPOCH)
+            .map_or(0, |it| it.as_millis());
+        match self.json {
+            true => {
+                format!(r#"{{"number":{number},"key":"{key}","sent_ms":{sent},"value":{json}}}"#)
+            }
+            false => format!("{number}  {key}  {}", escaped(json)),
+        }
+    }
+}
+
+/// The number of the last message that a link's sender has dropped.
+fn gone(view: &OutboxView) -> u64 {
+    view.sent.saturating_sub(view.backlog)
+}
+
+/// The number of queued messages before `first`.
+fn drops(view: &OutboxView, first: u64) -> u64 {
+    first.saturating_sub(1).saturating_sub(gone(view))
+}

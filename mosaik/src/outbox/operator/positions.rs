@@ -1,0 +1,180 @@
+//! Reads both ends of the links among held groups, for the manifest of a backup.
+
+use futures::future::try_join_all;
+use serde::{Deserialize, Serialize};
+
+use super::{handle::Operator, view::OperatorError};
+use crate::{
+    compact::VecMap,
+    outbox::{
+        message::{Listing, RECEIPT},
+        state::{
+            inbox::Receipt,
+            ledger::Head,
+            position::{EffectKey, Position},
+        },
+    },
+};
+
+/// One link of a backup. The JSON is part of the manifest's format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct SavedLink {
+    pub(crate) from: String,
+    pub(crate) outbox: String,
+    /// `None` if the outbox has never tried to deliver.
+    pub(crate) to: Option<String>,
+    /// `None` if this end was not captured under the holds.
+    pub(crate) sender: Option<Sent>,
+    /// `None` if this end was not captured under the holds.
+    pub(crate) receiver: Option<Applied>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Sent {
+    pub(crate) dropped: u64,
+    /// The last message just before the capture. The state may have later messages.
+    pub(crate) last: u64,
+    /// The sender's stamp for the receiver's number, if it has one.
+    pub(crate) stamp: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Applied {
+    pub(crate) number: u64,
+    pub(crate) stamp: String,
+}
+
+impl SavedLink {
+    /// Whether both ends were captured, and the sender has the receiver's position.
+    pub(crate) fn fits(&self) -> bool {
+        let ends = self.sender.as_ref().zip(self.receiver.as_ref());
+        ends.is_some_and(|(sent, applied)| {
+            (sent.dropped..=sent.last).contains(&applied.number)
+                && sent.stamp.as_ref() == Some(&applied.stamp)
+        })
+    }
+}
+
+/// The ends of links that one group has at one time.
+pub(crate) struct Ends {
+    listing: Listing,
+    pub(crate) has_inbox: bool,
+}
+
+impl Ends {
+    /// Whether the inbox has the same positions for these senders.
+    pub(crate) fn agrees_with(&self, other: &Self, senders: &[&str]) -> bool {
+        let [own, other] = [self, other].map(|ends| {
+            let links = ends.listing.inbox.iter();
+            links
+                .filter(|((from, _), _)| senders.contains(&from.as_str()))
+                .map(|(id, it)| (id, it.position))
+        });
+        own.eq(other)
+    }
+
+    fn applied(&self, from: &str, outbox: &str) -> Option<Position> {
+        let found = self
+            .listing
+            .inbox
+            .iter()
+            .find(|(id, _)| id.0 == from && id.1 == outbox);
+        found.map(|(_, it)| it.position)
+    }
+
+    /// Leaves out an unused field that has the name of a renamed outbox.
+    fn heads(&self) -> impl Iterator<Item = &Head> {
+        let all = self.listing.outboxes.iter();
+        let links = all.clone().filter(|it| it.is_link).map(|it| &it.head);
+        links.filter(move |own| {
+            !all.clone()
+                .any(|it| it.head.name == own.name && it.head.last.number > own.last.number)
+        })
+    }
+}
+
+impl Operator {
+    pub(crate) async fn ends(&self, group: &str) -> Result<Ends, OperatorError> {
+        let connection = self.connect(group).await?;
+        Ok(Ends {
+            listing: connection.list().await?,
+            has_inbox: connection.fields.receives,
+        })
+    }
+
+    /// Pairs the ends of these groups, which must still be held.
+    pub(crate) async fn links(
+        &self,
+        groups: &VecMap<&str, Ends>,
+    ) -> Result<Vec<SavedLink>, OperatorError> {
+        let sent = groups
+            .iter()
+            .flat_map(|(from, ends)| ends.heads().map(|head| self.link(from, head, groups)));
+        let mut links = try_join_all(sent).await?;
+        for (to, ends) in groups {
+            for ((from, outbox), progress) in &ends.listing.inbox {
+                if !groups.contains_key(from.as_str()) {
+                    links.push(SavedLink {
+                        from: from.clone(),
+                        outbox: outbox.clone(),
+                        to: Some((*to).into()),
+                        sender: None,
+                        receiver: Some(applied(progress.position)),
+                    });
+                }
+            }
+        }
+        Ok(links)
+    }
+
+    async fn link(
+        &self,
+        from: &str,
+        head: &Head,
+        groups: &VecMap<&str, Ends>,
+    ) -> Result<SavedLink, OperatorError> {
+        let to = match &*head.receiver {
+            // A sender that has gone back to its start is known only to its receiver.
+            "" => groups
+                .iter()
+                .find_map(|(to, ends)| ends.applied(from, &head.name).map(|_| *to)),
+            to => Some(to),
+        };
+        let at = to
+            .and_then(|to| groups.get(to))
+            .map(|ends| ends.applied(from, &head.name).unwrap_or_default());
+        // A link waits until an operator confirms its new receiver, so no position fits.
+        let own = match at.filter(|_| head.former.is_none()) {
+            Some(at) => self.position(from, &head.name, at.number).await?.1,
+            None => None,
+        };
+        Ok(SavedLink {
+            from: from.into(),
+            outbox: head.name.clone(),
+            to: to.map(Into::into),
+            sender: Some(Sent {
+                dropped: head.dropped.number,
+                last: head.last.number,
+                stamp: own.map(|it| applied(it).stamp),
+            }),
+            receiver: at.map(applied),
+        })
+    }
+
+    /// Whether a receiver was never imported, and has never received a message.
+    pub(crate) async fn is_blank(&self, group: &str) -> Result<bool, OperatorError> {
+        let connection = self.connect(group).await?;
+        let of_no_link: Receipt = connection.ask(RECEIPT, &("", "")).await?;
+        Ok(of_no_link.is_blank && connection.list().await?.inbox.is_empty())
+    }
+}
+
+fn applied(position: Position) -> Applied {
+    Applied {
+        number: position.number,
+        stamp: EffectKey::from(position.stamp).to_string(),
+    }
+}

@@ -1,0 +1,202 @@
+//! The groups of a backup fit together.
+
+use std::{
+    cell::Cell,
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
+
+use futures::future::join_all;
+use mosaik::{
+    insight::OutboxFlow,
+    outbox::{Inbox, operator::Condition},
+};
+use mosaik_tests::within;
+use serde::{Deserialize, Serialize, Serializer, ser::Error as _};
+
+use super::{Said, Site, until};
+use crate::operating::run;
+
+impl Site {
+    /// Runs a command while all banks pay.
+    async fn under_load(&self, args: &[&str]) -> Said {
+        join_all((0..self.banks.len()).map(|at| self.pay(at, 1))).await;
+        // On a busy machine, the load would starve the discovery that precedes a backup's first line.
+        let mut started = self.start(args);
+        tokio::task::block_in_place(|| started.err.line());
+        let is_done = &Cell::new(false);
+        let load = (0..self.banks.len()).map(|at| async move {
+            while !is_done.get() {
+                self.pay(at, at as i64 + 1).await;
+            }
+        });
+        let command = async {
+            let said = Said::of(started, 0).await;
+            is_done.set(true);
+            said
+        };
+        tokio::join!(command, join_all(load)).0
+    }
+
+    /// Each link must work, and no money may be lost or doubled.
+    async fn check_sum(&self) {
+        join_all((0..self.banks.len()).map(|at| self.pay(at, 1))).await;
+        let balances = self.settled().await;
+        assert!(balances.iter().any(|it| *it != 0));
+        assert_eq!(balances.iter().sum::<i64>(), 0, "{balances:?}");
+    }
+
+    async fn condition(&self, group: &str) -> Condition {
+        self.operator().get(group, "wires").await.unwrap().condition
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backup_under_load_conserves_the_sum() {
+    check_backup_under_load(3).await;
+}
+
+/// Prints the duration of the holds.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn backup_of_twenty_groups_conserves_the_sum() {
+    check_backup_under_load(20).await;
+}
+
+async fn check_backup_under_load(banks: usize) {
+    let (old, new) = (Site::new(banks).await, Site::with(banks, true).await);
+    let dir = old.path("backup");
+    let said = old.under_load(&["backup", &dir]).await;
+    println!("{}", said.has("were held for").all);
+    old.check_sum().await;
+    assert!(!old.run(0, &["verify", &dir]).await.all.contains("warning"));
+
+    // As after an interruption, one group is imported and still held.
+    new.run(0, &["restore", &dir, "b0"])
+        .await
+        .has("stay held until `b1`");
+    new.run(0, &["restore", &dir])
+        .await
+        .has("b0: already restored");
+    new.check_sum().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replace_under_load_and_its_copy_conserve_the_sum() {
+    let site = Site::new(3).await;
+    let (dir, copies) = (site.path("backup"), site.path("copies"));
+    site.under_load(&["backup", &dir]).await;
+    site.under_load(&["restore", &dir, "--replace", "--save-to", &copies])
+        .await;
+    site.check_sum().await;
+    let copy = std::fs::read_dir(copies).unwrap().next().unwrap().unwrap();
+    site.run(
+        0,
+        &[
+            "restore",
+            copy.path().to_str().unwrap(),
+            "--replace",
+            "--no-save",
+        ],
+    )
+    .await;
+    site.check_sum().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn partial_restore_holds_until_the_receivers_run() {
+    let (old, new) = (Site::new(3).await, Site::new(3).await);
+    let dir = old.path("backup");
+    old.pay(2, 1).await;
+    // The first message of `b0` is in the backup, so an empty `b1` would take it.
+    let _holds = old.operator().hold(&["b0"]).await.unwrap();
+    old.pay(0, 10).await;
+    old.run(0, &["backup", &dir]).await;
+    new.run(0, &["restore", &dir, "b0", "b2"]).await;
+    assert_eq!(new.condition("b0").await, Condition::HeldByRestore);
+    assert_eq!(new.condition("b2").await, Condition::Open);
+    new.run(0, &["restore", &dir, "b1"]).await;
+    assert_eq!(new.settled().await, [-9, 10, -1]);
+}
+
+/// Encoding a closed gate waits for this lock, and then fails.
+static GATE: Mutex<()> = Mutex::new(());
+static IS_AT_GATE: AtomicBool = AtomicBool::new(false);
+const CLOSED: u64 = 4711;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Gate(#[serde(serialize_with = "pass")] u64);
+
+fn pass<S: Serializer>(gate: &u64, to: S) -> Result<S::Ok, S::Error> {
+    if *gate != CLOSED {
+        return to.serialize_u64(*gate);
+    }
+    IS_AT_GATE.store(true, Relaxed);
+    drop(GATE.lock());
+    Err(S::Error::custom("closed"))
+}
+
+#[mosaik::group(name = "vault")]
+#[derive(Default)]
+struct Vault {
+    #[inbox]
+    inbox: Inbox,
+    gate: Gate,
+}
+
+#[mosaik::group]
+impl Vault {
+    #[command(inbox)]
+    fn set(&mut self, gate: u64) {
+        self.gate = Gate(gate);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[expect(clippy::await_holding_lock, reason = "the lock stalls a capture")]
+async fn failed_or_interrupted_backup_releases_its_holds() {
+    let site = Site::new(1).await;
+    let vault = VaultGroup::from(
+        Vault::group_builder(&site.node)
+            .key("sesame")
+            .founders(1)
+            .join(),
+    );
+    site.pay(0, 1).await;
+    within(vault.set(CLOSED)).await.unwrap();
+    let (dir, gate) = (site.path("backup"), GATE.lock());
+    let backup = site.start(&["backup", &dir]);
+    site.until_flow("b0", OutboxFlow::Held).await;
+    until(async || IS_AT_GATE.load(Relaxed)).await;
+    backup.signal("-INT");
+    assert_eq!(run(backup).await.1, 130);
+    assert_eq!(site.condition("b0").await, Condition::Open);
+    drop(gate);
+    site.run(1, &["backup", &dir, "--timeout", "2s"])
+        .await
+        .has("cannot export `vault`");
+    assert_eq!(site.condition("b0").await, Condition::Open);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn stale_group_is_saved_without_a_hold() {
+    let site = Site::new(1).await;
+    let other = mosaik_tests::loopback(&site.world.network).bootstrap([site.node.local().addr()]);
+    let other = other.data_dir(site.path("other")).build().await.unwrap();
+    let vaults = [&site.node, &other]
+        .map(|it| VaultGroup::from(Vault::group_builder(it).key("sesame").founders(2).join()));
+    within(vaults[0].set(1)).await.unwrap();
+    site.pay(0, 1).await;
+    other.shutdown().await;
+    within(vaults[0].when().offline()).await;
+    let dir = site.path("backup");
+    site.run(0, &["backup", &dir, "--allow-stale", "--timeout", "2s"])
+        .await
+        .has("1 group(s) were held");
+    site.run(0, &["verify", &dir])
+        .await
+        .has("`vault` was saved without a hold");
+}

@@ -1,0 +1,193 @@
+//! `mosaik outbox`, and the other commands on groups that outboxes link.
+
+mod backups;
+mod mending;
+
+use std::{
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
+
+use mosaik::{
+    Ctx, Network,
+    insight::{OutboxFlow, OutboxStatus},
+    outbox::{Destination, Inbox, Outbox, operator::Operator},
+};
+use mosaik_tests::{loopback, within};
+use serde_json::Value;
+
+use crate::{
+    operating::run,
+    terminal::{Mosaik, World},
+    value,
+};
+
+/// The receiver of this amount panics until `IS_FIXED` is set.
+const POISON: i64 = 666;
+static IS_FIXED: AtomicBool = AtomicBool::new(false);
+
+/// The banks `b0`, `b1` and so on form a ring, in which each pays the next.
+#[mosaik::group(name = "ring")]
+#[derive(Default)]
+struct Bank {
+    balance: i64,
+    #[inbox]
+    inbox: Inbox,
+    #[outbox(to = Bank::credit)]
+    wires: Outbox<i64>,
+}
+
+#[mosaik::group]
+impl Bank {
+    #[command]
+    fn pay(&mut self, ctx: &Ctx, amount: i64) {
+        self.balance -= amount;
+        self.wires.send(ctx, amount);
+    }
+
+    #[command(inbox)]
+    fn credit(&mut self, amount: i64) {
+        assert!(amount != POISON || IS_FIXED.load(Relaxed), "poisoned");
+        self.balance += amount;
+    }
+
+    #[query]
+    fn books(&self) -> (i64, usize) {
+        (self.balance, self.wires.len())
+    }
+}
+
+/// One durable node.
+struct Site {
+    banks: Vec<BankGroup>,
+    node: Network,
+    world: World,
+}
+
+/// The output of a command that has ended.
+#[derive(Debug)]
+struct Said {
+    out: Vec<String>,
+    all: String,
+}
+
+impl Said {
+    async fn of(command: Mosaik, expected: i32) -> Self {
+        let (out, code, err) = run(command).await;
+        let all = [&out[..], &err].concat().join("\n");
+        assert_eq!(code, expected, "{all}");
+        Self { out, all }
+    }
+
+    #[track_caller]
+    fn has(&self, text: &str) -> &Self {
+        assert!(self.all.contains(text), "no `{text}` in:\n{}", self.all);
+        self
+    }
+
+    fn json(&self) -> Value {
+        value(&self.out[0])
+    }
+}
+
+impl Site {
+    async fn new(count: usize) -> Self {
+        Self::with(count, false).await
+    }
+
+    async fn with(count: usize, awaits_restore: bool) -> Self {
+        let world = World::new("outboxes");
+        let next = Destination::<Bank>::new(move |sender, builder| {
+            let at: usize = sender[1..].parse().unwrap();
+            builder
+                .named(format!("b{}", (at + 1) % count))
+                .key("sesame")
+        });
+        let mut builder = loopback(&world.network)
+            .resource(next)
+            .data_dir(world.runtime.path().join("data"))
+            .http(([127, 0, 0, 1], 0).into());
+        if awaits_restore {
+            builder = builder.await_restore();
+        }
+        let node = builder.build().await.unwrap();
+        let join = |at| {
+            BankGroup::from(
+                Bank::group_builder(&node)
+                    .named(format!("b{at}"))
+                    .key("sesame")
+                    .founders(1)
+                    .join(),
+            )
+        };
+        Self {
+            banks: (0..count).map(join).collect(),
+            node,
+            world,
+        }
+    }
+
+    fn operator(&self) -> Operator {
+        Operator::new(self.node.groups()).keys(|_| Some("sesame".into()))
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.world.runtime.path().join(name).display().to_string()
+    }
+
+    fn start(&self, args: &[&str]) -> Mosaik {
+        let ticket = self.node.local().ticket().to_string();
+        match args[0] {
+            "verify" => Mosaik::start(&self.world, args),
+            "status" | "graph" | "schema" => self
+                .world
+                .start(&[args, &["--bootstrap", &ticket]].concat()),
+            _ => self
+                .world
+                .start(&[args, &["--bootstrap", &ticket, "--key", "sesame"]].concat()),
+        }
+    }
+
+    async fn run(&self, expected: i32, args: &[&str]) -> Said {
+        Said::of(self.start(args), expected).await
+    }
+
+    async fn pay(&self, at: usize, amount: i64) {
+        within(self.banks[at].pay(amount)).await.unwrap();
+    }
+
+    /// The balances, once all messages have arrived.
+    async fn settled(&self) -> Vec<i64> {
+        let mut balances = Vec::new();
+        for bank in &self.banks {
+            until(async || bank.books().await.unwrap().1 == 0).await;
+        }
+        for bank in &self.banks {
+            balances.push(bank.books().await.unwrap().0);
+        }
+        balances
+    }
+
+    async fn until_outbox(&self, group: &str, holds: impl Fn(&OutboxStatus) -> bool) {
+        until(async || {
+            let groups = self.node.status().groups;
+            groups
+                .iter()
+                .any(|it| it.name == group && it.outboxes.iter().any(&holds))
+        })
+        .await;
+    }
+
+    async fn until_flow(&self, group: &str, flow: OutboxFlow) {
+        self.until_outbox(group, |it| it.flow == flow).await;
+    }
+}
+
+async fn until(holds: impl AsyncFn() -> bool) {
+    within(async {
+        while !holds().await {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+}
