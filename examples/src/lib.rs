@@ -78,6 +78,8 @@ mod book {
     mod steering {}
     #[doc = include_str!("../../book/src/backup.md")]
     mod backup {}
+    #[doc = include_str!("../../book/src/operating-outboxes.md")]
+    mod operating_outboxes {}
     #[doc = include_str!("../../book/src/timers.md")]
     mod timers {}
     #[doc = include_str!("../../book/src/outboxes.md")]
