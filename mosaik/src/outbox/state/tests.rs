@@ -50,7 +50,7 @@ fn stamps_differ_by_outbox_and_never_change() {
     assert_ne!(first("fills"), first("fees"));
     assert_eq!(
         first("fills").next(&Ctx::example(), "fills").to_string(),
-        "STAMP"
+        "2 (stamp b15592cb)"
     );
 }
 
