@@ -75,15 +75,15 @@ pub(super) fn service(service: &Service, options: &Options) -> TokenStream {
 
 /// A trait adds these methods, so the user's calls and methods with the same names hide them.
 fn with_metadata(client: &Ident, root: &TokenStream) -> TokenStream {
-    let [metadata, hops] = ["mosaik_metadata", "mosaik_hops"].map(local);
+    let [metadata, caller] = ["mosaik_metadata", "mosaik_caller"].map(local);
     quote! {
         impl #root::services::WithMetadata for #client {
             fn __metadata(&self) -> &#root::services::Metadata {
                 self.0.__metadata()
             }
 
-            fn __carrying(&self, #metadata: &#root::services::Metadata, #hops: ::core::primitive::u32) -> Self {
-                Self(self.0.__carrying(#metadata, #hops))
+            fn __carrying(&self, #metadata: &#root::services::Metadata, #caller: ::core::option::Option<&#root::services::Caller>) -> Self {
+                Self(self.0.__carrying(#metadata, #caller))
             }
         }
     }

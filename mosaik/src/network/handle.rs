@@ -313,24 +313,32 @@ impl NodeParts {
     fn boxed_stop(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             self.insight.begin_stop();
-            // A handler may need groups and producers, so the services finish first.
-            self.services.close(Duration::MAX).await;
-            self.stop(DRAIN, GRACEFUL_CLOSE).await;
+            self.stop(Duration::MAX, DRAIN, GRACEFUL_CLOSE).await;
         })
     }
 
+    /// Closes the services within `grace`.
     /// Drains the streams for at most `limit`, sends final acknowledgements, notifies peers and
     /// stops all tasks. Waits at most `close` for peers to confirm. Every step is idempotent.
-    async fn stop(&self, limit: Duration, close: Duration) {
-        // A job may need groups and producers, so the workers finish first.
-        let began = rt::now();
-        self.streams.drain_workers(limit * 4 / 5).await;
-        let left = limit.saturating_sub(began.elapsed());
-        self.groups.stop_tasks().await;
-        let began = rt::now();
-        // The next leader's token fences the datums that are still in flight.
-        self.streams.drain_fenced(limit / 10).await;
-        let limit = left.saturating_sub(began.elapsed());
+    async fn stop(&self, grace: Duration, limit: Duration, close: Duration) {
+        // A handler may need groups and producers, so the calls finish first.
+        let mut closing = Box::pin(self.services.close(grace));
+        let has_streams = tokio::select! {
+            biased;
+            () = &mut closing => false,
+            () = self.services.only_streams_left(grace) => true,
+        };
+        let limit = if has_streams {
+            // An answer stream may read a group or a topic, so those stay open. It needs no lead.
+            let passed_on = async {
+                let left = self.end_work(limit).await;
+                self.groups.yield_leads();
+                left
+            };
+            tokio::join!(biased; passed_on, closing).0
+        } else {
+            self.end_work(limit).await
+        };
         self.groups.stop().await;
         if !self.streams.drain(limit).await {
             warn!("the node stopped before a consumer received all datums");
@@ -348,6 +356,19 @@ impl NodeParts {
         if let Some(dir) = &self.data_dir {
             dir.release();
         }
+    }
+
+    /// Ends the jobs, the leader tasks and the lock tasks. Returns the rest of `limit`.
+    async fn end_work(&self, limit: Duration) -> Duration {
+        // A job may need groups and producers, so the workers finish first.
+        let began = rt::now();
+        self.streams.drain_workers(limit * 4 / 5).await;
+        let left = limit.saturating_sub(began.elapsed());
+        self.groups.stop_tasks().await;
+        let began = rt::now();
+        // The next leader's token fences the datums that are still in flight.
+        self.streams.drain_fenced(limit / 10).await;
+        left.saturating_sub(began.elapsed())
     }
 }
 
@@ -376,8 +397,7 @@ impl Inner {
         let parts = self.parts.clone();
         // If the runtime is gone or shutting down, it drops this task and `done` immediately.
         let stopping = self.parts.tasks.spawn_uncancelled(async move {
-            parts.services.close(for_services).await;
-            parts.stop(LINGER, CLOSE).await;
+            parts.stop(for_services, LINGER, CLOSE).await;
             drop(done);
         });
         drop(stopping);

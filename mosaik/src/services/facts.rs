@@ -11,6 +11,8 @@ use crate::{
 pub(crate) struct ServerFacts {
     pub(super) service: String,
     pub(super) is_online: bool,
+    /// Whether the server is paused, and has not closed.
+    pub(super) is_paused: bool,
     /// Why the server takes no calls.
     pub(super) closed: Option<String>,
     pub(super) clients: usize,

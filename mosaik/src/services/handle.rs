@@ -147,6 +147,11 @@ impl Services {
         self.0.close(limit).await;
     }
 
+    /// Completes if [`close`](Self::close), with the same `limit`, waits only for open streams.
+    pub(crate) async fn only_streams_left(&self, limit: Duration) {
+        self.0.only_streams_left(limit).await;
+    }
+
     /// Lets the servers announce whether their node is ready.
     pub(crate) fn follow_readiness(
         &self,
@@ -313,7 +318,8 @@ impl ServerBuilder {
 
     /// Drops a handler that has run for this long, even if it is not idempotent. By default, there is no limit.
     ///
-    /// The call fails as "may have run". The limit ends when a handler returns its answer stream.
+    /// The call fails as "may have run". The limit ends when a handler returns its answer stream. The hooks
+    /// before a handler have the same limit once more.
     pub fn handler_timeout(mut self, limit: Duration) -> Self {
         self.rules.handler_timeout = Some(limit);
         self
@@ -326,6 +332,8 @@ impl ServerBuilder {
     }
 
     /// Sets how long a closing server waits for its calls and answer streams. Default 5 s.
+    ///
+    /// An endless stream takes all of that time, unless it ends at [`Caller::closing`].
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self

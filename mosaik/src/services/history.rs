@@ -2,9 +2,11 @@
 
 use std::{
     collections::VecDeque,
-    sync::{Arc, Mutex, Weak},
+    sync::{Arc, Mutex, Once, Weak},
     time::Duration,
 };
+
+use tracing::warn;
 
 use super::{
     facts::MethodFacts,
@@ -35,18 +37,27 @@ pub(super) struct History {
     options: MethodOptions,
     origin: Instant,
     state: Mutex<State>,
+    warned_of_version: Once,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// The periods that had calls, each with its number. The oldest comes first.
-    slots: VecDeque<(u64, Counts)>,
+    /// The periods that had calls. The oldest comes first.
+    slots: VecDeque<Slot>,
     episodes: Episodes,
     last_answer: Option<Instant>,
     /// From this time on, an attempt that loses against its hedge continues.
     next_probe: Option<Instant>,
     /// The plans by which the server skips arguments. Each plan ends with its session.
     skipping: Vec<Weak<Plan>>,
+}
+
+#[derive(Debug, Default)]
+struct Slot {
+    number: u64,
+    counts: Counts,
+    /// The calls that had a symptom.
+    failed: u64,
 }
 
 /// The end of a call, and its evidence against the server.
@@ -64,6 +75,7 @@ impl Sample {
             Some((Cause::TooLarge, Outcome::DidNotRun)) => None,
             Some((Cause::TooLarge | Cause::Unencodable, _)) => Some(Symptom::Unsendable),
             Some((Cause::Undecodable, _)) => Some(Symptom::Undecodable),
+            Some((Cause::Unavailable, _)) => Some(Symptom::Unavailable),
             _ => sample.symptom,
         };
         sample
@@ -96,6 +108,7 @@ impl History {
             options,
             origin: rt::now(),
             state: Mutex::default(),
+            warned_of_version: Once::new(),
         })
     }
 
@@ -106,12 +119,16 @@ impl History {
         }
         let age = now.duration_since(self.origin);
         let (number, mut state) = (age.as_secs() / SLOT_SECS, lock(&self.state));
-        if state.slots.back().is_none_or(|it| it.0 < number) {
-            state.slots.retain(|it| it.0 + SLOTS > number);
-            state.slots.push_back((number, Counts::default()));
+        if state.slots.back().is_none_or(|it| it.number < number) {
+            state.slots.retain(|it| it.number + SLOTS > number);
+            state.slots.push_back(Slot {
+                number,
+                ..Slot::default()
+            });
         }
-        if let Some((_, counts)) = state.slots.back_mut() {
-            counts.record(sample.verdict, took);
+        if let Some(slot) = state.slots.back_mut() {
+            slot.counts.record(sample.verdict, took);
+            slot.failed += u64::from(sample.symptom.is_some());
         }
         if let Some(symptom) = sample.symptom {
             state.episodes.fail(symptom, age);
@@ -124,12 +141,29 @@ impl History {
     /// Notes that an answer or an item cannot be decoded. Its call was counted as answered when it arrived.
     pub(super) fn record_undecodable(&self) {
         let mut state = lock(&self.state);
-        if let Some((_, counts)) = state.slots.iter_mut().rfind(|it| it.1.of(Verdict::Ok) > 0) {
-            counts.correct(Verdict::Ok, Verdict::Failed);
+        if let Some(slot) = state
+            .slots
+            .iter_mut()
+            .rfind(|it| it.counts.of(Verdict::Ok) > 0)
+        {
+            slot.counts.correct(Verdict::Ok, Verdict::Failed);
+            slot.failed += 1;
         }
         state
             .episodes
             .fail(Symptom::Undecodable, self.origin.elapsed());
+    }
+
+    /// Notes a call that was not sent, because the server cannot read its metadata.
+    pub(super) fn record_outdated(&self, server: PeerId) {
+        self.warned_of_version.call_once(|| {
+            warn!(method = self.options.name, server = %server.short(), "a server is too old for calls with metadata");
+        });
+        let sample = Sample {
+            verdict: Verdict::Unavailable,
+            symptom: Some(Symptom::Outdated),
+        };
+        self.record(sample, Duration::ZERO, rt::now());
     }
 
     /// Reports the arguments that a plan skips, for as long as the plan exists.
@@ -166,15 +200,9 @@ impl History {
         let slots = state
             .slots
             .iter()
-            .filter(|it| it.0 + SLOTS > age.as_secs() / SLOT_SECS);
-        slots.for_each(|it| counts.add(&it.1));
-        let failures = [
-            Verdict::Busy,
-            Verdict::TimedOut,
-            Verdict::Panicked,
-            Verdict::Failed,
-        ];
-        let failed = failures.into_iter().map(|it| counts.of(it)).sum();
+            .filter(|it| it.number + SLOTS > age.as_secs() / SLOT_SECS);
+        let failed = slots.clone().map(|it| it.failed).sum();
+        slots.for_each(|it| counts.add(&it.counts));
         let mut unknown = VecSet::new();
         for plan in state.skipping.iter().filter_map(Weak::upgrade) {
             let room = MAX_UNKNOWN - unknown.len();

@@ -1,15 +1,39 @@
 //! Counts the handlers that have led to a call, so that a cycle of calls ends.
 
+use crate::rt::Instant;
+
+/// A handler with more hops passes its deadline on. A cycle that branches has too many calls for a limit on depth alone.
+const FREE_HOPS: u32 = 8;
+
 tokio::task_local! {
-    static HOPS: u32;
+    static CHAIN: Chain;
 }
 
-/// The hops of a call that starts now: zero outside of handlers.
-pub(super) fn current() -> u32 {
-    HOPS.try_with(|it| *it).unwrap_or(0)
+/// The handlers that have led to a call.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Chain {
+    pub(super) hops: u32,
+    pub(super) deadline: Option<Instant>,
 }
 
-/// Runs `poll`, whose calls have this number of hops.
-pub(super) fn scope<T>(hops: u32, poll: impl FnOnce() -> T) -> T {
-    HOPS.sync_scope(hops, poll)
+impl Chain {
+    /// The chain that ends with a handler.
+    pub(super) fn new(hops: u32, deadline: Option<Instant>) -> Self {
+        let deadline = deadline.filter(|_| hops > FREE_HOPS);
+        Self { hops, deadline }
+    }
+
+    /// The chain of a call that starts now. It is empty outside of handlers.
+    pub(super) fn current() -> Self {
+        CHAIN.try_with(|it| *it).unwrap_or_default()
+    }
+
+    pub(super) fn longer(self, other: Self) -> Self {
+        std::cmp::max_by_key(self, other, |it| it.hops)
+    }
+
+    /// Runs `poll`, whose calls continue this chain.
+    pub(super) fn scope<T>(self, poll: impl FnOnce() -> T) -> T {
+        CHAIN.sync_scope(self, poll)
+    }
 }

@@ -195,21 +195,30 @@ impl Node {
             self.withdraw(server);
             server.refuse_peers(SHUT_DOWN);
         }
-        let finish = async |server: &Arc<Server>| {
-            let grace = server.config.grace.min(limit);
-            let is_finished = server.finish(grace).await;
-            // A handler that has outlasted one grace period gets no second.
-            if is_finished { grace } else { Duration::ZERO }
-        };
-        let graces = join_all(servers.iter().map(finish)).await;
+        let grace = |server: &Server| server.config.grace.min(limit);
+        let spent = join_all(servers.iter().map(|it| it.finish(grace(it)))).await;
         servers.iter().for_each(|it| it.refuse_calls(SHUT_DOWN));
+        let mut drains = Vec::new();
+        for (server, spent) in servers.iter().zip(spent) {
+            // A handler that has outlasted one grace period gets no second.
+            let grace = spent.map_or(Duration::ZERO, |_| grace(server));
+            drains.push(server.finish_late(grace, spent.unwrap_or_default()));
+        }
+        join_all(drains).await;
+    }
+
+    /// Completes if [`close`](Self::close), with the same `limit`, waits only for open streams.
+    pub(super) async fn only_streams_left(&self, limit: Duration) {
+        let servers = self.servers();
         join_all(
             servers
                 .iter()
-                .zip(graces)
-                .map(|(it, grace)| it.drain(grace)),
+                .map(|it| it.finish_calls(it.config.grace.min(limit))),
         )
         .await;
+        if !servers.iter().any(|it| it.awaits_streams()) {
+            std::future::pending().await
+        }
     }
 
     /// Whether the network has begun to shut down.

@@ -27,6 +27,15 @@ pub(super) fn of_server(server: &ServerFacts) -> Vec<Problem> {
             let cause = format!("a server was refused: {reason}");
             vec![Subject::new(Kind::Service, &server.service).fault(cause, "correct the program")]
         }
+        Some(_) if server.is_paused => {
+            let mut found = of_methods(&server.service, &server.methods);
+            let subject = Subject::new(Kind::Service, &server.service);
+            found.push(subject.risk(
+                "a server is paused",
+                "resume or close it; if `resume` has failed, the log has the reason",
+            ));
+            found
+        }
         Some(_) => Vec::new(),
     }
 }
@@ -95,6 +104,16 @@ fn words(trouble: Trouble) -> [&'static str; 3] {
             "calls",
             "are refused as busy",
             "start further servers, or raise the server's limits",
+        ],
+        Symptom::Unavailable => [
+            "calls",
+            "are refused as unavailable",
+            "repair what the server needs, or pause the server; the caller's error has the reason",
+        ],
+        Symptom::Outdated => [
+            "calls",
+            "have metadata that cannot be read",
+            "upgrade mosaik on that server",
         ],
         Symptom::Undecodable => [
             "requests or answers",

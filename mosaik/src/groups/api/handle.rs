@@ -186,6 +186,16 @@ impl Groups {
         self.inner.stop_tasks().await;
     }
 
+    /// Lets other members take the leads, while the groups continue. This follows `stop_tasks`.
+    pub(crate) fn yield_leads(&self) {
+        let joined: Vec<_> = lock(&self.inner.state).joined.values().cloned().collect();
+        for group in joined {
+            let mut records = lock(&group.shared.task_records);
+            records.has_stopped = true;
+            group.shared.wish(|it| it.is_failing = records.is_unfit());
+        }
+    }
+
     /// Stops all groups gracefully.
     pub(crate) async fn stop(&self) {
         self.inner.stop().await;

@@ -22,7 +22,7 @@ pub(crate) struct TaskRecords {
     pub(crate) running: u64,
     /// The number of leader tasks that have a supervisor.
     pub(crate) leader_tasks: usize,
-    /// Whether a shutdown has ended the leader tasks, and waits for other tasks.
+    /// Whether a shutdown has ended the leader tasks, and waits for other tasks or for answer streams.
     pub(crate) has_stopped: bool,
 }
 

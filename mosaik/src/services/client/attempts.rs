@@ -150,7 +150,11 @@ impl Request {
         };
         let raced = match deadline > began {
             true => rt::timeout_at(deadline, attempts.race()).await.ok(),
-            false => None,
+            false => {
+                // A handler that repeats such a call must not hold its thread.
+                tokio::task::yield_now().await;
+                None
+            }
         };
         let raced = raced.unwrap_or_else(|| Err(attempts.time_out()));
         let verdict = routes.methods()[self.method]

@@ -18,7 +18,7 @@ use crate::{
         error::CallError,
         explanation::{Explained as _, ServiceExplanation},
         hook::{Hook, Hooks},
-        hops,
+        hops::Chain,
         method::{self, Declaration, Message, Method},
         node::Node,
         proto::message::{Cause, Extras, Failure, Outcome},
@@ -140,6 +140,7 @@ pub struct Client<M = ()> {
     target: Target,
     timeout: Option<Duration>,
     pub(super) extras: Extras,
+    pub(super) chain: Chain,
     methods: PhantomData<M>,
 }
 
@@ -156,6 +157,7 @@ impl Client {
             target: Target::Any,
             timeout: None,
             extras: Extras::default(),
+            chain: Chain::default(),
             methods: PhantomData,
         }
     }
@@ -212,7 +214,9 @@ impl Client {
         let (method, declaration) =
             found.map_err(|why| failed(Failure::not_run(Cause::Misdeclared, why)))?;
         let timeout = self.timeout.or(declaration.options.timeout);
-        let deadline = Deadline::after(timeout.unwrap_or(config.timeout));
+        let chain = self.chain.longer(Chain::current());
+        let mut deadline = Deadline::after(timeout.unwrap_or(config.timeout));
+        deadline.at = chain.deadline.map_or(deadline.at, |it| it.min(deadline.at));
         let trace = TraceContext::current();
         let encoded =
             rt::timeout_at(deadline.at, declaration.encode(request, Outcome::DidNotRun)).await;
@@ -230,7 +234,7 @@ impl Client {
             fail_fast: config.fail_fast,
             trace,
             extras: Extras {
-                hops: self.extras.hops.max(hops::current()),
+                hops: chain.hops,
                 ..self.extras
             },
             lease: self.lease,
@@ -343,6 +347,7 @@ impl<M> Client<M> {
             target: self.target,
             timeout: self.timeout,
             extras: self.extras.clone(),
+            chain: self.chain,
             methods: PhantomData,
         }
     }

@@ -25,7 +25,7 @@ use crate::{
                 CallHeader, Cause, Extras, Failure, Malformed, Outcome, Part, STREAM_WINDOW,
                 ToClient, ToServer, item_cost,
             },
-            transit::BURST_BYTES,
+            transit::{BURST_BYTES, Stamp},
         },
         unknown::Unknown,
     },
@@ -151,6 +151,7 @@ impl Session {
             unknown.check(&payload)?;
         }
         if !extras.metadata.is_empty() && !self.outbox.revision.is_extended() {
+            self.histories[method].record_outdated(self.peer);
             return Err(Failure::not_run(Cause::Unavailable, TOO_OLD));
         }
         let (is_large, lane, now) = (
@@ -181,12 +182,16 @@ impl Session {
         };
         state.next_id += 1;
         state.open += 1;
+        let is_first = state.open_bytes < BURST_BYTES;
         state.open_bytes += payload.len();
         state.inboxes.insert(id, inbox);
         state.loads[method].sent(sent_at);
         let timeout_micros = deadline.saturating_duration_since(now).as_micros() as u64;
         let header = CallHeader {
-            stamp: (state.open_bytes >= BURST_BYTES).then_some(sent_at.as_micros() as u64),
+            stamp: (state.open_bytes >= BURST_BYTES).then_some(Stamp {
+                micros: sent_at.as_micros() as u64,
+                is_first,
+            }),
             extras: extras.clone(),
             ..CallHeader::new(id, method as u32, timeout_micros, trace)
         };
@@ -557,5 +562,6 @@ mod tests {
             Some(Failure::not_run(Cause::Unavailable, TOO_OLD))
         );
         assert_eq!(session.outbox.main.backlog(), 0);
+        assert!(session.histories[0].facts(peer).has_last_failed);
     }
 }

@@ -19,7 +19,7 @@ pub trait WithMetadata: Sized {
     /// Sets or replaces the values of several keys.
     #[must_use]
     fn with_all_metadata(&self, metadata: &Metadata) -> Self {
-        self.__carrying(metadata, 0)
+        self.__carrying(metadata, None)
     }
 
     /// Passes on the metadata of a handler's own call. The keys that this client has already keep their values, so
@@ -30,14 +30,14 @@ pub trait WithMetadata: Sized {
     fn on_behalf_of(&self, caller: &Caller) -> Self {
         let mut metadata = caller.metadata().clone();
         metadata.merge(self.__metadata());
-        self.__carrying(&metadata, caller.hops())
+        self.__carrying(&metadata, Some(caller))
     }
 
     #[doc(hidden)]
     fn __metadata(&self) -> &Metadata;
 
     #[doc(hidden)]
-    fn __carrying(&self, metadata: &Metadata, hops: u32) -> Self;
+    fn __carrying(&self, metadata: &Metadata, caller: Option<&Caller>) -> Self;
 }
 
 impl<M> WithMetadata for Client<M> {
@@ -45,10 +45,10 @@ impl<M> WithMetadata for Client<M> {
         &self.extras.metadata
     }
 
-    fn __carrying(&self, metadata: &Metadata, hops: u32) -> Self {
+    fn __carrying(&self, metadata: &Metadata, caller: Option<&Caller>) -> Self {
         let mut client = self.clone();
         client.extras.metadata.merge(metadata);
-        client.extras.hops = hops.max(self.extras.hops);
+        client.chain = caller.map_or(self.chain, |it| self.chain.longer(it.chain()));
         client
     }
 }

@@ -28,6 +28,10 @@ pub(crate) enum Symptom {
     Panics,
     Timeouts,
     Busy,
+    /// A handler or a hook answers "unavailable".
+    Unavailable,
+    /// The calls have metadata, which the server's version cannot read.
+    Outdated,
     /// The answers are too large, or cannot be encoded.
     Unsendable,
     /// The requests or the answers cannot be decoded.
@@ -151,7 +155,7 @@ impl Episode {
         let run = self.last_failure.saturating_sub(self.run_began);
         let lasted = match self.symptom {
             // A limit exists to refuse a single burst.
-            Symptom::Busy => run,
+            Symptom::Busy | Symptom::Unavailable => run,
             _ => now.saturating_sub(self.run_began),
         };
         if (self.failures >= REPEATED && lasted >= SETTLING) || (self.failures > 1 && run >= HOLD.0)

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     metadata::{self, Metadata},
     revision::Revision,
+    transit::Stamp,
 };
 use crate::wire::trace_context::TraceContext;
 
@@ -126,8 +127,8 @@ pub(crate) struct CallHeader {
     pub(crate) method: u32,
     pub(crate) timeout_micros: u64,
     pub(crate) trace: Option<TraceContext>,
-    /// The client's clock in microseconds, during a [burst](super::transit).
-    pub(crate) stamp: Option<u64>,
+    /// Present during a [burst](super::transit).
+    pub(crate) stamp: Option<Stamp>,
     pub(crate) extras: Extras,
 }
 
@@ -256,6 +257,16 @@ impl Failure {
     pub(crate) fn not_run(cause: Cause, detail: impl fmt::Display) -> Self {
         Self::new(Outcome::DidNotRun, cause, detail)
     }
+
+    /// A client of the first revision takes each `TooLarge` for a fault of the server's answers.
+    pub(crate) fn for_client(mut self, client: Revision) -> Self {
+        if !client.is_extended()
+            && (self.cause, self.outcome) == (Cause::TooLarge, Outcome::DidNotRun)
+        {
+            self.cause = Cause::Refused;
+        }
+        self
+    }
 }
 
 /// Whether the handler of a failed call has run.
@@ -361,3 +372,20 @@ sent_causes! {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the peer sent a malformed message")]
 pub(crate) struct Malformed;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn first_revision_sees_large_request_as_refused() {
+        for (client, outcome, expected) in [
+            (Revision::FIRST, Outcome::DidNotRun, Cause::Refused),
+            (Revision::FIRST, Outcome::Ran, Cause::TooLarge),
+            (Revision::OWN, Outcome::DidNotRun, Cause::TooLarge),
+        ] {
+            let failure = Failure::new(outcome, Cause::TooLarge, "why");
+            assert_eq!(failure.for_client(client).cause, expected);
+        }
+    }
+}

@@ -11,12 +11,14 @@ use std::{
 };
 
 use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     id::PeerId,
     rt::{self, Instant},
     services::{
         hook::{Attachment, CallInfo},
+        hops::Chain,
         proto::{
             message::{Extras, STREAM_WINDOW},
             metadata::Metadata,
@@ -38,7 +40,7 @@ impl RefUnwindSafe for Caller {}
 
 #[derive(Debug)]
 struct State {
-    peer: PeerId,
+    origin: Origin,
     /// `None` for an answer stream, whose caller enforces the deadline of the first item.
     deadline: Option<Instant>,
     /// The deadline of the answer, or of the first item.
@@ -52,13 +54,24 @@ struct State {
     changed: Notify,
     extras: Extras,
     adopted: OnceLock<Box<Adopted>>,
-    connection: Weak<Connection>,
     /// Half of the connection's round trip, which is read only for a handler that needs it.
     latency: OnceLock<Duration>,
     /// Whether the handler has returned its stream.
     is_streaming: AtomicBool,
+    /// Whether the server has ended the stream while its caller listened.
+    is_cut: AtomicBool,
     /// The number of items that were queued.
     items: AtomicU64,
+}
+
+/// The facts about a call that only its session knows.
+#[derive(Debug)]
+pub(super) struct Origin {
+    pub(super) peer: PeerId,
+    pub(super) connection: Weak<Connection>,
+    /// The estimated time that the request has waited behind other requests.
+    pub(super) delay: Duration,
+    pub(super) closing: Arc<CancellationToken>,
 }
 
 /// The results of a call's hooks.
@@ -79,15 +92,14 @@ pub(super) enum Stage {
 
 impl Caller {
     pub(super) fn new(
-        peer: PeerId,
+        origin: Origin,
         method: &'static str,
         due: Instant,
         is_stream: bool,
         extras: Extras,
-        connection: Weak<Connection>,
     ) -> Self {
         Self(Arc::new(State {
-            peer,
+            origin,
             deadline: (!is_stream).then_some(due),
             due,
             method,
@@ -97,16 +109,16 @@ impl Caller {
             changed: Notify::new(),
             extras,
             adopted: OnceLock::new(),
-            connection,
             latency: OnceLock::new(),
             is_streaming: false.into(),
+            is_cut: false.into(),
             items: 0.into(),
         }))
     }
 
     /// The id of the calling node, which the connection has authenticated.
     pub fn peer(&self) -> PeerId {
-        self.0.peer
+        self.0.origin.peer
     }
 
     /// The metadata of the call, with the changes of the server's hooks. A calling node can send any values.
@@ -134,12 +146,15 @@ impl Caller {
     /// The time until the caller's deadline, in which the answer must also travel. The time that the request has
     /// spent on its way is estimated and deducted. `None` for an answer stream.
     pub fn time_left(&self) -> Option<Duration> {
-        let round_trip = || self.0.connection.upgrade()?.rtt();
+        let round_trip = || self.0.origin.connection.upgrade()?.rtt();
         let latency = self
             .0
             .latency
             .get_or_init(|| round_trip().unwrap_or_default() / 2);
-        Some(self.until_deadline()?.saturating_sub(*latency))
+        Some(
+            self.until_deadline()?
+                .saturating_sub(*latency + self.0.origin.delay),
+        )
     }
 
     fn until_deadline(&self) -> Option<Duration> {
@@ -164,6 +179,20 @@ impl Caller {
             () = self.until(|| self.is_dropped()) => {}
             () = expired => {}
         }
+    }
+
+    /// Completes once the server begins to close or pauses, or the caller has lost its connection or its admission.
+    /// Cancel-safe.
+    ///
+    /// The call continues. End a subscription or a long poll here, so that its caller can move to another server, and a
+    /// shutdown need not wait: `updates.take_until(caller.closing())`.
+    pub fn closing(&self) -> impl Future<Output = ()> + Send + Sync + use<> {
+        CancellationToken::clone(&self.0.origin.closing).cancelled_owned()
+    }
+
+    /// The chain that the handler's own calls continue.
+    pub(in crate::services) fn chain(&self) -> Chain {
+        Chain::new(self.hops(), self.expected_end())
     }
 
     pub(super) fn adopt(&self, call: &CallInfo) {
@@ -229,6 +258,16 @@ impl Caller {
     pub(super) fn cancel(&self) {
         self.0.left.get_or_init(rt::now);
         self.0.changed.notify_waiters();
+    }
+
+    /// Cancels a stream whose caller still listens.
+    pub(super) fn cut(&self) {
+        self.0.is_cut.store(true, Ordering::Relaxed);
+        self.cancel();
+    }
+
+    pub(super) fn is_cut(&self) -> bool {
+        self.0.is_cut.load(Ordering::Relaxed)
     }
 
     /// Counts an item that was sent, and waits until the caller has room for the next item.

@@ -13,6 +13,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
+use tokio_util::task::task_tracker::TaskTrackerToken;
 use tracing::warn;
 
 use super::{
@@ -24,7 +25,6 @@ use crate::{
     services::{
         error::CallRefusal,
         history::History,
-        hops,
         method::{Declaration, Message, Method, Reading},
         pipe::Outbox,
         proto::message::{Cause, Failure, Outcome},
@@ -62,6 +62,8 @@ pub(super) struct Request {
     pub(super) caller: Caller,
     pub(super) payload: Payload,
     pub(super) outbox: Arc<Outbox>,
+    /// Until a handler has returned its stream, a closing server counts it as a call.
+    pub(super) as_call: Option<TaskTrackerToken>,
 }
 
 /// The encoded arguments of a call.
@@ -113,6 +115,7 @@ impl Handler {
                 declaration.clone(),
                 history.clone(),
                 began,
+                request.as_call,
             );
             handler(request.caller, arguments, items)
                 .await
@@ -176,7 +179,7 @@ impl Handler {
         span: &RpcSpan,
         step: impl FnOnce() -> T,
     ) -> Result<T, Failure> {
-        self.timed(|| span.in_scope(|| hops::scope(caller.hops(), || self.caught(step))))
+        self.timed(|| span.in_scope(|| caller.chain().scope(|| self.caught(step))))
     }
 
     /// Counts a call that has ended, and notes the outcome in its span.

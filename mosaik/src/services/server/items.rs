@@ -4,6 +4,7 @@ use std::{marker::PhantomData, pin::pin, sync::Arc};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::caller::Caller;
 use crate::{
@@ -31,6 +32,7 @@ pub struct Items<T> {
     declaration: Arc<Declaration>,
     history: Arc<History>,
     began: Instant,
+    as_call: Option<TaskTrackerToken>,
     pub(super) ending: Result<(), Failure>,
     item: PhantomData<fn(T)>,
 }
@@ -43,6 +45,7 @@ impl<T: Message> Items<T> {
         declaration: Arc<Declaration>,
         history: Arc<History>,
         began: Instant,
+        as_call: Option<TaskTrackerToken>,
     ) -> Self {
         Self {
             id,
@@ -51,6 +54,7 @@ impl<T: Message> Items<T> {
             declaration,
             history,
             began,
+            as_call,
             ending: Ok(()),
             item: PhantomData,
         }
@@ -75,6 +79,7 @@ impl<T: Message> Items<T> {
 
     async fn send_after(mut self, opening: Option<Bytes>, stream: impl Stream<Item = T>) -> Self {
         self.caller.begin_streaming();
+        drop(self.as_call.take());
         self.ending = tokio::select! {
             biased;
             () = self.caller.cancelled() => Err(broken_stream()),

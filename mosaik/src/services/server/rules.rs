@@ -2,7 +2,7 @@
 
 use std::{future::poll_fn, sync::Once, time::Duration};
 
-use futures::FutureExt as _;
+use futures::{FutureExt as _, future::OptionFuture};
 use tracing::warn;
 
 use super::{
@@ -88,14 +88,18 @@ impl Rules {
             caller.metadata().clone(),
         );
         let mut hooked = self.hooks.around(call);
-        let ending = match enter(&mut hooked, handler, &caller, span).await {
+        let ending = match enter(&mut hooked, handler, &caller, span, self.limit(handler)).await {
             Ok(()) => self.run_in_time(service, handler, request, span).await,
             Err(failure) => Err(failure),
         };
         hooked.end = match &ending {
             Ok(_) => CallEnd::Answered,
             Err(failure) => match failure.cause {
-                Cause::TimedOut | Cause::Closing if caller.is_dropped_in_time() => CallEnd::Dropped,
+                Cause::TimedOut | Cause::Closing
+                    if caller.is_dropped_in_time() && !caller.is_cut() =>
+                {
+                    CallEnd::Dropped
+                }
                 cause => CallEnd::Failed(failure.outcome, cause),
             },
         };
@@ -142,18 +146,23 @@ impl Rules {
     }
 }
 
-/// Runs the hooks while the caller waits, and shows their changes to the handler.
+/// Runs the hooks while the caller waits, for at most `limit`. Shows their changes to the handler.
 async fn enter(
     hooked: &mut Hooked,
     handler: &Handler,
     caller: &Caller,
     span: &RpcSpan,
+    limit: Option<Duration>,
 ) -> Result<(), Failure> {
     let mut entering = Box::pin(hooked.enter());
     let entered = tokio::select! {
         biased;
         entered = poll_fn(|cx| handler.scoped(caller, span, || entering.poll_unpin(cx))?) => entered,
         () = caller.cancelled() => Err(unwanted(caller, "hooks")),
+        Some(()) = OptionFuture::from(limit.map(rt::sleep)) => {
+            warn!(method = caller.method(), "a hook is dropped at the `handler_timeout`");
+            Err(Failure::not_run(Cause::TimedOut, "a hook was dropped at the `handler_timeout`"))
+        }
     };
     handler
         .scoped(caller, span, || drop(entering))

@@ -12,10 +12,11 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, OptionFuture};
+use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::{
-    caller::Caller,
+    caller::{Caller, Origin},
     handler::{Ending, Handler, Payload, Request},
     items,
     pause::{PAUSED, Period},
@@ -146,9 +147,11 @@ async fn close_when_due(session: &Session, expelled: Option<BoxFuture<'static, S
     let server = &session.server;
     let closed = async {
         // The server's channels never close before the server.
-        match session.is_local {
-            true => drop(server.serves_own_node.subscribe().wait_for(|it| !it).await),
-            false => drop(server.status.subscribe().wait_for(|it| !it.is_online).await),
+        drop(server.status.subscribe().wait_for(|it| !it.is_online).await);
+        if session.is_local {
+            // Later calls get a new notice. Otherwise a subscriber that starts again would spin.
+            std::mem::take(&mut lock(&session.calls).notice).cancel();
+            drop(server.serves_own_node.subscribe().wait_for(|it| !it).await);
         }
         session.close(CLOSING.into());
         server.streams_end.cancelled().await;
@@ -160,7 +163,7 @@ async fn close_when_due(session: &Session, expelled: Option<BoxFuture<'static, S
     }
     let calls = lock(&session.calls);
     let streams = calls.open.values().filter(|it| it.deadline().is_none());
-    streams.for_each(Caller::cancel);
+    streams.for_each(Caller::cut);
 }
 
 /// Cancels the calls of a session when its task ends.
@@ -170,6 +173,7 @@ impl Drop for OpenSession {
     fn drop(&mut self) {
         let mut calls = lock(&self.0.calls);
         calls.closing = Some("the session has ended".into());
+        calls.notice.cancel();
         let open = std::mem::take(&mut calls.open);
         drop(calls);
         open.into_values().for_each(|it| self.0.server.abandon(it));
@@ -196,6 +200,8 @@ struct Calls {
     open: BTreeMap<u64, Caller>,
     /// Why further calls are refused.
     closing: Option<String>,
+    /// See [`Caller::closing`]. The `Arc` saves each call the token's lock.
+    notice: Arc<CancellationToken>,
     transit: Transit,
 }
 
@@ -251,9 +257,12 @@ impl Session {
                     reading: binding.reading.clone(),
                 },
                 outbox: self.outbox.clone(),
+                as_call: is_stream
+                    .then(|| self.server.before_closing(false))
+                    .flatten(),
             },
             reply_to: self.clone(),
-            before_closing,
+            awaited: before_closing.unwrap_or_else(|| self.server.late_calls.token()),
             method,
             arrived,
             span: span.clone(),
@@ -284,16 +293,20 @@ impl Session {
             return Err(Malformed);
         }
         let first_piece = || (arrived - self.began).saturating_sub(transfer);
-        let spent = transfer + calls.transit.delay(header.stamp, first_piece);
-        let due = arrived + Duration::from_micros(header.timeout_micros).saturating_sub(spent);
+        let origin = Origin {
+            peer: self.peer,
+            connection: self.connection.clone(),
+            delay: calls.transit.delay(header.stamp, first_piece),
+            closing: calls.notice.clone(),
+        };
+        let due = arrived + Duration::from_micros(header.timeout_micros).saturating_sub(transfer);
         let declaration = &binding.handler.declaration;
         let caller = Caller::new(
-            self.peer,
+            origin,
             declaration.options.name,
             due,
             declaration.signature.is_stream,
             header.extras,
-            self.connection.clone(),
         );
         calls.open.insert(header.id, caller.clone());
         let paused = || {
@@ -332,6 +345,7 @@ impl Session {
         lock(&self.calls).closing = Some(reason.clone());
         self.server.refuse_queued(self.peer, &reason);
         (self.outbox.main).push(0, &ToClient::Closing { reason }, Bytes::new(), false);
+        lock(&self.calls).notice.cancel();
     }
 }
 
@@ -404,7 +418,7 @@ impl ReplyTo for Session {
                 if let Some(reason) = closing.filter(|_| failure.cause == Cause::Closing) {
                     failure.detail = reason;
                 }
-                Part::Failed(failure)
+                Part::Failed(failure.for_client(self.outbox.revision))
             }
         };
         match caller.deadline() {

@@ -68,6 +68,8 @@ pub(crate) struct Server {
     /// Counts the calls that began while the server was online, without streams.
     calls_before_closing: TaskTracker,
     streams_before_closing: TaskTracker,
+    /// Counts the calls that the node's own clients have made since.
+    pub(super) late_calls: TaskTracker,
     /// Cancelled when the streams of closing sessions must end.
     pub(super) streams_end: CancellationToken,
     /// The time until which the sessions stay for the notices of those streams.
@@ -96,8 +98,8 @@ pub(super) struct Job {
     pub(super) method: usize,
     pub(super) arrived: Instant,
     pub(super) span: RpcSpan,
-    /// See [`Server::before_closing`].
-    pub(super) before_closing: Option<TaskTrackerToken>,
+    /// A closing server waits for this token.
+    pub(super) awaited: TaskTrackerToken,
 }
 
 /// Takes the endings of calls. A server need not know its sessions otherwise.
@@ -119,6 +121,7 @@ impl Server {
             serves_own_node: watch::Sender::new(true),
             calls_before_closing: TaskTracker::new(),
             streams_before_closing: TaskTracker::new(),
+            late_calls: TaskTracker::new(),
             streams_end: CancellationToken::new(),
             farewell: OnceLock::new(),
             sessions: work.child(),
@@ -186,7 +189,7 @@ impl Server {
             // The place is free before the caller can send its next call.
             let next = lock(&server.gate).finish(job.demand, is_wanted.then(|| ended - began));
             job.reply_to.reply(id, job.method, ending);
-            drop(job.before_closing);
+            drop(job.awaited);
             next.into_iter().for_each(|job| server.start(job));
         });
     }
@@ -215,6 +218,7 @@ impl Server {
         ServerFacts {
             service: self.config.name.clone(),
             is_online: status.takes_calls(),
+            is_paused: status.is_online && status.is_paused,
             closed: (lock(&self.closed).clone())
                 .or_else(|| status.is_paused.then(|| PAUSED.into())),
             clients: status.peers,
@@ -274,6 +278,7 @@ impl Server {
     /// Takes no further calls. Each session notifies its client. The first reason stays.
     pub(crate) fn refuse_calls(&self, reason: &str) {
         self.refuse_peers(reason);
+        self.late_calls.close();
         self.serves_own_node.send_replace(false);
     }
 
@@ -285,16 +290,40 @@ impl Server {
         self.status.send_modify(|it| it.is_online = false);
     }
 
-    /// Waits for the calls and streams that began before the closing, for at most `limit`. Then ends the streams.
-    /// Returns whether the calls have ended.
-    pub(crate) async fn finish(&self, limit: Duration) -> bool {
-        let finished = async {
-            self.calls_before_closing.wait().await;
-            self.streams_before_closing.wait().await;
-        };
-        let is_finished = rt::timeout(limit, finished).await.is_ok();
+    /// Waits for the calls that began before the closing, for at most `grace`. Returns whether they have ended.
+    pub(crate) async fn finish_calls(&self, grace: Duration) -> bool {
+        rt::timeout(grace, self.calls_before_closing.wait())
+            .await
+            .is_ok()
+    }
+
+    /// Waits for the calls and streams that began before the closing, for at most `grace`. Then ends the streams.
+    /// If the calls have ended, returns the time that the streams alone have taken.
+    pub(crate) async fn finish(&self, grace: Duration) -> Option<Duration> {
+        let began = rt::now();
+        let is_finished = self.finish_calls(grace).await;
+        let (left, since) = (grace.saturating_sub(began.elapsed()), rt::now());
+        // The streams end after both results.
+        drop(rt::timeout(left, self.streams_before_closing.wait()).await);
         self.end_streams();
-        is_finished || self.calls_before_closing.is_empty()
+        is_finished.then(|| since.elapsed())
+    }
+
+    /// Whether [`finish`](Self::finish) still has streams to wait for.
+    pub(crate) fn awaits_streams(&self) -> bool {
+        !self.streams_before_closing.is_empty() && !self.streams_end.is_cancelled()
+    }
+
+    /// Gives the late calls their `grace`, and drains. The earlier answers have already had the time `spent`.
+    pub(crate) async fn finish_late(&self, grace: Duration, spent: Duration) {
+        let began = rt::now();
+        let left = match rt::timeout(grace, self.late_calls.wait()).await {
+            Ok(()) => grace
+                .saturating_sub(spent + began.elapsed())
+                .max(FAREWELL.min(grace)),
+            Err(_) => Duration::ZERO,
+        };
+        self.drain(left).await;
     }
 
     fn end_streams(&self) {
@@ -334,6 +363,12 @@ impl Server {
 fn sample(caller: &Caller, ending: &Ending, now: Instant) -> Option<Sample> {
     Some(match (verdict(ending), caller.deadline()) {
         (Verdict::Panicked | Verdict::Failed, _) => Sample::of(ending),
+        _ if ending
+            .as_ref()
+            .is_err_and(|it| it.cause == Cause::Unavailable) =>
+        {
+            Sample::of(ending)
+        }
         (Verdict::TimedOut, None) => Verdict::TimedOut.into(),
         (_, None) => return None,
         _ if caller.has_left_early() => Verdict::Cancelled.into(),

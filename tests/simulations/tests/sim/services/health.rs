@@ -1,6 +1,6 @@
 //! A service has a problem while it needs an operator, and at no other time.
 
-use mosaik::services::{MAX_MESSAGE, Method};
+use mosaik::services::{CallInfo, CallRefusal, MAX_MESSAGE, Method, WithMetadata as _};
 
 use super::*;
 
@@ -369,4 +369,77 @@ fn undecodable_messages_are_a_risk_if_they_last() {
             }
         });
     }
+}
+
+fn obey(call: &mut CallInfo) -> Result<(), CallRefusal> {
+    match call.metadata().get("order") {
+        None => Ok(()),
+        Some("refuse") => Err(CallRefusal::new("too many")),
+        Some(_) => Err(CallRefusal::unavailable("cold")),
+    }
+}
+
+#[test]
+fn unavailable_server_is_a_fault_unless_for_a_burst() {
+    simulate(async |world| {
+        let mut venues = Venues::empty(world, 1).await;
+        venues.serve_with(0, false, |it| it.hook(obey)).await;
+        let cold = venues.client.with_metadata("order", "decline");
+        for expected in [
+            &NONE[..],
+            &["fault: calls of `buy`, `depth` are refused as unavailable at server 0"],
+        ] {
+            for _ in 0..5 {
+                cold.buy(1, 0).await.unwrap_err();
+                cold.depth(1, 100_000).recv().await.unwrap_err();
+            }
+            sleep(SECOND * 6).await;
+            venues.both_report(expected);
+        }
+        venues.client.buy(2, 0).await.unwrap();
+        venues.client.depth(2, 100_000).recv().await.unwrap();
+        venues.both_report(&NONE);
+    });
+}
+
+#[test]
+fn refusals_do_not_make_rare_timeouts_a_risk() {
+    simulate(async |world| {
+        let mut venues = Venues::empty(world, 1).await;
+        venues.serve_with(0, false, |it| it.hook(obey)).await;
+        let client = venues.client.with_timeout(SECOND * 3);
+        client.when().online().await;
+        for _ in 0..3 {
+            client.quote(0, FOR_EVER).await.unwrap_err();
+            for _ in 0..30 {
+                client
+                    .with_metadata("order", "refuse")
+                    .quote(1, 0)
+                    .await
+                    .unwrap_err();
+                client.quote(1, 0).await.unwrap();
+            }
+        }
+        venues.both_report(&NONE);
+    });
+}
+
+#[test]
+fn paused_server_is_a_risk_and_shows_its_problems() {
+    simulate(async |world| {
+        let venues = Venues::start(world, 1).await;
+        let (network, serving) = venues.servers[0].as_ref().unwrap();
+        venues.client.buy(0, FOR_EVER).await.unwrap_err();
+        serving.pause();
+        sleep(SECOND * 11).await;
+        assert_eq!(
+            venues.problems(network),
+            [
+                "fault: handlers of `buy` hang at server 0",
+                "risk: a server is paused"
+            ]
+        );
+        serving.close().await;
+        assert_eq!(venues.problems(network), NONE);
+    });
 }

@@ -231,3 +231,44 @@ fn unavailable_moves_call_and_refusal_is_final() {
         }
     });
 }
+
+#[test]
+fn handler_timeout_drops_hung_hook() {
+    simulate(async |world| {
+        let mut venues = Venues::empty(world, 1).await;
+        venues
+            .serve_with(0, false, |it| {
+                it.handler_timeout(SECOND)
+                    .hook(Guard("server", Semaphore::new(1).into()))
+            })
+            .await;
+        let hung = venues.client.with_metadata("server", "hang").buy(1, 0);
+        assert!(check(hung.await, Outcome::DidNotRun, Cause::TimedOut).contains("handler_timeout"));
+        assert_eq!(venues.client.buy(2, 0).await, Ok(0));
+    });
+}
+
+#[test]
+fn hook_sees_stream_that_outlasts_grace_as_failed() {
+    const IDLE: Method<(), ()> = Method::new("idle");
+    simulate(async |world| {
+        let node = simulated(world, &world.host("a")).await;
+        let (sender, mut ends) = mpsc::channel(1);
+        let server = node.services().server_builder("idle").hook(Audit(sender));
+        let serving = server
+            .stream(IDLE, |_, ()| stream::iter([()]).chain(stream::pending()))
+            .serve();
+        let mut items = node
+            .services()
+            .client_builder("idle")
+            .stream(IDLE)
+            .build()
+            .stream(IDLE, ());
+        items.recv().await.unwrap();
+        serving.close().await;
+        assert!(matches!(
+            ends.recv().await.unwrap().2,
+            CallEnd::Failed(_, Cause::Closing)
+        ));
+    });
+}

@@ -136,3 +136,38 @@ fn request_above_max_request_fails_early_and_alone() {
         assert_eq!(venues.log.runs(1), 0);
     });
 }
+
+struct Fork(ForkClient, Log);
+
+#[mosaik::service(timeout = "100ms", max_hops = 30)]
+impl Fork {
+    #[call]
+    async fn pass(&self, caller: &Caller, is_spawned: bool) {
+        self.1.0.lock().unwrap().push((0, 0, Step::Began));
+        sleep(MS * 20).await;
+        for _ in 0..2 {
+            drop(match is_spawned {
+                true => tokio::spawn(self.0.on_behalf_of(caller).pass(true))
+                    .await
+                    .unwrap(),
+                false => self.0.pass(false).await,
+            });
+        }
+    }
+}
+
+#[test]
+fn cycle_that_branches_ends() {
+    for is_spawned in [false, true] {
+        simulate(async |world| {
+            let node = simulated(world, &world.host("a")).await;
+            let (fork, log) = (Fork::client(&node), Log::default());
+            let serving = Fork(fork.clone(), log.clone()).serve(&node);
+            fork.pass(is_spawned).await.unwrap_err();
+            while !serving.explain().to_string().contains(" 0 running") {
+                assert!(log.runs(0) < 3000);
+                sleep(MS * 100).await;
+            }
+        });
+    }
+}

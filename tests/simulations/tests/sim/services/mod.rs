@@ -2,6 +2,7 @@
 
 mod arguments;
 mod choice;
+mod closing;
 mod endings;
 mod faults;
 mod health;
