@@ -160,7 +160,7 @@ pub enum CallEnd {
     Answered,
     /// The call was refused or has failed, or its stream has broken.
     Failed(Outcome, Cause),
-    /// The call was dropped before its end, by its caller or by a server that closes.
+    /// The call was dropped before its end, by its caller or by a network that stops.
     Dropped,
 }
 

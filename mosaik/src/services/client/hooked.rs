@@ -8,7 +8,7 @@ use crate::{
         error::CallError,
         hook::{CallEnd, CallInfo, Hooked},
         proto::{
-            message::{Cause, Failure, Outcome},
+            message::{Cause, Failure},
             metadata::MAX_METADATA,
         },
         tallies,
@@ -69,7 +69,12 @@ impl Around {
         let hooked = self.0.insert(Box::new(routes.config.hooks.around(call)));
         let entered = rt::timeout_at(deadline.at, hooked.enter()).await;
         request.extras.metadata = hooked.call.metadata().clone();
-        entered.unwrap_or_else(|_| Err(deadline.missed(Outcome::DidNotRun)))
+        entered.unwrap_or_else(|_| {
+            Err(Failure::not_run(
+                Cause::TimedOut,
+                "the deadline passed in the client's hooks",
+            ))
+        })
     }
 }
 

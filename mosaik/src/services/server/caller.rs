@@ -214,6 +214,10 @@ impl Caller {
         self.0.is_streaming.load(Ordering::Relaxed)
     }
 
+    pub(super) fn has_sent_items(&self) -> bool {
+        self.0.items.load(Ordering::Relaxed) > 0
+    }
+
     /// Numbers the next part of the stream.
     pub(super) fn next_index(&self) -> u64 {
         self.0.items.fetch_add(1, Ordering::Relaxed)

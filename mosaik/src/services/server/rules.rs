@@ -100,6 +100,7 @@ impl Rules {
                 {
                     CallEnd::Dropped
                 }
+                cause if caller.has_sent_items() => CallEnd::Failed(Outcome::Ran, cause),
                 cause => CallEnd::Failed(failure.outcome, cause),
             },
         };

@@ -155,11 +155,12 @@ fn hooks_see_each_end_once_and_free_their_permits() {
             ("panic", Cause::Panicked),
         ] {
             let end = CallEnd::Failed(Outcome::DidNotRun, cause);
-            check(
+            let text = check(
                 client.with_metadata("client", order).buy(3, 0).await,
                 Outcome::DidNotRun,
                 cause,
             );
+            assert_eq!(text.contains("hook"), order != "refuse", "{text}");
             assert_eq!(called.recv().await, Some(("buy", None, end)));
             let error = client
                 .with_metadata("server", order)
@@ -268,7 +269,7 @@ fn hook_sees_stream_that_outlasts_grace_as_failed() {
         serving.close().await;
         assert!(matches!(
             ends.recv().await.unwrap().2,
-            CallEnd::Failed(_, Cause::Closing)
+            CallEnd::Failed(Outcome::Ran, Cause::Closing)
         ));
     });
 }
