@@ -81,7 +81,7 @@ fn of_producer(producer: &Producer, found: &mut Vec<Problem>) {
                 share.failing_workers
             );
             found.push(topic.risk(cause, "see the logs of the workers"));
-        } else if share.holds_back && !share.is_reserve_full {
+        } else if share.holds_back && !share.is_full_of_failures {
             let cause = format!("the workers of share `{name}` lag, and hold the producer back");
             found.push(topic.risk(cause, "start further workers"));
         }
@@ -91,7 +91,7 @@ fn of_producer(producer: &Producer, found: &mut Vec<Problem>) {
 
 /// A failing job that delays no other job is no problem before it is abandoned.
 fn of_failing_keys(topic: &Subject, share: &Share) -> Option<Problem> {
-    let stops_all = share.holds_back && share.is_reserve_full;
+    let stops_all = share.holds_back && share.is_full_of_failures;
     let (name, keys, blocked) = (&share.name, share.failing_keys, share.blocked);
     let cause = match &share.failure {
         Some(failure) => format!(
@@ -103,7 +103,7 @@ fn of_failing_keys(topic: &Subject, share: &Share) -> Option<Problem> {
         "see the logs of the workers; mend the failure, or end such jobs with `never_retry`";
     match stops_all {
         true => Some(topic.risk(
-            format!("{cause}; they exceed `reserve_bytes`, and hold the producer back"),
+            format!("{cause}; they fill the share beside its `reserve_bytes`, and hold the producer back"),
             remedy,
         )),
         false => (blocked > 0).then(|| topic.risk(cause, remedy)),

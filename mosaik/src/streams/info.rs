@@ -93,8 +93,8 @@ pub struct ShareInfo {
     pub blocked: u64,
     /// Describes the last failure of the failing key with the most jobs.
     pub failure: Option<String>,
-    /// Whether the jobs of failing keys exceed the topic's `reserve_bytes`, and take capacity from other keys.
-    pub is_reserve_full: bool,
+    /// Whether the jobs of failing keys take half of the share's capacity or more, beside those in the reserve.
+    pub is_full_of_failures: bool,
 }
 
 /// The totals that all consumers of one topic and share have in common. The totals do not fall when a handle is dropped.

@@ -69,12 +69,13 @@ impl Report {
                     known.open += info.open;
                     known.failing_keys += info.failing_keys;
                     known.blocked += info.blocked;
+                    known.is_full_of_failures |= info.is_full_of_failures;
                     known.failure = known.failure.take().or(info.failure);
                 }
                 None => all.shares.push(share(info)),
             }
         }
-        let beside_reserve = |share: &&mut Share| match share.is_reserve_full {
+        let beside_reserve = |share: &&mut Share| match share.is_full_of_failures {
             true => share.open,
             false => share
                 .open
@@ -120,7 +121,7 @@ fn share(info: ShareInfo) -> Share {
         failing_keys: info.failing_keys,
         blocked: info.blocked,
         failure: info.failure,
-        is_reserve_full: info.is_reserve_full,
+        is_full_of_failures: info.is_full_of_failures,
         holds_back: false,
     }
 }

@@ -4,7 +4,8 @@
 //! an unusually long job, the desk pauses the subscriptions, and the receive queue hands the unseen jobs back.
 //!
 //! A suspect gets a *trial*: it is the only job in hand, whichever producers the other jobs have. The suspect starts
-//! once its producer knows that, and other jobs start once that producer knows the result.
+//! once its producer knows that, and other jobs start once that producer knows the result. If a trial cannot start
+//! soon, it is *deferred*: the suspect goes back, and the jobs of the other producers continue.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -35,6 +36,10 @@ const LONG_FACTOR: u32 = 4;
 const AVERAGE_OVER: u32 = 8;
 /// Maximum number of ended subscriptions whose acknowledgements are kept for a reconnect.
 const MAX_ENDED: usize = 64;
+/// How long other jobs wait for the start of a trial. Each deferral doubles the time, so the suspect starts in the end.
+const TRIAL_PATIENCE: Duration = Duration::from_secs(1);
+/// How long an emptied hand stays empty for the return of a deferred suspect.
+const SUSPECT_RETURN: Duration = Duration::from_millis(500);
 
 /// The state shared by a worker, its jobs and its subscriptions.
 #[derive(Debug)]
@@ -65,11 +70,17 @@ struct State {
     usual: Option<Duration>,
     last_alive: Option<Instant>,
     trial: Option<Trial>,
+    /// The number of deferrals in a row.
+    deferrals: u32,
+    /// Until when only a suspect may start.
+    kept_free_until: Option<Instant>,
 }
 
 #[derive(Debug)]
 struct Trial {
     suspect: Ticket,
+    since: Instant,
+    lock: Arc<tokio::sync::Mutex<()>>,
     /// Set once the start is announced: the number of receipts so far, and the node's lock for suspects.
     announced: Option<(u64, OwnedMutexGuard<()>)>,
 }
@@ -88,6 +99,15 @@ struct Subscription {
     known: Option<Pause>,
     /// Whether long jobs take up the whole prefetch.
     is_clogged: bool,
+    deferral: Option<Deferral>,
+}
+
+/// The obstacles of a deferred trial.
+#[derive(Debug)]
+struct Deferral {
+    /// The number of the last job that must end.
+    last_job: u64,
+    lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Debug)]
@@ -126,6 +146,7 @@ impl Desk {
             receipts,
             known: None,
             is_clogged: false,
+            deferral: None,
         };
         state.subscriptions.insert(peer, subscription);
         state.announce();
@@ -176,10 +197,20 @@ impl Desk {
         let state = &mut *lock(&self.state);
         state.end_trial();
         if state.trial.is_none() && !ticket.is_suspect() {
-            return true;
+            state.kept_free_until.take_if(|until| *until <= rt::now());
+            return state.kept_free_until.is_none();
         }
+        if state
+            .subscription_of(ticket)
+            .is_some_and(|it| it.deferral.is_some())
+        {
+            return false;
+        }
+        state.kept_free_until = None;
         let trial = state.trial.get_or_insert_with(|| Trial {
             suspect: ticket.clone(),
+            since: rt::now(),
+            lock: suspect_lock.clone(),
             announced: None,
         });
         if !trial.suspect.is_same_suspect(ticket) || !state.in_hand.is_empty() {
@@ -231,8 +262,10 @@ impl Desk {
         let average = |usual: Duration| (usual * (AVERAGE_OVER - 1) + took) / AVERAGE_OVER;
         state.usual = Some(state.usual.map_or(took, average));
         state.blocked_since = None;
-        let mut subscriptions = state.subscriptions.values_mut();
-        let own = subscriptions.find(|it| Arc::ptr_eq(&it.receipts, &job.ticket.receipts));
+        if state.deferrals > 0 {
+            state.end_deferrals();
+        }
+        let own = state.subscription_of(&job.ticket);
         if own.is_some_and(|own| std::mem::take(&mut own.is_clogged)) {
             state.announce();
         }
@@ -265,6 +298,8 @@ impl Desk {
             self.ending.notify_waiters();
         }
         state.end_trial();
+        state.defer_trial(now, &self.terms);
+        state.end_deferrals();
         state.judge(now, has_unseen, &self.terms);
         state.announce();
         if state.last_alive.is_none_or(|at| at + ALIVE_EVERY <= now) {
@@ -277,6 +312,7 @@ impl Desk {
             || !state.in_hand.is_empty()
             || state.pause == Some(Pause::Busy)
             || state.trial.is_some()
+            || state.is_deferring()
     }
 
     /// The producers that take their unseen jobs back, because the worker has paused. A legacy producer cannot.
@@ -284,7 +320,8 @@ impl Desk {
         let state = lock(&self.state);
         let subscriptions = state.subscriptions.iter();
         let paused = subscriptions.filter(|(_, it)| {
-            let is_blocked = state.trial.as_ref().is_some_and(|trial| trial.blocks(it));
+            let is_blocked =
+                it.deferral.is_some() || state.trial.as_ref().is_some_and(|trial| trial.blocks(it));
             (state.pause.is_some() || is_blocked) && it.receipts.dialect != Dialect::Legacy
         });
         paused.map(|(peer, _)| *peer).collect()
@@ -317,6 +354,52 @@ impl Desk {
 }
 
 impl State {
+    fn subscription_of(&mut self, ticket: &Ticket) -> Option<&mut Subscription> {
+        self.subscriptions
+            .values_mut()
+            .find(|it| Arc::ptr_eq(&it.receipts, &ticket.receipts))
+    }
+
+    fn is_deferring(&self) -> bool {
+        self.subscriptions.values().any(|it| it.deferral.is_some())
+    }
+
+    fn defer_trial(&mut self, now: Instant, terms: &Terms) {
+        let patience = TRIAL_PATIENCE * 2_u32.saturating_pow(self.deferrals);
+        // The application may need further jobs before it acknowledges those in hand.
+        let is_urgent = |job: &InHand| job.renewed_at.elapsed() >= terms.timeout / 4 * 3;
+        let overdue = self.trial.take_if(|it| {
+            it.announced.is_none()
+                && (it.since + patience <= now || self.in_hand.values().any(is_urgent))
+        });
+        let last_job = self.taken;
+        if let Some(Trial { suspect, lock, .. }) = overdue
+            && let Some(subscription) = self.subscription_of(&suspect)
+        {
+            subscription.deferral = Some(Deferral { last_job, lock });
+            self.deferrals = self.deferrals.saturating_add(1);
+        }
+    }
+
+    /// Resumes the subscriptions whose trials have lost their obstacles.
+    fn end_deferrals(&mut self) {
+        let oldest = self.in_hand.keys().next().copied();
+        let is_over = |it: &mut Deferral| {
+            oldest.is_none_or(|job| job > it.last_job) && it.lock.try_lock().is_ok()
+        };
+        let ended = self
+            .subscriptions
+            .values_mut()
+            .filter_map(|it| it.deferral.take_if(is_over));
+        if ended.count() > 0 {
+            self.kept_free_until = oldest.is_none().then(|| rt::now() + SUSPECT_RETURN);
+            self.announce();
+        }
+        if oldest.is_none() && !self.is_deferring() {
+            self.deferrals = 0;
+        }
+    }
+
     fn end_trial(&mut self) {
         if self.trial.take_if(|it| it.suspect.is_cleared()).is_some() {
             self.announce();
@@ -352,6 +435,7 @@ impl State {
     fn announce(&mut self) {
         for subscription in self.subscriptions.values_mut() {
             let is_busy = subscription.is_clogged
+                || subscription.deferral.is_some()
                 || self
                     .trial
                     .as_ref()

@@ -4,7 +4,10 @@ use std::collections::VecDeque;
 
 use tracing::warn;
 
-use crate::{declare::TopicOptions, streams::proto::share::Abandoned};
+use crate::{
+    declare::TopicOptions,
+    streams::proto::share::{Abandoned, JOB_COST},
+};
 
 /// The unread dead letters of a producer, each with the name of its share.
 #[derive(Debug)]
@@ -13,6 +16,8 @@ pub(crate) struct Letters {
     bytes: usize,
     /// The maximum number of letters, and of their bytes.
     limits: (usize, usize),
+    /// The size of a full share with its reserve.
+    full_share: (usize, usize),
     pub(crate) missed: u64,
     /// The value of `missed` at the last warning. `None` until the application reads letters.
     logged: Option<u64>,
@@ -24,13 +29,27 @@ impl Letters {
             queue: VecDeque::new(),
             bytes: 0,
             limits: (options.capacity, options.capacity_bytes),
+            full_share: (
+                options
+                    .capacity
+                    .saturating_add(options.reserve_bytes / JOB_COST),
+                options.capacity_bytes.saturating_add(options.reserve_bytes),
+            ),
             missed: 0,
             logged: None,
         }
     }
 
-    /// Raises the limits, so that all jobs of an ending share fit, with those of its reserve.
-    pub(super) fn make_room(&mut self, (jobs, bytes): (usize, usize)) {
+    /// Raises the limits, so that the jobs of ending shares fit beside the unread letters. These letters count as
+    /// one full share at most, so the limits stay bounded if the application never reads.
+    pub(super) fn make_room(&mut self, shares: impl IntoIterator<Item = (usize, usize)>) {
+        let unread = (
+            self.queue.len().min(self.full_share.0),
+            self.bytes.min(self.full_share.1),
+        );
+        let (jobs, bytes) = shares
+            .into_iter()
+            .fold(unread, |sum, it| (sum.0 + it.0, sum.1 + it.1));
         self.limits = (self.limits.0.max(jobs), self.limits.1.max(bytes));
     }
 

@@ -265,7 +265,7 @@ impl Shares {
             return Err(RemoveShareError::HasWorkers(workers));
         }
         let removed = (one.share.open_before(u64::MAX).count() as u64, one.first);
-        self.letters.make_room(one.share.size());
+        self.letters.make_room([one.share.size()]);
         while one.share.abandon_oldest(&AbandonReason::Removed) {}
         self.advance();
         if let Some(mut one) = self.shares.remove(name) {
@@ -276,8 +276,9 @@ impl Shares {
 
     /// Abandons the open jobs of all shares.
     pub(super) fn abandon_all(&mut self, reason: &AbandonReason) {
+        self.letters
+            .make_room(self.shares.values().map(|one| one.share.size()));
         for one in self.shares.values_mut() {
-            self.letters.make_room(one.share.size());
             while one.share.abandon_oldest(reason) {}
         }
         self.advance();
@@ -433,7 +434,11 @@ impl Shares {
     pub(crate) fn infos(&self) -> Vec<ShareInfo> {
         let info = |(name, one): (&String, &Attached)| {
             let (workers, failing_workers) = one.share.member_counts();
-            let failing = one.share.reserve.failing(self.began.elapsed());
+            let options = &self.topic.options;
+            let failing = one
+                .share
+                .reserve
+                .failing(self.began.elapsed(), options.reserve_bytes);
             ShareInfo {
                 name: name.clone(),
                 workers,
@@ -444,7 +449,8 @@ impl Shares {
                 failing_keys: failing.keys,
                 blocked: failing.blocked,
                 failure: failing.cause.map(Into::into),
-                is_reserve_full: one.share.reserve.cost() > self.topic.options.reserve_bytes,
+                is_full_of_failures: failing.outside.0 * 2 >= options.capacity
+                    || failing.outside.1 * 2 >= options.capacity_bytes,
             }
         };
         self.shares.iter().map(info).collect()

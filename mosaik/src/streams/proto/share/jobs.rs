@@ -17,7 +17,7 @@ use bytes::Bytes;
 
 use super::{
     member::{Member, Profile},
-    reserve::{Owner, Reserve},
+    reserve::{Cause, Owner, Reserve},
 };
 use crate::streams::proto::{
     key::Key,
@@ -287,6 +287,7 @@ impl<M: Copy + Ord> Share<M> {
                 Some(job) if job.place == Place::Held(id) => {
                     if job.lost_reports.is_none() {
                         member.count_success();
+                        self.reserve.note_success(seq);
                     }
                     self.complete(seq);
                 }
@@ -312,9 +313,14 @@ impl<M: Copy + Ord> Share<M> {
         }
     }
 
-    /// Removes an acknowledged job. Its key has recovered, unless the next job has failed too.
+    /// Removes an acknowledged job.
     fn complete(&mut self, seq: u64) {
         let key = self.remove(seq).and_then(|job| job.key);
+        self.recover(key);
+    }
+
+    /// Ends the failure of a key, unless its next job has failed too.
+    fn recover(&mut self, key: Option<Key>) {
         if let Some(key) = key.filter(|key| self.reserve.contains(Owner::Key(*key))) {
             let next = self
                 .lanes
@@ -372,7 +378,11 @@ impl<M: Copy + Ord> Share<M> {
                 self.retry(seq);
             }
             Outcome::Fenced => self.abandon(seq, AbandonReason::Fenced),
-            Outcome::Rejected(why) => self.abandon(seq, AbandonReason::Rejected(why)),
+            Outcome::Rejected(why) => {
+                let key = job.key;
+                self.abandon(seq, AbandonReason::Rejected(why));
+                self.recover(key);
+            }
             Outcome::RetryAfter(delay) => {
                 self.fail(seq, profile, AbandonReason::Failed, Some(delay), now);
             }
@@ -466,10 +476,10 @@ impl<M: Copy + Ord> Share<M> {
             return;
         };
         let cause = match reason {
-            AbandonReason::TimedOut => "a job took longer than `ack_timeout`",
-            AbandonReason::WorkerDied => "a worker died during a job",
-            AbandonReason::Unreadable => "a worker cannot decode a job",
-            _ => "a worker dropped a job, or asked for a retry",
+            AbandonReason::TimedOut => Cause::TimedOut,
+            AbandonReason::WorkerDied => Cause::WorkerDied,
+            AbandonReason::Unreadable => Cause::Unreadable,
+            _ => Cause::Dropped,
         };
         let lane = job.key.and_then(|key| self.lanes.get(&key));
         let holder = lane.and_then(|lane| self.members.get(&lane.holder?.0));
@@ -481,8 +491,13 @@ impl<M: Copy + Ord> Share<M> {
             .map(|it| &self.jobs[it]);
         let open = others.filter(|it| it.key == job.key).chain([job]);
         let lengths = open.map(|it| it.record.len());
-        self.reserve
-            .fail(Owner::of(seq, job.key), cause, now, lengths);
+        self.reserve.fail(
+            Owner::of(seq, job.key),
+            (seq, job.record.len()),
+            cause,
+            now,
+            lengths,
+        );
     }
 
     /// Takes a job from its holder, and queues the job again.

@@ -15,3 +15,4 @@ mod tests;
 pub use jobs::AbandonReason;
 pub(crate) use jobs::{Abandoned, Share};
 pub(crate) use member::Profile;
+pub(crate) use reserve::JOB_COST;

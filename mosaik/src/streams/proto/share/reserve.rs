@@ -1,16 +1,21 @@
 //! Accounts for the jobs of failing keys, so that they leave the share's capacity to the other keys.
 //!
-//! A key that has recovered keeps its room in the reserve, and that room shrinks with its backlog. Otherwise, the
-//! backlog would fill the share at the moment of the recovery.
+//! The first job of a failing key uses up tries, so it takes capacity until a later job succeeds. In an outage no job
+//! succeeds, so the producer waits, and no more jobs use up tries than fit the capacity.
+//!
+//! A key that has recovered gives its room up at half the speed of its jobs. Otherwise, its backlog would fill the
+//! share at the moment of the recovery.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::streams::proto::key::Key;
 
 /// The memory of a job beside its record, in bytes.
-const JOB_COST: usize = 256;
+pub(crate) const JOB_COST: usize = 256;
 /// A key is reported once it has failed for this long.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
+/// The number of first jobs that one success admits to the reserve. Rare successes do not hide an outage.
+const ADMITTED_PER_SUCCESS: usize = 4;
 
 /// The jobs that fail together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,6 +39,8 @@ pub(crate) struct Reserve {
     accounts: BTreeMap<Owner, Account>,
     /// The sum of all claims, which may exceed the limit.
     claimed: Size,
+    /// The owners whose first job takes capacity, by the number of the job that failed first.
+    unadmitted: BTreeMap<u64, Owner>,
 }
 
 #[derive(Debug, Default)]
@@ -42,13 +49,46 @@ struct Account {
     claimed: Size,
     /// `None` after a recovery.
     failure: Option<Failure>,
+    /// While the first job takes capacity: the entry in `unadmitted`, and the job's length.
+    first: Option<(u64, usize)>,
+    /// Whether an odd number of jobs has ended since a recovery.
+    is_odd: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Failure {
     since: Duration,
     is_repeated: bool,
-    cause: &'static str,
+    /// Whether a job was delivered since.
+    is_retried: bool,
+    cause: Cause,
+}
+
+impl Failure {
+    /// One quick failure says little while the next try runs.
+    fn is_lasting(&self, now: Duration) -> bool {
+        self.since + REPORT_AFTER <= now
+            && (self.is_repeated || !self.is_retried || self.cause == Cause::TimedOut)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    Dropped,
+    TimedOut,
+    WorkerDied,
+    Unreadable,
+}
+
+impl Cause {
+    fn text(self) -> &'static str {
+        match self {
+            Self::Dropped => "a worker dropped a job, or asked for a retry",
+            Self::TimedOut => "a job took longer than `ack_timeout`",
+            Self::WorkerDied => "a worker died during a job",
+            Self::Unreadable => "a worker cannot decode a job",
+        }
+    }
 }
 
 /// The keys that have failed for a while.
@@ -59,14 +99,17 @@ pub(crate) struct Failing {
     pub(crate) blocked: u64,
     /// The last failure of the key with the most jobs.
     pub(crate) cause: Option<&'static str>,
+    /// The jobs of these keys that take capacity.
+    pub(crate) outside: Size,
 }
 
 impl Reserve {
-    /// Records a failed try. `open` lists the length of each open job of the owner.
+    /// Records a failed try of the job `seq`. `open` lists the length of each open job of the owner.
     pub(super) fn fail(
         &mut self,
         owner: Owner,
-        cause: &'static str,
+        (seq, len): (u64, usize),
+        cause: Cause,
         now: Duration,
         open: impl Iterator<Item = usize>,
     ) {
@@ -75,16 +118,41 @@ impl Reserve {
             ..Account::default()
         });
         self.update(owner, |account| {
+            account.first = match account.failure {
+                Some(_) => account.first.map(|(entry, _)| (entry, len)),
+                None => Some((seq, len)),
+            };
             account.failure = Some(Failure {
                 since: account.failure.map_or(now, |it| it.since),
                 is_repeated: account.failure.is_some(),
+                is_retried: false,
                 cause,
             });
         });
     }
 
     pub(super) fn recover(&mut self, owner: Owner) {
-        self.update(owner, |account| account.failure = None);
+        self.update(owner, |it| (it.failure, it.first) = (None, None));
+    }
+
+    pub(super) fn note_delivery(&mut self, owner: Owner) {
+        if let Some(failure) = self
+            .accounts
+            .get_mut(&owner)
+            .and_then(|it| it.failure.as_mut())
+        {
+            failure.is_retried = true;
+        }
+    }
+
+    /// Admits first jobs that are older than the acknowledged job `seq`.
+    pub(super) fn note_success(&mut self, seq: u64) {
+        for _ in 0..ADMITTED_PER_SUCCESS {
+            let Some((_, &owner)) = self.unadmitted.range(..seq).next() else {
+                return;
+            };
+            self.update(owner, |account| account.first = None);
+        }
     }
 
     pub(super) fn add(&mut self, owner: Owner, len: usize) {
@@ -92,23 +160,35 @@ impl Reserve {
     }
 
     pub(super) fn remove(&mut self, owner: Owner, len: usize) {
-        self.update(owner, |it| it.open = (it.open.0 - 1, it.open.1 - len));
+        self.update(owner, |it| {
+            it.open = minus(it.open, (1, len));
+            if it.failure.is_none() {
+                it.is_odd = !it.is_odd;
+                it.claimed = minus(it.claimed, (usize::from(it.is_odd), len.div_ceil(2)));
+            }
+        });
     }
 
     fn update(&mut self, owner: Owner, change: impl FnOnce(&mut Account)) {
         let Some(account) = self.accounts.get_mut(&owner) else {
             return;
         };
+        let before = account.claimed;
+        if let Some((entry, _)) = account.first {
+            self.unadmitted.remove(&entry);
+        }
         change(account);
-        let (open, before) = (account.open, account.claimed);
+        let (open, kept) = (account.open, account.claimed);
         account.claimed = match account.failure {
-            Some(_) => open,
-            None => (open.0.min(before.0), open.1.min(before.1)),
+            Some(_) => minus(open, account.first.map_or((0, 0), |(_, len)| (1, len))),
+            None => (open.0.min(kept.0), open.1.min(kept.1)),
         };
         self.claimed.0 = self.claimed.0 - before.0 + account.claimed.0;
         self.claimed.1 = self.claimed.1 - before.1 + account.claimed.1;
         if open.0 == 0 {
             self.accounts.remove(&owner);
+        } else if let Some((entry, _)) = account.first {
+            self.unadmitted.insert(entry, owner);
         }
     }
 
@@ -122,31 +202,47 @@ impl Reserve {
     }
 
     /// The memory that all claims need, in bytes.
-    pub(crate) fn cost(&self) -> usize {
+    pub(super) fn cost(&self) -> usize {
         self.claimed.1 + self.claimed.0 * JOB_COST
     }
 
     /// The part of the claims that fits into `limit` bytes.
     pub(super) fn within(&self, limit: usize) -> Size {
+        self.part_within(self.claimed, limit)
+    }
+
+    fn part_within(&self, claimed: Size, limit: usize) -> Size {
         let cost = self.cost();
         let part = |all: usize| (all as u128 * limit as u128 / cost as u128) as usize;
         match cost <= limit {
-            true => self.claimed,
-            false => (part(self.claimed.0), part(self.claimed.1)),
+            true => claimed,
+            false => (part(claimed.0), part(claimed.1)),
         }
     }
 
-    pub(crate) fn failing(&self, now: Duration) -> Failing {
-        let lasting = self.accounts.values().filter_map(|account| {
-            let failure = account
-                .failure
-                .filter(|it| it.since + REPORT_AFTER <= now)?;
-            Some((account.open.0 as u64 - 1, failure.cause))
-        });
+    /// Describes the failing keys, for a reserve of `limit` bytes.
+    pub(crate) fn failing(&self, now: Duration, limit: usize) -> Failing {
+        let lasting = self
+            .accounts
+            .values()
+            .filter(|it| it.failure.is_some_and(|it| it.is_lasting(now)));
+        let open = lasting.clone().map(|it| it.open).fold((0, 0), plus);
+        let claimed = lasting.clone().map(|it| it.claimed).fold((0, 0), plus);
+        let keys = lasting.clone().count() as u64;
+        let largest = lasting.max_by_key(|it| it.open.0);
         Failing {
-            keys: lasting.clone().count() as u64,
-            blocked: lasting.clone().map(|(blocked, _)| blocked).sum(),
-            cause: lasting.max().map(|(_, cause)| cause),
+            keys,
+            blocked: open.0 as u64 - keys,
+            cause: largest.and_then(|it| it.failure).map(|it| it.cause.text()),
+            outside: minus(open, self.part_within(claimed, limit)),
         }
     }
+}
+
+fn plus(one: Size, other: Size) -> Size {
+    (one.0 + other.0, one.1 + other.1)
+}
+
+fn minus(one: Size, other: Size) -> Size {
+    (one.0.saturating_sub(other.0), one.1.saturating_sub(other.1))
 }

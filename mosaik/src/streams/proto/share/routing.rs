@@ -180,6 +180,7 @@ impl<M: Copy + Ord> Share<M> {
             return;
         };
         (job.place, job.delivered, job.is_recalled) = (Place::Held(id), now, false);
+        self.reserve.note_delivery(Owner::of(seq, job.key));
         let mut marks = Marks {
             is_suspect: job.is_suspect(),
             must_repeat: false,

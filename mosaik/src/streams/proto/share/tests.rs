@@ -322,15 +322,15 @@ fn recovered_key_keeps_its_room_in_the_reserve() {
     (1..10).for_each(|seq| bench.share.push(seq, Some(Key::EMPTY), Bytes::new()));
     assert_eq!(
         [0, 1024, 4096].map(|it| bench.share.size_beside(it).0),
-        [10, 6, 0]
+        [10, 6, 1]
     );
+    assert_eq!(bench.share.reserve.failing(TERMS.timeout, 0).blocked, 9);
     bench.wait();
     bench.jobs(0);
-    assert_eq!(bench.share.reserve.failing(TERMS.timeout).blocked, 9);
     bench.send(0, Receipt::Done(0));
-    assert_eq!(bench.share.reserve.failing(TERMS.timeout).keys, 0);
+    assert_eq!(bench.share.reserve.failing(TERMS.timeout, 0).keys, 0);
     bench.share.push(10, Some(Key::EMPTY), Bytes::new());
-    assert_eq!(bench.share.size_beside(4096).0, 1);
+    assert_eq!(bench.share.size_beside(4096).0, 2);
     while bench.share.abandon_oldest(&AbandonReason::Removed) {}
     assert_eq!(bench.share.reserve.cost(), 0);
 }

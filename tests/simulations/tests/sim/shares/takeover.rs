@@ -95,3 +95,49 @@ fn killer_costs_jobs_of_other_producers_no_try() {
         });
     }
 }
+
+#[test]
+fn waiting_suspect_neither_stops_others_nor_starves() {
+    simulate(2, 3, async |fleet| {
+        let (sound, suspected) = (
+            Task::producer(&fleet.nodes[0]),
+            Task::producer(&fleet.nodes[1]),
+        );
+        // The suspect is held in two deaths, and the last worker has a job in hand before the second.
+        let mut victim = worker(&fleet.nodes[2], 1);
+        suspected.send(task(0)).await.unwrap();
+        let _held = victim.next().await;
+        let node = fleet.restart(2).await;
+        let mut victim = worker(&node, 1);
+        let _held = victim.next().await;
+        let mut last = worker(&fleet.nodes[0], 1);
+        sound.send(task(1)).await.unwrap();
+        let mut in_hand = last.next().await.unwrap();
+        fleet.hosts[2].crash().await;
+        let began = fleet.world.elapsed();
+        while fleet.world.elapsed() - began < Duration::from_secs(15) {
+            sound.send(task(2)).await.unwrap();
+            assert_eq!(last.next().await.unwrap().ack().id, 2);
+            fleet.world.sleep(Duration::from_millis(100)).await;
+        }
+        assert!(fleet.world.elapsed() - began < Duration::from_secs(17));
+        // From now on, each job overlaps the next one by 3 s.
+        for round in 0.. {
+            assert!(round < 20, "the suspect starves");
+            let end = async {
+                fleet.world.sleep(Duration::from_secs(4)).await;
+                in_hand.ack();
+            };
+            let next = async {
+                fleet.world.sleep(Duration::from_secs(1)).await;
+                sound.send(task(3)).await.unwrap();
+                last.next().await.unwrap()
+            };
+            ((), in_hand) = futures::join!(end, next);
+            if in_hand.id == 0 {
+                break;
+            }
+        }
+        assert_eq!(sound.shares()[0].abandoned, 0);
+    });
+}
