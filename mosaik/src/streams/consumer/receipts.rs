@@ -137,7 +137,9 @@ impl Receipts {
         let receipt = match receipt {
             _ if self.dialect == Dialect::Leased => receipt,
             Receipt::DoneLate(seq) => Receipt::Done(seq),
-            Receipt::Starting(_) | Receipt::Revoked | Receipt::Leaving => return,
+            Receipt::Starting(_) | Receipt::Revoked | Receipt::Leaving | Receipt::Checkpoint => {
+                return;
+            }
             Receipt::Renew(_) if self.dialect == Dialect::Unleased => Receipt::Alive,
             _ if self.dialect == Dialect::Unleased => receipt,
             Receipt::Unfinished(_, Outcome::Unseen)

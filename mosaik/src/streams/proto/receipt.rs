@@ -43,6 +43,8 @@ pub(crate) enum Receipt {
     Revoked,
     /// The worker starts no further job of this subscription.
     Leaving,
+    /// The worker has received `Control::Checkpoint`.
+    Checkpoint,
 }
 
 /// Why a worker gives a job back.

@@ -54,6 +54,8 @@ pub(crate) enum Control {
     Recall(Vec<u64>),
     /// Like `Job` or `KeyedJob`, for a job that needs special care.
     MarkedJob(JobHeader, Option<KeyOrder>, Marks),
+    /// The worker answers with `Receipt::Checkpoint` at once.
+    Checkpoint,
 }
 
 /// The special care that a job needs.

@@ -11,7 +11,10 @@ use crate::{
             receipts::{Dialect, Receipts, Ticket},
             receive_queue::{Envelope, Item, ReceiveQueue, Start},
         },
-        proto::record::{Control, Marks, Piece},
+        proto::{
+            receipt::Receipt,
+            record::{Control, Marks, Piece},
+        },
     },
 };
 
@@ -119,6 +122,7 @@ impl<'a> Intake<'a> {
                 self.receipts.extend_lease(grant);
                 queue.wake();
             }
+            Piece::Control(Control::Checkpoint) => self.receipts.add(Receipt::Checkpoint),
             Piece::Control(Control::Recall(jobs)) => {
                 queue.drop_jobs_if(peer, |seq| jobs.binary_search(&seq).is_ok());
             }

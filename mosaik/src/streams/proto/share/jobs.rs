@@ -281,6 +281,7 @@ impl<M: Copy + Ord> Share<M> {
             Receipt::Ready => (member.pause, member.has_asked) = (None, true),
             Receipt::Paused(pause) => member.pause = Some(pause),
             Receipt::Alive => {}
+            Receipt::Checkpoint => member.pacing.on_checkpoint(now),
             Receipt::Failed(seq) => self.take_back(id, seq, Outcome::Dropped, now),
             Receipt::Unfinished(seq, outcome) => self.take_back(id, seq, outcome, now),
             Receipt::Done(seq) => match self.jobs.get(&seq) {

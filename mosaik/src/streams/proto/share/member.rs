@@ -7,6 +7,7 @@ use std::{
 
 use bytes::Bytes;
 
+use super::pacing::Pacing;
 use crate::streams::proto::{
     lease::Promise,
     receipt::{Pause, Terms},
@@ -93,6 +94,7 @@ pub(super) struct Member {
     pub(super) notices: Vec<Control>,
     /// The number, header and record of each unsent job.
     pub(super) outbox: VecDeque<(u64, Control, Bytes)>,
+    pub(super) pacing: Pacing,
 }
 
 /// The facts about a member that decide which jobs it gets.
@@ -129,6 +131,7 @@ impl Member {
             turn: 0,
             notices: Vec::new(),
             outbox: VecDeque::new(),
+            pacing: Pacing::default(),
         }
     }
 
@@ -148,10 +151,13 @@ impl Member {
         let notices = self.notices.drain(..).chain(grant.map(Control::Lease));
         let mut pieces = Vec::from_iter(notices.map(Piece::Control));
         while limit > 0
+            && self.pacing.has_room()
             && let Some((_, header, records)) = self.outbox.pop_front()
         {
             limit = limit.saturating_sub(records.len() as u64);
+            let is_checked = self.profile.has_leases && self.pacing.on_sent(records.len());
             pieces.extend([Piece::Control(header), Piece::Datums { count: 1, records }]);
+            pieces.extend(is_checked.then_some(Piece::Control(Control::Checkpoint)));
         }
         pieces
     }

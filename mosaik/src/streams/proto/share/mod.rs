@@ -2,10 +2,11 @@
 //!
 //! `jobs` holds the life of a job: delivery, failure, retry and abandonment. `routing` chooses the member
 //! for each job, and `member` is the producer's view of one worker. `takeover` moves jobs to idle members, and
-//! `reserve` accounts for failing keys.
+//! `reserve` accounts for failing keys. `pacing` limits the jobs in flight.
 
 mod jobs;
 mod member;
+mod pacing;
 mod reserve;
 mod routing;
 mod takeover;

@@ -201,6 +201,14 @@ impl Reserve {
         failure.is_some_and(|it| it.is_repeated)
     }
 
+    /// Whether the owner's jobs time out while later jobs succeed.
+    pub(super) fn hangs(&self, owner: Owner) -> bool {
+        let admitted = self.accounts.get(&owner).filter(|it| it.first.is_none());
+        admitted
+            .and_then(|it| it.failure)
+            .is_some_and(|it| it.cause == Cause::TimedOut)
+    }
+
     /// The memory that all claims need, in bytes.
     pub(super) fn cost(&self) -> usize {
         self.claimed.1 + self.claimed.0 * JOB_COST

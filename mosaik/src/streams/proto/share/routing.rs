@@ -115,7 +115,10 @@ impl<M: Copy + Ord> Share<M> {
     fn choose(&self, seq: u64, job: &Job<M>, now: Duration) -> Option<M> {
         let lane = job.key.and_then(|key| self.lanes.get(&key));
         let id = self.owner(seq, job, lane, now)?;
-        let is_held_back = |holder| holder != id || lane.is_some_and(|lane| lane.is_halted);
+        // Further jobs of a hanging key would take up the member's prefetch.
+        let hangs = self.reserve.hangs(Owner::of(seq, job.key));
+        let is_held_back =
+            |holder| holder != id || hangs || lane.is_some_and(|lane| lane.is_halted);
         let holder = lane.and_then(|lane| lane.holder);
         (!holder.is_some_and(|(holder, _)| is_held_back(holder))).then_some(id)
     }

@@ -127,7 +127,10 @@ fn lease_outlasts_slow_link_and_full_window() {
                 .await
                 .unwrap();
             for _ in 0..100 {
+                let asked = fleet.world.elapsed();
                 let job = worker.recv().await.unwrap();
+                let waited = fleet.world.elapsed() - asked;
+                assert!(waited < Duration::from_secs(3), "{waited:?}");
                 fleet.world.sleep(Duration::from_millis(millis)).await;
                 job.ack();
             }

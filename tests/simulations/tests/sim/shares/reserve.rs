@@ -164,3 +164,27 @@ fn long_try_after_a_past_failure_is_no_failure() {
         });
     }
 }
+
+#[test]
+fn key_that_has_timed_out_leaves_prefetch_to_others() {
+    simulate(1, 2, async |fleet| {
+        let producer = Statement::producer(&fleet.nodes[0]);
+        let worker = Statement::consumer_builder(&fleet.nodes[1])
+            .share("pool")
+            .prefetch(4);
+        let (mut hanging, done) = (Vec::new(), Cell::new(0));
+        let work = worker.build().map(|job| match job.account {
+            0 => hanging.push(job),
+            _ => done.set(job.ack().account),
+        });
+        let test = async {
+            for account in 1..60 {
+                producer.send(Statement { account: 0 }).await.unwrap();
+                producer.send(Statement { account }).await.unwrap();
+                fleet.world.sleep(Duration::from_secs(1)).await;
+                assert!(account < 15 || done.get() == account, "{account} waits");
+            }
+        };
+        beside(work.count(), test).await;
+    });
+}
