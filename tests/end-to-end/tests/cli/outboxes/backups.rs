@@ -155,7 +155,6 @@ impl Vault {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[expect(clippy::await_holding_lock, reason = "the lock stalls a capture")]
 async fn failed_or_interrupted_backup_releases_its_holds() {
     let site = Site::new(1).await;
     let vault = VaultGroup::from(
