@@ -61,7 +61,7 @@ fn change(queue: &mut dyn Queue, ctx: &Ctx, change: Change) -> bool {
             let Some(count) = ledger.applied(position).filter(|_| !ledger.head.is_held()) else {
                 return false;
             };
-            (ledger.head.dropped, ledger.head.is_unproven) = (position, false);
+            (ledger.head.dropped, ledger.head.first_inherited) = (position, None);
             (0..count).for_each(|_| queue.remove(0));
         }
         Change::Remove(positions) => {

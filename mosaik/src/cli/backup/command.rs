@@ -40,7 +40,7 @@ Examples:
                                              list the groups of a backup
 
 Exit codes:
-  0    all files of the backup are intact, and its links fit
+  0    all files of the backup are intact, and each link fits unless a warning says that it may wait
   1    the backup is partial or damaged, cannot be read, or has a link that does not fit
   2    invalid arguments
   130  interrupted by Ctrl-C or SIGTERM";

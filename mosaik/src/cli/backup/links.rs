@@ -28,7 +28,7 @@ impl Links {
     pub(super) fn check(&self) -> usize {
         for group in &self.unheld {
             warn(&format!(
-                "`{group}` was saved without a hold, so its links may wait after a restore"
+                "`{group}` was saved without a hold, so its links may wait or lack messages after a restore"
             ));
         }
         let mut misfits = 0;
@@ -60,6 +60,12 @@ impl Links {
         misfits
     }
 
+    /// Whether the backup lacks the position of an end.
+    pub(super) fn has_unchecked(&self) -> bool {
+        let mut known = self.outboxes.iter().filter(|it| it.to.is_some());
+        !self.unheld.is_empty() || known.any(|it| it.sender.is_none() || it.receiver.is_none())
+    }
+
     /// Warns of each link of which a restore names only one end.
     pub(super) fn warn_of_halves(&self, named: &[String]) {
         for link in &self.outboxes {
@@ -67,7 +73,7 @@ impl Links {
                 && named.contains(to) != named.contains(&link.from)
             {
                 warn(&format!(
-                    "only one end of {} is named; the link may wait unless both come from this backup",
+                    "only one end of {} is named; it may wait or lose messages unless both are restored in one run",
                     name(link, to)
                 ));
             }
@@ -82,10 +88,16 @@ impl Links {
 
     /// The saved groups that may receive from a sender.
     pub(super) fn receivers(&self, sender: &str) -> impl Iterator<Item = &String> {
-        self.inboxes.iter().filter(move |inbox| {
-            let mut own = self.outboxes.iter().filter(|it| it.from == sender);
-            own.any(|it| it.to.as_ref().is_none_or(|to| to == *inbox))
-        })
+        self.inboxes
+            .iter()
+            .filter(move |inbox| self.between(sender, inbox).next().is_some())
+    }
+
+    /// The links of a sender that may lead to a receiver.
+    pub(super) fn between(&self, sender: &str, receiver: &str) -> impl Iterator<Item = &SavedLink> {
+        self.outboxes
+            .iter()
+            .filter(move |it| it.from == sender && it.to.as_ref().is_none_or(|to| to == receiver))
     }
 }
 

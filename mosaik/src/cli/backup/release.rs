@@ -1,9 +1,9 @@
 //! Ends the holds that a restore has imported.
 //!
-//! A delivery would make an empty receiver refuse its restore. So after a partial restore, a sender stays held until the run that
-//! restores its last receiver.
+//! A delivery would make an empty receiver refuse its restore. A live receiver would confirm messages, and lose them at its
+//! replacement. So after a partial restore, a sender stays held until the run that restores its last receiver.
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use futures::future::join_all;
 
 use super::{
@@ -11,12 +11,31 @@ use super::{
     links::{Links, warn},
 };
 use crate::{
-    cli::output::printable,
+    cli::{output::printable, watcher},
     network::Network,
     outbox::operator::{Condition, Operator},
+    status::OutboxFlow,
 };
 
 const STILL_HELD: &str = "the groups are restored, but outboxes are still held; run the command again, or `mosaik outbox resume`";
+
+/// Ends the imported holds that the leaders report, for a lift without a manifest.
+pub(super) async fn all(network: &Network, operator: &Operator) -> anyhow::Result<()> {
+    let mut failed = 0;
+    for (name, group) in watcher::survey(network).await.groups() {
+        if group.outboxes.iter().any(|it| it.flow == OutboxFlow::Held)
+            && let Err(error) = operator.end_restore(name).await
+        {
+            warn(&error.to_string());
+            failed += 1;
+        }
+    }
+    ensure!(
+        failed == 0,
+        "the outboxes of {failed} group(s) are still held; run `mosaik outbox resume`"
+    );
+    Ok(())
+}
 
 pub(super) struct Release<'a> {
     pub(super) network: &'a Network,
@@ -33,18 +52,18 @@ impl Release<'_> {
     /// Fails if a live sender has reached a restored receiver, which takes a lapsed hold or a very late delivery.
     pub(super) async fn check_replaced(&self) -> anyhow::Result<()> {
         for link in self.links.outboxes.iter().filter(|it| it.fits()) {
-            if link
-                .to
-                .iter()
-                .chain([&link.from])
-                .all(|it| self.restored.contains(&it))
-                && let Condition::Waiting { why, .. } =
-                    self.operator.get(&link.from, &link.outbox).await?.condition
-            {
-                bail!(
+            let mut ends = link.to.iter().chain([&link.from]);
+            if !ends.all(|it| self.restored.contains(&it)) {
+                continue;
+            }
+            let view = self.operator.get(&link.from, &link.outbox).await;
+            match view.context(STILL_HELD)?.condition {
+                Condition::Waiting { why, .. } => bail!(
                     "`{}` has delivered during the restore, so run the command again: {why}",
                     printable(&link.from)
-                );
+                ),
+                Condition::Unreachable(why) => bail!("{STILL_HELD}: {}", printable(&why)),
+                _ => {}
             }
         }
         Ok(())
@@ -88,7 +107,7 @@ impl Release<'_> {
             .receivers(sender)
             .filter(|it| !self.is_last && !self.restored.contains(it))
         {
-            if !self.is_online(receiver).await || self.operator.is_blank(receiver).await? {
+            if self.must_wait(sender, receiver).await? {
                 warn(&format!(
                     "the outboxes of `{sender}` stay held until `{receiver}` is restored too; `mosaik outbox resume` ends the hold sooner"
                 ));
@@ -96,6 +115,18 @@ impl Release<'_> {
             }
         }
         Ok(self.operator.end_restore(sender).await?)
+    }
+
+    async fn must_wait(&self, sender: &str, receiver: &str) -> anyhow::Result<bool> {
+        if !self.is_online(receiver).await {
+            return Ok(true);
+        }
+        for link in self.links.between(sender, receiver) {
+            if self.operator.spoils_restore(link, receiver).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     async fn is_online(&self, group: &str) -> bool {

@@ -15,15 +15,14 @@ use super::{
     directory::Directory,
     links::Links,
     manifest::{Gaps, Manifest, Saved},
-    release::Release,
-    saver::Saver,
+    release::{self, Release},
+    saver::{Saver, is_linked},
     together,
     verify::{self, Checked},
 };
 use crate::{
     cli::{
-        import, node,
-        operator::{self, fields_at},
+        import, operator,
         output::{note, print, printable},
         peers::settled,
         replace::{self, UNSAVED},
@@ -107,7 +106,8 @@ pub(super) async fn run(args: Restore, interrupt: &Interrupt) -> anyhow::Result<
 
 async fn only_lift(args: &Restore, interrupt: &Interrupt) -> anyhow::Result<End> {
     let builder = args.target.watcher.builder()?;
-    node::with(builder, interrupt, |network| async move {
+    let keys = args.target.keys.read()?;
+    let work = async |network: &Network, operator: &Operator| {
         let began = rt::now();
         let is_found = || {
             network
@@ -116,23 +116,26 @@ async fn only_lift(args: &Restore, interrupt: &Interrupt) -> anyhow::Result<End>
                 .iter()
                 .any(|it| it.is_writer())
         };
-        settled(&network).await;
+        settled(network).await;
         while !is_found() {
             ensure!(
                 rt::now() - began < args.target.timeout,
                 "no writer of any group was found\n{}",
                 network.explain()
             );
-            settled(&network).await;
+            settled(network).await;
         }
         match network.groups().is_restore_awaited() {
-            true => lift(&network).await?,
+            true => {
+                lift(network).await?;
+                release::all(network, operator).await?;
+            }
             false => note("no running node awaits a restore"),
         }
         print(results(&[], &[], args.json))?;
         Ok(End::Done)
-    })
-    .await
+    };
+    operator::with(builder, interrupt, keys, args.target.timeout, work).await
 }
 
 async fn lift(network: &Network) -> anyhow::Result<()> {
@@ -327,12 +330,9 @@ impl Restorer<'_> {
                 continue;
             }
             let silent = || format!("`{}` does not answer", printable(name));
-            let member = report.best().with_context(silent)?.peer;
-            if fields_at(self.network, name, member)
-                .await
-                .with_context(silent)?
-                .is_linked()
-            {
+            let attempt = async |member| is_linked(self.network, name, member).await;
+            let answer = self.access.on_member(self.network, name, attempt).await;
+            if answer.map_err(anyhow::Error::from).with_context(silent)? {
                 live.linked.push(name.clone());
             } else {
                 let is_old = report.answers().any(|it| groups.is_before_0_1_2(it.peer));

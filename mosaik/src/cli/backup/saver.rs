@@ -16,7 +16,7 @@ use crate::{
         output::{note, printable},
     },
     groups::{ExportError, Exporting, MemberRole, Unavailable},
-    id::GroupId,
+    id::{GroupId, PeerId},
     network::Network,
     outbox::operator::FieldKinds,
 };
@@ -34,26 +34,30 @@ impl Saver<'_> {
         self.copy_alone(self.open(group).await?).await
     }
 
-    /// Saves nothing if the group has an inbox, or an outbox to a group.
+    /// Returns `None` if the group has an inbox, or an outbox to a group.
     pub(super) async fn save_unless_linked(self, group: &str) -> anyhow::Result<Option<Saved>> {
-        if fields_of(self.network, group)
-            .await
-            .is_some_and(FieldKinds::is_linked)
-        {
+        let Some(exporting) = self.open_unless(group, true).await? else {
             return Ok(None);
-        }
-        let exporting = self.open(group).await?;
-        // Only the exporting member is sure to know a switch that precedes the capture.
-        match fields_at(self.network, group, exporting.at()).await {
-            Ok(fields) if fields.is_linked() => Ok(None),
-            Err(error) if exporting.is_current() => Err(error).context(failed(group)),
-            // A stopped member exports its state, but describes no types.
-            _ => self.copy_alone(exporting).await.map(Some),
-        }
+        };
+        let member = exporting.at();
+        let saved = self.copy_alone(exporting).await?;
+        // A switch may have come just before the capture. If the member is silent now, its earlier answer stands.
+        let fields = fields_at(self.network, group, member).await;
+        Ok((!fields.is_ok_and(FieldKinds::is_linked)).then_some(saved))
     }
 
     pub(super) async fn open(self, group: &str) -> anyhow::Result<Exporting> {
-        let opened = Box::pin(open(self.network, group, self.access, self.allow_stale)).await;
+        self.open_unless(group, false)
+            .await?
+            .with_context(|| failed(group))
+    }
+
+    async fn open_unless(
+        self,
+        group: &str,
+        skips_linked: bool,
+    ) -> anyhow::Result<Option<Exporting>> {
+        let opened = Box::pin(open(self, group, skips_linked)).await;
         opened.with_context(|| failed(group))
     }
 
@@ -83,13 +87,18 @@ fn failed(group: &str) -> String {
     format!("cannot export `{}`", printable(group))
 }
 
-/// Starts an export that holds all acknowledged writes of the group.
+/// Starts an export that holds all acknowledged writes of the group. Returns `None` if it skips a linked group.
 async fn open(
-    network: &Network,
+    saver: Saver<'_>,
     group: &str,
-    access: &Access,
-    allow_stale: bool,
-) -> anyhow::Result<Exporting> {
+    skips_linked: bool,
+) -> anyhow::Result<Option<Exporting>> {
+    let Saver {
+        network,
+        access,
+        allow_stale,
+        ..
+    } = saver;
     let (groups, key) = (network.groups(), access.key(group));
     let attempt = async |member| {
         // An export delays the member's commands, so a state that would be discarded is not requested.
@@ -105,8 +114,11 @@ async fn open(
                 return Err(Failure::Lasting(why));
             }
         }
+        if skips_linked && is_linked(network, group, member).await? {
+            return Ok(None);
+        }
         match groups.export(group, Some(member), key).await {
-            Ok(exporting) if exporting.is_current() || is_old => Ok(exporting),
+            Ok(exporting) if exporting.is_current() || is_old => Ok(Some(exporting)),
             Ok(_) => Err(Failure::Passing(anyhow!(
                 "no quorum confirms that its state is current; `--allow-stale` accepts the state"
             ))),
@@ -115,11 +127,31 @@ async fn open(
         }
     };
     match access.on_member(network, group, attempt).await {
-        Err(Failure::Passing(_)) if allow_stale => Ok(open_stale(network, group, key)
-            .await
-            .map_err(Failure::Lasting)?),
+        Err(Failure::Passing(_)) if allow_stale => {
+            // A stopped member exports its state, but describes no types.
+            if skips_linked
+                && fields_of(network, group)
+                    .await
+                    .is_some_and(FieldKinds::is_linked)
+            {
+                return Ok(None);
+            }
+            let opened = open_stale(network, group, key).await;
+            Ok(Some(opened.map_err(Failure::Lasting)?))
+        }
         opened => Ok(opened?),
     }
+}
+
+pub(super) async fn is_linked(
+    network: &Network,
+    group: &str,
+    member: PeerId,
+) -> Result<bool, Failure> {
+    let fields = fields_at(network, group, member).await;
+    fields
+        .map(FieldKinds::is_linked)
+        .map_err(|error| Failure::Passing(error.into()))
 }
 
 /// Whether the catalog lists a member of the group with version 0.1.2 or later.

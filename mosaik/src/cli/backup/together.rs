@@ -2,7 +2,7 @@
 //!
 //! Each group with an inbox counts as linked, because its first message may be in flight.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context as _, bail};
 use futures::{
@@ -24,12 +24,13 @@ use crate::{
         export,
         operator::fields_of,
         output::{note, printable},
+        watcher,
     },
     compact::VecMap,
     groups::Exporting,
     id::PeerId,
     outbox::operator::{Ends, Operator},
-    rt,
+    rt, status,
 };
 
 /// A captured state waits this long for the release. A member gives an unread export up, and many unread exports stall a connection.
@@ -44,9 +45,17 @@ pub(super) async fn save(
 ) -> anyhow::Result<(Vec<Saved>, Links)> {
     let (mut members, mut links) = (VecMap::new(), Links::default());
     let found = join_all(groups.iter().map(|group| prepare(saver, operator, group))).await;
+    let survey = match found
+        .iter()
+        .flatten()
+        .any(|(_, ends)| ends.lacks_receiver())
+    {
+        true => Some(watcher::survey(saver.network).await),
+        false => None,
+    };
     for (group, member) in groups.iter().zip(found) {
         match member {
-            Ok(member) => _ = members.insert(group.as_str(), member),
+            Ok((member, _)) => _ = members.insert(group.as_str(), member),
             Err(error) if saver.allow_stale => {
                 warn(&format!("cannot hold `{group}`: {error:#}"));
                 links.unheld.push(group.clone());
@@ -65,6 +74,7 @@ pub(super) async fn save(
             },
             operator,
             groups: members.keys().copied().collect(),
+            reports: survey.as_ref().map(|it| it.groups()).unwrap_or_default(),
             released: CancellationToken::new(),
             bar: export::bar(0)?,
         };
@@ -88,13 +98,16 @@ pub(super) async fn save(
 }
 
 /// Does all waiting before the holds. Returns an online member.
-async fn prepare(saver: Saver<'_>, operator: &Operator, group: &str) -> anyhow::Result<PeerId> {
+async fn prepare(
+    saver: Saver<'_>,
+    operator: &Operator,
+    group: &str,
+) -> anyhow::Result<(PeerId, Ends)> {
     let member = saver
         .access
         .on_member(saver.network, group, async |member| Ok(member))
         .await?;
-    operator.ends(group).await?;
-    Ok(member)
+    Ok((member, operator.ends(group).await?))
 }
 
 /// The groups that are captured under one set of holds.
@@ -102,6 +115,8 @@ struct Cut<'a> {
     saver: Saver<'a>,
     operator: &'a Operator,
     groups: Vec<&'a str>,
+    /// Only a leader knows the receiver of an unused outbox.
+    reports: BTreeMap<&'a str, &'a status::Group>,
     released: CancellationToken,
     bar: ProgressBar,
 }
@@ -127,13 +142,16 @@ impl Cut<'_> {
         let release = async {
             let mut all = VecMap::new();
             for (group, capture) in self.groups.iter().zip(captures) {
-                let Ok(ends) = capture.await else {
+                let Ok(mut ends) = capture.await else {
                     // The copy of this group returns the error.
                     return Ok(());
                 };
                 links
                     .inboxes
                     .extend(ends.has_inbox.then(|| (*group).to_owned()));
+                if let Some(report) = self.reports.get(group) {
+                    ends.address(&report.outboxes);
+                }
                 all.insert(*group, ends);
             }
             links.outboxes = self.operator.links(&all).await?;

@@ -45,8 +45,12 @@ pub(super) async fn run(args: Verify, interrupt: &Interrupt) -> anyhow::Result<E
         "the files in {} are intact, but {misfits} link(s) do not fit; after a restore, they need `mosaik outbox resume`",
         args.dir.display()
     );
+    let doubt = match manifest.links.has_unchecked() {
+        true => ", but some of its links cannot be checked",
+        false => "",
+    };
     note(format_args!(
-        "the backup in {} is intact",
+        "the backup in {} is intact{doubt}",
         args.dir.display()
     ));
     Ok(End::Done)

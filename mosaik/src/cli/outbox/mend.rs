@@ -73,8 +73,15 @@ impl Mender<'_> {
                     format!("the link resumes at message {first}, and drops {drops} message(s)"),
                 )
             }
-            (None, Condition::Waiting { why, proposed }) => {
-                return self.propose(&view, why, *proposed);
+            (
+                None,
+                Condition::Waiting {
+                    why,
+                    proposed,
+                    later,
+                },
+            ) => {
+                return self.propose(&view, why, *proposed, *later);
             }
             (None, Condition::Unreachable(why)) if !view.is_restoring => {
                 bail!("the receiver does not answer: {why}")
@@ -105,8 +112,13 @@ impl Mender<'_> {
     }
 
     /// Always fails, because the link still waits.
-    fn propose(&self, view: &OutboxView, why: &str, first: u64) -> anyhow::Result<()> {
-        let drops = drops(view, first);
+    fn propose(
+        &self,
+        view: &OutboxView,
+        why: &str,
+        first: u64,
+        later: Option<u64>,
+    ) -> anyhow::Result<()> {
         let lost = view.applied.map_or(0, |it| gone(view).saturating_sub(it));
         note(format_args!("the link waits: {why}"));
         if lost > 0 {
@@ -114,6 +126,22 @@ impl Mender<'_> {
                 "warning: the receiver lacks {lost} message(s) that the sender no longer has"
             ));
         }
+        if let Some(later) = later {
+            let choices = [first, later].map(|it| json!({ "first": it, "drops": drops(view, it) }));
+            self.conclude(
+                &json!({ "resumed": false, "first": null, "choices": choices, "lost": lost }),
+                &format!(
+                    "the sender was restored or recovered more than once, so the receiver may or may not have the messages {first} to {}\n\
+                     resume at message {first} if the link has waited since the first time; otherwise this repeats them\n\
+                     resume at message {later} if the link has delivered them before the last time; otherwise this loses them",
+                    later - 1
+                ),
+            )?;
+            bail!(
+                "nothing has changed; compare `mosaik outbox show` with the receiver's data, and repeat the command with a number"
+            );
+        }
+        let drops = drops(view, first);
         self.conclude(
             &json!({ "resumed": false, "first": first, "drops": drops, "lost": lost }),
             &format!(

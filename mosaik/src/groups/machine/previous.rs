@@ -98,6 +98,7 @@ fn contents<M: Application>(state: &M) -> Vec<Content> {
 }
 
 fn check_kept(old: &[Content], mut new: Vec<Content>) -> Result<(), String> {
+    let declared = Vec::from_iter(new.iter().map(|it| it.field));
     for Content {
         field,
         what,
@@ -105,7 +106,7 @@ fn check_kept(old: &[Content], mut new: Vec<Content>) -> Result<(), String> {
         worth,
     } in old
     {
-        let is_declared = new.iter().any(|it| it.field == *field);
+        let is_declared = declared.contains(field);
         match new.iter().position(|it| it.facts == *facts) {
             Some(at) => drop(new.remove(at)),
             None if *worth == Worth::Always || (*worth == Worth::WhileDeclared && is_declared) => {

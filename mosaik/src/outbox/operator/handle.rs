@@ -347,10 +347,19 @@ fn condition(group: &str, head: &Head, receipt: Receipt) -> Condition {
 
 fn waiting(head: &Head, receiver: Position) -> Condition {
     // A receiver that is ahead has applied the messages from before the sender's import or recovery.
-    let applied = head.inherited.min(receiver.number).max(head.dropped.number);
+    let [proposed, later] = [
+        head.first_inherited.unwrap_or(head.inherited),
+        head.inherited,
+    ]
+    .map(|it| {
+        it.min(receiver.number)
+            .max(head.dropped.number)
+            .saturating_add(1)
+    });
     Condition::Waiting {
         why: head.misfit(receiver),
-        proposed: applied.saturating_add(1),
+        proposed,
+        later: (later > proposed).then_some(later),
     }
 }
 

@@ -14,6 +14,7 @@ use crate::{
             position::{EffectKey, Position},
         },
     },
+    status::OutboxStatus,
 };
 
 /// One link of a backup. The JSON is part of the manifest's format.
@@ -22,7 +23,7 @@ use crate::{
 pub(crate) struct SavedLink {
     pub(crate) from: String,
     pub(crate) outbox: String,
-    /// `None` if the outbox has never tried to deliver.
+    /// `None` if the outbox has never tried to deliver, and its leader gave no status.
     pub(crate) to: Option<String>,
     /// `None` if this end was not captured under the holds.
     pub(crate) sender: Option<Sent>,
@@ -74,6 +75,21 @@ impl Ends {
                 .map(|(id, it)| (id, it.position))
         });
         own.eq(other)
+    }
+
+    /// Whether an outbox has not stored its receiver yet.
+    pub(crate) fn lacks_receiver(&self) -> bool {
+        self.heads().any(|it| it.receiver.is_empty())
+    }
+
+    /// Takes the missing receivers from the leader's status.
+    pub(crate) fn address(&mut self, reported: &[OutboxStatus]) {
+        for head in self.listing.outboxes.iter_mut().map(|it| &mut it.head) {
+            if head.receiver.is_empty() {
+                let status = reported.iter().find(|it| it.name == head.name);
+                head.receiver = status.and_then(|it| it.to.clone()).unwrap_or_default();
+            }
+        }
     }
 
     fn applied(&self, from: &str, outbox: &str) -> Option<Position> {
@@ -164,11 +180,26 @@ impl Operator {
         })
     }
 
-    /// Whether a receiver was never imported, and has never received a message.
-    pub(crate) async fn is_blank(&self, group: &str) -> Result<bool, OperatorError> {
-        let connection = self.connect(group).await?;
-        let of_no_link: Receipt = connection.ask(RECEIPT, &("", "")).await?;
-        Ok(of_no_link.is_blank && connection.list().await?.inbox.is_empty())
+    /// Whether the release of a restored sender would spoil a later restore of the receiver `to`.
+    pub(crate) async fn spoils_restore(
+        &self,
+        link: &SavedLink,
+        to: &str,
+    ) -> Result<bool, OperatorError> {
+        let of_no_link: Receipt = self.connect(to).await?.ask(RECEIPT, &("", "")).await?;
+        let (is_imported, ends) = (!of_no_link.is_blank, self.ends(to).await?);
+        if !is_imported && ends.listing.inbox.is_empty() {
+            return Ok(true);
+        }
+        let at = ends.applied(&link.from, &link.outbox).unwrap_or_default();
+        let (head, own) = self.position(&link.from, &link.outbox, at.number).await?;
+        let saved = link
+            .receiver
+            .as_ref()
+            .map_or(head.dropped.number, |it| it.number);
+        let is_restored = is_imported && at.number == saved;
+        // A link that does not fit waits, and drops nothing.
+        Ok(own == Some(at) && head.inherited > saved && !is_restored)
     }
 }
 

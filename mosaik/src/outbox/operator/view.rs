@@ -46,8 +46,11 @@ pub enum Condition {
     Waiting {
         /// Names both positions.
         why: String,
-        /// The first message that the receiver cannot have applied.
+        /// The first message that the receiver cannot have applied, unless `later` is set.
         proposed: u64,
+        /// Set after several imports or recoveries without a known delivery between them. This message follows the last of them, and
+        /// `proposed` follows the first. Only the receiver's data tell whether it has applied the messages between the two.
+        later: Option<u64>,
     },
     /// A message has caused a panic.
     Blocked {

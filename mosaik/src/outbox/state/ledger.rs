@@ -35,8 +35,8 @@ pub(crate) struct Head {
     pub(crate) last: Position,
     /// The number of messages from before the last import or recovery.
     pub(crate) inherited: u64,
-    /// Whether no message was dropped since then. A further import or recovery then leaves `inherited` alone.
-    pub(crate) is_unproven: bool,
+    /// The same number for the first import or recovery since the last drop. The link may have waited ever since.
+    pub(crate) first_inherited: Option<u64>,
     /// The latest known charter.
     pub(crate) charter: u128,
     pub(crate) is_imported: bool,
@@ -112,7 +112,10 @@ impl Head {
     pub(crate) fn enter(&mut self, charter: [u8; 16]) {
         if !self.is_in(charter) {
             self.charter = u128::from_be_bytes(charter);
-            self.inherit();
+            // A founding is no recovery.
+            if self.last.number > 0 {
+                self.inherit();
+            }
         }
     }
 
@@ -124,9 +127,8 @@ impl Head {
     }
 
     fn inherit(&mut self) {
-        if !self.is_unproven {
-            (self.inherited, self.is_unproven) = (self.last.number, self.last.number > 0);
-        }
+        self.inherited = self.last.number;
+        self.first_inherited.get_or_insert(self.inherited);
     }
 
     pub(crate) fn address(&mut self, receiver: String) {

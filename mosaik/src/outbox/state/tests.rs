@@ -37,11 +37,8 @@ fn restored_sender_does_not_take_old_numbers_for_its_own() {
     assert_eq!(restored.applied(backup.head.last), Some(2));
     assert_eq!(restored.applied(lost.head.last), None);
     assert_eq!(restored.head.inherited, 2);
-    assert_eq!(
-        grown(restored, 3, 1).head.inherited,
-        2,
-        "after a further recovery"
-    );
+    let again = grown(restored, 3, 1).head;
+    assert_eq!((again.first_inherited, again.inherited), (Some(2), 5));
 }
 
 #[test]

@@ -43,7 +43,8 @@ impl Report {
             let trouble = blocked.as_ref().or(troubles[at].as_ref());
             let mut status = status(outbox, state, trouble, now);
             status.to.clone_from(&receivers[at]);
-            if is_full && status.flow != OutboxFlow::Flowing && status.backlog > 0 {
+            // The hold of a backup ends by itself.
+            if is_full && (trouble.is_some() || head.is_restoring) && status.backlog > 0 {
                 refusal.insert(subject.name.clone());
                 if let Some(Trouble::Refused(groups)) = trouble {
                     refusal.extend(groups.iter().cloned());

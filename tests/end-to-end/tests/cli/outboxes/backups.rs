@@ -121,6 +121,37 @@ async fn partial_restore_holds_until_the_receivers_run() {
     assert_eq!(new.settled().await, [-9, 10, -1]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn replace_in_two_runs_loses_no_message() {
+    let site = Site::new(2).await;
+    let dir = site.path("backup");
+    let holds = site.operator().hold(&["b0"]).await.unwrap();
+    site.pay(0, 10).await;
+    site.run(0, &["backup", &dir]).await;
+    holds.release().await.unwrap();
+    site.settled().await;
+    let replace = async |group| {
+        site.run(0, &["restore", &dir, group, "--replace", "--no-save"])
+            .await
+    };
+    replace("b0").await.has("stay held until `b1`");
+    replace("b1").await;
+    assert_eq!(site.settled().await, [-10, 10]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_receiver_keeps_a_hold_and_a_lift_ends_it() {
+    let (old, new) = (Site::new(3).await, Site::with(3, true).await);
+    let dir = old.path("backup");
+    old.run(0, &["backup", &dir]).await;
+    new.run(0, &["restore", &dir, "b0", "b1"]).await;
+    assert_eq!(new.condition("b0").await, Condition::Open);
+    assert_eq!(new.condition("b1").await, Condition::HeldByRestore);
+    new.run(0, &["restore", "--lift"]).await;
+    new.pay(1, 5).await;
+    assert_eq!(new.settled().await, [0, -5, 5]);
+}
+
 /// Encoding a closed gate waits for this lock, and then fails.
 static GATE: Mutex<()> = Mutex::new(());
 static IS_AT_GATE: AtomicBool = AtomicBool::new(false);
@@ -197,5 +228,6 @@ async fn stale_group_is_saved_without_a_hold() {
         .has("1 group(s) were held");
     site.run(0, &["verify", &dir])
         .await
-        .has("`vault` was saved without a hold");
+        .has("`vault` was saved without a hold")
+        .has("links cannot be checked");
 }

@@ -157,7 +157,8 @@ async fn sender_restored_alone_resumes_at_the_proposal() {
     site.settled().await;
 
     // The import of one file leaves its hold in place.
-    let file = site.run(0, &["verify", &dir, "--json"]).await.json();
+    let verified = site.run(0, &["verify", &dir, "--json"]).await;
+    let file = verified.has("links cannot be checked").json();
     let file = format!("{dir}/{}", file["groups"][0]["file"].as_str().unwrap());
     let holds = operator.hold(&["b0"]).await.unwrap();
     site.run(
@@ -181,6 +182,14 @@ async fn sender_restored_alone_resumes_at_the_proposal() {
     site.run(1, &["verify", &broken])
         .await
         .has("1 link(s) do not fit");
+
+    // After a second import, message 3 may be the one that the receiver has.
+    site.run(0, &["restore", &broken, "b0", "--replace", "--no-save"])
+        .await;
+    site.run(1, &["outbox", "resume", "b0", "wires"])
+        .await
+        .has("message 3 if the link has waited")
+        .has("message 4 if the link has delivered");
     site.run(0, &["outbox", "resume", "b0", "wires", "3"])
         .await
         .has("drops 1");

@@ -218,6 +218,21 @@ fn full_receiver_refuses_until_its_own_link_works() {
 }
 
 #[test]
+fn full_receiver_under_a_backup_refuses_nothing() {
+    simulate(async |world| {
+        let found = |name| Site::found(world, name, 1, V1, durable);
+        let (x, y) = (found("x").await, found("y").await);
+        let holds = y.operator().await.hold(&["y"]).await.unwrap();
+        y.pay(0..LIMIT).await;
+        y.until_fault("outboxes are full").await;
+        y.pass(1).await;
+        x.pay([1]).await;
+        y.until_received([1]).await;
+        holds.release().await.unwrap();
+    });
+}
+
+#[test]
 fn panicking_message_blocks_until_it_is_skipped() {
     pair([1, 1], [V1; 2], async |a, b| {
         a.pay([POISON, 2, POISON, 4]).await;

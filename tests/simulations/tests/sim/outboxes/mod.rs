@@ -6,5 +6,6 @@ mod deployments;
 mod effects;
 mod keys;
 mod links;
+mod removals;
 mod restores;
 mod site;

@@ -57,6 +57,32 @@ fn restored_sender_with_the_same_numbers_waits() {
 }
 
 #[test]
+fn sender_restored_twice_names_both_boundaries() {
+    pair([1, 1], [V1; 2], async |a, b| {
+        deliver(a, [1]).await;
+        b.crash().await;
+        a.import(&a.export().await, true).await;
+        a.pay([2, 3]).await;
+        let backup = a.export().await;
+        b.start(V1).await;
+        deliver(a, [4]).await;
+        a.import(&backup, true).await;
+        a.pay([5]).await;
+        let operator = a.operator().await;
+        let view = operator.get("a", "transfers").await.unwrap();
+        let Condition::Waiting {
+            proposed, later, ..
+        } = view.condition
+        else {
+            panic!("{view:?}")
+        };
+        assert_eq!((proposed, later), (2, Some(4)));
+        operator.resume("a", "transfers", 4).await.unwrap();
+        b.until_received(1..=5).await;
+    });
+}
+
+#[test]
 fn restored_receiver_waits_until_it_is_resumed() {
     for replace in [false, true] {
         pair([1, 1], [V1; 2], async |a, b| {
