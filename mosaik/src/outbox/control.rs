@@ -14,6 +14,8 @@ use crate::groups::Ctx;
 
 /// A page takes no further message once it has this size: 1 MiB.
 const PAGE_BYTES: usize = 1024 * 1024;
+/// From this encoded size on, the JSON of a message would stall the group: 4 MiB.
+const UNPRINTABLE: usize = 4 << 20;
 /// The most messages in a page.
 const PAGE_MESSAGES: usize = 1000;
 
@@ -151,10 +153,10 @@ pub(super) fn read(fields: &Fields, state: &dyn Any, read: &Read) -> Page {
     let (ledger, mut messages, mut bytes) = (queue.ledger(), Vec::new(), 0);
     let indices = ledger.count_before(read.from)..ledger.marks.len();
     for at in indices.take(PAGE_MESSAGES.min(read.most as usize)) {
-        let mut json = if read.wants_values {
-            queue.json(at)
-        } else {
-            String::new()
+        let mut json = match read.wants_values.then(|| queue.size_of(at)) {
+            Some(size @ UNPRINTABLE..) => format!(r#""{size} bytes, too large to print""#),
+            Some(_) => queue.json(at),
+            None => String::new(),
         };
         if json.len() > PAGE_BYTES {
             let start = &json[..json.floor_char_boundary(PAGE_BYTES)];

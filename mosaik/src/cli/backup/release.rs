@@ -13,7 +13,7 @@ use super::{
 use crate::{
     cli::{output::printable, watcher},
     network::Network,
-    outbox::operator::{Condition, Operator},
+    outbox::operator::{Condition, Operator, SavedLink},
     status::OutboxFlow,
 };
 
@@ -75,7 +75,41 @@ impl Release<'_> {
         results
             .into_iter()
             .collect::<anyhow::Result<()>>()
-            .context(STILL_HELD)
+            .context(STILL_HELD)?;
+        let checks = self.links.outboxes.iter().map(|link| async move {
+            if let Err(error) = self.alert_live_sender(link).await {
+                warn(&format!(
+                    "cannot check the outbox `{}`: {error:#}",
+                    link.outbox
+                ));
+            }
+        });
+        join_all(checks).await;
+        Ok(())
+    }
+
+    /// An idle link would take minutes to notice that its receiver has gone back. After a hold, it asks at once.
+    async fn alert_live_sender(&self, link: &SavedLink) -> anyhow::Result<()> {
+        let SavedLink {
+            from, outbox, to, ..
+        } = link;
+        if self.restored.contains(&from)
+            || !to.iter().any(|it| self.restored.contains(&it))
+            || !self.is_online(from).await
+        {
+            return Ok(());
+        }
+        let view = self.operator.get(from, outbox).await?;
+        // A hold would make an empty sender refuse its restore.
+        if view.sent > 0
+            && let Condition::Waiting { why, .. } = view.condition
+        {
+            warn(&format!(
+                "the outbox `{outbox}` of `{from}` now waits: {why}"
+            ));
+            self.operator.hold(&[from]).await?.release().await?;
+        }
+        Ok(())
     }
 
     async fn sender(&self, sender: &String) -> anyhow::Result<()> {

@@ -423,6 +423,9 @@ fn accepted<T>(answer: Result<T, ImportError>, is_old_member: bool) -> Result<Op
             "it is not empty, and members before version 0.1.2 cannot tell whether an earlier run has \
              restored it; if so, name only the other groups"
         ))),
+        Err(error @ NoImport(ImportRefused::Layout)) => Err(Failure::Lasting(anyhow::anyhow!(
+            "{error}; if the group had not yet switched to new types, that is the program from before the deployment"
+        ))),
         Err(NoImport(why)) if why.is_too_large_for_now() => Err(Failure::Passing(why.into())),
         Err(NoImport(HasCommands)) => Err(Failure::Lasting(anyhow::anyhow!(
             "it is not empty; `--replace` discards its state"

@@ -32,7 +32,9 @@ pub enum GroupError {
     /// answered.
     ///
     /// A group with a full [outbox](crate::outbox) or a full table of keys gives this error at once.
-    #[error("too many requests are in flight; the command was not applied")]
+    #[error(
+        "too many requests are in flight; the command was not applied (a full outbox or table of keys also causes this)"
+    )]
     Busy,
     /// Nothing was written, because another writer changed the transaction's reads on every attempt
     /// until the `command_timeout`. Try again later, read less in the transaction, or reduce

@@ -340,7 +340,9 @@ fn condition(group: &str, head: &Head, receipt: Receipt) -> Condition {
         Some(Block { number, panic }) => Condition::Blocked { number, panic },
         None if head.is_restoring => Condition::HeldByRestore,
         None if head.is_held() => Condition::HeldByBackup,
-        None if receipt.refuses(group) => Condition::Refused(receipt.refusal),
+        None if receipt.refuses(group) && receipt.progress.position != head.last => {
+            Condition::Refused(receipt.refusal)
+        }
         None => Condition::Open,
     }
 }

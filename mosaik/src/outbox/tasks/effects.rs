@@ -25,6 +25,8 @@ use crate::{
     wire,
 };
 
+const OVERSIZED: &str = "deploy an effect with a smaller output, which then runs again; `mosaik outbox skip` gives its `then` up";
+
 /// A message and its encoded output.
 type Done = (Position, Vec<u8>);
 
@@ -104,7 +106,7 @@ impl<'a> Effects<'a> {
             self.fail(
                 first,
                 failures,
-                &format!("the effect of message {first} {what}"),
+                Trouble::Down(format!("the effect of message {first} {what}")),
                 &error,
             );
             rt::sleep(retry.delay()).await;
@@ -115,6 +117,9 @@ impl<'a> Effects<'a> {
     /// Returns the outputs for the messages of a job that no operator has skipped.
     async fn attempt(&self, job: &[Position]) -> Result<Vec<Done>, String> {
         let turn = self.outbox.turn;
+        let _running = turn
+            .attempts
+            .begin((self.outbox.at, job[0].number), self.effect.timeout);
         let start = |queue: &dyn Queue| {
             let ledger = queue.ledger();
             let left = job.iter().filter(|_| ledger.head.block.is_none());
@@ -186,12 +191,15 @@ impl<'a> Effects<'a> {
                 most = count / 2;
             } else {
                 failures += 1;
-                self.fail(
-                    first,
-                    failures,
-                    &format!("the group does not take the result of message {next}"),
-                    &error.to_string(),
-                );
+                let why = format!("the group does not take the result of message {next}");
+                let trouble = match error {
+                    GroupError::TooLarge { .. } => Trouble::Stuck {
+                        why: format!("{why}: {error}"),
+                        remedy: OVERSIZED,
+                    },
+                    _ => Trouble::Down(why),
+                };
+                self.fail(first, failures, trouble, &error.to_string());
                 rt::sleep(retry.delay()).await;
                 self.outbox
                     .read(|queue| done.retain(|(it, _)| queue.ledger().find(*it).is_some()))
@@ -239,17 +247,18 @@ impl<'a> Effects<'a> {
     }
 
     /// The error can hold the application's data, so only the log has it.
-    fn fail(&self, job: u64, failures: u64, what: &str, error: &str) {
+    fn fail(&self, job: u64, failures: u64, trouble: Trouble, error: &str) {
         if failures.is_power_of_two() || failures.is_multiple_of(64) {
             warn!(
                 group = self.outbox.turn.group.name(),
                 outbox = self.outbox.name,
                 failures,
                 error,
-                "{what}"
+                "the outbox {}",
+                trouble.text()
             );
         }
-        self.post(job, Some(Trouble::Down(what.into())));
+        self.post(job, Some(trouble));
     }
 
     fn post(&self, job: u64, trouble: Option<Trouble>) {

@@ -34,6 +34,8 @@ const DROP_DELAY: Duration = Duration::from_millis(50);
 const POLL: Duration = Duration::from_millis(500);
 /// The interval at which an idle link asks, because an import can replace the receiver's state unnoticed.
 const IDLE_POLL: Duration = Duration::from_secs(300);
+const OVERSIZED: &str =
+    "`mosaik outbox show` has its number, and `skip` gives it up; send such data in parts";
 
 pub(super) struct Link<'a> {
     outbox: &'a OwnOutbox<'a>,
@@ -93,7 +95,13 @@ impl Link<'_> {
                     rt::sleep(POLL).await;
                 }
                 Err(Stop::Failed(error)) => {
-                    outbox.post(Some(Trouble::Down(self.cause(&error))));
+                    outbox.post(Some(match error {
+                        GroupError::TooLarge { .. } => Trouble::Stuck {
+                            why: format!("its next message is too large: {error}"),
+                            remedy: OVERSIZED,
+                        },
+                        _ => Trouble::Down(self.cause(&error)),
+                    }));
                     rt::sleep(retry.delay()).await;
                     if !self.client.is_online() {
                         return;

@@ -2,6 +2,7 @@
 //!
 //! The tasks retry by themselves and never fail, so the outage of a receiver or of an effect moves no lead.
 
+mod attempts;
 mod effects;
 mod link;
 pub(super) mod plan;

@@ -1,10 +1,11 @@
 //! Lists and starts the tasks of one member.
 
-use std::any::TypeId;
+use std::{any::TypeId, sync::Arc};
 
 use futures::FutureExt as _;
 
 use super::{
+    attempts::Attempts,
     effects::Effects,
     link::Link,
     turn::{Board, Turn},
@@ -18,7 +19,9 @@ use crate::{
 pub(in crate::outbox) fn plan(fields: &'static Fields) -> Vec<LayerTask> {
     let count = fields.outboxes.len();
     let board = Board::new(vec![None; count]);
+    let attempts = Arc::<Attempts>::default();
     let task = |at| {
+        let attempts = attempts.clone();
         let (outbox, board) = (fields.outboxes.get::<usize>(at), board.clone());
         LayerTask {
             name: outbox.map_or("outbox.upkeep", |it| it.field.label.name),
@@ -38,6 +41,7 @@ pub(in crate::outbox) fn plan(fields: &'static Fields) -> Vec<LayerTask> {
                     Turn {
                         fields,
                         board,
+                        attempts: attempts.clone(),
                         group,
                         control,
                         resources,

@@ -40,7 +40,11 @@ impl Report {
         for (at, outbox) in fields.outboxes.iter().enumerate() {
             let head = &outbox.field.of(state).ledger().head;
             let blocked = head.block.as_ref().map(|it| Trouble::Blocked(it.number));
-            let trouble = blocked.as_ref().or(troubles[at].as_ref());
+            let overdue = turn.attempts.is_overdue(at).then(blocking_effect);
+            let trouble = blocked
+                .as_ref()
+                .or(overdue.as_ref())
+                .or(troubles[at].as_ref());
             let mut status = status(outbox, state, trouble, now);
             status.to.clone_from(&receivers[at]);
             // The hold of a backup ends by itself.
@@ -98,6 +102,13 @@ impl Report {
             && self.leases.is_empty()
             && self.new_refusal.is_none()
             && self.outboxes.iter().all(|it| it.backlog == 0)
+    }
+}
+
+fn blocking_effect() -> Trouble {
+    Trouble::Stuck {
+        why: "an effect blocks its thread beyond its `timeout`".into(),
+        remedy: "restart this node if that lasts, and move blocking calls to `spawn_blocking`",
     }
 }
 
@@ -160,6 +171,7 @@ fn problem(
             OutboxStuck,
             "`mosaik outbox show` prints the message; correct the program on all nodes and `retry`, or `skip`",
         ),
+        Some(Trouble::Stuck { remedy, .. }) => (OutboxStuck, *remedy),
         _ if age < FAILING && age > 0 || outbox.backlog == 0 => return None,
         Some(Trouble::Refused(_)) => (OutboxDown, "mend the outboxes of those groups"),
         Some(Trouble::Down(_)) if outbox.to.is_some() => (

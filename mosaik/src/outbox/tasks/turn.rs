@@ -4,6 +4,7 @@ use std::{any::Any, sync::Arc, time::Duration};
 
 use tracing::{info, warn};
 
+use super::attempts::Attempts;
 use crate::{
     groups::{Group, GroupError, Resources, TaskControl, layer::Look, number},
     outbox::{
@@ -27,6 +28,11 @@ pub(super) type Board = watch::Sender<Vec<Option<Trouble>>>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Trouble {
     Down(String),
+    /// No retry helps.
+    Stuck {
+        why: String,
+        remedy: &'static str,
+    },
     /// The full groups that the receiver's refusal names.
     Refused(Vec<String>),
     Waiting(String),
@@ -37,7 +43,7 @@ pub(super) enum Trouble {
 impl Trouble {
     pub(super) fn flow(&self) -> OutboxFlow {
         match self {
-            Self::Down(_) => OutboxFlow::Down,
+            Self::Down(_) | Self::Stuck { .. } => OutboxFlow::Down,
             Self::Refused(_) => OutboxFlow::Refused,
             Self::Waiting(_) => OutboxFlow::Waiting,
             Self::Blocked(_) => OutboxFlow::Blocked,
@@ -47,7 +53,7 @@ impl Trouble {
     /// Completes a sentence about the outbox.
     pub(super) fn text(&self) -> String {
         match self {
-            Self::Down(why) => format!("is down: {why}"),
+            Self::Down(why) | Self::Stuck { why, .. } => format!("is down: {why}"),
             Self::Refused(groups) => format!(
                 "is refused, because the outboxes of `{}` are full",
                 groups.join("`, `")
@@ -63,6 +69,7 @@ impl Trouble {
 pub(super) struct Turn {
     pub(super) fields: &'static Fields,
     pub(super) board: Board,
+    pub(super) attempts: Arc<Attempts>,
     /// Its commands are confined to the turn.
     pub(super) group: Group<()>,
     pub(super) control: TaskControl,
@@ -110,7 +117,7 @@ impl Turn {
 /// The outbox of a task.
 pub(super) struct OwnOutbox<'a> {
     pub(super) turn: &'a Turn,
-    at: usize,
+    pub(super) at: usize,
     pub(super) name: String,
 }
 

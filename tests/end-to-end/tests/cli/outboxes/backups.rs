@@ -137,6 +137,10 @@ async fn replace_in_two_runs_loses_no_message() {
     replace("b0").await.has("stay held until `b1`");
     replace("b1").await;
     assert_eq!(site.settled().await, [-10, 10]);
+
+    // The idle sender learns at once that its receiver has gone back.
+    replace("b1").await.has("`wires` of `b0` now waits");
+    site.until_flow("b0", OutboxFlow::Waiting).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

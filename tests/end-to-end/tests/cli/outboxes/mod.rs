@@ -2,6 +2,7 @@
 
 mod backups;
 mod mending;
+mod stuck;
 
 use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},

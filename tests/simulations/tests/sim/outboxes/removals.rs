@@ -50,7 +50,7 @@ impl From<Till> for Bare {
 }
 
 /// Its new `takings` looks like the old `unused`.
-#[mosaik::group(name = "takings", previous = Till)]
+#[mosaik::group(name = "takings 2", previous = Till)]
 #[derive(Default)]
 struct Forgetful {
     #[outbox(to = Bank::credit)]

@@ -1,0 +1,88 @@
+//! Health names the troubles that no retry mends.
+
+use std::sync::Mutex;
+
+use mosaik::{
+    Ctx,
+    outbox::{EffectKey, Inbox, Outbox},
+};
+use mosaik_tests::within;
+
+use super::{Site, until};
+
+const HUGE: usize = 17 << 20;
+/// The effect blocks its thread on this lock.
+static TRAY: Mutex<()> = Mutex::new(());
+
+#[mosaik::group(name = "printer", founders = 1, key = "sesame")]
+#[derive(Default)]
+struct Printer {
+    filed: usize,
+    #[inbox]
+    inbox: Inbox,
+    #[outbox(to = Printer::file)]
+    copies: Outbox<String>,
+    #[outbox(run = render, then = Self::rendered, timeout = "1s")]
+    jobs: Outbox<usize>,
+}
+
+#[mosaik::group]
+impl Printer {
+    #[command]
+    fn copy(&mut self, ctx: &Ctx, size: usize) {
+        self.copies.send(ctx, "x".repeat(size));
+    }
+
+    #[command]
+    fn print(&mut self, ctx: &Ctx, size: usize) {
+        self.jobs.send(ctx, size);
+    }
+
+    #[command(inbox)]
+    fn file(&mut self, page: String) {
+        self.filed += page.len();
+    }
+
+    fn rendered(&mut self, _: usize, page: String) {
+        self.file(page);
+    }
+
+    #[query]
+    fn filed(&self) -> usize {
+        self.filed
+    }
+}
+
+async fn render(_: EffectKey, size: usize) -> Result<String, String> {
+    tokio::task::block_in_place(|| drop(TRAY.lock()));
+    Ok("x".repeat(size))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[expect(clippy::await_holding_lock, reason = "the lock stalls an effect")]
+async fn huge_values_and_blocking_effects_are_named() {
+    let site = Site::new(0).await;
+    let (printer, tray) = (Printer::join(&site.node), TRAY.lock());
+    let until_problem = async |words: &str| {
+        until(async || {
+            site.node
+                .health()
+                .problems
+                .iter()
+                .any(|it| it.cause.contains(words))
+        })
+        .await;
+    };
+    within(printer.print(HUGE)).await.unwrap();
+    for size in [HUGE, 3] {
+        within(printer.copy(size)).await.unwrap();
+    }
+    until_problem("next message is too large").await;
+    site.run(0, &["outbox", "skip", "printer", "copies", "1"])
+        .await
+        .has("too large to print");
+    until_problem("blocks its thread").await;
+    drop(tray);
+    until_problem("the result of message 1: ").await;
+    until(async || printer.filed().await.unwrap() == 3).await;
+}
