@@ -9,7 +9,7 @@ use super::proto::{
     frame::{FrameQueue, FrameReader},
     message::{CallHeader, Opening, Part, ToClient, ToServer, Welcome},
     metadata::MAX_METADATA,
-    transit::Transit,
+    transit::{Stamp, Transit},
 };
 use crate::{
     fuzz::{encode, harness, round_trips},
@@ -40,7 +40,8 @@ fn lane(bytes: &[u8]) -> Option<()> {
 
 harness!("frames", extended_calls, || {
     let mut call = CallHeader::new(1, 0, 1000, None);
-    (call.stamp, call.extras.hops) = (Some(7), 2);
+    let (micros, is_first) = (7, true);
+    (call.stamp, call.extras.hops) = (Some(Stamp { micros, is_first }), 2);
     call.extras.metadata = [("tenant", "acme"), ("token", "")].into_iter().collect();
     vec![encode(&[&call, &call])]
 });
