@@ -218,11 +218,8 @@ impl Session {
         };
         let is_stream = binding.handler.declaration.signature.is_stream;
         let arrived = rt::now();
-        let span = header
-            .trace
-            .as_ref()
-            .map(|it| self.span(it, binding))
-            .unwrap_or_default();
+        let span = header.trace.as_ref().map(|it| self.span(it, binding));
+        let span = span.unwrap_or_default();
         let (caller, closing) = self.open(header, binding, arrived, transfer)?;
         let before_closing = self.server.before_closing(is_stream);
         let is_late = before_closing.is_none() && !self.is_local;
