@@ -59,7 +59,6 @@ async fn render(_: EffectKey, size: usize) -> Result<String, String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[expect(clippy::await_holding_lock, reason = "the lock stalls an effect")]
 async fn huge_values_and_blocking_effects_are_named() {
     let site = Site::new(0).await;
     let (printer, tray) = (Printer::join(&site.node), TRAY.lock());

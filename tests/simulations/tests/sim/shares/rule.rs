@@ -153,7 +153,7 @@ async fn produce(fleet: &Fleet<'_>, at: usize, has_keys: bool) -> (u64, BTreeSet
 }
 
 async fn check(fleet: Fleet<'_>) {
-    let (has_keys, log) = (fleet.world.seed() % 4 > 0, RefCell::default());
+    let (has_keys, log) = (!fleet.world.seed().is_multiple_of(4), RefCell::default());
     let workers = (PRODUCERS..PRODUCERS + WORKERS).map(|at| staff(&fleet, at, &log));
     let outcomes = tokio::select! {
         biased;
