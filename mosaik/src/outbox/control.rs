@@ -54,6 +54,10 @@ fn change(queue: &mut dyn Queue, ctx: &Ctx, change: Change) -> bool {
     match change {
         Change::Address(receiver) => {
             ledger.head.address(receiver);
+            if ledger.head.last.number == 0 {
+                // An unused outbox can change its receiver freely.
+                ledger.head.former = None;
+            }
             ledger.head.enter(ctx.charter_id());
         }
         Change::Confirm(to) => {

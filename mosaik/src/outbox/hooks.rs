@@ -4,7 +4,7 @@ use std::any::Any;
 
 use super::{
     control,
-    fields::Fields,
+    fields::{Fields, OutboxField},
     message::{LIST, Listing, ORDER, Order, Page, READ, RECEIPT, Read},
     state::inbox::{LinkId, Receipt},
     tasks::plan::plan,
@@ -13,7 +13,7 @@ use crate::{
     compact::VecMap,
     groups::{
         AskError, Ctx, Interface, Reply, Unknown,
-        layer::{Content, Decoded, Layer, LayerCommand, Settings, Worth},
+        layer::{Content, Decoded, GLANCE, Layer, LayerCommand, LazyCommands, Settings, Worth},
         number,
     },
     rt,
@@ -79,6 +79,7 @@ impl Layer for Hooks {
         tables.iter().for_each(|it| interface.setting(&it.setting));
         self.commands.values().for_each(|it| it.declare(interface));
         interface.query::<(LinkId,), Receipt>(RECEIPT);
+        interface.query::<(LinkId,), Receipt>(GLANCE);
         interface.query::<(), Listing>(LIST);
         interface.query::<(Read,), Page>(READ);
     }
@@ -95,7 +96,7 @@ impl Layer for Hooks {
         reply: &mut Reply,
     ) -> Option<Result<(), AskError>> {
         let (fields, (asked, arguments)) = (&self.fields, Unknown::number(query).ok()?);
-        let answered = if asked == const { number(RECEIPT) } {
+        let answered = if asked == const { number(RECEIPT) } || asked == const { number(GLANCE) } {
             let inbox = fields.inbox.as_ref()?.of(state);
             Unknown::all_arguments(arguments).map(|link| reply.put(&inbox.receipt(&link)))
         } else if asked == const { number(LIST) } {
@@ -129,17 +130,10 @@ impl Layer for Hooks {
             );
         });
         for outbox in &self.fields.outboxes {
-            let head = &outbox.field.of(state).ledger().head;
-            if head.name.is_empty()
-                && head.last.number > 0
-                && let Some(setting) = outbox.field.label.in_effect(ctx)
+            if outbox.field.of(state).ledger().head.last.number > 0
+                && let Some(settings) = ctx.settings()
             {
-                // A renamed outbox may still have this name.
-                let mut name = setting.names[0].clone();
-                while self.fields.named(state, &name).is_some() {
-                    name.push('+');
-                }
-                (outbox.field.get_mut)(state).ledger_mut().head.name = name;
+                self.give_name(outbox, state, settings);
             }
         }
     }
@@ -148,6 +142,10 @@ impl Layer for Hooks {
         for outbox in &self.fields.outboxes {
             if let Some(queue) = outbox.field.open(state, Some(settings)) {
                 queue.ledger_mut().head.imported(charter);
+            }
+            // The name starts the link, whose receiver may have messages that this state has never sent.
+            if outbox.is_link() {
+                self.give_name(outbox, state, settings);
             }
         }
         if let Some(inbox) = self
@@ -160,9 +158,15 @@ impl Layer for Hooks {
         }
     }
 
-    fn lacks_room(&self, state: &dyn Any, settings: &Settings, commands: &[u8]) -> bool {
+    fn lacks_room(
+        &self,
+        state: &dyn Any,
+        settings: &Settings,
+        count: u32,
+        commands: LazyCommands<'_>,
+    ) -> bool {
         // If a key panics here, it panics again in its command, whose caller then gets the error.
-        rt::caught(|| self.find_excess(state, settings, commands).is_some()).unwrap_or(false)
+        rt::caught(|| self.find_excess(state, settings, count, commands).is_some()).unwrap_or(false)
     }
 
     fn contents(&self, state: &dyn Any) -> Vec<Content> {
@@ -225,8 +229,28 @@ impl Layer for Hooks {
 }
 
 impl Hooks {
+    /// Stores the name of an open outbox, unless it has one.
+    fn give_name(&self, outbox: &OutboxField, state: &mut dyn Any, settings: &Settings) {
+        if outbox.field.of(state).ledger().head.name.is_empty()
+            && let Some(setting) = settings.get(outbox.field.label.setting)
+        {
+            // A renamed outbox may still have this name.
+            let mut name = setting.names[0].clone();
+            while self.fields.named(state, &name).is_some() {
+                name.push('+');
+            }
+            (outbox.field.get_mut)(state).ledger_mut().head.name = name;
+        }
+    }
+
     /// Looks for a command that does not fit. The commands in flight are not counted, so they may exceed a limit.
-    fn find_excess(&self, state: &dyn Any, settings: &Settings, mut rest: &[u8]) -> Option<()> {
+    fn find_excess(
+        &self,
+        state: &dyn Any,
+        settings: &Settings,
+        count: u32,
+        commands: LazyCommands<'_>,
+    ) -> Option<()> {
         let (is_full, now) = (self.fields.is_full(state), rt::unix_millis());
         let windows = self
             .fields
@@ -236,11 +260,11 @@ impl Hooks {
         let mut rooms: Vec<_> = windows
             .map(|(it, window)| window.map_or(u64::MAX, |window| it.of(state).room(window)))
             .collect();
-        // Each command begins with its number.
-        let most = (rest.len() / size_of::<u64>()) as u64;
-        if !is_full && rooms.iter().all(|room| *room >= most) {
+        if !is_full && rooms.iter().all(|room| *room >= u64::from(count)) {
             return None;
         }
+        let commands = commands()?;
+        let mut rest = &*commands;
         loop {
             let (number, arguments) = Unknown::number(rest).ok()?;
             let command = self.commands.get(&number);

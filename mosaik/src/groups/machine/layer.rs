@@ -2,10 +2,16 @@
 //!
 //! Outboxes are that layer. The hooks see the state as [`Any`], so a user's crate does not compile them again.
 
-use std::any::Any;
+use std::{any::Any, borrow::Cow};
 
 use super::{AskError, Ctx, Interface, Reply, Unencodable, Unknown};
 use crate::groups::schema::Settings;
+
+/// The query of a layer that a member answers without the leader. The answer may be stale, but the group can stay quiesced.
+pub(crate) const GLANCE: &str = "outbox.glance";
+
+/// Converts a batch to the program's types. Returns `None` if the batch is invalid.
+pub(crate) type LazyCommands<'a> = &'a dyn Fn() -> Option<Cow<'a, [u8]>>;
 
 /// A decoded command of a layer.
 pub(crate) type LayerCommand =
@@ -36,7 +42,13 @@ pub trait Layer: Send + Sync {
     fn imported(&self, state: &mut dyn Any, settings: &Settings, charter: [u8; 16]);
 
     /// Whether the leader must refuse these commands for now, because the state has no room for them.
-    fn lacks_room(&self, state: &dyn Any, settings: &Settings, commands: &[u8]) -> bool;
+    fn lacks_room(
+        &self,
+        state: &dyn Any,
+        settings: &Settings,
+        count: u32,
+        commands: LazyCommands<'_>,
+    ) -> bool;
 
     /// Lists the contents that a conversion from a `previous` type must keep.
     fn contents(&self, state: &dyn Any) -> Vec<Content>;

@@ -510,9 +510,9 @@ impl Machine for Translating {
         let (selection, mut lacks) = (self.schemas.get(), false);
         if let (Some((layer, state)), Some(settings)) =
             (self.machine(&selection).layer(), &selection.settings)
-            && let Ok((commands, _)) = read_commands(&selection, count, commands)
         {
-            state.look(&mut |state| lacks = layer.lacks_room(state, settings, &commands));
+            let commands = || Some(read_commands(&selection, count, commands).ok()?.0);
+            state.look(&mut |state| lacks = layer.lacks_room(state, settings, count, &commands));
         }
         lacks
     }

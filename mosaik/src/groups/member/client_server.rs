@@ -26,7 +26,7 @@ use crate::{
             request_server::{self, RequestHandler, Responder, Work},
             status_updates::StatusUpdates,
         },
-        machine::{Item, ItemReply, QueryError},
+        machine::{Item, ItemReply, QueryError, layer::GLANCE, number},
         message::{
             client::{Answer, Answered, End, Hello, ServedSchema, Unanswered, Version, Welcome},
             request::Request,
@@ -186,19 +186,21 @@ impl Gateway {
     }
 
     /// Answers a linearizable query. The state includes every command acknowledged before the query
-    /// arrived.
+    /// arrived. Only [`GLANCE`] may see an older state.
     pub(crate) async fn query(&self, query: &[u8]) -> Answered {
         if let Some(answer) = self.follow(query).await {
             return Ok(answer);
         }
         let later = || SubmitError::NotLeader { leader: None };
         let shared = self.local_member.shared();
-        let mut read = pin!(ClientSession::read(shared));
-        for waits in 1.. {
-            match rt::timeout(QUERY_TIMEOUT, &mut read).await {
-                Ok(Ok(())) => break,
-                Err(_) if waits < MAX_WAITS && shared.status().borrow().leader.is_some() => {}
-                Ok(Err(_)) | Err(_) => return Err(later()),
+        if !query.starts_with(&const { number(GLANCE) }.to_le_bytes()) {
+            let mut read = pin!(ClientSession::read(shared));
+            for waits in 1.. {
+                match rt::timeout(QUERY_TIMEOUT, &mut read).await {
+                    Ok(Ok(())) => break,
+                    Err(_) if waits < MAX_WAITS && shared.status().borrow().leader.is_some() => {}
+                    Ok(Err(_)) | Err(_) => return Err(later()),
+                }
             }
         }
         // A superseded state is still readable locally, but lacks commands that another charter

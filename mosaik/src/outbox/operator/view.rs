@@ -8,7 +8,7 @@ use crate::{groups::GroupError, outbox::state::position::EffectKey};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OutboxView {
-    /// The name that the field had at its first message.
+    /// The name that the field had at its first message, or at an earlier import.
     pub name: String,
     /// Whether the outbox runs an effect.
     pub is_effect: bool,
@@ -24,15 +24,15 @@ pub struct OutboxView {
     pub applied: Option<u64>,
     /// Whether a restore holds the outbox, whatever else stops it.
     pub is_restoring: bool,
-    /// What the states of the groups say about the outbox. Only the leader's status knows of failing attempts.
+    /// The condition according to the states of the sender and the receiver. Failed attempts appear only in the leader's status.
     pub condition: Condition,
 }
 
-/// What keeps the messages of an outbox from moving.
+/// Whether an outbox can deliver its messages, or the reason why it cannot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Condition {
-    /// Nothing in the states does.
+    /// Neither the sender's state nor the receiver's state stops the messages.
     Open,
     /// A backup holds the outbox.
     HeldByBackup,

@@ -44,7 +44,7 @@ pub(crate) struct Progress {
 pub(crate) struct Receipt {
     pub(crate) progress: Progress,
     pub(crate) refusal: Vec<String>,
-    /// Whether the receiver began empty, and has never heard of the link.
+    /// Whether the inbox has no record of the link, and the receiver's state was never imported.
     pub(crate) is_blank: bool,
 }
 
@@ -79,7 +79,12 @@ impl Inbox {
 
     /// Moves and unblocks a link, if it is still at `from`.
     pub(crate) fn relocate(&mut self, id: LinkId, from: Position, to: Position) -> bool {
-        let is_there = self.receipt(&id).progress.position == from;
+        let is_there = self
+            .links
+            .get(&id)
+            .map(|it| it.position)
+            .unwrap_or_default()
+            == from;
         if is_there {
             let link = self.links.entry(id).or_default();
             (link.position, link.block) = (to, None);

@@ -24,7 +24,7 @@ pub(crate) struct Ledger {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename = "OutboxHead")]
 pub(crate) struct Head {
-    /// Set with the first message, so that a renamed field stays the same link.
+    /// Set with the first message or by an import, so that a renamed field stays the same link.
     pub(crate) name: String,
     /// The receiving group, from the first delivery.
     pub(crate) receiver: String,

@@ -10,7 +10,11 @@ use tracing::warn;
 
 use super::turn::{OwnOutbox, RETRY, Trouble};
 use crate::{
-    groups::{GroupClient, GroupError, Groups, layer::CharterId, number},
+    groups::{
+        GroupClient, GroupError, Groups,
+        layer::{CharterId, GLANCE},
+        number,
+    },
     id::GroupId,
     outbox::{
         fields::{Delivery, Receiver},
@@ -33,7 +37,7 @@ const DROP_DELAY: Duration = Duration::from_millis(50);
 /// The interval at which a refused, waiting or blocked link asks the receiver again.
 const POLL: Duration = Duration::from_millis(500);
 /// The interval at which an idle link asks, because an import can replace the receiver's state unnoticed.
-const IDLE_POLL: Duration = Duration::from_secs(300);
+const IDLE_POLL: Duration = Duration::from_secs(1);
 const OVERSIZED: &str =
     "`mosaik outbox show` has its number, and `skip` gives it up; send such data in parts";
 
@@ -164,11 +168,12 @@ impl Link<'_> {
             self.outbox.turn.group.caller().charter(),
             self.client.name(),
         );
-        let head = self.outbox.read(|it| it.ledger().head.clone()).await;
+        let read = || self.outbox.read(|it| it.ledger().head.clone());
+        let mut head = read().await;
         if head.receiver != to || charter.is_some_and(|it| !head.is_in(*it.as_bytes())) {
             self.outbox.change(Change::Address(to.into())).await?;
+            head = read().await;
         }
-        let head = self.outbox.read(|it| it.ledger().head.clone()).await;
         match head.former {
             Some(_) => Err(Stop::Troubled(Trouble::Waiting(head.misfit(head.dropped)))),
             None => Ok(()),
@@ -200,13 +205,29 @@ impl Link<'_> {
                 retry.reset();
             }
             let more = self.outbox.until(|it| (left(it) != Some(0)).then_some(()));
-            if rt::timeout(IDLE_POLL, more).await.is_err() || receipt.refuses(&self.id.0) {
+            tokio::select! {
+                biased;
+                () = more => {}
+                moved = self.until_moved(after) => return Ok(moved?),
+            }
+            if receipt.refuses(&self.id.0) {
                 return Ok(());
             }
             let Some(answer) = self.deliver(after).await? else {
                 return Ok(());
             };
             (receipt, has_delivered) = (answer, true);
+        }
+    }
+
+    /// Returns once the receiver seems to have left a position. The queries wake neither group.
+    async fn until_moved(&self, from: Position) -> Result<(), GroupError> {
+        loop {
+            rt::sleep(IDLE_POLL).await;
+            let receipt: Receipt = self.client.ask(number(GLANCE), &self.id).await?;
+            if receipt.progress.position != from {
+                return Ok(());
+            }
         }
     }
 

@@ -101,7 +101,7 @@ impl Turn {
         self.group.call(number(ORDER), &order).await
     }
 
-    /// Waits for the first message of an outbox, which gives the outbox its name.
+    /// Waits until a message or an import has given an outbox its name.
     pub(super) async fn outbox(&self, at: usize) -> OwnOutbox<'_> {
         let mut outbox = OwnOutbox {
             turn: self,

@@ -104,15 +104,28 @@ fn restored_receiver_waits_until_it_is_resumed() {
 }
 
 #[test]
-#[ignore = "long"]
 fn idle_link_notices_a_replaced_receiver() {
     pair([1, 1], [V1; 2], async |a, b| {
         let backup = b.export().await;
         deliver(a, [1]).await;
         b.import(&backup, true).await;
-        // An idle link asks every five minutes.
-        a.pass(290).await;
+        let began = a.world.elapsed();
         a.until_fault("gone back to message 0 ").await;
+        assert!(a.world.elapsed() - began < Duration::from_secs(2));
+    });
+}
+
+#[test]
+fn sender_restored_to_its_start_waits_before_it_sends() {
+    pair([1, 1], [V1; 2], async |a, b| {
+        let backup = a.export().await;
+        deliver(a, [1]).await;
+        a.import(&backup, true).await;
+        a.until_fault("last message is 0 ").await;
+        assert_eq!(resume(a).await, 1);
+        a.until_healthy().await;
+        a.pay([2]).await;
+        b.until_received([1, 2]).await;
     });
 }
 
