@@ -73,7 +73,7 @@ impl Links {
                 && named.contains(to) != named.contains(&link.from)
             {
                 warn(&format!(
-                    "only one end of {} is named; it may wait or lose messages unless both are restored in one run",
+                    "only one end of {} is named; it may wait for an operator unless both are restored in one run",
                     name(link, to)
                 ));
             }

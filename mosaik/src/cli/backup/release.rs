@@ -77,7 +77,7 @@ impl Release<'_> {
             .collect::<anyhow::Result<()>>()
             .context(STILL_HELD)?;
         let checks = self.links.outboxes.iter().map(|link| async move {
-            if let Err(error) = self.alert_live_sender(link).await {
+            if let Err(error) = self.warn_if_waiting(link).await {
                 warn(&format!(
                     "cannot check the outbox `{}`: {error:#}",
                     link.outbox
@@ -88,26 +88,28 @@ impl Release<'_> {
         Ok(())
     }
 
-    /// An idle link would take minutes to notice that its receiver has gone back. After a hold, it asks at once.
-    async fn alert_live_sender(&self, link: &SavedLink) -> anyhow::Result<()> {
+    /// Warns if this run has restored only one end of a link, and the other end does not fit.
+    async fn warn_if_waiting(&self, link: &SavedLink) -> anyhow::Result<()> {
         let SavedLink {
-            from, outbox, to, ..
-        } = link;
-        if self.restored.contains(&from)
-            || !to.iter().any(|it| self.restored.contains(&it))
-            || !self.is_online(from).await
-        {
+            from,
+            outbox,
+            to: Some(to),
+            ..
+        } = link
+        else {
             return Ok(());
-        }
-        let view = self.operator.get(from, outbox).await?;
-        // A hold would make an empty sender refuse its restore.
-        if view.sent > 0
-            && let Condition::Waiting { why, .. } = view.condition
+        };
+        let other = match [from, to].map(|it| self.restored.contains(&it)) {
+            [true, false] => to,
+            [false, true] => from,
+            _ => return Ok(()),
+        };
+        if self.is_online(other).await
+            && let Condition::Waiting { why, .. } = self.operator.get(from, outbox).await?.condition
         {
             warn(&format!(
                 "the outbox `{outbox}` of `{from}` now waits: {why}"
             ));
-            self.operator.hold(&[from]).await?.release().await?;
         }
         Ok(())
     }

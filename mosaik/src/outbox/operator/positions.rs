@@ -198,8 +198,8 @@ impl Operator {
             .as_ref()
             .map_or(head.dropped.number, |it| it.number);
         let is_restored = is_imported && at.number == saved;
-        // A link that does not fit waits, and drops nothing.
-        Ok(own == Some(at) && head.inherited > saved && !is_restored)
+        // A link that does not fit waits, and drops nothing. A link that fits would drop new messages too.
+        Ok(own == Some(at) && !is_restored)
     }
 }
 

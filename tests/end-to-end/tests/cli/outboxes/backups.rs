@@ -138,9 +138,27 @@ async fn replace_in_two_runs_loses_no_message() {
     replace("b1").await;
     assert_eq!(site.settled().await, [-10, 10]);
 
-    // The idle sender learns at once that its receiver has gone back.
+    // The idle sender learns that its receiver has gone back.
     replace("b1").await.has("`wires` of `b0` now waits");
     site.until_flow("b0", OutboxFlow::Waiting).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn message_between_two_replacements_arrives() {
+    let site = Site::new(2).await;
+    let dir = site.path("backup");
+    site.pay(0, 1).await;
+    site.settled().await;
+    site.run(0, &["backup", &dir]).await;
+    let replace = async |group| {
+        site.run(0, &["restore", &dir, group, "--replace", "--no-save"])
+            .await
+    };
+    replace("b0").await.has("stay held until `b1`");
+    site.pay(0, 10).await;
+    replace("b1").await;
+    site.pay(1, 100).await;
+    assert_eq!(site.settled().await, [89, -89]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
