@@ -190,10 +190,15 @@ impl Cut<'_> {
         let mut before = self.operator.ends(group).await?;
         for _ in 0..MAX_CAPTURES {
             // If this member fails, `open` tries all members, and reports a failure that lasts.
-            let quick = groups.export(group, Some(member), key).await.ok();
-            let exporting = match quick.filter(Exporting::is_current) {
-                Some(exporting) => exporting,
-                None => self.saver.open(group).await?,
+            let exporting = match groups.export(group, Some(member), key).await {
+                Ok(exporting) if exporting.is_current() => exporting,
+                other => {
+                    let why =
+                        other.map_or_else(|it| it.to_string(), |_| "its state may be stale".into());
+                    self.bar
+                        .suspend(|| note(printable(&format!("asking `{group}` again: {why}"))));
+                    self.saver.open(group).await?
+                }
             };
             let after = self.operator.ends(group).await?;
             if before.agrees_with(&after, &self.groups) {
