@@ -12,6 +12,7 @@ harness!("json", manifest, || {
         bytes: u64::MAX,
         digest: "02".repeat(32),
         current: true,
+        types: Some(Saved::encode_schema(&Default::default()).unwrap()),
     };
     let gaps = Gaps {
         skipped: ["old".into()].into(),
@@ -35,6 +36,7 @@ fn manifest(bytes: &[u8]) -> Option<()> {
     assert!(unrepaired.ok().is_none_or(|it| it == sealed));
     let parsed = Manifest::parse(&serde_json::to_vec(&sealed).unwrap()).ok()?;
     for saved in &parsed.groups {
+        drop(saved.schema());
         assert!(!saved.file.contains(['/', '\\']) && !saved.line().contains(char::is_control));
     }
     Some(())

@@ -7,10 +7,10 @@
 #[path = "../../../harnesses/manifest.rs"]
 mod fuzz;
 
-use std::{collections::BTreeSet, fs, io, path::Path};
+use std::{collections::BTreeSet, fs, io, path::Path, sync::Arc};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use data_encoding::HEXLOWER;
+use data_encoding::{BASE64, HEXLOWER};
 use indicatif::HumanBytes;
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +21,8 @@ use crate::{
         output::{note, print, printable},
     },
     compact::VecMap,
-    groups::ExportHeader,
+    groups::{ExportHeader, GroupSchema},
+    wire,
 };
 
 pub(super) const MANIFEST: &str = "manifest.json";
@@ -61,6 +62,9 @@ pub(super) struct Saved {
     digest: String,
     /// Whether a quorum has confirmed that the state holds all writes from before the backup.
     pub(super) current: bool,
+    /// The encoded schema of the state in Base64, if the group had yet to switch to its program's types.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) types: Option<String>,
 }
 
 /// The known reasons why a backup without names may lack groups.
@@ -172,7 +176,12 @@ impl Manifest {
 }
 
 impl Saved {
-    pub(super) fn new(header: &ExportHeader, digest: [u8; 32], current: bool) -> Self {
+    pub(super) fn new(
+        header: &ExportHeader,
+        digest: [u8; 32],
+        current: bool,
+        types: Option<String>,
+    ) -> Self {
         Self {
             group: header.group.clone(),
             file: file_name(&header.group),
@@ -181,7 +190,18 @@ impl Saved {
             bytes: header.length,
             digest: HEXLOWER.encode(&digest),
             current,
+            types,
         }
+    }
+
+    pub(super) fn encode_schema(schema: &GroupSchema) -> anyhow::Result<String> {
+        Ok(BASE64.encode(&wire::encode(schema)?))
+    }
+
+    pub(super) fn schema(&self) -> anyhow::Result<Option<Arc<GroupSchema>>> {
+        let decode = |text: &String| anyhow::Ok(wire::decode(&BASE64.decode(text.as_bytes())?)?);
+        let schema = self.types.as_ref().map(decode).transpose();
+        schema.context("the manifest has types that cannot be read")
     }
 
     fn line(&self) -> String {

@@ -263,8 +263,12 @@ impl Restorer<'_> {
         loop {
             let is_late =
                 waits_since.is_some_and(|since| rt::now() - since >= self.args.target.timeout);
-            let checks = stream::iter(std::mem::take(&mut asked))
-                .map(|at| async move { (at, self.check_group(&self.checked[at]).await) });
+            let checks = stream::iter(std::mem::take(&mut asked)).map(|at| async move {
+                (
+                    at,
+                    self.check_group(&self.groups[at], &self.checked[at]).await,
+                )
+            });
             let answers: Vec<_> = checks.buffered(CONCURRENT_CHECKS).collect().await;
             for (at, answer) in answers {
                 let group = &self.groups[at].group;
@@ -310,11 +314,12 @@ impl Restorer<'_> {
             .any(|it| it.group(id).is_some())
     }
 
-    async fn check_group(&self, checked: &Checked) -> Result<bool, Failure> {
+    async fn check_group(&self, saved: &Saved, checked: &Checked) -> Result<bool, Failure> {
         let (groups, group) = (self.network.groups(), &checked.0.group);
         let (key, replace) = (self.access.key(group), self.args.replace);
         let attempt = async |at| {
-            let answer = groups.check_restore(checked.clone(), at, key, replace);
+            let types = saved.schema().map_err(Failure::Lasting)?;
+            let answer = groups.check_restore(checked.clone(), types, at, key, replace);
             accepted(answer.await, groups.is_before_0_1_2(at))
         };
         let answer = self.access.round(self.network, group, &attempt).await?;
@@ -384,7 +389,8 @@ impl Restorer<'_> {
         let attempt = async |at| {
             let export = self.load(saved).await.map_err(Failure::Lasting)?;
             let header = export.header.clone();
-            let answer = groups.restore(export, at, key, replace).await;
+            let types = saved.schema().map_err(Failure::Lasting)?;
+            let answer = groups.restore(export, types, at, key, replace).await;
             let importing = accepted(answer, groups.is_before_0_1_2(at))?;
             Ok(importing.map(|importing| (importing, header)))
         };

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, ensure};
+use futures::future::join;
 use indicatif::ProgressBar;
 
 use super::{
@@ -15,7 +16,7 @@ use crate::{
         operator::{fields_at, fields_of},
         output::{note, printable},
     },
-    groups::{ExportError, Exporting, MemberRole, Unavailable},
+    groups::{ExportError, ExportHeader, Exporting, MemberRole, Unavailable},
     id::{GroupId, PeerId},
     network::Network,
     outbox::operator::FieldKinds,
@@ -78,8 +79,51 @@ impl Saver<'_> {
         bar: &ProgressBar,
     ) -> anyhow::Result<Saved> {
         let (header, is_current) = (exporting.header().clone(), exporting.is_current());
-        let digest = export::copy(exporting, &self.dir.join(file_name(&header.group)), bar).await?;
-        Ok(Saved::new(&header, digest, is_current))
+        let (at, file) = (exporting.at(), self.dir.join(file_name(&header.group)));
+        let ask = || self.older_types(&header, at, is_current);
+        // Unread exports can stall the connection, so the copy must not wait for the answer.
+        let (types, digest) = join(ask(), export::copy(exporting, &file, bar)).await;
+        let digest = digest?;
+        let types = match types {
+            Ok(types) => types,
+            // On a slow link, the copy may have delayed the answer.
+            Err(_) => ask().await.with_context(|| failed(&header.group))?,
+        };
+        Ok(Saved::new(&header, digest, is_current, types))
+    }
+
+    /// The schema of an export, if its member's program has newer types. That program needs the schema for a restore.
+    async fn older_types(
+        self,
+        header: &ExportHeader,
+        at: PeerId,
+        is_current: bool,
+    ) -> anyhow::Result<Option<String>> {
+        let groups = self.network.groups();
+        if groups.is_before_0_1_2(at) {
+            return Ok(None);
+        }
+        match groups
+            .written_and_pending(GroupId::from_name(&header.group), at)
+            .await
+        {
+            Ok((schema, is_older)) => {
+                ensure!(
+                    schema.fingerprints.contains(&header.layout),
+                    "it has just switched to new types; run the command again"
+                );
+                is_older.then(|| Saved::encode_schema(&schema)).transpose()
+            }
+            // A stopped member describes no types.
+            Err(error) if !is_current => {
+                note(printable(&format!(
+                    "warning: only a program with the same types can restore `{}`, whose member does not describe them: {error}",
+                    header.group
+                )));
+                Ok(None)
+            }
+            Err(error) => Err(error.into()),
+        }
     }
 }
 

@@ -107,7 +107,7 @@ pub(super) fn read(
     let mut file = BufReader::with_capacity(BUFFER, File::open(&path).with_context(subject)?);
     let (header, digest) = Export::scan(&mut file, state).with_context(subject)?;
     ensure!(
-        Saved::new(&header, digest, saved.current) == *saved,
+        Saved::new(&header, digest, saved.current, saved.types.clone()) == *saved,
         "{}: this export does not belong to the backup",
         subject()
     );

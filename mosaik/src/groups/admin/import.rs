@@ -26,6 +26,7 @@ use crate::{
         member::{local_member::LocalMember, peers::PeerConnection, replica::Replica},
         message::{client::End, result::SubmitError},
         proto::fencing,
+        schema::{GroupSchema, SchemaState, Selection},
         snapshot::{
             export_file::{Export, ExportHeader},
             format::CHUNK,
@@ -177,6 +178,9 @@ pub(super) struct ImportOffer {
     /// The BLAKE3 digest of the state.
     digest: [u8; 32],
     mode: Mode,
+    /// The schema of the state, if the member is to convert the state.
+    #[serde(skip)]
+    types: Option<Arc<GroupSchema>>,
 }
 
 /// An import's treatment of a group that has applied commands. Versions before 0.1.2 read a `bool`
@@ -195,7 +199,18 @@ impl ImportOffer {
             header: export.header.clone(),
             digest: *blake3::hash(&export.state).as_bytes(),
             mode,
+            types: None,
         }
+    }
+
+    /// Returns the offered schema, if the member could switch from it to the schema that its group writes.
+    fn convertible(&self, member: &LocalMember) -> Option<Arc<Selection>> {
+        let (types, schemas) = (self.types.as_ref()?, member.shared().program().schemas());
+        let from = schemas.preview(types, &SchemaState::default());
+        let fits = types.fingerprint() == self.header.layout
+            && from.is_pending()
+            && !schemas.get().is_pending();
+        fits.then_some(from)
     }
 
     /// Bytes that are the same for each offer of one export.
@@ -277,6 +292,9 @@ impl Groups {
             answer => return Err(refusal(answer)),
         }
         let announcing = async {
+            if let Some(types) = announced.types.clone() {
+                link.tx.send(&ImportFrame::Types(types)).await?;
+            }
             if let Some(floor) = announced.header.floor {
                 link.tx.send(&ImportFrame::Floor(floor)).await?;
             }
@@ -480,14 +498,18 @@ async fn take(
     local_member: &Arc<LocalMember>,
     operator: &mut Operator<ImportFrame>,
 ) -> Result<Result<u64, ImportRefused>, LinkError> {
-    let (floor, frame) = match operator.next_frame(STALL_TIMEOUT).await? {
+    let (types, frame) = match operator.next_frame(STALL_TIMEOUT).await? {
+        ImportFrame::Types(types) => (Some(types), operator.next_frame(STALL_TIMEOUT).await?),
+        frame => (None, frame),
+    };
+    let (floor, frame) = match frame {
         ImportFrame::Floor(floor) => (Some(floor), operator.next_frame(STALL_TIMEOUT).await?),
         frame => (None, frame),
     };
     let ImportFrame::Announced(mut announced) = frame else {
         return Err(MALFORMED);
     };
-    announced.header.floor = floor;
+    (announced.header.floor, announced.types) = (floor, types);
     let mut steps = match ImportReplicator::begin(local_member, &announced).await {
         Ok(steps) => steps,
         Err(why) => return Ok(Err(why)),
@@ -521,7 +543,9 @@ async fn receive_state(
         match operator.next_frame(STALL_TIMEOUT).await? {
             ImportFrame::Chunk(chunk) => state.extend_from_slice(&chunk),
             ImportFrame::End => return Ok(Some(state.into())),
-            ImportFrame::Announced(_) | ImportFrame::Floor(_) => return Err(MALFORMED),
+            ImportFrame::Announced(_) | ImportFrame::Floor(_) | ImportFrame::Types(_) => {
+                return Err(MALFORMED);
+            }
         }
     }
     Ok(None)
@@ -533,6 +557,10 @@ struct ImportReplicator {
     replica: Arc<Replica>,
     id: ImportId,
     announced: ImportOffer,
+    /// The layout that the group must keep during the import.
+    layout: [u8; 32],
+    /// The schema of the offered state, if that state needs a conversion.
+    older: Option<Arc<Selection>>,
     /// Chunks that are not in the log yet.
     left: VecDeque<Bytes>,
     replicated: u64,
@@ -550,7 +578,11 @@ impl ImportReplicator {
             let found = header.group.clone();
             return Err(ImportRefused::Group { found });
         }
-        if header.layout != local_member.fingerprint().0 {
+        let (layout, older) = (
+            local_member.fingerprint().0,
+            announced.convertible(local_member),
+        );
+        if header.layout != layout && older.is_none() {
             return Err(ImportRefused::Layout);
         }
         let replica = local_member.serving().borrow().clone();
@@ -559,6 +591,8 @@ impl ImportReplicator {
             replica: replica.ok_or(ImportRefused::NotFounded)?,
             id: rt::random_bytes(),
             announced: announced.clone(),
+            layout,
+            older,
             left: VecDeque::new(),
             replicated: 0,
             ended: false,
@@ -609,7 +643,7 @@ impl ImportReplicator {
         }
         // A later switch drops the import. An earlier switch may not have been applied here yet.
         self.apply(begin).await?;
-        if self.announced.header.layout != self.local_member.fingerprint().0 {
+        if self.layout != self.local_member.fingerprint().0 {
             return Err(ImportRefused::Layout);
         }
         Ok(())
@@ -663,10 +697,18 @@ impl ImportReplicator {
     /// Replicas of any version thus apply the same bytes.
     async fn check(&mut self, state: Bytes) -> Result<(), ImportRefused> {
         let (replica, digest) = (self.replica.clone(), self.announced.digest);
+        let older = self.older.clone();
         let state = rt::blocking(move || {
             if *blake3::hash(&state).as_bytes() != digest {
                 return Err(ImportRefused::Damaged);
             }
+            let state = match older {
+                Some(from) => replica
+                    .convert_export(&from, &state)
+                    .map_err(ImportRefused::Unreadable)?
+                    .into(),
+                None => state,
+            };
             let read = replica.check_state(&state);
             read.map_err(|error| ImportRefused::Unreadable(error.to_string()))?;
             Ok(state)

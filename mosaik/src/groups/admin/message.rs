@@ -1,5 +1,7 @@
 //! Messages between an operator and a member.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +18,7 @@ use crate::{
         common::error::{CharterError, RecoverError, Refusal},
         member::comparison::Verified,
         message::client::End,
+        schema::GroupSchema,
         snapshot::{export_file::ExportHeader, format::CHUNK},
     },
     id::PeerId,
@@ -151,6 +154,8 @@ pub(super) enum ImportFrame {
     End,
     /// The floor of the header in the `Announced` that follows, if it has one.
     Floor(u64),
+    /// The older schema of the state, which the member is to convert. Precedes all other frames.
+    Types(Arc<GroupSchema>),
 }
 
 #[cfg(test)]

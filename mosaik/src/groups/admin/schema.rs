@@ -146,9 +146,19 @@ impl Groups {
         group: GroupId,
         peer: PeerId,
     ) -> Result<std::sync::Arc<GroupSchema>, Unanswered> {
-        let schemas = self.schema_status(group, peer, true).await?.schemas;
-        let schemas = schemas.ok_or_else(Unanswered::unexpected)?;
-        Ok(schemas.state.over(&schemas.base))
+        Ok(self.written_and_pending(group, peer).await?.0)
+    }
+
+    /// Like `written_types`. Also returns whether the member's program has newer types.
+    #[cfg(feature = "cli")]
+    pub(crate) async fn written_and_pending(
+        &self,
+        group: GroupId,
+        peer: PeerId,
+    ) -> Result<(std::sync::Arc<GroupSchema>, bool), Unanswered> {
+        let status = self.schema_status(group, peer, true).await?;
+        let schemas = status.schemas.ok_or_else(Unanswered::unexpected)?;
+        Ok((schemas.state.over(&schemas.base), status.wait.is_some()))
     }
 
     /// Asks a member on another node for the types of its queries and events.

@@ -25,7 +25,7 @@ use crate::{
             group_time::Source,
             timers::{AnyKey, Timers},
         },
-        schema::{Runs, SchemaState, SchemaTag, Switch},
+        schema::{Runs, SchemaState, SchemaTag, Selection, Switch},
     },
     rt,
     schema::{Losses, Transcoder},
@@ -145,6 +145,11 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
 
     /// Like `snapshot`, for a state that leaves the group at this uptime.
     fn export(&self, uptime: u64) -> Encode;
+
+    /// Converts an exported state from an older schema to the current types, as a switch does.
+    fn convert_export(&self, _from: &Selection, _bytes: &[u8]) -> Result<Vec<u8>, String> {
+        Err("the machine has only one schema".into())
+    }
 
     /// Adapts an exported state to this group's time and uptime. Returns `None` if the state can be
     /// imported as it is.
@@ -821,7 +826,7 @@ impl<M> fmt::Debug for Local<M> {
     }
 }
 
-fn state_of<M: Application>(bytes: &[u8]) -> Result<M, RestoreError> {
+pub(super) fn state_of<M: Application>(bytes: &[u8]) -> Result<M, RestoreError> {
     let restored = guarded(|| wire::decode::<M::Image>(bytes).map(M::from_image));
     let state = restored.map_err(|message| RestoreError::Panicked { message })??;
     Ok(state)

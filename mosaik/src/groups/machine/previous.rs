@@ -5,7 +5,7 @@ use std::{any::TypeId, sync::Arc};
 use super::{
     Application, Interface,
     converted::Converted,
-    erased_machine::{Encode, ErasedMachine, Machine, guarded},
+    erased_machine::{Encode, ErasedMachine, Machine, guarded, state_of},
     layer::{Content, Layer, Worth},
 };
 use crate::{
@@ -64,6 +64,9 @@ pub(super) trait PreviousState: Send + Sync {
     /// Converts a copy of the state to the current type. An error says why the switch fails.
     fn convert(&self) -> Result<Encode, String>;
 
+    /// Like `convert`, for an encoded state of the previous type.
+    fn convert_encoded(&self, bytes: &[u8]) -> Result<Encode, String>;
+
     /// Notifies readers of the current type that the state has changed.
     fn changed(&self);
 }
@@ -74,6 +77,16 @@ struct Pair<Old, New> {
     converted: Arc<Converted<New>>,
 }
 
+impl<Old: Application + Into<New>, New: Application> Pair<Old, New> {
+    fn convert_state(&self, old: Old) -> Result<Encode, String> {
+        let before = contents(&old);
+        let new: New =
+            guarded(|| old.into()).map_err(|message| format!("`From` panicked: {message}"))?;
+        check_kept(&before, contents(&new))?;
+        Ok(ErasedMachine::holding(new, self.rules.clone()).snapshot())
+    }
+}
+
 impl<Old: Application + Clone + Into<New>, New: Application> PreviousState for Pair<Old, New> {
     fn machine(&self) -> Box<dyn Machine> {
         Box::new(self.old.clone())
@@ -81,11 +94,12 @@ impl<Old: Application + Clone + Into<New>, New: Application> PreviousState for P
 
     fn convert(&self) -> Result<Encode, String> {
         // During a replay the state is hidden from readers, but complete.
-        let local = self.old.local();
-        let new: New = guarded(|| local.beside(Old::clone).into())
-            .map_err(|message| format!("`From` panicked: {message}"))?;
-        check_kept(&local.beside(contents), contents(&new))?;
-        Ok(ErasedMachine::holding(new, self.rules.clone()).snapshot())
+        let old = guarded(|| self.old.local().beside(Old::clone));
+        self.convert_state(old.map_err(|message| format!("`Clone` panicked: {message}"))?)
+    }
+
+    fn convert_encoded(&self, bytes: &[u8]) -> Result<Encode, String> {
+        self.convert_state(state_of(bytes).map_err(|error| error.to_string())?)
     }
 
     fn changed(&self) {

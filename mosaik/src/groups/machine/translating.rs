@@ -441,6 +441,24 @@ impl Machine for Translating {
         self.captured(|machine| machine.export(uptime))
     }
 
+    fn convert_export(&self, from: &Selection, bytes: &[u8]) -> Result<Vec<u8>, String> {
+        let (state, timers) = split_timers(from, bytes).map_err(|error| error.to_string())?;
+        let mut state = match &self.previous {
+            Some((_, previous)) if from.runs == Ok(Runs::Previous) => {
+                encoded(&previous.convert_encoded(state)?).map_err(|error| error.to_string())?
+            }
+            _ => read_state(from, state)?.into_owned(),
+        };
+        let methods = self.schemas.current().schema.timers();
+        let timers = timers
+            .unwrap_or_default()
+            .switched(&from.timers.written, &methods)?;
+        if !methods.is_empty() {
+            trailer::write(&timers, &mut state).map_err(|error| error.to_string())?;
+        }
+        Ok(state)
+    }
+
     fn rebase(&self, bytes: &[u8], now: (u64, u64)) -> Result<Option<Encode>, RestoreError> {
         let selection = self.schemas.get();
         let (bytes, timers) = split_timers(&selection, bytes)?;

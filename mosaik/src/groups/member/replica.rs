@@ -30,7 +30,7 @@ use crate::{
             timers::Timers,
         },
         raft::{Applied, ChangeError, MachineStatus, Node, ReadError},
-        schema::{Count, Switch},
+        schema::{Count, Selection, Switch},
         snapshot::{image::Image, store::SnapshotStore},
         storage::GroupLog,
     },
@@ -352,6 +352,11 @@ impl Replica {
     /// Checks that `bytes` decodes as a state of the local program.
     pub(crate) fn check_state(&self, bytes: &[u8]) -> Result<(), RestoreError> {
         self.checker.check_state(bytes)
+    }
+
+    /// Converts an exported state from an older schema to the current types.
+    pub(crate) fn convert_export(&self, from: &Selection, bytes: &[u8]) -> Result<Vec<u8>, String> {
+        self.checker.convert_export(from, bytes)
     }
 
     /// Adapts an exported state to the group's time and uptime. Returns `None` if the state can be

@@ -1,12 +1,15 @@
 //! The imports of `mosaik restore`, which can be checked beforehand and repeated afterwards.
 
-use super::{ImportError, ImportOffer, ImportRefused, Importing, Mode};
+use std::sync::Arc;
+
+use super::{ImportError, ImportOffer, ImportRefused, ImportRoute, Importing, Mode, Unanswered};
 use crate::{
     compact::Order as _,
     groups::{
         Groups,
         admin::report::GroupReport,
         machine::MAX_IMPORT,
+        schema::GroupSchema,
         snapshot::export_file::{Export, ExportHeader},
     },
     id::PeerId,
@@ -37,6 +40,7 @@ impl Groups {
     pub(crate) async fn check_restore(
         &self,
         (header, digest): (ExportHeader, [u8; 32]),
+        types: Option<Arc<GroupSchema>>,
         at: PeerId,
         key: Option<&str>,
         replace: bool,
@@ -45,8 +49,9 @@ impl Groups {
             header,
             digest,
             mode: self.restore_mode(at, replace),
+            types: None,
         };
-        self.offer(offer, at, key).await.map(drop)
+        self.offer_in(offer, types, at, key).await.map(drop)
     }
 
     /// Like [`import`](Self::import). Without `replace`, a repetition fails as already restored,
@@ -54,13 +59,33 @@ impl Groups {
     pub(crate) async fn restore(
         &self,
         export: Export,
+        types: Option<Arc<GroupSchema>>,
         at: PeerId,
         key: Option<&str>,
         replace: bool,
     ) -> Result<Importing, ImportError> {
         let offer = ImportOffer::of(&export, self.restore_mode(at, replace));
-        let route = self.offer(offer, at, key).await?;
+        let route = self.offer_in(offer, types, at, key).await?;
         Importing::start(at, route, export.state.into()).await
+    }
+
+    /// Offers a state as it is. If the group has another layout, offers the state again with its schema.
+    async fn offer_in(
+        &self,
+        offer: ImportOffer,
+        types: Option<Arc<GroupSchema>>,
+        at: PeerId,
+        key: Option<&str>,
+    ) -> Result<ImportRoute, ImportError> {
+        match self.offer(offer.clone(), at, key).await {
+            Err(ImportError::NoImport(ImportRefused::Layout)) if types.is_some() => {}
+            answer => return answer,
+        }
+        match self.offer(ImportOffer { types, ..offer }, at, key).await {
+            // A member before 0.1.3 ends the stream at a frame that it does not know.
+            Err(ImportError::Unanswered(Unanswered::NoPart)) => Err(ImportRefused::Layout.into()),
+            answer => answer,
+        }
     }
 
     /// Whether the catalog lists the peer with a version before 0.1.2.

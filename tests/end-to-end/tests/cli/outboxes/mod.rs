@@ -3,6 +3,7 @@
 mod backups;
 mod mending;
 mod stuck;
+mod switches;
 
 use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
@@ -97,7 +98,11 @@ impl Site {
     }
 
     async fn with(count: usize, awaits_restore: bool) -> Self {
-        let world = World::new("outboxes");
+        Self::within(World::new("outboxes"), count, awaits_restore).await
+    }
+
+    /// Starts the node on the data that the world has.
+    async fn within(world: World, count: usize, awaits_restore: bool) -> Self {
         let next = Destination::<Bank>::new(move |sender, builder| {
             let at: usize = sender[1..].parse().unwrap();
             builder
