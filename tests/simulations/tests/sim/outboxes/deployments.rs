@@ -1,10 +1,10 @@
 //! Links whose programs change node by node.
 
-use mosaik::{insight::OutboxFlow, outbox::operator::Condition};
+use mosaik::{insight::OutboxFlow, outbox::operator::Condition, sim::World};
 
 use super::{
-    banks::{POISON, V0, V1, V2, V3, pair, v2, v3},
-    site::{check_words, faults, require},
+    banks::{Branch, POISON, V0, V1, V2, V3, durable, pair, v2, v3},
+    site::{Site, check_words, faults, require},
 };
 
 #[test]
@@ -122,6 +122,58 @@ fn fix_deployed_before_the_block_leaves_replicas_equal() {
         }
         a.start(V1).await;
         b.until_received([1, 2, POISON, 4]).await;
+    });
+}
+
+/// Kills a receiver's member between a panic and its snapshot. The member returns with the fix, and replays the batch.
+fn check_replay(is_leader: bool, outcome: impl AsyncFnOnce(&Branch, &Branch)) {
+    // `simulate` would fail, because the replicas differ for a moment.
+    let world = World::new(1);
+    world.run(Box::pin(async {
+        let a = Site::found(&world, "a", 1, V1, durable).await;
+        let b = Site::found(&world, "b", 3, V1, durable).await;
+        a.pay([1]).await;
+        a.until_backlog(0).await;
+        b.until_received([1]).await;
+        let (leader, mut nodes) = (b.leader().await.host.peer(), b.running());
+        nodes.retain(|it| (it.host.peer() == leader) == is_leader);
+        let applied = || nodes[0].seat.status().applied;
+        let before = applied();
+        a.pay([2, POISON, 4]).await;
+        b.until("the batch", || require(applied() > before, before))
+            .await;
+        nodes[0].host.crash().await;
+        b.start(V2).await;
+        b.until_fault("replicas have differed").await;
+        outcome(&a, &b).await;
+    }));
+}
+
+#[test]
+#[ignore = "long"]
+fn follower_that_replays_a_panic_is_repaired() {
+    check_replay(false, async |a, b| {
+        a.until_flow(OutboxFlow::Blocked).await;
+        b.until_received([1, 2]).await;
+        b.deploy(V2).await;
+        a.operator().await.retry("a", "transfers").await.unwrap();
+        b.until_received([1, 2, POISON, 4]).await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn leader_that_replays_a_panic_stops_the_link() {
+    check_replay(true, async |a, b| {
+        // The link waits if the leader has confirmed the batch before its repair. Otherwise the link is blocked.
+        match a
+            .until_fault("its outbox")
+            .await
+            .contains("gone back to message 1 ")
+        {
+            true => b.until_received([1]).await,
+            false => b.until_received([1, 2]).await,
+        }
     });
 }
 
