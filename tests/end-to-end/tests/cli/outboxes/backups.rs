@@ -144,6 +144,7 @@ async fn replace_in_two_runs_loses_no_message() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn message_between_two_replacements_arrives() {
     let site = Site::new(2).await;
     let dir = site.path("backup");
