@@ -93,11 +93,9 @@ pub(crate) async fn timeout<F: Future>(limit: Duration, future: F) -> Result<F::
     tokio::time::timeout(limit, future).await
 }
 
-pub(crate) async fn timeout_at<F: Future>(
-    deadline: Instant,
-    future: F,
-) -> Result<F::Output, Elapsed> {
-    tokio::time::timeout_at(deadline, future).await
+/// An `async fn` would have room for `future` twice.
+pub(crate) fn timeout_at<F: Future>(deadline: Instant, future: F) -> tokio::time::Timeout<F> {
+    tokio::time::timeout_at(deadline, future)
 }
 
 pub(crate) fn random_u64() -> u64 {

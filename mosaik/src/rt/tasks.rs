@@ -3,7 +3,7 @@
 //! A task finds its set with [`Tasks::current`]. This lets a library such as openraft spawn tasks
 //! into its caller's set.
 
-use std::future::Future;
+use std::{future::Future, sync::Arc};
 
 use futures::{FutureExt as _, future::BoxFuture};
 use tokio::{
@@ -30,8 +30,9 @@ pub(crate) struct Tasks {
     runtime: Handle,
     tracker: TaskTracker,
     /// The trackers of the enclosing sets, which also count this set's tasks.
-    outer: Vec<TaskTracker>,
-    token: CancellationToken,
+    outer: Arc<[TaskTracker]>,
+    /// Each task clones the set, and the `Arc` saves it the token's lock.
+    token: Arc<CancellationToken>,
     span: tracing::Span,
     /// The simulated process that owns the tasks.
     #[cfg(any(test, feature = "sim"))]
@@ -44,8 +45,8 @@ impl Tasks {
         Self {
             runtime: Handle::current(),
             tracker: TaskTracker::new(),
-            outer: Vec::new(),
-            token: CancellationToken::new(),
+            outer: Arc::default(),
+            token: Arc::default(),
             span,
             #[cfg(any(test, feature = "sim"))]
             process: Process::current(),
@@ -61,7 +62,7 @@ impl Tasks {
     /// share one task tracker.
     pub(crate) fn child(&self) -> Self {
         Self {
-            token: self.token.child_token(),
+            token: self.token.child_token().into(),
             ..self.clone()
         }
     }
@@ -69,11 +70,11 @@ impl Tasks {
     /// Creates a set that can be cancelled and awaited separately. Cancelling or awaiting `self`
     /// includes the new set.
     pub(crate) fn nested(&self) -> Self {
-        let mut outer = self.outer.clone();
+        let mut outer = self.outer.to_vec();
         outer.push(self.tracker.clone());
         Self {
             tracker: TaskTracker::new(),
-            outer,
+            outer: outer.into(),
             ..self.child()
         }
     }

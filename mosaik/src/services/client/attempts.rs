@@ -125,7 +125,8 @@ impl Answered {
 }
 
 impl Request {
-    pub(super) async fn run(mut self) -> Result<Answered, CallError> {
+    /// Makes the call, which uses up the payload.
+    pub(super) async fn run(&mut self) -> Result<Answered, CallError> {
         let (
             routes,
             Deadline {
@@ -134,11 +135,12 @@ impl Request {
             },
         ) = (&*self.lease.0, self.deadline);
         let span = routes.span(self.trace.as_ref(), self.method);
-        self.trace = span.context().or(self.trace);
+        self.trace = span.context().or(self.trace.take());
         routes.note_call();
         let mut timing = routes.tallies[self.method].begin(began);
         let mut attempts = Attempts {
-            request: &self,
+            payload: std::mem::take(&mut self.payload),
+            request: self,
             routes,
             deadline,
             running: Vec::new(),
@@ -194,6 +196,7 @@ fn error(routes: &Routes, method: usize, peer: Option<PeerId>, failure: Failure)
 
 struct Attempts<'a> {
     request: &'a Request,
+    payload: Bytes,
     routes: &'a Routes,
     deadline: Instant,
     running: Vec<Attempt>,
@@ -209,13 +212,16 @@ struct Attempts<'a> {
 }
 
 impl Attempts<'_> {
-    /// Returns the first attempt that answers.
+    /// Returns the first attempt that answers. The rare waits are boxed, so that the future of a call stays small.
     async fn race(&mut self) -> Result<(Attempt, Option<Bytes>), Failure> {
         loop {
             if self.running.is_empty() {
-                let session = self.wait_for_server().await?;
+                let session = match self.routes.choose(self.wish()) {
+                    Choice::Session(session) => session,
+                    _ => Box::pin(self.wait_for_server()).await?,
+                };
                 if let Err(failure) = self.send(session) {
-                    self.after(failure, false).await?;
+                    Box::pin(self.after(failure, false)).await?;
                     continue;
                 }
             }
@@ -229,7 +235,9 @@ impl Attempts<'_> {
             });
             let hedge = async {
                 match delay {
-                    Some(delay) => rt::sleep(delay.saturating_add(rt::jitter(delay / 8))).await,
+                    Some(delay) => {
+                        Box::pin(rt::sleep(delay.saturating_add(rt::jitter(delay / 8)))).await
+                    }
                     None => pending().await,
                 }
             };
@@ -247,7 +255,7 @@ impl Attempts<'_> {
                     self.probe_overtaken(at);
                     return Ok((attempt, first));
                 }
-                Err(failure) => self.after(failure, attempt.agreed.is_idempotent).await?,
+                Err(failure) => Box::pin(self.after(failure, attempt.agreed.is_idempotent)).await?,
             }
         }
     }
@@ -275,10 +283,10 @@ impl Attempts<'_> {
     }
 
     async fn wait_for_server(&mut self) -> Result<Arc<Session>, Failure> {
-        let mut changes = None;
+        let mut changes = self.routes.by_peer.subscribe();
         loop {
             // A cancelled token is always ready, so it may wake this loop only once.
-            let was_closed = changes.is_some() && self.routes.node.is_closed();
+            let was_closed = self.routes.node.is_closed();
             match self.routes.choose(self.wish()) {
                 Choice::Session(session) => return Ok(session),
                 _ if self.routes.tasks.is_cancelled() => {
@@ -294,15 +302,11 @@ impl Attempts<'_> {
                 }
                 Choice::None | Choice::Connecting => {}
             }
-            // The first pass needs no subscription. The second pass covers a change before the subscription.
-            match &mut changes {
-                None => changes = Some(self.routes.by_peer.subscribe()),
-                Some(changes) => tokio::select! {
-                    biased;
-                    Ok(()) = changes.changed() => {}
-                    () = self.routes.node.closing.cancelled(), if !was_closed => {}
-                    () = self.routes.tasks.cancelled() => {}
-                },
+            tokio::select! {
+                biased;
+                Ok(()) = changes.changed() => {}
+                () = self.routes.node.closing.cancelled(), if !was_closed => {}
+                () = self.routes.tasks.cancelled() => {}
             }
         }
     }
@@ -326,7 +330,7 @@ impl Attempts<'_> {
     fn send(&mut self, session: Arc<Session>) -> Result<(), Failure> {
         let sent = session.send(
             self.request.method,
-            self.request.payload.clone(),
+            self.payload.clone(),
             self.deadline,
             self.request.trace.clone(),
             &self.request.extras,

@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures::{
-    FutureExt as _, Stream, StreamExt as _,
+    FutureExt as _, Stream, StreamExt as _, TryFutureExt as _,
     future::BoxFuture,
     stream::{self, BoxStream, Fuse, FusedStream, FuturesUnordered},
 };
@@ -36,8 +36,8 @@ pub(super) trait Encoding:
 
 impl<F: Future<Output = Result<Request, CallError>> + Send + 'static> Encoding for F {}
 
-async fn answer<T: Message>(mut request: Request) -> Result<T, CallError> {
-    let around = Around::enter(&mut request).await?;
+async fn answer<T: Message>(request: &mut Request) -> Result<T, CallError> {
+    let around = Around::enter(request).await?;
     let mut call = Started::new(request.run().await, around)?;
     // The session accepts the end of a stream only for a stream, so the answer is there.
     let bytes = call.answered.first.take().unwrap_or_default();
@@ -94,7 +94,10 @@ pub struct Call<T>(BoxFuture<'static, Result<T, CallError>>);
 
 impl<T: Message> Call<T> {
     pub(super) fn new(request: impl Encoding) -> Self {
-        Self(Box::pin(async move { answer(request.await?).await }))
+        // With `and_then`, the two steps use the same memory.
+        Self(Box::pin(
+            request.and_then(|mut it| async move { answer(&mut it).await }),
+        ))
     }
 }
 
@@ -147,11 +150,7 @@ impl<T: Message> Answers<T> {
                 Ok(call.next().await?.map(|item| (item, call)))
             }))
         };
-        Self(
-            futures::TryFutureExt::try_flatten_stream(opened)
-                .boxed()
-                .fuse(),
-        )
+        Self(opened.try_flatten_stream().boxed().fuse())
     }
 }
 
@@ -212,7 +211,7 @@ async fn ask_one<T: Message>(
     request: Result<Request, CallError>,
     peer: PeerId,
 ) -> Option<Reply<T>> {
-    let request = match request {
+    let mut request = match request {
         Ok(request) => Request {
             target: Target::Peer(peer),
             fail_fast: true,
@@ -220,10 +219,9 @@ async fn ask_one<T: Message>(
         },
         Err(error) => return Some((peer, Err(error))),
     };
-    let lease = request.lease.clone();
-    let result = answer(request).await;
+    let result = answer(&mut request).await;
     let is_excluded = matches!(
-        lease.0.by_peer.borrow().get(&peer),
+        request.lease.0.by_peer.borrow().get(&peer),
         Some(Route::Excluded(_))
     );
     let was_asked = result.as_ref().err().is_none_or(|it| it.peer().is_some());

@@ -1,13 +1,14 @@
 //! The client's side of a session: the calls in flight to one server.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeSet, VecDeque},
     sync::{Arc, Mutex, atomic::AtomicBool},
     task::{Context, Poll, Waker},
     time::Duration,
 };
 
 use bytes::Bytes;
+use foldhash::HashMap;
 use tokio::sync::Notify;
 
 use crate::{
@@ -69,7 +70,7 @@ pub(super) struct Session {
 struct State {
     next_id: u64,
     /// The attempts that exist. An attempt removes its entry when it is dropped.
-    inboxes: BTreeMap<u64, Inbox>,
+    inboxes: HashMap<u64, Box<Inbox>>,
     /// The number of inboxes without an ending.
     open: usize,
     /// The bytes of their requests.
@@ -113,7 +114,7 @@ impl Session {
     ) -> Self {
         let state = State {
             next_id: 0,
-            inboxes: BTreeMap::new(),
+            inboxes: HashMap::default(),
             open: 0,
             open_bytes: 0,
             unreported: 0,
@@ -184,7 +185,7 @@ impl Session {
         state.open += 1;
         let is_first = state.open_bytes < BURST_BYTES;
         state.open_bytes += payload.len();
-        state.inboxes.insert(id, inbox);
+        state.inboxes.insert(id, Box::new(inbox));
         state.loads[method].sent(sent_at);
         let timeout_micros = deadline.saturating_duration_since(now).as_micros() as u64;
         let header = CallHeader {
@@ -260,7 +261,7 @@ impl Session {
             .inboxes
             .iter()
             .filter(|(_, it)| it.ending.is_none() && matches(it));
-        for id in open.map(|(id, _)| *id).collect::<Vec<_>>() {
+        for id in open.map(|(id, _)| *id).collect::<BTreeSet<_>>() {
             let failure = Failure::new(self.cancel(id, &state.inboxes[&id]), cause, &reason);
             self.deliver(&mut state, id, |inbox| inbox.ending = Some(Err(failure)));
         }
@@ -415,10 +416,10 @@ impl Session {
         state: &mut State,
         id: u64,
         part: Option<Part>,
-        payload: Bytes,
+        mut payload: Bytes,
     ) -> Result<(), Malformed> {
         let (is_stream, ending) = match part {
-            None => (Some(false), Some(Ok(Some(payload.clone())))),
+            None => (Some(false), Some(Ok(Some(std::mem::take(&mut payload))))),
             Some(Part::Item | Part::Express) => (Some(true), None),
             Some(Part::End) => (Some(true), Some(Ok(None))),
             Some(Part::Failed(failure)) => {
@@ -431,7 +432,7 @@ impl Session {
             is_stream.is_some_and(|it| it != inbox.is_stream)
                 || ending.is_none() && inbox.uncredited >= STREAM_WINDOW
         };
-        if state.inboxes.get(&id).is_some_and(is_invalid) {
+        if state.inboxes.get(&id).is_some_and(|it| is_invalid(it)) {
             return Err(Malformed);
         }
         self.deliver(state, id, |inbox| match ending {
