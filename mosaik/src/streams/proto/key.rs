@@ -7,7 +7,9 @@ use serde::{Deserialize, Serialize};
 /// The 128-bit FNV-1a hash of a key's text. A datum without a key has the default.
 ///
 /// See G. Fowler, L. C. Noll, K.-P. Vo, D. Eastlake, *The FNV Non-Cryptographic Hash Algorithm*.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 pub(crate) struct Key(u128);
 
 impl Key {

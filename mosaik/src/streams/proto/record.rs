@@ -7,7 +7,7 @@
 
 use std::ops::Range;
 
-use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 use super::{lease::Grant, subscription::MAX_SEQUENCE};
@@ -17,6 +17,8 @@ use crate::wire::{self, DecodeError, EncodeError, HEADER_LEN, MAX_FRAME};
 const CONTROL: u32 = 1 << 31;
 /// Largest control message, in bytes.
 const MAX_CONTROL: usize = 4096;
+/// Enough bytes for the record that announces a job.
+const USUAL_CONTROL: usize = 40;
 
 /// A message that a producer sends between datums.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,18 +97,15 @@ pub(crate) enum Piece {
 
 impl Control {
     pub(crate) fn to_record(&self) -> Result<Bytes, EncodeError> {
-        let body = wire::encode(self)?;
-        if body.len() > MAX_CONTROL {
-            return Err(EncodeError::TooLarge {
-                len: body.len(),
-                limit: MAX_CONTROL,
-            });
+        let mut record = Vec::with_capacity(USUAL_CONTROL);
+        record.extend_from_slice(&[0; HEADER_LEN]);
+        wire::encode_onto(self, &mut record)?;
+        let (len, limit) = (record.len() - HEADER_LEN, MAX_CONTROL);
+        if len > limit {
+            return Err(EncodeError::TooLarge { len, limit });
         }
-        let mut record = BytesMut::with_capacity(HEADER_LEN + body.len());
-        let len = u32::try_from(body.len()).unwrap_or(u32::MAX);
-        record.put_u32_le(CONTROL | len);
-        record.put_slice(&body);
-        Ok(record.freeze())
+        record[..HEADER_LEN].copy_from_slice(&(CONTROL | len as u32).to_le_bytes());
+        Ok(record.into())
     }
 }
 

@@ -36,7 +36,7 @@ pub(crate) struct Ring {
     /// them.
     tail_len: usize,
     tail_first: u64,
-    /// Size of the last frozen tail, used to preallocate the next tail.
+    /// Size of the last tail, used to preallocate the next tail.
     tail_hint: usize,
     next: u64,
     /// All pinned cursors have acknowledged the datums before this position, so these datums may be
@@ -141,18 +141,18 @@ impl Ring {
         }
         let seq = self.next;
         self.tail.truncate(self.tail_len);
+        if self.tail.capacity() == 0 {
+            self.tail.reserve(self.tail_hint);
+        }
         if self.cursors.is_empty() {
             // Without cursors, only check that the datum can be encoded.
-            record::append(&mut self.tail, encode)?;
+            self.tail_hint = record::append(&mut self.tail, encode)?.min(TAIL_SIZE);
             self.tail = Vec::new();
             self.next += 1;
             self.tail_first = self.next;
             self.floor = self.next;
             self.low = self.next;
             return Ok(seq);
-        }
-        if self.tail.capacity() == 0 {
-            self.tail.reserve(self.tail_hint);
         }
         self.bytes += record::append(&mut self.tail, encode)?;
         self.tail_len = self.tail.len();

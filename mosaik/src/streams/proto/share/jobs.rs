@@ -14,15 +14,19 @@ use std::{
 };
 
 use bytes::Bytes;
+use foldhash::HashMap;
 
 use super::{
     member::{Member, Profile},
     reserve::{Cause, Owner, Reserve},
 };
-use crate::streams::proto::{
-    key::Key,
-    receipt::{Outcome, Pause, Receipt},
-    record::{Control, Piece},
+use crate::{
+    compact::VecMap,
+    streams::proto::{
+        key::Key,
+        receipt::{Outcome, Pause, Receipt},
+        record::{Control, Piece},
+    },
 };
 
 /// The number of deaths of its holders that make a job a suspect.
@@ -88,11 +92,13 @@ pub(crate) struct Abandoned {
 /// clock. Call [`dispatch`](Self::dispatch) after each change.
 #[derive(Debug)]
 pub(crate) struct Share<M> {
-    pub(super) jobs: BTreeMap<u64, Job<M>>,
+    /// The boxes keep a removal from moving other jobs.
+    pub(super) jobs: BTreeMap<u64, Box<Job<M>>>,
     /// The size of all jobs.
     bytes: usize,
-    pub(super) members: BTreeMap<M, Member>,
-    pub(super) lanes: BTreeMap<Key, Lane<M>>,
+    pub(super) members: VecMap<M, Member>,
+    /// The lanes are boxed, because a hash table keeps its greatest size.
+    pub(super) lanes: HashMap<Key, Box<Lane<M>>>,
     /// The jobs that the next dispatch must route.
     pub(super) unrouted: BTreeSet<u64>,
     /// The jobs that any member may take.
@@ -192,8 +198,8 @@ impl<M: Copy + Ord> Share<M> {
         Self {
             jobs: BTreeMap::new(),
             bytes: 0,
-            members: BTreeMap::new(),
-            lanes: BTreeMap::new(),
+            members: VecMap::new(),
+            lanes: HashMap::default(),
             unrouted: BTreeSet::new(),
             pool: BTreeSet::new(),
             parked: BTreeSet::new(),
@@ -214,7 +220,7 @@ impl<M: Copy + Ord> Share<M> {
         let job = Job {
             key,
             record,
-            place: Place::Nowhere,
+            place: key.map_or(Place::Pool, |_| Place::Nowhere),
             failures: 0,
             deaths: 0,
             due: Duration::ZERO,
@@ -228,8 +234,18 @@ impl<M: Copy + Ord> Share<M> {
             is_recalled: false,
             recalled_from: None,
         };
-        self.jobs.insert(seq, job);
-        self.enqueue(seq);
+        self.jobs.insert(seq, Box::new(job));
+        let Some(key) = key else {
+            self.pool.insert(seq);
+            return;
+        };
+        match self.lanes.get_mut(&key) {
+            // The first waiting job keeps its route.
+            Some(lane) if lane.waiting.first().is_some_and(|first| *first < seq) => {
+                lane.waiting.insert(seq);
+            }
+            _ => self.enqueue(seq),
+        }
     }
 
     pub(crate) fn join(&mut self, id: M, profile: Profile, now: Duration) {
@@ -541,7 +557,7 @@ impl<M: Copy + Ord> Share<M> {
             .is_some()
     }
 
-    fn remove(&mut self, seq: u64) -> Option<Job<M>> {
+    fn remove(&mut self, seq: u64) -> Option<Box<Job<M>>> {
         self.unplace(seq);
         self.unrouted.remove(&seq);
         let job = self.jobs.remove(&seq)?;
@@ -569,14 +585,16 @@ impl<M: Copy + Ord> Share<M> {
             self.unrouted.insert(seq);
             return;
         };
-        let lane = self.lanes.entry(key).or_insert_with(|| Lane {
-            waiting: BTreeSet::new(),
-            holder: None,
-            is_halted: false,
-            detour: None,
-            doubted: None,
-            repeats_before: 0,
-            probed_until: Duration::ZERO,
+        let lane = self.lanes.entry(key).or_insert_with(|| {
+            Box::new(Lane {
+                waiting: BTreeSet::new(),
+                holder: None,
+                is_halted: false,
+                detour: None,
+                doubted: None,
+                repeats_before: 0,
+                probed_until: Duration::ZERO,
+            })
         });
         let overtaken = lane.waiting.first().copied().filter(|first| seq < *first);
         lane.waiting.insert(seq);

@@ -113,7 +113,10 @@ impl<M: Copy + Ord> Share<M> {
 
     /// Returns the member for a job, or `None` if the job must wait.
     fn choose(&self, seq: u64, job: &Job<M>, now: Duration) -> Option<M> {
-        let lane = job.key.and_then(|key| self.lanes.get(&key));
+        let lane = job
+            .key
+            .and_then(|key| self.lanes.get(&key))
+            .map(Box::as_ref);
         let id = self.owner(seq, job, lane, now)?;
         // Further jobs of a hanging key would take up the member's prefetch.
         let hangs = self.reserve.hangs(Owner::of(seq, job.key));
@@ -164,16 +167,15 @@ impl<M: Copy + Ord> Share<M> {
 
     /// Finds a member that can take a job. The jobs that wait for one member come before the pool.
     fn next_delivery(&self) -> Option<(M, u64)> {
-        let own = self.members.iter().find_map(|(id, member)| {
+        let with_room = self.members.iter().filter(|(_, it)| it.can_take(false));
+        let own = with_room.clone().find_map(|(id, member)| {
             let seq = *member.queue.first()?;
             (member.can_take(self.jobs[&seq].is_suspect())).then_some((*id, seq))
         });
         own.or_else(|| {
-            let seq = *self.pool.first()?;
-            let members = self.members.iter();
-            let free = members.filter(|(_, it)| it.queue.is_empty() && it.can_take(false));
+            let free = with_room.filter(|(_, it)| it.queue.is_empty());
             let (id, _) = free.min_by_key(|(_, member)| (member.held.len(), member.turn))?;
-            Some((*id, seq))
+            Some((*id, *self.pool.first()?))
         })
     }
 

@@ -49,7 +49,10 @@ impl<M: Copy + Ord> Share<M> {
             if job.is_recalled || (at == 0 && job.recalled_from.is_some()) {
                 continue;
             }
-            let lane = job.key.and_then(|key| self.lanes.get(&key));
+            let lane = job
+                .key
+                .and_then(|key| self.lanes.get(&key))
+                .map(Box::as_ref);
             if now < job.delivered + RECALL_AFTER {
                 self.awaits_search |= at > 0;
             } else if job.is_suspect() || (job.key.is_none() && !job.excludes_members()) {
