@@ -1,7 +1,7 @@
 //! Ends the holds that a restore has imported.
 //!
 //! A delivery would make an empty receiver refuse its restore. A live receiver would confirm messages, and lose them at its
-//! replacement. So after a partial restore, a sender stays held until the run that restores its last receiver.
+//! replacement. So after a partial restore, a sender stays held until a run restores its receivers, or an operator resumes it.
 
 use anyhow::{Context as _, bail, ensure};
 use futures::future::join_all;
@@ -70,8 +70,11 @@ impl Release<'_> {
     }
 
     pub(super) async fn run(&self) -> anyhow::Result<()> {
-        let senders = self.links.senders().into_iter();
-        let results = join_all(senders.map(|it| self.sender(it))).await;
+        let senders = Vec::from_iter(self.links.senders());
+        // All decisions precede the first release, because a receiver's own hold shows that it is restored.
+        let decisions = join_all(senders.iter().map(|it| self.is_due(it))).await;
+        let ends = senders.iter().zip(decisions);
+        let results = join_all(ends.map(|(sender, is_due)| self.end(sender, is_due))).await;
         results
             .into_iter()
             .collect::<anyhow::Result<()>>()
@@ -114,29 +117,34 @@ impl Release<'_> {
         Ok(())
     }
 
-    async fn sender(&self, sender: &String) -> anyhow::Result<()> {
-        if self.restored.contains(&sender) {
-            return self.end(sender).await;
+    /// Fails only for a sender of this run.
+    async fn end(&self, sender: &String, is_due: anyhow::Result<bool>) -> anyhow::Result<()> {
+        let ended = match is_due {
+            Ok(true) => self.operator.end_restore(sender).await.map_err(Into::into),
+            other => other.map(drop),
+        };
+        match ended {
+            Err(error) if !self.restored.contains(&sender) => {
+                warn(&format!(
+                    "an earlier restore may still hold the outboxes of `{sender}`: {error:#}"
+                ));
+                Ok(())
+            }
+            ended => ended,
         }
+    }
+
+    /// Whether a sender has a hold that this run must end.
+    async fn is_due(&self, sender: &String) -> anyhow::Result<bool> {
         let is_concerned = self.is_last
             || self
                 .links
                 .receivers(sender)
                 .any(|it| self.restored.contains(&it));
-        if is_concerned
-            && self.is_online(sender).await
-            && let Err(error) = self.end(sender).await
-        {
-            warn(&format!(
-                "an earlier restore may still hold the outboxes of `{sender}`: {error:#}"
-            ));
-        }
-        Ok(())
-    }
-
-    async fn end(&self, sender: &str) -> anyhow::Result<()> {
-        if !self.operator.is_restoring(sender).await? {
-            return Ok(());
+        let is_asked =
+            self.restored.contains(&sender) || is_concerned && self.is_online(sender).await;
+        if !is_asked || !self.operator.is_restoring(sender).await? {
+            return Ok(false);
         }
         for receiver in self
             .links
@@ -145,12 +153,12 @@ impl Release<'_> {
         {
             if self.must_wait(sender, receiver).await? {
                 warn(&format!(
-                    "the outboxes of `{sender}` stay held until `{receiver}` is restored too; `mosaik outbox resume` ends the hold sooner"
+                    "the outboxes of `{sender}` stay held until `{receiver}` is restored too; if it already is, or is to keep its state, run `mosaik outbox resume`"
                 ));
-                return Ok(());
+                return Ok(false);
             }
         }
-        Ok(self.operator.end_restore(sender).await?)
+        Ok(true)
     }
 
     async fn must_wait(&self, sender: &str, receiver: &str) -> anyhow::Result<bool> {

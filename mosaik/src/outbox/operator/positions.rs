@@ -197,7 +197,8 @@ impl Operator {
             .receiver
             .as_ref()
             .map_or(head.dropped.number, |it| it.number);
-        let is_restored = is_imported && at.number == saved;
+        // An import may be from any earlier restore. Only a hold shows that its restore is still in progress.
+        let is_restored = ends.heads().any(|it| it.is_restoring) && at.number == saved;
         // A link that does not fit waits, and drops nothing. A link that fits would drop new messages too.
         Ok(own == Some(at) && !is_restored)
     }

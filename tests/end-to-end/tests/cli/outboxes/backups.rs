@@ -117,8 +117,13 @@ async fn partial_restore_holds_until_the_receivers_run() {
     new.run(0, &["restore", &dir, "b0", "b2"]).await;
     assert_eq!(new.condition("b0").await, Condition::HeldByRestore);
     assert_eq!(new.condition("b2").await, Condition::Open);
-    new.run(0, &["restore", &dir, "b1"]).await;
+    // Nothing tells `b2` from a live group any more.
+    new.run(0, &["restore", &dir, "b1"])
+        .await
+        .has("stay held until `b2`");
     assert_eq!(new.settled().await, [-9, 10, -1]);
+    new.run(0, &["outbox", "resume", "b1", "wires"]).await;
+    assert_eq!(new.condition("b1").await, Condition::Open);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -155,6 +160,9 @@ async fn message_between_two_replacements_arrives() {
         site.run(0, &["restore", &dir, group, "--replace", "--no-save"])
             .await
     };
+    // The receiver has an earlier import, and stands at the saved position.
+    site.run(0, &["restore", &dir, "--replace", "--no-save"])
+        .await;
     replace("b0").await.has("stay held until `b1`");
     site.pay(0, 10).await;
     replace("b1").await;
