@@ -117,7 +117,9 @@ pub(crate) mod layer {
     pub use super::machine::layer::Layer;
     pub(crate) use super::{
         api::{caller::Caller, layer_task::LayerTask},
-        machine::layer::{Content, Decoded, GLANCE, LayerCommand, LazyCommands, Look, Worth},
+        machine::layer::{
+            Content, Decoded, GLANCE, LayerCommand, LazyCommands, Look, REACHED, Worth,
+        },
         proto::founding::charter::CharterId,
         schema::{Setting, SettingId, Settings},
     };

@@ -6,14 +6,19 @@ use super::{
     control,
     fields::{Fields, OutboxField},
     message::{LIST, Listing, ORDER, Order, Page, READ, RECEIPT, Read},
-    state::inbox::{LinkId, Receipt},
+    state::{
+        inbox::{LinkId, Receipt},
+        position::Position,
+    },
     tasks::plan::plan,
 };
 use crate::{
     compact::VecMap,
     groups::{
         AskError, Ctx, Interface, Reply, Unknown,
-        layer::{Content, Decoded, GLANCE, Layer, LayerCommand, LazyCommands, Settings, Worth},
+        layer::{
+            Content, Decoded, GLANCE, Layer, LayerCommand, LazyCommands, REACHED, Settings, Worth,
+        },
         number,
     },
     rt,
@@ -80,6 +85,7 @@ impl Layer for Hooks {
         self.commands.values().for_each(|it| it.declare(interface));
         interface.query::<(LinkId,), Receipt>(RECEIPT);
         interface.query::<(LinkId,), Receipt>(GLANCE);
+        interface.query::<(LinkId, Position), bool>(REACHED);
         interface.query::<(), Listing>(LIST);
         interface.query::<(Read,), Page>(READ);
     }
@@ -99,6 +105,12 @@ impl Layer for Hooks {
         let answered = if asked == const { number(RECEIPT) } || asked == const { number(GLANCE) } {
             let inbox = fields.inbox.as_ref()?.of(state);
             Unknown::all_arguments(arguments).map(|link| reply.put(&inbox.receipt(&link)))
+        } else if asked == const { number(REACHED) } {
+            let inbox = fields.inbox.as_ref()?.of(state);
+            Unknown::all_arguments(arguments).map(|(link, least): (LinkId, Position)| {
+                let at = inbox.receipt(&link).progress.position;
+                reply.put(&(at == least || at.number > least.number))
+            })
         } else if asked == const { number(LIST) } {
             Ok(reply.put(&control::list(fields, state)))
         } else if asked == const { number(READ) } {

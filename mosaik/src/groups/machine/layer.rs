@@ -9,6 +9,8 @@ use crate::groups::schema::Settings;
 
 /// The query of a layer that a member answers without the leader. The answer may be stale, but the group can stay quiesced.
 pub(crate) const GLANCE: &str = "outbox.glance";
+/// The query of a layer that returns a `bool`. A client gets `true` only if a majority of the voters give that answer.
+pub(crate) const REACHED: &str = "outbox.reached";
 
 /// Converts a batch to the program's types. Returns `None` if the batch is invalid.
 pub(crate) type LazyCommands<'a> = &'a dyn Fn() -> Option<Cow<'a, [u8]>>;

@@ -29,7 +29,7 @@ use super::{
     follow,
     peers::PeerConnection,
     replica::{Forwarded, Replica},
-    snapshot_copy,
+    snapshot_copy, witnesses,
 };
 use crate::{
     compact::{Order as _, VecMap},
@@ -792,6 +792,10 @@ impl LocalMember {
             (Kind::Digests, _) => Box::pin(replica.comparison().serve(from, halves)).await,
             (Kind::Snapshot { least }, _) => {
                 let served = Box::pin(snapshot_copy::serve(&replica, least, halves));
+                self.while_served(&replica, served).await
+            }
+            (Kind::Witness, _) => {
+                let served = Box::pin(witnesses::serve(&self, &replica, halves));
                 self.while_served(&replica, served).await
             }
             (Kind::Raft(_) | Kind::Forward, None) => {

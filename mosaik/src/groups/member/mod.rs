@@ -13,3 +13,4 @@ pub(crate) mod replica;
 pub(crate) mod schema_status;
 mod snapshot_copy;
 pub(crate) mod stopped;
+mod witnesses;

@@ -118,6 +118,8 @@ pub(crate) enum Kind {
     Snapshot {
         least: u64,
     },
+    /// A query that a majority of the voters must affirm. Only groups with an inbox use it.
+    Witness,
 }
 
 /// A message of the control stream.

@@ -12,7 +12,7 @@ use super::turn::{OwnOutbox, RETRY, Trouble};
 use crate::{
     groups::{
         GroupClient, GroupError, Groups,
-        layer::{CharterId, GLANCE},
+        layer::{CharterId, GLANCE, REACHED},
         number,
     },
     id::GroupId,
@@ -40,6 +40,7 @@ const POLL: Duration = Duration::from_millis(500);
 const IDLE_POLL: Duration = Duration::from_secs(1);
 const OVERSIZED: &str =
     "`mosaik outbox show` has its number, and `skip` gives it up; send such data in parts";
+const UNCONFIRMED: &str = "no majority of the receiver's voters confirms the delivered messages; see `mosaik group verify`";
 
 pub(super) struct Link<'a> {
     outbox: &'a OwnOutbox<'a>,
@@ -151,14 +152,17 @@ impl Link<'_> {
         {
             return self.misfit(&receipt).await;
         }
+        self.drop_through(receipt.progress.position).await?;
         let ended = tokio::select! {
             biased;
             () = status.wait_for(|it| it.leader != leader).map(drop) => Ok(()),
-            Err(error) = self.keep_dropping(&applied) => Err(error.into()),
+            Err(stop) = self.keep_dropping(&applied) => return Err(stop),
             ended = self.keep_delivering(receipt, &applied, retry) => ended,
         };
-        let position = *applied.borrow();
-        self.drop_through(position).await?;
+        if self.client.is_online() {
+            let position = *applied.borrow();
+            self.drop_through(position).await?;
+        }
         ended
     }
 
@@ -316,10 +320,7 @@ impl Link<'_> {
         ))
     }
 
-    async fn keep_dropping(
-        &self,
-        applied: &watch::Sender<Position>,
-    ) -> Result<Infallible, GroupError> {
+    async fn keep_dropping(&self, applied: &watch::Sender<Position>) -> Result<Infallible, Stop> {
         let mut changes = applied.subscribe();
         loop {
             rt::sleep(DROP_DELAY).await;
@@ -329,13 +330,22 @@ impl Link<'_> {
         }
     }
 
-    async fn drop_through(&self, position: Position) -> Result<(), GroupError> {
+    /// Drops messages if a majority of the receiver's voters have applied them. A receipt comes from one member, which may be outvoted.
+    async fn drop_through(&self, position: Position) -> Result<(), Stop> {
         if self
             .outbox
             .read(|it| it.ledger().find(position))
             .await
             .is_some()
         {
+            let question = (self.id.clone(), position);
+            if !self
+                .client
+                .ask::<_, bool>(number(REACHED), &question)
+                .await?
+            {
+                return Err(Stop::Troubled(Trouble::Down(UNCONFIRMED.into())));
+            }
             self.outbox.change(Change::Drop(position)).await?;
         }
         Ok(())

@@ -125,8 +125,8 @@ fn fix_deployed_before_the_block_leaves_replicas_equal() {
     });
 }
 
-/// Kills a receiver's member between a panic and its snapshot. The member returns with the fix, and replays the batch.
-fn check_replay(is_leader: bool, outcome: impl AsyncFnOnce(&Branch, &Branch)) {
+/// Lets `differ` send 2, the poison and 4, which only one of the receiver's members applies. All must arrive once.
+fn check_outvoted(differ: impl AsyncFnOnce(&Branch, &Branch)) {
     // `simulate` would fail, because the replicas differ for a moment.
     let world = World::new(1);
     world.run(Box::pin(async {
@@ -135,6 +135,20 @@ fn check_replay(is_leader: bool, outcome: impl AsyncFnOnce(&Branch, &Branch)) {
         a.pay([1]).await;
         a.until_backlog(0).await;
         b.until_received([1]).await;
+        differ(&a, &b).await;
+        b.until_fault("replicas have differed").await;
+        a.until_flow(OutboxFlow::Blocked).await;
+        b.until_received([1, 2]).await;
+        b.deploy(V2).await;
+        a.operator().await.retry("a", "transfers").await.unwrap();
+        b.until_received([1, 2, POISON, 4]).await;
+        a.until_backlog(0).await;
+    }));
+}
+
+/// Kills a receiver's member between a panic and its snapshot. The member returns with the fix, and replays the batch.
+fn check_replay(is_leader: bool) {
+    check_outvoted(async |a, b| {
         let (leader, mut nodes) = (b.leader().await.host.peer(), b.running());
         nodes.retain(|it| (it.host.peer() == leader) == is_leader);
         let applied = || nodes[0].seat.status().applied;
@@ -144,36 +158,32 @@ fn check_replay(is_leader: bool, outcome: impl AsyncFnOnce(&Branch, &Branch)) {
             .await;
         nodes[0].host.crash().await;
         b.start(V2).await;
-        b.until_fault("replicas have differed").await;
-        outcome(&a, &b).await;
-    }));
-}
-
-#[test]
-#[ignore = "long"]
-fn follower_that_replays_a_panic_is_repaired() {
-    check_replay(false, async |a, b| {
-        a.until_flow(OutboxFlow::Blocked).await;
-        b.until_received([1, 2]).await;
-        b.deploy(V2).await;
-        a.operator().await.retry("a", "transfers").await.unwrap();
-        b.until_received([1, 2, POISON, 4]).await;
     });
 }
 
 #[test]
 #[ignore = "long"]
-fn leader_that_replays_a_panic_stops_the_link() {
-    check_replay(true, async |a, b| {
-        // The link waits if the leader has confirmed the batch before its repair. Otherwise the link is blocked.
-        match a
-            .until_fault("its outbox")
-            .await
-            .contains("gone back to message 1 ")
-        {
-            true => b.until_received([1]).await,
-            false => b.until_received([1, 2]).await,
+fn follower_that_replays_a_panic_is_repaired() {
+    check_replay(false);
+}
+
+#[test]
+#[ignore = "long"]
+fn leader_that_replays_a_panic_loses_no_message() {
+    check_replay(true);
+}
+
+#[test]
+#[ignore = "long"]
+fn leader_that_alone_has_the_fix_loses_no_message() {
+    check_outvoted(async |a, b| {
+        let fixed = b.leader().await.host;
+        fixed.crash().await;
+        b.start(V2).await;
+        while b.leader().await.host.peer() != fixed.peer() {
+            b.replace(&b.leader().await.host, V1).await;
         }
+        a.pay([2, POISON, 4]).await;
     });
 }
 

@@ -1,0 +1,114 @@
+//! Puts the query [`REACHED`] to the voters.
+//!
+//! Raft makes the logs equal, but a member with another build may compute another state, which a repair later discards.
+//! Only a majority can outvote a member, so no automatic repair undoes a fact that a majority has affirmed.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use futures::{StreamExt as _, stream::FuturesUnordered};
+use tracing::debug;
+
+use super::{local_member::LocalMember, replica::Replica};
+use crate::{
+    groups::{
+        machine::{QueryError, layer::REACHED, number},
+        message::peer::{GroupHeader, Header, Kind},
+        proto::membership::quorum,
+    },
+    id::MemberId,
+    rt,
+    transport::{Halves, Link, LinkError, within},
+    wire,
+};
+
+/// Time limit for one voter to catch up and answer.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// Polling interval while a panicked command is being undone.
+const RESTORING: Duration = Duration::from_millis(10);
+
+/// The index that a voter must have applied, and the encoded query.
+type Question = (u64, Vec<u8>);
+
+/// Whether only a majority can answer this query.
+pub(super) fn are_needed(query: &[u8]) -> bool {
+    query.starts_with(&const { number(REACHED) }.to_le_bytes())
+}
+
+/// Whether a majority of the voters answer `true` in time.
+pub(super) async fn affirm(member: &LocalMember, replica: &Replica, question: &Question) -> bool {
+    let Some(membership) = member.shared().status().borrow().membership.clone() else {
+        return false;
+    };
+    let mut answers = FuturesUnordered::new();
+    for voter in membership.members() {
+        if membership.votes(&voter) {
+            let answer = within(TIMEOUT, ask(member, replica, voter, question));
+            answers.push(async move { (voter, answer.await) });
+        }
+    }
+    let mut affirming = BTreeSet::new();
+    while let Some((voter, answer)) = answers.next().await {
+        match answer {
+            Ok(is_so) => affirming.extend(is_so.then_some(voter)),
+            Err(error) => debug!(%voter, %error, "a voter does not confirm a delivery"),
+        }
+        if quorum(&membership, &affirming).reached() {
+            return true;
+        }
+    }
+    false
+}
+
+async fn ask(
+    member: &LocalMember,
+    replica: &Replica,
+    voter: MemberId,
+    question: &Question,
+) -> Result<bool, LinkError> {
+    if voter == replica.me() {
+        return Ok(answer(member, replica, question).await);
+    }
+    let Some(session) = member.peer_session(&voter) else {
+        return Ok(false);
+    };
+    let header = Header::Group(GroupHeader {
+        group: member.group(),
+        charter_id: replica.charter_id(),
+        from: replica.me(),
+        to: voter,
+        kind: Kind::Witness,
+    });
+    let halves = header.open(&session.conn.connection).await?;
+    let mut link = Link::<Question, bool>::resume(halves, wire::MAX_FRAME);
+    link.tx.send(question).await?;
+    link.rx.answer().await
+}
+
+/// Serves a stream on which a peer asks.
+pub(super) async fn serve(
+    member: &LocalMember,
+    replica: &Replica,
+    halves: Halves,
+) -> Result<(), LinkError> {
+    let mut link = Link::<bool, Question>::resume(halves, wire::MAX_FRAME);
+    let served = within(TIMEOUT, async {
+        let question = link.rx.answer().await?;
+        let is_so = answer(member, replica, &question).await;
+        link.tx.reply(&is_so).await
+    });
+    served.await
+}
+
+async fn answer(member: &LocalMember, replica: &Replica, (index, query): &Question) -> bool {
+    member.shared().progress().wait_for(*index).await;
+    loop {
+        match replica.query(query) {
+            Ok(bytes) => return matches!(wire::decode(&bytes), Ok(true)) && !replica.is_disowned(),
+            Err(QueryError::Restoring) => rt::sleep(RESTORING).await,
+            Err(error) => {
+                debug!(?error, "this member cannot confirm a delivery");
+                return false;
+            }
+        }
+    }
+}
