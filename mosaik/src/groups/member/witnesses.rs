@@ -6,6 +6,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
+use serde::{Deserialize, Serialize};
 use tracing::debug;
 
 use super::{local_member::LocalMember, replica::Replica};
@@ -29,20 +30,45 @@ const RESTORING: Duration = Duration::from_millis(10);
 /// The index that a voter must have applied, and the encoded query.
 type Question = (u64, Vec<u8>);
 
+/// The members for which the asked member answers.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+enum Scope {
+    Own,
+    Majority,
+}
+
 /// Whether only a majority can answer this query.
 pub(super) fn are_needed(query: &[u8]) -> bool {
     query.starts_with(&const { number(REACHED) }.to_le_bytes())
 }
 
-/// Whether a majority of the voters answer `true` in time.
+/// Whether a majority of the voters answer `true` in time. A member may reach only the leader, which then asks in its place.
 pub(super) async fn affirm(member: &LocalMember, replica: &Replica, question: &Question) -> bool {
+    if poll(member, replica, question).await {
+        return true;
+    }
+    let leader = member.shared().status().borrow().leader;
+    let Some(leader) = leader.filter(|it| *it != replica.me()) else {
+        return false;
+    };
+    let asked = within(
+        TIMEOUT,
+        ask(member, replica, leader, question, Scope::Majority),
+    )
+    .await;
+    asked
+        .inspect_err(|error| debug!(%error, "the leader does not confirm a delivery"))
+        .unwrap_or(false)
+}
+
+async fn poll(member: &LocalMember, replica: &Replica, question: &Question) -> bool {
     let Some(membership) = member.shared().status().borrow().membership.clone() else {
         return false;
     };
     let mut answers = FuturesUnordered::new();
     for voter in membership.members() {
         if membership.votes(&voter) {
-            let answer = within(TIMEOUT, ask(member, replica, voter, question));
+            let answer = within(TIMEOUT, ask(member, replica, voter, question, Scope::Own));
             answers.push(async move { (voter, answer.await) });
         }
     }
@@ -64,6 +90,7 @@ async fn ask(
     replica: &Replica,
     voter: MemberId,
     question: &Question,
+    scope: Scope,
 ) -> Result<bool, LinkError> {
     if voter == replica.me() {
         return Ok(answer(member, replica, question).await);
@@ -79,8 +106,8 @@ async fn ask(
         kind: Kind::Witness,
     });
     let halves = header.open(&session.conn.connection).await?;
-    let mut link = Link::<Question, bool>::resume(halves, wire::MAX_FRAME);
-    link.tx.send(question).await?;
+    let mut link = Link::<(Question, Scope), bool>::resume(halves, wire::MAX_FRAME);
+    link.tx.send(&(question.clone(), scope)).await?;
     link.rx.answer().await
 }
 
@@ -90,10 +117,12 @@ pub(super) async fn serve(
     replica: &Replica,
     halves: Halves,
 ) -> Result<(), LinkError> {
-    let mut link = Link::<bool, Question>::resume(halves, wire::MAX_FRAME);
+    let mut link = Link::<bool, (Question, Scope)>::resume(halves, wire::MAX_FRAME);
     let served = within(TIMEOUT, async {
-        let question = link.rx.answer().await?;
-        let is_so = answer(member, replica, &question).await;
+        let is_so = match link.rx.answer().await? {
+            (question, Scope::Own) => answer(member, replica, &question).await,
+            (question, Scope::Majority) => poll(member, replica, &question).await,
+        };
         link.tx.reply(&is_so).await
     });
     served.await

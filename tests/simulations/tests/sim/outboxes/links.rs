@@ -302,3 +302,19 @@ fn empty_outboxes_let_both_groups_quiesce() {
         assert!(a.world.elapsed() - began < Duration::from_millis(200));
     });
 }
+
+#[test]
+#[ignore = "long"]
+fn link_flows_by_a_member_that_reaches_only_its_leader() {
+    pair([1, 5], [V1; 2], async |a, b| {
+        let leader = b.leader().await.host;
+        let mut others = b.hosts.clone();
+        others.retain(|it| it.peer() != leader.peer());
+        let gateway = others.pop().unwrap();
+        a.world.partition(&[gateway, a.hosts[0].clone()], &others);
+        a.world.cut(&a.hosts[0], &leader);
+        a.pay([1, 2]).await;
+        a.until_backlog(0).await;
+        b.until_received(1..=2).await;
+    });
+}
