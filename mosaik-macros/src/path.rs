@@ -5,7 +5,7 @@ use quote::quote;
 use syn::Path;
 
 /// The runtime crate, `::mosaik` unless `crate = path` says otherwise.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Runtime(Option<Path>);
 
 impl Runtime {

@@ -30,6 +30,7 @@ pub use crate::groups::{
 pub use crate::groups::{LeadTask, Resources, TaskOutcome};
 pub use crate::network::{Joining, Nodes};
 pub use crate::services::Items;
+pub use crate::topics::topic_group;
 use crate::{
     collections::layout_of,
     compact::VecMap,
@@ -41,7 +42,7 @@ use crate::{
 pub use crate::{groups::layer::Layer, outbox::declare as outbox};
 
 /// Builds the topic declaration of `T`.
-pub fn declaration<T: Declared>(
+pub fn declaration<T: 'static>(
     name: &'static str,
     file: &'static str,
     line: u32,
@@ -115,6 +116,12 @@ impl Options {
     };
 
     topic_setters!();
+
+    /// Marks a topic with `retain`.
+    pub fn durable(mut self) -> Self {
+        self.options.is_durable = true;
+        self
+    }
 
     /// Sets [`TopicOptions::stall`].
     pub fn stall(mut self, millis: u64) -> Self {

@@ -49,6 +49,7 @@
 //! - [`Network`] is a node; its [`Builder`] holds the options.
 //! - [`stream`] declares a topic on a struct, which then implements [`Topic`].
 //! - [`streams`] documents producers, consumers and their guarantees.
+//! - [`topics`] documents durable topics, whose datums and jobs are stored.
 //! - [`group`](macro@group) declares a group on the state that its members agree on.
 //! - [`groups`] documents groups and their guarantees. Implement [`groups::StateMachine`] to write
 //!   a state machine by hand.
@@ -100,6 +101,7 @@ pub mod sim;
 mod status;
 pub mod streams;
 pub mod tickets;
+pub mod topics;
 mod trace;
 mod transport;
 mod wire;

@@ -150,6 +150,7 @@ pub(crate) fn duration(literal: &LitStr) -> syn::Result<u64> {
         "s" => Some(1_000),
         "m" => Some(60_000),
         "h" => Some(3_600_000),
+        "d" => Some(86_400_000),
         _ => None,
     };
     let millis = unit.zip(digits.parse::<u64>().ok());
@@ -161,7 +162,7 @@ pub(crate) fn duration(literal: &LitStr) -> syn::Result<u64> {
         Some(millis) => Ok(millis),
         None => Err(syn::Error::new(
             literal.span(),
-            "this must be a number and a unit of `ms`, `s`, `m` or `h`, like `\"500ms\"`",
+            "this must be a number and a unit of `ms`, `s`, `m`, `h` or `d`, like `\"500ms\"`",
         )),
     }
 }

@@ -74,7 +74,7 @@ pub(crate) struct Options {
     /// Fields of the runtime's options, in the order of the source.
     settings: Vec<(&'static str, Setting)>,
     /// Expressions that evaluate to ticket validators.
-    tickets: Vec<Expr>,
+    pub(crate) tickets: Vec<Expr>,
 }
 
 /// The value of an option.
@@ -106,7 +106,7 @@ pub(crate) fn parse(args: TokenStream, without: &[&str]) -> (Options, Vec<syn::E
 }
 
 impl Options {
-    fn set(&mut self, key: &str, meta: &ParseNestedMeta<'_>) -> syn::Result<()> {
+    pub(crate) fn set(&mut self, key: &str, meta: &ParseNestedMeta<'_>) -> syn::Result<()> {
         match key {
             "name" => self.name = Some(Name::parse(value(meta)?, MAX_NAME)?),
             "schema" => self.schema = Some(Name::parse(value(meta)?, MAX_NAME)?),

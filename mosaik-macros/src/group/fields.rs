@@ -44,6 +44,9 @@ enum Role {
         command: Ident,
         limit: u64,
     },
+    Topic {
+        limit: u64,
+    },
     Effect(Path, Options),
     Inbox,
     Table {
@@ -228,13 +231,14 @@ fn table(input: ParseStream<'_>) -> syn::Result<Role> {
 }
 
 fn outbox(whole: &Meta, args: TokenStream, state: &Ident) -> syn::Result<Role> {
-    const FORMS: &str = "an outbox has either `to = Group::command` or `run = function`";
+    const FORMS: &str = "an outbox has one of `to = Group::command`, `run = function` and `topic`";
     let (mut to, mut run, mut options, mut of_effects) =
         (None::<Path>, None, Options::default(), None);
     let names = Names {
         valid: &[
             "to",
             "run",
+            "topic",
             "then",
             "batch",
             "concurrency",
@@ -243,11 +247,23 @@ fn outbox(whole: &Meta, args: TokenStream, state: &Ident) -> syn::Result<Role> {
         ],
         ..Names::default()
     };
+    let mut form = None;
     let errors = arguments::parse(args, names, |name, meta| {
+        if ["to", "run", "topic"].contains(&name) && form.replace(name.to_owned()).is_some() {
+            return refuse(&meta.path, FORMS);
+        }
+        if name == "topic" {
+            let is_bare = meta.input.is_empty() || meta.input.peek(Token![,]);
+            let text = "`topic` takes no value: the type of the messages names the topic";
+            return if is_bare {
+                Ok(())
+            } else {
+                refuse(&meta.path, text)
+            };
+        }
         let input = value(meta)?;
         let (count, path) = (|| count(input).map(Some), || function(input).map(Some));
         match name {
-            "to" | "run" if to.is_some() || run.is_some() => return refuse(&meta.path, FORMS),
             "to" => to = path()?,
             "run" => run = path()?,
             "then" => options.then = Some(own_method(function(input)?, state)?),
@@ -262,21 +278,23 @@ fn outbox(whole: &Meta, args: TokenStream, state: &Ident) -> syn::Result<Role> {
         Ok(())
     });
     errors.into_iter().next().map_or(Ok(()), Err)?;
-    let Some(to) = to else {
-        return run.map_or_else(
-            || refuse(whole, FORMS),
-            |run| Ok(Role::Effect(run, options)),
-        );
-    };
-    if let Some(option) = of_effects {
-        return refuse(option, "only an outbox with `run` has this option");
+    let limit = options.limit.unwrap_or(LIMIT);
+    match (run, of_effects, to) {
+        _ if form.is_none() => refuse(whole, FORMS),
+        (Some(run), ..) => Ok(Role::Effect(run, options)),
+        (_, Some(option), _) => refuse(option, "only an outbox with `run` has this option"),
+        (.., Some(to)) => link(to, limit),
+        (.., None) => Ok(Role::Topic { limit }),
     }
+}
+
+fn link(to: Path, limit: u64) -> syn::Result<Role> {
     let (colon, segments) = (to.leading_colon, Vec::from_iter(&to.segments));
     match segments.split_last() {
         Some((last, group @ [_, ..])) => Ok(Role::Link {
             receiver: parse_quote!(#colon #(#group)::*),
             command: last.ident.clone(),
-            limit: options.limit.unwrap_or(LIMIT),
+            limit,
         }),
         _ => refuse(
             &to,
@@ -427,6 +445,11 @@ impl Field {
                 // The projection moves an error from the group's name to the command's name.
                 let receiver = quote_spanned!(command.span()=> <#receiver as #private::checks::Identity<true>>::Same);
                 quote_spanned!(command.span()=> link::<#receiver, _, { #private::number(#name) }>(#access, #limit))
+            }
+            Role::Topic { limit } => {
+                let (root, limit) = (runtime.root(), *limit as usize);
+                let declare = checks::located(ty.span(), quote!(#root::topics::publish_outbox));
+                quote!(declare_by(#access, #limit, #declare))
             }
             Role::Effect(run, options) => options.effect(run, &access, private),
         };

@@ -15,13 +15,11 @@ pub(crate) fn expand(declared: &Declared, options: &Options) -> TokenStream {
     stripped.strip(valid::is_key);
     let item = derives::complete(&stripped, options.skip, &options.runtime);
     let implementation = implementation(declared, options);
-    let submission = submission(declared, options);
     quote! {
         #item
 
         const _: () = {
             #implementation
-            #submission
         };
     }
 }
@@ -67,20 +65,32 @@ fn implementation(declared: &Declared, options: &Options) -> TokenStream {
                     + 'static
             ));
     }
+    let is_durable = options.durable.is_meant() && declared.generics.params.is_empty();
+    let durable = is_durable.then(|| quote!(.durable()));
+    let declaration = quote! {
+        #private::declaration::<Self>(
+            #name,
+            ::core::file!(),
+            ::core::line!(),
+            #schema,
+            #private::Options::DEFAULT #(#setters)* #(#checks)* #lag #key #durable .build(),
+        )
+    };
+    if is_durable {
+        return options
+            .durable
+            .expand(ident, &declaration, &options.runtime);
+    }
+    let submission = submission(declared, options);
     let (parameters, arguments, conditions) = generics.split_for_impl();
     quote! {
         #[automatically_derived]
         impl #parameters #private::Declared for #ident #arguments #conditions {
             fn declaration() -> #private::TopicDecl {
-                #private::declaration::<Self>(
-                    #name,
-                    ::core::file!(),
-                    ::core::line!(),
-                    #schema,
-                    #private::Options::DEFAULT #(#setters)* #(#checks)* #lag #key .build(),
-                )
+                #declaration
             }
         }
+        #submission
     }
 }
 

@@ -1,5 +1,6 @@
 //! `#[stream]`: parse, validate, expand, with a fallback when one of the first two fails.
 
+mod durable;
 mod expand;
 mod fallback;
 mod options;
@@ -20,6 +21,9 @@ pub(crate) fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
         Err(error) => return error::unsupported(&error, &item),
     };
     let (options, mut errors) = options::parse(args);
+    if errors.is_empty() {
+        errors.extend(options.durable.check(&declared, options.lag.as_ref()));
+    }
     errors.extend(valid::check(&declared));
     match error::combined(errors) {
         None => expand::expand(&declared, &options),

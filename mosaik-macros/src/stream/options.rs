@@ -3,7 +3,10 @@
 use proc_macro2::{Span, TokenStream};
 use syn::{Expr, Ident, Path, meta::ParseNestedMeta};
 
-use super::valid;
+use super::{
+    durable::{self, Durable},
+    valid,
+};
 use crate::{
     common::{
         arguments::{self, Names, value},
@@ -50,24 +53,36 @@ pub(crate) struct Options {
     pub(crate) checks: Vec<(Ident, Expr)>,
     /// The variant of `Lag`.
     pub(crate) lag: Option<Ident>,
+    pub(crate) durable: Durable,
 }
 
 /// Parses the options and collects all errors.
 pub(crate) fn parse(args: TokenStream) -> (Options, Vec<syn::Error>) {
     let mut options = Options::default();
+    let valid: Vec<_> = VALID.into_iter().chain(durable::names()).collect();
     let names = Names {
-        valid: &VALID,
-
+        valid: &valid,
         repeated: &REPEATED,
         ..Names::default()
     };
     let errors = arguments::parse(args, names, |key, meta| options.set(key, meta));
+    if options.durable.is_meant() {
+        let tickets = options.checks.extract_if(.., |(name, _)| name == "ticket");
+        options
+            .durable
+            .group
+            .tickets
+            .extend(tickets.map(|(_, validator)| validator));
+        options.durable.group.runtime = options.runtime.clone();
+    }
     (options, errors)
 }
 
 impl Options {
     fn set(&mut self, key: &str, meta: &ParseNestedMeta<'_>) -> syn::Result<()> {
+        self.durable.given.extend(meta.path.get_ident().cloned());
         match key {
+            _ if durable::names().any(|it| it == key) => self.durable.set(key, meta)?,
             "name" => self.name = Some(Name::parse(value(meta)?, MAX_NAME)?),
             "schema" => self.schema = Some(Name::parse(value(meta)?, MAX_NAME)?),
             "history_bytes" | "capacity" | "capacity_bytes" | "max_consumers" => {

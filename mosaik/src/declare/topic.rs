@@ -127,6 +127,8 @@ pub struct TopicOptions {
     /// The predicates that a consumer applies to its producers.
     pub(crate) consumer_requires: Predicates,
     pub(crate) key: Option<KeyOf>,
+    /// Whether the topic has `retain`.
+    pub(crate) is_durable: bool,
 }
 
 impl TopicOptions {
@@ -145,6 +147,7 @@ impl TopicOptions {
         producer_requires: Predicates::NONE,
         consumer_requires: Predicates::NONE,
         key: None,
+        is_durable: false,
     };
 }
 

@@ -112,15 +112,18 @@ pub(crate) mod turns {
     };
 }
 
-/// The parts of a group on which outboxes are built.
+/// The parts of a group on which outboxes and durable topics are built.
 pub(crate) mod layer {
     pub use super::machine::layer::Layer;
     pub(crate) use super::{
+        admin::line::{Line, LineError},
         api::{caller::Caller, layer_task::LayerTask},
         machine::layer::{
             Content, Decoded, GLANCE, LayerCommand, LazyCommands, Look, REACHED, Worth,
         },
+        common::companion::Companion,
         proto::founding::charter::CharterId,
+        proto::membership::Membership,
         schema::{Setting, SettingId, Settings},
     };
 }

@@ -9,7 +9,7 @@ const MAX_DEPTH: usize = 4;
 
 /// Adds up the files only if their size is not `known`.
 pub(super) fn measure(dir: &Path, known: Option<u64>) -> io::Result<Disk> {
-    let (free_bytes, total_bytes) = space(dir)?;
+    let (free_bytes, total_bytes) = crate::rt::fs::space(dir)?.unwrap_or_default();
     Ok(Disk {
         used_bytes: known.unwrap_or_else(|| used(dir, MAX_DEPTH)),
         free_bytes,
@@ -31,18 +31,4 @@ fn used(dir: &Path, depth: usize) -> u64 {
         .flatten()
         .map(size)
         .sum()
-}
-
-#[cfg(any(target_os = "linux", target_os = "android"))]
-fn space(dir: &Path) -> io::Result<(u64, u64)> {
-    let found = rustix::fs::statvfs(dir)?;
-    Ok((
-        found.f_bavail.saturating_mul(found.f_frsize),
-        found.f_blocks.saturating_mul(found.f_frsize),
-    ))
-}
-
-#[cfg(not(any(target_os = "linux", target_os = "android")))]
-fn space(_: &Path) -> io::Result<(u64, u64)> {
-    Ok((0, 0))
 }

@@ -89,15 +89,15 @@ pub(super) enum Target {
     Effect(Effect),
 }
 
-pub(super) type Delivery = BoxFuture<'static, Result<Receipt, GroupError>>;
-pub(super) type Connect = Box<dyn FnOnce() -> Caller + Send>;
+pub(crate) type Delivery = BoxFuture<'static, Result<Receipt, GroupError>>;
+pub(crate) type Connect = Box<dyn FnOnce() -> Caller + Send>;
 
 /// The `to` of an outbox.
-pub(super) struct Receiver {
+pub(crate) struct Receiver {
     /// Takes the sender's name, and returns the receiver's name.
-    pub(super) locate: fn(&Groups, &Resources, &str) -> (String, Connect),
+    pub(crate) locate: fn(&Groups, &Resources, &str) -> (String, Connect),
     /// Encodes the messages at these indices.
-    pub(super) deliver: fn(Caller, &Envelope, &dyn Queue, Range<usize>) -> Delivery,
+    pub(crate) deliver: fn(Caller, &Envelope, &dyn Queue, Range<usize>) -> Delivery,
 }
 
 /// Runs an effect once, and returns one encoded output for each message.

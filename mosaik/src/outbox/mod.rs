@@ -63,4 +63,18 @@ mod state;
 mod tasks;
 
 pub use declare::destination::Destination;
-pub use state::{inbox::Inbox, position::EffectKey, queue::Outbox, seen::Seen};
+pub use state::{
+    inbox::Inbox,
+    position::{EffectKey, OutboxMark},
+    queue::Outbox,
+    seen::Seen,
+};
+
+// Durable topics receive from outboxes.
+pub(crate) use {
+    fields::{Delivery, Receiver},
+    state::{
+        inbox::{Envelope, LinkId, Receipt},
+        queue::Queue,
+    },
+};

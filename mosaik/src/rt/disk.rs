@@ -390,6 +390,20 @@ impl Disk {
         Ok(file.ok_or(io::ErrorKind::NotFound)?.written)
     }
 
+    /// The free and the total bytes, if the capacity is limited.
+    pub(super) fn space(&self) -> Option<(u64, u64)> {
+        let state = self.state();
+        let used: u64 = state
+            .files
+            .values()
+            .map(|file| file.data.len() as u64)
+            .sum();
+        state
+            .faults
+            .capacity
+            .map(|total| (total.saturating_sub(used), total))
+    }
+
     pub(super) fn exists(&self, path: &Path) -> io::Result<bool> {
         let state = self.state();
         state.may_read()?;

@@ -166,6 +166,27 @@ pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// The free and the total bytes of the file system that holds `dir`. `None` if this system does not tell.
+pub(crate) fn space(dir: &Path) -> io::Result<Option<(u64, u64)>> {
+    #[cfg(any(test, feature = "sim"))]
+    if let Some(disk) = disk() {
+        return Ok(disk.space());
+    }
+    system_space(dir)
+}
+
+#[cfg(any(target_os = "linux", target_os = "android"))]
+fn system_space(dir: &Path) -> io::Result<Option<(u64, u64)>> {
+    let found = rustix::fs::statvfs(dir)?;
+    let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
+    Ok((found.f_blocks > 0).then(|| (bytes(found.f_bavail), bytes(found.f_blocks))))
+}
+
+#[cfg(not(any(target_os = "linux", target_os = "android")))]
+fn system_space(_: &Path) -> io::Result<Option<(u64, u64)>> {
+    Ok(None)
+}
+
 /// An open file.
 #[derive(Debug)]
 pub(crate) struct File(Kind);

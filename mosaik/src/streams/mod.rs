@@ -90,3 +90,7 @@ pub(crate) use explanation::StreamsExplanation;
 pub(crate) use producer::channels::ReceivedRange;
 #[cfg(feature = "cli")]
 pub(crate) use topic::check_name;
+pub(crate) use {
+    api::feed::Feed,
+    proto::{key::Key, share::JobResult},
+};

@@ -104,6 +104,12 @@ impl Topic {
     /// # Errors
     /// Fails if `T` cannot be traced or the wire format does not support it.
     pub(crate) fn of_decl<T: DeserializeOwned + 'static>(decl: &TopicDecl) -> Result<Self, String> {
+        if decl.options.is_durable {
+            let name = decl.type_name;
+            return Err(format!(
+                "`{name}` is a durable topic: use `{name}::producer(&network)` or `::consumer(&network)`"
+            ));
+        }
         let refused = |error| format!("`{}` at {}: {error}", decl.type_name, decl.location);
         if let SchemaSource::Stated(_) = decl.schema {
             checked::<T>().map_err(refused)?;

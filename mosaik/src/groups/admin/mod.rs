@@ -8,6 +8,7 @@
 //! - [`recover`] asks a member to recover from a lost quorum.
 //! - [`export`] and [`import`] transfer a state, and [`lift`] ends the wait for a restore.
 //! - [`steer`] moves a lead, retires a member, and drains a node.
+//! - [`line`](mod@line) carries the requests of durable topics.
 //! - [`serve`] is the member's side of all these requests.
 
 mod ask;
@@ -18,6 +19,7 @@ mod export;
 mod fuzz;
 mod import;
 mod lift;
+pub(super) mod line;
 mod message;
 mod own_report;
 mod recover;

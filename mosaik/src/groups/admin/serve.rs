@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use tracing::warn;
 
 use super::{
-    export, import,
+    export, import, line,
     message::{
         AdminAction, AdminRequest, AdminResponse, MAX_REPORT, MAX_REQUEST, MAX_RESPONSE,
         ReportResponse,
@@ -90,6 +90,11 @@ pub(in crate::groups) fn serve<'a>(
             }
             (Header::Order { group }, Some(_)) if group == GroupId::from_name(steer::NO_GROUP) => {
                 serve_without_group(peer_table, halves).await
+            }
+            (Header::Line { group }, Some(conn))
+                if let Some(member) = peer_table.local_member(&group) =>
+            {
+                line::serve(member, conn, halves).await
             }
             _ => refuse(halves, CloseCode::NotFound),
         }

@@ -123,6 +123,20 @@ impl Groups {
             .map(|it| (*it.options).clone())
     }
 
+    /// The caller of this node's member of a group, if that member runs with these options.
+    pub(crate) fn joined_caller(&self, name: &str, options: &Options) -> Option<Caller> {
+        let joined = lock(&self.inner.state)
+            .joined
+            .get(&GroupId::from_name(name))?
+            .clone();
+        let is_usable = *joined.options == *options && joined.shared.routes().borrow().is_ok();
+        is_usable.then(|| Group::new(joined, Local::nothing()).caller())
+    }
+
+    pub(crate) fn data_dir(&self) -> Option<&std::path::Path> {
+        self.inner.config.dir.as_deref()?.parent()
+    }
+
     pub(crate) fn peer_table(&self) -> &PeerTable {
         &self.inner.peer_table
     }
@@ -321,7 +335,7 @@ impl Groups {
     }
 
     /// Creates a client on which every call fails with the refusal.
-    fn refused_client(&self, name: &str, timeout: Duration, why: Refusal) -> Caller {
+    pub(crate) fn refused_client(&self, name: &str, timeout: Duration, why: Refusal) -> Caller {
         warn!(group = name, %why, "the client is refused");
         let shared = GroupInner::new(name, self.inner.peer, Vec::new(), &self.inner.tasks);
         shared.refuse(why);

@@ -146,9 +146,22 @@ impl<M: Leadable> Group<M> {
     where
         F: Future<Output = anyhow::Result<()>> + Send + 'static,
     {
-        let (group, name) = (self.clone(), format!("at {}", Location::caller()));
-        let body = move |hold| task(Lead::new(&group, hold)).boxed();
-        supervise(self.joined(), &name, Arc::new(body))
+        self.lead_as(&format!("at {}", Location::caller()), move |lead| {
+            task(lead).boxed()
+        })
+    }
+
+    pub(crate) fn lead_as(
+        &self,
+        name: &str,
+        task: impl Fn(Lead<M>) -> Running + Send + Sync + 'static,
+    ) -> Supervised {
+        let group = self.clone();
+        supervise(
+            self.joined(),
+            name,
+            Arc::new(move |hold| task(Lead::new(&group, hold))),
+        )
     }
 }
 

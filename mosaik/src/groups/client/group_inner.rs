@@ -1,7 +1,7 @@
 //! The state that a group's handles share with its driver.
 
 use std::sync::{
-    Arc, Mutex, OnceLock,
+    Arc, Mutex, OnceLock, Weak,
     atomic::{AtomicBool, Ordering},
 };
 
@@ -16,6 +16,7 @@ use crate::{
     discovery::Discovery,
     groups::{
         common::{
+            companion::Companion,
             error::{GroupError, RecoverError, Refusal, Unavailable, Unsupported},
             event,
             status::{GroupStatus, Phase},
@@ -69,6 +70,7 @@ pub(crate) struct GroupInner {
     pub(crate) outboxes: Mutex<(Vec<OutboxStatus>, Vec<Problem>)>,
     /// Whether this client delivers the messages of an outbox. The node's status and readiness leave such a client out.
     pub(crate) is_link: AtomicBool,
+    pub(crate) companion: OnceLock<Weak<dyn Companion>>,
 }
 
 /// Recovery requests from operators to the driver.
@@ -186,6 +188,7 @@ impl GroupInner {
             alarm: Arc::default(),
             outboxes: Mutex::default(),
             is_link: AtomicBool::new(false),
+            companion: OnceLock::new(),
         })
     }
 

@@ -1,5 +1,6 @@
 //! The public types that all parts of a group use: its options, status, events and errors.
 
+pub(crate) mod companion;
 pub(crate) mod error;
 pub(crate) mod event;
 pub(crate) mod options;

@@ -524,6 +524,7 @@ impl Applier {
             charter_id: self.charter_id,
             index: id.index,
             term: id.term,
+            membership: self.state.membership_at.map_or(0, |it| it.index),
             now: self.state.now,
             uptime: self.state.sessions.uptime(),
             caller,

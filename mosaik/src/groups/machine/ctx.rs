@@ -32,6 +32,8 @@ pub struct Ctx {
     pub(super) charter_id: CharterId,
     pub(super) index: u64,
     pub(super) term: u64,
+    /// The index of the last membership entry.
+    pub(super) membership: u64,
     pub(super) now: u64,
     pub(super) uptime: u64,
     pub(super) caller: PeerId,
@@ -175,6 +177,10 @@ impl Ctx {
         self.settings.as_deref()
     }
 
+    pub(crate) fn membership_index(&self) -> u64 {
+        self.membership
+    }
+
     pub(crate) fn charter_id(&self) -> [u8; 16] {
         *self.charter_id.as_bytes()
     }
@@ -212,6 +218,7 @@ impl Ctx {
             charter_id: CharterId::from_bytes(charter_id),
             index: 1,
             term: 1,
+            membership: 0,
             now: 0,
             uptime: 0,
             caller: PeerId::from_bytes([1; 32]),

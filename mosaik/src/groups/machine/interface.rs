@@ -53,6 +53,8 @@ pub struct Interface {
     pub(super) event: Option<Arc<EventType>>,
     /// The warnings about commands that read a clock or the like, each with its place.
     pub(super) hazards: Vec<String>,
+    /// Whether each member keeps files beside the state, without which the state is of no use.
+    pub(crate) keeps_files: bool,
 }
 
 /// A command or query.
@@ -182,6 +184,7 @@ impl Interface {
             program: ProgramSchema::default(),
             event: None,
             hazards: Vec::new(),
+            keeps_files: false,
         }
     }
 

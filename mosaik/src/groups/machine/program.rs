@@ -34,6 +34,8 @@ pub(crate) struct Program {
     /// Whether commands are identified by name. If so, members may support different sets of
     /// commands.
     named: bool,
+    /// See [`Interface::keeps_files`].
+    pub(crate) keeps_files: bool,
     announced: Arc<Announced>,
     names: VecMap<u64, Cow<'static, str>>,
     rules: Arc<Rules>,
@@ -91,6 +93,7 @@ impl Program {
         let program = Self {
             emitters: [Some(current), previous].map(emitter),
             named: schema.schema.is_named,
+            keeps_files: interface.keeps_files,
             announced: Arc::new(interface.announced()?),
             names: interface.names(),
             hazards: types.flat_map(|one| one.0.hazards.clone()).collect(),

@@ -54,6 +54,8 @@ pub(crate) enum Header {
     EarlyValues { group: GroupId, after: Option<u64> },
     /// A request for the queries and the event of a member's program. mosaik 0.1.1 drops this stream.
     Interface { group: GroupId },
+    /// Requests to the member of a durable topic.
+    Line { group: GroupId },
 }
 
 impl Header {

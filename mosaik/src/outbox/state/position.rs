@@ -48,6 +48,15 @@ impl fmt::Display for Position {
     }
 }
 
+/// The last message that an outbox had sent when a query ran. See [`Outbox::mark`](crate::outbox::Outbox::mark).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OutboxMark {
+    pub(crate) outbox: String,
+    pub(crate) number: u64,
+    /// The low half of the message's stamp.
+    pub(crate) stamp: u64,
+}
+
 /// Identifies one message of an outbox with `run`. Each repetition of the effect gets the same key, on any leader.
 ///
 /// The text is 32 hexadecimal digits. If a restore loses a command, the repeated command makes another key.

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     binding::{Binding, Bound, Label, Unstored},
     ledger::Ledger,
+    position::OutboxMark,
 };
 use crate::{groups::Ctx, wire};
 
@@ -86,6 +87,19 @@ impl<T> Outbox<T> {
             messages: self.messages.into_iter().map(convert).collect(),
             binding: self.binding,
             bytes: Unstored::default(),
+        }
+    }
+
+    /// Marks the messages that were sent so far to an `#[outbox(topic)]`.
+    ///
+    /// Return the mark from a query, beside the state. A consumer that begins
+    /// [after the mark](crate::topics::DurableConsumerBuilder::after_mark) gets exactly the later messages.
+    pub fn mark(&self) -> OutboxMark {
+        let head = &self.ledger.head;
+        OutboxMark {
+            outbox: head.name.clone(),
+            number: head.last.number,
+            stamp: head.last.stamp as u64,
         }
     }
 

@@ -20,6 +20,7 @@ const MAX_REASON: usize = 256;
 #[must_use = "a job that is dropped without `ack` has failed, and is delivered again"]
 pub struct Job<T> {
     datum: T,
+    offset: Option<u64>,
     claim: Claim,
 }
 
@@ -29,6 +30,7 @@ impl<T> Job<T> {
         let control = JobControl { desk, number };
         Self {
             datum,
+            offset: None,
             claim: Claim { control, ticket },
         }
     }
@@ -56,6 +58,30 @@ impl<T> Job<T> {
     /// This is an associated function, so that it hides no method of the datum.
     pub fn control(job: &Self) -> JobControl {
         job.claim.control.clone()
+    }
+
+    /// The offset of the datum in its [durable topic](crate::topics), which is the same in each try. `None` in a volatile share.
+    ///
+    /// Call it as `Job::offset(&job)`. A method would hide a method of the datum.
+    pub fn offset(job: &Self) -> Option<u64> {
+        job.offset
+    }
+
+    /// Replaces the envelope of a stored job with its datum.
+    pub(crate) fn stored<U>(job: Self, datum: U, offset: u64) -> Job<U> {
+        Job {
+            datum,
+            offset: Some(offset),
+            claim: job.claim,
+        }
+    }
+
+    pub(crate) fn return_unseen(job: Self) {
+        job.claim.control.end(Outcome::Unseen);
+    }
+
+    pub(crate) fn return_unreadable(job: Self) {
+        job.claim.control.end(Outcome::Unreadable);
     }
 
     /// Acknowledges the report of an abandoned job.

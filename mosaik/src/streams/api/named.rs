@@ -15,7 +15,7 @@ use crate::{
     declare::{self, KeyOf, Lag, TopicOptions, topic_setters},
     discovery::Entry,
     streams::topic::Topic,
-    tickets::TicketValidator,
+    tickets::{RequiredTickets, TicketValidator},
 };
 
 /// The longest `stall`: ten years. A deadline must not overflow.
@@ -49,6 +49,11 @@ pub struct NamedTopic<T> {
 
 impl<T> NamedTopic<T> {
     topic_setters!();
+
+    pub(crate) fn with_tickets(mut self, tickets: RequiredTickets) -> Self {
+        self.options.tickets = tickets;
+        self
+    }
 
     /// Sets [`TopicOptions::stall`].
     #[must_use]

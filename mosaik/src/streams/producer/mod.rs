@@ -12,6 +12,6 @@ pub(super) mod closed_producers;
 pub(super) mod former_shares;
 mod letters;
 mod opening;
-mod shares;
+pub(super) mod shares;
 pub(super) mod subscriber_slot;
 pub(super) mod topic_producer;

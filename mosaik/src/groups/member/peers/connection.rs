@@ -83,9 +83,14 @@ impl PeerConnection {
     /// Heartbeats and votes stay on QUIC, so a stalled socket causes no election.
     pub(crate) fn carry(&self, kind: &Kind, halves: Halves) -> Halves {
         match kind {
-            Kind::Raft(Purpose::Append) | Kind::Forward => self.tcp.carry(&self.connection, halves),
+            Kind::Raft(Purpose::Append) | Kind::Forward => self.carry_bulk(halves),
             _ => halves,
         }
+    }
+
+    /// Lets a stream move to TCP. Both ends call this at the same byte.
+    pub(crate) fn carry_bulk(&self, halves: Halves) -> Halves {
+        self.tcp.carry(&self.connection, halves)
     }
 
     /// Returns a handle that prevents the connection from being closed as idle.

@@ -24,7 +24,7 @@ const MAX_AWAITED: usize = 1024;
 /// How long a peer may take to send a stream's header.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Serves a stream with the header `Report` or `Order`. The connection is `None` if it has been replaced.
+/// Serves a stream with the header `Report`, `Order` or `Line`. The connection is `None` if it has been replaced.
 pub(crate) type ServeOperator = for<'a> fn(
     &'a PeerTable,
     Option<&'a PeerConnection>,
@@ -111,7 +111,7 @@ async fn stream(
         Header::EarlyValues { group, after } if let Some(member) = member(group) => {
             Box::pin(member.serve_early_values(after, halves)).await
         }
-        Header::Report { .. } | Header::Order { .. } => {
+        Header::Report { .. } | Header::Order { .. } | Header::Line { .. } => {
             operator(peer_table, conn.as_ref(), header, halves).await
         }
         Header::Control => refuse(halves, CloseCode::Malformed),

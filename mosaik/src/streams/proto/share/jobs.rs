@@ -64,6 +64,16 @@ pub enum AbandonReason {
     ShutDown,
 }
 
+impl AbandonReason {
+    /// Whether workers have tried the job.
+    pub(crate) fn is_of_worker(&self) -> bool {
+        matches!(
+            self,
+            Self::Failed | Self::Rejected(_) | Self::TimedOut | Self::WorkerDied
+        )
+    }
+}
+
 impl fmt::Display for AbandonReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -86,6 +96,21 @@ pub(crate) struct Abandoned {
     pub(crate) record: Bytes,
     pub(crate) failures: u32,
     pub(crate) reason: AbandonReason,
+}
+
+impl Abandoned {
+    pub(crate) fn payload(&self) -> &[u8] {
+        &self.record[crate::wire::HEADER_LEN..]
+    }
+}
+
+/// The end of a try, for a share whose jobs are stored elsewhere.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum JobResult {
+    Done,
+    /// The job stays open, with this number of failures.
+    Failed(u32),
+    Abandoned(Abandoned),
 }
 
 /// The open jobs and the members of a share. `M` identifies a member, and times are on one monotonic
@@ -120,6 +145,8 @@ pub(crate) struct Share<M> {
     pub(crate) reserve: Reserve,
     /// The jobs that were abandoned since the last call of `take_abandoned`.
     abandoned: Vec<Abandoned>,
+    /// Set if the jobs are stored elsewhere. Takes the place of `abandoned`.
+    pub(crate) results: Option<Vec<(u64, JobResult)>>,
 }
 
 #[derive(Debug)]
@@ -211,6 +238,7 @@ impl<M: Copy + Ord> Share<M> {
             excused_until: Duration::ZERO,
             reserve: Reserve::default(),
             abandoned: Vec::new(),
+            results: None,
         }
     }
 
@@ -246,6 +274,14 @@ impl<M: Copy + Ord> Share<M> {
             }
             _ => self.enqueue(seq),
         }
+    }
+
+    /// Adds a job whose earlier tries have failed.
+    pub(crate) fn push_tried(&mut self, seq: u64, key: Option<Key>, record: Bytes, failures: u32) {
+        self.push(seq, key, record);
+        self.jobs
+            .entry(seq)
+            .and_modify(|job| job.failures = failures);
     }
 
     pub(crate) fn join(&mut self, id: M, profile: Profile, now: Duration) {
@@ -332,8 +368,16 @@ impl<M: Copy + Ord> Share<M> {
 
     /// Removes an acknowledged job.
     fn complete(&mut self, seq: u64) {
-        let key = self.remove(seq).and_then(|job| job.key);
-        self.recover(key);
+        if let Some(job) = self.remove(seq) {
+            self.report(seq, JobResult::Done);
+            self.recover(job.key);
+        }
+    }
+
+    fn report(&mut self, seq: u64, result: JobResult) {
+        if let Some(results) = &mut self.results {
+            results.push((seq, result));
+        }
     }
 
     /// Ends the failure of a key, unless its next job has failed too.
@@ -390,7 +434,10 @@ impl<M: Copy + Ord> Share<M> {
             Outcome::Unreadable => {
                 job.unreadable_by.push(profile.id);
                 let deadline = now.saturating_add(profile.all_delays());
-                job.readable_by = job.readable_by.min(deadline);
+                // A stored job waits for a worker that can read it.
+                if self.results.is_none() {
+                    job.readable_by = job.readable_by.min(deadline);
+                }
                 self.note_failure(seq, &AbandonReason::Unreadable, now);
                 self.retry(seq);
             }
@@ -483,6 +530,8 @@ impl<M: Copy + Ord> Share<M> {
             job.failed_by.truncate(MAX_FAILED_BY - 1);
             job.failed_by.insert(0, worker.id);
         }
+        let failed = JobResult::Failed(job.failures);
+        self.report(seq, failed);
         self.retry(seq);
     }
 
@@ -531,12 +580,25 @@ impl<M: Copy + Ord> Share<M> {
 
     /// Gives up on a job. If workers have tried the job, one member is notified.
     pub(super) fn abandon(&mut self, seq: u64, reason: AbandonReason) {
-        use AbandonReason::{Failed, Rejected, TimedOut, WorkerDied};
-        let open = self.remove(seq);
+        let mut open = self.remove(seq);
+        if let Some(Job {
+            record,
+            failures,
+            is_done,
+            ..
+        }) = open.take_if(|_| self.results.is_some())
+        {
+            let abandoned = JobResult::Abandoned(Abandoned {
+                record,
+                failures,
+                reason,
+            });
+            return self.report(seq, if is_done { JobResult::Done } else { abandoned });
+        }
         let Some(job) = open.filter(|job| job.lost_reports.is_none() && !job.is_done) else {
             return;
         };
-        if matches!(reason, Failed | Rejected(_) | TimedOut | WorkerDied) {
+        if reason.is_of_worker() {
             self.push(seq, None, job.record.clone());
             (self.jobs.entry(seq)).and_modify(|report| {
                 (report.failures, report.lost_reports) = (job.failures, Some(0));

@@ -14,6 +14,6 @@ mod takeover;
 mod tests;
 
 pub use jobs::AbandonReason;
-pub(crate) use jobs::{Abandoned, Share};
+pub(crate) use jobs::{Abandoned, JobResult, Share};
 pub(crate) use member::Profile;
 pub(crate) use reserve::JOB_COST;

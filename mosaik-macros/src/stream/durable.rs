@@ -1,0 +1,198 @@
+//! The options and the expansion of a `#[stream]` with `retain`.
+
+use proc_macro2::{Ident, TokenStream};
+use quote::quote;
+use syn::{LitStr, meta::ParseNestedMeta};
+
+use crate::{
+    common::{
+        arguments::value,
+        item::{Declared, variable},
+        literal, options,
+    },
+    path::Runtime,
+};
+
+/// The limits, in the order of `DurableTopic::LIMITS`.
+const LIMITS: [&str; 3] = ["retain", "remember", "retain_bytes"];
+/// The options that go to the topic's group.
+const OF_GROUP: [&str; 10] = [
+    "join",
+    "founders",
+    "voters",
+    "key",
+    "evict_after",
+    "command_timeout",
+    "fail_fast",
+    "heartbeat",
+    "election_timeout",
+    "preference",
+];
+/// The options that a durable topic shares with a volatile topic.
+const SHARED: [&str; 6] = ["name", "lag", "ticket", "schema", "derive", "crate"];
+
+/// The options that only a durable topic has.
+pub(super) fn names() -> impl Iterator<Item = &'static str> {
+    LIMITS.into_iter().chain(OF_GROUP)
+}
+
+#[derive(Default)]
+pub(crate) struct Durable {
+    /// The names of all options in the attribute.
+    pub(super) given: Vec<Ident>,
+    limits: [Option<u64>; 3],
+    pub(super) group: options::Options,
+}
+
+impl Durable {
+    pub(super) fn set(&mut self, key: &str, meta: &ParseNestedMeta<'_>) -> syn::Result<()> {
+        let Some(at) = LIMITS.iter().position(|it| *it == key) else {
+            return self.group.set(key, meta);
+        };
+        self.limits[at] = Some(match key {
+            "retain_bytes" => size(meta)?,
+            _ => literal::duration(&literal::time(value(meta)?)?)?,
+        });
+        Ok(())
+    }
+
+    fn find(&self, name: &str) -> Option<&Ident> {
+        self.given.iter().find(|it| *it == name)
+    }
+
+    /// Whether the handles are those of a durable topic. This also holds if `retain` was forgotten, to avoid further errors.
+    pub(super) fn is_meant(&self) -> bool {
+        names().any(|it| it != "key" && self.find(it).is_some())
+    }
+
+    pub(super) fn check(&self, declared: &Declared, lag: Option<&Ident>) -> Option<syn::Error> {
+        let is_own = |option: &&Ident| names().any(|it| *option == it);
+        let Some(retain) = self.find("retain") else {
+            let option = self.given.iter().find(is_own)?;
+            let text = match option == "key" {
+                true => "to give datums a key, put `#[key]` on a field: this option is the secret of a topic with `retain`".into(),
+                false => format!("only a durable topic has `{option}`: add its time, as in `retain = \"7d\"`"),
+            };
+            return Some(syn::Error::new(option.span(), text));
+        };
+        let volatile = self
+            .given
+            .iter()
+            .find(|option| !is_own(option) && !SHARED.iter().any(|it| *option == it));
+        let (at, text) = if let Some(option) = volatile {
+            (
+                option,
+                "a topic with `retain` does not have this option: remove it",
+            )
+        } else if declared.is_generic() {
+            (
+                retain,
+                "a durable topic cannot be generic: declare a type for each instance",
+            )
+        } else if lag.is_some_and(|it| it == "Disconnect") {
+            (
+                self.find("lag")?,
+                "the policies of a durable topic are `block` and `drop_oldest`",
+            )
+        } else if self.find("join").is_none() {
+            (
+                retain,
+                "say which nodes store the datums: add `join = tag(\"…\")` or `join = always`",
+            )
+        } else {
+            return None;
+        };
+        Some(syn::Error::new(at.span(), text))
+    }
+
+    /// `declaration` is an expression for the type's `TopicDecl`.
+    pub(super) fn expand(
+        &self,
+        ident: &Ident,
+        declaration: &TokenStream,
+        runtime: &Runtime,
+    ) -> TokenStream {
+        let (root, private, network) = (runtime.root(), runtime.private(), variable("network"));
+        let (topics, options) = (quote!(#root::topics), self.group.statements());
+        let limits = self.limits.map(|limit| match limit {
+            Some(limit) => quote!(::core::option::Option::Some(#limit)),
+            None => quote!(::core::option::Option::None),
+        });
+        let joining = self.group.joining.submission(
+            runtime,
+            &quote!(#private::topic_group::<#ident>),
+            |network, _| quote!(#topics::TopicBuilder::<#ident>::new(#network).join()),
+        );
+        quote! {
+            #[automatically_derived]
+            impl #topics::DurableTopic for #ident {
+                const LIMITS: [::core::option::Option<u64>; 3] = [#(#limits),*];
+
+                fn declaration() -> #private::TopicDecl {
+                    #declaration
+                }
+
+                fn group_options() -> #root::groups::Options {
+                    #options
+                }
+            }
+
+            impl #ident {
+                /// Creates a producer of this durable topic.
+                pub fn producer(#network: &#root::Network) -> #topics::DurableProducer<Self> {
+                    Self::topic_builder(#network).producer()
+                }
+
+                /// Creates a consumer without a name, which begins with the oldest datum.
+                pub fn consumer(#network: &#root::Network) -> #topics::DurableConsumer<Self> {
+                    Self::topic_builder(#network).consumer()
+                }
+
+                /// Returns the builder of consumers and workers.
+                pub fn consumer_builder(#network: &#root::Network) -> #topics::DurableConsumerBuilder<Self> {
+                    Self::topic_builder(#network).consumer_builder()
+                }
+
+                /// Returns the builder for options that are known only at run time.
+                pub fn topic_builder(#network: &#root::Network) -> #topics::TopicBuilder<Self> {
+                    #topics::TopicBuilder::new(#network)
+                }
+            }
+
+            #private::inventory::submit! {
+                #private::Submission::Topic(<#ident as #topics::DurableTopic>::declaration)
+            }
+            #joining
+        }
+    }
+}
+
+/// Parses a size such as `"50GiB"` into bytes.
+fn size(meta: &ParseNestedMeta<'_>) -> syn::Result<u64> {
+    const FORM: &str =
+        "write a number and a unit of `KiB`, `MiB`, `GiB` or `TiB` in quotes, like `\"50GiB\"`";
+    let literal: LitStr = value(meta)?
+        .parse()
+        .map_err(|it| syn::Error::new(it.span(), FORM))?;
+    let text = literal.value();
+    let in_unit = |(unit, shift): (&str, u32)| {
+        Some(
+            text.strip_suffix(unit)?
+                .trim_end()
+                .parse::<u64>()
+                .ok()?
+                .saturating_mul(1 << shift),
+        )
+    };
+    match [("KiB", 10), ("MiB", 20), ("GiB", 30), ("TiB", 40)]
+        .into_iter()
+        .find_map(in_unit)
+    {
+        Some(bytes) if (64 << 10..=1 << 40).contains(&bytes) => Ok(bytes),
+        Some(_) => Err(syn::Error::new(
+            literal.span(),
+            "this must be between 64 KiB and 1 TiB",
+        )),
+        None => Err(syn::Error::new(literal.span(), FORM)),
+    }
+}

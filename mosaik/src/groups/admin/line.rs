@@ -1,0 +1,188 @@
+//! A stream of requests to the [`Companion`] of one member, one request at a time.
+//!
+//! Both ends prove the group's key and check its tickets, as a client and its member do.
+
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use bytes::Bytes;
+
+use super::ask::{TIMEOUT, Unanswered, ask};
+use crate::{
+    groups::{
+        api::handle::Groups,
+        common::{
+            companion::Companion,
+            error::Refusal,
+            options::{self, Options},
+        },
+        member::{local_member::LocalMember, peers::PeerConnection},
+        message::{client::End, peer::Header},
+    },
+    id::{GroupId, PeerId},
+    tickets::NotAdmitted,
+    transport::{CloseCode, Halves, Link, LinkError, LinkReceiver, SendHalf, refuse, within},
+    wire,
+};
+
+/// The largest frame before the proofs are checked, in bytes.
+const MAX_GREETING: usize = 4096;
+/// The time for the largest frame on a slow link. A dead connection ends much sooner.
+const TRANSFER: Duration = Duration::from_secs(600);
+
+type Proof = [u8; 32];
+
+pub(crate) enum Line {
+    Local(Weak<dyn Companion>),
+    Remote(Box<Frames>),
+}
+
+#[derive(Debug)]
+pub(crate) enum LineError {
+    Refused(Refusal),
+    Unanswered(Unanswered),
+}
+
+impl From<Unanswered> for LineError {
+    fn from(why: Unanswered) -> Self {
+        Self::Unanswered(why)
+    }
+}
+
+impl Groups {
+    pub(crate) async fn line(
+        &self,
+        group: GroupId,
+        peer: PeerId,
+        options: &Options,
+    ) -> Result<Line, LineError> {
+        let key = options::derived(options.key.as_deref());
+        if let Some(member) = self.own_member(group, peer) {
+            let companion = member.shared().companion.get().ok_or(Unanswered::NoPart)?;
+            return (*member.key() == key)
+                .then(|| Line::Local(companion.clone()))
+                .ok_or(LineError::Refused(Refusal::Key));
+        }
+        let greeted = ask(self.peer_table(), peer, TIMEOUT, async |conn| {
+            let halves = Header::Line { group }.open(&conn.connection).await?;
+            let mut link = Link::<Proof, Result<Proof, Refusal>>::resume(halves, MAX_GREETING);
+            link.tx
+                .send(&conn.proof_as(&key, End::Client, group))
+                .await?;
+            Ok((link.rx.answer().await?, link.into_halves(), conn))
+        });
+        let (proof, halves, conn) = greeted.await?;
+        if proof.map_err(LineError::Refused)? != conn.proof_as(&key, End::Member, group) {
+            return Err(LineError::Refused(Refusal::Key));
+        }
+        match conn.admissions.admit(group, &options.tickets) {
+            Ok(()) => Ok(Line::Remote(Box::new(Frames::new(conn, halves)))),
+            Err(NotAdmitted::Unknown) => Err(Unanswered::Unknown.into()),
+            Err(NotAdmitted::Denied(denial)) => Err(LineError::Refused(denial.into())),
+        }
+    }
+}
+
+impl Line {
+    /// Not cancel-safe.
+    pub(crate) async fn ask(&mut self, request: Bytes) -> Result<Bytes, LineError> {
+        let answer = match self {
+            Self::Local(companion) => {
+                let companion = companion.upgrade().ok_or(Unanswered::NoPart)?;
+                companion
+                    .answer(request)
+                    .await
+                    .map(Bytes::from)
+                    .map_err(LinkError::from)
+            }
+            Self::Remote(frames) => {
+                let asked = async {
+                    frames.send(request).await?;
+                    frames.next().await
+                };
+                Box::pin(within(TRANSFER, asked)).await
+            }
+        };
+        Ok(answer.map_err(Unanswered::link)?)
+    }
+}
+
+pub(super) async fn serve(
+    member: Arc<LocalMember>,
+    conn: &PeerConnection,
+    halves: Halves,
+) -> Result<(), LinkError> {
+    let (group, key, tickets) = (member.group(), *member.key(), member.tickets().clone());
+    let Some(companion) = member.shared().companion.get().cloned() else {
+        return refuse(halves, CloseCode::NotFound);
+    };
+    drop(member);
+    let mut link = Link::<Result<Proof, Refusal>, Proof>::resume(halves, MAX_GREETING);
+    if within(TIMEOUT, link.rx.answer()).await? != conn.proof_as(&key, End::Client, group) {
+        return within(TIMEOUT, link.tx.reply(&Err(Refusal::Key))).await;
+    }
+    match conn.admissions.admit_soon(group, &tickets).await {
+        Ok(()) => {
+            link.tx
+                .send(&Ok(conn.proof_as(&key, End::Member, group)))
+                .await?
+        }
+        Err(NotAdmitted::Unknown) => return refuse(link.into_halves(), CloseCode::NotAdmitted),
+        Err(NotAdmitted::Denied(denial)) => {
+            return within(TIMEOUT, link.tx.reply(&Err(denial.into()))).await;
+        }
+    }
+    let mut frames = Frames::new(conn.clone(), link.into_halves());
+    loop {
+        let request = frames.next().await?;
+        let Some(companion) = companion.upgrade() else {
+            return Ok(());
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = companion.answer(request) => answer?,
+            // The caller sends nothing while it waits, so it has left.
+            ended = frames.next() => return ended.map(drop),
+        };
+        within(TRANSFER, frames.send(answer.into())).await?;
+    }
+}
+
+/// Both directions of a stream that may move to TCP.
+pub(crate) struct Frames {
+    tx: SendHalf,
+    rx: LinkReceiver<()>,
+    /// Keeps the connection open.
+    _conn: PeerConnection,
+}
+
+impl Frames {
+    fn new(conn: PeerConnection, halves: Halves) -> Self {
+        let Link { tx, rx } = Link::<(), ()>::resume(conn.carry_bulk(halves), wire::MAX_FRAME);
+        Self {
+            tx: tx.into_half(),
+            rx,
+            _conn: conn,
+        }
+    }
+
+    async fn send(&mut self, payload: Bytes) -> Result<(), LinkError> {
+        let header = u32::try_from(payload.len())
+            .unwrap_or(u32::MAX)
+            .to_le_bytes();
+        self.tx
+            .write_chunks(&mut [Bytes::copy_from_slice(&header), payload])
+            .await
+    }
+
+    /// Cancel-safe.
+    async fn next(&mut self) -> Result<Bytes, LinkError> {
+        tokio::select! {
+            biased;
+            frame = self.rx.recv_frame() => frame?.ok_or(LinkError::Truncated),
+            error = self.tx.upkeep() => Err(error),
+        }
+    }
+}

@@ -1,0 +1,256 @@
+//! Makes the handles of a declared topic.
+
+use std::{any::TypeId, fmt, marker::PhantomData, sync::LazyLock, time::Duration};
+
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{
+    consumer::{DurableConsumer, DurableConsumerBuilder},
+    hosting,
+    producer::DurableProducer,
+};
+use crate::{
+    declare::{GroupDecl, Lag, TopicDecl, TypeCache, once},
+    groups::{
+        Durability, Group, GroupBuilder, GroupExplanation, Groups, Member, Options, Refusal, When,
+        setters,
+    },
+    id::PeerId,
+    network::Network,
+    streams::Streams,
+    topics::{
+        client::{access::Access, codec::Codec},
+        machine::GROUP_PREFIX,
+        state::{limits::Limits, log::Log},
+    },
+};
+
+/// The longest name of a durable topic, in bytes. The name of a share is added to it.
+const MAX_NAME: usize = 128;
+
+/// A type with `#[mosaik::stream(retain = …)]`.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not declared as a durable topic",
+    note = "put `#[mosaik::stream(retain = \"…\", join = …)]` on the type"
+)]
+pub trait DurableTopic: Serialize + DeserializeOwned + Send + Sync + 'static {
+    /// The declared `retain` and `remember` in milliseconds, and `retain_bytes`.
+    #[doc(hidden)]
+    const LIMITS: [Option<u64>; 3];
+
+    #[doc(hidden)]
+    fn declaration() -> TopicDecl;
+
+    #[doc(hidden)]
+    fn group_options() -> Options;
+}
+
+/// The options of a durable topic, from its attribute. `Trade::topic_builder(&network)` returns this builder.
+///
+/// Use it for a name, a key or tickets that are known only at run time. The options of groups apply to the topic's group.
+#[must_use = "call `join`, `producer` or `consumer_builder`"]
+pub struct TopicBuilder<T> {
+    groups: Groups,
+    streams: Streams,
+    name: String,
+    options: Options,
+    limits: Limits,
+    datum: PhantomData<fn(T) -> T>,
+}
+
+impl<T: DurableTopic> TopicBuilder<T> {
+    /// Begins with the declared options. If this node stores the topic already, begins with that member's options.
+    pub fn new(network: &Network) -> Self {
+        let (declaration, [retain, remember, bytes], default) =
+            (T::declaration(), T::LIMITS, Limits::DEFAULT);
+        Self {
+            groups: network.groups().clone(),
+            streams: network.streams().clone(),
+            name: declaration.name.into(),
+            options: options_of::<T>(network.groups()),
+            limits: Limits {
+                retain_millis: retain.unwrap_or(default.retain_millis),
+                retain_bytes: bytes.unwrap_or(default.retain_bytes),
+                remember_millis: remember.unwrap_or(default.remember_millis),
+                keeps_unread: declaration.options.lag != Lag::DropOldest,
+            },
+            datum: PhantomData,
+        }
+    }
+
+    /// Replaces the declared name, with at most 128 bytes.
+    pub fn named(mut self, name: impl Into<String>) -> Self {
+        self.name = name.into();
+        self
+    }
+
+    /// The time for which datums are kept. Only a member's value counts, and only if it raises the topic's limit.
+    pub fn retain(mut self, time: Duration) -> Self {
+        self.limits.retain_millis = time.as_millis().try_into().unwrap_or(u64::MAX);
+        self
+    }
+
+    /// The most bytes that each member keeps, from 64 KiB to the default of 1 TiB. Counts as [`retain`](Self::retain) does.
+    pub fn retain_bytes(mut self, bytes: u64) -> Self {
+        self.limits.retain_bytes = bytes;
+        self
+    }
+
+    setters!();
+
+    /// Makes this node store the topic, as the option `join` does. The node takes part until it stops.
+    pub fn join(self) -> TopicMember {
+        let (builder, _) = self.group();
+        TopicMember::start(builder, self.limits)
+    }
+
+    /// Creates a producer. Clone it to share its batches.
+    pub fn producer(self) -> DurableProducer<T> {
+        let (builder, codec) = self.group();
+        DurableProducer::new(connect(builder), codec, self.limits)
+    }
+
+    /// Creates a consumer without a name, which begins with the oldest datum.
+    pub fn consumer(self) -> DurableConsumer<T> {
+        self.consumer_builder().build()
+    }
+
+    /// Returns the builder of consumers and workers.
+    pub fn consumer_builder(self) -> DurableConsumerBuilder<T> {
+        let (builder, codec) = self.group();
+        DurableConsumerBuilder::new(connect(builder), codec, self.streams)
+    }
+
+    fn group(&self) -> (GroupBuilder<Log>, Codec) {
+        let builder = group_builder(&self.groups, &self.name, self.options.clone());
+        match self.limits.check().and_then(|()| codec_of::<T>()) {
+            Ok(codec) => (builder, codec),
+            Err(why) => (builder.refused(Refusal::BadOptions(why)), Codec::default()),
+        }
+    }
+}
+
+impl<T> fmt::Debug for TopicBuilder<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TopicBuilder")
+            .field("name", &self.name)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Describes a topic's group for the option `join`.
+pub fn topic_group<T: DurableTopic>() -> GroupDecl {
+    static NAMES: LazyLock<TypeCache<&'static str>> = LazyLock::new(TypeCache::default);
+    let TopicDecl {
+        name,
+        type_name,
+        type_id,
+        location,
+        schema,
+        ..
+    } = T::declaration();
+    let name = once(&NAMES, type_id, || &*format!("{GROUP_PREFIX}{name}").leak());
+    GroupDecl {
+        name,
+        type_name,
+        type_id,
+        location,
+        schema,
+    }
+}
+
+pub(super) fn codec_of<T: DurableTopic>() -> Result<Codec, String> {
+    static FOUND: LazyLock<TypeCache<Result<Codec, String>>> = LazyLock::new(TypeCache::default);
+    once(&FOUND, TypeId::of::<T>(), || {
+        Codec::of::<T>(&T::declaration())
+    })
+}
+
+pub(super) fn options_of<T: DurableTopic>(groups: &Groups) -> Options {
+    groups
+        .joined_options(topic_group::<T>().name)
+        .unwrap_or_else(T::group_options)
+}
+
+pub(crate) fn group_builder(groups: &Groups, topic: &str, options: Options) -> GroupBuilder<Log> {
+    let why = if !(1..=MAX_NAME).contains(&topic.len()) {
+        Some(format!(
+            "the name of a durable topic has 1 to {MAX_NAME} bytes"
+        ))
+    } else {
+        (options.durable == Durability::Volatile)
+            .then(|| "a durable topic cannot be volatile".into())
+    };
+    let builder = groups
+        .of(format!("{GROUP_PREFIX}{topic}"))
+        .options(options)
+        .durable(Durability::Required);
+    GroupBuilder {
+        refused: why.map(Refusal::BadOptions),
+        ..builder
+    }
+}
+
+/// Uses this node's member if its options are the same, and else a client.
+pub(crate) fn connect(builder: GroupBuilder<Log>) -> Access {
+    let (groups, options) = (builder.groups.clone(), builder.options.clone());
+    let own = groups
+        .joined_caller(&builder.name, &options)
+        .filter(|_| builder.refused.is_none());
+    Access {
+        caller: own.unwrap_or_else(|| builder.connect().caller()),
+        groups,
+        options,
+    }
+}
+
+/// This node's part in storing a topic. Dropping the handle changes nothing.
+#[derive(Clone, Debug)]
+pub struct TopicMember(Group<()>);
+
+impl TopicMember {
+    fn start(builder: GroupBuilder<Log>, limits: Limits) -> Self {
+        let (groups, options) = (builder.groups.clone(), builder.options.clone());
+        let group = builder.join();
+        hosting::start(
+            &group,
+            Access {
+                groups,
+                caller: group.caller(),
+                options,
+            },
+            limits,
+        );
+        Self(group.without_state())
+    }
+
+    /// Builds conditions that wait for a state of the topic's group.
+    pub fn when(&self) -> When {
+        self.0.when()
+    }
+
+    /// Whether the topic's group can apply commands, as far as this node knows.
+    pub fn is_online(&self) -> bool {
+        self.0.is_online()
+    }
+
+    /// The current leader, as far as this node knows.
+    pub fn leader(&self) -> Option<PeerId> {
+        self.0.leader()
+    }
+
+    /// Whether this node is the leader.
+    pub fn is_leader(&self) -> bool {
+        self.0.is_leader()
+    }
+
+    /// The voters and learners.
+    pub fn members(&self) -> Vec<Member> {
+        self.0.members()
+    }
+
+    /// Describes the topic's group and, if it is not online, what it is waiting for.
+    pub fn explain(&self) -> GroupExplanation {
+        self.0.explain()
+    }
+}

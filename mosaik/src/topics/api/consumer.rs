@@ -1,0 +1,287 @@
+//! The handle that reads datums in order.
+
+use std::{
+    collections::BTreeSet,
+    fmt,
+    future::poll_fn,
+    marker::PhantomData,
+    pin::Pin,
+    sync::Mutex,
+    task::{Context, Poll, ready},
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use futures::{FutureExt as _, Stream, future::BoxFuture};
+use serde::de::DeserializeOwned;
+
+use super::{condition::TopicWhen, worker::DurableWorkerBuilder};
+use crate::{
+    outbox::OutboxMark,
+    rt::{self, lock, next_method},
+    streams::{Key, Streams},
+    topics::{
+        client::{
+            access::Access,
+            codec::Codec,
+            cursor::{Cursor, ERROR_PAUSE},
+        },
+        error::{CommitError, ReadError},
+        message::Start,
+        state::position::TopicPosition,
+    },
+};
+
+/// Configures a consumer or a worker of a durable topic.
+///
+/// By default, it begins with the oldest retained datum. If the topic knows its name or its share, the stored place counts, and no
+/// other start.
+#[must_use = "call `build` to get the consumer"]
+pub struct DurableConsumerBuilder<T> {
+    access: Access,
+    codec: Codec,
+    streams: Streams,
+    start: Start,
+    keys: Option<BTreeSet<Key>>,
+    name: Option<String>,
+    datum: PhantomData<fn() -> T>,
+}
+
+impl<T> DurableConsumerBuilder<T> {
+    pub(super) fn new(access: Access, codec: Codec, streams: Streams) -> Self {
+        Self {
+            access,
+            codec,
+            streams,
+            start: Start::Oldest,
+            keys: None,
+            name: None,
+            datum: PhantomData,
+        }
+    }
+
+    /// Lets the topic store the consumer's position, and keep the later datums. An earlier consumer of this name is replaced.
+    ///
+    /// The name has at most 100 bytes and no `#`. It stays until an operator removes it.
+    pub fn name(mut self, name: impl Into<String>) -> Self {
+        self.name = Some(name.into());
+        self
+    }
+
+    /// Begins with the datum after `position`.
+    pub fn resume(mut self, position: TopicPosition) -> Self {
+        self.start = Start::After(position);
+        self
+    }
+
+    /// Begins with the first datum that was stored at `time` or later, by the clock of the topic's group.
+    pub fn since(mut self, time: SystemTime) -> Self {
+        let millis = time
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default()
+            .as_millis();
+        self.start = Start::Since(millis.try_into().unwrap_or(u64::MAX));
+        self
+    }
+
+    /// Begins after the datums that the topic has when the consumer comes [online](TopicWhen::online).
+    pub fn latest(mut self) -> Self {
+        self.start = Start::Latest;
+        self
+    }
+
+    /// Begins with the first message after a [mark](crate::outbox::Outbox::mark) of an outbox in the group named `sender`.
+    ///
+    /// The consumer gets exactly the later messages of that outbox, among the datums of other producers.
+    pub fn after_mark(mut self, sender: impl Into<String>, mark: OutboxMark) -> Self {
+        self.start = Start::Mark(sender.into(), mark);
+        self
+    }
+
+    /// Receives only the datums with these keys, at most 2,048. The member compares the keys by their text.
+    pub fn keys(mut self, keys: impl IntoIterator<Item: fmt::Display>) -> Self {
+        self.keys
+            .get_or_insert_default()
+            .extend(keys.into_iter().map(|key| Key::of(&key.to_string())));
+        self
+    }
+
+    /// Makes a worker, which divides the datums with the other workers of the named share.
+    pub fn share(mut self, name: impl Into<String>) -> DurableWorkerBuilder<T> {
+        if self.keys.is_some() || self.name.is_some() {
+            self.access
+                .refuse("a share cannot be combined with `keys` or `name`");
+        }
+        DurableWorkerBuilder::new(
+            self.access,
+            self.codec,
+            &self.streams,
+            self.start,
+            name.into(),
+        )
+    }
+
+    /// Creates the consumer, which takes its name and reads ahead at once.
+    pub fn build(mut self) -> DurableConsumer<T> {
+        if self.keys.is_some() && !self.codec.layout.has_key {
+            self.access.refuse("`keys` needs a type with a `#[key]`");
+        }
+        DurableConsumer {
+            cursor: Cursor::open(self.access, self.start, self.keys, self.name),
+            codec: self.codec,
+            time: None,
+            unreadable: None,
+            datum: PhantomData,
+        }
+    }
+}
+
+impl<T> fmt::Debug for DurableConsumerBuilder<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DurableConsumerBuilder")
+            .field("topic", &self.access.topic())
+            .finish_non_exhaustive()
+    }
+}
+
+/// Reads the datums of a durable topic in order, each with its position.
+pub struct DurableConsumer<T> {
+    cursor: Cursor,
+    codec: Codec,
+    time: Option<u64>,
+    /// If the next datum is unreadable, the pause before that error is returned again.
+    unreadable: Option<Mutex<BoxFuture<'static, ()>>>,
+    datum: PhantomData<fn() -> T>,
+}
+
+impl<T: DeserializeOwned> DurableConsumer<T> {
+    /// The next datum with its position. Waits while the topic is offline. Cancel-safe.
+    ///
+    /// # Errors
+    /// See [`ReadError`]. No datum is left out, unless you call [`skip_gap`](Self::skip_gap).
+    pub async fn recv(&mut self) -> Result<(T, TopicPosition), ReadError> {
+        poll_fn(|cx| self.poll_recv(cx)).await
+    }
+
+    next_method! {
+        /// Like [`recv`](Self::recv), but returns `None` once the network has shut down.
+    }
+
+    fn poll_recv(&mut self, cx: &mut Context<'_>) -> Poll<Result<(T, TopicPosition), ReadError>> {
+        let budget = ready!(tokio::task::coop::poll_proceed(cx));
+        if let Some(pause) = &self.unreadable {
+            ready!(lock(pause).poll_unpin(cx));
+            self.unreadable = None;
+            self.cursor.access.check_open()?;
+        }
+        let has_datum = ready!(self.cursor.poll_ready(cx));
+        budget.made_progress();
+        has_datum?;
+        self.codec.learn(&std::mem::take(&mut self.cursor.layouts));
+        let (run, payload) = self.cursor.peek().ok_or(ReadError::Closed)?;
+        let (position, time) = (run.first, run.time);
+        Poll::Ready(
+            match payload
+                .ok_or_else(|| "its record is malformed".into())
+                .and_then(|it| self.codec.decode(run.layout, it))
+            {
+                Ok(datum) => {
+                    self.cursor.advance();
+                    self.time = Some(time);
+                    Ok((datum, position))
+                }
+                Err(why) => {
+                    self.unreadable = Some(Mutex::new(rt::sleep(ERROR_PAUSE).boxed()));
+                    Err(ReadError::Unreadable { position, why })
+                }
+            },
+        )
+    }
+}
+
+impl<T> DurableConsumer<T> {
+    /// Stores that all datums through `position` are handled. The next consumer of this name begins after them.
+    ///
+    /// A commit takes one sync, so a fast consumer commits only now and then. The stored position never moves back.
+    ///
+    /// # Errors
+    /// See [`CommitError`].
+    pub fn commit(
+        &self,
+        position: TopicPosition,
+    ) -> impl Future<Output = Result<(), CommitError>> + Send + use<T> {
+        self.cursor.commit(position)
+    }
+
+    /// Gives up the datums that the last error has named as dropped, lost or unreadable. Returns `false` after any other result.
+    pub fn skip_gap(&mut self) -> bool {
+        self.unreadable
+            .take()
+            .map(|_| self.cursor.advance())
+            .is_some()
+            || self.cursor.skip_gap()
+    }
+
+    /// The last datum that the consumer has returned or passed. `None` until `recv` has found the start.
+    pub fn position(&self) -> Option<TopicPosition> {
+        self.cursor.position
+    }
+
+    /// The time at which the topic stored the datum that `recv` has returned last.
+    pub fn stored_at(&self) -> Option<SystemTime> {
+        UNIX_EPOCH.checked_add(Duration::from_millis(self.time?))
+    }
+
+    /// The number of datums after [`position`](Self::position), as of the latest page. A replay has caught up at 0.
+    pub fn lag(&self) -> Option<u64> {
+        Some(self.cursor.end.saturating_sub(self.cursor.position?.offset))
+    }
+
+    /// Builds conditions that wait for a state of the consumer.
+    pub fn when(&self) -> TopicWhen {
+        TopicWhen {
+            group: self.cursor.access.group().when(),
+            has_place: self.cursor.has_place.subscribe(),
+        }
+    }
+
+    /// See [`TopicWhen::online`].
+    pub fn is_online(&self) -> bool {
+        self.when().is_online()
+    }
+
+    /// Describes the topic's group, and what the consumer is waiting for.
+    pub fn explain(&self) -> String {
+        let obstacle = self
+            .cursor
+            .obstacle()
+            .map(|why| format!("  the consumer waits: {why}\n"));
+        format!(
+            "{}{}",
+            self.cursor.access.group().explain(),
+            obstacle.unwrap_or_default()
+        )
+    }
+
+    /// The name of the topic.
+    pub fn topic(&self) -> &str {
+        self.cursor.access.topic()
+    }
+}
+
+impl<T: DeserializeOwned> Stream for DurableConsumer<T> {
+    type Item = Result<(T, TopicPosition), ReadError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.poll_recv(cx)
+            .map(|it| Some(it).filter(|it| !matches!(it, Err(ReadError::Closed))))
+    }
+}
+
+impl<T> fmt::Debug for DurableConsumer<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DurableConsumer")
+            .field("topic", &self.topic())
+            .field("position", &self.position())
+            .finish_non_exhaustive()
+    }
+}

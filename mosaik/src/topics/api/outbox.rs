@@ -1,0 +1,106 @@
+//! Delivers the messages of an `#[outbox(topic)]` as datums.
+
+use std::{any::Any, future::ready, ops::Range, pin::pin, time::Duration};
+
+use futures::FutureExt as _;
+
+use super::builder::{DurableTopic, codec_of, group_builder, options_of};
+use crate::{
+    groups::{GroupError, Unavailable, layer::Caller},
+    outbox::{
+        Delivery, Envelope, Outbox, Queue, Receipt, Receiver,
+        declare::{Access, Declaration},
+    },
+    rt,
+    topics::{
+        client::{codec::Codec, writer::Writer},
+        state::{
+            append::Append,
+            block::{MAX_DATUM, Record},
+        },
+    },
+};
+
+/// The interval at which a delivery is checked for an outage.
+const CHECK: Duration = Duration::from_secs(1);
+
+/// Declares an outbox whose receiver is the topic of its messages.
+pub fn publish_outbox<M: 'static, T: DurableTopic>(
+    all: &mut Declaration<M>,
+    field: Access<M, Outbox<T>>,
+    limit: usize,
+) {
+    let receiver = Receiver {
+        locate: |groups, _, _| {
+            let builder = group_builder(groups, T::declaration().name, options_of::<T>(groups));
+            (
+                builder.name.clone(),
+                Box::new(|| builder.connect().caller()),
+            )
+        },
+        deliver: deliver::<T>,
+    };
+    all.link_to(field, limit, receiver);
+}
+
+fn deliver<T: DurableTopic>(
+    caller: Caller,
+    envelope: &Envelope,
+    queue: &dyn Queue,
+    indices: Range<usize>,
+) -> Delivery {
+    let outbox: &Outbox<T> = (queue as &dyn Any)
+        .downcast_ref()
+        .expect("the field has this type");
+    let encode = |codec: Codec| {
+        let (mut records, mut stamps, mut before) = (Vec::new(), Vec::new(), envelope.after);
+        for at in indices {
+            let (key, payload) = codec.encode(outbox.get(at)).map_err(GroupError::Encoding)?;
+            if payload.len() > MAX_DATUM {
+                return Err(GroupError::TooLarge {
+                    len: payload.len(),
+                    limit: MAX_DATUM,
+                    unit: "bytes",
+                });
+            }
+            Record {
+                key,
+                payload: &payload,
+            }
+            .write(&mut records);
+            stamps.push(
+                std::mem::replace(&mut before, queue.ledger().marks[at].position).stamp as u64,
+            );
+        }
+        Ok((
+            codec,
+            Append {
+                records: records.into(),
+                delivery: Some((envelope.clone(), stamps)),
+                ..Append::default()
+            },
+        ))
+    };
+    match codec_of::<T>()
+        .map_err(GroupError::Encoding)
+        .and_then(encode)
+    {
+        Ok((codec, batch)) => append(Writer::new(caller, codec), batch).boxed(),
+        Err(error) => ready(Err(error)).boxed(),
+    }
+}
+
+/// The link shows each error as its cause, and asks for the topic's position before it tries again.
+async fn append(writer: Writer, batch: Append) -> Result<Receipt, GroupError> {
+    let mut appended = pin!(writer.append(batch));
+    loop {
+        let why = match rt::timeout(CHECK, &mut appended).await {
+            Ok(Ok(appended)) => return Ok(appended.receipt),
+            Ok(Err(error)) => Some(error.to_string()),
+            Err(_) => writer.outage(),
+        };
+        if let Some(why) = why {
+            return Err(GroupError::Unavailable(Unavailable::NoProgress(why)));
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! A node's two ways to a topic: commands through its group, and requests to single members.
+
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+
+use crate::{
+    compact::Order as _,
+    groups::{
+        GroupClient, GroupError, Groups, Options, Refusal, append_arguments, decode_all,
+        layer::{Caller, Line, LineError},
+        number,
+    },
+    id::PeerId,
+    rt::{self, Backoff},
+    topics::{
+        error::ReadError,
+        machine::GROUP_PREFIX,
+        message::{Failure, Request},
+        state::log::Command,
+    },
+    wire,
+};
+
+/// The delay between two attempts.
+pub(crate) const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
+
+#[derive(Clone)]
+pub(crate) struct Access {
+    pub(crate) groups: Groups,
+    /// This node's member, or a client.
+    pub(crate) caller: Caller,
+    pub(crate) options: Options,
+}
+
+impl Access {
+    pub(crate) fn topic(&self) -> &str {
+        let group = self.caller.shared.name();
+        group.strip_prefix(GROUP_PREFIX).unwrap_or(group)
+    }
+
+    pub(crate) fn group(&self) -> GroupClient<()> {
+        GroupClient::new(self.caller.clone())
+    }
+
+    /// Makes each use of an open handle fail.
+    pub(crate) fn refuse(&mut self, why: &str) {
+        if self.check_open().is_ok() {
+            self.caller = self.groups.refused_client(
+                self.caller.shared.name(),
+                self.caller.timeout,
+                Refusal::BadOptions(why.into()),
+            );
+        }
+    }
+
+    /// Fails if the handle is refused or closed.
+    pub(crate) fn check_open(&self) -> Result<(), ReadError> {
+        let routes = self.caller.shared.routes();
+        routes
+            .borrow()
+            .as_ref()
+            .map(drop)
+            .map_err(|it| ReadError::of_group(it.error()))
+    }
+
+    /// The nodes that may have files of the topic: this node, then the members in random order, then the rest.
+    pub(crate) fn hosts(&self) -> Vec<PeerId> {
+        let (shared, members) = (&self.caller.shared, self.group().members());
+        let catalog = self.groups.peer_table().catalog();
+        let others = catalog
+            .iter()
+            .filter(|it| it.group(shared.id()).is_some())
+            .map(|it| it.peer());
+        let ranked = others.map(|peer| {
+            (
+                members.iter().all(|it| it.peer != peer),
+                rt::random_u64(),
+                peer,
+            )
+        });
+        let mut ranked: Vec<_> = ranked.collect();
+        ranked.order();
+        let own = self
+            .groups
+            .joined_options(shared.name())
+            .map(|_| shared.peer());
+        own.into_iter()
+            .chain(ranked.into_iter().map(|it| it.2))
+            .collect()
+    }
+
+    pub(crate) async fn dial(&self, peer: PeerId) -> Result<Host, Failure> {
+        let line = self
+            .groups
+            .line(self.caller.shared.id(), peer, &self.options);
+        Ok(Host(Box::pin(line).await?))
+    }
+}
+
+/// A connection to one member. Drop it after a request was cancelled.
+pub(crate) struct Host(Line);
+
+impl Host {
+    pub(crate) async fn ask<T: DeserializeOwned>(
+        &mut self,
+        request: &Request,
+    ) -> Result<T, Failure> {
+        let answer = self
+            .0
+            .ask(wire::encode(request).map_err(Failure::unavailable)?.into())
+            .await?;
+        wire::decode(&answer).map_err(Failure::unavailable)?
+    }
+}
+
+impl From<LineError> for Failure {
+    fn from(error: LineError) -> Self {
+        match error {
+            LineError::Refused(why) => ReadError::Refused(why.to_string()).into(),
+            LineError::Unanswered(why) => Self::unavailable(why),
+        }
+    }
+}
+
+/// Applies a command within the caller's timeout.
+pub(crate) async fn call<C: Command>(
+    caller: &Caller,
+    command: &C,
+) -> Result<C::Output, GroupError> {
+    let number = const { number(C::NAME) };
+    let bytes = append_arguments(
+        caller.rules(),
+        number.to_le_bytes().to_vec(),
+        number,
+        command,
+    )?;
+    Box::pin(caller.clone().run(1, bytes.into(), decode_all)).await
+}
+
+/// Applies a command, however long the group is unavailable.
+pub(crate) async fn insist<C: Command>(
+    caller: &Caller,
+    command: &C,
+) -> Result<C::Output, GroupError> {
+    let mut retry = RETRY;
+    loop {
+        let result = match call(caller, command).await {
+            Err(GroupError::Timeout(pending)) => pending.outcome().await,
+            result => result,
+        };
+        match result {
+            Err(error) if error.is_transient() => rt::sleep(retry.delay()).await,
+            result => return result,
+        }
+    }
+}

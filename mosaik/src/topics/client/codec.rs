@@ -1,0 +1,120 @@
+//! Encodes the datums of one type, and decodes those of any stored layout into that type.
+
+use std::sync::Arc;
+
+use serde::{Serialize, de::DeserializeOwned};
+
+use crate::{
+    compact::VecMap,
+    declare::{DatumEncoder, TopicDecl},
+    rt,
+    schema::{FullSchema, Plan, Schema, Transcoder},
+    streams::Key,
+    topics::state::block::Layout,
+    wire,
+};
+
+type Resolve = fn(&Schema, &Schema) -> Result<Plan, String>;
+
+/// The default belongs to a refused handle.
+#[derive(Clone, Default)]
+pub(crate) struct Codec {
+    pub(crate) layout: Layout,
+    encoder: Arc<DatumEncoder>,
+    /// `None` for a handle without a type.
+    own: Option<(Arc<FullSchema>, Resolve)>,
+    /// The way to read each known layout. A layout without a plan equals the own type.
+    plans: VecMap<u64, Result<Option<Arc<Plan>>, String>>,
+}
+
+impl Codec {
+    pub(crate) fn of<T: Serialize + DeserializeOwned + 'static>(
+        declaration: &TopicDecl,
+    ) -> Result<Self, String> {
+        let refused = |error| {
+            format!(
+                "`{}` at {}: {error}",
+                declaration.type_name, declaration.location
+            )
+        };
+        let schema = declaration
+            .schema
+            .resolve("a durable topic")
+            .map_err(refused)?;
+        let (encoder, key) = (
+            DatumEncoder::of::<T>(schema.is_stated()).map_err(refused)?,
+            &declaration.options.key,
+        );
+        Ok(Self {
+            layout: Layout::new(&schema, key.is_some())?,
+            own: Some((
+                Arc::new(FullSchema::of::<T>(&schema, encoder.rules())),
+                Schema::resolve::<T>,
+            )),
+            encoder: encoder.with_key(key.clone()),
+            plans: VecMap::new(),
+        })
+    }
+
+    pub(crate) fn encode<T: Serialize + 'static>(
+        &self,
+        datum: &T,
+    ) -> Result<(Option<Key>, Vec<u8>), String> {
+        let mut payload = Vec::new();
+        let key = self
+            .encoder
+            .write(datum, &mut payload)
+            .and_then(|()| self.encoder.key(datum, Key::EMPTY));
+        Ok((key.map_err(|error| error.to_string())?, payload))
+    }
+
+    /// Checks that the own type reads every datum of a layout.
+    pub(super) fn check_reads(&self, written: &Layout) -> Result<(), String> {
+        match (self.plan(written)?, &self.own) {
+            (Some(_), Some((own, _))) => {
+                Transcoder::check_reader(&Arc::new(written.decode()?), own)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn learn(&mut self, layouts: &[Layout]) {
+        for layout in layouts {
+            if !self.knows(layout.id()) {
+                self.plans.insert(layout.id(), self.plan(layout));
+            }
+        }
+    }
+
+    pub(crate) fn knows(&self, layout: u64) -> bool {
+        self.plans.contains_key(&layout)
+    }
+
+    pub(crate) fn decode<T: DeserializeOwned>(
+        &self,
+        layout: u64,
+        payload: &[u8],
+    ) -> Result<T, String> {
+        let plan = self
+            .plans
+            .get(&layout)
+            .ok_or("its schema is not known")?
+            .as_ref()?;
+        let decoded = rt::caught(|| match plan {
+            Some(plan) => plan.decode(payload),
+            None => wire::decode(payload).map_err(|error| error.to_string()),
+        });
+        decoded.map_err(|_| "the type's `Deserialize` has panicked")?
+    }
+
+    fn plan(&self, written: &Layout) -> Result<Option<Arc<Plan>>, String> {
+        if written.schema == self.layout.schema {
+            return Ok(None);
+        }
+        let (own, resolve) = self.own.as_ref().ok_or("this handle has no type")?;
+        Ok(Some(Arc::new(resolve(
+            &own.schema,
+            &written.decode()?.schema,
+        )?)))
+    }
+}

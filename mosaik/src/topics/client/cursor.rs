@@ -1,0 +1,279 @@
+//! The place of a consumer: the page in its hand, the page in flight, and its name.
+
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use bytes::Buf as _;
+use futures::{FutureExt as _, future::BoxFuture};
+use tokio::sync::{oneshot, watch};
+use tracing::debug;
+
+use super::{
+    access::{Access, call},
+    reader::Reader,
+};
+use crate::{
+    rt::{self, Instant, lock},
+    streams::Key,
+    topics::{
+        error::{CommitError, ReadError},
+        message::{Page, Run, Start},
+        state::{
+            block::{Layout, Record},
+            consumer::{Commit, Role},
+            position::TopicPosition,
+        },
+    },
+};
+
+/// The most keys that a consumer selects.
+const MAX_KEYS: usize = 2048;
+/// The pause before an error is returned again, so that a loop that ignores errors does not spin.
+pub(crate) const ERROR_PAUSE: Duration = Duration::from_millis(500);
+/// The least time between two commits that only pass the datums of other keys.
+const PASSING_PAUSE: Duration = Duration::from_millis(100);
+
+type Fetched = (Box<Reader>, Result<Page, ReadError>);
+
+pub(crate) struct Cursor {
+    pub(crate) access: Access,
+    pub(crate) has_place: watch::Sender<bool>,
+    /// The last datum that was returned or passed. `None` until the start is known.
+    pub(crate) position: Option<TopicPosition>,
+    /// The last offset of the topic, when the latest page was read.
+    pub(crate) end: u64,
+    /// The layouts that the owner has not taken yet.
+    pub(crate) layouts: Vec<Layout>,
+    /// The name, and the number of this handle as its holder.
+    holder: Option<(String, u64)>,
+    obstacle: Arc<Mutex<Option<String>>>,
+    runs: VecDeque<Run>,
+    through: Option<TopicPosition>,
+    /// The last offset that the application must commit itself, and the last offset that is stored.
+    taken: u64,
+    committed: Arc<AtomicU64>,
+    passed_at: Instant,
+    fetching: Option<oneshot::Receiver<Fetched>>,
+    /// The reader after an error, with the end of the gap that it has met.
+    stopped: Mutex<Option<(Box<Reader>, Option<TopicPosition>)>>,
+}
+
+impl Cursor {
+    pub(crate) fn open(
+        access: Access,
+        start: Start,
+        keys: Option<BTreeSet<Key>>,
+        name: Option<String>,
+    ) -> Self {
+        let mut reader = Box::new(Reader::new(access.clone(), start));
+        reader.read.keys = keys;
+        let mut cursor = Self {
+            access,
+            has_place: watch::Sender::new(false),
+            position: None,
+            end: 0,
+            layouts: Vec::new(),
+            holder: name.map(|name| (name, rt::random_u64())),
+            obstacle: reader.obstacle.clone(),
+            runs: VecDeque::new(),
+            through: None,
+            taken: 0,
+            committed: Arc::default(),
+            passed_at: rt::now(),
+            fetching: None,
+            stopped: Mutex::default(),
+        };
+        cursor.fetch(reader, false);
+        cursor
+    }
+
+    /// Waits until `peek` has a datum.
+    pub(crate) fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ReadError>> {
+        while self.runs.is_empty() {
+            ready!(self.poll_page(cx))?;
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Takes the next page, which may be empty. Call this only if `peek` has no datum.
+    pub(crate) fn poll_page(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ReadError>> {
+        let stopped = lock(&self.stopped).take();
+        if let Some((reader, _)) = stopped {
+            self.fetch(reader, true);
+        }
+        let fetched = ready!(
+            self.fetching
+                .as_mut()
+                .ok_or(ReadError::Closed)?
+                .poll_unpin(cx)
+        );
+        self.fetching = None;
+        let (reader, page) = match fetched.map_err(|_| ReadError::Closed)? {
+            (reader, Ok(page)) => (reader, page),
+            (reader, Err(error)) => {
+                *lock(&self.stopped) = Some((reader, error.gap_end()));
+                return Poll::Ready(Err(error));
+            }
+        };
+        self.fetch(reader, false);
+        if self.position.is_none() {
+            self.committed.store(page.after.offset, Relaxed);
+        }
+        self.position = Some(if page.runs.is_empty() {
+            page.through
+        } else {
+            page.after
+        });
+        (self.runs, self.through, self.end) = (page.runs.into(), Some(page.through), page.end);
+        self.layouts.extend(page.layouts);
+        if self.runs.is_empty() {
+            self.commit_passed(page.through);
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// The run that begins with the next datum, and that datum's payload, unless its record is malformed.
+    pub(crate) fn peek(&self) -> Option<(&Run, Option<&[u8]>)> {
+        let run = self.runs.front()?;
+        Some((
+            run,
+            Record::all(&run.records)
+                .next()
+                .map(|(record, _)| record.payload),
+        ))
+    }
+
+    /// Moves past the next datum.
+    pub(crate) fn advance(&mut self) {
+        let Some(run) = self.runs.front_mut() else {
+            return;
+        };
+        (self.position, self.taken) = (Some(run.first), run.first.offset);
+        let len = Record::all(&run.records)
+            .next()
+            .map_or(run.records.len(), |(_, bytes)| bytes.len());
+        run.records.advance(len);
+        run.first.offset += 1;
+        if self.runs.pop_front_if(|it| it.records.is_empty()).is_some() && self.runs.is_empty() {
+            self.position = self.through;
+        }
+    }
+
+    /// Continues after the gap of the last error. Returns `false` if that error was of another kind.
+    pub(crate) fn skip_gap(&mut self) -> bool {
+        let Some((mut reader, Some(through))) = lock(&self.stopped).take_if(|it| it.1.is_some())
+        else {
+            return false;
+        };
+        (reader.read.start, reader.read.waits, self.position) =
+            (Start::After(through), false, Some(through));
+        self.fetch(reader, false);
+        true
+    }
+
+    pub(crate) fn commit(
+        &self,
+        position: TopicPosition,
+    ) -> BoxFuture<'static, Result<(), CommitError>> {
+        let is_reached = |it: TopicPosition| {
+            position == it || (position.offset < it.offset && position.instance == it.instance)
+        };
+        let is_received = self.position.is_some_and(is_reached);
+        let (holder, caller, committed) = (
+            self.holder.clone(),
+            self.access.caller.clone(),
+            self.committed.clone(),
+        );
+        Box::pin(async move {
+            let (name, holder) = holder.ok_or(CommitError::Unnamed)?;
+            is_received.then_some(()).ok_or(CommitError::NotReceived)?;
+            match call(
+                &caller,
+                &Commit {
+                    name,
+                    holder,
+                    position,
+                },
+            )
+            .await
+            {
+                Ok(true) => Ok(_ = committed.fetch_max(position.offset, Relaxed)),
+                Ok(false) => Err(CommitError::Replaced),
+                Err(error) => Err(CommitError::Unavailable(error.to_string())),
+            }
+        })
+    }
+
+    /// Why the last attempt to read has failed.
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        lock(&self.obstacle).clone()
+    }
+
+    /// Commits the datums of other keys once the application has committed its own. Otherwise silent keys would fill the topic.
+    fn commit_passed(&mut self, through: TopicPosition) {
+        let is_due = (self.taken..through.offset).contains(&self.committed.load(Relaxed));
+        if self.holder.is_some() && is_due && self.passed_at.elapsed() >= PASSING_PAUSE {
+            self.passed_at = rt::now();
+            let commit = self.commit(through);
+            self.access.caller.shared.tasks().spawn(async {
+                if let Err(error) = commit.await {
+                    debug!(%error, "the commit of passed datums is left to the next page");
+                }
+            });
+        }
+    }
+
+    /// Reads the next page in a task, while the application handles the current page.
+    fn fetch(&mut self, mut reader: Box<Reader>, has_failed: bool) {
+        let (mut done, fetching) = oneshot::channel();
+        self.fetching = Some(fetching);
+        let (holder, has_place) = (self.holder.clone(), self.has_place.clone());
+        self.access.caller.shared.tasks().spawn(async move {
+            if has_failed {
+                rt::sleep(ERROR_PAUSE).await;
+            }
+            let page = tokio::select! {
+                biased;
+                () = done.closed() => return,
+                page = next_page(&mut reader, holder) => page,
+            };
+            // A gap or a missing file does not take a consumer's place, and `recv` reports it.
+            let is_placed = !matches!(
+                page,
+                Err(ReadError::Refused(_)
+                    | ReadError::Replaced
+                    | ReadError::OtherHistory
+                    | ReadError::Closed)
+            );
+            has_place.send_if_modified(|it| std::mem::replace(it, is_placed) != is_placed);
+            // The consumer may have been dropped.
+            drop(done.send((reader, page)));
+        });
+    }
+}
+
+async fn next_page(reader: &mut Reader, holder: Option<(String, u64)>) -> Result<Page, ReadError> {
+    if reader
+        .read
+        .keys
+        .as_ref()
+        .is_some_and(|it| it.len() > MAX_KEYS)
+    {
+        return Err(ReadError::Refused(format!(
+            "a consumer can select at most {MAX_KEYS} keys"
+        )));
+    }
+    if let Some((name, holder)) = holder.filter(|_| reader.read.holder.is_none()) {
+        let claimed = Box::pin(reader.claim(&name, Role::Consumer { holder })).await?;
+        (reader.read.start, reader.read.holder) =
+            (Start::After(claimed.position), Some((name, holder)));
+    }
+    reader.next().await
+}

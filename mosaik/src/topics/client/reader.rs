@@ -1,0 +1,157 @@
+//! Reads pages from any member that has them, and takes names.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use tracing::warn;
+
+use super::access::{Access, Host, RETRY, insist};
+use crate::{
+    groups::GroupError,
+    rt::{self, lock},
+    topics::{
+        error::ReadError,
+        message::{Failure, Page, Read, Request, Start},
+        state::{
+            block::Layout,
+            consumer::{Claim, Claimed, IfNew, Role},
+        },
+    },
+};
+
+/// A missing segment or a refusal becomes an error after this time, because a member that serves the reader may be restarting.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+pub(crate) struct Reader {
+    pub(crate) access: Access,
+    /// The next request.
+    pub(crate) read: Read,
+    /// Why the last attempt has failed.
+    pub(crate) obstacle: Arc<Mutex<Option<String>>>,
+    host: Option<Host>,
+}
+
+impl Reader {
+    pub(crate) fn new(access: Access, start: Start) -> Self {
+        Self {
+            access,
+            read: Read {
+                start,
+                ..Read::default()
+            },
+            obstacle: Arc::default(),
+            host: None,
+        }
+    }
+
+    /// Returns the next page, which may be empty. Waits while the topic is offline. The first page comes without a wait for datums.
+    pub(crate) async fn next(&mut self) -> Result<Page, ReadError> {
+        let page = self.fetch().await?;
+        (self.read.start, self.read.waits) = (Start::After(page.through), true);
+        self.read
+            .layouts
+            .extend(page.layouts.iter().map(Layout::id));
+        Ok(page)
+    }
+
+    /// Takes a name. A new name begins at the reader's start.
+    pub(crate) async fn claim(&mut self, name: &str, role: Role) -> Result<Claimed, ReadError> {
+        let mut if_new = if self.read.start == Start::Oldest {
+            IfNew::Oldest
+        } else {
+            IfNew::Decline
+        };
+        loop {
+            match self.claim_with(name, role, if_new).await? {
+                Some(claimed) => return Ok(claimed),
+                None => if_new = IfNew::After(self.fetch().await?.after),
+            }
+        }
+    }
+
+    pub(crate) async fn claim_with(
+        &mut self,
+        name: &str,
+        role: Role,
+        if_new: IfNew,
+    ) -> Result<Option<Claimed>, ReadError> {
+        let claim = Claim {
+            name: name.into(),
+            role,
+            if_new,
+        };
+        loop {
+            match insist(&self.access.caller, &claim).await {
+                Err(GroupError::SessionExpired) => {}
+                result => {
+                    return result
+                        .map_err(ReadError::of_group)?
+                        .map_err(ReadError::Refused);
+                }
+            }
+        }
+    }
+
+    async fn fetch(&mut self) -> Result<Page, ReadError> {
+        let (mut retry, began, mut has_warned) = (RETRY, rt::now(), false);
+        let mut declined_at = None;
+        loop {
+            self.access.check_open()?;
+            let result = Box::pin(self.ask_any()).await;
+            *lock(&self.obstacle) = result.as_ref().err().map(Failure::to_string);
+            match result {
+                Ok(page) => return Ok(page),
+                Err(Failure::Read(error)) => {
+                    if !is_of_one_member(&error)
+                        || declined_at.get_or_insert_with(rt::now).elapsed() >= PATIENCE
+                    {
+                        return Err(error);
+                    }
+                }
+                Err(Failure::Unavailable(why)) => {
+                    if began.elapsed() >= PATIENCE && !std::mem::replace(&mut has_warned, true) {
+                        warn!(topic = self.access.topic(), why, "a consumer waits");
+                    }
+                }
+            }
+            rt::sleep(retry.delay()).await;
+        }
+    }
+
+    /// Asks the last member again, and then each member once.
+    async fn ask_any(&mut self) -> Result<Page, Failure> {
+        let request = Request::Read(self.read.clone());
+        let (mut failure, mut peers) = (
+            Failure::unavailable("no node is known to store the topic"),
+            None,
+        );
+        loop {
+            let host = match self.host.take() {
+                Some(host) => Ok(host),
+                None => match peers
+                    .get_or_insert_with(|| self.access.hosts().into_iter())
+                    .next()
+                {
+                    Some(peer) => self.access.dial(peer).await,
+                    None => return Err(failure),
+                },
+            };
+            let answer = match host {
+                Ok(mut host) => host.ask(&request).await.inspect(|_| self.host = Some(host)),
+                Err(failure) => Err(failure),
+            };
+            match answer {
+                Err(Failure::Read(error)) if is_of_one_member(&error) => failure = error.into(),
+                Err(Failure::Unavailable(_)) if matches!(failure, Failure::Read(_)) => {}
+                Err(unavailable @ Failure::Unavailable(_)) => failure = unavailable,
+                answer => return answer,
+            }
+        }
+    }
+}
+
+fn is_of_one_member(error: &ReadError) -> bool {
+    matches!(error, ReadError::Missing { .. } | ReadError::Refused(_))
+}

@@ -1,0 +1,108 @@
+//! Appends one batch: registers its layout, and waits while the tail is full.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use super::{
+    access::{RETRY, call},
+    codec::Codec,
+};
+use crate::{
+    groups::{GroupError, layer::Caller},
+    rt,
+    topics::{
+        error::AppendError,
+        state::{
+            append::{Append, Appended, Declined},
+            block::Layout,
+        },
+    },
+};
+
+pub(crate) struct Writer {
+    pub(crate) caller: Caller,
+    pub(crate) codec: Codec,
+    layout: u64,
+    /// Whether a command has been in flight for longer than its timeout.
+    is_overdue: AtomicBool,
+}
+
+impl Writer {
+    pub(crate) fn new(caller: Caller, codec: Codec) -> Self {
+        Self {
+            caller,
+            layout: codec.layout.id(),
+            codec,
+            is_overdue: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns only once the batch is no longer in flight, so that no later batch can overtake it.
+    pub(crate) async fn append(&self, mut batch: Append) -> Result<Appended, AppendError> {
+        let (mut retry, mut declined_at, mut is_probing) = (RETRY, None, false);
+        let probe = Append::default();
+        batch.layout = self.layout;
+        loop {
+            // A declined batch has passed through the log, so an empty batch finds out when to repeat it.
+            match self
+                .submit(if is_probing { &probe } else { &batch })
+                .await?
+            {
+                Ok(_) if is_probing => is_probing = false,
+                Ok(appended) => return Ok(appended),
+                Err(Declined::Full(why)) => return Err(AppendError::Full(why)),
+                Err(Declined::Invalid(why)) => return Err(AppendError::Refused(why)),
+                Err(Declined::Unregistered(known)) => {
+                    batch.registration = Some((self.codec.layout.clone(), self.readable(&known)?))
+                }
+                Err(Declined::Later(why)) => {
+                    if declined_at.get_or_insert_with(rt::now).elapsed() >= self.caller.timeout {
+                        return Err(AppendError::Unavailable(why));
+                    }
+                    is_probing = true;
+                    rt::sleep(retry.delay()).await;
+                }
+            }
+        }
+    }
+
+    /// Why no answer to an overdue command is in sight. On a slow link the group stays online, and the answer will come.
+    pub(crate) fn outage(&self) -> Option<String> {
+        let is_offline = !self.caller.shared.status().borrow().online;
+        let obstacle = || {
+            self.caller
+                .shared
+                .obstacle()
+                .map_or("the topic is offline".into(), |it| it.to_string())
+        };
+        (is_offline && self.is_overdue.load(Relaxed)).then(obstacle)
+    }
+
+    async fn submit(&self, batch: &Append) -> Result<Result<Appended, Declined>, AppendError> {
+        match call(&self.caller, batch).await {
+            Err(GroupError::Timeout(pending)) => {
+                self.is_overdue.store(true, Relaxed);
+                let outcome = pending.outcome().await;
+                self.is_overdue.store(false, Relaxed);
+                outcome.map_err(|error| AppendError::InDoubt(error.to_string()))
+            }
+            result => result.map_err(AppendError::of_group),
+        }
+    }
+
+    /// The ids of the layouts that the own type reads. Fails unless those include all retained layouts.
+    fn readable(&self, known: &[(Layout, bool)]) -> Result<Vec<u64>, AppendError> {
+        let mut readable = Vec::new();
+        for (layout, is_retained) in known {
+            match self.codec.check_reads(layout) {
+                Ok(()) => readable.push(layout.id()),
+                Err(why) if *is_retained => {
+                    return Err(AppendError::Refused(format!(
+                        "its type cannot read the datums that the topic retains: {why}"
+                    )));
+                }
+                Err(_) => {}
+            }
+        }
+        Ok(readable)
+    }
+}

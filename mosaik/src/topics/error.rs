@@ -1,0 +1,130 @@
+//! The errors of producers, consumers and workers.
+
+use serde::{Deserialize, Serialize};
+
+use super::state::position::TopicPosition;
+use crate::groups::GroupError;
+
+/// Why a datum is not acknowledged. Only after `InDoubt` and `Closed` may the topic have the datum.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum AppendError {
+    /// The topic has no room. The text names the consumer, the share or the disk.
+    #[error("the topic is full: {0}")]
+    Full(String),
+    /// The topic has taken no datums for its `command_timeout`. Try again.
+    #[error("the datum was not stored: {0}")]
+    Unavailable(String),
+    /// The answer is missing. Repeat the datum only with `send_once`.
+    #[error("the datum may have been stored: {0}")]
+    InDoubt(String),
+    /// The producer's options or its type do not fit the topic.
+    #[error("the producer was refused: {0}")]
+    Refused(String),
+    /// The datum cannot be encoded, or is larger than [`MAX_DATUM`](super::MAX_DATUM).
+    #[error("the datum cannot be sent: {0}")]
+    Encode(String),
+    /// The network has shut down.
+    #[error("the producer is closed: its network is shut down")]
+    Closed,
+}
+
+impl AppendError {
+    pub(super) fn of_group(error: GroupError) -> Self {
+        match error {
+            GroupError::Closed => Self::Closed,
+            GroupError::Refused(why) => Self::Refused(why.to_string()),
+            _ if error.is_transient() => Self::Unavailable(error.to_string()),
+            GroupError::Unavailable(_) | GroupError::Unsupported(_) => {
+                Self::Refused(error.to_string())
+            }
+            _ => Self::InDoubt(error.to_string()),
+        }
+    }
+}
+
+/// Why a consumer cannot return its next datum. The consumer stays in its place, so the next `recv` tries again.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum ReadError {
+    /// Retention has dropped the next datum.
+    #[error("retention has dropped the datums through offset {}; `skip_gap` continues after them", through.offset())]
+    Dropped {
+        /// The last datum that is gone.
+        through: TopicPosition,
+    },
+    /// No disk has the next datum, and an operator has accepted that loss.
+    #[error("the datums through offset {} are lost with their segment; `skip_gap` continues after them", through.offset())]
+    Lost {
+        /// The last datum that is gone.
+        through: TopicPosition,
+    },
+    /// No member that answers has a sound file with the next datum.
+    #[error(
+        "no member that answers has the segment with offsets {first} to {last}; see `mosaik topic show`"
+    )]
+    Missing {
+        /// The offset of the segment's first datum.
+        first: u64,
+        /// The offset of its last datum.
+        last: u64,
+    },
+    /// The position or the mark belongs to another topic, or to datums that a restore has undone.
+    #[error(
+        "the position belongs to another history of the topic, such as the one before a restore; choose a new start"
+    )]
+    OtherHistory,
+    /// The consumer's type cannot read the next datum.
+    #[error("the datum at offset {} cannot be read: {why}; update this program, or call `skip_gap`", position.offset())]
+    Unreadable {
+        /// The position of that datum.
+        position: TopicPosition,
+        /// The difference between the types.
+        why: String,
+    },
+    /// A later consumer holds the name, an operator has changed or removed the name, or the topic was restored.
+    #[error("this handle has lost its name to a later consumer, an operator or a restore")]
+    Replaced,
+    /// The options or the type do not fit the topic.
+    #[error("the consumer was refused: {0}")]
+    Refused(String),
+    /// The network has shut down, or the worker is drained.
+    #[error("the consumer is closed")]
+    Closed,
+}
+
+impl ReadError {
+    pub(super) fn of_group(error: GroupError) -> Self {
+        match error {
+            GroupError::Closed => Self::Closed,
+            GroupError::Refused(why) => Self::Refused(why.to_string()),
+            _ => Self::Refused(error.to_string()),
+        }
+    }
+
+    /// The last of the datums that will never come.
+    pub(super) fn gap_end(&self) -> Option<TopicPosition> {
+        match self {
+            Self::Dropped { through } | Self::Lost { through } => Some(*through),
+            _ => None,
+        }
+    }
+}
+
+/// Why a position is not known to be stored.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum CommitError {
+    /// Only a consumer with a name can commit.
+    #[error("the consumer has no name: give it one with `name`")]
+    Unnamed,
+    /// The position lies ahead of the consumer, or belongs to another topic.
+    #[error("this consumer has not received that position")]
+    NotReceived,
+    /// See [`ReadError::Replaced`].
+    #[error("{}", ReadError::Replaced)]
+    Replaced,
+    /// The topic has not answered. It is safe to commit again.
+    #[error("the position may not be stored: {0}")]
+    Unavailable(String),
+}

@@ -1,0 +1,403 @@
+//! Feeds the open jobs of each share to a volatile share, and commits the results.
+//!
+//! The volatile share brings keys, retries and leases. It also finds a job that kills its workers, unless that job kills the leader
+//! too. So after `SUSPICIOUS` leaders without progress, a leader with a worker of its own delivers singly, and commits each try first.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use anyhow::bail;
+use futures::{
+    StreamExt as _,
+    stream::{BoxStream, FuturesUnordered},
+};
+use tokio::sync::watch;
+use tracing::warn;
+
+use super::jobs;
+use crate::{
+    compact::Order as _,
+    declare::TopicOptions,
+    discovery::Entry,
+    groups::Lead,
+    rt::{self, lock},
+    streams::{AbandonReason, Feed, JobResult},
+    topics::{
+        client::access::insist,
+        machine::feed_name,
+        member::keeper::Keeper,
+        state::{
+            block::MAX_DATUM,
+            log::Log,
+            share::{Letter, Share, StoredJob},
+            upkeep::{Results, Upkeep},
+        },
+    },
+    wire,
+};
+
+const SUSPICIOUS: u32 = 2;
+/// The time for which a suspicious leader delivers singly. Jobs that ran before the fatal job, but were not committed, fit into it.
+const SINGLY: Duration = Duration::from_secs(10);
+/// The pause between two commits of one share.
+const COMMIT_PAUSE: Duration = Duration::from_millis(5);
+/// The time for the last commit at a shutdown.
+const FAREWELL: Duration = Duration::from_secs(1);
+/// The most jobs that are chosen in one look at the state.
+const CHUNK: usize = 256;
+/// The most bytes that a dead letter takes beside its job.
+const LETTER_COST: usize = 512;
+
+pub(crate) async fn run(keeper: &Keeper, lead: &Lead<Log>) -> anyhow::Result<()> {
+    let (mut fed, mut feeders) = (Vec::<String>::new(), FuturesUnordered::new());
+    loop {
+        let unfed = |log: &Log| {
+            log.shares
+                .iter()
+                .find(|(name, _)| !fed.contains(name))
+                .map(|(name, it)| (name.clone(), it.id))
+        };
+        tokio::select! {
+            biased;
+            Some(ended) = feeders.next() => {
+                let name: String = ended?;
+                fed.retain(|it| *it != name);
+            }
+            (name, id) = keeper.until(unfed), if !Lead::control(lead).is_stopping() => {
+                fed.push(name.clone());
+                feeders.push(Feeder::new(keeper, lead, name, id)?.run());
+            }
+            else => return Ok(()),
+        }
+    }
+}
+
+struct Feeder<'a> {
+    keeper: &'a Keeper,
+    lead: &'a Lead<Log>,
+    name: String,
+    id: u64,
+    feed: Feed,
+    /// The offsets of the jobs in the feed, by their sequence number there.
+    open: Mutex<BTreeMap<u64, u64>>,
+    /// The queued dead letters that were fed, until their end is committed.
+    letters: Mutex<BTreeSet<u64>>,
+    /// The offset of a job, until a result of that job is committed.
+    watched: watch::Sender<Option<u64>>,
+}
+
+impl<'a> Feeder<'a> {
+    fn new(keeper: &'a Keeper, lead: &'a Lead<Log>, name: String, id: u64) -> anyhow::Result<Self> {
+        let mut options = TopicOptions {
+            tickets: keeper.access.options.tickets.clone(),
+            online_when: 0,
+            ..TopicOptions::DEFAULT
+        };
+        let (group, share) = (keeper.group.clone(), name.clone());
+        let is_worker = move |peer: &Entry| {
+            group.look(|log| {
+                log.shares
+                    .get(&share)
+                    .is_some_and(|it| it.workers.contains(&peer.peer()))
+            })
+        };
+        options.producer_requires.add(Arc::new(is_worker));
+        let topic = feed_name(keeper.group.name(), &name);
+        let feed = lead
+            .network()
+            .streams()
+            .feed::<StoredJob>(&topic, &name, options, lead.token())
+            .map_err(anyhow::Error::msg)?;
+        Ok(Self {
+            keeper,
+            lead,
+            name,
+            id,
+            feed,
+            open: Mutex::default(),
+            letters: Mutex::default(),
+            watched: watch::Sender::new(None),
+        })
+    }
+
+    /// Returns the share's name once the share is removed, or the node stops.
+    async fn run(self) -> anyhow::Result<String> {
+        let control = Lead::control(self.lead);
+        let _step = control.step();
+        let feeding = async {
+            tokio::select! {
+                biased;
+                () = control.stopping() => {}
+                failed = Box::pin(self.keep_feeding()) => return failed,
+            }
+            rt::sleep(FAREWELL).await;
+            Ok(())
+        };
+        tokio::select! {
+            biased;
+            () = self.keeper.until(|log| self.share(log).is_none().then_some(())) => {}
+            ended = Box::pin(self.keep_committing()) => ended?,
+            ended = feeding => ended?,
+        }
+        Ok(self.name)
+    }
+
+    fn share<'l>(&self, log: &'l Log) -> Option<&'l Share> {
+        log.shares.get(&self.name).filter(|it| it.id == self.id)
+    }
+
+    async fn keep_feeding(&self) -> anyhow::Result<()> {
+        let (mut pages, mut read) = (
+            jobs::of_share(self.keeper, &self.name).boxed(),
+            VecDeque::new(),
+        );
+        let (mut jobs, mut singly_until) = (VecDeque::new(), None);
+        // The first jobs show whether this turn makes progress.
+        while singly_until.is_none_or(|until| rt::now() < until) {
+            let Some((job, failures)) = jobs.pop_front() else {
+                jobs = self.next_jobs(&mut pages, &mut read).await;
+                continue;
+            };
+            self.feed.attended().await;
+            if singly_until.is_none() && !self.take_over().await? {
+                self.watched.send_replace(Some(job.offset));
+                jobs.push_front((job, failures));
+                break;
+            }
+            singly_until.get_or_insert(rt::now() + SINGLY);
+            self.try_alone(job, failures).await?;
+        }
+        let progress = async {
+            self.watched_result().await;
+            self.commit(Results {
+                takeovers: Some(0),
+                ..Results::default()
+            })
+            .await
+        };
+        let rest = async {
+            loop {
+                for (job, failures) in jobs {
+                    self.push(&job, failures).await?;
+                }
+                jobs = self.next_jobs(&mut pages, &mut read).await;
+            }
+        };
+        futures::future::try_join(progress, rest)
+            .await
+            .map(|((), ())| ())
+    }
+
+    async fn next_jobs(
+        &self,
+        pages: &mut BoxStream<'_, VecDeque<StoredJob>>,
+        read: &mut VecDeque<StoredJob>,
+    ) -> VecDeque<(StoredJob, u32)> {
+        loop {
+            let is_empty = read.is_empty();
+            tokio::select! {
+                biased;
+                jobs = self.keeper.until(|log| self.choose(self.share(log)?, read)) => return jobs,
+                Some(page) = pages.next(), if is_empty => *read = page,
+            }
+        }
+    }
+
+    /// Takes the next jobs with their failures: queued dead letters, or else open jobs from `read`.
+    fn choose(
+        &self,
+        share: &Share,
+        read: &mut VecDeque<StoredJob>,
+    ) -> Option<VecDeque<(StoredJob, u32)>> {
+        let mut fed = lock(&self.letters);
+        let queued = share
+            .queued
+            .iter()
+            .filter(|it| fed.insert(**it))
+            .take(CHUNK);
+        let mut jobs: Vec<_> = queued
+            .filter_map(|it| Some(share.letters.get(it)?.job.clone()))
+            .collect();
+        if jobs.is_empty() {
+            if read.is_empty() || share.is_paused() {
+                return None;
+            }
+            jobs.extend(
+                read.drain(..CHUNK.min(read.len()))
+                    .filter(|it| share.finished_from(it.offset - 1) < it.offset),
+            );
+        }
+        let counted = |job: StoredJob| {
+            let failures = share.failures.get(&job.offset).copied().unwrap_or(0);
+            (job, failures)
+        };
+        Some(jobs.into_iter().map(counted).collect())
+    }
+
+    /// Counts this turn, and returns whether to deliver singly.
+    async fn take_over(&self) -> anyhow::Result<bool> {
+        let facts = |log: &Log| {
+            self.share(log)
+                .map(|it| (it.takeovers, it.workers.contains(&self.keeper.group.peer())))
+        };
+        let (takeovers, has_worker) = self.keeper.until(facts).await;
+        self.commit(Results {
+            takeovers: Some(takeovers.saturating_add(1)),
+            ..Results::default()
+        })
+        .await?;
+        let is_suspicious = has_worker && takeovers >= SUSPICIOUS;
+        if is_suspicious {
+            warn!(
+                topic = self.keeper.access.topic(),
+                share = self.name,
+                "a job may have killed the last leaders; delivering singly"
+            );
+        }
+        Ok(is_suspicious)
+    }
+
+    async fn try_alone(&self, job: StoredJob, failures: u32) -> anyhow::Result<()> {
+        if failures >= self.keeper.until(|log| Some(self.share(log)?.tries)).await {
+            return self
+                .commit(Results {
+                    dead: vec![letter(job, failures, &AbandonReason::WorkerDied)],
+                    ..Results::default()
+                })
+                .await;
+        }
+        self.commit(Results {
+            failed: vec![(job.offset, failures + 1)],
+            ..Results::default()
+        })
+        .await?;
+        self.watched.send_replace(Some(job.offset));
+        self.push(&job, failures).await?;
+        self.watched_result().await;
+        Ok(())
+    }
+
+    async fn watched_result(&self) {
+        // `self` owns the sender, so the channel stays open.
+        drop(self.watched.subscribe().wait_for(Option::is_none).await);
+    }
+
+    async fn push(&self, job: &StoredJob, failures: u32) -> anyhow::Result<()> {
+        let seq = self
+            .feed
+            .push(job.key, &wire::encode(job)?, failures)
+            .await
+            .map_err(anyhow::Error::msg)?;
+        // The results are read by this same task, so none comes before this line.
+        lock(&self.open).insert(seq, job.offset);
+        tokio::task::consume_budget().await;
+        Ok(())
+    }
+
+    /// Returns after the last commit of a node that stops.
+    async fn keep_committing(&self) -> anyhow::Result<()> {
+        let control = Lead::control(self.lead);
+        while !control.is_stopping() {
+            tokio::select! {
+                biased;
+                () = control.stopping() => break,
+                () = self.feed.has_results() => self.commit_results().await?,
+            }
+            rt::sleep(COMMIT_PAUSE).await;
+        }
+        self.commit_results().await?;
+        // No job has killed a leader that stops in good order.
+        let is_counted = self.watched.borrow().is_some();
+        self.commit(Results {
+            takeovers: is_counted.then_some(0),
+            ..Results::default()
+        })
+        .await
+    }
+
+    async fn commit_results(&self) -> anyhow::Result<()> {
+        let (mut results, mut done, mut bytes) = (Results::default(), Vec::new(), 0);
+        let (watched, mut has_watched) = (*self.watched.borrow(), false);
+        for (seq, result) in self.feed.take_results() {
+            let offset = match result {
+                JobResult::Failed(_) => lock(&self.open).get(&seq).copied(),
+                _ => lock(&self.open).remove(&seq),
+            };
+            let Some(offset) = offset else { continue };
+            has_watched |= watched == Some(offset);
+            match result {
+                JobResult::Done => done.push(offset),
+                JobResult::Failed(failures) => results.failed.push((offset, failures)),
+                JobResult::Abandoned(job) if job.reason.is_of_worker() => {
+                    bytes += job.payload().len() + LETTER_COST;
+                    results.dead.push(letter(
+                        wire::decode(job.payload())?,
+                        job.failures,
+                        &job.reason,
+                    ));
+                }
+                // The job stays open, and the next turn feeds it again.
+                JobResult::Abandoned(job) => bail!(
+                    "the share `{}` cannot deliver its jobs: {}",
+                    self.name,
+                    job.reason
+                ),
+            }
+            if bytes >= MAX_DATUM {
+                bytes = 0;
+                self.commit(std::mem::take(&mut results)).await?;
+            }
+        }
+        done.order();
+        results.done = done
+            .chunk_by(|a, b| a + 1 == *b)
+            .map(|run| (run[0], run[run.len() - 1]))
+            .collect();
+        self.commit(results).await?;
+        if has_watched {
+            self.watched.send_replace(None);
+        }
+        Ok(())
+    }
+
+    async fn commit(&self, results: Results) -> anyhow::Result<()> {
+        if results == Results::default() {
+            return Ok(());
+        }
+        let dead = results.dead.iter().map(|it| (it.job.offset, it.job.offset));
+        let (ended, jobs): (Vec<_>, _) = (
+            results.done.iter().copied().chain(dead).collect(),
+            results.dead.len(),
+        );
+        insist(
+            &self.lead.caller(),
+            &Upkeep::Settle(self.name.clone(), self.id, results),
+        )
+        .await?;
+        if jobs > 0 {
+            warn!(
+                topic = self.keeper.access.topic(),
+                share = self.name,
+                jobs,
+                "jobs have become dead letters"
+            );
+        }
+        let mut fed = lock(&self.letters);
+        ended
+            .into_iter()
+            .for_each(|(first, last)| fed.extract_if(first..=last, |_| true).for_each(drop));
+        Ok(())
+    }
+}
+
+fn letter(job: StoredJob, failures: u32, reason: &AbandonReason) -> Letter {
+    Letter {
+        job,
+        failures,
+        reason: reason.to_string(),
+        time: rt::unix_millis(),
+    }
+}

@@ -1,0 +1,151 @@
+//! Releases the sealed segments that enough members have synced.
+
+use std::time::Duration;
+
+use futures::{StreamExt as _, stream::FuturesUnordered};
+use tracing::debug;
+
+use crate::{
+    groups::layer::{Caller, Membership},
+    id::{MemberId, PeerId},
+    rt,
+    topics::{
+        client::access::insist,
+        member::keeper::Keeper,
+        message::{Request, Synced},
+        state::{
+            log::{Log, SegmentId},
+            upkeep::Upkeep,
+        },
+    },
+};
+
+/// The pause after a round without a release.
+const PAUSE: Duration = Duration::from_millis(200);
+
+pub(crate) async fn run(keeper: &Keeper, lead: &Caller) -> anyhow::Result<()> {
+    let work = |log: &Log| {
+        Some((log.sealed().collect::<Vec<_>>(), log.stall.clone()))
+            .filter(|it| !it.0.is_empty() || it.1.is_some())
+    };
+    loop {
+        let (sealed, stall) = keeper.until(work).await;
+        let membership = lead.shared.status().borrow().membership.clone();
+        let upkeep = match membership.filter(|it| it.committed) {
+            _ if sealed.is_empty() => Some(Upkeep::Stall(None)),
+            Some(membership) => Some(round(keeper, membership, &sealed).await),
+            None => None,
+        };
+        let has_changed =
+            match upkeep.filter(|it| !matches!(it, Upkeep::Stall(why) if *why == stall)) {
+                Some(upkeep) => insist(lead, &upkeep).await?,
+                None => false,
+            };
+        if !has_changed {
+            rt::sleep(PAUSE).await;
+        }
+    }
+}
+
+/// Waits for all live members, so that none must fetch a segment. If the tail grows meanwhile, a majority suffices.
+async fn round(keeper: &Keeper, membership: Membership, sealed: &[SegmentId]) -> Upkeep {
+    let request = &Request::Synced(sealed.to_vec());
+    let ask = |member: MemberId| async move {
+        keeper
+            .access
+            .dial(member.peer)
+            .await?
+            .ask::<Synced>(request)
+            .await
+    };
+    let mut asked: FuturesUnordered<_> = membership.members().iter().copied().map(ask).collect();
+    let mut poll = Poll {
+        membership,
+        answers: Vec::new(),
+    };
+    loop {
+        let has_majority = poll.of_majority() > 0;
+        if has_majority
+            && poll.has_all_live(&keeper.group.joined().shared.status().borrow().missing)
+        {
+            break;
+        }
+        tokio::select! {
+            biased;
+            answer = asked.next() => match answer {
+                Some(Ok(answer)) => poll.answers.push(answer),
+                Some(Err(error)) => debug!(topic = keeper.access.topic(), %error, "a member does not confirm its segments"),
+                None => break,
+            },
+            () = keeper.until(|log| log.is_pressed().then_some(())), if has_majority => break,
+        }
+    }
+    let count = poll.releasable(keeper.look(Log::is_pressed).await);
+    match sealed.iter().take(count).next_back() {
+        Some(&through) => Upkeep::Release {
+            through,
+            membership: poll.membership.log_id.index,
+        },
+        None => Upkeep::Stall(poll.stall()),
+    }
+}
+
+struct Poll {
+    membership: Membership,
+    answers: Vec<Synced>,
+}
+
+impl Poll {
+    fn answer(&self, member: &MemberId) -> Option<&Synced> {
+        self.answers.iter().find(|it| it.member == Some(*member))
+    }
+
+    fn is_quorum(&self, counts: impl Fn(&Synced) -> bool) -> bool {
+        self.membership
+            .is_quorum(|member| self.answer(member).is_some_and(&counts))
+    }
+
+    fn has_all_live(&self, missing: &[(PeerId, String)]) -> bool {
+        self.membership
+            .members()
+            .iter()
+            .all(|it| self.answer(it).is_some() || missing.iter().any(|(peer, _)| *peer == it.peer))
+    }
+
+    /// The number of segments that a majority of each set of voters has.
+    fn of_majority(&self) -> usize {
+        let counts = self.answers.iter().map(|it| it.count);
+        counts
+            .filter(|count| self.is_quorum(|it| it.count >= *count))
+            .max()
+            .unwrap_or(0)
+    }
+
+    fn releasable(&self, is_pressed: bool) -> usize {
+        let awaited = self
+            .answers
+            .iter()
+            .filter(|it| !is_pressed && it.trouble.is_none());
+        awaited
+            .map(|it| it.count)
+            .fold(self.of_majority(), usize::min)
+    }
+
+    /// The trouble of a voter without which no majority can write.
+    fn stall(&self) -> Option<String> {
+        let troubled = self
+            .answers
+            .iter()
+            .filter_map(|it| Some((it.member?, it.trouble.as_ref()?)));
+        let (member, why) = troubled
+            .filter(|(member, _)| self.membership.votes(member))
+            .min()?;
+        let is_stalled = !self.is_quorum(|it| it.trouble.is_none() || it.count > 0);
+        is_stalled.then(|| {
+            format!(
+                "no majority can write segments; on {}, {why}",
+                member.peer.short()
+            )
+        })
+    }
+}

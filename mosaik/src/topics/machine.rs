@@ -1,0 +1,126 @@
+//! Runs the state of a topic as a group.
+
+use std::sync::LazyLock;
+
+use super::state::{
+    append::Append,
+    consumer::{Claim, Commit},
+    log::{Command, Log},
+    order::Order,
+    upkeep::Upkeep,
+};
+use crate::{
+    declare::{Schema, SchemaSource},
+    groups::{
+        Application, AskError, Ctx, Group, Here, Interface, Leadable, Reply, Unencodable, Unknown,
+        layer::Layer, number,
+    },
+    outbox::declare::{Access, Declaration},
+};
+
+/// The start of the name of a topic's group.
+pub(crate) const GROUP_PREFIX: &str = "topic:";
+
+/// The name of the volatile topic that carries the jobs of a share, whose own name has no `#`.
+pub(crate) fn feed_name(group: &str, share: &str) -> String {
+    format!("{group}#{share}")
+}
+
+type Operation = Box<dyn FnOnce(&mut Log, &Ctx, &mut Reply) -> Result<(), Unencodable> + Send>;
+type Decoded<'a> = Result<(Operation, &'a [u8]), Unknown>;
+
+/// A command without its type.
+struct Entry {
+    number: u64,
+    declare: fn(&mut Interface),
+    decode: fn(&[u8]) -> Decoded<'_>,
+}
+
+const COMMANDS: [Entry; 5] = [
+    entry::<Append>(),
+    entry::<Claim>(),
+    entry::<Commit>(),
+    entry::<Upkeep>(),
+    entry::<Order>(),
+];
+
+const fn entry<C: Command>() -> Entry {
+    Entry {
+        number: number(C::NAME),
+        declare: |interface| interface.command::<(C,), C::Output>(C::NAME),
+        decode: |bytes| {
+            let (command, rest) = Unknown::arguments::<C>(bytes)?;
+            Ok((
+                Box::new(|log, ctx, reply| reply.put(&command.apply(log, ctx))),
+                rest,
+            ))
+        },
+    }
+}
+
+/// Makes the topic a receiver of outboxes, for links, operators and backups.
+static INBOX: LazyLock<Box<dyn Layer>> = LazyLock::new(|| {
+    Declaration::<Log>::build(|all| {
+        all.inbox(Access {
+            name: "inbox",
+            stored: &["inbox"],
+            get: |log| &log.inbox,
+            get_mut: |log| &mut log.inbox,
+        });
+    })
+});
+
+impl Application for Log {
+    type Operation = Operation;
+    type Image = Self;
+
+    fn layer_of_state() -> Option<&'static dyn Layer> {
+        Some(&**INBOX)
+    }
+
+    fn interface() -> Interface {
+        let mut interface = Interface::of::<Self>(SchemaSource::Traced(Schema::trace::<Self>));
+        interface.keeps_files = true;
+        COMMANDS.iter().for_each(|it| (it.declare)(&mut interface));
+        INBOX.declare(&mut interface);
+        interface
+    }
+
+    fn decode(bytes: &[u8]) -> Decoded<'_> {
+        let (number, arguments) = Unknown::number(bytes)?;
+        let command = COMMANDS
+            .iter()
+            .find(|it| it.number == number)
+            .ok_or(Unknown::method(number))?;
+        (command.decode)(arguments)
+    }
+
+    fn run(
+        &mut self,
+        ctx: &Ctx,
+        operation: Operation,
+        reply: &mut Reply,
+    ) -> Result<(), Unencodable> {
+        operation(self, ctx, reply)
+    }
+
+    fn ask(_: &Here<'_, Self>, query: &[u8], _: &mut Reply) -> Result<(), AskError> {
+        Err(Unknown::method(Unknown::number(query)?.0).into())
+    }
+
+    fn image(&self) -> Self {
+        self.clone()
+    }
+
+    fn from_image(image: Self) -> Self {
+        image
+    }
+
+    fn imported(&mut self, _: [u8; 16], _: u64) {
+        self.after_import();
+    }
+}
+
+impl Leadable for Log {
+    type Handle = Group<Self>;
+}

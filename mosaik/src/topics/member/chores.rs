@@ -1,0 +1,162 @@
+//! Writes the sealed segments, deletes the dropped ones, and rereads the rest.
+
+use std::{collections::BTreeSet, io, time::Duration};
+
+use tracing::warn;
+
+use super::{
+    files::{self, Found},
+    keeper::{Keeper, RECHECK},
+};
+use crate::{
+    rt,
+    topics::{
+        segment,
+        state::log::{Log, SegmentId},
+    },
+};
+
+/// The shortest and the longest time between two comparisons of the files with the manifest.
+pub(super) const SURVEY: (Duration, Duration) =
+    (Duration::from_millis(200), Duration::from_secs(10));
+/// The least time between the rereading of two files, and between two passes over all files.
+const SCRUB: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(600));
+
+/// Lists the files at a start. No file is read, so a start takes the same time at any size.
+pub(crate) async fn find_files(keeper: &Keeper) {
+    loop {
+        let found = keeper.on_disk(|files| files.prepare()).await;
+        keeper.set_trouble(found.as_ref().err());
+        match found {
+            Ok(found) => return keeper.held.send_modify(|held| held.extend(sound(&found))),
+            Err(_) => rt::sleep(RECHECK).await,
+        }
+    }
+}
+
+pub(crate) async fn write_sealed(keeper: &Keeper) {
+    let next = |log: &Log| {
+        let id = log.sealed().find(|it| !keeper.holds(it))?;
+        let blocks: Vec<_> = log
+            .tail_after(id.first - 1)
+            .take_while(|it| it.after.offset < id.end.offset)
+            .cloned()
+            .collect();
+        Some((
+            id,
+            log.layouts_where(|layout| blocks.iter().any(|it| it.layout == layout)),
+            blocks,
+        ))
+    };
+    loop {
+        let (id, layouts, blocks) = keeper.until(next).await;
+        let make = move || {
+            Ok(segment::encode(layouts, &blocks)
+                .map_err(io::Error::other)?
+                .into())
+        };
+        if keeper.store(id, make).await.is_err() {
+            // The holdings have the error.
+            rt::sleep(RECHECK).await;
+        }
+    }
+}
+
+pub(crate) async fn sweep(keeper: &Keeper) {
+    let facts = |log: &Log| (log.start, log.pins.is_empty());
+    loop {
+        let seen = keeper.look(facts).await;
+        if let Err(error) = sweep_once(keeper).await {
+            warn!(topic = keeper.access.topic(), %error, "dropped segments cannot be deleted now");
+        }
+        rt::sleep(SURVEY.0).await;
+        _ = rt::timeout(
+            SURVEY.1,
+            keeper.until(|log| (facts(log) != seen).then_some(())),
+        )
+        .await;
+    }
+}
+
+/// Notices vanished files, and deletes those before the topic's start.
+///
+/// A file never goes just because the manifest lacks it. Otherwise a group that was founded empty would erase all files.
+async fn sweep_once(keeper: &Keeper) -> anyhow::Result<()> {
+    let held = keeper.held.borrow().clone();
+    let mut found = keeper.on_disk(|files| files.list()).await?;
+    for id in held.difference(&sound(&found)) {
+        keeper.lose(*id, "the file is gone");
+    }
+    if !keeper.group.is_online() {
+        return Ok(());
+    }
+    let is_known = |log: &Log, id: SegmentId| {
+        is_dropped(log, id)
+            || log
+                .segments_after(id.first.saturating_sub(1))
+                .next()
+                .is_some_and(|it| it.id == id)
+    };
+    let foreign = keeper
+        .look(|log| {
+            found
+                .iter()
+                .filter(|it| !it.id.is_some_and(|id| is_known(log, id)))
+                .count()
+        })
+        .await;
+    keeper.note(|it| it.foreign = foreign);
+    let may_go = |log: &Log, file: &Found| {
+        log.pins.is_empty() && file.id.is_some_and(|id| is_dropped(log, id))
+    };
+    keeper.look(|log| found.retain(|it| may_go(log, it))).await;
+    if found.is_empty() {
+        return Ok(());
+    }
+    // A restore can move the start back, so only the current state decides.
+    let _deleting = keeper.deleting.lock().await;
+    keeper
+        .group
+        .read(|log| found.retain(|it| may_go(log, it)))
+        .await?;
+    keeper.held.send_modify(|held| {
+        found
+            .iter()
+            .filter_map(|it| it.id)
+            .for_each(|id| _ = held.remove(&id))
+    });
+    Ok(rt::blocking(move || found.iter().try_for_each(|it| files::remove(&it.path))).await?)
+}
+
+pub(crate) async fn scrub(keeper: &Keeper) {
+    loop {
+        let list = |log: &Log| {
+            Some(log.released_segments().map(|it| it.id).collect::<Vec<_>>())
+                .filter(|it| !it.is_empty())
+        };
+        let (mut ids, began) = (keeper.until(list).await, rt::now());
+        // Frequent restarts must not keep the last files from being read.
+        let first = rt::random_u64() as usize % ids.len();
+        ids.rotate_left(first);
+        for id in ids {
+            if keeper.holds(&id) {
+                rt::sleep(SCRUB.0).await;
+                // After a failure the file counts as missing, which is logged and repaired.
+                drop(keeper.read_file(id, move |files| files.load(id)).await);
+            }
+        }
+        rt::sleep_until(began + SCRUB.1).await;
+    }
+}
+
+fn is_dropped(log: &Log, id: SegmentId) -> bool {
+    id.end.instance == log.start.instance && id.end.offset <= log.start.offset
+}
+
+fn sound(found: &[Found]) -> BTreeSet<SegmentId> {
+    found
+        .iter()
+        .filter(|it| !it.is_damaged)
+        .filter_map(|it| it.id)
+        .collect()
+}

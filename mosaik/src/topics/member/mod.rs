@@ -1,0 +1,12 @@
+//! The work of each node that stores a topic.
+//!
+//! `keeper` has the state that all tasks share, and `files` does the I/O. `chores` writes, deletes and rereads files, and `repair`
+//! fetches those that are missing. `serve` answers requests, with `pages` and `seek` for readers.
+
+pub(super) mod chores;
+mod files;
+pub(super) mod keeper;
+mod pages;
+pub(super) mod repair;
+mod seek;
+mod serve;

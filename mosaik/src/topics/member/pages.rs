@@ -1,0 +1,131 @@
+//! Answers a reader with the next page, or with the reason why no page can come.
+
+use std::collections::BTreeSet;
+
+use super::{keeper::Keeper, seek};
+use crate::{
+    rt,
+    streams::Key,
+    topics::{
+        error::ReadError,
+        message::{Failure, LONG_POLL, Page, Read, Run, Start},
+        state::{
+            block::{Block, Record},
+            log::Log,
+            position::TopicPosition,
+        },
+    },
+};
+
+pub(super) async fn read(keeper: &Keeper, read: &Read) -> Result<Page, Failure> {
+    let page = confirmed(keeper, read).await?;
+    if !read.waits || page.after != page.through {
+        return Ok(page);
+    }
+    let has_news = |log: &Log| log.end != page.through || check_holder(log, read).is_err();
+    let group = &keeper.group;
+    tokio::select! {
+        biased;
+        () = keeper.until(|log| has_news(log).then_some(())) => {}
+        () = group.when().offline() => {}
+        () = rt::sleep(LONG_POLL) => {}
+    }
+    confirmed(
+        keeper,
+        &Read {
+            start: Start::After(page.through),
+            ..read.clone()
+        },
+    )
+    .await
+}
+
+/// A replica that lags may serve datums. It catches up before it chooses a start, or reports an error.
+async fn confirmed(keeper: &Keeper, read: &Read) -> Result<Page, Failure> {
+    if !keeper.group.is_online() {
+        let obstacle = keeper.group.joined().shared.obstacle();
+        return Err(Failure::Unavailable(
+            obstacle.map_or("the member is not online".into(), |it| it.to_string()),
+        ));
+    }
+    if read.waits
+        && matches!(read.start, Start::After(_) | Start::AfterOffset(_))
+        && let Ok(page) = page(keeper, read).await
+    {
+        return Ok(page);
+    }
+    Box::pin(keeper.group.read(|_| ()))
+        .await
+        .map_err(Failure::unavailable)?;
+    match page(keeper, read).await {
+        Err(Failure::Read(ReadError::Dropped { .. })) if read.start == Start::Oldest => {
+            Err(Failure::unavailable("the start has moved"))
+        }
+        result => result,
+    }
+}
+
+async fn page(keeper: &Keeper, read: &Read) -> Result<Page, Failure> {
+    keeper.look(|log| check_holder(log, read)).await?;
+    let offset = seek::offset_of(keeper, &read.start).await?;
+    let (after, blocks) = seek::blocks_after(keeper, offset).await?;
+    if matches!(read.start, Start::After(asked) if asked != after && offset > 0) {
+        return Err(ReadError::OtherHistory.into());
+    }
+    let mut runs = Vec::new();
+    for block in &blocks {
+        select(block, offset, read.keys.as_ref(), &mut runs);
+    }
+    let is_new = |id| !read.layouts.contains(&id) && runs.iter().any(|it| it.layout == id);
+    let (end, layouts) = keeper
+        .look(|log| (log.end.offset, log.layouts_where(is_new)))
+        .await;
+    Ok(Page {
+        after,
+        through: blocks.last().map_or(after, Block::end),
+        end,
+        layouts,
+        runs,
+    })
+}
+
+fn check_holder(log: &Log, read: &Read) -> Result<(), ReadError> {
+    let holds = |(name, holder): &(String, u64)| {
+        log.consumers
+            .get(name)
+            .and_then(|it| it.holder)
+            .is_some_and(|it| it.0 == *holder)
+    };
+    read.holder
+        .as_ref()
+        .is_none_or(holds)
+        .then_some(())
+        .ok_or(ReadError::Replaced)
+}
+
+/// Adds the block's datums after `offset` that have one of the keys.
+fn select(block: &Block, offset: u64, keys: Option<&BTreeSet<Key>>, runs: &mut Vec<Run>) {
+    let mut add = |first: TopicPosition, records| {
+        runs.push(Run {
+            first,
+            time: block.time,
+            layout: block.layout,
+            records,
+        })
+    };
+    let (mut open, mut at) = (None, 0);
+    for (own, (record, bytes)) in (block.after.offset + 1..).zip(Record::all(&block.records)) {
+        if own > offset && keys.is_none_or(|keys| record.key.is_some_and(|it| keys.contains(&it))) {
+            open.get_or_insert((block.position(own), at));
+            if keys.is_none() {
+                break;
+            }
+        } else if let Some((first, start)) = open.take() {
+            add(first, block.records.slice(start..at));
+        }
+        at += bytes.len();
+    }
+    if let Some((first, start)) = open {
+        add(first, block.records.slice(start..));
+    }
+}

@@ -1,0 +1,224 @@
+//! Finds datums by offset, by time and by an outbox's mark, in the tail or in the files.
+
+use std::io;
+
+use super::keeper::Keeper;
+use crate::{
+    outbox::OutboxMark,
+    topics::{
+        error::ReadError,
+        message::{Failure, Start},
+        segment::{PAGE_BYTES, Parser},
+        state::{
+            block::{Block, Origin},
+            log::{Log, SegmentId},
+            position::TopicPosition,
+        },
+    },
+};
+
+/// The offset before a reader's first datum.
+pub(super) async fn offset_of(keeper: &Keeper, start: &Start) -> Result<u64, Failure> {
+    let (oldest, end) = keeper.look(|log| (log.start, log.end)).await;
+    Ok(match start {
+        Start::Oldest => oldest.offset,
+        Start::Latest => end.offset,
+        Start::After(it) if it.offset > 0 && it.instance != end.instance => {
+            return Err(ReadError::OtherHistory.into());
+        }
+        Start::After(TopicPosition { offset, .. }) | Start::AfterOffset(offset) => *offset,
+        Start::Since(time) => Box::pin(since(keeper, *time)).await?,
+        Start::Mark(sender, mark) => Box::pin(after_mark(keeper, sender, mark)).await?,
+    })
+}
+
+/// The position at `offset`, and one page of the blocks with later datums.
+pub(super) async fn blocks_after(
+    keeper: &Keeper,
+    offset: u64,
+) -> Result<(TopicPosition, Vec<Block>), ReadError> {
+    let (end, place) = keeper.look(|log| (log.end, locate(log, offset))).await;
+    let blocks = match place? {
+        Place::Tail(blocks) => blocks,
+        Place::File(id) => parse(keeper, id, move |file| file.blocks_after(offset)).await?,
+    };
+    Ok((blocks.first().map_or(end, |it| it.position(offset)), blocks))
+}
+
+enum Place {
+    Tail(Vec<Block>),
+    File(SegmentId),
+}
+
+fn locate(log: &Log, offset: u64) -> Result<Place, ReadError> {
+    let mut bytes = 0;
+    let has_room = |block: &&Block| {
+        bytes += block.size();
+        bytes - block.size() < PAGE_BYTES
+    };
+    match log
+        .segments_after(offset)
+        .next()
+        .filter(|_| offset < log.released().offset)
+    {
+        _ if offset > log.end.offset => Err(ReadError::OtherHistory),
+        _ if offset < log.start.offset => Err(ReadError::Dropped { through: log.start }),
+        Some(segment) if segment.is_lost => Err(ReadError::Lost {
+            through: segment.id.end,
+        }),
+        Some(segment) => Ok(Place::File(segment.id)),
+        None => Ok(Place::Tail(
+            log.tail_after(offset)
+                .take_while(has_room)
+                .cloned()
+                .collect(),
+        )),
+    }
+}
+
+async fn parse<T: Send + 'static>(
+    keeper: &Keeper,
+    id: SegmentId,
+    parse: impl Fn(&Parser<'_>) -> io::Result<T> + Send + 'static,
+) -> Result<T, ReadError> {
+    match keeper
+        .read_file(id, move |files| files.parse(id, parse))
+        .await
+    {
+        Ok(Some(parsed)) => Ok(parsed),
+        // The keeper has logged the cause.
+        Ok(None) | Err(_) => Err(ReadError::Missing {
+            first: id.first,
+            last: id.end.offset,
+        }),
+    }
+}
+
+/// Returns the first result of `find` for the blocks between two offsets.
+async fn scan(
+    keeper: &Keeper,
+    mut after: u64,
+    end: u64,
+    find: &(dyn Fn(&Block) -> Option<u64> + Sync),
+) -> Result<Option<u64>, ReadError> {
+    while after < end {
+        let (_, blocks) = blocks_after(keeper, after).await?;
+        if let found @ Some(_) = blocks.iter().find_map(find) {
+            return Ok(found);
+        }
+        after = blocks.last().map_or(end, |it| it.end().offset);
+    }
+    Ok(None)
+}
+
+async fn since(keeper: &Keeper, time: u64) -> Result<u64, ReadError> {
+    let range = |log: &Log| {
+        let older = log
+            .segments
+            .range(..log.segments.partition_point(|it| it.end_time < time))
+            .next_back();
+        // If a dropped datum is that young, the reader learns of the gap.
+        let start = if log.start_time >= time {
+            0
+        } else {
+            log.start.offset
+        };
+        (older.map_or(start, |it| it.id.end.offset), log.end.offset)
+    };
+    let (after, end) = keeper.look(range).await;
+    Ok(scan(keeper, after, end, &|it| {
+        (it.time >= time).then_some(it.after.offset)
+    })
+    .await?
+    .unwrap_or(end))
+}
+
+/// The offset before the outbox's first message after the mark, or the topic's end if that message is still to come.
+async fn after_mark(keeper: &Keeper, sender: &str, mark: &OutboxMark) -> Result<u64, Failure> {
+    // An outbox has no name before its first message.
+    let links = |log: &Log| {
+        let own = log.inbox.links.iter().filter(|((group, outbox), _)| {
+            group == sender && (mark.number == 0 || *outbox == mark.outbox)
+        });
+        (
+            own.map(|(link, it)| (Origin::link_of(link), it.position))
+                .collect::<Vec<_>>(),
+            log.end.offset,
+        )
+    };
+    let (links, mut offset) = keeper.look(links).await;
+    if mark.number > 0 && links.iter().all(|(_, last)| last.number < mark.number) {
+        let why = format!(
+            "the outbox `{}` of `{sender}` has not delivered message {} to this topic yet",
+            mark.outbox, mark.number
+        );
+        return Err(Failure::Unavailable(why));
+    }
+    for (link, last) in links {
+        if last.number > mark.number {
+            offset = offset.min(successor(keeper, link, mark).await?);
+        } else if last.stamp as u64 != mark.stamp {
+            return Err(ReadError::OtherHistory.into());
+        }
+    }
+    Ok(offset)
+}
+
+/// Searches from the newest datums backwards, because most marks are fresh.
+async fn successor(
+    keeper: &Keeper,
+    link: u64,
+    &OutboxMark { number, stamp, .. }: &OutboxMark,
+) -> Result<u64, ReadError> {
+    let index = |block: &Block| {
+        let origin = block.origin.as_ref().filter(|it| it.link == link)?;
+        let index = number.checked_sub(origin.after)?;
+        Some((index, *origin.stamps.get(usize::try_from(index).ok()?)?))
+    };
+    let find = |block: &Block| {
+        index(block)
+            .filter(|it| it.1 == stamp)
+            .map(|it| block.after.offset + it.0)
+    };
+    let in_tail = |log: &Log| {
+        log.tail.iter().rev().find_map(find).ok_or_else(|| {
+            let lost = log
+                .segments
+                .iter()
+                .find(|it| it.is_lost)
+                .map(|it| ReadError::Lost { through: it.id.end });
+            let gap = (log.start.offset > 0)
+                .then_some(ReadError::Dropped { through: log.start })
+                .or(lost);
+            let has_number = log.tail.iter().any(|it| index(it).is_some());
+            (
+                log.released_segments()
+                    .rev()
+                    .map(|it| it.id)
+                    .collect::<Vec<_>>(),
+                gap.filter(|_| !has_number),
+            )
+        })
+    };
+    let (ids, mut gap) = match keeper.look(in_tail).await {
+        Ok(offset) => return Ok(offset),
+        Err(rest) => rest,
+    };
+    for id in ids {
+        if parse(keeper, id, move |file| {
+            Ok(file
+                .header
+                .links
+                .get(&link)
+                .is_some_and(|it| it.contains(&number)))
+        })
+        .await?
+        {
+            match scan(keeper, id.first - 1, id.end.offset, &find).await? {
+                Some(offset) => return Ok(offset),
+                None => gap = None,
+            }
+        }
+    }
+    Err(gap.unwrap_or(ReadError::OtherHistory))
+}

@@ -1,0 +1,79 @@
+//! Answers the requests of readers, of other members and of operators.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use serde::Serialize;
+
+use super::{keeper::Keeper, pages};
+use crate::{
+    groups::layer::Companion,
+    rt,
+    topics::{
+        message::{Failure, LONG_POLL, Request, Synced},
+        state::log::SegmentId,
+    },
+    wire::{self, EncodeError},
+};
+
+/// After this time, a member with a hanging disk lets the caller try another member.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+impl Companion for Keeper {
+    fn answer(&self, request: Bytes) -> BoxFuture<'_, Result<Vec<u8>, EncodeError>> {
+        Box::pin(async move {
+            let failed = |why| encode::<()>(Err(Failure::unavailable(why)));
+            let Ok(request) = wire::decode(&request) else {
+                return failed("the member's version does not know this request");
+            };
+            rt::timeout(TIMEOUT, execute(self, request))
+                .await
+                .unwrap_or_else(|_| failed("the member is too slow"))
+        })
+    }
+}
+
+async fn execute(keeper: &Keeper, request: Request) -> Result<Vec<u8>, EncodeError> {
+    match request {
+        Request::Read(read) => encode(Box::pin(pages::read(keeper, &read)).await),
+        Request::Synced(ids) => encode(Ok(synced(keeper, &ids).await)),
+        Request::Fetch(id) => {
+            let file = keeper.read_file(id, move |files| files.load(id)).await;
+            encode(
+                file.map(|it| it.map(Bytes::from))
+                    .map_err(Failure::unavailable),
+            )
+        }
+        Request::Put(id, file) => {
+            drop(keeper.deleting.lock().await);
+            encode(keeper.put(id, file).await.map_err(Failure::unavailable))
+        }
+        Request::Verify(id) => {
+            drop(keeper.deleting.lock().await);
+            encode(keeper.verify(id).await.map_err(Failure::unavailable))
+        }
+        Request::Holdings => encode(Ok(&*keeper.holdings.borrow())),
+    }
+}
+
+fn encode<T: Serialize>(answer: Result<T, Failure>) -> Result<Vec<u8>, EncodeError> {
+    wire::encode(&answer)
+}
+
+async fn synced(keeper: &Keeper, ids: &[SegmentId]) -> Synced {
+    let (mut held, mut holdings) = (keeper.held.subscribe(), keeper.holdings.subscribe());
+    tokio::select! {
+        biased;
+        _ = held.wait_for(|held| ids.first().is_none_or(|it| held.contains(it))) => {}
+        _ = holdings.wait_for(|it| it.trouble.is_some()) => {}
+        () = rt::sleep(LONG_POLL) => {}
+    }
+    let member = keeper.group.joined().shared.status().borrow().me;
+    let count = ids.iter().take_while(|it| keeper.holds(it)).count();
+    Synced {
+        member,
+        count,
+        trouble: keeper.holdings.borrow().trouble.clone(),
+    }
+}

@@ -1,0 +1,118 @@
+//! The requests that a member answers beside the log. Each answer is a `Result` with a [`Failure`].
+
+use std::{collections::BTreeSet, time::Duration};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    error::ReadError,
+    state::{block::Layout, log::SegmentId, position::TopicPosition},
+};
+use crate::{id::MemberId, outbox::OutboxMark, streams::Key};
+
+/// A member answers after this time, even if the awaited datum or file has not come.
+pub(super) const LONG_POLL: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Request {
+    /// Returns a [`Page`].
+    Read(Read),
+    /// Waits until the member has synced the first of these segments, and returns [`Synced`].
+    Synced(Vec<SegmentId>),
+    /// Returns the verified file as `Option<Bytes>`.
+    Fetch(SegmentId),
+    /// Verifies and stores a file for a restore. Returns `()`.
+    Put(SegmentId, Bytes),
+    /// Reads the file from the disk again. Returns whether it is there and sound.
+    Verify(SegmentId),
+    /// Returns the member's [`Holdings`].
+    Holdings,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub(crate) enum Failure {
+    /// Another member, or a later attempt, may succeed.
+    #[error("{0}")]
+    Unavailable(String),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+}
+
+impl Failure {
+    pub(crate) fn unavailable(why: impl ToString) -> Self {
+        Self::Unavailable(why.to_string())
+    }
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Read {
+    pub(crate) start: Start,
+    pub(crate) keys: Option<BTreeSet<Key>>,
+    /// The name of the consumer, and its number as the holder.
+    pub(crate) holder: Option<(String, u64)>,
+    /// The ids of the layouts that the reader has.
+    pub(crate) layouts: Vec<u64>,
+    /// Whether to wait for a datum.
+    pub(crate) waits: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Start {
+    #[default]
+    Oldest,
+    Latest,
+    After(TopicPosition),
+    /// After this offset, in whichever history.
+    AfterOffset(u64),
+    /// In milliseconds since 1970.
+    Since(u64),
+    /// After a mark of an outbox in the named group.
+    Mark(String, OutboxMark),
+}
+
+/// The selected datums between two positions.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Page {
+    pub(crate) after: TopicPosition,
+    pub(crate) through: TopicPosition,
+    /// The last offset of the topic.
+    pub(crate) end: u64,
+    /// The layouts that the reader lacked.
+    pub(crate) layouts: Vec<Layout>,
+    pub(crate) runs: Vec<Run>,
+}
+
+/// Consecutive datums of one block.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Run {
+    pub(crate) first: TopicPosition,
+    pub(crate) time: u64,
+    pub(crate) layout: u64,
+    pub(crate) records: Bytes,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Synced {
+    pub(crate) member: Option<MemberId>,
+    /// The number of the asked segments that the member has, from the first on.
+    pub(crate) count: usize,
+    pub(crate) trouble: Option<String>,
+}
+
+/// How the files of one member compare with the manifest.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Holdings {
+    /// Whether the member has caught up since its start, and has each released segment that any member still has.
+    pub(crate) is_complete: bool,
+    /// The number of released segments that the member lacks.
+    pub(crate) missing: usize,
+    /// The missing segments that all other members lack too.
+    pub(crate) nowhere: BTreeSet<SegmentId>,
+    /// Why the member cannot write segments.
+    pub(crate) trouble: Option<String>,
+    /// The number of files that were damaged or have vanished since the member's start.
+    pub(crate) damaged: u64,
+    /// The number of files in the topic's directory that the manifest does not list.
+    pub(crate) foreign: usize,
+}

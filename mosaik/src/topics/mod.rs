@@ -1,0 +1,62 @@
+//! Durable topics: feeds that a reader can resume tomorrow, and jobs that survive every process.
+//!
+//! With the option `retain`, [`stream`](crate::stream) declares a topic whose datums are stored by the nodes that `join` names.
+//!
+//! ```no_run
+//! #[mosaik::stream(name = "trades", retain = "7d", retain_bytes = "50GiB", join = tag("storage"))]
+//! struct Trade {
+//!     #[key]
+//!     account: String,
+//!     cents: u64,
+//! }
+//!
+//! # async fn run(network: mosaik::Network, trade: Trade) -> anyhow::Result<()> {
+//! Trade::producer(&network).send(trade).await?;
+//!
+//! let mut audit = Trade::consumer_builder(&network).name("audit").build();
+//! let (trade, position) = audit.recv().await?;
+//! audit.commit(position).await?;
+//!
+//! let mut worker = Trade::consumer_builder(&network).share("settlers").build();
+//! worker.recv().await?.ack();
+//! # Ok(())
+//! # }
+//! # fn main() {}
+//! ```
+//!
+//! # What is promised
+//! - An acknowledged datum survives the death of all processes, and the loss of a minority of the disks.
+//! - All consumers see one order, with each producer's datums in sequence and once.
+//! - Retention drops nothing that a named consumer or a share still needs, unless the topic has `lag = drop_oldest`.
+//! - Stored positions never expire. Only the latest holder of a name can commit.
+//! - A consumer gets the next datum, or an error that says why not.
+//! - Each job is acknowledged by a worker, or becomes a stored dead letter.
+
+// A topic is a durable group. Its `state` holds the newest datums, and lists the older ones, which are in files (`segment`).
+// Each `member` keeps those files, and answers the requests in `message`. The `leader` drops datums from the state once a
+// majority has their file, and feeds the shares. `client` appends and reads bytes, and `api` adds the user's type.
+
+mod api;
+mod client;
+mod error;
+mod leader;
+mod machine;
+mod member;
+mod message;
+mod segment;
+mod state;
+
+#[doc(hidden)]
+pub use api::{builder::topic_group, outbox::publish_outbox};
+pub use api::{
+    builder::{DurableTopic, TopicBuilder, TopicMember},
+    condition::TopicWhen,
+    consumer::{DurableConsumer, DurableConsumerBuilder},
+    producer::DurableProducer,
+    worker::{DurableWorker, DurableWorkerBuilder},
+};
+pub use error::{AppendError, CommitError, ReadError};
+pub use state::{
+    block::MAX_DATUM,
+    position::{ParsePositionError, TopicPosition},
+};

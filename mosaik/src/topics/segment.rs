@@ -1,0 +1,200 @@
+//! The file of a segment, which is written once and never changed.
+//!
+//! | bytes | content |
+//! |---|---|
+//! | 1 | the format, 1 |
+//! | 4 | the length of the header, little-endian |
+//! | any | the [`Header`] in postcard |
+//! | 16 | the start of the BLAKE3 hash of all of the above |
+//! | any | the pages, each a sequence of [`Block`]s in postcard |
+//!
+//! Each block has its own hash, so a reader verifies only the page that it needs.
+
+use std::{collections::BTreeMap, io, ops::Range};
+
+use serde::{Deserialize, Serialize};
+
+use super::state::{
+    block::{Block, Layout},
+    log::SegmentId,
+    position::{Hash, TopicPosition, shortened},
+};
+use crate::wire;
+
+const FORMAT: u8 = 1;
+const PREFIX_LEN: usize = 5;
+const EXTENSION: &str = ".segment";
+/// A page takes no further block once it has this size.
+pub(super) const PAGE_BYTES: u64 = 512 << 10;
+
+impl SegmentId {
+    pub(crate) fn file_name(&self) -> String {
+        format!("{:020}-{}{EXTENSION}", self.first, self.end)
+    }
+
+    pub(crate) fn of_file_name(name: &str) -> Option<Self> {
+        let (first, end) = name.strip_suffix(EXTENSION)?.split_once('-')?;
+        Some(Self {
+            first: first.parse().ok()?,
+            end: end.parse().ok()?,
+        })
+        .filter(|it| it.file_name() == name)
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Header {
+    /// The types of the datums, so that the file can be read without its topic.
+    layouts: Vec<Layout>,
+    /// The last datum before the segment.
+    after: TopicPosition,
+    /// The last datum and the length of each page.
+    pages: Vec<(TopicPosition, u32)>,
+    /// For each outbox, the numbers of the marks whose next message may be in the segment.
+    pub(super) links: BTreeMap<u64, Range<u64>>,
+}
+
+pub(super) fn encode(layouts: Vec<Layout>, blocks: &[Block]) -> Result<Vec<u8>, postcard::Error> {
+    let after = blocks.first().map(|it| it.after).unwrap_or_default();
+    let mut header = Header {
+        layouts,
+        after,
+        ..Header::default()
+    };
+    for block in blocks {
+        let len =
+            postcard::serialize_with_flavor(block, postcard::ser_flavors::Size::default())? as u32;
+        match header
+            .pages
+            .last_mut()
+            .filter(|it| u64::from(it.1) < PAGE_BYTES)
+        {
+            Some(page) => *page = (block.end(), page.1 + len),
+            None => header.pages.push((block.end(), len)),
+        }
+        if let Some(origin) = &block.origin {
+            let (start, end) = (
+                origin.after,
+                origin.after.saturating_add(block.count.into()),
+            );
+            let known = header.links.entry(origin.link).or_insert(start..end);
+            *known = start.min(known.start)..end.max(known.end);
+        }
+    }
+    let encoded = postcard::to_io(&header, Vec::new())?;
+    let mut file = [
+        &[FORMAT][..],
+        &(encoded.len() as u32).to_le_bytes(),
+        &encoded,
+    ]
+    .concat();
+    file.extend(shortened(blake3::hash(&file)));
+    file.reserve_exact(header.pages.iter().map(|it| it.1 as usize).sum());
+    blocks
+        .iter()
+        .try_fold(file, |file, block| postcard::to_io(block, file))
+}
+
+/// Checks that `file` is the whole segment. Damage has the kind [`io::ErrorKind::InvalidData`].
+pub(crate) fn verify(id: SegmentId, file: &[u8]) -> io::Result<()> {
+    let read = |range: Range<usize>| Ok(file[range].to_vec());
+    let segment = Parser::open(id, file.len() as u64, &read)?;
+    (0..segment.header.pages.len()).try_for_each(|index| segment.page(index).map(drop))
+}
+
+/// A file whose header is verified.
+pub(crate) struct Parser<'a> {
+    pub(super) header: Header,
+    /// The place of the first page.
+    body: usize,
+    read: &'a dyn Fn(Range<usize>) -> io::Result<Vec<u8>>,
+}
+
+impl<'a> Parser<'a> {
+    /// `read` gets only ranges within `len`.
+    pub(super) fn open(
+        id: SegmentId,
+        len: u64,
+        read: &'a dyn Fn(Range<usize>) -> io::Result<Vec<u8>>,
+    ) -> io::Result<Self> {
+        check(
+            (PREFIX_LEN as u64..=wire::MAX_FRAME as u64).contains(&len),
+            "its length is wrong",
+        )?;
+        let [format, a, b, c, d] = read(0..PREFIX_LEN)?[..] else {
+            return Err(damaged("it is cut short"));
+        };
+        let body =
+            u64::from(u32::from_le_bytes([a, b, c, d])) + (PREFIX_LEN + size_of::<Hash>()) as u64;
+        check(body <= len, "it is cut short")?;
+        let bytes = read(0..body as usize)?;
+        let (hashed, hash) = bytes.split_at(bytes.len() - size_of::<Hash>());
+        check(
+            shortened(blake3::hash(hashed)) == hash,
+            "its header does not match its hash",
+        )?;
+        if format != FORMAT {
+            let why =
+                format!("the file has format {format}, which needs a later version of mosaik");
+            return Err(io::Error::new(io::ErrorKind::Unsupported, why));
+        }
+        let header: Header =
+            wire::decode(&hashed[PREFIX_LEN..]).map_err(|_| damaged("its header is malformed"))?;
+        let ends = (
+            header.after.offset.checked_add(1),
+            header.pages.last().map(|it| it.0),
+        );
+        check(
+            ends == (Some(id.first), Some(id.end)),
+            "it holds another segment",
+        )?;
+        check(
+            body + header.pages.iter().map(|it| u64::from(it.1)).sum::<u64>() == len,
+            "its length is wrong",
+        )?;
+        Ok(Self {
+            header,
+            body: body as usize,
+            read,
+        })
+    }
+
+    /// Reads the block with the datum after `offset`, and the rest of its page.
+    pub(super) fn blocks_after(&self, offset: u64) -> io::Result<Vec<Block>> {
+        let index = self.header.pages.iter().position(|it| it.0.offset > offset);
+        let mut blocks = index.map_or(Ok(Vec::new()), |index| self.page(index))?;
+        blocks.retain(|it| it.end().offset > offset);
+        Ok(blocks)
+    }
+
+    fn page(&self, index: usize) -> io::Result<Vec<Block>> {
+        let (earlier, (end, len)) = (&self.header.pages[..index], self.header.pages[index]);
+        let start = self.body + earlier.iter().map(|it| it.1 as usize).sum::<usize>();
+        let bytes = (self.read)(start..start + len as usize)?;
+        let (mut rest, mut blocks) = (&bytes[..], Vec::new());
+        let mut after = earlier.last().map_or(self.header.after, |it| it.0);
+        while !rest.is_empty() {
+            let block: Block;
+            (block, rest) =
+                wire::decode_first(rest).map_err(|_| damaged("a block is malformed"))?;
+            check(
+                block.after == after && block.hash == block.digest(),
+                "a block does not match its hash",
+            )?;
+            after = block.end();
+            blocks.push(block);
+        }
+        check(after == end, "a page does not match the header").map(|()| blocks)
+    }
+}
+
+fn check(holds: bool, why: &str) -> io::Result<()> {
+    holds.then_some(()).ok_or_else(|| damaged(why))
+}
+
+fn damaged(why: &str) -> io::Error {
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        format!("the file is damaged: {why}"),
+    )
+}

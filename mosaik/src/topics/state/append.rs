@@ -1,0 +1,232 @@
+//! The commands that add datums.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    block::{Block, Layout, MAX_DATUM, Origin, Record},
+    log::{Command, Log},
+    position::{Hash, TopicPosition},
+};
+use crate::{
+    groups::Ctx,
+    outbox::{Envelope, Receipt},
+};
+
+/// The most bytes of all layouts together, and of a batch beside one datum. With both limits, a segment fits one frame.
+const MAX_LAYOUT_BYTES: usize = 1 << 20;
+pub(crate) const BATCH_BYTES: usize = 1 << 20;
+
+/// Adds the datums of a producer or of an outbox. A batch without datums only asks whether the tail has room.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Append {
+    pub(crate) layout: u64,
+    /// A new layout, with the ids of the known layouts that its type can read.
+    ///
+    /// The producer compares the types, because replicas of two versions could judge them differently.
+    pub(crate) registration: Option<(Layout, Vec<u64>)>,
+    pub(crate) records: Bytes,
+    /// The keys of `send_once`, by the index of their record.
+    pub(crate) once: BTreeMap<u32, Hash>,
+    /// The batch of an outbox, with its [`Origin::stamps`].
+    pub(crate) delivery: Option<(Envelope, Vec<u64>)>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Appended {
+    /// The position of the first record that was stored.
+    first: TopicPosition,
+    /// The indices of the records that the topic already had, in order, each with the original's position.
+    repeats: Vec<(u32, TopicPosition)>,
+    /// The answer to an outbox.
+    pub(crate) receipt: Receipt,
+}
+
+impl Appended {
+    pub(crate) fn position(&self, index: u32) -> TopicPosition {
+        match self.repeats.binary_search_by_key(&index, |it| it.0) {
+            Ok(at) => self.repeats[at].1,
+            Err(before) => TopicPosition {
+                offset: self.first.offset + u64::from(index) - before as u64,
+                ..self.first
+            },
+        }
+    }
+}
+
+/// Why no datum of a batch was stored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Declined {
+    /// The cause passes by itself.
+    Later(String),
+    Full(String),
+    /// The layout is new. Lists the known layouts, each with whether the topic still holds datums of it.
+    Unregistered(Vec<(Layout, bool)>),
+    Invalid(String),
+}
+
+impl Command for Append {
+    const NAME: &'static str = "topic.append";
+    type Output = Result<Appended, Declined>;
+
+    fn apply(self, log: &mut Log, ctx: &Ctx) -> Self::Output {
+        log.begin(ctx);
+        let Some((envelope, _)) = &self.delivery else {
+            return self.store(log, ctx);
+        };
+        let link = log.inbox.receipt(&envelope.link).progress;
+        if link.position == envelope.after && link.block.is_none() {
+            self.store(log, ctx)?;
+            log.inbox.accept(envelope);
+        }
+        Ok(Appended {
+            receipt: log.inbox.receipt(&envelope.link),
+            ..Appended::default()
+        })
+    }
+}
+
+impl Append {
+    fn store(&self, log: &mut Log, ctx: &Ctx) -> Result<Appended, Declined> {
+        let (mut fresh, mut repeated) = (BTreeMap::new(), Vec::new());
+        for (&index, &key) in &self.once {
+            if log.once.get(&key).is_some() || fresh.contains_key(&key) {
+                repeated.push(index);
+            } else {
+                fresh.insert(
+                    key,
+                    log.end.offset + u64::from(index) + 1 - repeated.len() as u64,
+                );
+            }
+        }
+        let mut block = self.block(log, ctx, &repeated)?;
+        // Even a full topic answers a repetition.
+        if block.count > 0 || repeated.is_empty() {
+            check_pace(log, !fresh.is_empty())?;
+        }
+        block.hash = block.digest();
+        let first = block.position(log.end.offset + 1);
+        if block.count > 0 {
+            let kept_layouts = self.admit_layout(log)?;
+            if !log.trim(0, block.size()) {
+                let (offset, kind, name) = log.slowest().unwrap_or_default();
+                return Err(Declined::Full(format!(
+                    "the {kind} `{name}` still needs offset {}",
+                    offset + 1
+                )));
+            }
+            if let Some((kept, (layout, _))) = kept_layouts.zip(self.registration.as_ref()) {
+                log.layouts.retain(|id, _| kept.contains(id));
+                log.layouts.insert(self.layout, (layout.clone(), 0));
+            }
+            for (key, offset) in fresh {
+                log.once.insert(key, block.position(offset), log.clock.now);
+            }
+            log.push(block);
+        }
+        let repeats = repeated
+            .into_iter()
+            .filter_map(|index| Some((index, log.once.get(&self.once[&index])?)));
+        Ok(Appended {
+            first,
+            repeats: repeats.collect(),
+            ..Appended::default()
+        })
+    }
+
+    /// Makes a block of the records whose index is not `repeated`.
+    fn block(&self, log: &Log, ctx: &Ctx, repeated: &[u32]) -> Result<Block, Declined> {
+        let (mut count, mut len, mut kept) = (0, 0, Vec::new());
+        for (_, bytes) in Record::all(&self.records) {
+            if !repeated.is_empty() && repeated.binary_search(&count).is_err() {
+                kept.extend_from_slice(bytes);
+            }
+            (count, len) = (count + 1, len + bytes.len());
+        }
+        let has_stamps = self
+            .delivery
+            .as_ref()
+            .is_none_or(|(_, stamps)| stamps.len() == count as usize);
+        if len != self.records.len()
+            || len > MAX_DATUM + BATCH_BYTES
+            || self.once.range(count..).next().is_some()
+            || !has_stamps
+        {
+            return Err(Declined::Invalid("the batch is malformed".into()));
+        }
+        Ok(Block {
+            after: log.end,
+            count: count - repeated.len() as u32,
+            time: ctx.now_millis().max(log.end_time),
+            layout: self.layout,
+            origin: self.delivery.as_ref().map(|(envelope, stamps)| Origin {
+                link: Origin::link_of(&envelope.link),
+                after: envelope.after.number,
+                stamps: stamps.clone(),
+            }),
+            records: if repeated.is_empty() {
+                self.records.clone()
+            } else {
+                kept.into()
+            },
+            hash: Hash::default(),
+        })
+    }
+
+    /// Checks a new layout, and returns the layouts that stay beside it. A known layout is not checked again, so old producers
+    /// survive a deployment.
+    fn admit_layout(&self, log: &Log) -> Result<Option<Vec<u64>>, Declined> {
+        if log.layouts.contains_key(&self.layout) {
+            return Ok(None);
+        }
+        let has_letter = |id| {
+            log.shares
+                .values()
+                .flat_map(|it| it.letters.values())
+                .any(|it| it.job.layout == id)
+        };
+        let used = log
+            .layouts
+            .iter()
+            .filter(|(id, (_, last))| *last > log.start.offset || has_letter(**id));
+        let used: Vec<u64> = used.map(|(id, _)| *id).collect();
+        let is_sound = |it: &&(Layout, Vec<u64>)| {
+            it.0.id() == self.layout && used.iter().all(|id| it.1.contains(id))
+        };
+        let Some((layout, readable)) = self.registration.as_ref().filter(is_sound) else {
+            let known = log
+                .layouts
+                .iter()
+                .map(|(id, (layout, _))| (layout.clone(), used.contains(id)));
+            return Err(Declined::Unregistered(known.collect()));
+        };
+        let fits = |ids: &Vec<u64>| {
+            let kept = log.layouts_where(|id| ids.contains(&id));
+            kept.iter()
+                .chain([layout])
+                .map(|it| it.schema.len())
+                .sum::<usize>()
+                <= MAX_LAYOUT_BYTES
+        };
+        let kept = [readable.clone(), used].into_iter().find(fits);
+        kept.map(Some).ok_or_else(|| {
+            Declined::Invalid("the schemas of the retained datums exceed 1 MiB".into())
+        })
+    }
+}
+
+/// Checks that the members keep up with the producers.
+fn check_pace(log: &Log, has_keys: bool) -> Result<(), Declined> {
+    let why = match &log.stall {
+        Some(why) => return Err(Declined::Full(why.clone())),
+        None if log.declared.is_none() => "the leader has not set the topic's limits yet",
+        None if log.is_tail_full() => "the members write their segments too slowly",
+        None if has_keys && log.once.is_full() => {
+            "the topic holds a million keys of `send_once` that are younger than `remember`"
+        }
+        None => return Ok(()),
+    };
+    Err(Declined::Later(why.into()))
+}

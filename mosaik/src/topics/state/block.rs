@@ -1,0 +1,151 @@
+//! The datums of one command, and the schema in which they were written.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::position::{Hash, TopicPosition, shortened};
+use crate::{
+    groups::number,
+    outbox::LinkId,
+    schema::{FullSchema, Schema},
+    streams::Key,
+    wire,
+};
+
+/// The largest encoded datum of a durable topic, in bytes: 4 MiB.
+pub const MAX_DATUM: usize = 4 << 20;
+/// A block counts this many bytes more than its records, which covers its other fields.
+const BLOCK_COST: u64 = 128;
+
+/// The datums that one command has appended.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Block {
+    /// The last datum before the block.
+    pub(crate) after: TopicPosition,
+    pub(crate) count: u32,
+    /// The group's time, in milliseconds since 1970.
+    pub(crate) time: u64,
+    /// The [`Layout::id`] of the datums.
+    pub(crate) layout: u64,
+    pub(crate) origin: Option<Origin>,
+    /// One encoded [`Record`] for each datum.
+    pub(crate) records: Bytes,
+    /// Covers all other fields, and through `after` all earlier blocks.
+    pub(crate) hash: Hash,
+}
+
+impl Block {
+    pub(crate) fn digest(&self) -> Hash {
+        let mut hasher = blake3::Hasher::new();
+        // The records come first, because aligned input is hashed faster.
+        hasher.update(&self.records).update(&self.after.hash);
+        let origin = self
+            .origin
+            .iter()
+            .flat_map(|it| it.stamps.iter().copied().chain([it.link, it.after]));
+        let (after, len) = (self.after, self.records.len() as u64);
+        for field in origin.chain([
+            after.instance,
+            after.offset,
+            self.count.into(),
+            self.time,
+            self.layout,
+            len,
+        ]) {
+            hasher.update(&field.to_le_bytes());
+        }
+        shortened(hasher.finalize())
+    }
+
+    /// The position of one of the block's datums, or of the datum before them.
+    pub(crate) fn position(&self, offset: u64) -> TopicPosition {
+        match offset == self.after.offset {
+            true => self.after,
+            false => TopicPosition {
+                offset,
+                hash: self.hash,
+                ..self.after
+            },
+        }
+    }
+
+    pub(crate) fn end(&self) -> TopicPosition {
+        self.position(self.after.offset.saturating_add(self.count.into()))
+    }
+
+    /// The bytes that count towards the limits.
+    pub(crate) fn size(&self) -> u64 {
+        let stamps = self.origin.as_ref().map_or(0, |it| it.stamps.len() * 10);
+        (self.records.len() + stamps) as u64 + BLOCK_COST
+    }
+}
+
+/// The outbox that has sent a block.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Origin {
+    pub(crate) link: u64,
+    /// The number of the outbox's last message before the block.
+    pub(crate) after: u64,
+    /// For each datum, the low half of the stamp of the message before it. A mark names that message.
+    pub(crate) stamps: Vec<u64>,
+}
+
+impl Origin {
+    pub(crate) fn link_of((group, outbox): &LinkId) -> u64 {
+        number(&format!("{group}\n{outbox}"))
+    }
+}
+
+/// One datum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+pub(crate) struct Record<'a> {
+    pub(crate) key: Option<Key>,
+    pub(crate) payload: &'a [u8],
+}
+
+impl<'a> Record<'a> {
+    pub(crate) fn write(self, records: &mut Vec<u8>) {
+        let mut head = [0; 32];
+        let head = postcard::to_slice(&(self.key, self.payload.len()), &mut head);
+        records.extend_from_slice(head.expect("a key and a length take at most 30 bytes"));
+        records.extend_from_slice(self.payload);
+    }
+
+    /// Returns the records with their encoded bytes, up to the first malformed record.
+    pub(crate) fn all(mut records: &'a [u8]) -> impl Iterator<Item = (Self, &'a [u8])> {
+        std::iter::from_fn(move || {
+            let (record, rest) = postcard::take_from_bytes(records).ok()?;
+            Some((record, records.split_off(..records.len() - rest.len())?))
+        })
+    }
+}
+
+/// The type of a producer's datums.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Layout {
+    /// A [`FullSchema`] without defaults. No replica decodes it.
+    pub(crate) schema: Bytes,
+    pub(crate) has_key: bool,
+}
+
+impl Layout {
+    pub(crate) fn new(schema: &Schema, has_key: bool) -> Result<Self, String> {
+        let schema = wire::encode(&FullSchema::bare(schema)).map_err(|error| error.to_string())?;
+        Ok(Self {
+            schema: schema.into(),
+            has_key,
+        })
+    }
+
+    pub(crate) fn id(&self) -> u64 {
+        let hash = blake3::Hasher::new()
+            .update(&self.schema)
+            .update(&[self.has_key.into()])
+            .finalize();
+        u128::from_le_bytes(shortened(hash)) as u64
+    }
+
+    pub(crate) fn decode(&self) -> Result<FullSchema, String> {
+        wire::decode(&self.schema).map_err(|error| format!("its schema cannot be decoded: {error}"))
+    }
+}

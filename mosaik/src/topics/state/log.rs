@@ -1,0 +1,248 @@
+//! The state of a topic: its tail, its manifest, and the places of its readers.
+//!
+//! A datum enters the *tail*. Once the open blocks fill a segment, they are *sealed*, and each member writes that segment's file.
+//! The leader then *releases* the segment, which removes its blocks from the tail.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use rand::RngExt as _;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use super::{
+    block::{Block, Layout},
+    limits::{AgeClock, Limits},
+    once::OnceKeys,
+    position::TopicPosition,
+    share::Share,
+};
+use crate::{groups::Ctx, outbox::Inbox};
+
+/// With this number of segments in the tail, a majority of the voters suffices for a release. At twice as many, producers wait.
+const PRESSING_SEGMENTS: u64 = 4;
+
+/// A change of the state.
+pub(crate) trait Command: Serialize + DeserializeOwned + Send + Sync + 'static {
+    const NAME: &'static str;
+    type Output: Serialize + DeserializeOwned + Send + 'static;
+
+    fn apply(self, log: &mut Log, ctx: &Ctx) -> Self::Output;
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "TopicLog")]
+pub(crate) struct Log {
+    pub(crate) limits: Limits,
+    /// The greatest limits that the program of any leader has had. The topic takes no datums without them.
+    pub(crate) declared: Option<Limits>,
+    /// The last datum that retention has dropped, and its time.
+    pub(crate) start: TopicPosition,
+    pub(crate) start_time: u64,
+    /// The last datum, and its time.
+    pub(crate) end: TopicPosition,
+    pub(crate) end_time: u64,
+    /// The manifest.
+    pub(crate) segments: VecDeque<Segment>,
+    pub(crate) tail: VecDeque<Block>,
+    /// The sizes of all retained blocks, of the tail, and of the blocks that are not sealed.
+    pub(crate) bytes: u64,
+    pub(crate) tail_bytes: u64,
+    open_bytes: u64,
+    /// Each layout by its id, with the offset of its last datum.
+    pub(crate) layouts: BTreeMap<u64, (Layout, u64)>,
+    pub(crate) consumers: BTreeMap<String, Named>,
+    pub(crate) shares: BTreeMap<String, Share>,
+    /// Why no majority can write segments.
+    pub(crate) stall: Option<String>,
+    /// The backups and restores during which no file is deleted, each with the time at which it lapses.
+    pub(crate) pins: BTreeMap<u64, u64>,
+    pub(super) clock: AgeClock,
+    pub(super) once: OnceKeys,
+    pub(crate) inbox: Inbox,
+}
+
+/// An entry of the manifest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Segment {
+    pub(crate) id: SegmentId,
+    pub(crate) bytes: u64,
+    pub(crate) end_time: u64,
+    /// Whether an operator has accepted that no member has the file.
+    pub(crate) is_lost: bool,
+}
+
+/// Determines all datums of a segment, by the chained hash of its last block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct SegmentId {
+    /// The offset of the first datum.
+    pub(crate) first: u64,
+    pub(crate) end: TopicPosition,
+}
+
+/// A consumer whose position the topic stores.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Named {
+    pub(crate) position: TopicPosition,
+    /// The random number of the handle that may commit, and the charter in which that handle began to read.
+    pub(crate) holder: Option<(u64, [u8; 16])>,
+}
+
+impl Log {
+    /// Whether no producer, consumer or worker has used the topic. A blank topic gets no upkeep, so it still takes a restore.
+    pub(crate) fn is_blank(&self) -> bool {
+        self.end.instance == 0
+    }
+
+    pub(super) fn begin(&mut self, ctx: &Ctx) {
+        if self.is_blank() {
+            self.end.instance = ctx.rng().random::<u64>() | 1;
+            self.start = self.end;
+        }
+    }
+
+    /// Voids the facts that belong to the time of an export.
+    pub(crate) fn after_import(&mut self) {
+        self.consumers.values_mut().for_each(|it| it.holder = None);
+        self.pins.clear();
+        self.stall = None;
+    }
+
+    /// The last datum that is not in the tail.
+    pub(crate) fn released(&self) -> TopicPosition {
+        self.tail.front().map_or(self.end, |it| it.after)
+    }
+
+    /// The segments that exist only as files.
+    pub(crate) fn released_segments(&self) -> impl DoubleEndedIterator<Item = &Segment> {
+        self.segments
+            .range(..self.count_through(self.released().offset))
+            .filter(|it| !it.is_lost)
+    }
+
+    /// The segments with a datum after `offset`.
+    pub(crate) fn segments_after(&self, offset: u64) -> impl Iterator<Item = &Segment> {
+        self.segments.range(self.count_through(offset)..)
+    }
+
+    /// The segments that are still in the tail.
+    pub(crate) fn sealed(&self) -> impl Iterator<Item = SegmentId> {
+        self.segments_after(self.released().offset).map(|it| it.id)
+    }
+
+    fn count_through(&self, offset: u64) -> usize {
+        self.segments
+            .partition_point(|it| it.id.end.offset <= offset)
+    }
+
+    /// The blocks of the tail with a datum after `offset`.
+    pub(crate) fn tail_after(&self, offset: u64) -> impl Iterator<Item = &Block> {
+        self.tail
+            .range(self.tail.partition_point(|it| it.end().offset <= offset)..)
+    }
+
+    pub(crate) fn layouts_where(&self, is_wanted: impl Fn(u64) -> bool) -> Vec<Layout> {
+        self.layouts
+            .iter()
+            .filter(|(id, _)| is_wanted(**id))
+            .map(|(_, (layout, _))| layout.clone())
+            .collect()
+    }
+
+    pub(crate) fn is_pressed(&self) -> bool {
+        self.tail_bytes >= PRESSING_SEGMENTS * self.limits.segment_bytes()
+    }
+
+    pub(super) fn is_tail_full(&self) -> bool {
+        // After a limit was lowered, the open blocks alone can exceed the new size.
+        self.tail_bytes - self.open_bytes >= 2 * PRESSING_SEGMENTS * self.limits.segment_bytes()
+    }
+
+    /// Whether anything can expire.
+    pub(crate) fn needs_ticks(&self) -> bool {
+        self.bytes > 0 || !self.pins.is_empty() || self.once.has_excess()
+    }
+
+    /// The reader that is furthest behind: the last offset that it no longer needs, its kind and its name.
+    pub(crate) fn slowest(&self) -> Option<(u64, &'static str, &str)> {
+        let consumers = self
+            .consumers
+            .iter()
+            .map(|(name, it)| (it.position.offset, "consumer", &**name));
+        consumers
+            .chain(
+                self.shares
+                    .iter()
+                    .map(|(name, it)| (it.finished_from(0), "share", &**name)),
+            )
+            .min()
+    }
+
+    pub(super) fn push(&mut self, block: Block) {
+        for bytes in [&mut self.bytes, &mut self.tail_bytes, &mut self.open_bytes] {
+            *bytes += block.size();
+        }
+        (self.end, self.end_time) = (block.end(), block.time);
+        self.layouts
+            .entry(block.layout)
+            .and_modify(|(_, last)| *last = self.end.offset);
+        self.tail.push_back(block);
+        if self.open_bytes >= self.limits.segment_bytes() {
+            let first = self
+                .segments
+                .back()
+                .map_or(self.start, |it| it.id.end)
+                .offset
+                + 1;
+            self.segments.push_back(Segment {
+                id: SegmentId {
+                    first,
+                    end: self.end,
+                },
+                bytes: std::mem::take(&mut self.open_bytes),
+                end_time: self.end_time,
+                is_lost: false,
+            });
+        }
+    }
+
+    pub(super) fn cut_tail(&mut self, through: u64) {
+        while let Some(block) = self.tail.pop_front_if(|it| it.end().offset <= through) {
+            self.tail_bytes -= block.size();
+        }
+    }
+
+    /// Drops the datums through `expired`, and as many as `room` further bytes need. Returns whether those bytes fit.
+    pub(super) fn trim(&mut self, expired: u64, room: u64) -> bool {
+        let mut unneeded = None;
+        loop {
+            let oldest = self
+                .segments
+                .front()
+                .map(|it| (it.id.end, it.end_time, it.bytes));
+            let Some((end, time, bytes)) =
+                oldest.or_else(|| self.tail.front().map(|it| (it.end(), it.time, it.size())))
+            else {
+                return true;
+            };
+            // One block always fits.
+            let is_alone = room == 0 && end == self.end;
+            let fits = is_alone || self.bytes + room <= self.limits.retain_bytes;
+            let find = || {
+                self.slowest()
+                    .filter(|_| self.limits.keeps_unread)
+                    .map_or(u64::MAX, |it| it.0)
+            };
+            if (fits && end.offset > expired) || end.offset > *unneeded.get_or_insert_with(find) {
+                return fits;
+            }
+            if self.segments.pop_front().is_none() {
+                self.open_bytes -= bytes;
+            }
+            self.bytes -= bytes;
+            (self.start, self.start_time) = (end, time);
+            self.cut_tail(end.offset);
+            self.shares
+                .values_mut()
+                .for_each(|it| it.miss(1, end.offset));
+        }
+    }
+}

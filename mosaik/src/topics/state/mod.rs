@@ -1,0 +1,16 @@
+//! The replicated state of a topic, and its commands. Nothing here does I/O.
+//!
+//! The serde names, the encodings and each constant that a command reads are part of the disk format.
+
+pub(super) mod append;
+pub(super) mod block;
+pub(super) mod consumer;
+pub(super) mod limits;
+pub(super) mod log;
+mod once;
+pub(super) mod order;
+pub(super) mod position;
+pub(super) mod share;
+#[cfg(test)]
+pub(super) mod tests;
+pub(super) mod upkeep;

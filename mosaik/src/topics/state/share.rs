@@ -1,0 +1,146 @@
+//! The finished jobs, the failed tries and the dead letters of one share. A job is known by the offset of its datum.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::{id::PeerId, streams::Key};
+
+/// A share takes no new jobs while it has this number of dead letters, or of their bytes.
+const MAX_LETTERS: (usize, u64) = (10_000, 16 << 20);
+/// The number of worker nodes that a share remembers. A forgotten node registers again.
+const MAX_WORKERS: usize = 1024;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Share {
+    /// Distinguishes the share from an earlier share of its name.
+    pub(crate) id: u64,
+    /// The `tries` of the latest worker.
+    pub(crate) tries: u32,
+    /// The nodes that have proved the topic's key, the latest first.
+    pub(crate) workers: VecDeque<PeerId>,
+    /// The first and last offset of each run of finished jobs. No two runs touch.
+    finished: BTreeMap<u64, u64>,
+    /// The failed tries of open jobs.
+    pub(crate) failures: BTreeMap<u64, u32>,
+    pub(crate) letters: BTreeMap<u64, Letter>,
+    letter_bytes: u64,
+    /// The dead letters that an operator has queued again.
+    pub(crate) queued: BTreeSet<u64>,
+    /// The number of jobs that were dropped or lost while they were open.
+    pub(crate) missed: u64,
+    /// The number of leaders in a row that have ended before their first job had a result.
+    pub(crate) takeovers: u32,
+}
+
+/// A datum on its way to a worker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoredJob {
+    pub(crate) offset: u64,
+    pub(crate) layout: u64,
+    pub(crate) key: Option<Key>,
+    pub(crate) payload: Bytes,
+}
+
+/// A job that workers have given up. It has a copy of the datum, so it does not hold back retention.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Letter {
+    pub(crate) job: StoredJob,
+    /// Can hold the application's data, so no status shows it.
+    pub(crate) reason: String,
+    pub(crate) failures: u32,
+    /// In milliseconds since 1970.
+    pub(crate) time: u64,
+}
+
+impl Share {
+    pub(super) fn new(id: u64, after: u64) -> Self {
+        let mut share = Self {
+            id,
+            ..Self::default()
+        };
+        share.finish(1, after);
+        share
+    }
+
+    pub(super) fn add_worker(&mut self, peer: PeerId) {
+        self.workers.retain(|it| *it != peer);
+        self.workers.push_front(peer);
+        self.workers.truncate(MAX_WORKERS);
+    }
+
+    /// The offset before the first open job after `offset`.
+    pub(crate) fn finished_from(&self, offset: u64) -> u64 {
+        let run = self.finished.range(..=offset.saturating_add(1)).next_back();
+        run.map_or(offset, |(_, last)| offset.max(*last))
+    }
+
+    /// The number of open jobs in a topic whose last offset is `end`.
+    pub(crate) fn open(&self, end: u64) -> u64 {
+        let finished: u64 = self
+            .finished
+            .iter()
+            .map(|(first, last)| last - first + 1)
+            .sum();
+        end.saturating_sub(finished) + self.queued.len() as u64
+    }
+
+    pub(crate) fn is_paused(&self) -> bool {
+        self.letters.len() >= MAX_LETTERS.0 || self.letter_bytes >= MAX_LETTERS.1
+    }
+
+    pub(super) fn acknowledge(&mut self, first: u64, last: u64) {
+        self.finish(first, last);
+        while let Some(&offset) = self.queued.range(first..).next().filter(|it| **it <= last) {
+            self.remove_letter(offset);
+        }
+    }
+
+    pub(super) fn fail(&mut self, offset: u64, failures: u32) {
+        if self.finished_from(offset.saturating_sub(1)) < offset || self.queued.contains(&offset) {
+            self.failures.insert(offset, failures);
+        }
+    }
+
+    pub(super) fn bury(&mut self, letter: Letter) {
+        let offset = letter.job.offset;
+        self.finish(offset, offset);
+        self.remove_letter(offset);
+        self.letter_bytes += letter.job.payload.len() as u64;
+        self.letters.insert(offset, letter);
+    }
+
+    pub(super) fn remove_letter(&mut self, offset: u64) {
+        self.queued.remove(&offset);
+        self.failures.remove(&offset);
+        self.letter_bytes -= self
+            .letters
+            .remove(&offset)
+            .map_or(0, |it| it.job.payload.len() as u64);
+    }
+
+    /// Gives up the open jobs whose datums are gone.
+    pub(super) fn miss(&mut self, first: u64, last: u64) {
+        self.missed += self.finish(first, last);
+    }
+
+    /// Returns the number of the jobs that were open.
+    fn finish(&mut self, mut first: u64, mut last: u64) -> u64 {
+        if first > last {
+            return 0;
+        }
+        self.failures
+            .extract_if(first..=last, |offset, _| !self.queued.contains(offset))
+            .for_each(drop);
+        let mut known = 0;
+        while let Some((&from, &to)) = self.finished.range(..=last + 1).next_back()
+            && to + 1 >= first
+        {
+            self.finished.remove(&from);
+            (first, last, known) = (first.min(from), last.max(to), known + to - from + 1);
+        }
+        self.finished.insert(first, last);
+        last - first + 1 - known
+    }
+}
