@@ -586,7 +586,7 @@ impl<M: Copy + Ord> Share<M> {
             failures,
             is_done,
             ..
-        }) = open.take_if(|_| self.results.is_some())
+        }) = open.take_if(|_| self.results.is_some()).map(|job| *job)
         {
             let abandoned = JobResult::Abandoned(Abandoned {
                 record,
