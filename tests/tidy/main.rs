@@ -19,7 +19,7 @@ use scanner::{Target, code, functions, paths, shipped, tokens, use_tree};
 /// The modules of `mosaik/src` that each module may use. Higher layers may use lower layers:
 /// `id, wire ← rt ← transport ← discovery ← tickets, schema ← declare ← mesh ← {streams, groups, services}`,
 /// `groups ← collections`, and `network` on top. `id` uses `wire` to encode tickets. All modules may use `compact`.
-const DIRECTION: [(&str, &str); 24] = [
+const DIRECTION: [(&str, &str); 25] = [
     ("compact", ""),
     ("wire", ""),
     ("id", "wire"),
@@ -59,10 +59,11 @@ const DIRECTION: [(&str, &str); 24] = [
         "network",
         "id wire rt transport discovery tickets schema declare mesh streams groups services collections explain insight status metrics",
     ),
+    ("topics", "id wire rt discovery schema declare streams groups outbox status network"),
     ("sim", "id rt transport network"),
     (
         "cli",
-        "id wire rt transport discovery tickets schema declare streams groups services collections outbox explain insight status network metrics",
+        "id wire rt transport discovery tickets schema declare streams groups services collections outbox topics explain insight status network metrics",
     ),
     (
         "__private",

@@ -21,6 +21,10 @@ use super::state::{
 };
 use crate::wire;
 
+#[cfg(any(test, fuzzing))]
+#[path = "../../harnesses/segments.rs"]
+mod fuzz;
+
 const FORMAT: u8 = 1;
 const PREFIX_LEN: usize = 5;
 const EXTENSION: &str = ".segment";

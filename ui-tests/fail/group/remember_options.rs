@@ -9,7 +9,7 @@ struct Shop {
     no_time: Seen<u64, ()>,
     #[remember(24)]
     no_quotes: Seen<u64, ()>,
-    #[remember("1d")]
+    #[remember("1w")]
     other_unit: Seen<u64, ()>,
     #[remember("1h", limit = 0)]
     zero: Seen<u64, ()>,

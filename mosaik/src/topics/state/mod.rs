@@ -12,5 +12,5 @@ pub(super) mod order;
 pub(super) mod position;
 pub(super) mod share;
 #[cfg(test)]
-pub(super) mod tests;
+mod tests;
 pub(super) mod upkeep;

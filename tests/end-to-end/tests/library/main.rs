@@ -16,4 +16,5 @@ mod services;
 mod signals;
 mod streams;
 mod tickets;
+mod topics;
 mod upgrade;
