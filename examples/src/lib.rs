@@ -86,6 +86,12 @@ mod book {
     mod outboxes {}
     #[doc = include_str!("../../book/src/once.md")]
     mod once {}
+    #[doc = include_str!("../../book/src/topics.md")]
+    mod topics {}
+    #[doc = include_str!("../../book/src/queues.md")]
+    mod queues {}
+    #[doc = include_str!("../../book/src/operating-topics.md")]
+    mod operating_topics {}
     #[doc = include_str!("../../book/src/discovery.md")]
     mod discovery {}
     #[doc = include_str!("../../book/src/command-line.md")]

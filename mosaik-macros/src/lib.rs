@@ -43,7 +43,7 @@ use proc_macro::TokenStream;
 /// | `reserve_bytes = N` | 64 MiB | memory of each share for the jobs of failing keys |
 /// | `require = …` | none | a predicate on the other side's `mosaik::Entry`; if repeated, all must hold |
 /// | `producer_require = …`, `consumer_require = …` | none | a predicate that only the named side applies |
-/// | `stall = "…"` | `"5s"` | how long a consumer may make no progress while other consumers wait for it; a number with `ms`, `s`, `m` or `h` |
+/// | `stall = "…"` | `"5s"` | how long a consumer may make no progress while other consumers wait for it; a number with `ms`, `s`, `m`, `h` or `d` |
 /// | `max_consumers = N` | 4096 | maximum number of consumers that a producer serves at once, at least 1 |
 /// | `online_when = N` | 1 | consumers needed before a producer is online; 0 means online immediately |
 /// | `ticket = …` | none | a `mosaik::tickets::TicketValidator` for a ticket that producers and consumers require of each other; if repeated, all tickets are required |
@@ -53,6 +53,19 @@ use proc_macro::TokenStream;
 /// | `crate = path` | `::mosaik` | the path of the runtime crate |
 ///
 /// `#[key]` on one field of a struct lets consumers select datums by that field's `Display` text.
+///
+/// # Durable topics
+///
+/// With `retain`, the datums are stored, and the handles are those of `mosaik::topics`. Such a type is not generic. Of the
+/// options above, it takes `name`, `lag` (`block` or `drop_oldest`), `ticket`, `schema`, `derive` and `crate`.
+///
+/// | option | default | meaning |
+/// |---|---|---|
+/// | `retain = "7d"` | | the time for which datums are kept |
+/// | `join = …` | required | the nodes that store the topic: `always` or `tag("…")` |
+/// | `retain_bytes = "50GiB"` | 1 TiB | the most that each member keeps, at least 64 KiB |
+/// | `remember = "…"` | `"2m"` | the least time for which `send_once` knows a key |
+/// | `founders`, `voters`, `key`, `evict_after`, `command_timeout`, `fail_fast`, `heartbeat`, `election_timeout`, `preference` | | as in [`macro@group`] |
 ///
 /// # Generic types
 ///
@@ -149,7 +162,7 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | `derive(none)`, `derive(skip(Clone, …))` | | omits all derives, or the listed ones |
 /// | `crate = path` | `::mosaik` | the path of the runtime crate; must be given on the `impl` block too |
 ///
-/// A duration is a number with `ms`, `s`, `m` or `h`. See `mosaik::groups::Options` for details.
+/// A duration is a number with `ms`, `s`, `m`, `h` or `d`. See `mosaik::groups::Options` for details.
 ///
 /// A `HashMap` or `HashSet` iterates in a different order on each replica. In a field or a command
 /// argument, these types are errors unless marked with `#[nondeterministic_ok]`. In a command's
@@ -188,6 +201,7 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | attribute | type | meaning |
 /// |---|---|---|
 /// | `#[outbox(to = Group::command)]` | `Outbox<T>` | that group applies each message exactly once, in order |
+/// | `#[outbox(topic)]` | `Outbox<T>` | the durable topic of `T` stores each message exactly once, in order |
 /// | `#[outbox(run = function)]` | `Outbox<T>` | the leader calls an `async fn(EffectKey, T, &Resource, …) -> Result<_, _>` for each message, at least once |
 /// | `#[inbox]` | `Inbox` | lets the group receive messages from any number of outboxes |
 /// | `#[remember("24h")]` | `Seen<K, V>` | keeps the answer `V` for each key `K` for this time |
