@@ -16,7 +16,7 @@ use super::{
     outbox,
     reach::Reach,
     secrets::SharedSecret,
-    status, steer, ui,
+    status, steer, topic, ui,
     variables::{Credential, parse_switch},
 };
 use crate::{
@@ -56,9 +56,11 @@ Examples:
   mosaik pub --consumers 2 logs < big.log    wait for two consumers; both get every line
   mosaik pub --encoding latin-1 logs < old.log
                                              publish text that is not UTF-8
+  mosaik pub --key-field account trades < trades.jsonl
+                                             store lines of JSON in a durable topic
 
 Exit codes:
-  0    every line reached the requested number of consumers
+  0    every line reached the requested number of consumers, or was stored by a durable topic
   1    some line did not, or could not be read; standard error names the lines
   2    invalid arguments
   130  interrupted by Ctrl-C or SIGTERM";
@@ -71,9 +73,11 @@ Examples:
   mosaik sub --count 10 logs                 stop after ten datums
   mosaik sub --key ETH --history 1 ticks     the last datum of one key, and all later ones
   mosaik sub --state ticks.json ticks        continue after a restart
+  mosaik sub --since 2h --to-end trades      the last two hours of a durable topic
+  mosaik sub --name audit trades             let a durable topic keep the position
 
 Exit codes:
-  0    the count was reached, or the reader closed standard output
+  0    the count or the end was reached, or the reader closed standard output
   1    failed at run time
   2    invalid arguments
   130  interrupted by Ctrl-C or SIGTERM";
@@ -182,7 +186,7 @@ pub(super) struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Publish standard input, each line as one datum of type `String`
+    /// Publish standard input, each line as one datum of type `String`, or as JSON to a durable topic
     #[command(name = "pub", after_help = PUB_EXAMPLES)]
     Publish(Publish),
     /// Print the datums of a topic, one a line
@@ -220,6 +224,9 @@ pub(super) enum Command {
     /// List the outboxes of groups, and mend one that is stuck
     #[command(subcommand, after_help = outbox::EXAMPLES)]
     Outbox(outbox::Command),
+    /// Inspect durable topics, and manage their limits, consumers, dead letters and files
+    #[command(subcommand, after_help = topic::EXAMPLES)]
+    Topic(topic::Command),
     /// Print the script that completes this command in a shell
     #[command(after_help = COMPLETIONS_EXAMPLES)]
     Completions(Completions),
@@ -293,6 +300,8 @@ pub(super) struct Publish {
     pub(super) network: NetworkName,
     #[command(flatten)]
     pub(super) node: Node,
+    #[command(flatten)]
+    pub(super) durable: topic::publish::Storing,
 }
 
 #[derive(Debug, Args)]
@@ -325,6 +334,8 @@ pub(super) struct Subscribe {
     pub(super) network: NetworkName,
     #[command(flatten)]
     pub(super) node: Node,
+    #[command(flatten)]
+    pub(super) durable: topic::subscribe::Reading,
 }
 
 #[derive(Debug, Args)]
@@ -753,6 +764,7 @@ impl Command {
             Self::Data(command) => command.verbosity(),
             Self::Steer(command) => command.verbosity(),
             Self::Outbox(command) => command.verbosity(),
+            Self::Topic(command) => command.verbosity(),
             Self::Backup(command) => command.verbosity(),
             Self::Group(Group::Steer(command)) => command.verbosity(),
             Self::Completions(_) => 0,

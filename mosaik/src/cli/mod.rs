@@ -10,7 +10,7 @@
 //! - `mosaik status`, `top` and `explain` show the statuses of the nodes, and `ui` and `graph` draw them.
 //! - `mosaik get`, `call` and `follow` use stores, services and groups by their schemas (`data`).
 //! - `mosaik drain` retires a node (`steer`); `backup`, `restore` and `verify` handle backups.
-//! - `mosaik outbox` lists and mends outboxes.
+//! - `mosaik outbox` lists and mends outboxes, and `mosaik topic` durable topics.
 //! - `mosaik schema` prints and compares schemas.
 //! - `mosaik completions` prints a shell completion script.
 //!
@@ -53,9 +53,11 @@ mod secrets;
 mod signal;
 mod state_file;
 mod status;
+mod stored;
 mod steer;
 mod subscribe;
 mod timers;
+mod topic;
 mod ui;
 mod variables;
 mod verify;

@@ -1,8 +1,8 @@
 //! `mosaik pub`: publishes lines of standard input and checks their delivery.
 
-use std::{fmt, pin::pin, time::Duration};
+use std::{cell::Cell, fmt, pin::pin, time::Duration};
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
@@ -12,6 +12,7 @@ use super::{
     node,
     output::note,
     signal::{End, Interrupt},
+    topic::unless_durable,
 };
 use crate::{
     network::Network,
@@ -27,13 +28,26 @@ const PATIENCE: Duration = Duration::from_secs(2);
 pub(super) async fn run(args: Publish, interrupt: &Interrupt) -> anyhow::Result<End> {
     let builder = node::builder(&args.network.name, &args.node, 0)?;
     node::with(builder, interrupt, |network| async move {
-        if args.bytes {
-            let mut publisher = Publisher::new(&network, &args);
-            publisher.publish(&args, Lines::of_bytes).await?;
-        } else {
-            let lines = || Lines::of_text(args.encoding);
-            let mut publisher = Publisher::new(&network, &args);
-            publisher.publish(&args, lines).await?;
+        let volatile = async |has_begun: &Cell<bool>| {
+            if args.bytes {
+                let mut publisher = Publisher::new(&network, &args);
+                publisher.publish(&args, Lines::of_bytes, has_begun).await
+            } else {
+                let lines = || Lines::of_text(args.encoding);
+                let mut publisher = Publisher::new(&network, &args);
+                publisher.publish(&args, lines, has_begun).await
+            }
+        };
+        let Publish { topic, durable, .. } = &args;
+        if durable.is_given() || unless_durable(&network, topic, volatile).await?.is_none() {
+            ensure!(
+                !args.bytes && args.consumers == 1,
+                "`--bytes` and `--consumers` do not apply to a durable topic"
+            );
+            let producer = durable
+                .open(&network, topic, args.wait, args.timeout)
+                .await?;
+            durable.store(producer, args.encoding).await?;
         }
         Ok(End::Done)
     })
@@ -75,8 +89,10 @@ where
         &mut self,
         args: &Publish,
         lines: impl FnOnce() -> Lines<T>,
+        has_begun: &Cell<bool>,
     ) -> anyhow::Result<()> {
         self.first_consumers(args).await?;
+        has_begun.set(true);
         let mut lines = lines();
         let failure = loop {
             let batch = tokio::select! {

@@ -1,8 +1,8 @@
 //! `mosaik sub`: prints the datums of a topic, one per line.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{cell::Cell, collections::BTreeSet, sync::Arc};
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use bytes::Bytes;
 use data_encoding::HEXLOWER;
 use futures::FutureExt as _;
@@ -17,6 +17,7 @@ use super::{
     output::{Output, Reader, note},
     signal::{End, Interrupt},
     state_file::StateFile,
+    topic::{subscribe::Commits, unless_durable},
 };
 use crate::{
     id::PeerId,
@@ -28,13 +29,34 @@ use crate::{
 
 pub(super) async fn run(args: Subscribe, interrupt: &Interrupt) -> anyhow::Result<End> {
     let builder = node::builder(&args.network.name, &args.node, 0)?;
-    node::with(builder, interrupt, |network| async move {
-        print(&network, &args, interrupt).await
-    })
-    .await
+    let commits = &Commits::default();
+    let work = |network: Network| async move {
+        let Subscribe { topic, durable, .. } = &args;
+        let volatile =
+            async |has_begun: &Cell<bool>| print(&network, &args, interrupt, has_begun).await;
+        if !durable.is_given()
+            && let Some(end) = unless_durable(&network, topic, volatile).await?
+        {
+            return Ok(end);
+        }
+        ensure!(
+            !args.bytes && args.history.is_none() && args.state.is_none(),
+            "`--bytes`, `--history` and `--state` do not apply to a durable topic; see `--since` and `--name`"
+        );
+        let cursor = durable.open(&network, topic, &args.keys).await?;
+        let has_keys = !args.keys.is_empty();
+        durable.print(cursor, args.count, has_keys, commits).await?;
+        Ok(End::Done)
+    };
+    node::with_cleanup(builder, interrupt, work, commits.finish()).await
 }
 
-async fn print(network: &Network, args: &Subscribe, interrupt: &Interrupt) -> anyhow::Result<End> {
+async fn print(
+    network: &Network,
+    args: &Subscribe,
+    interrupt: &Interrupt,
+    has_begun: &Cell<bool>,
+) -> anyhow::Result<End> {
     if args.count == Some(0) {
         return Ok(End::Done);
     }
@@ -76,6 +98,7 @@ async fn print(network: &Network, args: &Subscribe, interrupt: &Interrupt) -> an
             bail!("the node was shut down");
         };
         if let Event::Datum(datum) = event {
+            has_begun.set(true);
             if printer.datum(&consumer, &datum).await? == Reader::Gone {
                 return Ok(End::Done);
             }

@@ -28,6 +28,12 @@ pub(crate) enum Request {
     Verify(SegmentId),
     /// Returns the member's [`Holdings`].
     Holdings,
+    /// Returns a `Summary`. This request and the next two see all earlier commands.
+    Summary,
+    /// Returns a map from each released segment to whether the member holds it.
+    Segments,
+    /// Returns the `LetterPage` of a share from an offset on, or `None` for an unknown share.
+    Letters(String, u64),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
@@ -48,6 +54,8 @@ impl Failure {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Read {
     pub(crate) start: Start,
+    /// If set, a member of another charter does not answer.
+    pub(crate) charter: Option<[u8; 16]>,
     pub(crate) keys: Option<BTreeSet<Key>>,
     /// The name of the consumer, and its number as the holder.
     pub(crate) holder: Option<(String, u64)>,

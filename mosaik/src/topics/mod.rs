@@ -37,14 +37,19 @@
 // majority has their file, and feeds the shares. `client` appends and reads bytes, and `api` adds the user's type.
 
 mod api;
+#[cfg(feature = "cli")]
+pub(crate) mod backup;
 mod client;
 mod error;
 mod leader;
 mod machine;
 mod member;
 mod message;
+#[cfg(feature = "cli")]
+pub mod operator;
 mod segment;
 mod state;
+mod summary;
 
 #[doc(hidden)]
 pub use api::{builder::topic_group, outbox::publish_outbox};

@@ -8,6 +8,7 @@ mod printer;
 mod reach;
 
 pub(super) use args::Command;
+pub(super) use printer::Printer;
 pub(super) use reach::{methods_of, servers_of};
 
 use anyhow::anyhow;

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::cli::output::{Output, Reader};
 
-pub(super) struct Printer {
+pub(in crate::cli) struct Printer {
     out: Output,
     indents: bool,
     reader: Reader,
@@ -14,7 +14,7 @@ pub(super) struct Printer {
 
 impl Printer {
     /// Values are indented only on a terminal, and only without `--json`.
-    pub(super) fn new(is_json: bool) -> Self {
+    pub(in crate::cli) fn new(is_json: bool) -> Self {
         Self {
             out: Output::new(),
             indents: !is_json && io::stdout().is_terminal(),
@@ -22,7 +22,7 @@ impl Printer {
         }
     }
 
-    pub(super) fn print(&mut self, value: &Value) -> anyhow::Result<()> {
+    pub(in crate::cli) fn print(&mut self, value: &Value) -> anyhow::Result<()> {
         let text = match self.indents {
             true => format!("{value:#}"),
             false => value.to_string(),
@@ -33,7 +33,7 @@ impl Printer {
         Ok(())
     }
 
-    pub(super) fn flush(&mut self) -> anyhow::Result<Reader> {
+    pub(in crate::cli) fn flush(&mut self) -> anyhow::Result<Reader> {
         if self.reader == Reader::There {
             self.reader = self.out.flush()?;
         }

@@ -42,10 +42,10 @@ pub(super) async fn read(keeper: &Keeper, read: &Read) -> Result<Page, Failure> 
 
 /// A replica that lags may serve datums. It catches up before it chooses a start, or reports an error.
 async fn confirmed(keeper: &Keeper, read: &Read) -> Result<Page, Failure> {
-    if !keeper.group.is_online() {
-        let obstacle = keeper.group.joined().shared.obstacle();
-        return Err(Failure::Unavailable(
-            obstacle.map_or("the member is not online".into(), |it| it.to_string()),
+    check_online(keeper)?;
+    if read.charter.is_some() && read.charter != keeper.access.charter() {
+        return Err(Failure::unavailable(
+            "the reader and the member do not follow the same charter yet",
         ));
     }
     if read.waits
@@ -63,6 +63,16 @@ async fn confirmed(keeper: &Keeper, read: &Read) -> Result<Page, Failure> {
         }
         result => result,
     }
+}
+
+pub(super) fn check_online(keeper: &Keeper) -> Result<(), Failure> {
+    if !keeper.group.is_online() {
+        let obstacle = keeper.group.joined().shared.obstacle();
+        return Err(Failure::Unavailable(
+            obstacle.map_or("the member is not online".into(), |it| it.to_string()),
+        ));
+    }
+    Ok(())
 }
 
 async fn page(keeper: &Keeper, read: &Read) -> Result<Page, Failure> {
@@ -103,7 +113,7 @@ fn check_holder(log: &Log, read: &Read) -> Result<(), ReadError> {
         .ok_or(ReadError::Replaced)
 }
 
-/// Adds the block's datums after `offset` that have one of the keys.
+/// Adds the block's datums after `offset` that have one of the keys. A datum without a stored key is left to the consumer.
 fn select(block: &Block, offset: u64, keys: Option<&BTreeSet<Key>>, runs: &mut Vec<Run>) {
     let mut add = |first: TopicPosition, records| {
         runs.push(Run {
@@ -115,7 +125,7 @@ fn select(block: &Block, offset: u64, keys: Option<&BTreeSet<Key>>, runs: &mut V
     };
     let (mut open, mut at) = (None, 0);
     for (own, (record, bytes)) in (block.after.offset + 1..).zip(Record::all(&block.records)) {
-        if own > offset && keys.is_none_or(|keys| record.key.is_some_and(|it| keys.contains(&it))) {
+        if own > offset && keys.is_none_or(|keys| record.key.is_none_or(|it| keys.contains(&it))) {
             open.get_or_insert((block.position(own), at));
             if keys.is_none() {
                 break;

@@ -1,18 +1,20 @@
 //! Answers the requests of readers, of other members and of operators.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde::Serialize;
 
-use super::{keeper::Keeper, pages};
+use super::{keeper::Keeper, pages, report};
 use crate::{
     groups::layer::Companion,
     rt,
+    status::TopicStatus,
     topics::{
         message::{Failure, LONG_POLL, Request, Synced},
-        state::log::SegmentId,
+        state::log::{Log, SegmentId},
+        summary::{LetterPage, Summary},
     },
     wire::{self, EncodeError},
 };
@@ -21,6 +23,10 @@ use crate::{
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Companion for Keeper {
+    fn status(&self) -> Option<TopicStatus> {
+        report::status(self)
+    }
+
     fn answer(&self, request: Bytes) -> BoxFuture<'_, Result<Vec<u8>, EncodeError>> {
         Box::pin(async move {
             let failed = |why| encode::<()>(Err(Failure::unavailable(why)));
@@ -53,8 +59,34 @@ async fn execute(keeper: &Keeper, request: Request) -> Result<Vec<u8>, EncodeErr
             drop(keeper.deleting.lock().await);
             encode(keeper.verify(id).await.map_err(Failure::unavailable))
         }
+        Request::Summary => encode(current(keeper, Summary::of).await.map(|summary| {
+            let members = keeper.group.members();
+            Summary {
+                members: members.iter().map(|it| (it.peer, it.voter)).collect(),
+                ..summary
+            }
+        })),
+        Request::Segments => {
+            let list = |log: &Log| {
+                log.released_segments()
+                    .map(|it| (it.id, keeper.holds(&it.id)))
+                    .collect()
+            };
+            encode::<BTreeMap<_, _>>(current(keeper, list).await)
+        }
+        Request::Letters(share, from) => {
+            encode(current(keeper, |log| LetterPage::of(log, &share, from)).await)
+        }
         Request::Holdings => encode(Ok(&*keeper.holdings.borrow())),
     }
+}
+
+async fn current<T>(keeper: &Keeper, look: impl FnMut(&Log) -> T) -> Result<T, Failure> {
+    pages::check_online(keeper)?;
+    Box::pin(keeper.group.read(|_| ()))
+        .await
+        .map_err(Failure::unavailable)?;
+    Ok(keeper.look(look).await)
 }
 
 fn encode<T: Serialize>(answer: Result<T, Failure>) -> Result<Vec<u8>, EncodeError> {

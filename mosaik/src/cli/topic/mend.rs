@@ -1,0 +1,305 @@
+//! The orders of `mosaik topic`, and the losses that they name first.
+
+use anyhow::{Context as _, bail, ensure};
+use clap::{
+    Args,
+    builder::{PossibleValuesParser, TypedValueParser as _},
+};
+use serde_json::{Value, json};
+
+use super::{
+    show::{limits, line, offsets},
+    units::{parse_after, parse_since, parse_size, parse_span, size, span},
+};
+use crate::{
+    cli::output::{self, Output, note, print},
+    topics::operator::{ConsumerView, DeadLetter, Operator, Place, TopicLimits},
+};
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct NewLimits {
+    /// How long datums are kept, such as `7d` or `forever`
+    #[arg(long, value_name = "TIME", value_parser = parse_span)]
+    retain: Option<u64>,
+    /// The most bytes that each member keeps, such as `50GiB`
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    retain_bytes: Option<u64>,
+    /// How long a key of `send_once` is known
+    #[arg(long, value_name = "TIME", value_parser = parse_span)]
+    remember: Option<u64>,
+    /// Whether retention waits for named consumers and shares
+    #[arg(long = "lag", value_name = "POLICY", value_parser = PossibleValuesParser::new(["block", "drop-oldest"]).map(|it| it == "block"))]
+    keeps_unread: Option<bool>,
+}
+
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+pub(in crate::cli) struct Reader {
+    /// Remove this consumer's position
+    #[arg(long, value_name = "NAME")]
+    consumer: Option<String>,
+    /// Remove this share, with its open jobs and dead letters
+    #[arg(long, value_name = "NAME")]
+    share: Option<String>,
+}
+
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+pub(in crate::cli) struct Target {
+    /// Continue at this age or time, such as `2h` or `2026-03-01T08:00:00Z`
+    #[arg(long, value_name = "TIME", value_parser = parse_since)]
+    since: Option<Place>,
+    /// Continue after this position or offset
+    #[arg(long, value_name = "POSITION", value_parser = parse_after)]
+    after: Option<Place>,
+    /// Continue with the oldest datum
+    #[arg(long)]
+    oldest: bool,
+    /// Continue after the newest datum
+    #[arg(long)]
+    latest: bool,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Chosen {
+    /// Name of the share
+    share: String,
+    /// Offsets of the dead letters, as `letters` prints them
+    #[arg(required_unless_present = "all")]
+    offsets: Vec<u64>,
+    /// Take all dead letters of the share
+    #[arg(long, conflicts_with = "offsets")]
+    all: bool,
+}
+
+/// The commands on one topic.
+pub(super) struct Mender<'a> {
+    pub(super) operator: &'a Operator,
+    pub(super) topic: String,
+    pub(super) json: bool,
+    pub(super) yes: bool,
+}
+
+impl Mender<'_> {
+    pub(super) async fn limits(&self, new: &NewLimits) -> anyhow::Result<()> {
+        let view = self.operator.get(&self.topic).await?;
+        let from = view.limits;
+        let to = TopicLimits {
+            retain_millis: new.retain.unwrap_or(from.retain_millis),
+            retain_bytes: new.retain_bytes.unwrap_or(from.retain_bytes),
+            remember_millis: new.remember.unwrap_or(from.remember_millis),
+            keeps_unread: new.keeps_unread.unwrap_or(from.keeps_unread),
+        };
+        let excess = size(view.bytes.saturating_sub(to.retain_bytes));
+        let losses = [
+            (to.retain_millis < from.retain_millis).then(|| {
+                format!(
+                    "drops the datums that are older than {}",
+                    span(to.retain_millis)
+                )
+            }),
+            (to.retain_bytes < from.retain_bytes).then(|| {
+                format!(
+                    "drops the oldest datums beyond {} (now {excess})",
+                    size(to.retain_bytes)
+                )
+            }),
+            (to.remember_millis < from.remember_millis).then(|| {
+                format!(
+                    "forgets the keys of `send_once` after {}",
+                    span(to.remember_millis)
+                )
+            }),
+            (from.keeps_unread && !to.keeps_unread)
+                .then(|| "lets retention drop datums that consumers and shares still need".into()),
+        ];
+        let losses: Vec<_> = losses.into_iter().flatten().collect();
+        if !losses.is_empty() {
+            self.confirm(&losses.join(", and "))?;
+        }
+        if to != from {
+            self.operator.set_limits(&self.topic, from, to).await?;
+        }
+        self.conclude(&json!(to), &limits(to))
+    }
+
+    pub(super) async fn forget(&self, reader: &Reader) -> anyhow::Result<()> {
+        let name = reader
+            .consumer
+            .as_ref()
+            .or(reader.share.as_ref())
+            .context("give `--consumer` or `--share`")?;
+        if reader.consumer.is_some() {
+            let ConsumerView { position, lag, .. } = self.consumer(name).await?;
+            self.confirm(&format!("removes the position {position} of `{name}`, and lets retention drop its {lag} unread datum(s)"))?;
+            self.operator.forget_consumer(&self.topic, name).await?;
+        } else {
+            let shares = self.operator.get(&self.topic).await?.shares;
+            let share = shares
+                .iter()
+                .find(|it| it.name == *name)
+                .with_context(|| format!("the topic has no share `{name}`"))?;
+            self.confirm(&format!("removes {} open job(s), {} dead letter(s), and the record of the jobs that `{name}` has finished", share.open, share.dead_letters))?;
+            self.operator.forget_share(&self.topic, name).await?;
+        }
+        self.conclude(
+            &json!({ "forgotten": name }),
+            &format!("`{name}` is forgotten"),
+        )
+    }
+
+    pub(super) async fn seek(&self, name: &str, target: &Target) -> anyhow::Result<()> {
+        let place = match *target {
+            Target {
+                since: Some(place), ..
+            }
+            | Target {
+                after: Some(place), ..
+            } => place,
+            Target {
+                oldest: true,
+                latest: false,
+                ..
+            } => Place::Oldest,
+            _ => Place::Latest,
+        };
+        let (from, to) = (
+            self.consumer(name).await?.position,
+            self.operator.locate(&self.topic, place).await?,
+        );
+        let (verb, count) = (
+            if to > from { "skip" } else { "repeat" },
+            to.offset().abs_diff(from.offset()),
+        );
+        self.confirm(&format!(
+            "makes `{name}` {verb} {count} datum(s), and takes the name from a running consumer"
+        ))?;
+        self.operator
+            .seek(&self.topic, name, Place::After(to))
+            .await?;
+        self.conclude(
+            &json!({ "from": from.to_string(), "to": to.to_string() }),
+            &format!(
+                "`{name}` has moved from offset {} to {}",
+                from.offset(),
+                to.offset()
+            ),
+        )
+    }
+
+    pub(super) async fn letters(&self, share: &str, from: u64, limit: usize) -> anyhow::Result<()> {
+        let letters = self
+            .operator
+            .letters(&self.topic, share, from, limit.saturating_add(1))
+            .await?;
+        print(letters.iter().take(limit).map(|it| self.letter(it)))?;
+        match letters.get(limit) {
+            Some(next) => note(format_args!(
+                "`--from {}` prints further letters",
+                next.offset
+            )),
+            None if letters.is_empty() => note(format_args!(
+                "the share has no dead letter from offset {from} on"
+            )),
+            None => {}
+        }
+        Ok(())
+    }
+
+    pub(super) async fn requeue(&self, chosen: &Chosen) -> anyhow::Result<()> {
+        let count = self
+            .operator
+            .requeue(
+                &self.topic,
+                &chosen.share,
+                (!chosen.all).then_some(&chosen.offsets),
+            )
+            .await?;
+        self.conclude(
+            &json!({ "requeued": count }),
+            &format!("{count} dead letter(s) are queued again"),
+        )
+    }
+
+    /// Removes only letters that were printed, because the output may be their last copy.
+    pub(super) async fn discard(
+        &self,
+        Chosen {
+            share,
+            offsets,
+            all,
+        }: &Chosen,
+    ) -> anyhow::Result<()> {
+        let mut letters = self
+            .operator
+            .letters(&self.topic, share, 0, usize::MAX)
+            .await?;
+        letters.retain(|it| *all || offsets.contains(&it.offset));
+        let found: Vec<_> = letters.iter().map(|it| it.offset).collect();
+        if let Some(offset) = offsets.iter().find(|it| !found.contains(it)) {
+            bail!("the share `{share}` has no dead letter with offset {offset}");
+        }
+        for letter in &letters {
+            let mut out = Output::new();
+            let readers = [out.line(self.letter(letter).as_bytes())?, out.flush()?];
+            ensure!(
+                readers == [output::Reader::There; 2],
+                "nothing has changed, because standard output is closed"
+            );
+        }
+        self.confirm(&format!("removes {} dead letter(s) for good", found.len()))?;
+        let count = self
+            .operator
+            .discard(&self.topic, share, Some(&found))
+            .await?;
+        note(format_args!("{count} dead letter(s) are removed"));
+        Ok(())
+    }
+
+    pub(super) async fn accept_loss(&self) -> anyhow::Result<()> {
+        let lost = match self.yes {
+            true => self.operator.accept_loss(&self.topic).await?,
+            false => self.operator.losses(&self.topic).await?,
+        };
+        ensure!(
+            !lost.is_empty(),
+            "some node has each segment, so nothing is given up; `mosaik topic verify` looks for unnoticed damage"
+        );
+        let datums = format!("the datums with {}", offsets(&lost));
+        self.confirm(&format!(
+            "gives up {datums} and their open jobs for good, even if a file turns up later"
+        ))?;
+        self.conclude(&json!({ "lost": lost }), &format!("{datums} are given up"))
+    }
+
+    async fn consumer(&self, name: &str) -> anyhow::Result<ConsumerView> {
+        let consumers = self.operator.get(&self.topic).await?.consumers;
+        consumers
+            .into_iter()
+            .find(|it| it.name == name)
+            .with_context(|| format!("the topic has no consumer `{name}`"))
+    }
+
+    fn confirm(&self, loss: &str) -> anyhow::Result<()> {
+        ensure!(
+            self.yes,
+            "this {loss}\nnothing has changed; to confirm, repeat the command with `--yes`"
+        );
+        Ok(())
+    }
+
+    fn conclude(&self, value: &Value, text: &str) -> anyhow::Result<()> {
+        print([line(self.json, value, text)])
+    }
+
+    fn letter(&self, it: &DeadLetter) -> String {
+        line(
+            self.json,
+            it,
+            &format!(
+                "{}  {}  after {} failure(s): {}",
+                it.offset, it.value, it.failures, it.reason
+            ),
+        )
+    }
+}

@@ -1,0 +1,102 @@
+//! Finds out whether the topic of `pub` or `sub` is durable, and gets the key of its group.
+
+use std::cell::Cell;
+
+use anyhow::ensure;
+use clap::{Args, FromArgMatches as _};
+
+use crate::{
+    cli::{
+        node,
+        output::note,
+        secrets::GroupKey,
+        variables::{Credential, doubts, without_blanks},
+    },
+    id::GroupId,
+    network::{Network, values::read_secret},
+    topics::operator::{GROUP_PREFIX, Operator},
+};
+
+pub(super) const HEADING: &str = "Durable topics";
+
+#[derive(Debug, Default, PartialEq, Args)]
+#[command(next_help_heading = HEADING)]
+pub(super) struct TopicAccess {
+    /// Never use a volatile topic of this name; all options of this section imply that
+    #[arg(long)]
+    durable: bool,
+    /// Key of the topic's group; by default from the variables that `mosaik topic` reads
+    #[arg(long, value_name = "KEY")]
+    group_key: Option<String>,
+    /// File that holds the key of the topic's group
+    #[arg(long, value_name = "FILE", value_parser = Credential(read_secret), conflicts_with = "group_key")]
+    group_key_file: Option<String>,
+}
+
+impl TopicAccess {
+    /// Waits for a node that stores the topic.
+    pub(super) async fn operator(
+        &self,
+        network: &Network,
+        topic: &str,
+    ) -> anyhow::Result<Operator> {
+        let key = match self.group_key.as_ref().or(self.group_key_file.as_ref()) {
+            Some(key) => Some(key.clone()),
+            None => key_of_variables()?,
+        };
+        node::wait(
+            network,
+            format!("a node that stores `{topic}`"),
+            stored(network, topic),
+        )
+        .await;
+        Ok(Operator::new(network.groups()).keys(move |_| key.clone()))
+    }
+}
+
+/// Runs the command for a volatile topic. Returns `None` once the topic turns out to be durable.
+///
+/// The command sets the flag before it reads input or prints a datum. After that, a change of topics would hide that datums were not stored.
+pub(in crate::cli) async fn unless_durable<T>(
+    network: &Network,
+    topic: &str,
+    volatile: impl AsyncFnOnce(&Cell<bool>) -> anyhow::Result<T>,
+) -> anyhow::Result<Option<T>> {
+    let has_begun = Cell::new(false);
+    tokio::select! {
+        biased;
+        () = stored(network, topic) => {}
+        end = volatile(&has_begun) => return end.map(Some),
+    }
+    ensure!(
+        !has_begun.get(),
+        "a durable topic `{topic}` has appeared; the datums so far went through a volatile topic, and are not stored"
+    );
+    note(format_args!("`{topic}` is a durable topic"));
+    Ok(None)
+}
+
+async fn stored(network: &Network, topic: &str) {
+    let (id, mut catalogs) = (
+        GroupId::from_name(&format!("{GROUP_PREFIX}{topic}")),
+        network.discovery().watch(),
+    );
+    while let Some(catalog) = catalogs.next().await {
+        if catalog.iter().any(|it| it.group(id).is_some()) {
+            return;
+        }
+    }
+    std::future::pending().await
+}
+
+/// The variables are read this late, so that a mistake in them does not concern a volatile topic.
+fn key_of_variables() -> Result<Option<String>, clap::Error> {
+    let mut command = without_blanks(GroupKey::augment_args(clap::Command::new("mosaik")));
+    let matches = command.try_get_matches_from_mut(["mosaik"])?;
+    for doubt in doubts(&command, &matches)? {
+        note(format_args!("warning: {doubt}"));
+    }
+    Ok(GroupKey::from_arg_matches(&matches)?
+        .get()
+        .map(str::to_owned))
+}

@@ -1,0 +1,230 @@
+//! `mosaik topic list`, `show` and `verify`.
+
+use std::ops::RangeInclusive;
+
+use anyhow::ensure;
+use futures::{StreamExt as _, stream};
+use serde::Serialize;
+use serde_json::json;
+
+use super::units::{size, span};
+use crate::{
+    cli::{
+        admission, names,
+        output::{note, print},
+        watcher,
+    },
+    compact::VecSet,
+    network::Network,
+    status::text::escaped,
+    topics::operator::{GROUP_PREFIX, MemberFiles, MemberView, Operator, TopicLimits, TopicView},
+};
+
+/// The number of topics that are asked at a time.
+const MAX_ASKED: usize = 32;
+
+pub(super) async fn list(network: &Network, operator: &Operator, json: bool) -> anyhow::Result<()> {
+    let survey = watcher::survey(network).await;
+    ensure!(
+        !survey.nodes.is_empty() && !admission::is_locked_out(network).await,
+        "no node was found\n{}",
+        network.explain()
+    );
+    let groups = survey.nodes.iter().flat_map(|it| &it.offers.groups);
+    let topics: VecSet<&str> = groups
+        .filter_map(|it| it.strip_prefix(GROUP_PREFIX))
+        .collect();
+    if topics.is_empty() {
+        note("no durable topic was found");
+    }
+    let mut views = stream::iter(topics)
+        .map(|topic| async move { (topic, operator.get(topic).await) })
+        .buffered(MAX_ASKED);
+    let mut failed = 0;
+    while let Some((topic, view)) = views.next().await {
+        match view {
+            Ok(view) => print([line(json, &view, &headline(&view))])?,
+            Err(error) => {
+                note(escaped(&format!("`{topic}`: {error}")));
+                failed += 1;
+            }
+        }
+    }
+    ensure!(
+        failed == 0,
+        "the list lacks {failed} topic(s); `mosaik status` needs no key and no quorum"
+    );
+    Ok(())
+}
+
+pub(super) async fn topic(operator: &Operator, topic: &str, json: bool) -> anyhow::Result<()> {
+    let (view, members) = (operator.get(topic).await?, operator.members(topic).await?);
+    if json {
+        let mut object = json!(view);
+        object["members"] = json!(members);
+        return print([object.to_string()]);
+    }
+    let mut rows = vec![
+        ("limits", limits(view.limits)),
+        ("start", view.start.to_string()),
+        ("end", view.end.to_string()),
+        ("segments", view.segments.to_string()),
+    ];
+    rows.extend((!view.lost.is_empty()).then(|| ("lost", offsets(&view.lost))));
+    for it in &view.consumers {
+        rows.push((
+            "consumer",
+            format!(
+                "{}: at offset {}, {} behind",
+                it.name,
+                it.position.offset(),
+                it.lag
+            ),
+        ));
+    }
+    for it in &view.shares {
+        let pause = if it.is_paused {
+            "; paused by its dead letters"
+        } else {
+            ""
+        };
+        rows.push((
+            "share",
+            format!(
+                "{}: {} open, {} dead letter(s), {} missed{pause}",
+                it.name, it.open, it.dead_letters, it.missed
+            ),
+        ));
+    }
+    rows.extend(members.iter().map(|it| {
+        (
+            if it.is_voter { "voter" } else { "learner" },
+            member(it, files),
+        )
+    }));
+    for it in &view.schemas {
+        let keys = if it.has_key { ", with keys" } else { "" };
+        rows.push((
+            "schema",
+            format!("last used at offset {}{keys}", it.last_offset),
+        ));
+        rows.extend(it.definition.lines().map(|it| ("", it.into())));
+    }
+    let rows = rows
+        .iter()
+        .map(|(label, text)| format!("  {label:<9} {text}"));
+    print(
+        [headline(&view)]
+            .into_iter()
+            .chain(rows)
+            .map(|it| escaped(&it)),
+    )
+}
+
+pub(super) async fn verify(operator: &Operator, topic: &str, json: bool) -> anyhow::Result<()> {
+    let members = operator.verify(topic).await?;
+    print(members.iter().map(|it| {
+        let text = member(it, |check| match check.bad.len() {
+            0 => format!("{} sound file(s)", check.sound),
+            bad => format!(
+                "{} sound file(s), and {bad} damaged or absent, with {}",
+                check.sound,
+                offsets(&check.bad)
+            ),
+        });
+        line(json, it, &text)
+    }))?;
+    let checks = || members.iter().filter_map(|it| it.answer.as_ref());
+    ensure!(
+        checks().all(|it| it.bad.is_empty()),
+        "files are damaged or absent; the members now fetch them from each other, as `mosaik topic show` reports"
+    );
+    ensure!(
+        checks().count() == members.len(),
+        "not all members were checked"
+    );
+    Ok(())
+}
+
+pub(super) fn line(json: bool, value: &impl Serialize, text: &str) -> String {
+    if json {
+        json!(value).to_string()
+    } else {
+        escaped(text)
+    }
+}
+
+pub(super) fn limits(it: TopicLimits) -> String {
+    let lag = if it.keeps_unread {
+        "block"
+    } else {
+        "drop-oldest"
+    };
+    format!(
+        "retain {}, retain-bytes {}, remember {}, lag {lag}",
+        span(it.retain_millis),
+        size(it.retain_bytes),
+        span(it.remember_millis)
+    )
+}
+
+/// Joins the segments that follow each other.
+pub(super) fn offsets(segments: &[RangeInclusive<u64>]) -> String {
+    let runs = segments.chunk_by(|a, b| a.end().saturating_add(1) == *b.start());
+    let runs: Vec<_> = runs
+        .map(|it| format!("{} to {}", it[0].start(), it[it.len() - 1].end()))
+        .collect();
+    format!("offsets {}", runs.join(", "))
+}
+
+fn headline(view: &TopicView) -> String {
+    let mut line = format!(
+        "{}: {} datum(s), {} of {}, {} consumer(s), {} share(s), {} dead letter(s)",
+        view.topic,
+        view.datums,
+        size(view.bytes),
+        size(view.limits.retain_bytes),
+        view.consumers.len(),
+        view.shares.len(),
+        view.shares.iter().map(|it| it.dead_letters).sum::<usize>()
+    );
+    line.extend(
+        view.stall
+            .as_ref()
+            .map(|why| format!("; takes no datums: {why}")),
+    );
+    line
+}
+
+fn member<T>(member: &MemberView<T>, describe: fn(&T) -> String) -> String {
+    let silent = || format!("no report: {}", member.error.as_deref().unwrap_or_default());
+    format!(
+        "{}: {}",
+        names::known().label(member.peer),
+        member.answer.as_ref().map_or_else(silent, describe)
+    )
+}
+
+fn files(it: &MemberFiles) -> String {
+    let mut text = match (it.missing, it.is_complete) {
+        (0, true) => "has all segments".into(),
+        (0, false) => "is catching up".into(),
+        (missing, _) => format!("lacks {missing} segment(s)"),
+    };
+    text.extend(
+        (!it.nowhere.is_empty()).then(|| format!("; no member has {}", offsets(&it.nowhere))),
+    );
+    text.extend((it.damaged > 0).then(|| {
+        format!(
+            "; {} file(s) were damaged or gone since its start",
+            it.damaged
+        )
+    }));
+    text.extend((it.foreign > 0).then(|| format!("; {} foreign file(s)", it.foreign)));
+    text.extend(
+        it.trouble
+            .as_ref()
+            .map(|why| format!("; cannot write: {why}")),
+    );
+    text
+}

@@ -1,0 +1,191 @@
+//! `mosaik sub` on a durable topic: prints each datum as JSON, and commits what it has written.
+
+use std::{cell::Cell, future::poll_fn, time::Duration};
+
+use anyhow::{Context as _, bail, ensure};
+use futures::future::BoxFuture;
+use serde_json::json;
+
+use super::{
+    reach::{HEADING, TopicAccess},
+    units::{parse_after, parse_since},
+};
+use crate::{
+    cli::{
+        data::Printer,
+        output::{Reader, note},
+    },
+    network::Network,
+    rt,
+    status::text::escaped,
+    topics::{
+        CommitError, ReadError,
+        operator::{Cursor, ERROR_PAUSE, Place, Schemas},
+    },
+};
+
+/// How long an interrupted command waits for its last commit.
+const LAST_COMMIT: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Default, PartialEq, clap::Args)]
+#[command(next_help_heading = HEADING)]
+pub(in crate::cli) struct Reading {
+    /// Begin at this age or time, such as `2h` or `2026-03-01T08:00:00Z`; by default with the oldest datum
+    #[arg(long, value_name = "TIME", value_parser = parse_since, group = "start")]
+    since: Option<Place>,
+    /// Begin after this position or offset
+    #[arg(long, value_name = "POSITION", value_parser = parse_after, group = "start")]
+    after: Option<Place>,
+    /// Begin after the newest datum
+    #[arg(long, group = "start")]
+    latest: bool,
+    /// Let the topic keep the position under this name; a known name continues there, whatever start is given
+    #[arg(
+        id = "consumer",
+        long = "name",
+        value_name = "NAME",
+        conflicts_with = "passive"
+    )]
+    name: Option<String>,
+    /// Print each datum in an object with its position and time
+    #[arg(long)]
+    positions: bool,
+    /// Exit after the datums that the topic has now
+    #[arg(long)]
+    to_end: bool,
+    /// Continue after datums that are dropped or lost
+    #[arg(long)]
+    skip_gaps: bool,
+    #[command(flatten)]
+    access: TopicAccess,
+}
+
+impl Reading {
+    pub(in crate::cli) fn is_given(&self) -> bool {
+        *self != Self::default()
+    }
+
+    pub(in crate::cli) async fn open(
+        &self,
+        network: &Network,
+        topic: &str,
+        keys: &[String],
+    ) -> anyhow::Result<Cursor> {
+        let place = self.since.or(self.after).unwrap_or(if self.latest {
+            Place::Latest
+        } else {
+            Place::Oldest
+        });
+        Ok(self.access.operator(network, topic).await?.cursor(
+            topic,
+            place,
+            keys,
+            self.name.clone(),
+        ))
+    }
+
+    pub(in crate::cli) async fn print(
+        &self,
+        mut cursor: Cursor,
+        count: Option<u64>,
+        has_keys: bool,
+        commits: &Commits,
+    ) -> anyhow::Result<()> {
+        let (mut out, mut schemas) = (Printer::new(true), Schemas::default());
+        let (mut left, mut end) = (count.unwrap_or(u64::MAX), u64::MAX);
+        loop {
+            let mut has_moved = self.next_page(&mut cursor).await?;
+            if has_keys && cursor.layouts.iter().any(|it| !it.has_key) {
+                note("warning: datums that were stored without a key are printed despite `--key`");
+            }
+            schemas.learn(std::mem::take(&mut cursor.layouts));
+            if self.to_end && end == u64::MAX {
+                end = cursor.end;
+            }
+            while let Some((run, payload)) = cursor
+                .peek()
+                .filter(|it| left > 0 && it.0.first.offset() <= end)
+            {
+                let payload = payload.with_context(|| {
+                    format!("the datum at offset {} is malformed", run.first.offset())
+                })?;
+                let value = schemas.decode(run.layout, payload);
+                out.print(&match self.positions {
+                    true => json!({ "position": run.first.to_string(), "time_ms": run.time, "value": value }),
+                    false => value,
+                })?;
+                cursor.advance();
+                (left, has_moved) = (left - 1, true);
+            }
+            if out.flush()? == Reader::Gone {
+                return Ok(());
+            }
+            let is_done = left == 0
+                || cursor.peek().is_some()
+                || cursor.position.is_some_and(|it| it.offset() >= end);
+            if self.name.is_some() && (has_moved || is_done) {
+                commits.commit(&cursor).await?;
+            }
+            if is_done {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns whether a gap was skipped.
+    async fn next_page(&self, cursor: &mut Cursor) -> anyhow::Result<bool> {
+        let mut has_skipped = false;
+        loop {
+            let gap = match poll_fn(|cx| cursor.poll_page(cx)).await {
+                Ok(()) => return Ok(has_skipped),
+                Err(ReadError::Dropped { through }) => format!(
+                    "retention has dropped the datums through offset {}",
+                    through.offset()
+                ),
+                Err(ReadError::Lost { through }) => format!(
+                    "the datums through offset {} are lost with their segment",
+                    through.offset()
+                ),
+                Err(error) => bail!(escaped(&error.to_string())),
+            };
+            ensure!(self.skip_gaps, "{gap}; `--skip-gaps` continues after them");
+            note(gap);
+            has_skipped = cursor.skip_gap();
+        }
+    }
+}
+
+/// Holds a copy of the commit in flight, which outlives an interruption.
+#[derive(Default)]
+pub(in crate::cli) struct Commits(Cell<Option<BoxFuture<'static, Result<(), CommitError>>>>);
+
+impl Commits {
+    pub(in crate::cli) async fn finish(&self) {
+        if let Some(commit) = self.0.take()
+            && !matches!(rt::timeout(LAST_COMMIT, commit).await, Ok(Ok(())))
+        {
+            note("the last position may not be stored, so the next run may repeat datums");
+        }
+    }
+
+    /// Waits while the topic is offline, as reading does.
+    async fn commit(&self, cursor: &Cursor) -> Result<(), CommitError> {
+        let position = cursor.position.ok_or(CommitError::NotReceived)?;
+        self.0.set(Some(cursor.commit(position)));
+        loop {
+            match cursor.commit(position).await {
+                Err(CommitError::Unavailable(why)) if cursor.access.check_open().is_ok() => {
+                    note(format_args!(
+                        "waiting to store the position: {}",
+                        escaped(&why)
+                    ));
+                    rt::sleep(ERROR_PAUSE).await;
+                }
+                result => {
+                    self.0.set(None);
+                    return result;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Sends an operator's requests and orders to one topic, each within the operator's timeout.
+
+use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
+use serde::de::DeserializeOwned;
+
+use super::view::{MemberView, OperatorError};
+use crate::{
+    groups::GroupError,
+    id::PeerId,
+    rt,
+    topics::{
+        client::access::{Access, RETRY, call},
+        error::ReadError,
+        message::{Failure, Request},
+        state::order::Order,
+        summary::Summary,
+    },
+};
+
+pub(super) struct Connection(pub(super) Access);
+
+impl Connection {
+    pub(super) async fn summary(&self) -> Result<Summary, OperatorError> {
+        self.ask_any(&Request::Summary).await
+    }
+
+    /// Returns the first answer. All members are asked at once, so that a dead member costs no time.
+    pub(super) async fn ask_any<T: DeserializeOwned>(
+        &self,
+        request: &Request,
+    ) -> Result<T, OperatorError> {
+        let (mut retry, began) = (RETRY, rt::now());
+        loop {
+            self.0.check_open().map_err(refused)?;
+            let mut answers: FuturesUnordered<_> = self
+                .0
+                .hosts()
+                .into_iter()
+                .map(|peer| self.ask(peer, request))
+                .collect();
+            let (mut refusal, mut obstacle) = (None, None);
+            while let Some(answer) = answers.next().await {
+                match answer {
+                    Ok(answer) => return Ok(answer),
+                    Err(Failure::Read(error)) => refusal = Some(refused(error)),
+                    Err(Failure::Unavailable(why)) => obstacle = obstacle.or(Some(why)),
+                }
+            }
+            let is_late = began.elapsed() >= self.0.caller.timeout;
+            match (refusal, obstacle) {
+                (Some(refusal), obstacle) if is_late || obstacle.is_none() => return Err(refusal),
+                (_, why) if is_late => {
+                    return Err(OperatorError::Unavailable(
+                        why.unwrap_or_else(|| "no live peer stores it".into()),
+                    ));
+                }
+                _ => rt::sleep(retry.delay()).await,
+            }
+        }
+    }
+
+    pub(super) async fn ask<T: DeserializeOwned>(
+        &self,
+        peer: PeerId,
+        request: &Request,
+    ) -> Result<T, Failure> {
+        let (asked, limit) = (
+            async { self.0.dial(peer).await?.ask(request).await },
+            self.0.caller.timeout,
+        );
+        let answer = rt::timeout(limit, Box::pin(asked)).await;
+        answer.map_err(|_| Failure::Unavailable(format!("no answer came within {limit:?}")))?
+    }
+
+    pub(super) async fn each_member<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        ask: impl Fn(PeerId) -> F,
+    ) -> Result<Vec<MemberView<T>>, OperatorError> {
+        let members = self.summary().await?.members;
+        let asked: Vec<_> = members.iter().map(|it| ask(it.0)).collect();
+        let answers = join_all(asked).await.into_iter().zip(members);
+        Ok(answers
+            .map(|(answer, (peer, is_voter))| MemberView {
+                peer,
+                is_voter,
+                error: answer.as_ref().err().map(Failure::to_string),
+                answer: answer.ok(),
+            })
+            .collect())
+    }
+
+    pub(super) async fn order(&self, order: Order) -> Result<u64, OperatorError> {
+        match call(&self.0.caller, &order).await {
+            Ok(outcome) => outcome.map_err(OperatorError::Refused),
+            Err(error) if error.is_transient() => {
+                Err(OperatorError::Unavailable(error.to_string()))
+            }
+            Err(
+                error @ (GroupError::Refused(_)
+                | GroupError::Unavailable(_)
+                | GroupError::Unsupported(_)),
+            ) => Err(OperatorError::Refused(error.to_string())),
+            Err(error) => Err(OperatorError::InDoubt(error.to_string())),
+        }
+    }
+}
+
+fn refused(error: ReadError) -> OperatorError {
+    OperatorError::Refused(match error {
+        ReadError::Refused(why) => format!("the topic refuses this node: {why}"),
+        ReadError::Closed => "the network is shut down".into(),
+        ReadError::Dropped { through } | ReadError::Lost { through } => format!(
+            "the datums through offset {} are gone; choose a later place",
+            through.offset
+        ),
+        error => error.to_string(),
+    })
+}

@@ -1,0 +1,300 @@
+//! The calls of an operator.
+
+use std::{collections::BTreeSet, fmt, ops::RangeInclusive, sync::Arc, time::Duration};
+
+use super::{
+    connection::Connection,
+    files,
+    json::{JsonProducer, Schemas},
+    view::{
+        DeadLetter, FileCheck, MemberFiles, MemberView, OperatorError, Place, TopicLimits,
+        TopicView, offsets,
+    },
+};
+use crate::{
+    groups::{Groups, Options},
+    streams::Key,
+    topics::{
+        api::builder::{connect, group_builder},
+        client::cursor::Cursor,
+        message::{Page, Read, Request},
+        state::{order::Order, position::TopicPosition},
+        summary::LetterPage,
+    },
+};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+type Keys = dyn Fn(&str) -> Option<String> + Send + Sync;
+
+/// Inspects and mends durable topics by their names, without their types.
+///
+/// Each call needs the topic's quorum, and sees all earlier changes. No call asks for a confirmation.
+#[derive(Clone)]
+pub struct Operator {
+    groups: Groups,
+    keys: Arc<Keys>,
+    timeout: Duration,
+}
+
+impl Operator {
+    /// Creates an operator for topics whose groups have no key.
+    pub fn new(groups: &Groups) -> Self {
+        Self {
+            groups: groups.clone(),
+            keys: Arc::new(|_| None),
+            timeout: TIMEOUT,
+        }
+    }
+
+    /// Sets the function that returns the key of a topic's group, given the topic's name.
+    #[must_use]
+    pub fn keys(mut self, keys: impl Fn(&str) -> Option<String> + Send + Sync + 'static) -> Self {
+        self.keys = Arc::new(keys);
+        self
+    }
+
+    /// How long to wait for each answer. Default: 10 s.
+    #[must_use]
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
+        self
+    }
+
+    /// Returns the topic's sizes, limits, consumers, shares and schemas.
+    ///
+    /// # Errors
+    /// Like all calls, fails if the topic refuses this node or does not answer.
+    pub async fn get(&self, topic: &str) -> Result<TopicView, OperatorError> {
+        Ok(TopicView::new(topic, self.open(topic).summary().await?))
+    }
+
+    /// Returns each member's record of its files.
+    ///
+    /// # Errors
+    /// See [`get`](Self::get). A silent member is no error.
+    pub async fn members(
+        &self,
+        topic: &str,
+    ) -> Result<Vec<MemberView<MemberFiles>>, OperatorError> {
+        let topic = &self.open(topic);
+        topic
+            .each_member(|peer| async move {
+                topic
+                    .ask(peer, &Request::Holdings)
+                    .await
+                    .map(MemberFiles::new)
+            })
+            .await
+    }
+
+    /// Makes each member read all its files again. A member then replaces its bad files.
+    ///
+    /// # Errors
+    /// See [`get`](Self::get). A silent member or a bad file is no error.
+    pub async fn verify(&self, topic: &str) -> Result<Vec<MemberView<FileCheck>>, OperatorError> {
+        let topic = &self.open(topic);
+        topic.each_member(|peer| files::verify(topic, peer)).await
+    }
+
+    /// Replaces the limits `from`, which [`get`](Self::get) has returned. Lower limits drop datums.
+    ///
+    /// # Errors
+    /// Fails if `to` is out of range, if the limits are no longer `from`, or if the topic was never used.
+    pub async fn set_limits(
+        &self,
+        topic: &str,
+        from: TopicLimits,
+        to: TopicLimits,
+    ) -> Result<(), OperatorError> {
+        self.open(topic)
+            .order(Order::SetLimits {
+                from: from.stored(),
+                to: to.stored(),
+            })
+            .await
+            .map(drop)
+    }
+
+    /// Removes a named consumer, so that retention no longer waits for it.
+    ///
+    /// # Errors
+    /// Fails if the topic has no such consumer.
+    pub async fn forget_consumer(&self, topic: &str, name: &str) -> Result<(), OperatorError> {
+        self.open(topic)
+            .order(Order::ForgetConsumer(name.into()))
+            .await
+            .map(drop)
+    }
+
+    /// Removes a share with its open jobs and dead letters.
+    ///
+    /// # Errors
+    /// Fails if the topic has no such share.
+    pub async fn forget_share(&self, topic: &str, name: &str) -> Result<(), OperatorError> {
+        self.open(topic)
+            .order(Order::ForgetShare(name.into()))
+            .await
+            .map(drop)
+    }
+
+    /// Returns the position of the last datum before a place.
+    ///
+    /// # Errors
+    /// Fails if no consumer could continue there.
+    pub async fn locate(&self, topic: &str, place: Place) -> Result<TopicPosition, OperatorError> {
+        let read = Read {
+            start: place.start(),
+            keys: Some(BTreeSet::new()),
+            ..Read::default()
+        };
+        Ok(self
+            .open(topic)
+            .ask_any::<Page>(&Request::Read(read))
+            .await?
+            .after)
+    }
+
+    /// Moves a named consumer. A running consumer loses the name.
+    ///
+    /// # Errors
+    /// Fails if the topic has no such consumer, or as [`locate`](Self::locate) does.
+    pub async fn seek(&self, topic: &str, name: &str, place: Place) -> Result<(), OperatorError> {
+        let position = self.locate(topic, place).await?;
+        self.open(topic)
+            .order(Order::Seek(name.into(), position))
+            .await
+            .map(drop)
+    }
+
+    /// Returns up to `limit` dead letters from the offset `from` on, except those that are queued again.
+    ///
+    /// # Errors
+    /// Fails if the topic has no such share.
+    pub async fn letters(
+        &self,
+        topic: &str,
+        share: &str,
+        mut from: u64,
+        limit: usize,
+    ) -> Result<Vec<DeadLetter>, OperatorError> {
+        let (topic, mut schemas, mut letters) = (self.open(topic), Schemas::default(), Vec::new());
+        while letters.len() < limit {
+            let page: Option<LetterPage> =
+                topic.ask_any(&Request::Letters(share.into(), from)).await?;
+            let page = page.ok_or_else(|| {
+                OperatorError::Refused(format!("the topic has no share `{share}`"))
+            })?;
+            let Some(last) = page.letters.last() else {
+                break;
+            };
+            from = last.job.offset.saturating_add(1);
+            schemas.learn(page.layouts);
+            letters.extend(
+                page.letters
+                    .into_iter()
+                    .take(limit - letters.len())
+                    .map(|it| DeadLetter {
+                        offset: it.job.offset,
+                        failures: it.failures,
+                        reason: it.reason,
+                        time_ms: it.time,
+                        value: schemas.decode(it.job.layout, &it.job.payload),
+                    }),
+            );
+        }
+        Ok(letters)
+    }
+
+    /// Queues the dead letters with these offsets again, or all. Returns their number.
+    ///
+    /// # Errors
+    /// Fails without a change if the share lacks one of the letters.
+    pub async fn requeue(
+        &self,
+        topic: &str,
+        share: &str,
+        offsets: Option<&[u64]>,
+    ) -> Result<u64, OperatorError> {
+        self.open(topic)
+            .order(Order::Requeue(share.into(), offsets.map(distinct)))
+            .await
+    }
+
+    /// Removes the dead letters with these offsets, or all. Returns their number.
+    ///
+    /// # Errors
+    /// Fails without a change if the share lacks one of the letters.
+    pub async fn discard(
+        &self,
+        topic: &str,
+        share: &str,
+        offsets: Option<&[u64]>,
+    ) -> Result<u64, OperatorError> {
+        self.open(topic)
+            .order(Order::Discard(share.into(), offsets.map(distinct)))
+            .await
+    }
+
+    /// Returns the offsets of each segment that no member has. [`verify`](Self::verify) finds damage that is still unnoticed.
+    ///
+    /// # Errors
+    /// Fails unless all members answer.
+    pub async fn losses(&self, topic: &str) -> Result<Vec<RangeInclusive<u64>>, OperatorError> {
+        Ok(offsets(&files::nowhere(&self.open(topic)).await?))
+    }
+
+    /// Gives up the [`losses`](Self::losses) for good, and returns them.
+    ///
+    /// # Errors
+    /// Fails unless all members answer. Some losses may be accepted despite an error, and it is safe to call again.
+    pub async fn accept_loss(
+        &self,
+        topic: &str,
+    ) -> Result<Vec<RangeInclusive<u64>>, OperatorError> {
+        let topic = self.open(topic);
+        let lost = files::nowhere(&topic).await?;
+        for id in &lost {
+            topic.order(Order::AcceptLoss(*id)).await?;
+        }
+        Ok(offsets(&lost))
+    }
+
+    pub(crate) async fn producer(&self, topic: &str) -> Result<JsonProducer, OperatorError> {
+        JsonProducer::open(self.open(topic)).await
+    }
+
+    /// Without keys, the cursor reads all datums.
+    pub(crate) fn cursor(
+        &self,
+        topic: &str,
+        place: Place,
+        keys: &[String],
+        name: Option<String>,
+    ) -> Cursor {
+        let keys = (!keys.is_empty()).then(|| keys.iter().map(|it| Key::of(it)).collect());
+        Cursor::open(self.open(topic).0, place.start(), keys, name)
+    }
+
+    fn open(&self, topic: &str) -> Connection {
+        let options = Options {
+            key: (self.keys)(topic),
+            command_timeout: self.timeout,
+            ..Options::default()
+        };
+        Connection(connect(group_builder(&self.groups, topic, options)))
+    }
+}
+
+impl fmt::Debug for Operator {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Operator")
+            .field("timeout", &self.timeout)
+            .finish_non_exhaustive()
+    }
+}
+
+fn distinct(offsets: &[u64]) -> Vec<u64> {
+    let distinct: BTreeSet<_> = offsets.iter().copied().collect();
+    distinct.into_iter().collect()
+}

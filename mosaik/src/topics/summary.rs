@@ -1,0 +1,104 @@
+//! The parts of a topic's state that a member sends to operators.
+
+use serde::{Deserialize, Serialize};
+
+use super::state::{
+    block::Layout,
+    limits::Limits,
+    log::{Log, SegmentId},
+    position::TopicPosition,
+    share::Letter,
+};
+use crate::id::PeerId;
+
+/// A page of dead letters ends once its datums have this size: 1 MiB.
+const PAGE_BYTES: usize = 1 << 20;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Summary {
+    pub(crate) limits: Limits,
+    pub(crate) start: TopicPosition,
+    pub(crate) end: TopicPosition,
+    pub(crate) bytes: u64,
+    pub(crate) segments: usize,
+    pub(crate) lost: Vec<SegmentId>,
+    pub(crate) stall: Option<String>,
+    /// Each layout with the offset of its last datum.
+    pub(crate) layouts: Vec<(Layout, u64)>,
+    pub(crate) consumers: Vec<(String, TopicPosition)>,
+    pub(crate) shares: Vec<ShareSummary>,
+    /// Each member, and whether it votes.
+    pub(crate) members: Vec<(PeerId, bool)>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ShareSummary {
+    pub(crate) name: String,
+    pub(crate) open: u64,
+    pub(crate) dead_letters: usize,
+    pub(crate) missed: u64,
+    pub(crate) is_paused: bool,
+}
+
+impl Summary {
+    /// Leaves the members to the caller.
+    pub(crate) fn of(log: &Log) -> Self {
+        let shares = log.shares.iter().map(|(name, it)| ShareSummary {
+            name: name.clone(),
+            open: it.open(log.end.offset),
+            dead_letters: it.letters.len().saturating_sub(it.queued.len()),
+            missed: it.missed,
+            is_paused: it.is_paused(),
+        });
+        Self {
+            limits: log.limits,
+            start: log.start,
+            end: log.end,
+            bytes: log.bytes,
+            segments: log.segments.len(),
+            lost: log
+                .segments
+                .iter()
+                .filter(|it| it.is_lost)
+                .map(|it| it.id)
+                .collect(),
+            stall: log.stall.clone(),
+            layouts: log.layouts.values().cloned().collect(),
+            consumers: log
+                .consumers
+                .iter()
+                .map(|(name, it)| (name.clone(), it.position))
+                .collect(),
+            shares: shares.collect(),
+            members: Vec::new(),
+        }
+    }
+}
+
+/// Dead letters that are not queued, with their layouts.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct LetterPage {
+    pub(crate) letters: Vec<Letter>,
+    pub(crate) layouts: Vec<Layout>,
+}
+
+impl LetterPage {
+    pub(crate) fn of(log: &Log, share: &str, from: u64) -> Option<Self> {
+        let (share, mut letters, mut bytes) = (log.shares.get(share)?, Vec::new(), 0);
+        for (_, letter) in share
+            .letters
+            .range(from..)
+            .filter(|it| !share.queued.contains(it.0))
+        {
+            letters.push(letter.clone());
+            bytes += letter.job.payload.len();
+            if bytes >= PAGE_BYTES {
+                break;
+            }
+        }
+        Some(Self {
+            layouts: log.layouts_where(|id| letters.iter().any(|it| it.job.layout == id)),
+            letters,
+        })
+    }
+}
