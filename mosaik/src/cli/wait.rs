@@ -307,7 +307,10 @@ impl CatchUp {
         };
         let from = *self.from.entry(reported.peer).or_insert(version);
         if version >= goal.version && reported.online {
-            MemberProgress::Reached
+            match reported.incomplete() {
+                Some(note) => MemberProgress::Waits(format!("is {note}")),
+                None => MemberProgress::Reached,
+            }
         } else if version >= goal.version {
             MemberProgress::Waits(format!("is {}, not online", reported.role))
         } else {
@@ -554,6 +557,19 @@ mod tests {
             vec![voter_report(1, C, 9), voter_report(2, C, 9), cut_off],
         );
         assert_eq!(catch_up.reached(), None);
+        let incomplete = MemberReport {
+            notes: vec!["incomplete: it lacks 2 segment(s)".into()],
+            ..voter_report(3, C, 9)
+        };
+        update(
+            &mut catch_up,
+            vec![voter_report(1, C, 9), voter_report(2, C, 9), incomplete],
+        );
+        assert!(
+            catch_up
+                .missing()
+                .ends_with("is incomplete: it lacks 2 segment(s)")
+        );
         let ended = MemberReport {
             role: MemberRole::Ended,
             ..voter_report(4, C, 0)

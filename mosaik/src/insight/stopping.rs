@@ -116,6 +116,12 @@ fn objection(views: &[View<'_>], peer: PeerId) -> Option<&'static str> {
     if led.is_changing || own.is_some_and(|it| !it.voters.is_empty() && !has_same_voters(it, led)) {
         return Some("is changing its members");
     }
+    // A learner or a drained node may have the last copy too.
+    let lacks =
+        |(it, group): &View<'_>| group.is_incomplete && it.peer != peer && votes(led, it.peer);
+    if views.iter().any(lacks) {
+        return Some("has another voter that still lacks segments");
+    }
     if !votes(led, peer) {
         // The second voter is needed as soon as it is promoted.
         let may_be_next = own.is_some_and(|it| it.role != Role::Observer) && led.voters.len() == 1;

@@ -27,6 +27,8 @@ impl Network {
     /// asked before the first one changes. If a group fails later, the node stays retired from the other groups,
     /// and the call is safe to repeat.
     ///
+    /// If a remaining voter of a durable topic lacks segments, the drain waits for 30 seconds, and then fails.
+    ///
     /// Also fails if the data directory holds a member's log of a group that the program has not joined, unless that
     /// group's leader confirms that the node has no vote.
     pub async fn drain(&self) -> Result<Vec<Steered>, SteerError> {

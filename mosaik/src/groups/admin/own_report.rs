@@ -118,6 +118,7 @@ fn notes(status: &GroupStatus) -> Vec<String> {
         _ => {}
     }
     notes.extend(status.sickness.iter().map(|why| format!("{SICK}{why}")));
+    notes.extend(status.incomplete.map(|it| it.to_string()));
     let unavailable = status.unavailable.as_ref().map(|why| status.describe(why));
     notes.extend(unavailable.map(|why| format!("not available: {why}")));
     if status.awaits_restore() && status.works() {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ask::Unanswered;
 use crate::{
-    groups::common::status::{CHANGED, REPAIRED, SICK, TAKES_RESTORE},
+    groups::common::status::{CHANGED, INCOMPLETE, REPAIRED, SICK, TAKES_RESTORE},
     id::{GroupId, PeerId},
 };
 
@@ -94,6 +94,12 @@ impl MemberReport {
     pub fn changed_by_restart(&self) -> Option<&str> {
         let mut notes = self.notes.iter().map(String::as_str);
         notes.find(|note| note.starts_with(CHANGED))
+    }
+
+    /// If this member of a durable topic is online but may lack segments, returns the note that says so.
+    pub fn incomplete(&self) -> Option<&str> {
+        let mut notes = self.notes.iter().map(String::as_str);
+        notes.find(|note| note.starts_with(INCOMPLETE))
     }
 
     /// If the member's process lives but its replica does not run, returns the reason. The reason begins

@@ -19,7 +19,7 @@ use crate::{
             companion::Companion,
             error::{GroupError, RecoverError, Refusal, Unavailable, Unsupported},
             event,
-            status::{GroupStatus, Phase},
+            status::{GroupStatus, Incomplete, Phase},
             task_failures::TaskRecords,
             wishes::Wishes,
         },
@@ -205,6 +205,12 @@ impl GroupInner {
 
     pub(crate) fn wishes(&self) -> &watch::Sender<Wishes> {
         &self.wishes
+    }
+
+    /// Why this member is incomplete. A member of a group without files never is.
+    pub(crate) fn incomplete(&self) -> Option<Incomplete> {
+        let missing = self.wishes.borrow().missing_files;
+        (self.program().keeps_files && missing != Some(0)).then_some(Incomplete { missing })
     }
 
     /// Edits the wishes. Only a change wakes the driver.

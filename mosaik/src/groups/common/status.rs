@@ -13,7 +13,7 @@ use crate::{
         timing::Timing,
     },
     id::{GroupId, MemberId, PeerId, PeerNames},
-    status::OutboxStatus,
+    status::{OutboxStatus, TopicStatus},
 };
 
 /// Begins the note of a member that a majority has outvoted. Reports have no field for that fact.
@@ -27,12 +27,18 @@ pub(crate) const NO_ROOM: &str = "no room for a snapshot";
 /// Begins the note of a member whose replica does not run.
 pub(crate) const SICK: &str = "sick: ";
 
+/// Begins the note of a member that lacks segments of its topic.
+pub(crate) const INCOMPLETE: &str = "incomplete: ";
+
 /// The note of a member that lacks only a restore. Operators of other versions compare this text.
 pub(crate) const TAKES_RESTORE: &str =
     "`mosaik restore DIR` fills it, and `mosaik restore --lift` starts all waiting groups empty";
 
 /// Describes [`GroupStatus::awaits_vote`].
 pub(crate) const AWAITS_VOTE: &str = "a voter is missing, so this new node is not ready until it or another learner has replaced that voter";
+/// Describes [`GroupStatus::awaits_files`].
+pub(crate) const AWAITS_FILES: &str =
+    "this node is not ready until it has fetched the topic's segments";
 /// Describes [`GroupStatus::is_younger`].
 pub(crate) const YOUNGER: &str =
     "an older charter of the group also serves commands, so the nodes of the younger are not ready";
@@ -66,6 +72,10 @@ pub(crate) struct GroupStatus {
     pub(crate) joining: bool,
     /// Whether this writer could replace a missing voter, and has never been ready.
     pub(crate) awaits_vote: bool,
+    /// Set while this member of a topic is online, but may lack segments.
+    pub(crate) incomplete: Option<Incomplete>,
+    /// Whether this member is `incomplete`, and has not been complete since its start.
+    pub(crate) awaits_files: bool,
     /// The charter that this writer has held, while no replica runs.
     pub(crate) held: Option<CharterId>,
     /// Whether this writer founds nothing because another writer remembers a charter.
@@ -121,6 +131,22 @@ pub(crate) struct GroupStatus {
     pub(crate) lost_commands: (u32, String),
     /// The number of timers that have panicked, and the latest panic.
     pub(crate) timer_panics: (u32, TimerPanic),
+}
+
+/// A member of a topic may lack segments that another member has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Incomplete {
+    /// The number of those segments, once they are counted.
+    pub(crate) missing: Option<usize>,
+}
+
+impl fmt::Display for Incomplete {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.missing {
+            Some(count) => write!(f, "{INCOMPLETE}it lacks {count} segment(s)"),
+            None => write!(f, "{INCOMPLETE}it has not checked its segments yet"),
+        }
+    }
 }
 
 /// The panic of a timer.
@@ -243,6 +269,7 @@ pub struct GroupExplanation {
     pub(crate) status: GroupStatus,
     pub(crate) tasks: Vec<TaskFailures>,
     pub(crate) outboxes: Vec<OutboxStatus>,
+    pub(crate) topic: Option<TopicStatus>,
     pub(crate) names: PeerNames,
 }
 
@@ -288,12 +315,16 @@ impl GroupExplanation {
         } else if status.joining && status.unavailable.is_none() {
             writeln!(f, "  catching up: waiting for the leader's commit index")?;
         }
+        if let Some(incomplete) = status.incomplete {
+            writeln!(f, "  {incomplete}")?;
+        }
         if status.resting {
             writeln!(f, "  rests: nothing to do")?;
         }
         for failures in &self.tasks {
             writeln!(f, "  {failures}")?;
         }
+        self.topic.iter().try_for_each(|it| it.explain(f))?;
         for outbox in &self.outboxes {
             writeln!(f, "  {outbox}")?;
         }
@@ -353,6 +384,7 @@ impl GroupStatus {
         (self.resting, self.joining, self.behind) = (false, false, 0);
         (self.recovery, self.sickness, self.open_difference) = (None, None, None);
         (self.awaits_vote, self.is_younger, self.has_low_tokens) = (false, false, false);
+        (self.incomplete, self.awaits_files) = (None, false);
         self.missing.clear();
     }
 
@@ -374,6 +406,7 @@ impl GroupStatus {
         let flags = [
             (self.awaits_restore(), TAKES_RESTORE),
             (self.awaits_vote, AWAITS_VOTE),
+            (self.awaits_files, AWAITS_FILES),
             (self.is_younger, YOUNGER),
             (self.has_low_tokens, LOW_TOKENS),
         ];

@@ -1,4 +1,4 @@
-//! The application's wishes about who leads. They outlast each restart of the member's driver.
+//! The application's wishes about who leads and votes. They outlast each restart of the member's driver.
 
 use super::options::Preference;
 use crate::id::PeerId;
@@ -12,4 +12,6 @@ pub(crate) struct Wishes {
     pub(crate) is_failing: bool,
     /// The leader and the term that the last explicit transfer has led to.
     pub(crate) pinned: Option<(PeerId, u64)>,
+    /// The number of segments that the member of a topic has yet to fetch. `None` until it has compared its files with a current state.
+    pub(crate) missing_files: Option<usize>,
 }

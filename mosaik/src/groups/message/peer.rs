@@ -375,6 +375,8 @@ pub(crate) struct Stance {
     pub(crate) distance: Duration,
     /// Whether the writer's state is empty, and awaits a restore.
     pub(crate) awaits_restore: bool,
+    /// Whether the writer stores a topic, and may lack segments.
+    pub(crate) is_incomplete: bool,
 }
 
 /// The log of a writer that is neither voter nor learner, and reaches no member with a quorum.

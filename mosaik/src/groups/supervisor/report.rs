@@ -15,8 +15,8 @@ use crate::{
         common::{
             error::{Refusal, Unavailable},
             status::{
-                AWAITS_VOTE, GroupStatus, LOW_TOKENS, NO_ROOM, PeerRefusal, Phase, TAKES_RESTORE,
-                YOUNGER,
+                AWAITS_FILES, AWAITS_VOTE, GroupStatus, LOW_TOKENS, NO_ROOM, PeerRefusal, Phase,
+                TAKES_RESTORE, YOUNGER,
             },
         },
         leader::alarm::Looping,
@@ -259,6 +259,7 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
         committed,
         behind: behind(applied),
         is_catching_up: status.joining || status.behind > 0,
+        is_incomplete: status.incomplete.is_some(),
         voters: voters.into_iter().map(voter).collect(),
         spare: membership
             .filter(|_| is_online)
@@ -273,6 +274,8 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
         task_turns: facts.tasks.turns,
         task_failures: facts.tasks.failures,
         outboxes: facts.outboxes.clone(),
+        topic: facts.topic.clone(),
+        workers: Vec::new(),
         running_tasks: facts.tasks.running,
         snapshot_bytes: replica.map_or(0, |it| it.snapshot_bytes),
         commands: facts.commands.clone(),
@@ -408,6 +411,10 @@ fn reservations(subject: &Subject, status: &GroupStatus) -> Vec<Problem> {
         let remedy =
             "wait for `evict_after`, bring the voter back, or retire it with `mosaik group remove`";
         found.push(subject.risk(AWAITS_VOTE, remedy).blocking());
+    }
+    if status.awaits_files {
+        let remedy = "keep the other members running; `mosaik group wait` shows the progress";
+        found.push(subject.risk(AWAITS_FILES, remedy).blocking());
     }
     if status.is_younger {
         let remedy =

@@ -31,7 +31,7 @@ pub(super) fn start(group: &Group<Log>, access: Access, limits: Limits) {
         .replace(|it: char| !it.is_ascii_alphanumeric(), "-");
     let id = data_encoding::HEXLOWER.encode(&group.id().as_bytes()[..8]);
     let dir = data_dir.join(FOLDER).join(format!("{readable}-{id}"));
-    let keeper = Arc::new(Keeper::new(group.clone(), access, dir));
+    let keeper = Arc::new(Keeper::new(group.clone(), access, dir, limits));
     let companion: Weak<dyn Companion> = Arc::<Keeper>::downgrade(&keeper);
     if group.joined().shared.companion.set(companion).is_err() {
         return;
@@ -52,11 +52,12 @@ pub(super) fn start(group: &Group<Log>, access: Access, limits: Limits) {
             () = keeper.group.when().ended() => return,
             () = chores::find_files(&keeper) => {}
         }
-        let all: [fn(&Keeper) -> BoxFuture<'_, ()>; 4] = [
+        let all: [fn(&Keeper) -> BoxFuture<'_, ()>; 5] = [
             |it| chores::write_sealed(it).boxed(),
             |it| chores::sweep(it).boxed(),
             |it| chores::scrub(it).boxed(),
             |it| repair::run(it).boxed(),
+            |it| repair::inform_group(it).boxed(),
         ];
         for chore in all {
             let keeper = keeper.clone();

@@ -55,6 +55,29 @@ pub(crate) async fn run(keeper: &Keeper) {
     }
 }
 
+/// Lets the group know whether this member is complete.
+pub(crate) async fn inform_group(keeper: &Keeper) {
+    let shared = &keeper.group.joined().shared;
+    let (mut status, mut holdings) = (shared.status().subscribe(), keeper.holdings.subscribe());
+    while status.wait_for(|it| it.works()).await.is_ok() {
+        compare(keeper).await;
+        loop {
+            let missing = {
+                let it = holdings.borrow_and_update();
+                if it.is_complete { 0 } else { it.missing.max(1) }
+            };
+            shared.wish(|it| it.missing_files = Some(missing));
+            tokio::select! {
+                biased;
+                _ = status.wait_for(|it| !it.works()) => break,
+                _ = holdings.changed() => {}
+            }
+        }
+        // The others may release segments while this member is offline.
+        shared.wish(|it| it.missing_files = None);
+    }
+}
+
 /// Returns the missing segments, and publishes the member's holdings.
 async fn compare(keeper: &Keeper) -> BTreeSet<SegmentId> {
     let lacking = |log: &Log| {
@@ -108,7 +131,7 @@ async fn fetch_all(keeper: &Keeper, missing: BTreeSet<SegmentId>) {
             Some(_) => it.nowhere.remove(&id),
             None => {
                 it.nowhere.remove(&id);
-                it.missing -= 1;
+                it.missing = it.missing.saturating_sub(1);
                 true
             }
         });

@@ -47,6 +47,8 @@ mod slow;
 mod streams;
 mod three_voters;
 mod timers;
+mod topic_health;
+mod topic_members;
 mod transfers;
 mod ttl;
 mod wiring;

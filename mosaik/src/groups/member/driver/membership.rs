@@ -274,6 +274,7 @@ impl MembershipChanges {
                 is_unfit: repair.is_out(member),
                 site: None,
                 is_steady: false,
+                is_complete: host.member().is_complete(member),
                 program: programs.get(member).copied().unwrap_or(Program::NoResponse),
                 reach: match membership.votes(member) {
                     true => health.reach(host, repair, member),
@@ -339,6 +340,7 @@ fn own_facts(host: &Host, repair: &Repair, status: &Status) -> Facts {
         is_unfit: false,
         site: None,
         is_steady: false,
+        is_complete: host.shared().incomplete().is_none(),
         program: Program::Current,
         reach: Reach::Equal,
     }

@@ -77,6 +77,7 @@ impl Placement {
         for member in view.membership.members() {
             if !view.answers(&member)
                 || !view.caught_up(&member)
+                || !view.is_complete(&member)
                 || view.fitness(&member).0 == Reach::Worse
             {
                 continue;

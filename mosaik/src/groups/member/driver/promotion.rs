@@ -1,4 +1,4 @@
-//! Keeps a new writer unready until the missing voters are replaced.
+//! Keeps a new writer unready until the missing voters are replaced, and until it has the segments of its topic.
 //!
 //! A deployment stops the next node once the last is ready. Without the wait, the second stop would end the quorum.
 //! That also holds if the leader promotes another learner, so each new writer that could vote waits.
@@ -21,6 +21,7 @@ pub(super) struct Promotion {
     returns_to: Option<CharterId>,
     online_since: Option<Instant>,
     was_ready: bool,
+    was_complete: bool,
 }
 
 impl Promotion {
@@ -29,11 +30,17 @@ impl Promotion {
             returns_to: host.held(),
             online_since: None,
             was_ready: false,
+            was_complete: false,
         }
     }
 
-    /// Adds to a status whether this writer waits for a vote.
+    /// Adds to a status whether this writer waits for a vote or for segments.
     pub(super) fn describe(&mut self, host: &Host, status: &mut GroupStatus) {
+        if status.online {
+            status.incomplete = host.shared().incomplete();
+            self.was_complete |= status.incomplete.is_none();
+            status.awaits_files = !self.was_complete;
+        }
         if status.online && !self.was_ready {
             let online_for = self.online_since.get_or_insert_with(rt::now).elapsed();
             status.awaits_vote = self.awaits_vote(host, online_for).unwrap_or(true);

@@ -703,6 +703,7 @@ impl Driver {
             ended: self.tokens.ended(),
             distance: self.measured.stretch().distance(),
             awaits_restore: host.shared().awaits_restore(),
+            is_incomplete: host.shared().incomplete().is_some(),
         };
         if host.member().set_stance(stance) {
             host.peer_table().send_stance(host.member());

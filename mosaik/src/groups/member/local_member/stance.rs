@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use super::{LocalMember, MAX_REMEMBERED, MemberState, PeerSession};
+use super::{LocalMember, MAX_REMEMBERED, MemberState, Notice, PeerSession};
 use crate::{
     compact::VecMap,
     discovery::Catalog,
@@ -31,8 +31,13 @@ impl LocalMember {
     pub(crate) fn set_stance(&self, stance: Stance) -> bool {
         let mut core = self.core();
         let is_new = *core.stance != stance;
+        let wakes_planner = core.stance.is_incomplete != stance.is_incomplete;
         if is_new {
             core.stance = Arc::new(stance);
+        }
+        drop(core);
+        if wakes_planner {
+            self.notify(Notice::PeersChanged);
         }
         is_new
     }
@@ -58,12 +63,23 @@ impl LocalMember {
         if stances.len() >= MAX_REMEMBERED {
             stances.retain(|it, _| peer_sessions.contains_key(it));
         }
-        stances.insert(
+        let is_incomplete = stance.is_incomplete;
+        let before = stances.insert(
             conn.connection.peer(),
             (conn.connection.stable_id(), stance),
         );
         drop(core);
-        self.wake_driver();
+        match before.is_some_and(|(_, it)| it.is_incomplete != is_incomplete) {
+            // The notice also wakes a quiesced group.
+            true => self.notify(Notice::PeersChanged),
+            false => self.wake_driver(),
+        }
+    }
+
+    /// Whether another member is known to have all segments, if the group is a topic.
+    pub(crate) fn is_complete(&self, member: &MemberId) -> bool {
+        !self.shared().program().keeps_files
+            || self.stance_of(member).is_some_and(|it| !it.is_incomplete)
     }
 
     /// The stance of a connected writer. A version before 0.1.3 has none.

@@ -259,6 +259,10 @@ struct Draft {
 }
 
 impl Draft {
+    fn voters(&self, view: &View) -> BTreeSet<MemberId> {
+        &(&view.membership.voters | &self.promote) - &self.remove
+    }
+
     fn size(&self, view: &View) -> usize {
         view.membership.voters.len() + self.promote.len() - self.remove.len()
     }
@@ -269,10 +273,17 @@ fn change_voters(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     let mut draft = Draft::default();
     let mut ready = ready(view, &removable, reasons);
     replace(&mut removable, &mut ready, &mut draft);
+    // A learner without the segments is better than a voter that is gone, but no reason to grow.
+    let incomplete = ready.extract_if(.., |it| !view.is_complete(it));
+    reasons.extend(incomplete.map(Reason::IncompleteLearner));
     let replaced = draft.clone();
     let excess = draft.size(view).saturating_sub(view.options.target());
     if excess > 0 {
         lower(view, excess, &mut draft);
+        if let Some(voter) = view.incomplete_among(&draft.voters(view)) {
+            reasons.push(Reason::IncompleteVoter(voter));
+            draft = replaced.clone();
+        }
     } else if ready.is_empty() {
         shrink(view, &removable, &mut draft, reasons);
     } else {
@@ -299,7 +310,7 @@ fn change_voters(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
 /// Returns the shortfall if the draft would leave the voters without a live quorum.
 fn without_quorum(view: &View, draft: &Draft) -> Option<Quorum> {
     let mut after = view.membership.clone();
-    after.voters = &(&after.voters | &draft.promote) - &draft.remove;
+    after.voters = draft.voters(view);
     let live = after.voters.iter().copied().filter(|m| view.answers(m));
     let quorum = quorum(&after, &live.collect());
     (!quorum.reached()).then_some(quorum)
@@ -344,6 +355,7 @@ fn ready(view: &View, removable: &RemovableVoters, reasons: &mut Vec<Reason>) ->
     ready.dedup_by_key(|m| m.peer);
     ready.order_by_key(|m| (Reverse(view.preference(m)), *m));
     placement::order(view, view.membership.voters.iter().copied(), &mut ready);
+    ready.order_by_key(|m| !view.is_complete(m));
     ready
 }
 

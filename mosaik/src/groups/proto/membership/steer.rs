@@ -13,7 +13,10 @@ use super::{
     quorum::{Quorum, quorum},
     view::{MemberHealth, Reach, View},
 };
-use crate::id::{MemberId, PeerId};
+use crate::{
+    compact::Order as _,
+    id::{MemberId, PeerId},
+};
 
 /// A state of the group that an operator wants. A repeated request for a goal does no harm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +60,8 @@ pub(crate) enum Objection {
     NoQuorum(Quorum),
     #[error("{} still answers the leader, and would join again; stop it, or ask from a node that reaches it", .0.short())]
     Alive(PeerId),
+    #[error("{} still lacks segments of the topic; keep the retiring node running, and repeat once `mosaik group wait` has returned", .0.short())]
+    Incomplete(PeerId),
 }
 
 impl Objection {
@@ -96,7 +101,8 @@ pub(crate) fn steer(
         }
         Goal::Yield(_) => hand_over(view, &live, successor(view, &live)?),
         Goal::Remove(peer) if live.iter().any(|it| it.peer == peer) => Err(Objection::Alive(peer)),
-        Goal::Remove(peer) | Goal::Release(peer) => remove(view, &live, peer),
+        Goal::Remove(peer) => remove(view, &live, peer, false),
+        Goal::Release(peer) => remove(view, &live, peer, true),
     }
 }
 
@@ -124,13 +130,25 @@ fn hand_over(view: &View, live: &BTreeSet<MemberId>, to: MemberId) -> Result<Cou
 }
 
 /// Removes every incarnation of a peer. A learner takes the vote if one is ready.
-fn remove(view: &View, live: &BTreeSet<MemberId>, peer: PeerId) -> Result<Course, Objection> {
+///
+/// A peer that `runs` stays until the remaining voters have the segments.
+fn remove(
+    view: &View,
+    live: &BTreeSet<MemberId>,
+    peer: PeerId,
+    runs: bool,
+) -> Result<Course, Objection> {
     let membership = &view.membership;
     let of_peer = |set: &BTreeSet<MemberId>| -> BTreeSet<MemberId> {
         set.iter().copied().filter(|it| it.peer == peer).collect()
     };
     let (remove, learners) = (of_peer(&membership.voters), of_peer(&membership.learners));
+    let check_complete = |voters: &BTreeSet<MemberId>| match view.incomplete_among(voters) {
+        Some(voter) if runs => Err(Objection::Incomplete(voter.peer)),
+        _ => Ok(()),
+    };
     if remove.is_empty() {
+        check_complete(&membership.voters)?;
         return Ok(match learners.is_empty() {
             true => Course::Met,
             false => Course::Take(Step::DropLearners(learners)),
@@ -142,6 +160,7 @@ fn remove(view: &View, live: &BTreeSet<MemberId>, peer: PeerId) -> Result<Course
     let mut spares = promotable(view);
     spares.retain(|it| live.contains(it) && is_new(it));
     placement::order(view, after.voters.iter().copied(), &mut spares);
+    spares.order_by_key(|it| !view.is_complete(it));
     let spare = spares.first().copied();
     let spare = spare.filter(|_| after.voters.len() < view.options.target());
     after.voters.extend(spare);
@@ -152,6 +171,7 @@ fn remove(view: &View, live: &BTreeSet<MemberId>, peer: PeerId) -> Result<Course
     if !left.reached() {
         return Err(Objection::NoQuorum(left));
     }
+    check_complete(&after.voters)?;
     let remove = match peer == view.leader.peer {
         // A sole voter first needs a second voter, to which it can hand over.
         true if membership.has_single_voter() => BTreeSet::new(),

@@ -148,6 +148,8 @@ pub(crate) struct Facts {
     pub(crate) site: Option<Site>,
     /// Whether the member has been live and caught up for [`STEADY_AFTER`](super::STEADY_AFTER).
     pub(crate) is_steady: bool,
+    /// Whether the member has the segments of its topic. Always set in other groups.
+    pub(crate) is_complete: bool,
 }
 
 /// The group options that affect membership.
@@ -310,6 +312,15 @@ impl View {
     /// Whether a member holds nearly the whole log.
     pub(crate) fn caught_up(&self, member: &MemberId) -> bool {
         *member == self.leader || self.lag(member).is_some_and(|lag| lag < CAUGHT_UP)
+    }
+
+    pub(crate) fn is_complete(&self, member: &MemberId) -> bool {
+        self.facts.get(member).is_none_or(|facts| facts.is_complete)
+    }
+
+    /// One of `voters` that answers, but lacks segments. A member that leaves may have the last copy of those.
+    pub(crate) fn incomplete_among(&self, voters: &BTreeSet<MemberId>) -> Option<MemberId> {
+        (voters.iter().copied()).find(|it| self.answers(it) && !self.is_complete(it))
     }
 
     /// An unfit member has no preference, and so comes after a member that avoids the lead.

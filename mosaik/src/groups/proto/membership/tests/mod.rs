@@ -57,6 +57,7 @@ fn live() -> Facts {
         is_unfit: false,
         site: None,
         is_steady: true,
+        is_complete: true,
     }
 }
 
