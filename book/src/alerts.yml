@@ -109,6 +109,38 @@ groups:
         labels: { severity: warning }
         annotations: { summary: "An outbox of group {{ $labels.group }} is over a minute behind: run `mosaik outbox list`." }
 
+      # Durable topics. These rules bridge an election too.
+      - alert: MosaikTopicFull
+        expr: max by (network, group) (max_over_time(mosaik_node_alerts{alert="TopicFull"}[1m])) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations: { summary: "{{ $labels.group }} refuses datums: run `mosaik status`." }
+      - alert: MosaikDatumsLost
+        expr: max by (network, group) (max_over_time(mosaik_node_alerts{alert="DatumsLost"}[1m])) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations: { summary: "{{ $labels.group }} lacks datums that a reader needs: run `mosaik status`." }
+      - alert: MosaikShareStuck
+        expr: max by (network, group) (max_over_time(mosaik_node_alerts{alert="ShareStuck"}[1m])) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations: { summary: "A share of {{ $labels.group }} is paused or has no worker: run `mosaik topic show`." }
+      - alert: MosaikTopicLags
+        expr: max by (network, group) (max_over_time(mosaik_node_alerts{alert="TopicLags"}[1m])) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations: { summary: "A reader of {{ $labels.group }} is far behind: run `mosaik topic show`." }
+      - alert: MosaikDeadLetters
+        expr: max by (network, group) (max_over_time(mosaik_node_alerts{alert="DeadLetters"}[1m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "A share of {{ $labels.group }} has dead letters: run `mosaik topic letters`." }
+      - alert: MosaikSegmentsMissing
+        expr: max by (network, group) (max_over_time(mosaik_node_alerts{alert="SegmentsMissing"}[1m])) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations: { summary: "A member of {{ $labels.group }} lacks segments or cannot write them: run `mosaik status`." }
+
       # Topics and services
       - alert: MosaikNoProducer
         expr: max by (network, topic) (mosaik_consumer_producers == 0 or mosaik_node_alerts{alert="NoProducer"} > 0)

@@ -14,7 +14,7 @@ pub(super) const HEADERS: [&str; 7] =
 
 #[derive(Debug, Serialize)]
 pub(super) struct Row {
-    /// One cell for each of [`HEADERS`], not escaped.
+    /// One cell for each header, not escaped.
     pub(super) cells: [String; 7],
     pub(super) worst: Option<Severity>,
     #[serde(skip)]
@@ -23,7 +23,6 @@ pub(super) struct Row {
     pub(super) backlog: u64,
 }
 
-/// The rows with problems come first, then the greatest backlogs.
 pub(super) fn rows(survey: &Survey) -> Vec<Row> {
     let mut rows = Vec::new();
     for (name, group) in survey.groups() {
@@ -31,7 +30,7 @@ pub(super) fn rows(survey: &Survey) -> Vec<Row> {
             let cells = [
                 format!("{name}.{}", it.name),
                 it.to.clone().unwrap_or_else(|| "(effect)".into()),
-                it.severity.map_or_else(|| "ok".into(), |it| it.to_string()),
+                state(it.severity),
                 it.flow.to_string(),
                 it.sent.to_string(),
                 it.backlog.to_string(),
@@ -48,6 +47,15 @@ pub(super) fn rows(survey: &Survey) -> Vec<Row> {
             });
         }
     }
+    ranked(rows)
+}
+
+pub(super) fn state(worst: Option<Severity>) -> String {
+    worst.map_or_else(|| "ok".into(), |it| it.to_string())
+}
+
+/// The rows with problems come first, then the greatest backlogs.
+pub(super) fn ranked(mut rows: Vec<Row>) -> Vec<Row> {
     rows.order_by_key(|it| (it.worst.is_none(), it.worst, Reverse(it.backlog)));
     rows
 }

@@ -4,10 +4,11 @@ use crate::{
     compact::{VecMap, VecSet},
     status::{
         Alert, Calls, Channel, Group, Kind, Latency, OutboxFlow, Role, Route, Severity, Status,
+        TopicReader,
     },
 };
 
-/// The number of values that each of the labels `topic`, `share`, `group` and `service` can have at a time.
+/// The number of values that each of the labels `topic`, `share`, `consumer`, `group` and `service` can have at a time.
 pub(super) const MAX_NAMES: usize = 200;
 /// The label value for all further names.
 const OTHER: &str = "other";
@@ -58,9 +59,19 @@ pub(super) fn of(status: &Status, names: &mut Names) -> Vec<Family> {
         .clone()
         .flat_map(|it| &it.shares)
         .map(|it| &it.name);
+    let stored = status.groups.iter().flat_map(|it| &it.topic);
+    let readers = |is_share| {
+        let readers = stored.clone().flat_map(|it| &it.readers);
+        readers
+            .filter(move |it| it.is_share == is_share)
+            .map(|it| &it.name)
+    };
+    names.update("consumer", readers(false));
     names.update(
         "share",
-        shares.chain(consumers.clone().filter_map(|it| it.share.as_ref())),
+        shares
+            .chain(readers(true))
+            .chain(consumers.clone().filter_map(|it| it.share.as_ref())),
     );
     names.update(
         "topic",
@@ -91,6 +102,7 @@ pub(super) fn of(status: &Status, names: &mut Names) -> Vec<Family> {
     all.services(status);
     status.groups.iter().for_each(|group| all.group(group));
     status.groups.iter().for_each(|group| all.outboxes(group));
+    status.groups.iter().for_each(|group| all.topic(group));
     all.families.into_values().collect()
 }
 
@@ -485,6 +497,90 @@ impl Families<'_> {
                 Greatest(it.oldest_millis / 1000),
             );
         }
+    }
+
+    /// Each member reports its files, and only the leader reports the state.
+    fn topic(&mut self, group: &Group) {
+        let Some(it) = &group.topic else { return };
+        self.at(&[("group", &group.name)]);
+        self.add(
+            "mosaik_topic_missing_segments",
+            "Segments that this member lacks.",
+            Sum(it.files.missing),
+        );
+        self.add(
+            "mosaik_topic_damaged_segments_total",
+            "Segment files that this member has found damaged or gone.",
+            Counter(it.files.damaged),
+        );
+        if group.role != Role::Leader {
+            return;
+        }
+        self.add(
+            "mosaik_topic_first_offset",
+            "Offset of the oldest datum.",
+            Sum(it.first),
+        );
+        self.add(
+            "mosaik_topic_last_offset",
+            "Offset of the latest datum.",
+            Sum(it.last),
+        );
+        self.add(
+            "mosaik_topic_segments",
+            "Segments of the topic.",
+            Sum(it.segments),
+        );
+        self.add(
+            "mosaik_topic_size_bytes",
+            "Size of the retained datums.",
+            Sum(it.bytes),
+        );
+        self.add(
+            "mosaik_topic_needed_bytes",
+            "Size of the datums that the slowest named consumer or share still needs.",
+            Sum(it.needed_bytes),
+        );
+        self.add(
+            "mosaik_topic_limit_bytes",
+            "The topic's retain_bytes.",
+            Sum(it.retain_bytes),
+        );
+        it.readers
+            .iter()
+            .for_each(|it| self.reader(&group.name, it));
+    }
+
+    fn reader(&mut self, group: &str, it: &TopicReader) {
+        if !it.is_share {
+            self.at(&[("group", group), ("consumer", &it.name)]);
+            return self.add(
+                "mosaik_topic_lag_datums",
+                "Datums that a named consumer has not committed.",
+                Greatest(it.backlog),
+            );
+        }
+        self.at(&[("group", group), ("share", &it.name)]);
+        self.add(
+            "mosaik_topic_workers",
+            "Connected workers.",
+            Least(it.workers.unwrap_or(0) as u64),
+        );
+        self.add(
+            "mosaik_topic_open_jobs",
+            "Jobs that are neither acknowledged nor dead letters.",
+            Sum(it.backlog),
+        );
+        self.add(
+            "mosaik_topic_dead_letters",
+            "Stored dead letters.",
+            Sum(it.dead_letters),
+        );
+        self.add(
+            "mosaik_topic_missed_jobs",
+            "Jobs that were dropped or lost while they were open.",
+            Sum(it.missed),
+        );
     }
 
     fn calls(

@@ -36,11 +36,12 @@ mod stopping;
 mod survey;
 #[cfg(test)]
 mod tests;
+mod topics;
 
 pub use crate::status::{
     Alert, Calls, Channel, Client, Consumer, Disk, Group, Health, Kind, Latency, Link, Missing,
     NamedPeer, Obstacle, OutboxFlow, OutboxStatus, Problem, Producer, Recent, Role, Route, Server,
-    Severity, Share, Status, Subject, Voter,
+    Severity, Share, Status, Subject, TopicFiles, TopicReader, TopicStatus, Voter,
 };
 pub(crate) use driver::start;
 pub(crate) use exchange::survey;

@@ -75,12 +75,8 @@ fn of_producer(producer: &Producer, found: &mut Vec<Problem>) {
         if share.is_unattended || (share.workers == 0 && share.open > 0) {
             let cause = format!("no worker takes the jobs of share `{name}`");
             found.push(topic.fault(cause, "start a worker, or remove the share"));
-        } else if share.failing_workers > 0 {
-            let cause = format!(
-                "{} worker(s) of share `{name}` fail most jobs",
-                share.failing_workers
-            );
-            found.push(topic.risk(cause, "see the logs of the workers"));
+        } else if let Some(risk) = of_failing_workers(&topic, share) {
+            found.push(risk);
         } else if share.holds_back && !share.is_full_of_failures {
             let cause = format!("the workers of share `{name}` lag, and hold the producer back");
             found.push(topic.risk(cause, "start further workers"));
@@ -89,8 +85,14 @@ fn of_producer(producer: &Producer, found: &mut Vec<Problem>) {
     }
 }
 
+pub(super) fn of_failing_workers(topic: &Subject, share: &Share) -> Option<Problem> {
+    let (name, count) = (&share.name, share.failing_workers);
+    let cause = format!("{count} worker(s) of share `{name}` fail most jobs");
+    (count > 0).then(|| topic.risk(cause, "see the logs of the workers"))
+}
+
 /// A failing job that delays no other job is no problem before it is abandoned.
-fn of_failing_keys(topic: &Subject, share: &Share) -> Option<Problem> {
+pub(super) fn of_failing_keys(topic: &Subject, share: &Share) -> Option<Problem> {
     let stops_all = share.holds_back && share.is_full_of_failures;
     let (name, keys, blocked) = (&share.name, share.failing_keys, share.blocked);
     let cause = match &share.failure {
@@ -139,7 +141,7 @@ fn of_channels(topic: &Subject, channels: &[Channel], found: &mut Vec<Problem>) 
     found.extend(broken.map(|missing| of_missing(topic, missing)));
 }
 
-fn of_missing(topic: &Subject, missing: &Missing) -> Problem {
+pub(super) fn of_missing(topic: &Subject, missing: &Missing) -> Problem {
     match may_pass(missing) {
         true => topic.risk(&missing.cause, remedy(missing)),
         false => topic.fault(&missing.cause, remedy(missing)),

@@ -77,6 +77,18 @@ pub enum Alert {
     OutboxLags,
     /// A group refuses commands, because its outboxes are full.
     OutboxFull,
+    /// A durable topic refuses datums.
+    TopicFull,
+    /// A named consumer or a share of a durable topic is far behind.
+    TopicLags,
+    /// A durable topic lacks datums that a reader needs.
+    DatumsLost,
+    /// A member of a durable topic lacks segments, or cannot write them.
+    SegmentsMissing,
+    /// A durable share has dead letters.
+    DeadLetters,
+    /// A durable share is paused, or has jobs but no worker.
+    ShareStuck,
     /// The problem has no rule of its own, so `MosaikFault` or `MosaikRisk` reports it.
     #[default]
     #[serde(other)]

@@ -9,6 +9,7 @@ mod node;
 mod outbox;
 pub(crate) mod peer_text;
 pub(crate) mod text;
+mod topic;
 
 pub(crate) use calls::{Counts, Tally, Timing, Verdict};
 pub use health::{Alert, Health, Kind, Problem, Severity, Subject};
@@ -19,3 +20,5 @@ pub use node::{
     Recent, Role, Route, Server, Share, Status, Voter,
 };
 pub use outbox::{OutboxFlow, OutboxStatus};
+pub(crate) use topic::split_feed;
+pub use topic::{TopicFiles, TopicReader, TopicStatus};

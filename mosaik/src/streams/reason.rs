@@ -19,7 +19,7 @@ use crate::{
     discovery::{Role, is_similar},
     id::PeerId,
     rt::Patience,
-    status::{Missing, Obstacle},
+    status::{Missing, Obstacle, split_feed},
 };
 
 /// The producer or consumer that a condition watches.
@@ -102,6 +102,10 @@ impl Node {
         if channels.iter().any(|it| self.mesh().is_live(&it.peer)) {
             let cause = format!("the producers of `{name}` are not connected yet");
             return Some(Missing::new(Obstacle::Route, cause));
+        }
+        if let Some((group, share)) = split_feed(name) {
+            let cause = format!("no leader of `{group}` feeds the share `{share}`");
+            return Some(Missing::new(Obstacle::Absent, cause));
         }
         let nobody = format!("no live peer produces `{name}`");
         let other = self

@@ -4,11 +4,11 @@ use indicatif::HumanBytes;
 use ratatui::text::Span;
 
 use crate::{
-    cli::{backlogs, methods},
+    cli::{backlogs, methods, stored},
     compact::{Order as _, VecMap, VecSet},
     id::PeerId,
     insight::{Calls, Finding, Kind, Node, Offers, Role, Severity, Silence, Status, Survey},
-    status::text::escaped,
+    status::{split_feed, text::escaped},
 };
 
 /// The number of nodes that a problem names.
@@ -122,14 +122,23 @@ pub(super) fn all(now: &Survey, before: Option<&Survey>) -> Vec<Table> {
     };
     let mut tables = vec![view.nodes(), view.topics(), view.services(), view.groups()];
     tables.extend(
-        [of_outboxes(now), of_methods(now)]
-            .into_iter()
-            .filter(|it| !it.rows.is_empty()),
+        [
+            of_backlogs(
+                "Durable",
+                stored::TOPICS,
+                stored::topics(now, &view.problems),
+            ),
+            of_backlogs("Readers", stored::READERS, stored::readers(now)),
+            of_backlogs("Outboxes", backlogs::HEADERS, backlogs::rows(now)),
+            of_methods(now),
+        ]
+        .into_iter()
+        .filter(|it| !it.rows.is_empty()),
     );
     tables
 }
 
-fn of_outboxes(survey: &Survey) -> Table {
+fn of_backlogs(title: &'static str, headers: [&str; 7], rows: Vec<backlogs::Row>) -> Table {
     let row = |(rank, row): (usize, backlogs::Row)| Row {
         cells: row.cells.map(|cell| escaped(&cell)).into(),
         worst: row.worst,
@@ -138,13 +147,9 @@ fn of_outboxes(survey: &Survey) -> Table {
         lag: row.backlog,
     };
     Table {
-        title: "Outboxes",
-        headers: backlogs::HEADERS.map(str::to_uppercase).into(),
-        rows: backlogs::rows(survey)
-            .into_iter()
-            .enumerate()
-            .map(row)
-            .collect(),
+        title,
+        headers: headers.map(str::to_uppercase).into(),
+        rows: rows.into_iter().enumerate().map(row).collect(),
     }
 }
 
@@ -264,9 +269,11 @@ impl View<'_> {
             ];
             self.row(Kind::Topic, name, cells, (rate, sum([lag, unread, jobs])))
         };
+        let groups = self.now.groups();
         let names = self
             .offered(|it| &it.produces)
-            .chain(self.offered(|it| &it.consumes));
+            .chain(self.offered(|it| &it.consumes))
+            .filter(|name| split_feed(name).is_none_or(|it| !groups.contains_key(it.0)));
         let headers = [
             "TOPIC",
             "STATE",
@@ -470,11 +477,12 @@ impl View<'_> {
 
 /// The datums, calls and commands that a node has sent or served.
 fn work(status: &Status) -> u64 {
+    let workers = status.groups.iter().flat_map(|it| &it.workers);
     let datums = status
         .producers
         .iter()
         .map(|it| it.datums)
-        .chain(status.consumers.iter().map(|it| it.datums));
+        .chain(status.consumers.iter().chain(workers).map(|it| it.datums));
     let served = status.servers.iter().flat_map(|it| &it.methods);
     let called = status.clients.iter().flat_map(|it| &it.methods);
     let asked = status

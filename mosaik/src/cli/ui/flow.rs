@@ -281,7 +281,9 @@ impl Folder<'_> {
             let working = group.map_or(0, |it| self.survey.working_voters(it));
             self.flow.boxes[index].detail = match (kind, self.provided.contains(key)) {
                 _ if !voters.is_empty() => {
-                    format!("group, {working}/{} voters", voters.len())
+                    let is_topic = group.is_some_and(|it| it.topic.is_some());
+                    let kind = if is_topic { Kind::Topic } else { Kind::Group };
+                    format!("{kind}, {working}/{} voters", voters.len())
                 }
                 (_, true) => kind.to_string(),
                 (Kind::Topic, false) => "topic, no producer".into(),
@@ -348,6 +350,7 @@ impl Edge {
             Some(Obstacle::Absent) => match self.verb {
                 Verb::Produces => "no consumer",
                 Verb::Consumes => "no producer",
+                Verb::Works => "no leader",
                 Verb::Calls | Verb::Serves => "no server",
                 Verb::Uses | Verb::Replicates | Verb::Sends => "no member",
             },

@@ -8,7 +8,7 @@ use crate::{
     compact::VecMap,
     id::{PeerId, PeerNames},
     insight::{Node, Survey},
-    status::{Calls, Consumer, Kind, Missing, Role, Status},
+    status::{Calls, Consumer, Kind, Missing, Role, Status, split_feed},
 };
 
 /// The number of statuses that a rate spans.
@@ -47,6 +47,8 @@ pub(super) enum Verb {
     /// Calls a group, without a replica.
     Uses,
     Replicates,
+    /// Takes jobs from the group of a durable topic.
+    Works,
     /// A group sends to another group through an outbox. No node has this relation.
     Sends,
 }
@@ -123,6 +125,7 @@ impl Tracker {
             ]
             .into_iter()
             .flat_map(|(verb, names)| names.iter().map(move |name| (verb, name.clone())))
+            .filter(|(_, name)| split_feed(name).is_none())
             .collect(),
         };
         let empty = |key| (key, Reading::default());
@@ -160,7 +163,7 @@ impl Verb {
         match self {
             Self::Produces | Self::Consumes => Kind::Topic,
             Self::Calls | Self::Serves => Kind::Service,
-            Self::Uses | Self::Replicates | Self::Sends => Kind::Group,
+            Self::Uses | Self::Replicates | Self::Works | Self::Sends => Kind::Group,
         }
     }
 
@@ -205,6 +208,15 @@ fn read(status: &Status) -> Readings {
             _ => (Verb::Replicates, it.applied.unwrap_or(0)),
         };
         add(verb, &it.name, count, it.behind, it.waits.as_ref());
+        for worker in &it.workers {
+            add(
+                Verb::Works,
+                &it.name,
+                worker.datums,
+                0,
+                worker.waits.as_ref(),
+            );
+        }
     }
     readings
 }

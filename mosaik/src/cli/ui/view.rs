@@ -11,14 +11,14 @@ use super::{
     tracker::Tracker,
 };
 use crate::{
-    cli::{backlogs, methods},
+    cli::{backlogs, methods, stored},
     compact::VecMap,
     id::PeerId,
     insight::{Finding, Node, Survey},
     status::{Group, Obstacle, Role, Severity},
 };
 
-/// The most rows in the tables of methods and of outboxes.
+/// The most rows in a table.
 const MAX_ROWS: usize = 200;
 /// Dead nodes leave the catalog one by one. An outage lists the nodes of its last minute, in milliseconds.
 const LAST_SEEN_MS: u64 = 60_000;
@@ -52,6 +52,7 @@ impl Viewer {
         }
 
         let problems = survey.problems();
+        let topics = stored::topics(&survey, &problems);
         let flow = Flow::new(&survey, &self.tracker, &problems);
         let groups = survey.groups();
         let live = (survey.nodes.iter()).map(|node| live_row(node, &survey, &groups, &problems));
@@ -75,6 +76,8 @@ impl Viewer {
             "nodes": rows,
             "last_seen": self.seen.values().map(|it| it.1).max(),
             "methods": table(&methods::HEADERS, &methods::rows(&survey)),
+            "stored": table(&stored::TOPICS, &topics),
+            "readers": table(&stored::READERS, &stored::readers(&survey)),
             "outboxes": table(&backlogs::HEADERS, &backlogs::rows(&survey)),
             "events": self.timeline.events,
         }))

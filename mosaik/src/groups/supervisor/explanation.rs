@@ -38,6 +38,7 @@ fn render(facts: GroupFacts, names: PeerNames) -> GroupExplanation {
         obstacle: facts.obstacle.filter(|_| !is_over),
         status: facts.status,
         outboxes: facts.outboxes,
+        topic: facts.topic,
         tasks: facts.tasks.failing.into_values().collect(),
     }
 }

@@ -30,7 +30,7 @@ use crate::{
     },
     id::{GroupId, MemberId},
     rt::lock,
-    status::{Calls, Latency, OutboxStatus, Problem},
+    status::{Calls, Latency, OutboxStatus, Problem, TopicStatus},
 };
 
 /// The facts about all groups of a node, and about their storage.
@@ -117,6 +117,7 @@ pub(crate) struct GroupFacts {
     pub(crate) timer_loop: Option<Looping>,
     pub(crate) outboxes: Vec<OutboxStatus>,
     pub(crate) outbox_problems: Vec<Problem>,
+    pub(crate) topic: Option<TopicStatus>,
     pub(crate) early_sends: EarlySends,
     pub(crate) commands: Calls,
     pub(crate) queries: Calls,
@@ -171,6 +172,7 @@ impl GroupFacts {
             timer_loop,
             outboxes,
             outbox_problems,
+            topic: shared.companion.get().and_then(|it| it.upgrade()?.status()),
             early_sends: shared.program().schemas().early_sends(),
             commands,
             queries,

@@ -14,7 +14,10 @@ use crate::{
         client::access::Access,
         message::Holdings,
         segment,
-        state::log::{Log, SegmentId},
+        state::{
+            limits::Limits,
+            log::{Log, SegmentId},
+        },
     },
 };
 
@@ -30,6 +33,8 @@ pub(crate) const RECHECK: Duration = Duration::from_secs(1);
 pub(crate) struct Keeper {
     pub(crate) group: Group<Log>,
     pub(crate) access: Access,
+    /// The limits that this node's program declares.
+    pub(super) program: Limits,
     pub(crate) holdings: watch::Sender<Holdings>,
     /// The segments whose files are synced, and not known to be damaged.
     pub(super) held: watch::Sender<BTreeSet<SegmentId>>,
@@ -42,10 +47,11 @@ pub(crate) struct Keeper {
 }
 
 impl Keeper {
-    pub(crate) fn new(group: Group<Log>, access: Access, dir: PathBuf) -> Self {
+    pub(crate) fn new(group: Group<Log>, access: Access, dir: PathBuf, program: Limits) -> Self {
         Self {
             group,
             access,
+            program,
             holdings: watch::Sender::default(),
             held: watch::Sender::default(),
             has_lost: Notify::new(),

@@ -1,12 +1,13 @@
 //! The work of each node that stores a topic.
 //!
 //! `keeper` has the state that all tasks share, and `files` does the I/O. `chores` writes, deletes and rereads files, and `repair`
-//! fetches those that are missing. `serve` answers requests, with `pages` and `seek` for readers.
+//! fetches those that are missing. `serve` answers requests, with `pages` and `seek` for readers. `report` makes the status.
 
 pub(super) mod chores;
 mod files;
 pub(super) mod keeper;
 mod pages;
 pub(super) mod repair;
+mod report;
 mod seek;
 mod serve;

@@ -32,6 +32,8 @@ pub(crate) struct Append {
     pub(crate) once: BTreeMap<u32, Hash>,
     /// The batch of an outbox, with its [`Origin::stamps`].
     pub(crate) delivery: Option<(Envelope, Vec<u64>)>,
+    /// The charter of the outbox's group.
+    pub(crate) sender: u128,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,6 +82,8 @@ impl Command for Append {
         if link.position == envelope.after && link.block.is_none() {
             self.store(log, ctx)?;
             log.inbox.accept(envelope);
+            log.senders
+                .insert(Origin::link_of(&envelope.link), self.sender);
         }
         Ok(Appended {
             receipt: log.inbox.receipt(&envelope.link),
@@ -111,6 +115,7 @@ impl Append {
         if block.count > 0 {
             let kept_layouts = self.admit_layout(log)?;
             if !log.trim(0, block.size()) {
+                log.refused_bytes = block.size();
                 let (offset, kind, name) = log.slowest().unwrap_or_default();
                 return Err(Declined::Full(format!(
                     "the {kind} `{name}` still needs offset {}",
@@ -124,6 +129,7 @@ impl Append {
             for (key, offset) in fresh {
                 log.once.insert(key, block.position(offset), log.clock.now);
             }
+            log.refused_bytes = 0;
             log.push(block);
         }
         let repeats = repeated
@@ -218,7 +224,7 @@ impl Append {
 }
 
 /// Checks that the members keep up with the producers.
-fn check_pace(log: &Log, has_keys: bool) -> Result<(), Declined> {
+pub(crate) fn check_pace(log: &Log, has_keys: bool) -> Result<(), Declined> {
     let why = match &log.stall {
         Some(why) => return Err(Declined::Full(why.clone())),
         None if log.declared.is_none() => "the leader has not set the topic's limits yet",

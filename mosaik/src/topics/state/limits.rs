@@ -102,6 +102,15 @@ pub(crate) struct AgeClock {
 }
 
 impl AgeClock {
+    /// The last offset that is older than `millis`, which must not exceed `retain`.
+    pub(crate) fn older_than(&self, millis: u64) -> u64 {
+        let old = self
+            .marks
+            .iter()
+            .rfind(|(time, _)| self.now - time >= millis);
+        old.map_or(0, |(_, offset)| *offset)
+    }
+
     /// Advances the clock, and returns the last offset that is older than `retain`.
     pub(super) fn advance(&mut self, millis: u64, end: u64, retain: u64) -> u64 {
         self.now += millis.min(TICK.1);
@@ -115,9 +124,6 @@ impl AgeClock {
         }
         let old = self.marks.partition_point(|(time, _)| now - time >= retain);
         self.marks.drain(..old.saturating_sub(1));
-        self.marks
-            .front()
-            .filter(|_| old > 0)
-            .map_or(0, |(_, offset)| *offset)
+        self.older_than(retain)
     }
 }

@@ -51,13 +51,17 @@ pub(crate) struct Log {
     pub(crate) layouts: BTreeMap<u64, (Layout, u64)>,
     pub(crate) consumers: BTreeMap<String, Named>,
     pub(crate) shares: BTreeMap<String, Share>,
+    /// The size of the latest block, if that block was refused for lack of room.
+    pub(crate) refused_bytes: u64,
     /// Why no majority can write segments.
     pub(crate) stall: Option<String>,
     /// The backups and restores during which no file is deleted, each with the time at which it lapses.
     pub(crate) pins: BTreeMap<u64, u64>,
-    pub(super) clock: AgeClock,
+    pub(crate) clock: AgeClock,
     pub(super) once: OnceKeys,
     pub(crate) inbox: Inbox,
+    /// For each link, the charter of its sender at the last delivery.
+    pub(crate) senders: BTreeMap<u64, u128>,
 }
 
 /// An entry of the manifest.

@@ -30,6 +30,8 @@ pub(crate) struct Share {
     pub(crate) queued: BTreeSet<u64>,
     /// The number of jobs that were dropped or lost while they were open.
     pub(crate) missed: u64,
+    /// `missed` at the last tick that saw it grow, and the time of that tick in milliseconds since 1970.
+    pub(crate) missed_at: (u64, u64),
     /// The number of leaders in a row that have ended before their first job had a result.
     pub(crate) takeovers: u32,
 }

@@ -57,6 +57,13 @@ impl Command for Upkeep {
                 log.once.expire(log.clock.now, log.limits.remember_millis);
                 log.pins.retain(|_, until| *until > log.clock.now);
                 log.trim(expired, 0);
+                for share in log
+                    .shares
+                    .values_mut()
+                    .filter(|it| it.missed > it.missed_at.0)
+                {
+                    share.missed_at = (share.missed, ctx.now_millis());
+                }
             }
             Self::Release {
                 through,

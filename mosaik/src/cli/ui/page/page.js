@@ -245,7 +245,7 @@ function describe(edge) {
   const program = ends.find((box) => box.kind === "node");
   const facts = edge.missing ? edge.missing.cause : edge.label.join(", ");
   const culprits = edge.holding_back.length ? ` (${some(edge.holding_back)})` : "";
-  return `\`${program.name}\` ${edge.verb} \`${edge.name}\`${facts && ": "}${facts}${culprits}`;
+  return `\`${program.name}\` ${edge.verb === "works" ? "takes jobs from" : edge.verb} \`${edge.name}\`${facts && ": "}${facts}${culprits}`;
 }
 
 function drawBox(box, { x, y, width, height, lines }, emphasis) {
@@ -364,7 +364,7 @@ function draw() {
   document.querySelector("main").hidden = !view;
   if (!view) return patch(byId("verdict"), html("span", { class: "pill" }, icon("dot"), "Looking for nodes…"));
   for (const part of [drawHeader, drawProblems, drawFlow, drawNodes, drawTimeline]) part();
-  ["outboxes", "methods"].forEach(drawTable);
+  ["stored", "readers", "outboxes", "methods"].forEach(drawTable);
 }
 
 async function refresh() {

@@ -1,0 +1,176 @@
+//! The status of a durable topic.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::health::Severity;
+
+/// Splits the name of a feed into the topic's group and the share. A feed is the volatile topic that carries a durable share's jobs.
+pub(crate) fn split_feed(name: &str) -> Option<(&str, &str)> {
+    name.rsplit_once('#').filter(|_| name.starts_with("topic:"))
+}
+
+/// A durable topic, as one of its members sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct TopicStatus {
+    /// The topic's name.
+    pub name: String,
+    /// The offset of the oldest datum. Exceeds `last` if the topic is empty.
+    pub first: u64,
+    /// The offset of the latest datum.
+    pub last: u64,
+    /// The size of the retained datums, in bytes.
+    pub bytes: u64,
+    /// The part of `bytes` that the slowest named consumer or share still needs.
+    pub needed_bytes: u64,
+    /// The limit of `bytes`.
+    pub retain_bytes: u64,
+    /// The time for which datums are kept, in milliseconds.
+    pub retain_millis: u64,
+    /// Whether retention drops datums that a named consumer or a share still needs.
+    pub drops_oldest: bool,
+    /// The options for which this node's program declares less than the topic has. Only an operator lowers a limit.
+    pub declared_lower: Vec<String>,
+    /// The number of segments.
+    pub segments: u64,
+    /// Whether the topic has refused the latest datums, and still has no room for them.
+    pub is_full: bool,
+    /// Why no majority can write segments. The topic then refuses datums.
+    pub stall: Option<String>,
+    /// Why producers have to wait.
+    pub throttle: Option<String>,
+    /// The number of named consumers.
+    pub consumers: u64,
+    /// All shares, and the 32 named consumers that are furthest behind. The reader that needs the oldest datum comes first.
+    pub readers: Vec<TopicReader>,
+    /// This member's files.
+    pub files: TopicFiles,
+}
+
+/// A named consumer or a share of a durable topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct TopicReader {
+    /// The name of the consumer or the share.
+    pub name: String,
+    /// Whether the reader is a share.
+    pub is_share: bool,
+    /// The reader needs no datum up to this offset.
+    pub offset: u64,
+    /// The number of datums that a consumer has not committed, or of a share's open jobs.
+    pub backlog: u64,
+    /// Whether the reader still needs over half of `retain_bytes`.
+    pub lags_by_bytes: bool,
+    /// Whether the reader needs a datum that is older than `retain`, or than half of `retain` if the topic drops the oldest.
+    pub lags_by_age: bool,
+    /// The number of datums in a consumer's backlog that are gone, or of all jobs that a share has missed.
+    pub missed: u64,
+    /// Whether a share has missed a job within the last hour.
+    pub has_missed_lately: bool,
+    /// The number of a share's dead letters that are not queued again.
+    pub dead_letters: u64,
+    /// Whether a share takes no new jobs, because it has too many dead letters.
+    pub is_paused: bool,
+    /// The number of a share's connected workers. Only the leader knows it.
+    pub workers: Option<usize>,
+    /// On the leader, the severity of the reader's most urgent problem.
+    pub severity: Option<Severity>,
+}
+
+/// The segment files of a durable topic on one member.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct TopicFiles {
+    /// Whether the member has caught up, and has each segment that any member still has.
+    pub is_complete: bool,
+    /// The number of segments that the member lacks.
+    pub missing: u64,
+    /// The number of the missing segments that all other members lack too.
+    pub nowhere: u64,
+    /// The number of files that were damaged or have vanished since the member's start.
+    pub damaged: u64,
+    /// The number of files in the topic's directory that are no segments of the topic.
+    pub foreign: u64,
+    /// Why the member cannot write segments.
+    pub trouble: Option<String>,
+}
+
+impl TopicStatus {
+    /// The lines for `explain()`.
+    pub(crate) fn explain(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            first,
+            last,
+            bytes,
+            retain_bytes,
+            segments,
+            files,
+            ..
+        } = self;
+        match first > last {
+            true => writeln!(f, "  holds no datum; the next has offset {first}")?,
+            false => writeln!(
+                f,
+                "  holds offsets {first} to {last}: {bytes} of {retain_bytes} bytes, {segments} segment(s)"
+            )?,
+        }
+        let full = self.is_full.then_some("the topic is full");
+        for why in [full, self.stall.as_deref(), self.throttle.as_deref()]
+            .into_iter()
+            .flatten()
+        {
+            writeln!(f, "  takes no datums: {why}")?;
+        }
+        for option in &self.declared_lower {
+            writeln!(
+                f,
+                "  keeps more than this program's `{option}` asks; `mosaik topic limits` lowers a limit"
+            )?;
+        }
+        for it in &self.readers {
+            match it.is_share {
+                true => write!(
+                    f,
+                    "  {it}: {} open job(s), {} dead letter(s)",
+                    it.backlog, it.dead_letters
+                )?,
+                false => write!(f, "  {it}: {} datum(s) behind", it.backlog)?,
+            }
+            writeln!(
+                f,
+                ", {} missed{}",
+                it.missed,
+                if it.is_paused { ", paused" } else { "" }
+            )?;
+        }
+        let counts = [
+            (files.missing, "segment(s) are missing on this member"),
+            (files.nowhere, "segment(s) are missing on all members"),
+            (files.damaged, "file(s) were found damaged or gone"),
+            (files.foreign, "file(s) in its directory are foreign"),
+        ];
+        for (count, fact) in counts.into_iter().filter(|it| it.0 > 0) {
+            writeln!(f, "  {count} {fact}")?;
+        }
+        files
+            .trouble
+            .iter()
+            .try_for_each(|why| writeln!(f, "  this member cannot write segments: {why}"))
+    }
+}
+
+impl fmt::Display for TopicReader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} `{}`",
+            if self.is_share { "share" } else { "consumer" },
+            self.name
+        )
+    }
+}

@@ -1,0 +1,149 @@
+//! Describes a member's replica and files for the node's status.
+
+use super::keeper::Keeper;
+use crate::{
+    compact::Order as _,
+    rt,
+    status::{TopicFiles, TopicReader, TopicStatus},
+    topics::state::{
+        append::{Declined, check_pace},
+        limits::Limits,
+        log::Log,
+    },
+};
+
+/// The most named consumers that a status lists.
+const MAX_CONSUMERS: usize = 32;
+/// A missed job is a problem for this many milliseconds.
+const LATELY: u64 = 3_600_000;
+
+/// Returns `None` while the state is being restored.
+pub(super) fn status(keeper: &Keeper) -> Option<TopicStatus> {
+    let status = keeper.group.local(|log| describe(log, keeper.program))?;
+    let holdings = keeper.holdings.borrow();
+    Some(TopicStatus {
+        name: keeper.access.topic().into(),
+        files: TopicFiles {
+            is_complete: holdings.is_complete,
+            missing: holdings.missing as u64,
+            nowhere: holdings.nowhere.len() as u64,
+            damaged: holdings.damaged,
+            foreign: holdings.foreign as u64,
+            trouble: holdings.trouble.clone(),
+        },
+        ..status
+    })
+}
+
+fn describe(log: &Log, program: Limits) -> TopicStatus {
+    let limits = log.declared.map_or(program, |_| log.limits);
+    let unneeded = log.slowest().map_or(u64::MAX, |it| it.0);
+    let needed_bytes = sizes(log)
+        .take_while(|(last, _)| *last > unneeded)
+        .last()
+        .map_or(0, |it| it.1);
+    let lower = [
+        ("retain", program.retain_millis < limits.retain_millis),
+        ("retain_bytes", program.retain_bytes < limits.retain_bytes),
+        ("remember", program.remember_millis < limits.remember_millis),
+        ("lag", !program.keeps_unread && limits.keeps_unread),
+    ];
+    TopicStatus {
+        first: log.start.offset + 1,
+        last: log.end.offset,
+        bytes: log.bytes,
+        needed_bytes,
+        retain_bytes: limits.retain_bytes,
+        retain_millis: limits.retain_millis,
+        drops_oldest: !limits.keeps_unread,
+        declared_lower: lower
+            .iter()
+            .filter(|it| it.1)
+            .map(|it| it.0.into())
+            .collect(),
+        segments: log.segments.len() as u64,
+        is_full: limits.keeps_unread
+            && needed_bytes.min(log.refused_bytes) > 0
+            && needed_bytes + log.refused_bytes > limits.retain_bytes,
+        stall: log.stall.clone(),
+        throttle: match check_pace(log, true) {
+            Err(Declined::Later(why)) if log.declared.is_some() => Some(why),
+            _ => None,
+        },
+        consumers: log.consumers.len() as u64,
+        readers: readers(log),
+        ..TopicStatus::default()
+    }
+}
+
+/// The open blocks and the segments, the latest first. Each comes as its last offset, and the bytes from its start to the topic's end.
+fn sizes(log: &Log) -> impl Iterator<Item = (u64, u64)> {
+    let sealed = log.segments.back().map_or(0, |it| it.id.end.offset);
+    let blocks = log.tail.iter().rev().map(|it| (it.end().offset, it.size()));
+    let segments = log
+        .segments
+        .iter()
+        .rev()
+        .map(|it| (it.id.end.offset, it.bytes));
+    blocks
+        .take_while(move |it| it.0 > sealed)
+        .chain(segments)
+        .scan(0, |sum, (last, bytes)| {
+            *sum += bytes;
+            Some((last, *sum))
+        })
+}
+
+fn readers(log: &Log) -> Vec<TopicReader> {
+    let (limits, end) = (log.limits, log.end.offset);
+    let far = sizes(log)
+        .find(|it| it.1 > limits.retain_bytes / 2)
+        .map_or(0, |it| it.0);
+    let old = log
+        .clock
+        .older_than(limits.retain_millis / if limits.keeps_unread { 1 } else { 2 });
+    let reader = |name: &str, offset| TopicReader {
+        name: name.into(),
+        offset,
+        lags_by_bytes: offset < far,
+        lags_by_age: offset < old,
+        ..TopicReader::default()
+    };
+    let lost: Vec<_> = log
+        .segments
+        .iter()
+        .filter(|it| it.is_lost)
+        .map(|it| (it.id.first - 1, it.id.end.offset))
+        .chain([(0, log.start.offset)])
+        .collect();
+    let mut consumers: Vec<_> = log
+        .consumers
+        .iter()
+        .map(|(name, it)| (it.position.offset, name))
+        .collect();
+    consumers.order();
+    let consumers = consumers
+        .into_iter()
+        .take(MAX_CONSUMERS)
+        .map(|(offset, name)| TopicReader {
+            backlog: end.saturating_sub(offset),
+            missed: lost
+                .iter()
+                .map(|(after, last)| last.saturating_sub(offset.max(*after)))
+                .sum(),
+            ..reader(name, offset)
+        });
+    let shares = log.shares.iter().map(|(name, it)| TopicReader {
+        is_share: true,
+        backlog: it.open(end),
+        missed: it.missed,
+        has_missed_lately: it.missed > it.missed_at.0
+            || (it.missed > 0 && rt::unix_millis().abs_diff(it.missed_at.1) < LATELY),
+        dead_letters: it.letters.len().saturating_sub(it.queued.len()) as u64,
+        is_paused: it.is_paused(),
+        ..reader(name, it.finished_from(0))
+    });
+    let mut readers: Vec<_> = consumers.chain(shares).collect();
+    readers.order_by_key(|it| it.offset);
+    readers
+}
