@@ -24,6 +24,7 @@ mod stopping;
 mod terminal;
 mod tickets;
 mod timers;
+mod topics;
 mod traces;
 mod waiting;
 
@@ -273,6 +274,7 @@ fn help_has_examples_and_exit_codes() {
         &["restore"],
         &["verify"],
         &["outbox"],
+        &["topic"],
         &["group", "show"],
         &["completions"],
     ] {

@@ -1,0 +1,328 @@
+//! `mosaik topic`, and `mosaik pub` and `sub` on a durable topic.
+
+use std::{fs, ops::RangeInclusive, path::PathBuf, time::Duration};
+
+use mosaik::{Network, streams::Job};
+use mosaik_tests::{loopback, within};
+use serde_json::{Value, json};
+use tokio::task::block_in_place;
+
+use crate::{
+    terminal::{Mosaik, World},
+    value,
+};
+
+/// A segment has 64 KiB.
+#[mosaik::stream(name = "trades", retain = "7d", retain_bytes = "1MiB", join = tag("never"))]
+struct Trade {
+    #[key]
+    account: String,
+    cents: u64,
+}
+
+#[mosaik::stream(name = "newer trades", retain = "7d", join = tag("never"))]
+struct NewerTrade {
+    #[key]
+    account: String,
+    cents: u64,
+    #[serde(default)]
+    note: Option<String>,
+}
+
+const KEY: &str = "sesame";
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn pub_stores_lines_that_sub_replays() {
+    let site = Site::new(1).await;
+    let publish = "pub trades --key-field account";
+    site.fails(publish, "has no schema yet");
+    site.send("a1", 1).await;
+    site.fails("pub trades", "have keys");
+    site.fails("pub trades --key a --group-key wrong", "refuses this node");
+    site.fails("sub trades --history 1", "do not apply to a durable topic");
+    site.run(publish, &lines(2..=2000), 0, "");
+    let broken = lines(2001..=2002) + "{\"account\":\"a\"}\n" + &lines(7..=7);
+    site.run(
+        publish,
+        &broken,
+        1,
+        "only the first 2 line(s) are stored: line 3",
+    );
+    assert_eq!(site.ok("sub trades --to-end --since 1h"), trades(1..=2002));
+    assert_eq!(site.ok("sub trades --key a1 --count 2"), trades([1, 3]));
+    assert_eq!(
+        site.ok("sub trades --to-end --since 2999-01-01T00:00:00Z"),
+        trades([])
+    );
+
+    let newer = NewerTrade::topic_builder(&site.nodes[0])
+        .named("trades")
+        .key(KEY)
+        .producer();
+    within(newer.send(NewerTrade {
+        account: "b".into(),
+        cents: 0,
+        note: None,
+    }))
+    .await
+    .unwrap();
+    let noted = |note: Value| json!({ "account": "b", "cents": 0, "note": note });
+    site.run("pub trades --key b", &noted("x".into()).to_string(), 0, "");
+    let placed = site.ok("sub trades --after 2000 --count 1 --positions");
+    let rest = site.ok(&format!(
+        "sub trades --to-end --after {}",
+        placed[0]["position"].as_str().unwrap()
+    ));
+    assert_eq!(
+        rest,
+        [
+            trades([2002]).remove(0),
+            noted(Value::Null),
+            noted("x".into())
+        ]
+    );
+    assert_eq!(site.ok("topic list")[0]["datums"], 2004);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn named_sub_continues_and_holds_retention() {
+    let site = Site::new(1).await;
+    site.send("a1", 1).await;
+    site.run("pub trades --key a", &lines(2..=5), 0, "");
+    assert_eq!(site.ok("sub trades --name audit --count 2"), trades(1..=2));
+    site.fails("topic seek trades audit --latest", "skip 3 datum(s)");
+    assert_eq!(site.ok("sub trades --name audit --to-end"), trades(3..=5));
+    site.ok("topic seek trades audit --after 4 --yes");
+    let mut sub = site.start("sub trades --name audit");
+    assert_eq!(value(&sub.out.line().unwrap())["cents"], 5);
+    sub.signal("-INT");
+    assert_eq!(sub.code(), 130);
+    site.fails(
+        "topic limits trades --retain-bytes 64KiB",
+        "drops the oldest",
+    );
+    let shown = &site.ok("topic show trades")[0];
+    assert_eq!(shown["consumers"][0]["lag"], 0);
+    assert_eq!(shown["limits"]["retain_bytes"], 1 << 20);
+
+    site.ok("topic limits trades --retain-bytes 64KiB --yes");
+    let mut full = site.start("pub trades --key a");
+    full.feed(lines(6..=4000));
+    let error = full.err.expect("`audit` still needs offset 6");
+    assert_eq!(full.code(), 1);
+    let stored = site.ok("sub trades --after 5 --to-end").len();
+    assert!(
+        error.contains(&format!("only the first {stored} ")),
+        "{error}"
+    );
+    site.fails(
+        "topic forget trades --consumer audit",
+        &format!("its {stored} unread"),
+    );
+    site.ok("topic forget trades --consumer audit --yes");
+    site.run("pub trades --key a", &lines(1..=1000), 0, "");
+    site.fails("sub trades --after 5", "retention has dropped");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn dead_letters_are_requeued_or_discarded() {
+    let site = Site::new(1).await;
+    let topic = Trade::topic_builder(&site.nodes[0]).key(KEY);
+    let mut worker = topic.consumer_builder().share("settlers").build();
+    for cents in 1..=3 {
+        site.send("a", cents).await;
+        Job::control(&within(worker.recv()).await.unwrap()).never_retry("no funds");
+    }
+    let letters = || site.ok("topic letters trades settlers");
+    until(|| letters().len() == 3).await;
+    site.fails(
+        "topic discard trades settlers --all",
+        "removes 3 dead letter(s)",
+    );
+    let [gone] = &site.ok("topic discard trades settlers 1 --yes")[..] else {
+        panic!("not one letter")
+    };
+    assert_eq!(gone["value"]["cents"], 1);
+    assert!(gone["reason"].to_string().contains("no funds"), "{gone}");
+    site.fails(
+        "topic requeue trades settlers 1 2",
+        "no dead letter with offset 1",
+    );
+    site.ok("topic requeue trades settlers 3");
+    let job = within(worker.recv()).await.unwrap();
+    assert_eq!((job.cents, letters().len()), (3, 1));
+    site.fails(
+        "topic forget trades --share settlers",
+        "1 open job(s), 1 dead letter(s)",
+    );
+    site.ok("topic forget trades --share settlers --yes");
+    site.fails("topic letters trades settlers", "has no share");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn loss_is_accepted_only_without_any_copy() {
+    let site = Site::new(3).await;
+    for cents in 1..=2 {
+        site.send(&"a".repeat(70_000), cents).await;
+    }
+    let is_sound = || {
+        site.ok("topic verify trades")
+            .iter()
+            .all(|it| it["sound"] == 2)
+    };
+    until(is_sound).await;
+    let files = [0, 1, 2].map(|node| site.oldest_file(node));
+    let original = fs::read(&files[0]).unwrap();
+    fs::write(&files[0], "damage").unwrap();
+    site.fails("topic verify trades", "damaged or absent");
+    site.fails("topic accept-loss trades --yes", "nothing is given up");
+    until(|| fs::read(&files[0]).is_ok_and(|it| it == original)).await;
+
+    for file in &files {
+        fs::remove_file(file).unwrap();
+    }
+    site.fails("topic verify trades", "damaged or absent");
+    site.fails("topic accept-loss trades", "offsets 1 to 1 ");
+    assert_eq!(
+        site.ok("topic accept-loss trades --yes"),
+        [json!({ "lost": [{ "start": 1, "end": 1 }] })]
+    );
+    site.fails("sub trades --to-end", "through offset 1 are lost");
+    assert_eq!(site.ok("sub trades --to-end --skip-gaps")[0]["cents"], 2);
+    within(site.nodes[2].shutdown()).await;
+    site.fails(
+        "topic accept-loss trades --yes --timeout 3s",
+        "may have the files",
+    );
+}
+
+/// The members of the topic.
+struct Site {
+    nodes: Vec<Network>,
+    world: World,
+}
+
+impl Site {
+    async fn new(count: usize) -> Self {
+        let (world, mut nodes, mut members) =
+            (World::new("topics"), Vec::<Network>::new(), Vec::new());
+        for node in 0..count {
+            let builder =
+                loopback(&world.network).data_dir(world.runtime.path().join(node.to_string()));
+            let network = builder
+                .bootstrap(nodes.iter().map(|it| it.local().addr()))
+                .build()
+                .await
+                .unwrap();
+            members.push(
+                Trade::topic_builder(&network)
+                    .key(KEY)
+                    .founders(count)
+                    .join(),
+            );
+            nodes.push(network);
+        }
+        until(|| {
+            members
+                .iter()
+                .all(|it| it.is_online() && it.members().len() == count)
+        })
+        .await;
+        Self { nodes, world }
+    }
+
+    async fn send(&self, account: &str, cents: u64) {
+        let producer = Trade::topic_builder(&self.nodes[0]).key(KEY).producer();
+        within(producer.send(Trade {
+            account: account.into(),
+            cents,
+        }))
+        .await
+        .unwrap();
+    }
+
+    fn oldest_file(&self, node: usize) -> PathBuf {
+        let first = |dir: PathBuf| {
+            fs::read_dir(dir)
+                .unwrap()
+                .map(|it| it.unwrap().path())
+                .min()
+                .unwrap()
+        };
+        first(first(
+            self.world.runtime.path().join(format!("{node}/topics")),
+        ))
+    }
+
+    fn start(&self, command: &str) -> Mosaik {
+        let command = format!(
+            "{command} --offline --bind 127.0.0.1:0 --bootstrap {}",
+            self.nodes[0].local().ticket()
+        );
+        let variables = [
+            ("MOSAIK_NETWORK", &*self.world.network),
+            ("MOSAIK_GROUP_KEY", KEY),
+        ];
+        Mosaik::start_with(
+            &self.world,
+            &command.split(' ').collect::<Vec<_>>(),
+            &variables,
+        )
+    }
+
+    /// Checks the exit code and a part of standard error, and returns the output.
+    #[track_caller]
+    fn run(&self, command: &str, input: &str, code: i32, says: &str) -> Vec<String> {
+        let mut process = self.start(command);
+        process.feed(input);
+        let (out, err, got) = block_in_place(|| {
+            (
+                process.out.rest(),
+                process.err.rest().join("\n"),
+                process.code(),
+            )
+        });
+        assert!(got == code && err.contains(says), "{command}: {got}: {err}");
+        out
+    }
+
+    #[track_caller]
+    fn ok(&self, command: &str) -> Vec<Value> {
+        self.run(&format!("{command} --json"), "", 0, "")
+            .iter()
+            .map(|it| value(it))
+            .collect()
+    }
+
+    #[track_caller]
+    fn fails(&self, command: &str, says: &str) {
+        self.run(command, "", 1, says);
+    }
+}
+
+fn trades(cents: impl IntoIterator<Item = u64>) -> Vec<Value> {
+    cents
+        .into_iter()
+        .map(|cents| json!({ "account": format!("a{}", cents % 2), "cents": cents }))
+        .collect()
+}
+
+fn lines(cents: RangeInclusive<u64>) -> String {
+    trades(cents)
+        .iter()
+        .map(|it| it.to_string() + "\n")
+        .collect()
+}
+
+async fn until(holds: impl Fn() -> bool) {
+    within(async {
+        while !holds() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await;
+}
