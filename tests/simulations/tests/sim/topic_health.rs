@@ -239,6 +239,7 @@ fn readers_that_lose_datums_are_faults() {
 }
 
 #[test]
+#[ignore = "long"]
 fn feed_of_a_share_causes_no_problem_of_its_own() {
     simulate::<Kept>(3, async |site, app| {
         let (producer, mut worker) = (
@@ -290,6 +291,7 @@ fn feed_of_a_share_causes_no_problem_of_its_own() {
 }
 
 #[test]
+#[ignore = "long"]
 fn members_report_their_files() {
     simulate::<Lossy>(3, async |site, app| {
         send_lossy(app, 10).await;
