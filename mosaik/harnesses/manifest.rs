@@ -1,6 +1,6 @@
 //! The harness for the manifest of a backup.
 
-use super::{Gaps, Links, Manifest, Saved, file_name};
+use super::{Gaps, Links, Manifest, Saved, Segments, file_name};
 use crate::fuzz::harness;
 
 harness!("json", manifest, || {
@@ -12,6 +12,7 @@ harness!("json", manifest, || {
         bytes: u64::MAX,
         digest: "02".repeat(32),
         current: true,
+        segments: Some(Segments { count: 2, bytes: 9 }),
         types: Some(Saved::encode_schema(&Default::default()).unwrap()),
     };
     let gaps = Gaps {

@@ -14,6 +14,7 @@ use crate::{
     id::PeerId,
     network::Network,
     rt,
+    topics::backup::Courier,
 };
 
 /// The pause between two attempts on a group.
@@ -68,6 +69,10 @@ impl Access {
 
     pub(super) fn key(&self, group: &str) -> Option<&str> {
         self.keys.of(group)
+    }
+
+    pub(super) fn courier(&self, network: &Network, group: &str) -> Courier {
+        Courier::new(network.groups(), group, self.key(group), self.timeout)
     }
 
     /// Runs `attempt` on the online members of a group in turn, until one succeeds or the time is over.

@@ -16,6 +16,9 @@ pub(in crate::cli) struct Backup {
     /// Leave this group out, by its name or by the id that an error prints; may be repeated
     #[arg(long, value_name = "GROUP", conflicts_with = "groups")]
     pub(super) skip: Vec<String>,
+    /// Take the segments of durable topics from this earlier backup where it has them, by hard link or copy
+    #[arg(long, value_name = "DIR")]
+    pub(super) reuse: Option<PathBuf>,
     /// If no quorum confirms a state, accept one that may lack acknowledged writes
     #[arg(long)]
     pub(super) allow_stale: bool,

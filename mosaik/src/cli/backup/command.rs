@@ -13,6 +13,8 @@ Examples:
   mosaik backup backups/monday orders book   save these two, and fail if one is not found
   mosaik backup backups/monday --keys keys.json
                                              save groups with different keys
+  mosaik backup backups/tuesday --reuse backups/monday
+                                             fetch only the new segments of durable topics
 
 Exit codes:
   0    the printed groups are saved and on disk

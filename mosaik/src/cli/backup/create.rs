@@ -6,7 +6,7 @@ use super::{
     access::Access,
     args::Backup,
     directory::Directory,
-    links::Links,
+    links::{Links, warn},
     manifest::{Gaps, MANIFEST, Manifest, Saved},
     saver::Saver,
     search::Search,
@@ -29,6 +29,9 @@ pub(super) async fn run(args: Backup, interrupt: &Interrupt) -> anyhow::Result<E
     let access = Access::new(&args.target)?;
     let builder = args.target.watcher.builder()?;
     let directory = Directory::claim(&args.dir)?;
+    if let Some(Err(error)) = args.reuse.as_deref().map(Manifest::read) {
+        warn(&format!("`--reuse` may find no segments: {error:#}"));
+    }
     let work = async |network: &Network, operator: &Operator| {
         let began = rt::unix_millis();
         settled(network).await;
@@ -74,6 +77,8 @@ async fn save_all(
         access,
         allow_stale: args.allow_stale,
         dir: &args.dir,
+        earlier: args.reuse.as_deref(),
+        topics: &[],
     };
     let (mut search, mut saved) = (
         Search::new(network, args),

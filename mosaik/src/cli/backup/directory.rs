@@ -12,7 +12,7 @@ use std::{
 
 use anyhow::{Context as _, bail, ensure};
 
-use super::manifest::{MANIFEST, Manifest};
+use super::manifest::{MANIFEST, Manifest, SEGMENTS};
 use crate::{cli::output::note, rt::fs};
 
 const MARKER: &str = "manifest.json.unfinished";
@@ -73,7 +73,12 @@ impl Directory {
         files
             .iter()
             .filter(|file| is_export(file))
-            .try_for_each(|file| fs::remove(file))
+            .try_for_each(
+                |file| match file.extension().is_some_and(|it| it == SEGMENTS) {
+                    true => std::fs::remove_dir_all(file),
+                    false => fs::remove(file),
+                },
+            )
     }
 }
 
@@ -112,7 +117,7 @@ fn check_unused(path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether a file has the name of a backup's export, or of a draft of that export.
+/// Whether a file has the name of a backup's export, of a draft of that export, or of its folder of segments.
 fn is_export(file: &Path) -> bool {
     let name = file.file_name().unwrap_or_default().to_string_lossy();
     let Some((stem, draft)) = name.split_once(".export") else {
@@ -121,5 +126,5 @@ fn is_export(file: &Path) -> bool {
     let digest = stem.rsplit_once('-').map_or("", |(_, digest)| digest);
     digest.len() == 16
         && digest.bytes().all(|digit| digit.is_ascii_hexdigit())
-        && (draft.is_empty() || draft.rsplit('.').next() == Some("new"))
+        && (draft.is_empty() || matches!(draft.rsplit('.').next(), Some("new" | SEGMENTS)))
 }

@@ -22,10 +22,13 @@ use crate::{
     },
     compact::VecMap,
     groups::{ExportHeader, GroupSchema},
+    topics::backup::{Folder, Segment},
     wire,
 };
 
 pub(super) const MANIFEST: &str = "manifest.json";
+/// The extension that a topic's folder adds to the name of its export.
+pub(super) const SEGMENTS: &str = "segments";
 /// The format that this version writes and reads.
 const FORMAT: u32 = 1;
 /// The characters of a group's name that its file name keeps.
@@ -65,6 +68,30 @@ pub(super) struct Saved {
     /// The encoded schema of the state in Base64, if the group had yet to switch to its program's types.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) types: Option<String>,
+    /// Present for a durable topic. Earlier versions refuse this field, and so never restore the state alone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) segments: Option<Segments>,
+}
+
+/// The totals of a topic's files. The export lists each file with its hash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Segments {
+    pub(super) count: usize,
+    /// The size as retention counts it.
+    pub(super) bytes: u64,
+}
+
+impl Segments {
+    pub(super) fn of(segments: &[Segment]) -> Self {
+        Self {
+            count: segments.len(),
+            bytes: segments
+                .iter()
+                .map(|it| it.bytes)
+                .fold(0, u64::saturating_add),
+        }
+    }
 }
 
 /// The known reasons why a backup without names may lack groups.
@@ -191,7 +218,12 @@ impl Saved {
             digest: HEXLOWER.encode(&digest),
             current,
             types,
+            segments: None,
         }
+    }
+
+    pub(super) fn folder(&self, dir: &Path) -> Folder {
+        Folder(dir.join(&self.file).with_added_extension(SEGMENTS))
     }
 
     pub(super) fn encode_schema(schema: &GroupSchema) -> anyhow::Result<String> {
@@ -207,7 +239,13 @@ impl Saved {
     fn line(&self) -> String {
         let (group, bytes) = (printable(&self.group), HumanBytes(self.bytes));
         let stale = if self.current { "" } else { ", may be stale" };
-        format!("{group}: version {}, {bytes}{stale}", self.version)
+        let segments = self.segments.map_or_else(String::new, |it| {
+            format!(", and {} in {} segment(s)", HumanBytes(it.bytes), it.count)
+        });
+        format!(
+            "{group}: version {}, {bytes}{segments}{stale}",
+            self.version
+        )
     }
 }
 

@@ -4,6 +4,7 @@
 //! (`directory`), so a backup without it is partial. `create`, `restore` and `verify` are the commands.
 //! `search` finds the groups, and `access` finds the members and the key of each group. `saver` exports one group.
 //! `together` saves the groups that outboxes link, `links` records their positions, and `release` ends their holds after a restore.
+//! `segments` moves the files of durable topics.
 
 mod access;
 mod args;
@@ -16,6 +17,7 @@ mod release;
 mod restore;
 mod saver;
 mod search;
+mod segments;
 mod together;
 mod verify;
 

@@ -17,6 +17,7 @@ use super::{
     manifest::{Gaps, Manifest, Saved},
     release::{self, Release},
     saver::{Saver, is_linked},
+    segments::Delivery,
     together,
     verify::{self, Checked},
 };
@@ -204,6 +205,7 @@ impl Restorer<'_> {
                 done => partial(done),
             };
             let ready = self.next_round(&versions).await.with_context(outcome)?;
+            let mut deliveries = Box::pin(self.bring(&ready)).await.with_context(outcome)?;
             if self.args.replace {
                 let live = self.live(&ready).await.with_context(outcome)?;
                 // A live sender would give a restored receiver messages that the restored sender lacks.
@@ -227,7 +229,7 @@ impl Restorer<'_> {
                 let (saved, done) = (&self.groups[at], versions.len());
                 note(format_args!("group {} of {all}", done + 1));
                 let version = match is_missing {
-                    true => self.restore(saved).await,
+                    true => self.restore(saved, deliveries.remove(&at)).await,
                     false => Ok(None),
                 };
                 versions.insert(at, version.with_context(|| partial(done))?);
@@ -237,6 +239,25 @@ impl Restorer<'_> {
         // The imports have replaced these holds, so a release would not find them.
         drop(holds);
         Ok(versions.into_values().collect())
+    }
+
+    /// Brings the segments of topics to their members, before any state of the round changes.
+    async fn bring(
+        &self,
+        ready: &VecMap<usize, bool>,
+    ) -> anyhow::Result<VecMap<usize, Delivery<'_>>> {
+        let mut deliveries = VecMap::new();
+        for (at, is_missing) in ready {
+            let saved = &self.groups[*at];
+            if *is_missing && saved.segments.is_some_and(|it| it.count > 0) {
+                let brought =
+                    Delivery::bring(self.network, self.operator, &self.access, self.dir, saved)
+                        .await;
+                let brought = brought.with_context(|| format!("cannot restore `{}`", saved.group));
+                deliveries.insert(*at, brought.map_err(Failure::Lasting)?);
+            }
+        }
+        Ok(deliveries)
     }
 
     async fn release(&self) -> anyhow::Result<()> {
@@ -319,7 +340,8 @@ impl Restorer<'_> {
         let (key, replace) = (self.access.key(group), self.args.replace);
         let attempt = async |at| {
             let types = saved.schema().map_err(Failure::Lasting)?;
-            let answer = groups.check_restore(checked.clone(), types, at, key, replace);
+            let is_topic = saved.segments.is_some();
+            let answer = groups.check_restore(checked.clone(), types, at, key, replace, is_topic);
             accepted(answer.await, groups.is_before_0_1_2(at))
         };
         let answer = self.access.round(self.network, group, &attempt).await?;
@@ -362,7 +384,18 @@ impl Restorer<'_> {
             access: &self.export_access,
             allow_stale,
             dir: &dir,
+            earlier: Some(self.dir),
+            topics: &[],
         };
+        // Segments can take long. A first pass fetches them, so that the saved states are those just before the imports.
+        if self.groups.iter().any(|it| it.segments.is_some()) {
+            for early in Box::pin(together::save(saver(false), self.operator, &live.linked))
+                .await?
+                .0
+            {
+                rt::fs::remove(&dir.join(&early.file))?;
+            }
+        }
         let (mut saved, links) = together::save(saver(false), self.operator, &live.linked).await?;
         for (name, is_old) in &live.others {
             saved.push(saver(*is_old).save(name).await?);
@@ -383,19 +416,29 @@ impl Restorer<'_> {
         Ok(())
     }
 
-    async fn restore(&self, saved: &Saved) -> anyhow::Result<Option<u64>> {
+    async fn restore(
+        &self,
+        saved: &Saved,
+        mut delivery: Option<Delivery<'_>>,
+    ) -> anyhow::Result<Option<u64>> {
         let (groups, group) = (self.network.groups(), &saved.group);
         let (key, replace) = (self.access.key(group), self.args.replace);
         let attempt = async |at| {
             let export = self.load(saved).await.map_err(Failure::Lasting)?;
             let header = export.header.clone();
             let types = saved.schema().map_err(Failure::Lasting)?;
-            let answer = groups.restore(export, types, at, key, replace).await;
+            let answer = groups
+                .restore(export, types, at, key, replace, saved.segments.is_some())
+                .await;
             let importing = accepted(answer, groups.is_before_0_1_2(at))?;
             Ok(importing.map(|importing| (importing, header)))
         };
-        let started = self.access.on_member(self.network, group, attempt).await;
         let failed = || format!("cannot restore `{}`", printable(group));
+        if let Some(delivery) = &mut delivery {
+            let confirmed = Box::pin(delivery.confirm()).await;
+            confirmed.with_context(failed).map_err(Failure::Lasting)?;
+        }
+        let started = self.access.on_member(self.network, group, attempt).await;
         match started.map_err(anyhow::Error::from).with_context(failed)? {
             Some((mut importing, header)) => {
                 let version = import::transfer(&mut importing, &header).await;
@@ -407,14 +450,7 @@ impl Restorer<'_> {
 
     async fn load(&self, saved: &Saved) -> anyhow::Result<Export> {
         let (dir, saved) = (self.dir.to_owned(), saved.clone());
-        rt::blocking(move || {
-            let mut state = Vec::new();
-            let room = state.try_reserve_exact(usize::try_from(saved.bytes)?);
-            room.context("the state does not fit into memory")?;
-            let header = verify::read(&dir, &saved, &mut state)?;
-            Ok(Export { header, state })
-        })
-        .await
+        rt::blocking(move || verify::load(&dir, &saved)).await
     }
 }
 

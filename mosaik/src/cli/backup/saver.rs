@@ -28,6 +28,10 @@ pub(super) struct Saver<'a> {
     pub(super) access: &'a Access,
     pub(super) allow_stale: bool,
     pub(super) dir: &'a Path,
+    /// A backup whose segments need not be fetched.
+    pub(super) earlier: Option<&'a Path>,
+    /// The groups whose segments the caller copies. Any other topic refuses its export.
+    pub(super) topics: &'a [&'a str],
 }
 
 impl Saver<'_> {
@@ -51,6 +55,22 @@ impl Saver<'_> {
         self.open_unless(group, false)
             .await?
             .with_context(|| failed(group))
+    }
+
+    pub(super) async fn export(
+        self,
+        group: &str,
+        member: PeerId,
+    ) -> Result<Exporting, ExportError> {
+        let (groups, key) = (self.network.groups(), self.access.key(group));
+        groups
+            .export_state(
+                group.into(),
+                Some(member),
+                key,
+                self.topics.contains(&group),
+            )
+            .await
     }
 
     async fn open_unless(
@@ -143,7 +163,7 @@ async fn open(
         allow_stale,
         ..
     } = saver;
-    let (groups, key) = (network.groups(), access.key(group));
+    let groups = network.groups();
     let attempt = async |member| {
         // An export delays the member's commands, so a state that would be discarded is not requested.
         let is_old = groups.is_before_0_1_2(member);
@@ -161,7 +181,7 @@ async fn open(
         if skips_linked && is_linked(network, group, member).await? {
             return Ok(None);
         }
-        match groups.export(group, Some(member), key).await {
+        match saver.export(group, member).await {
             Ok(exporting) if exporting.is_current() || is_old => Ok(Some(exporting)),
             Ok(_) => Err(Failure::Passing(anyhow!(
                 "no quorum confirms that its state is current; `--allow-stale` accepts the state"
@@ -180,7 +200,7 @@ async fn open(
             {
                 return Ok(None);
             }
-            let opened = open_stale(network, group, key).await;
+            let opened = open_stale(saver, group).await;
             Ok(Some(opened.map_err(Failure::Lasting)?))
         }
         opened => Ok(opened?),
@@ -206,12 +226,8 @@ fn has_newer_member(network: &Network, group: &str) -> bool {
 }
 
 /// Starts an export from the member that has applied the most.
-async fn open_stale(
-    network: &Network,
-    group: &str,
-    key: Option<&str>,
-) -> anyhow::Result<Exporting> {
-    let report = network.groups().report(group).await?;
+async fn open_stale(saver: Saver<'_>, group: &str) -> anyhow::Result<Exporting> {
+    let report = saver.network.groups().report(group).await?;
     ensure!(
         report.charters().len() <= 1,
         "its members hold different charters; `mosaik group end` ends one"
@@ -225,8 +241,5 @@ async fn open_stale(
         .filter(|it| matches!(it.role, MemberRole::Voter | MemberRole::Learner));
     let member = members.max_by_key(|member| member.version);
     let member = member.context("no member with a state answers")?;
-    Ok(network
-        .groups()
-        .export(group, Some(member.peer), key)
-        .await?)
+    Ok(saver.export(group, member.peer).await?)
 }

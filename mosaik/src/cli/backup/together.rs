@@ -1,6 +1,7 @@
 //! Saves linked groups so that they fit together: holds all senders, captures all states, releases, and copies.
 //!
-//! Each group with an inbox counts as linked, because its first message may be in flight.
+//! Each group with an inbox counts as linked, because its first message may be in flight. So does each durable topic.
+//! Its files are pinned before the holds, and copied after them.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -15,9 +16,11 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    access::Failure,
     links::{Links, warn},
     manifest::Saved,
     saver::Saver,
+    segments,
 };
 use crate::{
     cli::{
@@ -31,6 +34,7 @@ use crate::{
     id::PeerId,
     outbox::operator::{Ends, Operator},
     rt, status,
+    topics::backup::{Courier, is_topic},
 };
 
 /// A captured state waits this long for the release. A member gives an unread export up, and many unread exports stall a connection.
@@ -65,7 +69,9 @@ pub(super) async fn save(
             }
         }
     }
-    let mut saved = Vec::new();
+    let mut couriers = pin_topics(saver, operator, groups, &links).await?;
+    let topics = &Vec::from_iter(couriers.keys().copied());
+    let (saver, mut saved) = (Saver { topics, ..saver }, Vec::new());
     if !members.is_empty() {
         let cut = Cut {
             saver: Saver {
@@ -94,7 +100,38 @@ pub(super) async fn save(
     if links.outboxes.is_empty() {
         links.inboxes.clear();
     }
+    for saved in &mut saved {
+        if let Some(courier) = couriers.remove(saved.group.as_str()) {
+            let copied = Box::pin(segments::save(saver, courier, saved)).await;
+            copied
+                .with_context(|| format!("cannot save `{}`", saved.group))
+                .map_err(Failure::Lasting)?;
+        }
+    }
     Ok((saved, links))
+}
+
+/// A topic without a quorum takes no pin, and deletes no file.
+async fn pin_topics<'a>(
+    saver: Saver<'_>,
+    operator: &Operator,
+    groups: &'a [String],
+    links: &Links,
+) -> anyhow::Result<VecMap<&'a str, Courier>> {
+    let mut couriers = VecMap::new();
+    for group in groups {
+        if is_topic(saver.network.groups(), group).await {
+            let mut courier = saver.access.courier(saver.network, group);
+            if !links.unheld.contains(group) {
+                let pinned = Box::pin(courier.pin(&operator.keepers)).await;
+                pinned
+                    .with_context(|| format!("cannot pin the files of `{group}`"))
+                    .map_err(Failure::Lasting)?;
+            }
+            couriers.insert(group.as_str(), courier);
+        }
+    }
+    Ok(couriers)
 }
 
 /// Does all waiting before the holds. Returns an online member.
@@ -186,11 +223,10 @@ impl Cut<'_> {
 
     /// If the inbox has the same positions before and after a capture, the captured state has them too.
     async fn capture(&self, group: &str, member: PeerId) -> anyhow::Result<(Exporting, Ends)> {
-        let (groups, key) = (self.saver.network.groups(), self.saver.access.key(group));
         let mut before = self.operator.ends(group).await?;
         for _ in 0..MAX_CAPTURES {
             // If this member fails, `open` tries all members, and reports a failure that lasts.
-            let exporting = match groups.export(group, Some(member), key).await {
+            let exporting = match self.saver.export(group, member).await {
                 Ok(exporting) if exporting.is_current() => exporting,
                 other => {
                     let why =

@@ -20,6 +20,7 @@ use crate::{
     },
     groups::{Export, ExportHeader},
     rt,
+    topics::backup::{Segment, segments_of},
 };
 
 /// The size of the read buffer, in bytes.
@@ -73,7 +74,7 @@ pub(super) async fn check(
 fn check_all(dir: &Path, groups: &[Saved]) -> anyhow::Result<Vec<Checked>> {
     let total = groups
         .iter()
-        .map(|saved| saved.bytes)
+        .flat_map(|saved| [saved.bytes, saved.segments.map_or(0, |it| it.bytes)])
         .fold(0, u64::saturating_add);
     let bar = ProgressBar::new(total).with_style(ProgressStyle::with_template(BAR)?);
     let bar = bar.with_finish(ProgressFinish::AndClear);
@@ -81,7 +82,7 @@ fn check_all(dir: &Path, groups: &[Saved]) -> anyhow::Result<Vec<Checked>> {
     for saved in groups {
         let mut hasher = blake3::Hasher::new();
         let header = read(dir, saved, &mut bar.wrap_write(&mut hasher));
-        match header {
+        match header.and_then(|it| check_segments(dir, saved, &bar).map(|()| it)) {
             Ok(header) => checked.push((header, hasher.finalize().into())),
             Err(error) => bar.suspend(|| note(format_args!("{error:#}"))),
         }
@@ -96,18 +97,49 @@ fn check_all(dir: &Path, groups: &[Saved]) -> anyhow::Result<Vec<Checked>> {
     Ok(checked)
 }
 
+fn check_segments(dir: &Path, saved: &Saved, bar: &ProgressBar) -> anyhow::Result<()> {
+    if saved.segments.is_none() {
+        return Ok(());
+    }
+    let (folder, mut bad) = (saved.folder(dir), 0);
+    for Segment { id, bytes, .. } in segments(dir, saved)? {
+        if let Err(error) = folder.load(id) {
+            bar.suspend(|| note(format_args!("{}: {error}", folder.path(id).display())));
+            bad += 1;
+        }
+        bar.inc(bytes);
+    }
+    ensure!(
+        bad == 0,
+        "group `{}`: {bad} segment(s) are missing or damaged",
+        printable(&saved.group)
+    );
+    Ok(())
+}
+
+/// The segments that the saved state of a topic needs.
+pub(super) fn segments(dir: &Path, saved: &Saved) -> anyhow::Result<Vec<Segment>> {
+    segments_of(&load(dir, saved)?)
+}
+
+pub(super) fn load(dir: &Path, saved: &Saved) -> anyhow::Result<Export> {
+    let mut state = Vec::new();
+    let room = state.try_reserve_exact(usize::try_from(saved.bytes)?);
+    room.context("the state does not fit into memory")?;
+    let header = read(dir, saved, &mut state)?;
+    Ok(Export { header, state })
+}
+
 /// Copies a group's state to `state`. Fails unless the file is the one that the manifest describes.
-pub(super) fn read(
-    dir: &Path,
-    saved: &Saved,
-    state: &mut dyn Write,
-) -> anyhow::Result<ExportHeader> {
+fn read(dir: &Path, saved: &Saved, state: &mut dyn Write) -> anyhow::Result<ExportHeader> {
     let path = dir.join(&saved.file);
     let subject = || format!("group `{}`, {}", printable(&saved.group), path.display());
     let mut file = BufReader::with_capacity(BUFFER, File::open(&path).with_context(subject)?);
     let (header, digest) = Export::scan(&mut file, state).with_context(subject)?;
+    let mut found = Saved::new(&header, digest, saved.current, saved.types.clone());
+    found.segments = saved.segments;
     ensure!(
-        Saved::new(&header, digest, saved.current, saved.types.clone()) == *saved,
+        found == *saved,
         "{}: this export does not belong to the backup",
         subject()
     );

@@ -48,6 +48,9 @@ const ENCODING_RATE: u64 = 2 << 20;
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval between reports while the members do not agree.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Why the state of a topic is neither exported nor imported alone.
+pub(super) const KEEPS_FILES: &str = "a durable topic keeps its datums in files beside its state; use `mosaik backup` and \
+    `mosaik restore` of a version that knows durable topics";
 
 /// Why a member has no state to export.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
@@ -127,14 +130,28 @@ impl Groups {
     /// the export, the member keeps a frozen copy of the state and encodes it up to nine times.
     ///
     /// # Errors
-    /// See [`ExportError`].
+    /// See [`ExportError`]. The group of a durable topic refuses, because only `mosaik backup` saves its files.
     pub async fn export(
         &self,
         name: impl Into<String>,
         at: Option<PeerId>,
         key: Option<&str>,
     ) -> Result<Exporting, ExportError> {
-        let name = name.into();
+        self.export_state(name.into(), at, key, false).await
+    }
+
+    /// With `copies_files`, the caller promises to copy the files that the state lists.
+    pub(crate) async fn export_state(
+        &self,
+        name: String,
+        at: Option<PeerId>,
+        key: Option<&str>,
+        copies_files: bool,
+    ) -> Result<Exporting, ExportError> {
+        let what = match copies_files {
+            true => AdminAction::ExportWithFiles,
+            false => AdminAction::ExportWithFloor,
+        };
         let at = match at {
             Some(at) => at,
             None => Box::pin(self.exporter(&name)).await?,
@@ -147,7 +164,7 @@ impl Groups {
             }
             let replica = local_member.serving().borrow().clone();
             let replica = replica.ok_or(ExportRefused::NoState)?;
-            let (header, chunks) = Box::pin(Chunks::take(&local_member, &replica)).await?;
+            let (header, chunks) = Box::pin(Chunks::take(&local_member, &replica, what)).await?;
             return Ok(Exporting::local(at, header, chunks));
         }
         if let Some(stopped) = peer_table
@@ -158,10 +175,10 @@ impl Groups {
                 return Err(ExportError::Refused(Refusal::Key));
             }
             let _exporting = stopped.try_begin_export().ok_or(ExportError::Busy)?;
-            let (header, chunks) = Box::pin(Chunks::of_stopped(&stopped)).await?;
+            let (header, chunks) = Box::pin(Chunks::of_stopped(&stopped, what)).await?;
             return Ok(Exporting::local(at, header, chunks));
         }
-        Box::pin(self.export_remote(name, at, &key)).await
+        Box::pin(self.export_remote(name, at, &key, what)).await
     }
 
     /// Exports from a member on another node.
@@ -170,10 +187,11 @@ impl Groups {
         name: String,
         at: PeerId,
         key: &[u8; 32],
+        what: AdminAction,
     ) -> Result<Exporting, ExportError> {
         let (peer_table, group) = (self.peer_table(), GroupId::from_name(&name));
         let order = |what| ask::order(peer_table, at, what, key, group);
-        let (mut peer_connection, mut link) = order(AdminAction::ExportWithFloor).await?;
+        let (mut peer_connection, mut link) = order(what).await?;
         let mut answer = first_answer(&mut link).await;
         if let Err(Unanswered::NoPart) = answer {
             // An older member ends the stream at a request that it does not know.
@@ -384,12 +402,12 @@ pub(super) async fn send(
     local_member: &LocalMember,
     peer_connection: &PeerConnection,
     operator: Operator<()>,
-    with_floor: bool,
+    what: AdminAction,
 ) -> Result<(), LinkError> {
     let replica = local_member.serving().borrow().clone();
     let taken = match replica {
         Some(replica) => {
-            let taken = Chunks::take(local_member, &replica).await;
+            let taken = Chunks::take(local_member, &replica, what).await;
             taken.map(|taken| (replica, taken))
         }
         None => Err(ExportRefused::NoState),
@@ -399,7 +417,7 @@ pub(super) async fn send(
         Err(why) => return decline(operator, why).await,
     };
     let proof = peer_connection.proof_as(local_member.key(), End::Exporter, local_member.group());
-    let sending = send_chunks(operator, proof, taken, with_floor);
+    let sending = send_chunks(operator, proof, taken, what != AdminAction::Export);
     local_member.while_served(&replica, sending).await
 }
 
@@ -408,11 +426,11 @@ pub(super) async fn send_stopped(
     stopped: &Stopped,
     peer_connection: &PeerConnection,
     operator: Operator<()>,
-    with_floor: bool,
+    what: AdminAction,
 ) -> Result<(), LinkError> {
     let proof = peer_connection.proof_as(&stopped.key, End::Exporter, stopped.shared.id());
-    match Chunks::of_stopped(stopped).await {
-        Ok(taken) => send_chunks(operator, proof, taken, with_floor).await,
+    match Chunks::of_stopped(stopped, what).await {
+        Ok(taken) => send_chunks(operator, proof, taken, what != AdminAction::Export).await,
         Err(why) => decline(operator, why).await,
     }
 }
@@ -475,6 +493,14 @@ async fn catch_up(local_member: &LocalMember, replica: &Replica) -> bool {
         .unwrap_or(false)
 }
 
+/// Refuses an operator that would save a state without its files. All versions can decode this refusal.
+fn check_whole(keeps_files: bool, what: AdminAction) -> Result<(), ExportRefused> {
+    match keeps_files && what != AdminAction::ExportWithFiles {
+        true => Err(ExportRefused::Image(KEEPS_FILES.into())),
+        false => Ok(()),
+    }
+}
+
 /// The state of a member, chunk by chunk.
 #[derive(Debug)]
 struct Chunks {
@@ -498,7 +524,9 @@ impl Chunks {
     async fn take(
         local_member: &LocalMember,
         replica: &Replica,
+        what: AdminAction,
     ) -> Result<(ExportHeader, Self), ExportRefused> {
+        check_whole(local_member.shared().program().keeps_files, what)?;
         let node = replica.node().ok_or(ExportRefused::Follower)?;
         let failed = |error: &dyn fmt::Display| ExportRefused::Image(error.to_string());
         let is_current = Box::pin(catch_up(local_member, replica)).await;
@@ -528,7 +556,11 @@ impl Chunks {
     }
 
     /// Restores the state from the files of a stopped member.
-    async fn of_stopped(stopped: &Stopped) -> Result<(ExportHeader, Self), ExportRefused> {
+    async fn of_stopped(
+        stopped: &Stopped,
+        what: AdminAction,
+    ) -> Result<(ExportHeader, Self), ExportRefused> {
+        check_whole(stopped.shared.program().keeps_files, what)?;
         let image = Box::pin(stopped.image()).await;
         let image = image.map_err(ExportRefused::Image)?;
         let image = image.ok_or(ExportRefused::NoState)?;

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     ask::{self, Unanswered},
+    export::KEEPS_FILES,
     message::{AdminAction, AdminResponse, ImportFrame, MAX_RESPONSE},
     serve::Operator,
 };
@@ -181,6 +182,9 @@ pub(super) struct ImportOffer {
     /// The schema of the state, if the member is to convert the state.
     #[serde(skip)]
     types: Option<Arc<GroupSchema>>,
+    /// Whether the operator brings the files that the state lists.
+    #[serde(skip)]
+    brings_files: bool,
 }
 
 /// An import's treatment of a group that has applied commands. Versions before 0.1.2 read a `bool`
@@ -200,6 +204,7 @@ impl ImportOffer {
             digest: *blake3::hash(&export.state).as_bytes(),
             mode,
             types: None,
+            brings_files: false,
         }
     }
 
@@ -246,7 +251,7 @@ impl Groups {
     /// group received but did not answer is not applied again.
     ///
     /// # Errors
-    /// See [`ImportError`].
+    /// See [`ImportError`]. The group of a durable topic refuses, because only `mosaik restore` brings its files.
     pub async fn import(
         &self,
         export: Export,
@@ -298,7 +303,11 @@ impl Groups {
             if let Some(floor) = announced.header.floor {
                 link.tx.send(&ImportFrame::Floor(floor)).await?;
             }
-            link.tx.send(&ImportFrame::Announced(announced)).await
+            let frame = match announced.brings_files {
+                true => ImportFrame::AnnouncedWithFiles(announced),
+                false => ImportFrame::Announced(announced),
+            };
+            link.tx.send(&frame).await
         };
         (within(STALL_TIMEOUT, announcing).await).map_err(Unanswered::link)?;
         match ask::answer(&mut link, LEADER_TIMEOUT + ask::TIMEOUT).await? {
@@ -506,8 +515,13 @@ async fn take(
         ImportFrame::Floor(floor) => (Some(floor), operator.next_frame(STALL_TIMEOUT).await?),
         frame => (None, frame),
     };
-    let ImportFrame::Announced(mut announced) = frame else {
-        return Err(MALFORMED);
+    let mut announced = match frame {
+        ImportFrame::Announced(offer) => offer,
+        ImportFrame::AnnouncedWithFiles(offer) => ImportOffer {
+            brings_files: true,
+            ..offer
+        },
+        _ => return Err(MALFORMED),
     };
     (announced.header.floor, announced.types) = (floor, types);
     let mut steps = match ImportReplicator::begin(local_member, &announced).await {
@@ -543,7 +557,10 @@ async fn receive_state(
         match operator.next_frame(STALL_TIMEOUT).await? {
             ImportFrame::Chunk(chunk) => state.extend_from_slice(&chunk),
             ImportFrame::End => return Ok(Some(state.into())),
-            ImportFrame::Announced(_) | ImportFrame::Floor(_) | ImportFrame::Types(_) => {
+            ImportFrame::Announced(_)
+            | ImportFrame::AnnouncedWithFiles(_)
+            | ImportFrame::Floor(_)
+            | ImportFrame::Types(_) => {
                 return Err(MALFORMED);
             }
         }
@@ -577,6 +594,9 @@ impl ImportReplicator {
         if header.group != local_member.shared().name() {
             let found = header.group.clone();
             return Err(ImportRefused::Group { found });
+        }
+        if local_member.shared().program().keeps_files && !announced.brings_files {
+            return Err(ImportRefused::Unreadable(KEEPS_FILES.into()));
         }
         let (layout, older) = (
             local_member.fingerprint().0,

@@ -92,6 +92,8 @@ pub(super) enum AdminAction {
     Steer(steer::Order),
     /// Send the pending timers.
     Timers,
+    /// Like `ExportWithFloor`, for an operator that also copies the files which the state lists.
+    ExportWithFiles,
 }
 
 impl AdminAction {
@@ -99,7 +101,11 @@ impl AdminAction {
     pub(super) fn end(self) -> End {
         match self {
             Self::Recover | Self::Repair(_) | Self::Steer(_) => End::Recovery,
-            Self::Export | Self::ExportWithFloor | Self::Verify | Self::Timers => End::Export,
+            Self::Export
+            | Self::ExportWithFloor
+            | Self::ExportWithFiles
+            | Self::Verify
+            | Self::Timers => End::Export,
             Self::Import => End::Import,
             Self::EndCharter(_) | Self::ResumeCharter(_) => End::Charter,
             Self::Upgrade(_) => End::Upgrade,
@@ -156,6 +162,8 @@ pub(super) enum ImportFrame {
     Floor(u64),
     /// The older schema of the state, which the member is to convert. Precedes all other frames.
     Types(Arc<GroupSchema>),
+    /// Like `Announced`, from an operator that also brings the files which the state lists.
+    AnnouncedWithFiles(ImportOffer),
 }
 
 #[cfg(test)]

@@ -117,10 +117,9 @@ async fn serve_request(
             warn!(peer = %conn.connection.peer().short(), "an operator asks to recover");
         }
         match order.what {
-            AdminAction::Export | AdminAction::ExportWithFloor => {
-                let (operator, with_floor) =
-                    (Operator::resume(halves), order.what != AdminAction::Export);
-                return export::send(local_member, conn, operator, with_floor).await;
+            AdminAction::Export | AdminAction::ExportWithFloor | AdminAction::ExportWithFiles => {
+                return export::send(local_member, conn, Operator::resume(halves), order.what)
+                    .await;
             }
             AdminAction::Import => {
                 return import::receive(local_member, conn, Operator::resume(halves)).await;
@@ -161,6 +160,7 @@ pub(super) async fn execute(
         }
         AdminAction::Export
         | AdminAction::ExportWithFloor
+        | AdminAction::ExportWithFiles
         | AdminAction::Import
         | AdminAction::Timers => {
             unreachable!("a transfer has many responses")
@@ -180,8 +180,10 @@ async fn serve_stopped(
     halves: Halves,
 ) -> Result<(), LinkError> {
     let (order, mut halves) = receive(halves).await?;
-    let with_floor = order.what == AdminAction::ExportWithFloor;
-    if !with_floor && order.what != AdminAction::Export {
+    if !matches!(
+        order.what,
+        AdminAction::Export | AdminAction::ExportWithFloor | AdminAction::ExportWithFiles
+    ) {
         halves.0.reset(CloseCode::NotFound);
         return Ok(());
     }
@@ -189,7 +191,7 @@ async fn serve_stopped(
     let answer = if let Some(refusal) = refusal(&order, conn, stopped.shared.id(), rules).await {
         refusal
     } else if let Some(_exporting) = stopped.try_begin_export() {
-        return export::send_stopped(stopped, conn, Operator::resume(halves), with_floor).await;
+        return export::send_stopped(stopped, conn, Operator::resume(halves), order.what).await;
     } else {
         AdminResponse::Busy
     };

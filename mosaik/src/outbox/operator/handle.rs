@@ -39,8 +39,8 @@ pub struct Operator {
     key_of: Box<KeyOf>,
     timeout: Duration,
     connections: Mutex<VecMap<String, Arc<Connection>>>,
-    /// The tasks that keep holds.
-    pub(super) keepers: TaskTracker,
+    /// The tasks that keep holds, and the pins of topics.
+    pub(crate) keepers: TaskTracker,
 }
 
 impl Operator {

@@ -24,6 +24,7 @@ mod stopping;
 mod terminal;
 mod tickets;
 mod timers;
+mod topic_backups;
 mod topics;
 mod traces;
 mod waiting;

@@ -44,12 +44,14 @@ impl Groups {
         at: PeerId,
         key: Option<&str>,
         replace: bool,
+        brings_files: bool,
     ) -> Result<(), ImportError> {
         let offer = ImportOffer {
             header,
             digest,
             mode: self.restore_mode(at, replace),
             types: None,
+            brings_files,
         };
         self.offer_in(offer, types, at, key).await.map(drop)
     }
@@ -63,8 +65,12 @@ impl Groups {
         at: PeerId,
         key: Option<&str>,
         replace: bool,
+        brings_files: bool,
     ) -> Result<Importing, ImportError> {
-        let offer = ImportOffer::of(&export, self.restore_mode(at, replace));
+        let offer = ImportOffer {
+            brings_files,
+            ..ImportOffer::of(&export, self.restore_mode(at, replace))
+        };
         let route = self.offer_in(offer, types, at, key).await?;
         Importing::start(at, route, export.state.into()).await
     }

@@ -1,0 +1,378 @@
+//! A backup holds the segments of durable topics.
+
+use std::{
+    cell::Cell,
+    fs,
+    ops::Range,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
+
+use mosaik::{
+    Ctx, Network,
+    outbox::Outbox,
+    topics::{ReadError, TopicMember, TopicPosition},
+};
+use mosaik_tests::{loopback, within};
+
+use crate::{
+    operating::run,
+    terminal::{Mosaik, World},
+};
+
+const GROUP: &str = "topic:receipts";
+
+/// Two receipts fill a segment, and the topic retains about twenty.
+#[mosaik::stream(name = "receipts", retain = "1h", retain_bytes = "64KiB", key = "sesame", join = tag("receipts"))]
+#[derive(Debug)]
+struct Receipt {
+    number: u64,
+    text: String,
+}
+
+fn receipt(number: u64) -> Receipt {
+    Receipt {
+        number,
+        text: "x".repeat(3000),
+    }
+}
+
+#[mosaik::group(name = "till", key = "sesame")]
+#[derive(Default)]
+struct Till {
+    sold: u64,
+    #[outbox(topic)]
+    receipts: Outbox<Receipt>,
+}
+
+#[mosaik::group]
+impl Till {
+    #[command]
+    fn sell(&mut self, ctx: &Ctx) -> u64 {
+        self.sold += 1;
+        self.receipts.send(ctx, receipt(self.sold));
+        self.sold
+    }
+}
+
+struct Site {
+    members: Vec<TopicMember>,
+    nodes: Vec<Network>,
+    world: World,
+}
+
+impl Site {
+    async fn new(count: usize, awaits_restore: bool) -> Self {
+        let (world, mut nodes) = (World::new("topic backups"), Vec::<Network>::new());
+        for at in 0..count {
+            let mut builder = loopback(&world.network)
+                .bootstrap(nodes.iter().map(|it| it.local().addr()))
+                .data_dir(world.runtime.path().join(format!("data{at}")));
+            if awaits_restore {
+                builder = builder.await_restore();
+            }
+            nodes.push(builder.build().await.unwrap());
+        }
+        let members = nodes
+            .iter()
+            .map(|it| Receipt::topic_builder(it).founders(count).join())
+            .collect();
+        Self {
+            members,
+            nodes,
+            world,
+        }
+    }
+
+    fn till(&self) -> TillGroup {
+        Till::group_builder(&self.nodes[0])
+            .founders(1)
+            .join()
+            .into()
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.world.runtime.path().join(name).display().to_string()
+    }
+
+    fn start(&self, args: &[&str]) -> Mosaik {
+        let ticket = self.nodes[0].local().ticket().to_string();
+        match args[0] {
+            "verify" => Mosaik::start(&self.world, args),
+            _ => self
+                .world
+                .start(&[args, &["--bootstrap", &ticket, "--key", "sesame"]].concat()),
+        }
+    }
+
+    async fn check(&self, args: &[&str], code: i32, text: &str) {
+        check(self.start(args), code, text).await;
+    }
+
+    /// Returns the last position.
+    async fn send(&self, numbers: Range<u64>) -> TopicPosition {
+        let (producer, mut last) = (Receipt::producer(&self.nodes[0]), None);
+        for number in numbers {
+            last = Some(within(producer.send(receipt(number))).await.unwrap());
+        }
+        last.unwrap()
+    }
+
+    /// The retained numbers through `last`.
+    async fn read(&self, last: u64) -> Vec<u64> {
+        let (mut consumer, mut numbers) = (Receipt::consumer(&self.nodes[0]), Vec::new());
+        while numbers.last() != Some(&last) {
+            numbers.push(within(consumer.recv()).await.unwrap().0.number);
+        }
+        numbers
+    }
+}
+
+async fn check(command: Mosaik, expected: i32, text: &str) -> String {
+    let (out, code, err) = run(command).await;
+    let all = [out, err].concat().join("\n");
+    assert!(
+        code == expected && all.contains(text),
+        "expected {expected} and `{text}`, got {code}:\n{all}"
+    );
+    all
+}
+
+/// The files with this extension below `dir`, in order.
+fn files(dir: impl AsRef<Path>, extension: &str) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for path in fs::read_dir(dir).unwrap().map(|it| it.unwrap().path()) {
+        if path.is_dir() {
+            found.extend(files(path, extension));
+        } else if path.extension().is_some_and(|it| it == extension) {
+            found.push(path);
+        }
+    }
+    found.sort();
+    found
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn backup_under_load_has_each_message_once() {
+    let (old, new) = (Site::new(3, false).await, Site::new(3, true).await);
+    let readers = |site: &Site| {
+        let builder = || Receipt::consumer_builder(&site.nodes[0]);
+        (
+            builder().name("audit").build(),
+            builder().share("clerks").build(),
+        )
+    };
+    let (till, (mut audit, mut clerk), dir) = (old.till(), readers(&old), old.path("backup"));
+    let mut step = async || {
+        let sold = within(till.sell()).await.unwrap();
+        let (_, position) = within(audit.recv()).await.unwrap();
+        within(audit.commit(position)).await.unwrap();
+        within(clerk.recv()).await.unwrap().ack();
+        sold
+    };
+    while step().await < 40 {}
+    let is_done = Cell::new(false);
+    let load = async {
+        while !is_done.get() {
+            step().await;
+        }
+    };
+    tokio::join!(load, async {
+        old.check(&["backup", &dir], 0, "2 group(s) were held")
+            .await;
+        is_done.set(true);
+    });
+    old.check(&["verify", &dir], 0, "is intact").await;
+
+    let till = new.till();
+    new.check(&["restore", &dir], 0, "bringing").await;
+    new.check(&["restore", &dir], 0, "receipts: already restored")
+        .await;
+    let (last, (mut audit, mut clerk)) = (within(till.sell()).await.unwrap(), readers(&new));
+    let (mut next, mut position) = within(audit.recv()).await.unwrap();
+    assert!(
+        last > 40 && next.number >= last - 2,
+        "{} of {last}",
+        next.number
+    );
+    while next.number < last {
+        (next, position) = within(audit.recv()).await.unwrap();
+    }
+    assert_eq!(position.offset(), last);
+    let numbers = new.read(last).await;
+    assert!(numbers[0] > 1 && numbers.len() > 16, "{numbers:?}");
+    assert_eq!(numbers, Vec::from_iter(numbers[0]..=last));
+    let first = within(clerk.recv()).await.unwrap().ack().number;
+    assert!(first > numbers[0], "{first} in {numbers:?}");
+    for number in first + 1..=last {
+        assert_eq!(within(clerk.recv()).await.unwrap().ack().number, number);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn replace_brings_dropped_segments_back() {
+    let site = Site::new(1, false).await;
+    let (dir, copies) = (site.path("backup"), site.path("copies"));
+    let saved = site.send(0..18).await;
+    site.check(&["backup", &dir], 0, "fetched").await;
+    let undone = site.send(18..20).await;
+    site.send(20..50).await;
+    site.check(
+        &["restore", &dir, "--replace", "--save-to", &copies],
+        0,
+        "bringing",
+    )
+    .await;
+    assert_eq!(site.read(17).await, Vec::from_iter(0..18));
+    assert!(site.send(100..104).await.offset() > undone.offset());
+    for (position, expected) in [(saved, Ok(100)), (undone, Err(ReadError::OtherHistory))] {
+        let mut reader = Receipt::consumer_builder(&site.nodes[0])
+            .resume(position)
+            .build();
+        assert_eq!(within(reader.recv()).await.map(|it| it.0.number), expected);
+    }
+
+    let copy = files(copies, "export").remove(0);
+    let copy = copy.parent().unwrap().to_str().unwrap();
+    site.check(&["restore", copy, "--replace", "--no-save"], 0, "bringing")
+        .await;
+    assert!(site.read(49).await.ends_with(&Vec::from_iter(32..50)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn second_backup_fetches_only_new_segments() {
+    let site = Site::new(1, false).await;
+    let [first, second, third] = ["first", "second", "third"].map(|it| site.path(it));
+    site.send(0..16).await;
+    site.check(&["backup", &first], 0, "0 reused").await;
+    let earlier = files(&first, "segment");
+    site.send(16..20).await;
+    // Only the first backup has the oldest segment now, and only the member has the next.
+    fs::remove_file(&files(site.path("data0"), "segment")[0]).unwrap();
+    fs::write(&earlier[1], "damaged").unwrap();
+    let said = check(
+        site.start(&["backup", &second, "--reuse", &first]),
+        0,
+        "cannot reuse",
+    )
+    .await;
+    let (all, reused) = (files(&second, "segment").len(), earlier.len() - 1);
+    assert!(
+        said.contains(&format!(
+            "{} segment(s) fetched, {reused} reused",
+            all - reused
+        )),
+        "{said}"
+    );
+    fs::remove_dir_all(first).unwrap();
+    site.check(&["verify", &second], 0, "is intact").await;
+
+    site.check(
+        &["backup", &third, "--timeout", "2s"],
+        1,
+        "segment with offsets 1 to 2",
+    )
+    .await;
+    assert_eq!(fs::read_dir(third).unwrap().count(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn pin_keeps_dropped_segments_until_the_copy_ends() {
+    let site = Site::new(1, false).await;
+    let (first, second) = (site.path("first"), site.path("second"));
+    site.send(0..18).await;
+    site.check(&["backup", &first], 0, "fetched").await;
+    // A pipe in place of the oldest segment stalls the second backup after its export.
+    let [pipe, oldest] = [&first, &site.path("data0")].map(|it| files(it, "segment").remove(0));
+    fs::remove_file(&pipe).unwrap();
+    assert!(
+        Command::new("mkfifo")
+            .arg(&pipe)
+            .status()
+            .unwrap()
+            .success()
+    );
+    let pipe = fs::File::options()
+        .read(true)
+        .write(true)
+        .open(pipe)
+        .unwrap();
+    let mut backup = site.start(&["backup", &second, "--reuse", &first]);
+    tokio::task::block_in_place(|| backup.err.expect("exporting"));
+    site.send(18..300).await;
+    drop(pipe);
+    check(backup, 0, "cannot reuse").await;
+    within(async {
+        while oldest.exists() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn restore_refuses_a_state_without_its_segments() {
+    let (old, new) = (Site::new(1, false).await, Site::new(1, false).await);
+    let dir = old.path("backup");
+    old.send(0..18).await;
+    old.check(&["backup", &dir], 0, "fetched").await;
+    let path = files(&dir, "segment").remove(0);
+    let (name, sound) = (path.to_str().unwrap(), fs::read(&path).unwrap());
+    let mut damaged = sound.clone();
+    damaged[sound.len() - 100] ^= 1;
+    for content in [Some(damaged), None] {
+        content
+            .map_or_else(|| fs::remove_file(&path), |it| fs::write(&path, it))
+            .unwrap();
+        new.check(&["verify", &dir], 1, name).await;
+        new.check(&["restore", &dir], 1, "1 segment(s) are missing or damaged")
+            .await;
+    }
+    fs::write(&path, sound).unwrap();
+    let export = files(&dir, "export").remove(0);
+    new.check(
+        &["group", "import", GROUP, export.to_str().unwrap()],
+        1,
+        "`mosaik backup`",
+    )
+    .await;
+
+    // A directory takes the place of a file, so the member cannot store that segment.
+    let folder = fs::read_dir(new.path("data0/topics"))
+        .unwrap()
+        .next()
+        .unwrap()
+        .unwrap();
+    let obstacle = folder.path().join(path.file_name().unwrap());
+    fs::create_dir(&obstacle).unwrap();
+    new.check(&["restore", &dir], 1, "only 0 of 1 voters").await;
+    fs::remove_dir(obstacle).unwrap();
+
+    // Neither those failures nor a backup of the blank topic keep it from taking the restore.
+    new.check(&["backup", &new.path("blank")], 0, "in 0 segment(s)")
+        .await;
+    new.check(&["restore", &dir], 0, "restored at version")
+        .await;
+    assert_eq!(new.read(17).await, Vec::from_iter(0..18));
+}
+
+/// `group export` sends the same request as the `backup` of earlier versions.
+#[tokio::test(flavor = "multi_thread")]
+async fn export_of_a_topic_is_refused() {
+    let site = Site::new(1, false).await;
+    within(site.members[0].when().online()).await;
+    site.check(
+        &["group", "export", GROUP, &site.path("file")],
+        1,
+        "`mosaik backup`",
+    )
+    .await;
+    let own = within(site.nodes[0].groups().export(GROUP, None, Some("sesame"))).await;
+    assert!(own.unwrap_err().to_string().contains("`mosaik backup`"));
+}
