@@ -1,6 +1,6 @@
 //! Encodes the datums of one type, and decodes those of any stored layout into that type.
 
-use std::sync::Arc;
+use std::{any::Any, sync::Arc};
 
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -45,14 +45,16 @@ impl Codec {
             DatumEncoder::of::<T>(schema.is_stated()).map_err(refused)?,
             &declaration.options.key,
         );
+        let (layout, mut plans) = (Layout::new(&schema, key.is_some())?, VecMap::new());
+        plans.insert(layout.id(), Ok(None));
         Ok(Self {
-            layout: Layout::new(&schema, key.is_some())?,
+            layout,
             own: Some((
                 Arc::new(FullSchema::of::<T>(&schema, encoder.rules())),
                 Schema::resolve::<T>,
             )),
             encoder: encoder.with_key(key.clone()),
-            plans: VecMap::new(),
+            plans,
         })
     }
 
@@ -84,6 +86,10 @@ impl Codec {
                 self.plans.insert(layout.id(), self.plan(layout));
             }
         }
+    }
+
+    pub(crate) fn key_of(&self, datum: &dyn Any) -> Option<Key> {
+        self.encoder.key(datum, Key::EMPTY).ok().flatten()
     }
 
     pub(crate) fn knows(&self, layout: u64) -> bool {
