@@ -49,6 +49,7 @@ mod three_voters;
 mod timers;
 mod topic_health;
 mod topic_members;
+mod topics;
 mod transfers;
 mod ttl;
 mod wiring;

@@ -8,4 +8,4 @@ mod keys;
 mod links;
 mod removals;
 mod restores;
-mod site;
+pub(crate) mod site;

@@ -14,7 +14,7 @@ use mosaik::{
 const PATIENCE: Duration = Duration::from_secs(90);
 
 /// Runs a scenario, and compares the replicas of the sites that it returns.
-pub(super) fn simulate<T>(scenario: impl AsyncFnOnce(&World) -> T) {
+pub(crate) fn simulate<T>(scenario: impl AsyncFnOnce(&World) -> T) {
     let seed = std::env::var("MOSAIK_SIM_SEED").map_or(1, |it| it.parse().unwrap());
     let world = World::new(seed);
     world.set_limit(Duration::from_secs(3 * 3600));
@@ -25,7 +25,7 @@ pub(super) fn simulate<T>(scenario: impl AsyncFnOnce(&World) -> T) {
 }
 
 /// Polls `check`, whose error describes the present state.
-pub(super) async fn until<T>(
+pub(crate) async fn until<T>(
     world: &World,
     what: &str,
     check: impl Fn() -> Result<T, String>,
@@ -41,30 +41,30 @@ pub(super) async fn until<T>(
     }
 }
 
-pub(super) fn require(holds: bool, state: impl Debug) -> Result<(), String> {
+pub(crate) fn require(holds: bool, state: impl Debug) -> Result<(), String> {
     holds.then_some(()).ok_or_else(|| format!("{state:?}"))
 }
 
 #[track_caller]
-pub(super) fn check_words(text: impl ToString, words: &str) {
+pub(crate) fn check_words(text: impl ToString, words: &str) {
     let text = text.to_string();
     assert!(text.contains(words), "no `{words}` in: {text}");
 }
 
 /// Starts a node without groups.
-pub(super) async fn desk(world: &World) -> Network {
+pub(crate) async fn desk(world: &World) -> Network {
     let host = world.host("desk");
     let builder = host.builder("outboxes", &world.hosts());
     host.run(builder.build()).await.unwrap().unwrap()
 }
 
-pub(super) async fn export(node: &Network, group: &str) -> anyhow::Result<Export> {
+pub(crate) async fn export(node: &Network, group: &str) -> anyhow::Result<Export> {
     let exporting = node.groups().export(group, None, None).await?;
     anyhow::ensure!(exporting.is_current(), "no quorum confirms the state");
     Ok(exporting.collect().await?)
 }
 
-pub(super) async fn import(node: &Network, export: &Export, replace: bool) -> anyhow::Result<()> {
+pub(crate) async fn import(node: &Network, export: &Export, replace: bool) -> anyhow::Result<()> {
     let mut importing = node
         .groups()
         .import(export.clone(), None, None, replace)
@@ -73,7 +73,7 @@ pub(super) async fn import(node: &Network, export: &Export, replace: bool) -> an
     Ok(())
 }
 
-pub(super) fn faults(node: &Network) -> Vec<String> {
+pub(crate) fn faults(node: &Network) -> Vec<String> {
     let problems = node.health().problems.into_iter();
     problems
         .filter(|it| it.severity == Severity::Fault)
@@ -83,19 +83,19 @@ pub(super) fn faults(node: &Network) -> Vec<String> {
 
 /// A node's place in a group.
 #[derive(Clone)]
-pub(super) struct Seat {
-    pub(super) network: Network,
-    pub(super) group: &'static str,
-    pub(super) founders: usize,
+pub(crate) struct Seat {
+    pub(crate) network: Network,
+    pub(crate) group: &'static str,
+    pub(crate) founders: usize,
 }
 
 impl Seat {
-    pub(super) fn join<M: Application + DeclaredGroup>(&self) -> Group<M> {
+    pub(crate) fn join<M: Application + DeclaredGroup>(&self) -> Group<M> {
         let builder = self.network.groups().declared().named(self.group);
         builder.founders(self.founders).join()
     }
 
-    pub(super) fn status(&self) -> insight::Group {
+    pub(crate) fn status(&self) -> insight::Group {
         let mut groups = self.network.status().groups.into_iter();
         groups
             .find(|it| it.name == self.group && it.role != insight::Role::Client)
@@ -103,25 +103,25 @@ impl Seat {
     }
 }
 
-pub(super) type Program<H> = fn(&Seat) -> H;
+pub(crate) type Program<H> = fn(&Seat) -> H;
 
 #[derive(Clone)]
-pub(super) struct Node<H> {
-    pub(super) host: Host,
-    pub(super) seat: Seat,
-    pub(super) handle: H,
+pub(crate) struct Node<H> {
+    pub(crate) host: Host,
+    pub(crate) seat: Seat,
+    pub(crate) handle: H,
 }
 
-pub(super) struct Site<H> {
-    pub(super) world: World,
-    pub(super) hosts: Vec<Host>,
+pub(crate) struct Site<H> {
+    pub(crate) world: World,
+    pub(crate) hosts: Vec<Host>,
     group: &'static str,
     configure: Box<dyn Fn(Builder) -> Builder>,
     nodes: RefCell<BTreeMap<String, Node<H>>>,
 }
 
 impl<H: Clone + Send + 'static> Site<H> {
-    pub(super) async fn found(
+    pub(crate) async fn found(
         world: &World,
         group: &'static str,
         members: usize,
@@ -142,7 +142,7 @@ impl<H: Clone + Send + 'static> Site<H> {
     }
 
     /// Starts the hosts that are down, and waits until all members are online.
-    pub(super) async fn start(&self, program: Program<H>) {
+    pub(crate) async fn start(&self, program: Program<H>) {
         let (group, founders) = (self.group, self.hosts.len());
         for host in self.hosts.iter().filter(|it| !it.is_up()).cloned() {
             let builder = (self.configure)(host.builder("outboxes", &self.world.hosts()));
@@ -169,7 +169,7 @@ impl<H: Clone + Send + 'static> Site<H> {
     }
 
     /// Shuts one node down, and starts a program on its data.
-    pub(super) async fn replace(&self, host: &Host, program: Program<H>) {
+    pub(crate) async fn replace(&self, host: &Host, program: Program<H>) {
         let network = self.nodes.borrow()[host.name()].seat.network.clone();
         host.run(async move { network.shutdown().await })
             .await
@@ -178,13 +178,13 @@ impl<H: Clone + Send + 'static> Site<H> {
         self.start(program).await;
     }
 
-    pub(super) async fn deploy(&self, program: Program<H>) {
+    pub(crate) async fn deploy(&self, program: Program<H>) {
         for host in &self.hosts {
             self.replace(host, program).await;
         }
     }
 
-    pub(super) async fn switch(&self) -> Result<u32, UpgradeError> {
+    pub(crate) async fn switch(&self) -> Result<u32, UpgradeError> {
         let network = self.network().await;
         network
             .groups()
@@ -192,30 +192,30 @@ impl<H: Clone + Send + 'static> Site<H> {
             .await
     }
 
-    pub(super) async fn crash(&self) {
+    pub(crate) async fn crash(&self) {
         for host in &self.hosts {
             host.crash().await;
         }
     }
 
     /// Loses all data, and founds the group again.
-    pub(super) async fn begin_empty(&self, program: Program<H>) {
+    pub(crate) async fn begin_empty(&self, program: Program<H>) {
         self.crash().await;
         self.hosts.iter().for_each(|it| it.disk().wipe());
         self.start(program).await;
     }
 
-    pub(super) async fn export(&self) -> Export {
+    pub(crate) async fn export(&self) -> Export {
         export(&self.network().await, self.group).await.unwrap()
     }
 
-    pub(super) async fn import(&self, export: &Export, replace: bool) {
+    pub(crate) async fn import(&self, export: &Export, replace: bool) {
         import(&self.network().await, export, replace)
             .await
             .unwrap();
     }
 
-    pub(super) fn running(&self) -> Vec<Node<H>> {
+    pub(crate) fn running(&self) -> Vec<Node<H>> {
         let nodes = self.nodes.borrow();
         nodes
             .values()
@@ -234,32 +234,32 @@ impl<H: Clone + Send + 'static> Site<H> {
             .1)
     }
 
-    pub(super) async fn leader(&self) -> Node<H> {
+    pub(crate) async fn leader(&self) -> Node<H> {
         self.until("a leader", || self.find_leader()).await
     }
 
-    pub(super) async fn handle(&self) -> H {
+    pub(crate) async fn handle(&self) -> H {
         self.leader().await.handle
     }
 
-    pub(super) async fn network(&self) -> Network {
+    pub(crate) async fn network(&self) -> Network {
         self.leader().await.seat.network
     }
 
-    pub(super) async fn status(&self) -> insight::Group {
+    pub(crate) async fn status(&self) -> insight::Group {
         self.leader().await.seat.status()
     }
 
-    pub(super) async fn operator(&self) -> Operator {
+    pub(crate) async fn operator(&self) -> Operator {
         Operator::new(self.network().await.groups())
     }
 
     /// Lets time pass, in which something must not happen.
-    pub(super) async fn pass(&self, seconds: u64) {
+    pub(crate) async fn pass(&self, seconds: u64) {
         self.world.sleep(Duration::from_secs(seconds)).await;
     }
 
-    pub(super) async fn until<T>(&self, what: &str, check: impl Fn() -> Result<T, String>) -> T {
+    pub(crate) async fn until<T>(&self, what: &str, check: impl Fn() -> Result<T, String>) -> T {
         until(&self.world, what, || {
             check().map_err(|state| {
                 let faults =
@@ -271,7 +271,7 @@ impl<H: Clone + Send + 'static> Site<H> {
     }
 
     /// Waits for a fault with these words on the leader, and returns its cause.
-    pub(super) async fn until_fault(&self, words: &str) -> String {
+    pub(crate) async fn until_fault(&self, words: &str) -> String {
         self.until(words, || {
             let mut all = faults(&self.find_leader()?.seat.network).into_iter();
             Ok(all.find(|it| it.contains(words)).ok_or("no such fault")?)
@@ -279,14 +279,14 @@ impl<H: Clone + Send + 'static> Site<H> {
         .await
     }
 
-    pub(super) async fn until_healthy(&self) {
+    pub(crate) async fn until_healthy(&self) {
         self.until("no fault", || {
             require(faults(&self.find_leader()?.seat.network).is_empty(), "some")
         })
         .await;
     }
 
-    pub(super) async fn until_flow(&self, flow: OutboxFlow) {
+    pub(crate) async fn until_flow(&self, flow: OutboxFlow) {
         self.until(&format!("{flow:?}"), || {
             let outboxes = self.find_leader()?.seat.status().outboxes;
             require(outboxes.iter().any(|it| it.flow == flow), outboxes)
