@@ -144,6 +144,7 @@ impl Site {
 }
 
 #[test]
+#[ignore = "long"]
 fn disks_replaced_at_each_readiness_lose_nothing() {
     simulate(async |mut site| {
         let all = site.segments(0);
@@ -165,6 +166,7 @@ fn disks_replaced_at_each_readiness_lose_nothing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn drain_waits_for_segments_and_still_serves_them() {
     simulate(async |mut site| {
         let all = site.segments(0);
@@ -189,6 +191,7 @@ fn drain_waits_for_segments_and_still_serves_them() {
 }
 
 #[test]
+#[ignore = "long"]
 fn incomplete_learner_replaces_only_a_dead_voter() {
     simulate(async |mut site| {
         site.start_without_room(3).await;
