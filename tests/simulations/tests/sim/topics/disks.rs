@@ -159,7 +159,7 @@ fn segment_lost_everywhere_waits_for_an_operator() {
         for number in 9..=14 {
             assert_eq!(worker.recv().await.unwrap().ack().number, number);
         }
-        store.until_healthy().await;
+        store.until_fault("has missed 4 job(s)").await;
     });
 }
 
