@@ -59,7 +59,10 @@ const DIRECTION: [(&str, &str); 25] = [
         "network",
         "id wire rt transport discovery tickets schema declare mesh streams groups services collections explain insight status metrics",
     ),
-    ("topics", "id wire rt discovery schema declare streams groups outbox status network"),
+    (
+        "topics",
+        "id wire rt discovery schema declare streams groups outbox status network",
+    ),
     ("sim", "id rt transport network"),
     (
         "cli",

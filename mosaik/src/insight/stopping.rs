@@ -119,7 +119,13 @@ fn objection(views: &[View<'_>], peer: PeerId) -> Option<&'static str> {
     // A learner or a drained node may have the last copy too.
     let lacks =
         |(it, group): &View<'_>| group.is_incomplete && it.peer != peer && votes(led, it.peer);
-    if views.iter().any(lacks) {
+    // Two members with full disks must not wait for each other.
+    let complete = views
+        .iter()
+        .filter(|(it, group)| group.is_online && !group.is_incomplete && votes(led, it.peer));
+    let may_give_way =
+        own.is_some_and(|it| it.is_incomplete) && complete.count() > led.voters.len() / 2;
+    if views.iter().any(lacks) && !may_give_way {
         return Some("has another voter that still lacks segments");
     }
     if !votes(led, peer) {

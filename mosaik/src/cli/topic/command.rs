@@ -169,6 +169,10 @@ impl Command {
     }
 
     async fn work(&self, network: &Network, operator: &Operator) -> anyhow::Result<()> {
+        // The other subcommands need only one member.
+        if let Self::List(_) | Self::Show(_) | Self::Verify(_) | Self::AcceptLoss(_) = self {
+            settled(network).await;
+        }
         let json = self.common().json;
         let mender = |one: &One, yes| Mender {
             operator,
@@ -178,10 +182,7 @@ impl Command {
         };
         let ordered = |order: &Order| mender(&order.one, order.yes);
         match self {
-            Self::List(_) => {
-                settled(network).await;
-                show::list(network, operator, json).await
-            }
+            Self::List(_) => show::list(network, operator, json).await,
             Self::Show(one) => show::topic(operator, &one.topic, json).await,
             Self::Verify(one) => show::verify(operator, &one.topic, json).await,
             Self::Limits { order, new } => ordered(order).limits(new).await,
@@ -199,11 +200,7 @@ impl Command {
             } => mender(one, false).letters(share, *from, *limit).await,
             Self::Requeue { one, chosen } => mender(one, false).requeue(chosen).await,
             Self::Discard { order, chosen } => ordered(order).discard(chosen).await,
-            Self::AcceptLoss(order) => {
-                // A former member may have the last copy.
-                settled(network).await;
-                ordered(order).accept_loss().await
-            }
+            Self::AcceptLoss(order) => ordered(order).accept_loss().await,
         }
     }
 

@@ -82,6 +82,22 @@ impl Feed {
             .ok_or("the feed of a share has ended")
     }
 
+    pub(crate) fn has_held_jobs(&self) -> bool {
+        self.guard
+            .topic_producer()
+            .state()
+            .shares
+            .fed(&self.share)
+            .is_some_and(|it| it.has_held_jobs())
+    }
+
+    /// Waits until a producer with a greater token has replaced the feed.
+    pub(crate) async fn fenced(&self) {
+        while !self.guard.topic_producer().is_fenced() {
+            rt::sleep(RECHECK).await;
+        }
+    }
+
     /// Waits until `take_results` has a result.
     pub(crate) async fn has_results(&self) {
         self.until(|shares| {

@@ -126,6 +126,7 @@ impl<T> DurableConsumerBuilder<T> {
             self.access.refuse("`keys` needs a type with a `#[key]`");
         }
         DurableConsumer {
+            keys: self.keys.clone(),
             cursor: Cursor::open(self.access, self.start, self.keys, self.name),
             codec: self.codec,
             time: None,
@@ -147,13 +148,14 @@ impl<T> fmt::Debug for DurableConsumerBuilder<T> {
 pub struct DurableConsumer<T> {
     cursor: Cursor,
     codec: Codec,
+    keys: Option<BTreeSet<Key>>,
     time: Option<u64>,
     /// If the next datum is unreadable, the pause before that error is returned again.
     unreadable: Option<Mutex<BoxFuture<'static, ()>>>,
     datum: PhantomData<fn() -> T>,
 }
 
-impl<T: DeserializeOwned> DurableConsumer<T> {
+impl<T: DeserializeOwned + 'static> DurableConsumer<T> {
     /// The next datum with its position. Waits while the topic is offline. Cancel-safe.
     ///
     /// # Errors
@@ -166,35 +168,59 @@ impl<T: DeserializeOwned> DurableConsumer<T> {
         /// Like [`recv`](Self::recv), but returns `None` once the network has shut down.
     }
 
+    /// Like [`recv`](Self::recv), but returns `None` once the consumer has caught up. By then it has returned at least the datums that
+    /// were acknowledged before its `build`.
+    ///
+    /// # Errors
+    /// As `recv`.
+    pub async fn recv_stored(&mut self) -> Result<Option<(T, TopicPosition)>, ReadError> {
+        poll_fn(|cx| match self.poll_recv(cx) {
+            Poll::Pending if self.lag() == Some(0) => Poll::Ready(Ok(None)),
+            polled => polled.map_ok(Some),
+        })
+        .await
+    }
+
     fn poll_recv(&mut self, cx: &mut Context<'_>) -> Poll<Result<(T, TopicPosition), ReadError>> {
-        let budget = ready!(tokio::task::coop::poll_proceed(cx));
         if let Some(pause) = &self.unreadable {
             ready!(lock(pause).poll_unpin(cx));
             self.unreadable = None;
             self.cursor.access.check_open()?;
         }
-        let has_datum = ready!(self.cursor.poll_ready(cx));
-        budget.made_progress();
-        has_datum?;
+        loop {
+            let budget = ready!(tokio::task::coop::poll_proceed(cx));
+            let has_datum = ready!(self.cursor.poll_ready(cx));
+            budget.made_progress();
+            if let Some(next) = has_datum.and_then(|()| self.take_datum())? {
+                return Poll::Ready(Ok(next));
+            }
+        }
+    }
+
+    /// Returns `None` for a datum of another key, which comes if its producer's type had no `#[key]`.
+    fn take_datum(&mut self) -> Result<Option<(T, TopicPosition)>, ReadError> {
         self.codec.learn(&std::mem::take(&mut self.cursor.layouts));
         let (run, payload) = self.cursor.peek().ok_or(ReadError::Closed)?;
         let (position, time) = (run.first, run.time);
-        Poll::Ready(
-            match payload
-                .ok_or_else(|| "its record is malformed".into())
-                .and_then(|it| self.codec.decode(run.layout, it))
-            {
-                Ok(datum) => {
-                    self.cursor.advance();
-                    self.time = Some(time);
-                    Ok((datum, position))
-                }
-                Err(why) => {
-                    self.unreadable = Some(Mutex::new(rt::sleep(ERROR_PAUSE).boxed()));
-                    Err(ReadError::Unreadable { position, why })
-                }
-            },
-        )
+        let payload = payload.ok_or_else(|| "its record is malformed".into());
+        let datum: T = payload
+            .and_then(|it| self.codec.decode(run.layout, it))
+            .map_err(|why| {
+                self.unreadable = Some(Mutex::new(rt::sleep(ERROR_PAUSE).boxed()));
+                ReadError::Unreadable { position, why }
+            })?;
+        let is_other = |keys: &BTreeSet<Key>| {
+            self.codec
+                .key_of(&datum)
+                .is_some_and(|it| !keys.contains(&it))
+        };
+        if self.keys.as_ref().is_some_and(is_other) {
+            self.cursor.pass();
+            return Ok(None);
+        }
+        self.cursor.advance();
+        self.time = Some(time);
+        Ok(Some((datum, position)))
     }
 }
 
@@ -231,7 +257,7 @@ impl<T> DurableConsumer<T> {
         UNIX_EPOCH.checked_add(Duration::from_millis(self.time?))
     }
 
-    /// The number of datums after [`position`](Self::position), as of the latest page. A replay has caught up at 0.
+    /// The number of datums after [`position`](Self::position), as of the latest page.
     pub fn lag(&self) -> Option<u64> {
         Some(self.cursor.end.saturating_sub(self.cursor.position?.offset))
     }
@@ -268,7 +294,7 @@ impl<T> DurableConsumer<T> {
     }
 }
 
-impl<T: DeserializeOwned> Stream for DurableConsumer<T> {
+impl<T: DeserializeOwned + 'static> Stream for DurableConsumer<T> {
     type Item = Result<(T, TopicPosition), ReadError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {

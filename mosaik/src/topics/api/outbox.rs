@@ -76,6 +76,7 @@ fn deliver<T: DurableTopic>(
             codec,
             Append {
                 records: records.into(),
+                sender: queue.ledger().head.charter,
                 delivery: Some((envelope.clone(), stamps)),
                 ..Append::default()
             },

@@ -62,6 +62,7 @@ impl<T> DurableWorkerBuilder<T> {
         let topic = streams.topic(feed_name(access.caller.shared.name(), &share));
         let volatile = topic
             .with_tickets(access.options.tickets.clone())
+            .consumer_require(access.is_member())
             .consumer_builder()
             .share(&share);
         Self {
@@ -342,7 +343,10 @@ impl Claimant {
         reader: &mut Reader,
         volatile: WorkerBuilder<StoredJob>,
     ) -> Result<Infallible, ReadError> {
-        let claimed = reader.claim(&self.share, self.role).await?;
+        let claimed = reader.claim(&self.share, self.role).await.map_err(|error| match error.gap_end() {
+            Some(_) => ReadError::Refused("the datums at the start of the new share are gone: choose a later start, or none".into()),
+            None => error,
+        })?;
         let volatile = Box::new(volatile.build());
         let when = volatile.when();
         self.send(Update::Joined(volatile, claimed.layouts)).await?;

@@ -1,11 +1,16 @@
 //! A node's two ways to a topic: commands through its group, and requests to single members.
 
-use std::time::Duration;
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use serde::de::DeserializeOwned;
 
 use crate::{
     compact::Order as _,
+    discovery::Entry,
     groups::{
         GroupClient, GroupError, Groups, Options, Refusal, append_arguments, decode_all,
         layer::{Caller, Line, LineError},
@@ -41,6 +46,29 @@ impl Access {
 
     pub(crate) fn group(&self) -> GroupClient<()> {
         GroupClient::new(self.caller.clone())
+    }
+
+    /// The charter that this node follows, while it has a route to a leader.
+    pub(crate) fn charter(&self) -> Option<[u8; 16]> {
+        self.caller.charter().map(|it| *it.as_bytes())
+    }
+
+    /// Returns a predicate that holds for the last known members, so that no rival group feeds or fences a share.
+    pub(crate) fn is_member(&self) -> impl Fn(&Entry) -> bool + Send + Sync + use<> {
+        let (shared, known) = (
+            Arc::downgrade(&self.caller.shared),
+            Mutex::new(BTreeSet::new()),
+        );
+        move |entry| {
+            let current = shared
+                .upgrade()
+                .and_then(|it| Some(it.status().borrow().membership.as_ref()?.members()));
+            let mut known = rt::lock(&known);
+            if let Some(current) = current {
+                *known = current;
+            }
+            known.iter().any(|it| it.peer == entry.peer())
+        }
     }
 
     /// Makes each use of an open handle fail.

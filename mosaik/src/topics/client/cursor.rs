@@ -131,7 +131,8 @@ impl Cursor {
         } else {
             page.after
         });
-        (self.runs, self.through, self.end) = (page.runs.into(), Some(page.through), page.end);
+        (self.runs, self.through, self.end) =
+            (page.runs.into(), Some(page.through), page.end.max(self.end));
         self.layouts.extend(page.layouts);
         if self.runs.is_empty() {
             self.commit_passed(page.through);
@@ -163,6 +164,16 @@ impl Cursor {
         run.first.offset += 1;
         if self.runs.pop_front_if(|it| it.records.is_empty()).is_some() && self.runs.is_empty() {
             self.position = self.through;
+        }
+    }
+
+    /// Moves past a datum of another key, which the application need not commit.
+    pub(crate) fn pass(&mut self) {
+        let taken = self.taken;
+        self.advance();
+        self.taken = taken;
+        if let Some(through) = self.position.filter(|_| self.runs.is_empty()) {
+            self.commit_passed(through);
         }
     }
 
@@ -239,19 +250,21 @@ impl Cursor {
             if has_failed {
                 rt::sleep(ERROR_PAUSE).await;
             }
+            let is_named = holder.is_some();
             let page = tokio::select! {
                 biased;
                 () = done.closed() => return,
                 page = next_page(&mut reader, holder) => page,
             };
             // A gap or a missing file does not take a consumer's place, and `recv` reports it.
-            let is_placed = !matches!(
-                page,
-                Err(ReadError::Refused(_)
-                    | ReadError::Replaced
-                    | ReadError::OtherHistory
-                    | ReadError::Closed)
-            );
+            let is_placed = is_named == reader.read.holder.is_some()
+                && !matches!(
+                    page,
+                    Err(ReadError::Refused(_)
+                        | ReadError::Replaced
+                        | ReadError::OtherHistory
+                        | ReadError::Closed)
+                );
             has_place.send_if_modified(|it| std::mem::replace(it, is_placed) != is_placed);
             // The consumer may have been dropped.
             drop(done.send((reader, page)));

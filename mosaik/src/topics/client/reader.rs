@@ -122,6 +122,13 @@ impl Reader {
 
     /// Asks the last member again, and then each member once.
     async fn ask_any(&mut self) -> Result<Page, Failure> {
+        // No member has the default, so a reader waits until its client has chosen a charter.
+        self.read.charter = Some(
+            self.access
+                .charter()
+                .or(self.read.charter)
+                .unwrap_or_default(),
+        );
         let request = Request::Read(self.read.clone());
         let (mut failure, mut peers) = (
             Failure::unavailable("no node is known to store the topic"),

@@ -1,6 +1,9 @@
 //! Appends one batch: registers its layout, and waits while the tail is full.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::{
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
 
 use super::{
     access::{RETRY, call},
@@ -18,12 +21,16 @@ use crate::{
     },
 };
 
+/// The pause after a full topic, so that a producer that retries at once does not flood the log.
+const FULL_PAUSE: Duration = Duration::from_millis(200);
+
 pub(crate) struct Writer {
     pub(crate) caller: Caller,
     pub(crate) codec: Codec,
     layout: u64,
     /// Whether a command has been in flight for longer than its timeout.
     is_overdue: AtomicBool,
+    was_full: AtomicBool,
 }
 
 impl Writer {
@@ -33,6 +40,7 @@ impl Writer {
             layout: codec.layout.id(),
             codec,
             is_overdue: AtomicBool::new(false),
+            was_full: AtomicBool::new(false),
         }
     }
 
@@ -41,6 +49,9 @@ impl Writer {
         let (mut retry, mut declined_at, mut is_probing) = (RETRY, None, false);
         let probe = Append::default();
         batch.layout = self.layout;
+        if self.was_full.swap(false, Relaxed) {
+            rt::sleep(FULL_PAUSE).await;
+        }
         loop {
             // A declined batch has passed through the log, so an empty batch finds out when to repeat it.
             match self
@@ -49,7 +60,10 @@ impl Writer {
             {
                 Ok(_) if is_probing => is_probing = false,
                 Ok(appended) => return Ok(appended),
-                Err(Declined::Full(why)) => return Err(AppendError::Full(why)),
+                Err(Declined::Full(why)) => {
+                    self.was_full.store(true, Relaxed);
+                    return Err(AppendError::Full(why));
+                }
                 Err(Declined::Invalid(why)) => return Err(AppendError::Refused(why)),
                 Err(Declined::Unregistered(known)) => {
                     batch.registration = Some((self.codec.layout.clone(), self.readable(&known)?))

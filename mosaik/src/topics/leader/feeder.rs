@@ -28,7 +28,7 @@ use crate::{
     topics::{
         client::access::insist,
         machine::feed_name,
-        member::keeper::Keeper,
+        member::keeper::{Keeper, RECHECK},
         state::{
             block::MAX_DATUM,
             log::Log,
@@ -87,6 +87,8 @@ struct Feeder<'a> {
     letters: Mutex<BTreeSet<u64>>,
     /// The offset of a job, until a result of that job is committed.
     watched: watch::Sender<Option<u64>>,
+    /// The offset and the earlier failures of the job that is delivered singly.
+    unproven: Mutex<Option<(u64, u32)>>,
 }
 
 impl<'a> Feeder<'a> {
@@ -104,6 +106,9 @@ impl<'a> Feeder<'a> {
                     .is_some_and(|it| it.workers.contains(&peer.peer()))
             })
         };
+        options
+            .consumer_requires
+            .add(Arc::new(keeper.access.is_member()));
         options.producer_requires.add(Arc::new(is_worker));
         let topic = feed_name(keeper.group.name(), &name);
         let feed = lead
@@ -120,6 +125,7 @@ impl<'a> Feeder<'a> {
             open: Mutex::default(),
             letters: Mutex::default(),
             watched: watch::Sender::new(None),
+            unproven: Mutex::default(),
         })
     }
 
@@ -140,6 +146,7 @@ impl<'a> Feeder<'a> {
             biased;
             () = self.keeper.until(|log| self.share(log).is_none().then_some(())) => {}
             ended = Box::pin(self.keep_committing()) => ended?,
+            () = self.feed.fenced() => bail!("a greater fencing token has replaced the feed of `{}`", self.name),
             ended = feeding => ended?,
         }
         Ok(self.name)
@@ -275,9 +282,28 @@ impl<'a> Feeder<'a> {
         })
         .await?;
         self.watched.send_replace(Some(job.offset));
+        *lock(&self.unproven) = Some((job.offset, failures));
         self.push(&job, failures).await?;
-        self.watched_result().await;
-        Ok(())
+        // A job that no worker can take now must not hold up the other jobs.
+        while rt::timeout(RECHECK, self.watched_result()).await.is_err()
+            && self.feed.has_held_jobs()
+        {}
+        let refund = self.refund();
+        self.commit(Results {
+            failed: refund,
+            ..Results::default()
+        })
+        .await
+    }
+
+    /// Ends the watch of a job, and takes back a try that was committed first and has had no result.
+    fn refund(&self) -> Vec<(u64, u32)> {
+        let watched = self.watched.send_replace(None);
+        lock(&self.unproven)
+            .take()
+            .into_iter()
+            .filter(|it| watched == Some(it.0))
+            .collect()
     }
 
     async fn watched_result(&self) {
@@ -313,6 +339,7 @@ impl<'a> Feeder<'a> {
         let is_counted = self.watched.borrow().is_some();
         self.commit(Results {
             takeovers: is_counted.then_some(0),
+            failed: self.refund(),
             ..Results::default()
         })
         .await

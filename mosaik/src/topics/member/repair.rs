@@ -31,8 +31,9 @@ pub(crate) async fn run(keeper: &Keeper) {
             .wait_for(|it| it.works())
             .await,
     );
+    let range = |log: &Log| (log.start, log.released());
     loop {
-        let seen = keeper.look(Log::released).await;
+        let seen = keeper.look(range).await;
         let mut missing = compare(keeper).await;
         if !missing.is_empty() {
             fetch_all(keeper, missing).await;
@@ -48,7 +49,7 @@ pub(crate) async fn run(keeper: &Keeper) {
             tokio::select! {
                 biased;
                 () = keeper.has_lost.notified() => {}
-                () = keeper.until(|log| (log.released() != seen).then_some(())) => {}
+                () = keeper.until(|log| (range(log) != seen).then_some(())) => {}
                 () = rt::sleep(if missing.is_empty() { SURVEY.1 } else { RECHECK }) => {}
             }
         }
@@ -59,7 +60,7 @@ pub(crate) async fn run(keeper: &Keeper) {
 pub(crate) async fn inform_group(keeper: &Keeper) {
     let shared = &keeper.group.joined().shared;
     let (mut status, mut holdings) = (shared.status().subscribe(), keeper.holdings.subscribe());
-    while status.wait_for(|it| it.works()).await.is_ok() {
+    while status.wait_for(|it| it.online).await.is_ok() {
         compare(keeper).await;
         loop {
             let missing = {
@@ -69,7 +70,7 @@ pub(crate) async fn inform_group(keeper: &Keeper) {
             shared.wish(|it| it.missing_files = Some(missing));
             tokio::select! {
                 biased;
-                _ = status.wait_for(|it| !it.works()) => break,
+                _ = status.wait_for(|it| !it.online) => break,
                 _ = holdings.changed() => {}
             }
         }
@@ -109,6 +110,7 @@ async fn fetch_all(keeper: &Keeper, missing: BTreeSet<SegmentId>) {
         .filter(|it| *it != me)
         .map(|it| (it, None))
         .collect();
+    let listed = sources.len();
     // The oldest segments may be dropped before their turn comes.
     for id in missing.into_iter().rev() {
         // A file that cannot be read is replaced.
@@ -121,7 +123,8 @@ async fn fetch_all(keeper: &Keeper, missing: BTreeSet<SegmentId>) {
         };
         let members = keeper.group.members();
         let is_nowhere = |lacking: &Vec<_>| {
-            !members.is_empty()
+            lacking.len() == listed
+                && !members.is_empty()
                 && members
                     .iter()
                     .all(|it| it.peer == me || lacking.contains(&it.peer))

@@ -4,6 +4,7 @@ use std::io;
 
 use super::keeper::Keeper;
 use crate::{
+    id::GroupId,
     outbox::OutboxMark,
     topics::{
         error::ReadError,
@@ -155,6 +156,12 @@ async fn after_mark(keeper: &Keeper, sender: &str, mark: &OutboxMark) -> Result<
         return Err(Failure::Unavailable(why));
     }
     for (link, last) in links {
+        // The mark before the first message is the same in each history, so it must not find the messages of an earlier one.
+        if mark.number == 0 && !has_current_sender(keeper, sender, link).await {
+            return Err(Failure::Unavailable(format!(
+                "`{sender}` was founded again, and has delivered nothing since"
+            )));
+        }
         if last.number > mark.number {
             offset = offset.min(successor(keeper, link, mark).await?);
         } else if last.stamp as u64 != mark.stamp {
@@ -162,6 +169,20 @@ async fn after_mark(keeper: &Keeper, sender: &str, mark: &OutboxMark) -> Result<
         }
     }
     Ok(offset)
+}
+
+/// Whether the link's last delivery came from the only charter that the sender's members announce.
+async fn has_current_sender(keeper: &Keeper, sender: &str, link: u64) -> bool {
+    let delivered = keeper
+        .look(|log| log.senders.get(&link).map(|it| it.to_be_bytes()))
+        .await;
+    let discovery = &keeper.access.groups.peer_table().mesh().discovery;
+    let (catalog, sender) = (discovery.catalog(), GroupId::from_name(sender));
+    let mut announced = catalog
+        .iter()
+        .chain([discovery.me()])
+        .filter_map(|it| it.group(sender)?.charter);
+    announced.all(|it| delivered == Some(it))
 }
 
 /// Searches from the newest datums backwards, because most marks are fresh.

@@ -48,7 +48,7 @@ pub(super) async fn nowhere(topic: &Connection) -> Result<BTreeSet<SegmentId>, O
         .collect();
     let silent = |peer: PeerId, why: Failure| {
         OperatorError::Unavailable(format!(
-            "the member {} may have the files: {why}; start it, or remove it with `mosaik group remove`",
+            "the node {} may have the files: {why}; start it, or remove it with `mosaik group remove`",
             peer.short()
         ))
     };
@@ -62,15 +62,14 @@ pub(super) async fn nowhere(topic: &Connection) -> Result<BTreeSet<SegmentId>, O
         lacking = Some(own.into_keys().collect());
     }
     // A file may have been put back, and a former member may still have its copy.
-    let (mut lacking, mut peers) = (lacking.unwrap_or_default(), members.clone());
+    let (mut lacking, mut peers) = (lacking.unwrap_or_default(), members);
     peers.extend(topic.0.hosts());
     for peer in peers {
         for id in lacking.clone() {
             match topic.ask(peer, &Request::Verify(id)).await {
                 Ok(true) => _ = lacking.remove(&id),
                 Ok(false) => {}
-                Err(why) if members.contains(&peer) => return Err(silent(peer, why)),
-                Err(_) => break,
+                Err(why) => return Err(silent(peer, why)),
             }
         }
     }

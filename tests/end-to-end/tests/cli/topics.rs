@@ -286,7 +286,10 @@ impl Site {
                 process.code(),
             )
         });
-        assert!(got == code && err.contains(says), "{command}: {got}: {err}");
+        assert!(
+            got == code && err.contains(says),
+            "{command}: {got}: {err}\n{out:?}"
+        );
         out
     }
 

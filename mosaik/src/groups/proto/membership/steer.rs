@@ -143,8 +143,14 @@ fn remove(
         set.iter().copied().filter(|it| it.peer == peer).collect()
     };
     let (remove, learners) = (of_peer(&membership.voters), of_peer(&membership.learners));
+    // Two members with full disks must not wait for each other.
+    let may_give_way = |voters: &BTreeSet<MemberId>| {
+        let complete = voters.intersection(live).filter(|it| view.is_complete(it));
+        remove.union(&learners).any(|it| !view.is_complete(it))
+            && complete.count() > voters.len() / 2
+    };
     let check_complete = |voters: &BTreeSet<MemberId>| match view.incomplete_among(voters) {
-        Some(voter) if runs => Err(Objection::Incomplete(voter.peer)),
+        Some(voter) if runs && !may_give_way(voters) => Err(Objection::Incomplete(voter.peer)),
         _ => Ok(()),
     };
     if remove.is_empty() {

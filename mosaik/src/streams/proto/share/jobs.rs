@@ -720,6 +720,10 @@ impl<M: Copy + Ord> Share<M> {
         (connected.count(), sick.count())
     }
 
+    pub(crate) fn has_held_jobs(&self) -> bool {
+        self.members.values().any(|it| !it.held.is_empty())
+    }
+
     /// Whether any member works on jobs, or will take some.
     pub(crate) fn has_active_members(&self) -> bool {
         self.members.values().any(Member::is_active)
