@@ -41,7 +41,7 @@ const BATCH: usize = 64 * 1024;
 const MAX_UNANSWERED: u64 = MAX_IN_FLIGHT as u64;
 /// The assumed minimum bandwidth, in bytes per second. The timeout grows by the transfer time of
 /// the bytes in flight.
-const MIN_RATE: usize = 1024 * 1024;
+const MIN_RATE: usize = 128 * 1024;
 
 /// A stream to a follower. It can be reused as long as the number of unanswered frames is known.
 #[derive(Debug)]

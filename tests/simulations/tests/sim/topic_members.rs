@@ -149,7 +149,7 @@ fn disks_replaced_at_each_readiness_lose_nothing() {
     simulate(async |mut site| {
         let all = site.segments(0);
         site.world.set_conditions(Conditions {
-            bandwidth: Some(2_000_000),
+            bandwidth: Some(200_000),
             ..Conditions::lan()
         });
         for at in 0..3 {

@@ -168,7 +168,7 @@ async fn frames(far: &mut Link<Answer, ()>) -> Vec<Append> {
 
 #[tokio::test(start_paused = true)]
 async fn silent_follower_fills_window_and_times_out() {
-    for (bytes, expected) in [(100, MAX_IN_FLIGHT), (1024 * 1024, 16)] {
+    for (bytes, expected, transfer_secs) in [(100, MAX_IN_FLIGHT, 1), (1024 * 1024, 16, 17)] {
         let mut pair = Pair::new().await;
         let began = rt::now();
         let mut session = session(&mut pair.append_stream, requests(1000, bytes), IDLE_TIMEOUT);
@@ -176,7 +176,7 @@ async fn silent_follower_fills_window_and_times_out() {
         assert_eq!(answer, Some(Err(CallError::Late(IDLE_TIMEOUT))));
         assert_eq!(arrived.len(), expected);
         let took = rt::now() - began;
-        let expected = IDLE_TIMEOUT..IDLE_TIMEOUT + Duration::from_secs(3);
+        let expected = IDLE_TIMEOUT..IDLE_TIMEOUT + Duration::from_secs(transfer_secs);
         assert!(expected.contains(&took), "{took:?}");
         assert_eq!(session.next().await, None);
         drop(session);
