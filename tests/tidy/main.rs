@@ -70,7 +70,7 @@ const DIRECTION: [(&str, &str); 25] = [
     ),
     (
         "__private",
-        "discovery tickets schema declare groups services collections outbox network",
+        "discovery tickets schema declare groups services collections outbox topics network",
     ),
 ];
 
@@ -108,7 +108,7 @@ const STREAM_LAYERS: [&str; 10] = [
 
 /// Modules that a `proto` may use besides its sibling protos and std.
 const PROTO_MODULES: [&str; 3] = ["compact", "id", "wire"];
-const PROTO_CRATES: [&str; 4] = ["bytes", "imbl", "serde", "thiserror"];
+const PROTO_CRATES: [&str; 5] = ["foldhash", "bytes", "imbl", "serde", "thiserror"];
 /// Words banned in a `proto`, which must not wait or read a clock.
 const PROTO_WORDS: [&str; 4] = ["async", "await", "Instant", "SystemTime"];
 

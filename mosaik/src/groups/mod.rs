@@ -118,10 +118,10 @@ pub(crate) mod layer {
     pub(crate) use super::{
         admin::line::{Line, LineError},
         api::{caller::Caller, layer_task::LayerTask},
+        common::companion::Companion,
         machine::layer::{
             Content, Decoded, GLANCE, LayerCommand, LazyCommands, Look, REACHED, Worth,
         },
-        common::companion::Companion,
         proto::founding::charter::CharterId,
         proto::membership::Membership,
         schema::{Setting, SettingId, Settings},

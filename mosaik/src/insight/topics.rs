@@ -93,7 +93,7 @@ fn of_worker(subject: &Subject, worker: &Consumer) -> Option<Problem> {
 
 fn of_files(subject: &Subject, files: &TopicFiles, found: &mut Vec<Problem>) {
     if let Some(why) = &files.trouble {
-        let remedy = "free or mend the disk, or keep less with `mosaik topic limits`";
+        let remedy = "free, enlarge or mend the disk, or keep less with `mosaik topic limits`";
         found.push(
             subject
                 .risk(format!("a member cannot write segments: {why}"), remedy)
@@ -127,7 +127,8 @@ fn of_files(subject: &Subject, files: &TopicFiles, found: &mut Vec<Problem>) {
 
 fn of_topic(subject: &Subject, topic: &TopicStatus, entries: &[Entry], found: &mut Vec<Problem>) {
     if let Some(why) = &topic.stall {
-        let remedy = "free or mend the members' disks, or keep less with `mosaik topic limits`";
+        let remedy =
+            "free, enlarge or mend the members' disks, or keep less with `mosaik topic limits`";
         found.push(
             subject
                 .fault(format!("it refuses datums, because {why}"), remedy)

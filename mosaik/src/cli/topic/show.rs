@@ -137,7 +137,7 @@ pub(super) async fn verify(operator: &Operator, topic: &str, json: bool) -> anyh
     let checks = || members.iter().filter_map(|it| it.answer.as_ref());
     ensure!(
         checks().all(|it| it.bad.is_empty()),
-        "files are damaged or absent; the members now fetch them from each other, as `mosaik topic show` reports"
+        "files are damaged or absent; the members now fetch those of which a sound copy exists, and `mosaik topic show` names the rest"
     );
     ensure!(
         checks().count() == members.len(),

@@ -252,6 +252,7 @@ mod tests {
 
     fn ctx(index: u64, item: u32, command: u32) -> Ctx {
         let mut ctx = Ctx {
+            membership: 0,
             charter_id: CharterId::from_bytes([1; 16]),
             index,
             term: 1,

@@ -213,7 +213,7 @@ impl Gateway {
         let mut answer = answer.map_err(|_| later())?;
         if answer.is_ok() && witnesses::are_needed(query) {
             let question = (version, query.to_vec());
-            let is_so = witnesses::affirm(&self.local_member, &self.replica, &question)
+            let is_so = witnesses::affirm(&self.local_member.witness(), &self.replica, &question)
                 .boxed()
                 .await;
             answer = wire::encode(&is_so).map_err(|error| Unanswered::Encoding(error.to_string()));

@@ -641,6 +641,15 @@ impl LocalMember {
             .cloned()
     }
 
+    pub(super) fn witness(&self) -> witnesses::Witness<'_> {
+        witnesses::Witness {
+            group: self.group(),
+            status: self.shared().status(),
+            progress: self.shared().progress(),
+            connection: Box::new(|member| Some(self.peer_session(member)?.conn.connection)),
+        }
+    }
+
     pub(crate) fn has_session(&self, member: &MemberId, connection: &Connection) -> bool {
         let peer_session = self.peer_session(member);
         peer_session.is_some_and(|peer_session| peer_session.conn.is_on(connection))
@@ -795,7 +804,8 @@ impl LocalMember {
                 self.while_served(&replica, served).await
             }
             (Kind::Witness, _) => {
-                let served = Box::pin(witnesses::serve(&self, &replica, halves));
+                let witness = self.witness();
+                let served = Box::pin(witnesses::serve(&witness, &replica, halves));
                 self.while_served(&replica, served).await
             }
             (Kind::Raft(_) | Kind::Forward, None) => {

@@ -9,16 +9,17 @@ use futures::{StreamExt as _, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize};
 use tracing::debug;
 
-use super::{local_member::LocalMember, replica::Replica};
+use super::replica::Replica;
 use crate::{
     groups::{
-        machine::{QueryError, layer::REACHED, number},
+        common::status::GroupStatus,
+        machine::{QueryError, applied_index::AppliedIndex, layer::REACHED, number},
         message::peer::{GroupHeader, Header, Kind},
         proto::membership::quorum,
     },
-    id::MemberId,
-    rt,
-    transport::{Halves, Link, LinkError, within},
+    id::{GroupId, MemberId},
+    rt::{self, watch},
+    transport::{Connection, Halves, Link, LinkError, within},
     wire,
 };
 
@@ -29,6 +30,17 @@ const RESTORING: Duration = Duration::from_millis(10);
 
 /// The index that a voter must have applied, and the encoded query.
 type Question = (u64, Vec<u8>);
+
+/// Finds the connection to a member with a peer session.
+type FindConnection<'a> = dyn Fn(&MemberId) -> Option<Connection> + Send + Sync + 'a;
+
+/// The parts of the local member that a question needs.
+pub(super) struct Witness<'a> {
+    pub(super) group: GroupId,
+    pub(super) status: &'a watch::Sender<GroupStatus>,
+    pub(super) progress: &'a AppliedIndex,
+    pub(super) connection: Box<FindConnection<'a>>,
+}
 
 /// The members for which the asked member answers.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -43,11 +55,11 @@ pub(super) fn are_needed(query: &[u8]) -> bool {
 }
 
 /// Whether a majority of the voters answer `true` in time. A member may reach only the leader, which then asks in its place.
-pub(super) async fn affirm(member: &LocalMember, replica: &Replica, question: &Question) -> bool {
+pub(super) async fn affirm(member: &Witness<'_>, replica: &Replica, question: &Question) -> bool {
     if poll(member, replica, question).await {
         return true;
     }
-    let leader = member.shared().status().borrow().leader;
+    let leader = member.status.borrow().leader;
     let Some(leader) = leader.filter(|it| *it != replica.me()) else {
         return false;
     };
@@ -61,8 +73,8 @@ pub(super) async fn affirm(member: &LocalMember, replica: &Replica, question: &Q
         .unwrap_or(false)
 }
 
-async fn poll(member: &LocalMember, replica: &Replica, question: &Question) -> bool {
-    let Some(membership) = member.shared().status().borrow().membership.clone() else {
+async fn poll(member: &Witness<'_>, replica: &Replica, question: &Question) -> bool {
+    let Some(membership) = member.status.borrow().membership.clone() else {
         return false;
     };
     let mut answers = FuturesUnordered::new();
@@ -86,7 +98,7 @@ async fn poll(member: &LocalMember, replica: &Replica, question: &Question) -> b
 }
 
 async fn ask(
-    member: &LocalMember,
+    member: &Witness<'_>,
     replica: &Replica,
     voter: MemberId,
     question: &Question,
@@ -95,17 +107,17 @@ async fn ask(
     if voter == replica.me() {
         return Ok(answer(member, replica, question).await);
     }
-    let Some(session) = member.peer_session(&voter) else {
+    let Some(connection) = (member.connection)(&voter) else {
         return Ok(false);
     };
     let header = Header::Group(GroupHeader {
-        group: member.group(),
+        group: member.group,
         charter_id: replica.charter_id(),
         from: replica.me(),
         to: voter,
         kind: Kind::Witness,
     });
-    let halves = header.open(&session.conn.connection).await?;
+    let halves = header.open(&connection).await?;
     let mut link = Link::<(Question, Scope), bool>::resume(halves, wire::MAX_FRAME);
     link.tx.send(&(question.clone(), scope)).await?;
     link.rx.answer().await
@@ -113,7 +125,7 @@ async fn ask(
 
 /// Serves a stream on which a peer asks.
 pub(super) async fn serve(
-    member: &LocalMember,
+    member: &Witness<'_>,
     replica: &Replica,
     halves: Halves,
 ) -> Result<(), LinkError> {
@@ -128,8 +140,8 @@ pub(super) async fn serve(
     served.await
 }
 
-async fn answer(member: &LocalMember, replica: &Replica, (index, query): &Question) -> bool {
-    member.shared().progress().wait_for(*index).await;
+async fn answer(member: &Witness<'_>, replica: &Replica, (index, query): &Question) -> bool {
+    member.progress.wait_for(*index).await;
     loop {
         match replica.query(query) {
             Ok(bytes) => return matches!(wire::decode(&bytes), Ok(true)) && !replica.is_disowned(),

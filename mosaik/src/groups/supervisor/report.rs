@@ -413,7 +413,7 @@ fn reservations(subject: &Subject, status: &GroupStatus) -> Vec<Problem> {
         found.push(subject.risk(AWAITS_VOTE, remedy).blocking());
     }
     if status.awaits_files {
-        let remedy = "keep the other members running; `mosaik group wait` shows the progress";
+        let remedy = "keep the other members running; `mosaik topic show` shows the progress";
         found.push(subject.risk(AWAITS_FILES, remedy).blocking());
     }
     if status.is_younger {

@@ -1,3 +1,5 @@
+//! The commands of a topic on one state, and the file of a segment.
+
 use std::collections::BTreeSet;
 
 use proptest::prelude::*;

@@ -8,13 +8,13 @@
 //! whose acknowledgements are lost too. If such a job is repeated, the later jobs of its key are repeated as well.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, HashMap},
     fmt,
     time::Duration,
 };
 
 use bytes::Bytes;
-use foldhash::HashMap;
+use foldhash::fast::FixedState;
 
 use super::{
     member::{Member, Profile},
@@ -123,7 +123,7 @@ pub(crate) struct Share<M> {
     bytes: usize,
     pub(super) members: VecMap<M, Member>,
     /// The lanes are boxed, because a hash table keeps its greatest size.
-    pub(super) lanes: HashMap<Key, Box<Lane<M>>>,
+    pub(super) lanes: HashMap<Key, Box<Lane<M>>, FixedState>,
     /// The jobs that the next dispatch must route.
     pub(super) unrouted: BTreeSet<u64>,
     /// The jobs that any member may take.
