@@ -1,4 +1,4 @@
-//! The port, the certificate and the NATS server of one round. The programs `services` and `streams` share this file.
+//! The port, the certificate and the NATS server of one round. The programs in `bin` share this file.
 
 use std::{
     fs,

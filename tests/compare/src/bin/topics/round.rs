@@ -1,0 +1,294 @@
+//! Measures the rows. Each round of each system has new servers.
+
+use std::{
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use anyhow::Context as _;
+use futures::{StreamExt as _, stream};
+use tokio::time::{sleep, sleep_until, timeout};
+
+use crate::{
+    load::{Cluster, DATUM_BYTES, Datums, datum},
+    machine,
+    plan::Plan,
+    systems::{jetstream::JetStream, mosaik::Mosaik, rabbitmq::RabbitMq},
+    table::Table,
+};
+
+/// The time limit for one round of one system.
+const DEADLINE: Duration = Duration::from_secs(120);
+/// The pause between two commands of the other group.
+const PAUSE: Duration = Duration::from_millis(1);
+/// The number of datums that a paced producer sends at once.
+const BURST: u64 = 32;
+
+const SEND: &str = "one send after another, p50, ms";
+const REPLAY: &str = "replay from disk, thousands a second";
+
+pub(crate) async fn run_all(plan: &Plan, table: &mut Table) -> anyhow::Result<()> {
+    let rounds = if plan.rows == ["sizes"] {
+        0
+    } else {
+        plan.rounds
+    };
+    for system in plan.systems.repeat(rounds) {
+        table.system = system;
+        let dir = tempfile::tempdir()?;
+        let round = Round {
+            plan,
+            table,
+            dir: dir.path(),
+            stored: 0,
+        };
+        timeout(DEADLINE, Box::pin(round.run()))
+            .await
+            .context(system)?
+            .context(system)?;
+        dir.close()?;
+        // The next system must not wait for this one's writes.
+        rustix::fs::sync();
+    }
+    if plan.has("sizes") && plan.systems.contains(&"mosaik") {
+        table.system = "mosaik";
+        let dir = tempfile::tempdir()?;
+        Box::pin(
+            Round {
+                plan,
+                table,
+                dir: dir.path(),
+                stored: 0,
+            }
+            .sizes(),
+        )
+        .await?;
+    }
+    Ok(())
+}
+
+struct Round<'a> {
+    plan: &'a Plan,
+    table: &'a mut Table,
+    dir: &'a Path,
+    /// The number of acknowledged datums.
+    stored: u64,
+}
+
+impl Round<'_> {
+    async fn run(mut self) -> anyhow::Result<()> {
+        match self.table.system {
+            "jetstream" => {
+                let mut cluster = JetStream::start(self.dir).await?;
+                self.appends(&mut cluster).await?;
+                self.sends(&mut cluster).await?;
+                self.read("replay", REPLAY, cluster.replay(self.stored))
+                    .await?;
+                self.jobs(&mut cluster).await?;
+                stop(&mut cluster).await
+            }
+            "rabbitmq" => {
+                let mut cluster = RabbitMq::start(self.dir).await?;
+                self.appends(&mut cluster).await?;
+                self.sends(&mut cluster).await?;
+                self.jobs(&mut cluster).await?;
+                stop(&mut cluster).await
+            }
+            _ => {
+                let mut cluster = Mosaik::start(self.dir).await?;
+                let rate = self.appends(&mut cluster).await?;
+                self.sends_and_commands(&cluster).await?;
+                self.neighbour(&cluster, rate / 2.0).await?;
+                self.read("replay", REPLAY, cluster.replay(self.stored))
+                    .await?;
+                self.jobs(&mut cluster).await?;
+                cluster.shutdown().await;
+                stop(&mut cluster).await
+            }
+        }
+    }
+
+    /// Appends until the topic has `end` datums, or `time` has passed. Returns the number of new datums.
+    async fn fill(
+        &mut self,
+        cluster: &mut impl Cluster,
+        end: u64,
+        time: Option<Duration>,
+    ) -> anyhow::Result<f64> {
+        let first = self.stored;
+        let mut datums = Datums {
+            numbers: first..end,
+            until: time.map(|it| Instant::now() + it),
+        };
+        cluster.append(&mut datums).await?;
+        self.stored = datums.numbers.start;
+        Ok((self.stored - first) as f64)
+    }
+
+    /// Returns the datums a second, after a warm-up.
+    async fn appends(&mut self, cluster: &mut impl Cluster) -> anyhow::Result<f64> {
+        self.fill(cluster, u64::MAX, Some(self.plan.time / 3))
+            .await?;
+        let (before, began) = (machine::written(cluster.servers())?, Instant::now());
+        let count = self.fill(cluster, u64::MAX, Some(self.plan.time)).await?;
+        let rate = count / began.elapsed().as_secs_f64();
+        let written = machine::written(cluster.servers())? - before;
+        self.table
+            .add("appends, many in flight, thousands a second", rate / 1e3);
+        self.table.add(
+            "disk bytes of a member for each byte",
+            written / count / DATUM_BYTES as f64,
+        );
+        Ok(rate)
+    }
+
+    async fn sends(&mut self, cluster: &mut impl Cluster) -> anyhow::Result<()> {
+        if self.plan.has("send") {
+            let (mut times, began) = (Vec::new(), Instant::now());
+            while began.elapsed() < self.plan.time / 3 {
+                times.push(millis(self.fill(cluster, self.stored + 1, None)).await?);
+            }
+            self.table.add(SEND, percentile(&mut times, 50));
+        }
+        Ok(())
+    }
+
+    /// Sends and commands take turns in short runs, so both meet the same machine.
+    async fn sends_and_commands(&mut self, cluster: &Mosaik) -> anyhow::Result<()> {
+        if self.plan.has("send") {
+            let (mut sends, mut commands, began) = (Vec::new(), Vec::new(), Instant::now());
+            while began.elapsed() < self.plan.time {
+                for _ in 0..50 {
+                    sends.push(millis(cluster.send(datum(self.stored))).await?);
+                    self.stored += 1;
+                }
+                for _ in 0..50 {
+                    commands.push(millis(cluster.command()).await?);
+                }
+            }
+            self.table.add(SEND, percentile(&mut sends, 50));
+            self.table.add(
+                "one durable command after another, p50, ms",
+                percentile(&mut commands, 50),
+            );
+        }
+        Ok(())
+    }
+
+    async fn neighbour(&mut self, cluster: &Mosaik, rate: f64) -> anyhow::Result<()> {
+        if !self.plan.has("neighbour") {
+            return Ok(());
+        }
+        let (time, first) = (self.plan.time, self.stored);
+        let commands = || async {
+            let (mut times, began) = (Vec::new(), Instant::now());
+            while began.elapsed() < time {
+                times.push(millis(cluster.command()).await?);
+                sleep(PAUSE).await;
+            }
+            anyhow::Ok(times)
+        };
+        let idle = commands().await?;
+        let (count, began) = ((rate * time.as_secs_f64()) as u64, Instant::now());
+        let paced = stream::iter(0..count).then(move |index| async move {
+            let due = began + Duration::from_secs_f64(index as f64 / rate);
+            if index % BURST == 0 && due > Instant::now() {
+                sleep_until(due.into()).await;
+            }
+            datum(first + index)
+        });
+        let load = tokio::spawn(millis(cluster.send_all(paced)));
+        for (state, mut times) in [("idle", idle), ("beside half the rate", commands().await?)] {
+            for rank in [50, 99] {
+                self.table.add(
+                    &format!("another group, {state}, p{rank}, ms"),
+                    percentile(&mut times, rank),
+                );
+            }
+        }
+        self.table.add(
+            "appends meanwhile, thousands a second",
+            count as f64 / load.await??,
+        );
+        self.stored += count;
+        Ok(())
+    }
+
+    async fn jobs(&mut self, cluster: &mut impl Cluster) -> anyhow::Result<()> {
+        self.read(
+            "jobs",
+            "jobs, thousands a second",
+            cluster.work(self.stored),
+        )
+        .await
+    }
+
+    /// Times the reading of all datums, with no file in the page cache.
+    async fn read(
+        &mut self,
+        row: &str,
+        line: &str,
+        all: impl Future<Output = anyhow::Result<()>>,
+    ) -> anyhow::Result<()> {
+        if self.plan.has(row) {
+            machine::evict(self.dir)?;
+            self.table
+                .add(line, self.stored as f64 / millis(all).await?);
+        }
+        Ok(())
+    }
+
+    /// Each of the three members gives one figure for its memory, and one for its restart.
+    async fn sizes(mut self) -> anyhow::Result<()> {
+        let mut cluster = Mosaik::start(self.dir).await?;
+        for size in self.plan.sizes {
+            let (line, began) = (|name| format!("{size} MB stored: {name}"), Instant::now());
+            let count = self
+                .fill(&mut cluster, size * 1_000_000 / DATUM_BYTES as u64, None)
+                .await?;
+            self.table.add(
+                &line("appends, thousands a second"),
+                count / began.elapsed().as_secs_f64() / 1e3,
+            );
+            for index in 0..cluster.servers().len() {
+                self.table.add(
+                    &line("peak memory of a member, MiB"),
+                    machine::peak_memory(&cluster.servers()[index])?,
+                );
+                let restart = timeout(DEADLINE, millis(cluster.restart(index))).await??;
+                self.table
+                    .add(&line("kill -9 until online, s"), restart / 1e3);
+                self.table.add(
+                    &line("peak memory of that start, MiB"),
+                    machine::peak_memory(&cluster.servers()[index])?,
+                );
+            }
+        }
+        self.read(
+            "sizes",
+            "replay of all those, thousands a second",
+            cluster.replay(self.stored),
+        )
+        .await?;
+        cluster.shutdown().await;
+        stop(&mut cluster).await
+    }
+}
+
+async fn stop(cluster: &mut impl Cluster) -> anyhow::Result<()> {
+    for server in cluster.servers() {
+        server.kill().await?;
+    }
+    Ok(())
+}
+
+async fn millis<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<f64> {
+    let began = Instant::now();
+    work.await?;
+    Ok(began.elapsed().as_secs_f64() * 1e3)
+}
+
+fn percentile(times: &mut [f64], rank: usize) -> f64 {
+    times.sort_by(f64::total_cmp);
+    times[times.len() * rank / 100]
+}

@@ -1,0 +1,158 @@
+//! mosaik: offline nodes with the default options. The members of the topic also run a small durable group.
+
+use std::{
+    path::{Path, PathBuf},
+    process::Stdio,
+};
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use futures::{Stream, StreamExt as _, stream};
+use mosaik::{Network, topics::DurableProducer};
+use tokio::{
+    io::AsyncReadExt as _,
+    process::{Child, Command},
+};
+
+use crate::load::{Cluster, Datums, PREFETCH, check};
+
+/// The first argument of a member's process.
+pub(crate) const MEMBER: &str = "--member";
+
+#[mosaik::stream(name = "datums", retain = "7d", join = tag("storage"), founders = 3)]
+struct Datum {
+    bytes: Bytes,
+}
+
+#[mosaik::group(name = "counter", founders = 3, durable = required)]
+#[derive(Default)]
+struct Counter {
+    count: u64,
+}
+
+#[mosaik::group]
+impl Counter {
+    #[command]
+    fn increment(&mut self) {
+        self.count += 1;
+    }
+}
+
+async fn node(dir: &Path, name: &str) -> anyhow::Result<Network> {
+    let builder = Network::builder(dir.to_string_lossy().as_ref())
+        .offline()
+        .bind(([127, 0, 0, 1], 0).into())
+        .rendezvous_dir(dir.join("rendezvous"))
+        .data_dir(dir.join(name));
+    Ok(builder.build().await?)
+}
+
+/// Runs a member until it is killed. Prints a line once the member is online.
+pub(crate) async fn serve(dir: &Path, name: &str) -> anyhow::Result<()> {
+    let network = node(dir, name).await?;
+    let (topic, counter) = (
+        Datum::topic_builder(&network).join(),
+        Counter::group_builder(&network).join(),
+    );
+    tokio::join!(topic.when().online(), counter.when().online());
+    println!();
+    std::future::pending().await
+}
+
+pub(crate) struct Mosaik {
+    dir: PathBuf,
+    members: [Child; 3],
+    network: Network,
+    producer: DurableProducer<Datum>,
+    counter: CounterClient,
+}
+
+impl Mosaik {
+    pub(crate) async fn start(dir: &Path) -> anyhow::Result<Self> {
+        let members = tokio::try_join!(member(dir, 0), member(dir, 1), member(dir, 2))?.into();
+        let network = node(dir, "client").await?;
+        let (producer, counter) = (Datum::producer(&network), Counter::connect(&network));
+        tokio::join!(producer.when().online(), counter.when().online());
+        Ok(Self {
+            dir: dir.into(),
+            members,
+            network,
+            producer,
+            counter,
+        })
+    }
+
+    pub(crate) async fn send(&self, bytes: Bytes) -> anyhow::Result<()> {
+        self.producer.send(Datum { bytes }).await?;
+        Ok(())
+    }
+
+    pub(crate) fn send_all<S: Stream<Item = Bytes>>(
+        &self,
+        datums: S,
+    ) -> impl Future<Output = anyhow::Result<()>> + use<S> {
+        let producer = self.producer.clone();
+        async move {
+            Ok(producer
+                .send_all(datums.map(|bytes| Datum { bytes }))
+                .await?)
+        }
+    }
+
+    pub(crate) async fn command(&self) -> anyhow::Result<()> {
+        Ok(self.counter.increment().await?)
+    }
+
+    pub(crate) async fn replay(&self, count: u64) -> anyhow::Result<()> {
+        let mut consumer = Datum::consumer(&self.network);
+        for number in 0..count {
+            check(number, &consumer.recv().await?.0.bytes)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn restart(&mut self, index: usize) -> anyhow::Result<()> {
+        self.members[index].kill().await?;
+        self.members[index] = member(&self.dir, index).await?;
+        Ok(())
+    }
+
+    pub(crate) async fn shutdown(&self) {
+        self.network.shutdown().await;
+    }
+}
+
+impl Cluster for Mosaik {
+    fn servers(&mut self) -> &mut [Child] {
+        &mut self.members
+    }
+
+    async fn append(&mut self, datums: &mut Datums) -> anyhow::Result<()> {
+        self.send_all(stream::iter(datums)).await
+    }
+
+    async fn work(&mut self, count: u64) -> anyhow::Result<()> {
+        let share = Datum::consumer_builder(&self.network).share("workers");
+        let mut worker = share.prefetch(PREFETCH.into()).build();
+        for number in 0..count {
+            let job = worker.recv().await?;
+            check(number, &job.bytes)?;
+            job.ack();
+        }
+        Ok(())
+    }
+}
+
+/// Returns when the member is online.
+async fn member(dir: &Path, index: usize) -> anyhow::Result<Child> {
+    let mut child = Command::new(std::env::current_exe()?)
+        .arg(MEMBER)
+        .arg(dir)
+        .arg(index.to_string())
+        .stdout(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()?;
+    let output = child.stdout.as_mut().context("no stdout")?;
+    output.read_u8().await.context("a member has exited")?;
+    Ok(child)
+}
