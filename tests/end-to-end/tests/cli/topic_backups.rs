@@ -38,7 +38,7 @@ fn receipt(number: u64) -> Receipt {
     }
 }
 
-#[mosaik::group(name = "till", key = "sesame")]
+#[mosaik::group(name = "checkout", key = "sesame")]
 #[derive(Default)]
 struct Till {
     sold: u64,

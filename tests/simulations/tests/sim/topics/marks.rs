@@ -9,7 +9,7 @@ use mosaik::{
 use super::store::{Item, PLAIN, item, receive, soon, with_store};
 use crate::outboxes::site::{Program, Seat};
 
-#[mosaik::group(name = "till")]
+#[mosaik::group(name = "checkout")]
 #[derive(Default)]
 pub(crate) struct Till {
     sold: u64,
@@ -37,7 +37,7 @@ impl Till {
 pub(super) const TILL: Program<TillGroup> = |seat| {
     PLAIN(seat);
     Seat {
-        group: "till",
+        group: "checkout",
         ..seat.clone()
     }
     .join()
@@ -60,7 +60,7 @@ fn marks_in_files_and_tail_give_the_later_datums() {
             receive(&mut all, [number]).await;
             for (sold, mark) in &marks {
                 receive(
-                    &mut store.reader().after_mark("till", mark.clone()).build(),
+                    &mut store.reader().after_mark("checkout", mark.clone()).build(),
                     sold + 1..=number,
                 )
                 .await;
@@ -68,7 +68,7 @@ fn marks_in_files_and_tail_give_the_later_datums() {
         }
         let mut reader = store
             .reader()
-            .after_mark("till", till.sold().await.unwrap().1)
+            .after_mark("checkout", till.sold().await.unwrap().1)
             .build();
         assert!(soon(reader.recv()).await.is_none());
         till.sell(1).await.unwrap();
@@ -77,7 +77,7 @@ fn marks_in_files_and_tail_give_the_later_datums() {
         store.send(17..=70).await;
         let mut late = store
             .reader()
-            .after_mark("till", marks[1].1.clone())
+            .after_mark("checkout", marks[1].1.clone())
             .build();
         assert!(matches!(late.recv().await, Err(ReadError::Dropped { .. })));
     });
