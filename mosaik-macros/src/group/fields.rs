@@ -449,16 +449,17 @@ impl Field {
             Role::Topic { limit } => {
                 let (root, limit) = (runtime.root(), *limit as usize);
                 let declare = checks::located(ty.span(), quote!(#root::topics::publish_outbox));
-                quote!(declare_by(#access, #limit, #declare))
+                quote!(#declare(#all, #access, #limit))
             }
             Role::Effect(run, options) => options.effect(run, &access, private),
         };
+        let receiver = (!matches!(self.role, Some(Role::Topic { .. }))).then(|| quote!(#all.));
         // If the field's check fails, the receiver has no type, and the call causes no further error.
         Some(quote! {
             #(#conditions)*
             {
                 let #all: &mut #private::checks::Checked<#private::outbox::Declaration<Self>, { #check }> = #all;
-                #all.#call;
+                #receiver #call;
             }
         })
     }

@@ -134,16 +134,6 @@ impl<M: 'static> Declaration<M> {
         self.link_to(field, limit, receiver);
     }
 
-    /// Declares an outbox whose receiver belongs to a higher layer.
-    pub fn declare_by<T>(
-        &mut self,
-        field: Access<M, Outbox<T>>,
-        limit: usize,
-        declare: impl FnOnce(&mut Self, Access<M, Outbox<T>>, usize),
-    ) {
-        declare(self, field, limit);
-    }
-
     pub(crate) fn link_to<T: Value>(
         &mut self,
         field: Access<M, Outbox<T>>,

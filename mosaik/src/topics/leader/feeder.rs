@@ -46,6 +46,8 @@ const SINGLY: Duration = Duration::from_secs(10);
 const COMMIT_PAUSE: Duration = Duration::from_millis(5);
 /// The time for the last commit at a shutdown.
 const FAREWELL: Duration = Duration::from_secs(1);
+/// A deposed leader can meet its successor's token before its own turn ends. So a failure counts only if the turn lasts this long.
+const DEPOSING: Duration = Duration::from_secs(3);
 /// The most jobs that are chosen in one look at the state.
 const CHUNK: usize = 256;
 /// The most bytes that a dead letter takes beside its job.
@@ -63,6 +65,9 @@ pub(crate) async fn run(keeper: &Keeper, lead: &Lead<Log>) -> anyhow::Result<()>
         tokio::select! {
             biased;
             Some(ended) = feeders.next() => {
+                if Result::is_err(&ended) {
+                    rt::sleep(DEPOSING).await;
+                }
                 let name: String = ended?;
                 fed.retain(|it| *it != name);
             }
