@@ -177,8 +177,12 @@ async fn loss_is_accepted_only_without_any_copy() {
     until(is_sound).await;
     let files = [0, 1, 2].map(|node| site.oldest_file(node));
     let original = fs::read(&files[0]).unwrap();
-    fs::write(&files[0], "damage").unwrap();
-    site.fails("topic verify trades", "damaged or absent");
+    // The member's own rereading can repair the file before the command looks.
+    let finds_damage = || {
+        fs::write(&files[0], "damage").unwrap();
+        block_in_place(|| site.start("topic verify trades").code()) == 1
+    };
+    until(finds_damage).await;
     site.fails("topic accept-loss trades --yes", "nothing is given up");
     until(|| fs::read(&files[0]).is_ok_and(|it| it == original)).await;
 

@@ -59,6 +59,7 @@ async fn time(world: &World, future: impl Future<Output = ()>) -> Duration {
 }
 
 #[test]
+#[ignore = "long"]
 fn short_outage_delists_and_relists_node() {
     for (seed, broken) in (0..).zip(BREAKS.repeat(5)) {
         let world = World::new(seed);

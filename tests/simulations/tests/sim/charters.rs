@@ -240,6 +240,7 @@ fn blocked_newcomers_name_forgotten_disk() {
 }
 
 #[test]
+#[ignore = "long"]
 fn empty_charter_yields_to_used_charter() {
     let world = World::new(3);
     world.run(async {

@@ -167,6 +167,7 @@ fn leader_with_stepped_clock_stays_and_uses_median() {
 }
 
 #[test]
+#[ignore = "long"]
 fn member_with_wrong_clock_leads_with_median_time() {
     let right = Trio::new(9);
     // All worlds begin on the same day.

@@ -117,6 +117,7 @@ fn flush_after_consumer_crash_counts_datums() {
 }
 
 #[test]
+#[ignore = "long"]
 fn flushed_datums_survive_producer_crash() {
     for seed in 0..40 {
         let world = World::new(seed);

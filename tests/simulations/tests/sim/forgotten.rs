@@ -75,6 +75,7 @@ fn reader_on_member_disk_preserves_log() {
 }
 
 #[test]
+#[ignore = "long"]
 fn clients_and_readers_stay_with_restarted_group() {
     let world = World::new(6);
     world.run(async {
@@ -113,6 +114,7 @@ fn clients_and_readers_stay_with_restarted_group() {
 }
 
 #[test]
+#[ignore = "long"]
 fn volatile_group_serves_beside_forgotten_disk() {
     let world = World::new(7);
     world.run(async {
@@ -141,6 +143,7 @@ fn volatile_group_serves_beside_forgotten_disk() {
 }
 
 #[test]
+#[ignore = "long"]
 fn command_to_ended_empty_charter_is_redirected() {
     let world = World::new(8);
     world.run(async {

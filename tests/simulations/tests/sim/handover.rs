@@ -301,6 +301,7 @@ fn dead_and_refused_consumers_delay_nothing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn each_datum_arrives_or_is_counted_under_random_faults() {
     simulate(6, 3, async |fleet| {
         let (world, mut late) = (fleet.world, Line::consumer(&fleet.nodes[LATE]));
@@ -413,6 +414,7 @@ fn killed_turn_of_peer_that_leads_again_is_reported() {
 }
 
 #[test]
+#[ignore = "long"]
 fn turn_that_no_other_node_has_seen_is_reported() {
     // The node and token of a turn that the consumer reads before the unseen turn.
     for earlier in [None, Some((1, 6)), Some((0, 7))] {

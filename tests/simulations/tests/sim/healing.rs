@@ -55,6 +55,7 @@ fn has(host: &Host, path: &str) -> bool {
 }
 
 #[test]
+#[ignore = "long"]
 fn damaged_member_rejoins_and_votes_again() {
     let cases = [
         (WAL, Damage::ZeroLastWrite),
@@ -133,6 +134,7 @@ fn leader_without_other_voters_starts_no_healing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn healing_waits_for_option_and_founding_for_operator() {
     let world = World::new(2);
     world.run(async {

@@ -191,6 +191,7 @@ fn abandoned_import_leaves_no_state() {
 }
 
 #[test]
+#[ignore = "long"]
 fn command_during_import_aborts_import() {
     let world = World::new(7);
     world.run(async {

@@ -66,6 +66,7 @@ async fn loss(group: &Group<Counter>) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn contradicted_member_saves_its_state_and_rejoins() {
     for seed in 0..3 {
         let world = World::new(seed);

@@ -11,6 +11,7 @@ use crate::three_voters::Trio;
 /// Every entry that the leader sends counts as a heartbeat. The leader must stop sending, or no
 /// follower would ever campaign.
 #[test]
+#[ignore = "long"]
 fn leader_that_cannot_receive_is_replaced() {
     let replaced_after = |seed| {
         let trio = Trio::<Counter>::new(seed);

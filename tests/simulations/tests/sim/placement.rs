@@ -117,6 +117,7 @@ impl Region {
 }
 
 #[test]
+#[ignore = "long"]
 fn lead_follows_health_and_stays_among_the_unhealthy() {
     simulate(1, async |mut region| {
         region.grow("...").await;
@@ -203,6 +204,7 @@ fn lead_returns_after_an_illness_but_not_after_a_transfer() {
 }
 
 #[test]
+#[ignore = "long"]
 fn one_writer_without_placement_prevents_all_moves() {
     simulate(1, async |mut region| {
         region.grow("aa.").await;

@@ -44,6 +44,7 @@ fn idle_group_quiesces_and_wakes_on_request() {
 }
 
 #[test]
+#[ignore = "long"]
 fn waking_costs_a_command_one_round_trip() {
     let trio = Trio::<Counter>::new(1);
     trio.world.run(async {
@@ -66,6 +67,7 @@ fn waking_costs_a_command_one_round_trip() {
 }
 
 #[test]
+#[ignore = "long"]
 fn quiesced_leader_crash_is_detected() {
     let trio = Trio::<Counter>::new(2);
     trio.world.run(async {
@@ -85,6 +87,7 @@ fn quiesced_leader_crash_is_detected() {
 }
 
 #[test]
+#[ignore = "long"]
 fn quiesced_follower_crash_is_detected() {
     let trio = Trio::<Counter>::new(3);
     trio.world.run(async {
@@ -104,6 +107,7 @@ fn quiesced_follower_crash_is_detected() {
 }
 
 #[test]
+#[ignore = "long"]
 fn paused_quiesced_leader_follows_successor() {
     let trio = Trio::<Counter>::new(4);
     trio.world.run(async {

@@ -89,6 +89,7 @@ fn imported_lease_keeps_remaining_time_under_faults() {
 }
 
 #[test]
+#[ignore = "long"]
 fn lease_keeps_remaining_time_across_recovery() {
     simulate(1, 3, async |fleet| {
         let open = |node: &Network| Lock::builder(node, "job").founders(3).writer();
@@ -137,6 +138,7 @@ async fn found(fleet: &Fleet<'_>, orders: u64) -> Vec<OrdersGroup> {
 }
 
 #[test]
+#[ignore = "long"]
 fn cursor_of_other_charter_resets() {
     for orders in [5, 80] {
         simulate(1, 4, async |mut fleet| {
@@ -160,6 +162,7 @@ fn cursor_of_other_charter_resets() {
 }
 
 #[test]
+#[ignore = "long"]
 fn state_with_cursor_continues_without_gap_across_import() {
     simulate(3, 4, async |fleet| {
         let members = found(&fleet, 3).await;

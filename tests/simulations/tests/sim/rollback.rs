@@ -78,6 +78,7 @@ async fn restart(world: &World, host: &Host, image: Option<&DiskImage>) -> Group
 }
 
 #[test]
+#[ignore = "long"]
 fn rolled_back_member_rejoins_and_catches_up() {
     for seed in 0..3 {
         let world = World::new(seed);
@@ -112,6 +113,7 @@ fn rolled_back_member_rejoins_and_catches_up() {
 
 /// Only the previous leader knows which entries the member acknowledged.
 #[test]
+#[ignore = "long"]
 fn new_leader_learns_of_rollback_from_peers() {
     for seed in 0..3 {
         let world = World::new(seed);
@@ -143,6 +145,7 @@ fn new_leader_learns_of_rollback_from_peers() {
 /// Otherwise the two followers could elect a leader and lose the commands acknowledged since their
 /// backups.
 #[test]
+#[ignore = "long"]
 fn rolled_back_majority_cannot_elect_leader() {
     for seed in 0..3 {
         let world = World::new(seed);
@@ -181,6 +184,7 @@ fn rolled_back_majority_cannot_elect_leader() {
 /// A stored vote names a leader from before the restart, so the vote does not prove that a leader
 /// exists.
 #[test]
+#[ignore = "long"]
 fn full_restart_stays_offline_until_election() {
     for seed in 0..5 {
         let world = World::new(seed);

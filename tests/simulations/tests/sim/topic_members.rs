@@ -229,11 +229,12 @@ fn incomplete_learner_replaces_only_a_dead_voter() {
         .await;
         let (voter, learner) = if site.votes(3) { (3, 4) } else { (4, 3) };
         assert!(!site.votes(learner) && !site.is_ready(voter));
-        for at in [0, learner] {
-            let reason = site.needed_for(at).await;
-            assert!(reason.contains("lacks segments"), "{reason}");
+        let reason = site.needed_for(0).await;
+        assert!(reason.contains("lacks segments"), "{reason}");
+        // A majority is complete, so the two incomplete members do not wait for each other.
+        for at in [voter, learner] {
+            assert_eq!(site.needed_for(at).await, "");
         }
-        assert_eq!(site.needed_for(voter).await, "");
 
         // The resting group must notice that its learners have become complete.
         site.start_without_room(2).await;

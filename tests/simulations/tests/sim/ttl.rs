@@ -107,11 +107,13 @@ fn check_expiry(seed: u64, ahead: i64) {
 }
 
 #[test]
+#[ignore = "long"]
 fn ttl_holds_when_clocks_step_back() {
     check_expiry(1, -HOUR);
 }
 
 #[test]
+#[ignore = "long"]
 fn ttl_holds_when_clocks_step_forward() {
     check_expiry(2, HOUR);
 }

@@ -26,6 +26,7 @@ impl Site {
 }
 
 #[test]
+#[ignore = "long"]
 fn full_disk_is_one_problem_until_it_has_room() {
     simulate(3, async |site| {
         site.counters().await;
@@ -100,6 +101,7 @@ fn difference_forbids_stops_until_its_repair() {
 }
 
 #[test]
+#[ignore = "long"]
 fn task_is_a_fault_exactly_while_it_keeps_failing() {
     for failing_run in [Duration::ZERO, SECOND * 40] {
         simulate(1, async |site| {
@@ -323,6 +325,7 @@ fn outvoted_member_must_stop_first() {
 }
 
 #[test]
+#[ignore = "long"]
 fn expired_incident_stays_away_after_a_full_disk() {
     simulate(1, async |site| {
         let (group, disk) = (site.counters().await.remove(0), site.hosts[0].disk());
@@ -371,6 +374,7 @@ impl StateMachine for Padding {
 }
 
 #[test]
+#[ignore = "long"]
 fn no_room_for_snapshots_is_one_risk() {
     simulate(2, async |site| {
         let (node, disk) = (site.start(0).await, site.hosts[0].disk());

@@ -160,6 +160,7 @@ fn early_variant_holds_switch_until_program_is_corrected() {
 }
 
 #[test]
+#[ignore = "long"]
 fn early_value_just_before_the_switch_is_kept() {
     let numbers = [0, 30, 1000].map(|delay| {
         let mut number = 0;

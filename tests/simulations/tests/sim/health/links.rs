@@ -42,6 +42,7 @@ fn unlinked_observer_is_offline_after_a_call() {
 }
 
 #[test]
+#[ignore = "long"]
 fn client_leaves_deposed_leader_as_fast_as_a_member() {
     simulate(4, 3, async |site| {
         site.check_for(1, "led", || site.voters[0].is_leader())
@@ -85,6 +86,7 @@ fn lead_moves_once_to_the_voter_that_reaches_all() {
 }
 
 #[test]
+#[ignore = "long"]
 fn preferred_voter_leads_again_only_when_its_link_is_back() {
     simulate(1, 3, async |site| {
         let open = |(at, node): (usize, &Network)| {

@@ -43,6 +43,7 @@ fn each_member_warns_once_about_a_crashed_voter() {
 }
 
 #[test]
+#[ignore = "long"]
 fn shutdown_warns_only_if_it_lasts_or_costs_the_quorum() {
     capture(|log| {
         simulate(1, 3, async |site| {

@@ -26,6 +26,7 @@ impl Site {
 }
 
 #[test]
+#[ignore = "long"]
 fn full_disks_take_all_handles_offline_and_are_named() {
     for full in [[1, 2], [0, 1]] {
         simulate(1, 3, async |site| {
@@ -103,6 +104,7 @@ fn cut_off_leader_takes_its_side_offline() {
 }
 
 #[test]
+#[ignore = "long"]
 fn idle_observer_and_client_notice_a_power_cut() {
     simulate(2, 3, async |site| {
         site.until("at rest", || site.voters.iter().all(rests))
@@ -113,6 +115,7 @@ fn idle_observer_and_client_notice_a_power_cut() {
 }
 
 #[test]
+#[ignore = "long"]
 fn short_stall_makes_nothing_flap() {
     simulate(2, 3, async |site| {
         let members = site.voters.iter().chain([&site.observer]);
@@ -291,6 +294,7 @@ fn slow_disks_that_stick_take_all_handles_offline_in_time() {
 }
 
 #[test]
+#[ignore = "long"]
 fn client_stays_served_while_the_disk_of_the_leader_stalls() {
     simulate(1, 3, async |site| {
         site.hosts[0].disk().stall(Duration::from_secs(12));

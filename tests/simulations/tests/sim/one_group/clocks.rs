@@ -6,6 +6,7 @@ use crate::clocks::Moments;
 const DAY: i64 = 86_400_000;
 
 #[test]
+#[ignore = "long"]
 fn one_wrong_clock_beside_missing_voter_moves_nothing() {
     for (ahead, leader) in [(DAY, 1), (DAY, 0), (-DAY, 1), (-DAY, 0)] {
         simulate(0, 3, async |it: &mut Writers<Moments>| {

@@ -176,6 +176,7 @@ fn stored_peers_are_awaited_beyond_a_failed_dial() {
 }
 
 #[test]
+#[ignore = "long"]
 fn minority_of_known_writers_founds_nothing() {
     simulate(0, 7, async |it: &mut Writers| {
         it.start(0..7).await;

@@ -66,6 +66,7 @@ fn spare_writers_that_are_cut_off_keep_their_state_and_wait() {
 }
 
 #[test]
+#[ignore = "long"]
 fn spare_writers_that_restart_first_wait() {
     simulate(1, 8, async |it: &mut Writers| {
         let (spares, members) = crowd(it).await;

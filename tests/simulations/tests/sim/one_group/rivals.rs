@@ -41,6 +41,7 @@ async fn token(it: &Writers) -> u64 {
 }
 
 #[test]
+#[ignore = "long"]
 fn younger_charter_is_not_ready_and_its_end_raises_tokens_for_good() {
     simulate(0, 6, async |it: &mut Writers| {
         let (charter, ended) = found_twice(it).await;

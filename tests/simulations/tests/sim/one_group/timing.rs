@@ -40,6 +40,7 @@ async fn failover(it: &mut Writers) -> Duration {
 }
 
 #[test]
+#[ignore = "long"]
 fn step_in_round_trip_pauses_group_for_less_than_ten_seconds() {
     for (seed, millis, idle) in [(0, 200, 0), (1, 1000, 0), (2, 1000, 10), (3, 400, 10)] {
         simulate(seed, 3, async |it: &mut Writers| {

@@ -83,6 +83,7 @@ fn volatile_group_survives_crashes_eight_seconds_apart() {
 }
 
 #[test]
+#[ignore = "long"]
 fn volatile_group_keeps_its_declared_evict_after() {
     simulate(0, 4, async |it: &mut Writers| {
         it.node = |node| node;

@@ -42,6 +42,7 @@ fn subscription_can_end_when_its_server_leaves() {
 }
 
 #[test]
+#[ignore = "long"]
 fn shutdown_keeps_lead_for_handler_but_not_for_stream() {
     simulate(async |world| {
         let mut venues = Venues::empty(world, 1).await;

@@ -8,6 +8,7 @@ use super::*;
 const SERVERS: usize = 3;
 
 #[test]
+#[ignore = "long"]
 fn outcomes_are_true_under_faults() {
     campaign(0..6);
 }

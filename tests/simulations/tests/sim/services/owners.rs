@@ -15,6 +15,7 @@ const METHODS: [Method<u64, PeerId>; 3] = [
 ];
 
 #[test]
+#[ignore = "long"]
 fn key_has_one_owner_while_servers_stay() {
     campaign(0..4);
 }

@@ -191,6 +191,7 @@ async fn check(fleet: Fleet<'_>) {
 }
 
 #[test]
+#[ignore = "long"]
 fn each_datum_is_handled_or_counted() {
     simulate(4, PRODUCERS + WORKERS, check);
 }

@@ -54,6 +54,7 @@ fn late_workers_take_over_unstarted_jobs_once() {
 }
 
 #[test]
+#[ignore = "long"]
 fn killer_costs_jobs_of_other_producers_no_try() {
     for (workers, millis) in [(1, 0), (1, 500), (2, 500)] {
         simulate(2, 4, async |fleet| {

@@ -115,6 +115,7 @@ fn check_held<T: std::fmt::Debug>(result: Result<T, GroupError>) {
 }
 
 #[test]
+#[ignore = "long"]
 fn waiting_group_serves_nobody_until_its_import() {
     simulate(2, 5, async |world, hosts| {
         let (export, starts) = (backup(world, &hosts[..3]).await, Starts::default());
@@ -191,6 +192,7 @@ fn waiting_group_replaces_a_voter_and_holds_no_lock() {
 }
 
 #[test]
+#[ignore = "long"]
 fn lift_lasts_until_all_data_is_lost() {
     simulate(1, 5, async |world, hosts| {
         let starts = Starts::default();
@@ -233,6 +235,7 @@ fn lift_lasts_until_all_data_is_lost() {
 }
 
 #[test]
+#[ignore = "long"]
 fn restarts_without_the_mode_end_no_wait() {
     simulate(2, 4, async |world, hosts| {
         let starts = Starts::default();

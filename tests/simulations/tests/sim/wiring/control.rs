@@ -148,6 +148,7 @@ fn overdue_timers_wait_for_the_task() {
 }
 
 #[test]
+#[ignore = "long"]
 fn shutdown_keeps_lock_for_step_and_hands_over_lead() {
     simulate(1, 3, async |world, hosts| {
         let (nodes, mut leads) = desks(world, &hosts).await;

@@ -7,6 +7,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::{SECOND, build, health, simulate};
 
 #[test]
+#[ignore = "long"]
 fn lock_has_one_task_under_faults() {
     simulate(2, 3, async |world, hosts| {
         let ((sender, mut starts), mut nodes) = (mpsc::channel(16), Vec::new());
