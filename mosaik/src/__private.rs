@@ -39,7 +39,10 @@ use crate::{
     schema::{Schema, SchemaError},
     tickets::TicketValidator,
 };
-pub use crate::{groups::layer::Layer, outbox::declare as outbox};
+pub use crate::{
+    groups::layer::{Layer, key_of},
+    outbox::declare as outbox,
+};
 
 /// Builds the topic declaration of `T`.
 pub fn declaration<T: 'static>(

@@ -89,6 +89,7 @@ pub mod fuzz;
 pub mod groups;
 mod id;
 pub mod insight;
+pub mod keyed;
 mod mesh;
 mod metrics;
 mod network;

@@ -19,7 +19,7 @@ use scanner::{Target, code, functions, paths, shipped, tokens, use_tree};
 /// The modules of `mosaik/src` that each module may use. Higher layers may use lower layers:
 /// `id, wire ← rt ← transport ← discovery ← tickets, schema ← declare ← mesh ← {streams, groups, services}`,
 /// `groups ← collections`, and `network` on top. `id` uses `wire` to encode tickets. All modules may use `compact`.
-const DIRECTION: [(&str, &str); 25] = [
+const DIRECTION: [(&str, &str); 26] = [
     ("compact", ""),
     ("wire", ""),
     ("id", "wire"),
@@ -63,10 +63,11 @@ const DIRECTION: [(&str, &str); 25] = [
         "topics",
         "id wire rt discovery schema declare streams groups outbox status network",
     ),
+    ("keyed", "id wire rt schema declare groups outbox"),
     ("sim", "id rt transport network"),
     (
         "cli",
-        "id wire rt transport discovery tickets schema declare streams groups services collections outbox topics explain insight status network metrics",
+        "id wire rt transport discovery tickets schema declare streams groups services collections outbox topics keyed explain insight status network metrics",
     ),
     (
         "__private",

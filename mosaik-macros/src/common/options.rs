@@ -14,8 +14,9 @@ use crate::{
     path::Runtime,
 };
 
-pub(crate) const VALID: [&str; 26] = [
+pub(crate) const VALID: [&str; 27] = [
     "name",
+    "per",
     "join",
     "observe",
     "founders",
@@ -63,6 +64,8 @@ pub(crate) struct Options {
     pub(crate) schema: Option<Name>,
     /// The type of the events that commands emit.
     pub(crate) event: Option<syn::Type>,
+    /// The type of the keys of a keyed group.
+    pub(crate) per: Option<syn::Type>,
     /// The older type of the state.
     pub(crate) previous: Option<syn::Type>,
     /// Whether a clock or the like in a command is an error.
@@ -101,8 +104,31 @@ pub(crate) fn parse(args: TokenStream, without: &[&str]) -> (Options, Vec<syn::E
         repeated: &REPEATED,
         ..Names::default()
     };
-    let errors = arguments::parse(args, names, |key, meta| options.set(key, meta));
+    let mut conflicts = Vec::new();
+    let mut errors = arguments::parse(args, names, |key, meta| {
+        options.set(key, meta)?;
+        conflicts.extend(conflict_with_keys(key).map(|why| {
+            syn::Error::new_spanned(
+                &meta.path,
+                format!("a keyed group cannot have `{key}`: {why}"),
+            )
+        }));
+        Ok(())
+    });
+    if options.per.is_some() {
+        errors.extend(conflicts);
+    }
     (options, errors)
+}
+
+fn conflict_with_keys(option: &str) -> Option<&'static str> {
+    match option {
+        "voters" => Some("each key has `founders` hosts"),
+        "observe" => Some("nodes that host no key use clients"),
+        "durable" => Some("its keys are always durable"),
+        "recover" | "recover_after" => Some("a key could get two histories"),
+        _ => None,
+    }
 }
 
 impl Options {
@@ -112,6 +138,7 @@ impl Options {
             "schema" => self.schema = Some(Name::parse(value(meta)?, MAX_NAME)?),
             "join" => self.joining.join = Some(Nodes::parse(meta)?),
             "observe" => self.joining.observe = Some(Nodes::parse(meta)?),
+            "per" => self.per = Some(value(meta)?.parse()?),
             "event" => self.event = Some(value(meta)?.parse()?),
             "previous" => self.previous = Some(value(meta)?.parse()?),
             "strict" if meta.input.is_empty() || meta.input.peek(Token![,]) => {

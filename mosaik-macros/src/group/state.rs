@@ -28,6 +28,12 @@ pub(super) fn group(args: TokenStream, item: TokenStream) -> TokenStream {
             "a generic state cannot have `previous`",
         ));
     }
+    if let Some(key) = options.per.take_if(|_| declared.is_generic()) {
+        errors.push(syn::Error::new_spanned(
+            key,
+            "a generic state cannot have `per`",
+        ));
+    }
     errors.extend(options.joining.check(declared.is_generic()));
     errors.extend(valid::check(&declared));
     if Scope::read().is_some_and(|it| it.has_undeclared_methods(&declared.ident)) {
@@ -56,7 +62,7 @@ pub(super) fn group(args: TokenStream, item: TokenStream) -> TokenStream {
     let (declaration, joining) = (expansion.declaration(&fields), expansion.joining());
     let (member, client) = (expansion.member(), expansion.client());
     let local = expansion.local();
-    let batch = expansion.batch();
+    let (batch, keyed) = (expansion.batch(), expansion.keyed());
     quote! {
         #error
         #item
@@ -64,7 +70,8 @@ pub(super) fn group(args: TokenStream, item: TokenStream) -> TokenStream {
         #client
         #local
         #batch
-        const _: () = { #declaration #joining #fallback };
+        const _: () = { #declaration #joining
+            #keyed #fallback };
     }
 }
 
@@ -116,7 +123,7 @@ impl<'a> Expansion<'a> {
         let (settings, is_strict) = (options.statements(), options.is_strict);
         let (previous, replaced) = self.previous().unzip();
         let (layer, markers) = fields::expand(fields, ident, &options.runtime).unzip();
-        let is_generic = self.declared.is_generic();
+        let (is_generic, is_keyed) = (self.declared.is_generic(), options.per.is_some());
         let submission = (!is_generic).then(|| {
             let shared = checks::assume_shared(ident);
             quote! {
@@ -143,6 +150,7 @@ impl<'a> Expansion<'a> {
             #[automatically_derived]
             impl #parameters #private::DeclaredGroup for #ident #arguments #conditions {
                 const IS_STRICT: bool = #is_strict;
+                const IS_KEYED: bool = #is_keyed;
 
                 fn declaration() -> #private::GroupDecl {
                     #private::group_declaration::<Self>(
@@ -175,12 +183,51 @@ impl<'a> Expansion<'a> {
         let (private, state, options) = (&self.private, &self.state, self.options);
         let declaration = quote!(<#state as #private::DeclaredGroup>::declaration);
         let open = |network: &Ident, is_writer| match is_writer {
+            _ if options.per.is_some() => {
+                quote!(#network.groups().declared::<#state>().host_keys())
+            }
             true => quote!(#network.groups().declared::<#state>().join()),
             false => quote!(#network.groups().declared::<#state>().observe()),
         };
         options
             .joining
             .submission(&options.runtime, &declaration, open)
+    }
+
+    /// Generates `impl KeyedGroup`, and the state's functions for keys.
+    fn keyed(&self) -> Option<TokenStream> {
+        let Self {
+            root,
+            private,
+            state,
+            client,
+            ..
+        } = self;
+        let key = self.options.per.as_ref()?;
+        let checked = checks::encodable(key, &self.generics, private);
+        Some(quote! {
+            #[automatically_derived]
+            impl #root::keyed::KeyedGroup for #state {
+                #[cfg(doc)]
+                type Key = #key;
+                #[cfg(not(doc))]
+                type Key = #checked;
+                type Client = #client;
+            }
+
+            #[allow(dead_code, unreachable_pub, clippy::all, clippy::pedantic)]
+            impl #state {
+                /// Returns the handle that creates, lists, deletes and calls the keys.
+                pub fn keyed(network: &#root::Network) -> #root::keyed::Keyed<Self> {
+                    network.groups().declared::<Self>().keyed()
+                }
+
+                /// Returns the key, from the `Ctx` of a command or a timer, or from the `Lead` of a leader task.
+                pub fn key_of(source: &impl #root::keyed::KeySource) -> <Self as #root::keyed::KeyedGroup>::Key {
+                    #private::key_of(source)
+                }
+            }
+        })
     }
 
     /// Generates `declare_event` and `impl Emits`, and adds the bounds that they need.

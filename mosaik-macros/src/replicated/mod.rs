@@ -30,7 +30,7 @@ pub(crate) fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
         Err(error) => return error::unsupported(&error, &item),
     };
     let (mut options, mut errors) =
-        options::parse(args, &["derive", "previous", "event", "strict"]);
+        options::parse(args, &["derive", "previous", "event", "strict", "per"]);
     errors.extend(options.joining.check(declared.is_generic()));
     let lifetimes = declared.lifetimes(BORROWS);
     let has_lifetimes = !lifetimes.is_empty();

@@ -112,18 +112,28 @@ pub(crate) mod turns {
     };
 }
 
-/// The parts of a group on which outboxes and durable topics are built.
+/// The parts of a group on which outboxes, durable topics and keyed groups are built.
 pub(crate) mod layer {
-    pub use super::machine::layer::Layer;
     pub(crate) use super::{
         admin::line::{Line, LineError},
-        api::{caller::Caller, layer_task::LayerTask},
-        common::companion::Companion,
+        api::{
+            caller::Caller,
+            key::{check_key, key_text, parse_key},
+            layer_task::LayerTask,
+        },
+        common::{
+            companion::{Companion, KeyCheck},
+            seat::{Exit, Gate},
+        },
         machine::layer::{
             Content, Decoded, GLANCE, LayerCommand, LazyCommands, Look, REACHED, Worth,
         },
         proto::founding::charter::CharterId,
         proto::membership::Membership,
         schema::{Setting, SettingId, Settings},
+    };
+    pub use super::{
+        api::key::{KeySource, KeyedGroup, key_of},
+        machine::layer::Layer,
     };
 }

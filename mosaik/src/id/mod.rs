@@ -7,6 +7,7 @@
 //! [BLAKE3]: https://github.com/BLAKE3-team/BLAKE3-specs
 
 mod addr;
+pub(crate) mod keyed;
 mod names;
 mod network;
 

@@ -61,6 +61,7 @@ mod message;
 pub mod operator;
 mod state;
 mod tasks;
+mod undelivered;
 
 pub use declare::destination::Destination;
 pub use state::{
@@ -69,6 +70,8 @@ pub use state::{
     queue::Outbox,
     seen::Seen,
 };
+
+pub(crate) use undelivered::undelivered;
 
 // Durable topics receive from outboxes.
 pub(crate) use {

@@ -5,6 +5,7 @@ use std::{
     fmt,
     pin::{Pin, pin},
     sync::Arc,
+    task::Poll,
     time::Duration,
 };
 
@@ -28,7 +29,7 @@ use crate::{
         remote::Connected,
     },
     metrics,
-    rt::{self, Elapsed, Instant, PATIENCE},
+    rt::{self, Instant, PATIENCE},
     status::{Tally, Timing, Verdict},
     trace::{RpcSpan, TraceContext},
     wire::{self, Rules, Unwritable},
@@ -142,11 +143,10 @@ impl Caller {
             // Both waits share one future, because dropping the future loses its position in the
             // queue.
             let mut outcome = pin!(pending_command.outcome());
-            let executed = rt::timeout(timeout.min(PATIENCE), outcome.as_mut()).await;
-            match executed {
-                Err(elapsed) => keep_waiting(&shared, outcome, began, timeout)
+            match wait_for(&shared, outcome.as_mut(), timeout).await {
+                Err(GaveUp::Late) => keep_waiting(&shared, outcome, began, timeout)
                     .await
-                    .ok_or(elapsed),
+                    .ok_or(GaveUp::Late),
                 executed => executed,
             }
         };
@@ -161,7 +161,8 @@ impl Caller {
                 let cause = shared.obstacle().map(|obstacle| obstacle.to_string());
                 Err(GroupError::Timeout(pending.because(cause)))
             }
-            Err(_) => Err(unsent(&shared, began, pending_command.waits_for_room())),
+            Err(GaveUp::UnknownKey) => Err(GroupError::UnknownKey(shared.name().into())),
+            Err(GaveUp::Late) => Err(unsent(&shared, began, pending_command.waits_for_room())),
         };
         metrics::command_ended(timing.end(conclude(&span, result.as_ref().err())));
         result
@@ -195,12 +196,12 @@ impl Caller {
         &self,
         began: Instant,
         answer: impl Future<Output = T>,
-    ) -> Result<T, Elapsed> {
+    ) -> Result<T, GaveUp> {
         let mut answer = pin!(answer);
-        match rt::timeout(self.timeout.min(PATIENCE), answer.as_mut()).await {
-            Err(elapsed) => wait_longer(&self.shared, answer, began, self.timeout)
+        match wait_for(&self.shared, answer.as_mut(), self.timeout).await {
+            Err(GaveUp::Late) => wait_longer(&self.shared, answer, began, self.timeout)
                 .await
-                .ok_or(elapsed),
+                .ok_or(GaveUp::Late),
             answered => answered,
         }
     }
@@ -226,7 +227,8 @@ impl Caller {
                 Err(Unanswered::Panicked(message)) => Err(GroupError::QueryPanicked(message)),
                 Err(Unanswered::Encoding(why)) => Err(GroupError::Encoding(why)),
             }),
-            Err(_) => Err(unanswered(&self.shared, began)),
+            Err(GaveUp::UnknownKey) => Err(GroupError::UnknownKey(self.shared.name().into())),
+            Err(GaveUp::Late) => Err(unanswered(&self.shared, began)),
         };
         metrics::query_ended(timing.end(verdict(result.as_ref().err())));
         result
@@ -288,6 +290,37 @@ fn verdict(error: Option<&GroupError>) -> Verdict {
         Some(GroupError::Panicked { .. } | GroupError::QueryPanicked(_)) => Verdict::Panicked,
         Some(_) => Verdict::Failed,
     }
+}
+
+/// Why a call has stopped waiting.
+enum GaveUp {
+    Late,
+    UnknownKey,
+}
+
+/// Waits for the first part of the timeout. While the client of a key has no route, it asks whether the key exists.
+async fn wait_for<F: Future + Unpin>(
+    shared: &GroupInner,
+    mut answer: F,
+    timeout: Duration,
+) -> Result<F::Output, GaveUp> {
+    let mut unknown = None;
+    let answer = std::future::poll_fn(|cx| {
+        if let Poll::Ready(answer) = Pin::new(&mut answer).poll(cx) {
+            return Poll::Ready(Ok(answer));
+        }
+        match shared.key_check.get().filter(|_| !shared.is_led()) {
+            Some(check) => unknown
+                .get_or_insert_with(|| check.unknown())
+                .as_mut()
+                .poll(cx)
+                .map(|()| Err(GaveUp::UnknownKey)),
+            None => Poll::Pending,
+        }
+    });
+    rt::timeout(timeout.min(PATIENCE), answer)
+        .await
+        .unwrap_or(Err(GaveUp::Late))
 }
 
 /// Logs the obstacle, then waits for the rest of the timeout, which a founding may extend.

@@ -23,6 +23,10 @@ pub trait DeclaredGroup: Sized + 'static {
     #[doc(hidden)]
     const IS_STRICT: bool = false;
 
+    /// Whether the attribute has the option `per`.
+    #[doc(hidden)]
+    const IS_KEYED: bool = false;
+
     /// The declaration that the macro generated for this type.
     fn declaration() -> GroupDecl;
 
@@ -53,10 +57,12 @@ impl Groups {
         let name = declaration.name.to_owned();
         let registered = declare::register_instance(Declaration::Group(declaration));
         let refused = registered.err();
+        let mut options = M::options();
+        options.is_keyed.0 = M::IS_KEYED;
         GroupBuilder {
             groups: self.clone(),
             name,
-            options: M::options(),
+            options,
             refused: refused.map(|conflict| Refusal::BadOptions(conflict.to_string())),
             machine: PhantomData,
         }

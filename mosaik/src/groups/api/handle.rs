@@ -43,7 +43,7 @@ use crate::{
 /// The groups of a node, returned by [`Network::groups`](crate::Network::groups).
 #[derive(Clone, Debug)]
 pub struct Groups {
-    inner: Arc<Node>,
+    pub(super) inner: Arc<Node>,
 }
 
 impl Groups {
@@ -228,7 +228,7 @@ impl Groups {
             };
         }
         let has_dir = self.inner.config.dir.is_some();
-        let (program, resolved) = match self.resolve::<M>(&name, options.clone(), has_dir) {
+        let (mut program, resolved) = match self.resolve::<M>(&name, options.clone(), has_dir) {
             Ok(_) if cfg!(panic = "abort") => {
                 return self.refused(&name, options, Refusal::PanicAbort);
             }
@@ -240,6 +240,7 @@ impl Groups {
             Ok(tasks) => tasks.unwrap_or_default(),
             Err(why) => return self.refused(&name, options, why),
         };
+        program.keyed_name = options.generation.map(|_| name.as_str().into());
         let (local, hosted) = host::<M>(&program);
         let dialer = Some(self.inner.dialer(&program, &resolved));
         let shared = self.inner.host(&name, program, &resolved);
@@ -275,6 +276,24 @@ impl Groups {
         // Timers wait only for the tasks that are known by now.
         driving.start(&name);
         group
+    }
+
+    /// Fails if this node would refuse each writer of this type.
+    pub(crate) fn check_member<M: Application>(
+        &self,
+        name: &str,
+        options: &Options,
+    ) -> Result<(), Refusal> {
+        let voters = options.founders.unwrap_or(self.inner.config.founders) | 1;
+        self.resolve::<M>(
+            name,
+            Options {
+                voters,
+                ..options.clone()
+            },
+            true,
+        )?;
+        LeadTask::<M>::all(&self.inner.config.resources).map(drop)
     }
 
     /// Validates a group's name, program and options.
@@ -337,9 +356,15 @@ impl Groups {
     /// Creates a client on which every call fails with the refusal.
     pub(crate) fn refused_client(&self, name: &str, timeout: Duration, why: Refusal) -> Caller {
         warn!(group = name, %why, "the client is refused");
+        let caller = self.failing_client(name, timeout, why);
+        self.inner.note_failed(&caller.shared, Side::Client);
+        caller
+    }
+
+    /// Like `refused_client`, for a mistake that says nothing about the node's health.
+    pub(crate) fn failing_client(&self, name: &str, timeout: Duration, why: Refusal) -> Caller {
         let shared = GroupInner::new(name, self.inner.peer, Vec::new(), &self.inner.tasks);
         shared.refuse(why);
-        self.inner.note_failed(&shared, Side::Client);
         Caller {
             shared,
             timeout,
@@ -427,6 +452,12 @@ impl<M: Application> GroupBuilder<M> {
     fn enter(self, writer: bool) -> Group<M> {
         match self.refused {
             Some(why) => self.groups.refused(&self.name, self.options, why),
+            None if self.options.is_keyed.0 && self.options.generation.is_none() => {
+                let why =
+                    "the directory opens the members of a keyed group; call `host_keys` or `keyed`";
+                self.groups
+                    .refused(&self.name, self.options, Refusal::BadOptions(why.into()))
+            }
             None => self.groups.enter(self.name, self.options, writer),
         }
     }

@@ -38,7 +38,7 @@ use crate::groups::{
 pub struct Lead<M: Leadable> {
     handle: M::Handle,
     /// The group without its state, which keeps the auto traits of a `Lead` those of its handle.
-    group: Group<()>,
+    pub(super) group: Group<()>,
     pub(crate) hold: Hold,
 }
 

@@ -16,9 +16,10 @@ use crate::{
     discovery::Discovery,
     groups::{
         common::{
-            companion::Companion,
+            companion::{Companion, KeyCheck},
             error::{GroupError, RecoverError, Refusal, Unavailable, Unsupported},
             event,
+            seat::Seat,
             status::{GroupStatus, Incomplete, Phase},
             task_failures::TaskRecords,
             wishes::Wishes,
@@ -71,6 +72,10 @@ pub(crate) struct GroupInner {
     /// Whether this client delivers the messages of an outbox. The node's status and readiness leave such a client out.
     pub(crate) is_link: AtomicBool,
     pub(crate) companion: OnceLock<Weak<dyn Companion>>,
+    /// Set on the member of a key.
+    pub(crate) generation: OnceLock<u128>,
+    /// Set on the client of a key.
+    pub(crate) key_check: OnceLock<Box<dyn KeyCheck>>,
 }
 
 /// Recovery requests from operators to the driver.
@@ -189,6 +194,8 @@ impl GroupInner {
             outboxes: Mutex::default(),
             is_link: AtomicBool::new(false),
             companion: OnceLock::new(),
+            generation: OnceLock::new(),
+            key_check: OnceLock::new(),
         })
     }
 
@@ -205,6 +212,11 @@ impl GroupInner {
 
     pub(crate) fn wishes(&self) -> &watch::Sender<Wishes> {
         &self.wishes
+    }
+
+    /// The host's orders, if this is the member of a key.
+    pub(crate) fn seat(&self) -> Option<Seat> {
+        self.generation.get().map(|_| self.wishes.borrow().seat)
     }
 
     /// Why this member is incomplete. A member of a group without files never is.

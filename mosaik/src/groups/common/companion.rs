@@ -1,15 +1,33 @@
-//! The hook by which a higher layer answers requests at a member, beside the log.
+//! The hooks by which a higher layer answers requests beside the log.
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use crate::{status::TopicStatus, wire::EncodeError};
 
-/// The part of a member that keeps files beside the state. Durable topics have one.
+/// The part of a member that keeps files beside the state. Durable topics and the directories of keys have one.
 pub(crate) trait Companion: Send + Sync {
     /// Answers a node that has proved the group's key and tickets.
     fn answer(&self, request: Bytes) -> BoxFuture<'_, Result<Vec<u8>, EncodeError>>;
 
     /// Describes the state and the files. Takes the state's lock.
-    fn status(&self) -> Option<TopicStatus>;
+    fn status(&self) -> Option<TopicStatus> {
+        None
+    }
+
+    /// The problems of a host of keys, each with whether it needs an operator.
+    fn problems(&self) -> Vec<(bool, String)> {
+        Vec::new()
+    }
+
+    /// Whether a host has yet to open the members of its stored keys.
+    fn is_starting(&self) -> bool {
+        false
+    }
+}
+
+/// The part of a key's client that asks the directory.
+pub(crate) trait KeyCheck: std::fmt::Debug + Send + Sync {
+    /// Completes only if the key does not exist.
+    fn unknown(&self) -> BoxFuture<'_, ()>;
 }

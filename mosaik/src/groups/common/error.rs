@@ -94,6 +94,9 @@ pub enum GroupError {
         /// Whether the command was in flight. If it is applied at all, the next leader task sees it from its start.
         may_be_applied: bool,
     },
+    /// The [keyed group](crate::keyed) has no such key, so nothing was applied. The text is the name of the key's group.
+    #[error("`{0}` does not exist: the key has not been created, or has been deleted")]
+    UnknownKey(String),
 }
 
 impl GroupError {

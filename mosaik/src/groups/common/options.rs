@@ -110,6 +110,10 @@ pub struct Options {
     pub ignore_stored_types: bool,
     /// Whether a setter has set `evict_after`, perhaps to its default.
     pub(crate) declares_evict_after: Uncompared,
+    /// Set on the member of a key. Members of two generations refuse each other.
+    pub(crate) generation: Option<u128>,
+    /// Whether the type declares `per`.
+    pub(crate) is_keyed: Uncompared,
 }
 
 /// A flag that does not make two sets of options unequal.
@@ -141,6 +145,8 @@ impl Default for Options {
             upgrade_after: Duration::from_secs(600),
             ignore_stored_types: false,
             declares_evict_after: Uncompared(false),
+            generation: None,
+            is_keyed: Uncompared(false),
         }
     }
 }
@@ -264,6 +270,12 @@ impl Options {
     /// The digest of the options that must be equal on all members.
     fn compared(&self, founders: usize) -> Result<Digest, Refusal> {
         let options = (founders, self.voters, self.evict_after, self.recover_after);
+        if let Some(generation) = self.generation {
+            return digest(
+                "options",
+                &(options, Vec::from_iter(self.tickets.classes()), generation),
+            );
+        }
         if self.tickets.is_empty() {
             return digest("options", &options);
         }

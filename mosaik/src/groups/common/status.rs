@@ -70,6 +70,8 @@ pub(crate) struct GroupStatus {
     pub(crate) behind: u64,
     /// Whether this member has yet to apply entries that were committed when it joined.
     pub(crate) joining: bool,
+    /// Whether this member of a key would be online, if its directory had confirmed the founding.
+    pub(crate) awaits_directory: bool,
     /// Whether this writer could replace a missing voter, and has never been ready.
     pub(crate) awaits_vote: bool,
     /// Set while this member of a topic is online, but may lack segments.
@@ -353,9 +355,15 @@ impl GroupStatus {
         matches!(self.unavailable, Some(Unavailable::AwaitsRestore))
     }
 
-    /// Whether this member is online, or lacks only a restore.
+    /// Whether this member is online, or is only gated.
     pub(crate) fn works(&self) -> bool {
-        self.online || (self.awaits_restore() && self.leader.is_some())
+        self.online || (self.is_gated() && self.leader.is_some())
+    }
+
+    /// Whether only a restore or the directory of a key holds this member back.
+    pub(crate) fn is_gated(&self) -> bool {
+        self.awaits_restore()
+            || (self.awaits_directory && self.unavailable == Some(Unavailable::NotFounded))
     }
 
     /// Whether this member leads a group that works. Raft keeps a leader that has lost its quorum.

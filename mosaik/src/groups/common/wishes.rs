@@ -14,4 +14,5 @@ pub(crate) struct Wishes {
     pub(crate) pinned: Option<(PeerId, u64)>,
     /// The number of segments that the member of a topic has yet to fetch. `None` until it has compared its files with a current state.
     pub(crate) missing_files: Option<usize>,
+    pub(crate) seat: super::seat::Seat,
 }

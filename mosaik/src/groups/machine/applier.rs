@@ -535,6 +535,7 @@ impl Applier {
             emitter: None,
             timers: None,
             settings: None,
+            keyed_name: None,
             lost_event: Default::default(),
         }
     }

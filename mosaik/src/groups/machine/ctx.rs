@@ -44,6 +44,7 @@ pub struct Ctx {
     pub(super) emitter: Option<Arc<Emitter>>,
     pub(super) timers: Option<Arc<Scope>>,
     pub(super) settings: Option<Arc<Settings>>,
+    pub(super) keyed_name: Option<Arc<str>>,
     /// Why the first lost event of the command is lost.
     pub(super) lost_event: OnceCell<String>,
 }
@@ -173,6 +174,11 @@ impl Ctx {
         (self.index, self.item, self.command)
     }
 
+    /// The group's name, if the group belongs to a key.
+    pub(crate) fn keyed_name(&self) -> Option<&str> {
+        self.keyed_name.as_deref()
+    }
+
     pub(crate) fn settings(&self) -> Option<&Settings> {
         self.settings.as_deref()
     }
@@ -201,6 +207,7 @@ impl Ctx {
             emitter: self.emitter.clone(),
             timers: self.timers.clone(),
             settings: self.settings.clone(),
+            keyed_name: self.keyed_name.clone(),
             lost_event: OnceCell::new(),
             ..*self
         }
@@ -229,6 +236,7 @@ impl Ctx {
             emitter: None,
             timers: None,
             settings: None,
+            keyed_name: None,
             lost_event: Default::default(),
         }
     }

@@ -36,6 +36,8 @@ pub(crate) struct Program {
     named: bool,
     /// See [`Interface::keeps_files`].
     pub(crate) keeps_files: bool,
+    /// The group's name, if the group belongs to a key.
+    pub(crate) keyed_name: Option<Arc<str>>,
     announced: Arc<Announced>,
     names: VecMap<u64, Cow<'static, str>>,
     rules: Arc<Rules>,
@@ -101,6 +103,7 @@ impl Program {
             previous_rules: previous.unwrap_or(current).0.rules().clone(),
             schemas: Arc::new(Selector::new(schema, old)),
             served: None,
+            keyed_name: None,
         };
         Ok((program, interface.fingerprint()?))
     }

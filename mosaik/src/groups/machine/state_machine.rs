@@ -76,7 +76,8 @@ use super::Ctx;
 #[diagnostic::on_unimplemented(
     message = "`{Self}` has no commands and queries that a group could run",
     label = "not the state of a group",
-    note = "put `#[mosaik::group]` on its `impl` block, or implement `mosaik::groups::StateMachine`"
+    note = "put `#[mosaik::group]` on its `impl` block, or implement `mosaik::groups::StateMachine`",
+    note = "for a declared group under another name, use `{Self}::group_builder(…).named(…)`; for many, declare `per = …`"
 )]
 pub trait StateMachine: Default + Send + Sync + 'static {
     /// A request that changes the state.

@@ -42,7 +42,7 @@ pub(crate) fn host<M: Application>(
 ) {
     let current = ErasedMachine::<M>::with(program.rules().clone());
     let (mut local, schemas) = (current.local(), program.schemas().clone());
-    let emitters = program.emitters.clone();
+    let (emitters, keyed_name) = (program.emitters.clone(), program.keyed_name.clone());
     let previous = M::previous_type().map(|previous| {
         let rules = [program.previous_rules().clone(), program.rules().clone()];
         let (state, converted) = (previous.start)(rules, schemas.clone());
@@ -57,6 +57,7 @@ pub(crate) fn host<M: Application>(
             Box::new(current.clone()),
             previous.clone(),
             timers.clone(),
+            keyed_name.clone(),
         )
     })
 }
@@ -69,6 +70,7 @@ struct Translating {
     previous: Option<(Box<dyn Machine>, Arc<dyn PreviousState>)>,
     /// `None` if neither type has timer methods.
     timers: Option<Arc<SharedTimers>>,
+    keyed_name: Option<Arc<str>>,
 }
 
 /// Commands in the program's types, and their method numbers if they were converted.
@@ -81,6 +83,7 @@ impl Translating {
         current: Box<dyn Machine>,
         previous: Option<Arc<dyn PreviousState>>,
         timers: Option<Arc<SharedTimers>>,
+        keyed_name: Option<Arc<str>>,
     ) -> Box<dyn Machine> {
         Box::new(Self {
             emitters,
@@ -88,6 +91,7 @@ impl Translating {
             current,
             previous: previous.map(|state| (state.machine(), state)),
             timers,
+            keyed_name,
         })
     }
 
@@ -133,6 +137,7 @@ impl Translating {
             emitter: self.emitters[usize::from(selection.runs == Ok(Runs::Previous))].clone(),
             timers: self.timers.clone().map(scope),
             settings: selection.settings.clone(),
+            keyed_name: self.keyed_name.clone(),
             ..ctx.of_first_command()
         }
     }

@@ -96,7 +96,9 @@ impl MemberTask {
             let writers = self.node.peer_table.own_writers();
             if ended != CloseReason::Closed {
                 self.node.note_failed(&self.shared, Side::Member);
-            } else if *stop.borrow() == Stop::Leave {
+            } else if *stop.borrow() == Stop::Leave
+                || self.shared.seat().is_some_and(|it| it.exit.is_some())
+            {
                 writers.remove(&self.shared.id());
             } else {
                 writers.note_shutdown();
@@ -184,10 +186,13 @@ impl MemberTask {
         }
         let node = &self.node;
         let dir = node.config.dir.as_ref().map(|dir| dir.join(SNAPSHOTS));
+        let mut names = node.config.names.clone();
+        // The directory chooses the founders of a key.
+        names.founded_by.take_if(|_| self.shared.seat().is_some());
         let parts = DriverParts {
             shared: self.shared.clone(),
             resolved: ResolvedOptions {
-                names: node.config.names.clone(),
+                names,
                 ..self.resolved.clone()
             },
             writer: self.is_writer(),

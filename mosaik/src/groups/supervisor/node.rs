@@ -84,6 +84,8 @@ pub(crate) struct Node {
     pub(crate) has_failed: watch::Sender<()>,
     /// The node that leader tasks get, whose type belongs to a higher layer.
     pub(crate) network: OnceLock<Weak<dyn std::any::Any + Send + Sync>>,
+    /// The values that the handles of a higher layer share.
+    pub(crate) singletons: Mutex<Vec<Weak<dyn std::any::Any + Send + Sync>>>,
     /// The supervisors of leader tasks and lock tasks, which end after `stop_turns` is cancelled.
     pub(super) turn_tasks: Tasks,
     pub(super) stop_turns: CancellationToken,
@@ -155,6 +157,7 @@ impl Node {
             volatile: Storage::volatile(&tasks),
             has_failed: watch::Sender::new(()),
             network: OnceLock::new(),
+            singletons: Mutex::default(),
             turn_tasks: tasks.nested(),
             stop_turns: CancellationToken::new(),
             tasks,
@@ -183,7 +186,8 @@ impl Node {
         for hazard in program.hazards() {
             warn!(group = name, "{hazard}");
         }
-        let awaited = if resolved.founders == 1 {
+        let generation = resolved.options.generation;
+        let awaited = if resolved.founders == 1 && generation.is_none() {
             warn!(
                 group = name,
                 "founded by one node alone: development mode; set `founders = 3` for production"
@@ -198,6 +202,9 @@ impl Node {
         shared
             .status()
             .send_modify(|it| it.durable = resolved.durable);
+        if let Some(generation) = generation {
+            shared.generation.get_or_init(|| generation);
+        }
         // The member before this one may have stopped.
         self.peer_table.set_sickness(shared.id(), None);
         lock(&self.failed).remove(&(shared.id(), Side::Member));

@@ -6,20 +6,25 @@ use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 use tracing::warn;
 
-use super::{disk::REOPEN, node::Node, unjoined::Unjoined};
+use super::{
+    disk::REOPEN,
+    node::{Node, Side},
+    unjoined::Unjoined,
+};
 use crate::{
     groups::{
         member::peers::{DataDirectory, Stored},
         proto::founding::message::Record,
         storage::{
-            GroupState, Storage, aside,
+            GroupState, Op, Storage,
+            aside::{self, SNAPSHOTS},
             log_metadata::{
                 self, FOUNDING_KEY, LEFT_KEY, NAME_KEY, UNRECORDED_DEPARTURE, charter_id,
             },
         },
     },
     id::GroupId,
-    rt::{self, lock, watch},
+    rt::{self, fs, lock, watch},
     wire,
 };
 
@@ -91,6 +96,48 @@ async fn mark_left(node: &Arc<Node>, group: GroupId) -> Result<(), String> {
     let mark = log_metadata::leaves(true);
     let written = async { storage.open_group(group).await?.write(vec![mark]).await };
     written.await.map_err(|error| error.to_string())
+}
+
+/// Whether the disk has the log of a member of this group.
+pub(crate) async fn has_member(node: &Arc<Node>, group: GroupId) -> Result<bool, String> {
+    let Some(storage) = open(node).await? else {
+        return Ok(false);
+    };
+    let states = storage.states().await.map_err(|error| error.to_string())?;
+    Ok(states
+        .iter()
+        .any(|(id, it)| *id == group && (is_member(it) || it.last.or(it.purged).is_some())))
+}
+
+/// Erases the log and the files of a group whose member has ended, and forgets that member's failure.
+pub(crate) async fn erase(node: &Arc<Node>, group: GroupId) -> Result<(), String> {
+    node.peer_table.set_stopped(group, None);
+    if let Some(storage) = open(node).await? {
+        let erasure = vec![Op::Erase {
+            boot: rt::random_u64(),
+        }];
+        let written = async { storage.open_group(group).await?.write(erasure).await };
+        written.await.map_err(|error| error.to_string())?;
+    }
+    if let Some(dir) = node.config.dir.as_ref().map(|it| it.join(SNAPSHOTS)) {
+        let remove = move || {
+            fs::create_dir_all(&dir)?;
+            let (mut files, prefix) = (fs::list(&dir)?, format!("{group}."));
+            files.retain(|it| {
+                it.file_name()
+                    .is_some_and(|it| it.to_string_lossy().starts_with(&prefix))
+            });
+            files.iter().try_for_each(|it| fs::remove(it))?;
+            fs::sync_dir(&dir)
+        };
+        rt::blocking(remove)
+            .await
+            .map_err(|error| error.to_string())?;
+    }
+    lock(&node.failed).remove(&(group, Side::Member));
+    node.peer_table.set_sickness(group, None);
+    node.peer_table.own_writers().remove(&group);
+    Ok(())
 }
 
 /// Opens the storage, unless the directory holds no logs.

@@ -201,7 +201,11 @@ impl Groups {
                 .map(|(name, key)| concluded(name, self.order_at(at, name, *key, Order::Drain)));
             drained.extend(all::<_, Vec<_>>(retirements.collect()).await?);
             self.check_no_vote(at).await?;
-            let first = found.first_key_value();
+            // The members of keys have ended, and the member of their directory has not.
+            let directory = found
+                .iter()
+                .find(|(name, _)| crate::id::keyed::family_of_directory(name).is_some());
+            let first = directory.or(found.first_key_value());
             let (name, key) =
                 first.map_or((NO_GROUP, keys[0]), |(name, key)| (name.as_str(), *key));
             let why = match self.order_at(at, name, key, Order::Seal).await {
@@ -218,6 +222,11 @@ impl Groups {
             };
             return Err(SteerError::Undrained { peer: at, why });
         }
+    }
+
+    /// Retires from the group of a key that has enough other hosts.
+    pub(crate) async fn give_up(&self, name: &str) -> Result<Steered, SteerError> {
+        concluded(name, super::retire::give_up(self.peer_table(), name, false)).await
     }
 
     /// Retires from all groups, and marks this node as drained. Boxed so that user crates do not compile the future.

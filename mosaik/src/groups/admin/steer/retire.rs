@@ -13,6 +13,7 @@ use super::{
     pursue::{Pursuit, does_not_run},
     seal::seal,
 };
+use crate::{groups::client::group_inner::GroupInner, id::keyed};
 use crate::{
     groups::{
         admin::ask,
@@ -54,6 +55,51 @@ pub(in crate::groups::admin) fn execute<'a>(
 
 /// Makes this node an observer of the group. A trial only asks whether the leader would agree.
 pub(super) async fn retire(peer_table: &PeerTable, name: &str, is_trial: bool) -> Answer {
+    match peer_table
+        .local_member(&GroupId::from_name(name))
+        .map(|it| it.shared().clone())
+    {
+        Some(shared) if shared.seat().is_some() => evict(peer_table, &shared, is_trial).await,
+        _ => give_up(peer_table, name, is_trial).await,
+    }
+}
+
+/// Has the host move a key to another node, and waits until the member has ended.
+async fn evict(peer_table: &PeerTable, shared: &GroupInner, is_trial: bool) -> Answer {
+    let status = || shared.status().borrow().clone();
+    let family = keyed::split(shared.name()).unwrap_or_default().0;
+    let directory = GroupId::from_name(&keyed::directory_name(family));
+    let others = peer_table
+        .catalog()
+        .iter()
+        .filter(|it| it.group(directory).is_some_and(|it| it.writer))
+        .count();
+    let (need, mut last) = (status().founders, outcome(&status()));
+    if others < need {
+        return Err(Failure::Impossible(format!(
+            "the key needs {need} host(s), and {others} would remain; start another host first"
+        )));
+    } else if is_trial {
+        return Ok(last);
+    }
+    shared.wish(|it| it.seat.is_evicted = true);
+    let pursuit = Pursuit::new(peer_table, shared.name(), shared.peer());
+    let waits = Err(Failure::not_yet(
+        "the key is still moving to another host; `mosaik status` names any obstacle",
+    ));
+    while shared.seat().is_some_and(|it| it.exit.is_none()) || shared.routes().borrow().is_ok() {
+        last = Some(outcome(&status()))
+            .filter(|it| it.leader.is_some())
+            .unwrap_or(last);
+        if !pursuit.repeats(&waits).await {
+            return waits;
+        }
+    }
+    Ok(last)
+}
+
+/// Like `retire`, but a key does not wait for a new host.
+pub(super) async fn give_up(peer_table: &PeerTable, name: &str, is_trial: bool) -> Answer {
     let mut retirement = Retirement {
         peer_table,
         group: GroupId::from_name(name),

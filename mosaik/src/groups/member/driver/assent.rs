@@ -67,6 +67,20 @@ impl Canvass {
         if founders == 1 {
             return host.shared().founding_delay().set(false);
         }
+        if host.shared().seat().is_some() {
+            // The directory has chosen the founders.
+            if host.running().is_none() {
+                member.set_backers(
+                    member
+                        .peer_sessions()
+                        .iter()
+                        .map(|it| it.member)
+                        .chain([host.me()])
+                        .collect(),
+                );
+            }
+            return;
+        }
         let Some((candidacy, tie)) = member.candidacy() else {
             return;
         };

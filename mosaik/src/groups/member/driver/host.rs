@@ -13,6 +13,7 @@ use super::{
     power_cut,
     running::{Request, Running},
 };
+use crate::groups::common::seat::Gate;
 use crate::{
     groups::{
         client::group_inner::GroupInner,
@@ -415,6 +416,9 @@ impl Host {
     }
 
     pub(super) fn may_found(&self) -> bool {
+        if let Some(seat) = self.shared().seat() {
+            return seat.gate == Gate::MayFound && self.held().is_none();
+        }
         self.held().is_none() && self.founding_ban().is_none() && self.parts.name_ban().is_none()
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tracing::{debug, info, warn};
 
 use super::{host::Host, orphan, parts::Stop};
+use crate::groups::common::seat::Exit;
 use crate::{
     groups::{
         message::peer::{Control, LastMembership, LeaveReason},
@@ -90,6 +91,26 @@ pub(super) async fn note_left(host: &Host, keeps_vote: bool) {
     let mark = log_metadata::leaves(keeps_vote);
     if let Err(error) = host.log().write(vec![mark]).await {
         warn!(%error, "{UNRECORDED_DEPARTURE}");
+    }
+}
+
+/// Saves the state of a key as an export, if its host asks for that. The replica must have stopped.
+pub(super) async fn save_for_host(host: &mut Host) {
+    if host
+        .shared()
+        .seat()
+        .is_none_or(|it| it.exit != Some(Exit::Save))
+    {
+        return;
+    }
+    let saved = match host.log_charter() {
+        Some(charter_id) => Box::pin(super::memory::export(host, charter_id)).await,
+        None => Ok(true),
+    };
+    match saved {
+        Ok(true) => host.shared().wish(|it| it.seat.exit = Some(Exit::Saved)),
+        Ok(false) => {}
+        Err(error) => warn!(?error, "the state of the key is not saved"),
     }
 }
 

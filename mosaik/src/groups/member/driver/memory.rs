@@ -366,9 +366,10 @@ async fn final_state(host: &mut Host, charter_id: CharterId) -> Result<MachineSt
 }
 
 /// Saves the state of a dormant log as an export file. If the disk fails, the log must stay.
-pub(super) async fn export(host: &mut Host, charter_id: CharterId) -> Result<(), DriverExit> {
+/// Returns `false` if the state is damaged.
+pub(super) async fn export(host: &mut Host, charter_id: CharterId) -> Result<bool, DriverExit> {
     if !file::holds_values(host.log()).await? {
-        return Ok(());
+        return Ok(true);
     }
     let store = match host.open_store(charter_id).await {
         Err(error @ OpenError::Damaged { .. }) => Err(error.to_string()),
@@ -395,8 +396,9 @@ pub(super) async fn export(host: &mut Host, charter_id: CharterId) -> Result<(),
         }
         Ok(None) => {}
         Err(why) => {
-            error!(%charter_id, why, "leaving the charter; its state is damaged, and cannot be saved")
+            error!(%charter_id, why, "leaving the charter; its state is damaged, and cannot be saved");
+            return Ok(false);
         }
     }
-    Ok(())
+    Ok(true)
 }

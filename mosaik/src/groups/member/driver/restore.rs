@@ -1,8 +1,9 @@
-//! Keeps an empty group out of service while it awaits a restore.
+//! Keeps an empty group out of service while it awaits a restore, or the directory of its key.
 //!
 //! Raft runs as usual, so the group elects leaders, changes its members and takes imports.
 
 use super::{catch_up::CatchUp, host::Host};
+use crate::groups::common::seat::Gate;
 use crate::groups::common::{
     error::Unavailable,
     status::{GroupStatus, Phase},
@@ -10,6 +11,9 @@ use crate::groups::common::{
 
 /// Whether the group must wait for as long as it is empty.
 pub(super) fn is_awaited(host: &Host) -> bool {
+    if let Some(seat) = host.shared().seat() {
+        return seat.gate != Gate::Open;
+    }
     let is_shared = (host.member().stances().iter()).any(|(_, it)| it.awaits_restore);
     host.peer_table()
         .restore_mode()
@@ -41,5 +45,12 @@ pub(super) fn describe(host: &Host, status: &mut GroupStatus) {
         );
     if host.shared().awaits_restore() && (status.online || has_waiting_source) {
         (status.online, status.unavailable) = (false, Some(Unavailable::AwaitsRestore));
+        if host
+            .shared()
+            .seat()
+            .is_some_and(|it| it.gate != Gate::AwaitsImport)
+        {
+            (status.awaits_directory, status.unavailable) = (true, Some(Unavailable::NotFounded));
+        }
     }
 }

@@ -187,6 +187,9 @@ impl Driver {
     /// group, so this member is not online.
     async fn turn(&mut self) -> Result<(), DriverExit> {
         let shared = self.host.shared().clone();
+        if shared.seat().is_some_and(|it| it.exit.is_some()) {
+            return Err(DriverExit::Asked);
+        }
         {
             // Boxed, so that a group that waits does not keep the memory of the work.
             let mut work = Box::pin(self.work());
@@ -330,6 +333,7 @@ impl Driver {
                 leave::announce_departure(&self.host, known).await;
                 leave::renew_empty_log(&self.host).await;
                 leave::note_left(&self.host, keeps_vote).await;
+                leave::save_for_host(&mut self.host).await;
                 power_cut::note_clean_stop(self.host.log()).await;
             }
             DriverExit::Halted(_) => self.host.offer_export().await,

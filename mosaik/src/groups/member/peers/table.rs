@@ -437,9 +437,7 @@ impl PeerTable {
         let groups = local_members.iter().map(|local_member| GroupInfo {
             name: local_member.shared().name().into(),
             writer: local_member.writer(),
-            charter: local_member
-                .claim()
-                .map(|claim| *claim.charter.charter_id.as_bytes()),
+            charter: local_member.announced_charter(),
         });
         let mut groups: Vec<_> = groups.collect();
         let state = self.state();

@@ -1,0 +1,38 @@
+//! The orders of a host to the member of one key.
+
+/// Only a member with a generation reads these orders.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Seat {
+    pub(crate) gate: Gate,
+    /// Whether a drain or a removal waits for the host to move the key away.
+    pub(crate) is_evicted: bool,
+    /// Stops the member at once.
+    pub(crate) exit: Option<Exit>,
+}
+
+/// The rights of a member whose state is empty. A state with commands has passed an open gate, and always serves.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Gate {
+    #[default]
+    Closed,
+    /// The member may found the group, and serves nothing.
+    MayFound,
+    /// The member takes only an import.
+    AwaitsImport,
+    Open,
+}
+
+impl Gate {
+    pub(crate) fn is_founded(self) -> bool {
+        matches!(self, Self::AwaitsImport | Self::Open)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Exit {
+    Stop,
+    /// The stopped member saves its whole log as an export.
+    Save,
+    /// The member's answer to `Save`.
+    Saved,
+}

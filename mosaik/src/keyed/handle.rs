@@ -1,0 +1,270 @@
+//! The typed handle of a keyed group.
+
+use std::{
+    any::{TypeId, type_name},
+    fmt,
+    marker::PhantomData,
+    sync::{Arc, Mutex, Weak},
+    time::Duration,
+};
+
+use futures::future::BoxFuture;
+
+use super::{
+    access::Access,
+    error::KeyError,
+    host::{self, Kind},
+    operator::Operator,
+    proto::directory::{Directory, KeyPhase},
+};
+use crate::{
+    compact::{Order, VecMap},
+    groups::{
+        Application, GroupBuilder, GroupClient, Refusal,
+        layer::{Caller, KeyCheck, KeyedGroup, key_text, parse_key},
+    },
+    id::keyed::{self, MAX_KEYS},
+    rt::{self, Backoff, lock},
+};
+
+/// The longest name of a keyed group, in bytes. With a key, it must fit the name of a group.
+const MAX_NAME: usize = 120;
+/// The pause between two questions whether the key of a waiting call exists.
+const RECHECK: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
+
+/// Creates, lists, deletes and calls the keys of a keyed group. The generated function `keyed` returns this handle.
+///
+/// All handles of a node share their clients.
+pub struct Keyed<M>(Arc<Shared>, PhantomData<fn() -> M>);
+
+struct Shared {
+    operator: Operator,
+    kind: Kind,
+    clients: Mutex<VecMap<String, Caller>>,
+}
+
+impl<M: Application + KeyedGroup> GroupBuilder<M> {
+    /// Returns the handle of a keyed group. This node hosts no key because of it.
+    pub fn keyed(self) -> Keyed<M> {
+        self.open_keyed(false)
+    }
+
+    /// Makes this node a host of a keyed group, as the option `join` does. A host needs a data directory.
+    pub fn host_keys(self) -> Keyed<M> {
+        self.open_keyed(true)
+    }
+
+    fn open_keyed(self, hosts: bool) -> Keyed<M> {
+        let kind = Kind {
+            state: TypeId::of::<M>(),
+            join: |groups, name, options| {
+                groups.of::<M>(name).options(options).join().without_state()
+            },
+            connect: |groups, name, options| {
+                groups.of::<M>(name).options(options).connect().caller()
+            },
+            is_key: |text| {
+                parse_key::<M::Key>(text).is_some_and(|key| key_text(&key).as_deref() == Ok(text))
+            },
+        };
+        let unfit = hosts
+            .then(|| {
+                self.groups
+                    .check_member::<M>(&self.name, &self.options)
+                    .err()
+            })
+            .flatten();
+        let mut directory = self
+            .groups
+            .of(keyed::directory_name(&self.name))
+            .options(self.options);
+        directory.refused = self.refused.or(unfit);
+        Keyed(
+            Shared::open(&self.name, directory, kind, hosts),
+            PhantomData,
+        )
+    }
+}
+
+impl<M: KeyedGroup> Keyed<M> {
+    /// Creates a key on the least loaded hosts, in different zones. Does nothing if the key exists.
+    ///
+    /// # Errors
+    /// If the key has been deleted, a limit is reached, or too few hosts run. See [`KeyError`].
+    pub async fn create(&self, key: M::Key) -> Result<(), KeyError> {
+        let key = key_text(&key).map_err(KeyError::Invalid)?;
+        self.operator().create(&key).await
+    }
+
+    /// Returns the client of a key. If the key does not exist, calls fail at once with
+    /// [`UnknownKey`](crate::GroupError::UnknownKey).
+    pub fn get(&self, key: M::Key) -> M::Client {
+        GroupClient::new(self.0.client(key_text(&key))).into()
+    }
+
+    /// Lists the keys that exist, numbers by value and strings by their bytes.
+    ///
+    /// # Errors
+    /// If the directory is down, or lists a key of another type. See [`KeyError`].
+    pub async fn keys(&self) -> Result<Vec<M::Key>, KeyError> {
+        let unfit = |key: &str| {
+            KeyError::Invalid(format!("the key {key:?} is no `{}`", type_name::<M::Key>()))
+        };
+        let keys = self.0.keys().await?;
+        keys.iter()
+            .map(|key| parse_key(key).ok_or_else(|| unfit(key)))
+            .collect()
+    }
+
+    /// Deletes a key for good, once its outboxes are empty. Each host first saves the state as an export in its data
+    /// directory. Does nothing if the key has been deleted.
+    ///
+    /// Stop the key's writers first. A command that arrives during the deletion is only in the exports, with its messages.
+    ///
+    /// # Errors
+    /// If the key has never existed, is unavailable, or has messages that it cannot deliver. See [`KeyError`].
+    pub async fn delete(&self, key: M::Key) -> Result<(), KeyError> {
+        let key = key_text(&key).map_err(KeyError::Invalid)?;
+        self.operator().delete(&key).await?;
+        lock(&self.0.clients).remove(&key);
+        Ok(())
+    }
+
+    /// The operations of `mosaik keyed`.
+    pub fn operator(&self) -> &Operator {
+        &self.0.operator
+    }
+}
+
+impl Shared {
+    fn open(
+        family: &str,
+        mut directory: GroupBuilder<Directory>,
+        kind: Kind,
+        hosts: bool,
+    ) -> Arc<Self> {
+        let bad = |why: String| Some(Refusal::BadOptions(why));
+        if !(1..=MAX_NAME).contains(&family.len()) || family.contains('/') {
+            directory.refused = bad(format!(
+                "the name of a keyed group has 1 to {MAX_NAME} bytes, and no `/`"
+            ));
+        } else if directory.options.recover_after.is_some() {
+            directory.refused = bad(
+                "a keyed group cannot have `recover_after`, which could give a key two histories"
+                    .into(),
+            );
+        }
+        let (groups, options, refused) = (
+            directory.groups.clone(),
+            directory.options.clone(),
+            directory.refused.clone(),
+        );
+        let fits = |it: &Self| {
+            it.kind.state == kind.state
+                && it.operator.0.family == family
+                && it.operator.0.options == options
+        };
+        let shared = groups.singleton(fits, || Self {
+            operator: Operator(Arc::new(Access::new(family, directory))),
+            kind,
+            clients: Mutex::default(),
+        });
+        if hosts {
+            host::start(shared.operator.0.clone(), kind, refused);
+        }
+        shared
+    }
+
+    fn client(self: &Arc<Self>, key: Result<String, String>) -> Caller {
+        let access = &self.operator.0;
+        let key = match key {
+            Ok(key) => key,
+            Err(why) => {
+                return access.groups.failing_client(
+                    &access.name(""),
+                    access.options.command_timeout,
+                    Refusal::BadOptions(why),
+                );
+            }
+        };
+        let mut clients = lock(&self.clients);
+        if let Some(client) = clients.get(&key) {
+            return client.clone();
+        }
+        if clients.len() > MAX_KEYS {
+            clients.retain(|_, it| it.shared.is_led());
+        }
+        let client = (self.kind.connect)(&access.groups, access.name(&key), access.options.clone());
+        client.shared.key_check.get_or_init(|| {
+            Box::new(Lookup {
+                shared: Arc::downgrade(self),
+                key: key.clone(),
+            })
+        });
+        clients.insert(key, client.clone());
+        client
+    }
+
+    fn keys(&self) -> BoxFuture<'_, Result<Vec<String>, KeyError>> {
+        Box::pin(async {
+            let mut entries = self.operator.0.list().await?;
+            entries.retain(|(_, it)| {
+                it.phase != KeyPhase::Deleting
+                    && (it.phase != KeyPhase::Planned || it.terms.needs_import)
+            });
+            let mut keys: Vec<_> = entries.into_iter().map(|(key, _)| key).collect();
+            // Only a string keeps a leading zero.
+            if !(self.kind.is_key)("01") {
+                keys.order_by_key(|key| {
+                    (
+                        key.parse::<u128>().ok(),
+                        key.parse::<i128>().ok(),
+                        key.clone(),
+                    )
+                });
+            }
+            Ok(keys)
+        })
+    }
+}
+
+#[derive(Debug)]
+struct Lookup {
+    shared: Weak<Shared>,
+    key: String,
+}
+
+impl KeyCheck for Lookup {
+    fn unknown(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            let (mut pause, mut is_first) = (RECHECK, true);
+            loop {
+                // The catalog can still list a deleted key, so a call that waits asks anyway.
+                if let Some(shared) = self.shared.upgrade()
+                    && !(std::mem::take(&mut is_first) && shared.operator.0.is_announced(&self.key))
+                    && let Ok(found) = shared.operator.0.find(&self.key).await
+                    && (found.is_deleted
+                        || (found.entry.is_none() && !shared.operator.0.is_announced(&self.key)))
+                {
+                    lock(&shared.clients).remove(&self.key);
+                    return;
+                }
+                rt::sleep(pause.step()).await;
+            }
+        })
+    }
+}
+
+impl<M> Clone for Keyed<M> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone(), PhantomData)
+    }
+}
+
+impl<M> fmt::Debug for Keyed<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Keyed")
+            .field(&self.0.operator.0.family)
+            .finish()
+    }
+}

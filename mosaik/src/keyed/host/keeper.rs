@@ -1,0 +1,327 @@
+//! The task of one key on one host: opens the member, stores the record, and erases both.
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::{Context, anyhow, bail, ensure};
+use futures::future::OptionFuture;
+use tracing::{Instrument, info, info_span, warn};
+
+use super::{
+    shared::{Held, Host},
+    steward::{Progress, Steward},
+};
+use crate::{
+    groups::{
+        Durability, Group,
+        layer::{Exit, Gate},
+    },
+    keyed::proto::{
+        directory::{Directory, Step},
+        duty::{Duty, Record, Stage, duty},
+    },
+    rt::{self, Backoff, Instant, lock},
+};
+
+/// The pause while a duty waits for other nodes, or fails.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
+/// A duty that fails for this time is a problem.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+pub(super) struct Keeper {
+    host: Arc<Host>,
+    key: String,
+    held: Held,
+    steward: Steward,
+    failing_since: Option<Instant>,
+}
+
+impl Keeper {
+    /// The member of a stored key is open when this returns.
+    pub(super) fn start(host: &Arc<Host>, key: String, record: Option<Record>) {
+        let span = info_span!("key", name = host.access.name(&key));
+        let mut keeper = Self {
+            host: host.clone(),
+            key,
+            held: Held {
+                record,
+                ..Held::default()
+            },
+            steward: Steward::default(),
+            failing_since: None,
+        };
+        keeper.follow_record();
+        host.directory.tasks().spawn(keeper.run().instrument(span));
+    }
+
+    async fn run(mut self) {
+        let (mut changes, mut pause) = (self.host.changes.subscribe(), RETRY);
+        loop {
+            let news = self.held.member.as_ref().map(news);
+            let (before, result) = (self.local_duty(), Box::pin(self.turn()).await);
+            let retry = match self.note(result) {
+                Progress::Done if self.held.record.is_none() && self.local_duty() == Duty::Rest => {
+                    lock(&self.host.keys).remove(&self.key);
+                    return;
+                }
+                Progress::Waits => Some(rt::jitter(pause.step())),
+                _ if self.is_planned() => Some(rt::jitter(pause.step())),
+                _ => {
+                    pause = RETRY;
+                    None
+                }
+            };
+            let changed =
+                async { while self.local_duty() == before && changes.changed().await.is_ok() {} };
+            tokio::select! {
+                biased;
+                () = changed => {}
+                Some(()) = OptionFuture::from(news) => {}
+                Some(()) = OptionFuture::from(retry.map(rt::sleep)) => {}
+            }
+        }
+    }
+
+    fn duty(&self, directory: &Directory) -> Duty {
+        duty(
+            directory,
+            self.host.access.me(),
+            &self.key,
+            self.held.record,
+        )
+    }
+
+    /// The duty according to this node's replica of the directory, which may be stale.
+    fn local_duty(&self) -> Duty {
+        let directory = &self.host.directory;
+        directory
+            .is_online()
+            .then(|| directory.local(|it| self.duty(it)))
+            .flatten()
+            .unwrap_or(Duty::Rest)
+    }
+
+    fn is_planned(&self) -> bool {
+        self.held
+            .record
+            .is_some_and(|it| it.stage == Stage::Planned)
+    }
+
+    async fn turn(&mut self) -> anyhow::Result<Progress> {
+        if let Some((record, member)) = self.held.record.zip(self.held.member.as_ref())
+            && self.is_planned()
+            && self.is_known_as_founded(member)
+        {
+            self.store(Record {
+                stage: Stage::Founded,
+                ..record
+            })
+            .await?;
+        }
+        match (self.local_duty(), &self.held.member) {
+            (Duty::Rest, _) => return Ok(Progress::Done),
+            (Duty::Serve(entry), Some(member)) => {
+                if let Some(progress) = self.steward.idle(&self.host, member, &entry) {
+                    return Ok(progress);
+                }
+            }
+            _ => {}
+        }
+        let host = self.host.clone();
+        let duty = host
+            .directory
+            .read(|it| self.duty(it))
+            .await
+            .context("the directory cannot be read")?;
+        match (duty, self.held.record) {
+            (Duty::Store(record), _) => self.store(record).await?,
+            (Duty::Commit(change), _) => _ = host.access.change(change).await?,
+            (Duty::Found, Some(record)) => {
+                let shared = self.member(record).joined().shared.clone();
+                shared.wish(|it| it.seat.gate = Gate::MayFound);
+                if shared.status().borrow().leads_quorum() {
+                    host.access
+                        .step(&self.key, record.generation, Step::Founded)
+                        .await?;
+                    self.store(Record {
+                        stage: Stage::Founded,
+                        ..record
+                    })
+                    .await?;
+                }
+            }
+            (Duty::Serve(entry), Some(record)) => {
+                let member = self.follow_record().context("the key has no member")?;
+                if self
+                    .steward
+                    .advance(&host, &self.key, &member, &entry)
+                    .await?
+                    == Progress::IsRemoved
+                {
+                    self.erase(record, Exit::Stop).await?;
+                }
+            }
+            (Duty::Erase, Some(record)) => self.erase(record, Exit::Save).await?,
+            _ => {}
+        }
+        Ok(Progress::Waits)
+    }
+
+    /// A member comes online, and a host announces a charter, only after the directory has committed `Founded`.
+    fn is_known_as_founded(&self, member: &Group<()>) -> bool {
+        let (charter, catalog) = (
+            member.caller().charter().map(|it| *it.as_bytes()),
+            self.host.access.groups.peer_table().catalog(),
+        );
+        member.is_online()
+            || (charter.is_some()
+                && catalog.iter().any(|it| {
+                    it.group(member.id())
+                        .is_some_and(|it| it.charter == charter)
+                }))
+    }
+
+    async fn store(&mut self, record: Record) -> anyhow::Result<()> {
+        if self.held.record.is_none()
+            && let Some(why) = self
+                .host
+                .objection(&self.key)
+                .await
+                .map_err(|why| anyhow!(why))?
+        {
+            bail!(why);
+        }
+        if record.stage == Stage::SetAside {
+            warn!("the directory has another history of this key, so this copy is set aside");
+            self.stop(record, Exit::Save).await?;
+        }
+        self.host
+            .records
+            .set(&self.key, Some(record))
+            .await
+            .context("its record cannot be written")?;
+        self.held.record = Some(record);
+        self.follow_record();
+        Ok(())
+    }
+
+    /// Opens the member and its gate as far as the record allows.
+    fn follow_record(&mut self) -> Option<Group<()>> {
+        self.publish();
+        let record = self.held.record.filter(|it| it.stage != Stage::SetAside)?;
+        let member = self.member(record);
+        let gate = match record.stage {
+            Stage::Founded if record.terms.needs_import => Gate::AwaitsImport,
+            Stage::Founded => Gate::Open,
+            _ => Gate::Closed,
+        };
+        if member
+            .joined()
+            .shared
+            .seat()
+            .is_some_and(|it| it.gate != gate)
+        {
+            member.joined().shared.wish(|it| it.seat.gate = gate);
+            self.host.access.groups.peer_table().announce();
+        }
+        self.publish();
+        Some(member)
+    }
+
+    fn member(&mut self, record: Record) -> Group<()> {
+        let access = &self.host.access;
+        let join = || {
+            let mut options = access.options.clone();
+            (options.founders, options.voters) =
+                (Some(record.terms.founders), record.terms.founders | 1);
+            (options.durable, options.generation) = (Durability::Required, Some(record.generation));
+            (self.host.kind.join)(&access.groups, access.name(&self.key), options)
+        };
+        self.held.member.get_or_insert_with(join).clone()
+    }
+
+    /// A member that has ended earlier cannot save its state. The next attempt opens a new member, which can.
+    async fn stop(&mut self, record: Record, exit: Exit) -> anyhow::Result<()> {
+        let member = self.member(record);
+        let shared = &member.joined().shared;
+        shared.wish(|it| it.seat.exit = Some(exit));
+        member.when().ended().await;
+        self.held.member = None;
+        let is_done = shared.seat().is_some_and(|it| it.exit != Some(Exit::Save));
+        ensure!(
+            is_done,
+            "its state cannot be saved as an export, so its data stay; the log has the cause"
+        );
+        Ok(())
+    }
+
+    async fn erase(&mut self, record: Record, exit: Exit) -> anyhow::Result<()> {
+        self.stop(record, exit).await?;
+        let access = &self.host.access;
+        access
+            .groups
+            .erase(&access.name(&self.key))
+            .await
+            .map_err(|why| anyhow!("its log cannot be erased: {why}"))?;
+        self.host
+            .records
+            .set(&self.key, None)
+            .await
+            .context("its record cannot be removed")?;
+        (self.held.record, self.steward) = Default::default();
+        info!("this node no longer hosts the key");
+        Ok(())
+    }
+
+    /// Reports a failure that lasts.
+    fn note(&mut self, result: anyhow::Result<Progress>) -> Progress {
+        self.failing_since = result
+            .is_err()
+            .then(|| self.failing_since.unwrap_or_else(rt::now));
+        let lasts = self
+            .failing_since
+            .is_some_and(|it| it.elapsed() >= PATIENCE);
+        let failure = result
+            .as_ref()
+            .err()
+            .filter(|_| lasts)
+            .map(|error| format!("{error:#}"));
+        if let Some(why) = failure.as_ref().filter(|_| failure != self.held.failure) {
+            warn!(why, "the host cannot look after this key");
+        }
+        self.held.failure = failure;
+        self.publish();
+        result.unwrap_or(Progress::Waits)
+    }
+
+    fn publish(&self) {
+        lock(&self.host.keys).insert(self.key.clone(), self.held.clone());
+    }
+}
+
+/// Completes once the facts that a keeper reads differ from those at this call.
+fn news(member: &Group<()>) -> impl Future<Output = ()> + Send + use<> {
+    let shared = member.joined().shared.clone();
+    let (mut status, mut wishes) = (shared.status().subscribe(), shared.wishes().subscribe());
+    let facts = move || {
+        let is_evicted = shared.seat().map(|it| it.is_evicted);
+        let it = shared.status().borrow();
+        (
+            it.online,
+            it.leads_quorum(),
+            it.missing.len(),
+            it.membership.as_ref().map(|it| it.log_id),
+            is_evicted,
+        )
+    };
+    let before = facts();
+    async move {
+        // `facts` owns the senders, so the channels stay open.
+        while facts() == before {
+            tokio::select! {
+                biased;
+                _ = status.changed() => {}
+                _ = wishes.changed() => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! The state that the tasks of a host share, and the host's answers to other nodes.
+
+use std::{
+    any::TypeId,
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+
+use super::records::Records;
+use crate::{
+    compact::VecMap,
+    groups::{
+        Group, Groups, Options,
+        layer::{Caller, Companion},
+    },
+    keyed::{
+        access::{Access, Answer, Question, SILENCE},
+        proto::{
+            directory::Directory,
+            duty::{Record, Stage},
+            placement::Candidate,
+        },
+    },
+    outbox,
+    rt::{self, lock, watch},
+    wire::{self, EncodeError},
+};
+
+/// The most problems that a host lists.
+const MAX_PROBLEMS: usize = 16;
+
+/// The functions that need the program's types.
+#[derive(Clone, Copy)]
+pub(crate) struct Kind {
+    pub(crate) state: TypeId,
+    pub(crate) join: fn(&Groups, String, Options) -> Group<()>,
+    pub(crate) connect: fn(&Groups, String, Options) -> Caller,
+    pub(crate) is_key: fn(&str) -> bool,
+}
+
+pub(super) struct Host {
+    pub(super) access: Arc<Access>,
+    pub(super) kind: Kind,
+    pub(super) founders: usize,
+    pub(super) directory: Group<Directory>,
+    pub(super) records: Records,
+    /// The keys that have a task.
+    pub(super) keys: Mutex<VecMap<String, Held>>,
+    /// Notified after each change of the directory. `false` until the stored keys are opened.
+    pub(super) changes: watch::Sender<bool>,
+    /// The problems that belong to no task of a key, each with whether it needs an operator.
+    pub(super) problems: Mutex<Vec<(bool, String)>>,
+}
+
+/// The state of a key's task.
+#[derive(Clone, Default)]
+pub(super) struct Held {
+    pub(super) record: Option<Record>,
+    pub(super) member: Option<Group<()>>,
+    /// Why the task's duty keeps failing.
+    pub(super) failure: Option<String>,
+}
+
+impl Host {
+    /// Says why this node cannot begin to host a key, if it cannot. Fails if the disk does.
+    pub(super) async fn objection(&self, key: &str) -> Result<Option<String>, String> {
+        let (name, me) = (self.access.name(key), self.access.me().short());
+        if !(self.kind.is_key)(key) {
+            return Ok(Some(format!(
+                "{key:?} does not have the type of the keys on {me}"
+            )));
+        }
+        let is_stray = self.access.groups.holds(&name).await? && self.held(key).record.is_none();
+        Ok(is_stray.then(|| format!("{me} has a group `{name}` that it does not know as a key; give the keyed group another name, or replace that node")))
+    }
+
+    fn held(&self, key: &str) -> Held {
+        lock(&self.keys).get(key).cloned().unwrap_or_default()
+    }
+
+    async fn describe(
+        &self,
+        Question {
+            key,
+            counts_messages,
+        }: Question,
+    ) -> Answer {
+        // `self` owns the sender, so the channel stays open.
+        drop(self.changes.subscribe().wait_for(|is_open| *is_open).await);
+        let Access {
+            groups,
+            family,
+            options,
+            ..
+        } = &*self.access;
+        let objection = match self.held(&key).record {
+            Some(_) => Ok(None),
+            None => self.objection(&key).await,
+        };
+        let Held { record, member, .. } = self.held(&key);
+        let own = self.directory.look(|it| it.id);
+        let others: BTreeSet<_> = lock(&self.keys)
+            .values()
+            .filter_map(|it| Some(it.record?.directory))
+            .filter(|it| *it != own)
+            .collect();
+        let is_unfit = groups.is_draining()
+            || !groups.peer_table().own_writers().has(&self.directory.id())
+            || record.is_some_and(|it| it.stage == Stage::SetAside)
+            || member.as_ref().is_some_and(|it| {
+                it.joined().shared.seat().is_some_and(|it| it.is_evicted)
+                    || it.joined().shared.routes().borrow().is_err()
+            });
+        let mut messages = None;
+        if counts_messages && member.is_some_and(|it| it.is_leader()) {
+            let client = (self.kind.connect)(groups, self.access.name(&key), options.clone());
+            client
+                .shared
+                .is_link
+                .store(true, std::sync::atomic::Ordering::Release);
+            // Without a count, the key is not deleted.
+            messages = rt::timeout(SILENCE, outbox::undelivered(&client))
+                .await
+                .ok()
+                .and_then(Result::ok);
+        }
+        Answer {
+            candidate: Candidate {
+                peer: self.access.me(),
+                zone: groups
+                    .peer_table()
+                    .spreading()
+                    .zone()
+                    .map(|it| it.to_string()),
+                load: groups.keys_beside(family),
+                is_willing: !is_unfit && others.is_empty() && objection == Ok(None),
+            },
+            founders: self.founders,
+            record,
+            others: others.into_iter().collect(),
+            objection: objection.unwrap_or_default(),
+            messages,
+        }
+    }
+}
+
+impl Companion for Host {
+    fn answer(&self, request: Bytes) -> BoxFuture<'_, Result<Vec<u8>, EncodeError>> {
+        Box::pin(async move {
+            match wire::decode_first(&request) {
+                Ok((question, _)) => wire::encode(&self.describe(question).await),
+                // The caller takes this host for silent.
+                Err(_) => Ok(Vec::new()),
+            }
+        })
+    }
+
+    fn is_starting(&self) -> bool {
+        !*self.changes.borrow()
+    }
+
+    fn problems(&self) -> Vec<(bool, String)> {
+        let mut problems = lock(&self.problems).clone();
+        for (key, held) in lock(&self.keys).iter() {
+            if held.record.is_some_and(|it| it.stage == Stage::SetAside) {
+                let name = self.access.name(key);
+                problems.push((true, format!("this node has set another history of `{name}` aside, and saved it in `groups/exports`; `mosaik keyed forget` ends that")));
+            }
+            problems.extend(
+                held.failure
+                    .as_ref()
+                    .map(|why| (false, format!("`{}`: {why}", self.access.name(key)))),
+            );
+        }
+        if problems.len() > MAX_PROBLEMS {
+            let more = problems.split_off(MAX_PROBLEMS - 1);
+            problems.push((
+                more.iter().any(|it| it.0),
+                format!("{} more keys have problems", more.len()),
+            ));
+        }
+        problems
+    }
+}

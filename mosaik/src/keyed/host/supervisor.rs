@@ -1,0 +1,229 @@
+//! Starts the task of each key. On the directory's leader, also looks after the keys that have no leader of their own.
+
+use std::{
+    sync::{Arc, Mutex, Weak},
+    time::Duration,
+};
+
+use futures::future::join_all;
+use tracing::{debug, warn};
+
+use super::{
+    keeper::Keeper,
+    records::Records,
+    shared::{Host, Kind},
+};
+use crate::{
+    compact::VecMap,
+    groups::{Durability, Refusal, layer::Companion},
+    id::keyed,
+    keyed::{
+        access::Access,
+        error::KeyError,
+        proto::directory::{Directory, Generation, KeyPhase},
+    },
+    rt::{self, Instant, fs, lock, watch},
+};
+
+const TICK: Duration = Duration::from_secs(1);
+/// After this time, a key that no host announces is a problem. If it is planned and lacks a founder, it gets a new generation.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// After this time, a planned key gets a new generation although all its founders answer.
+const STUCK: Duration = Duration::from_secs(60);
+
+/// Does nothing if this node is a host already. A refusal shows on the directory's member.
+pub(crate) fn start(access: Arc<Access>, kind: Kind, refused: Option<Refusal>) {
+    let Access {
+        groups,
+        family,
+        options,
+        ..
+    } = &*access;
+    let founders = options.founders.unwrap_or(groups.default_founders());
+    let mut builder = groups
+        .of::<Directory>(keyed::directory_name(family))
+        .options(options.clone());
+    (builder.refused, builder.options.is_keyed.0) = (refused, false);
+    let directory = builder
+        .durable(Durability::Required)
+        .voters(options.voters.max(founders | 1))
+        .join();
+    let shared = directory.joined().shared.clone();
+    let Some(data_dir) = groups
+        .data_dir()
+        .filter(|_| shared.routes().borrow().is_ok())
+    else {
+        return;
+    };
+    let host = Arc::new(Host {
+        records: Records::new(data_dir, family),
+        access: access.clone(),
+        kind,
+        founders,
+        directory,
+        keys: Mutex::default(),
+        changes: watch::Sender::new(false),
+        problems: Mutex::default(),
+    });
+    let companion: Weak<dyn Companion> = Arc::<Host>::downgrade(&host);
+    if shared.companion.set(companion).is_ok() {
+        shared.tasks().spawn(async move {
+            let damaged = open_stored(&host).await;
+            futures::join!(follow(&host), oversee(&host, damaged));
+        });
+    }
+}
+
+/// Returns the damaged files.
+async fn open_stored(host: &Arc<Host>) -> Vec<std::path::PathBuf> {
+    loop {
+        match host.records.load().await {
+            Ok(loaded) => {
+                let started = loaded
+                    .into_iter()
+                    .map(|it| it.map(|(key, record)| Keeper::start(host, key, Some(record))));
+                return started.filter_map(Result::err).collect();
+            }
+            Err(error) => {
+                warn!(%error, "the records of the keys cannot be read");
+                *lock(&host.problems) = vec![(
+                    true,
+                    format!("the folder `keyed` in the data directory cannot be read: {error}"),
+                )];
+                rt::sleep(PATIENCE).await;
+            }
+        }
+    }
+}
+
+async fn follow(host: &Arc<Host>) {
+    let (me, shared) = (host.access.me(), &host.directory.joined().shared);
+    let mut seen = None;
+    loop {
+        let (version, is_online) = (shared.progress().get(), host.directory.is_online());
+        // A task that has just ended may have missed a change.
+        let now = (version, is_online, lock(&host.keys).len());
+        if seen.replace(now) != Some(now) {
+            let listed: Vec<_> = host.directory.look(|it| {
+                it.entries
+                    .iter()
+                    .filter(|(_, entry)| entry.lists(me))
+                    .map(|(key, _)| key.clone())
+                    .collect()
+            });
+            for key in listed {
+                if !lock(&host.keys).contains_key(&key) {
+                    Keeper::start(host, key, None);
+                }
+            }
+            host.changes.send_replace(true);
+        }
+        // The version starts again with a new charter, which only the tick notices.
+        let _ = rt::timeout(
+            TICK,
+            shared.progress().wait_for(version.map_or(0, |it| it + 1)),
+        )
+        .await;
+    }
+}
+
+async fn oversee(host: &Host, mut damaged: Vec<std::path::PathBuf>) {
+    let mut since: VecMap<Generation, Instant> = VecMap::new();
+    loop {
+        damaged.retain(|path| fs::exists(path).unwrap_or(true));
+        let mut problems: Vec<_> = damaged.iter().map(|path| (true, format!("{} is damaged, so this node cannot host that key; copy the file from another host of the key, and restart", path.display()))).collect();
+        let mut silent = Vec::new();
+        if host.directory.is_leader() && host.directory.is_online() {
+            problems.extend(
+                host.directory
+                    .look(Directory::check_whole)
+                    .err()
+                    .map(|it| (true, KeyError::denied(it).to_string())),
+            );
+            silent = host.directory.look(|it| {
+                it.entries
+                    .iter()
+                    .map(|(key, it)| (key.clone(), it.generation, it.phase))
+                    .collect()
+            });
+            silent.retain(|(key, _, phase)| {
+                *phase != KeyPhase::Founded || !host.access.is_announced(key)
+            });
+        }
+        since = silent
+            .iter()
+            .map(|(_, it, _)| (*it, since.get(it).copied().unwrap_or_else(rt::now)))
+            .collect();
+        silent.retain(|(_, it, _)| since[it].elapsed() >= PATIENCE);
+        problems.extend(
+            silent
+                .iter()
+                .map(|(key, _, phase)| describe(&host.access.name(key), *phase)),
+        );
+        *lock(&host.problems) = problems;
+        silent.retain(|(.., phase)| *phase == KeyPhase::Planned);
+        let plans = silent.iter().map(|(key, generation, _)| {
+            plan_again(&host.access, key, *generation, since[generation])
+        });
+        for error in join_all(plans).await.into_iter().filter_map(Result::err) {
+            debug!(%error, "a key cannot be planned again");
+        }
+        rt::sleep(TICK).await;
+    }
+}
+
+fn describe(name: &str, phase: KeyPhase) -> (bool, String) {
+    match phase {
+        KeyPhase::Planned => (
+            false,
+            format!("`{name}` is planned, but its hosts have not founded it yet"),
+        ),
+        KeyPhase::Founded => (
+            true,
+            format!(
+                "no running host holds `{name}`; bring its hosts back, or restore it from a backup"
+            ),
+        ),
+        KeyPhase::Restored => (
+            true,
+            format!(
+                "`{name}` is in the restored directory, but no running host holds it; bring its hosts back, or finish the restore"
+            ),
+        ),
+        KeyPhase::Deleting => (
+            false,
+            format!(
+                "`{name}` is deleted, but most of its hosts have not erased it; if they are gone for good, run `mosaik keyed forget`"
+            ),
+        ),
+    }
+}
+
+async fn plan_again(
+    access: &Access,
+    key: &str,
+    generation: Generation,
+    since: Instant,
+) -> Result<(), KeyError> {
+    let found = access.find(key).await?;
+    let Some(entry) = found
+        .entry
+        .as_ref()
+        .filter(|it| it.generation == generation && it.phase == KeyPhase::Planned)
+    else {
+        return Ok(());
+    };
+    let answers = access.survey(key, false).await;
+    let willing: Vec<_> = answers
+        .iter()
+        .filter(|it| it.candidate.is_willing)
+        .map(|it| it.candidate.peer)
+        .collect();
+    let may_succeed = entry.hosts.iter().all(|it| willing.contains(it)) && since.elapsed() < STUCK;
+    if may_succeed || willing.len() < entry.terms.founders {
+        return Ok(());
+    }
+    access
+        .plan(key, &found, answers, entry.terms.needs_import)
+        .await
+}

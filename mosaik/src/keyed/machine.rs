@@ -1,0 +1,95 @@
+//! Runs the directory as a group.
+
+use rand::Rng;
+use serde::{Deserialize, Serialize};
+
+use super::proto::directory::{Change, Denial, Directory, Entry, Outcome};
+use crate::{
+    declare::SchemaSource,
+    groups::{Application, AskError, Ctx, Here, Interface, Reply, Unencodable, Unknown, number},
+    schema::Schema,
+};
+
+pub(super) const CHANGE: &str = "change";
+pub(super) const FIND: &str = "find";
+pub(super) const LIST: &str = "list";
+
+/// The answer to `FIND`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Found {
+    pub(super) epoch: u64,
+    pub(super) entry: Option<Entry>,
+    pub(super) is_deleted: bool,
+    pub(super) is_whole: bool,
+}
+
+/// The answer to `LIST`.
+pub(super) type Listed = Result<Vec<(String, Entry)>, Denial>;
+
+impl Application for Directory {
+    type Operation = Change;
+    type Image = Self;
+
+    fn interface() -> Interface {
+        let mut interface = Interface::of::<Self>(SchemaSource::Traced(Schema::trace::<Self>));
+        interface.command::<(Change,), Outcome>(CHANGE);
+        interface.query::<(String,), Found>(FIND);
+        interface.query::<(), Listed>(LIST);
+        interface
+    }
+
+    fn decode(bytes: &[u8]) -> Result<(Change, &[u8]), Unknown> {
+        match Unknown::number(bytes)? {
+            (method, arguments) if method == number(CHANGE) => Unknown::arguments(arguments),
+            (method, _) => Err(Unknown::method(method)),
+        }
+    }
+
+    fn run(&mut self, ctx: &Ctx, change: Change, reply: &mut Reply) -> Result<(), Unencodable> {
+        reply.put(&self.apply(
+            change,
+            ctx.uptime_millis(),
+            u128::from_le_bytes(random(ctx)),
+        ))
+    }
+
+    fn ask(here: &Here<'_, Self>, query: &[u8], reply: &mut Reply) -> Result<(), AskError> {
+        let (method, arguments) = Unknown::number(query)?;
+        if method == number(FIND) {
+            let key: String = Unknown::all_arguments(arguments)?;
+            let found = here.look(|it| Found {
+                epoch: it.epoch,
+                entry: it.entries.get(&key).cloned(),
+                is_deleted: it.deleted.contains(&key),
+                is_whole: it.check_whole().is_ok(),
+            })?;
+            Ok(reply.put(&found)?)
+        } else if method == number(LIST) {
+            let listed: Listed = here.look(|it| {
+                it.check_whole()
+                    .map(|()| it.entries.clone().into_iter().collect())
+            })?;
+            Ok(reply.put(&listed)?)
+        } else {
+            Err(Unknown::method(method).into())
+        }
+    }
+
+    fn image(&self) -> Self {
+        self.clone()
+    }
+
+    fn from_image(image: Self) -> Self {
+        image
+    }
+
+    fn imported(&mut self, _: [u8; 16], index: u64) {
+        self.after_import(index);
+    }
+}
+
+fn random(ctx: &Ctx) -> [u8; 16] {
+    let mut bytes = [0; 16];
+    ctx.rng().fill_bytes(&mut bytes);
+    bytes
+}

@@ -1,0 +1,47 @@
+//! Keyed groups: one group for each market or tenant, created while the system runs.
+//!
+//! ```no_run
+//! #[mosaik::group(name = "market", per = u32, founders = 3, join = tag("engine"))]
+//! #[derive(Default)]
+//! struct Market {
+//!     orders: u64,
+//! }
+//!
+//! #[mosaik::group]
+//! impl Market {
+//!     #[command]
+//!     fn submit(&mut self) {
+//!         self.orders += 1;
+//!     }
+//! }
+//!
+//! # async fn run(network: mosaik::Network) -> anyhow::Result<()> {
+//! let markets = Market::keyed(&network);
+//! markets.create(7).await?;
+//! markets.get(7).submit().await?;
+//! # Ok(())
+//! # }
+//! # fn main() {}
+//! ```
+//!
+//! Each key is a durable group such as `market/7`, on `founders` hosts. The *directory*, the group `keys:market`, lists the keys.
+//!
+//! - Under one directory, at most one history of a key ever serves a call.
+//! - Each key has all guarantees of a group. None holds across keys.
+//! - A key whose hosts are gone is unavailable, and is never founded again empty.
+//! - Existing keys work while the directory is down.
+
+mod access;
+mod error;
+mod handle;
+mod host;
+mod machine;
+mod operator;
+mod proto;
+
+pub use error::KeyError;
+pub use handle::Keyed;
+pub use operator::{KeyInfo, Operator};
+pub use proto::directory::KeyPhase;
+
+pub use crate::groups::layer::{KeySource, KeyedGroup};

@@ -1,0 +1,319 @@
+//! The operations on keys, without the program's types.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use futures::{FutureExt, future::BoxFuture};
+
+use super::{
+    access::Access,
+    error::KeyError,
+    proto::{
+        directory::{Change, Entry, KeyPhase, Step},
+        duty::Stage,
+    },
+};
+use crate::{
+    groups::{Groups, Options, layer::check_key},
+    id::{PeerId, keyed},
+    rt::{self, Backoff},
+};
+
+/// The pause between two reads of the directory while an operation is in flight.
+const POLL: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
+
+/// Lists and changes the keys of a keyed group, as `mosaik keyed` does. Keys are given as text.
+///
+/// Each operation is retried for the `command_timeout`, and then fails with the last [`KeyError`].
+#[derive(Clone)]
+pub struct Operator(pub(super) Arc<Access>);
+
+/// A key as its directory lists it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KeyInfo {
+    /// The key as text.
+    pub key: String,
+    /// The key's phase.
+    pub phase: KeyPhase,
+    /// The nodes that hold the key, or are fetching it.
+    pub hosts: Vec<PeerId>,
+    /// The nodes that are giving the key up.
+    pub leaving: Vec<PeerId>,
+}
+
+impl Operator {
+    /// Connects to the named keyed group. The options `key`, `tickets` and `command_timeout` count.
+    pub fn new(groups: &Groups, name: &str, options: Options) -> Self {
+        Self(Arc::new(Access::new(
+            name,
+            groups.of(keyed::directory_name(name)).options(options),
+        )))
+    }
+
+    /// Lists the keys of all phases, in the order of their texts.
+    ///
+    /// # Errors
+    /// If the directory is down, or a host has keys of another directory.
+    pub async fn list(&self) -> Result<Vec<KeyInfo>, KeyError> {
+        let info = |(key, entry): (String, Entry)| KeyInfo {
+            key,
+            phase: entry.phase,
+            hosts: entry.hosts.into_iter().collect(),
+            leaving: entry.leaving.into_iter().collect(),
+        };
+        Ok(self.0.list().await?.into_iter().map(info).collect())
+    }
+
+    /// See [`Keyed::create`](super::Keyed::create).
+    ///
+    /// # Errors
+    /// See [`KeyError`].
+    pub async fn create(&self, key: &str) -> Result<(), KeyError> {
+        self.found(key, false).await
+    }
+
+    /// Founds a key that serves only after an [import](Groups::import), also in the place of a deleted key. Does nothing
+    /// if the key is [`Founded`](KeyPhase::Founded).
+    ///
+    /// # Errors
+    /// See [`KeyError`].
+    pub async fn prepare_import(&self, key: &str) -> Result<(), KeyError> {
+        self.found(key, true).await
+    }
+
+    /// See [`Keyed::delete`](super::Keyed::delete).
+    ///
+    /// # Errors
+    /// See [`KeyError`].
+    pub async fn delete(&self, key: &str) -> Result<(), KeyError> {
+        self.remove(key, true).await
+    }
+
+    /// Deletes a key, even if it is unavailable or its outboxes have messages.
+    ///
+    /// # Errors
+    /// [`KeyError::Unconfirmed`] while most of its hosts are away. If they are gone for good, call [`forget`](Self::forget).
+    pub async fn discard(&self, key: &str) -> Result<(), KeyError> {
+        self.remove(key, false).await
+    }
+
+    /// Frees the name of a deleted key, so that it can get a second history. Hosts of the first history that return
+    /// can serve it until they reach the directory.
+    ///
+    /// For a key that exists, lets hosts erase the other histories that they have set aside. Their exports stay.
+    ///
+    /// # Errors
+    /// [`KeyError::Invalid`] if there is nothing to forget.
+    pub async fn forget(&self, key: &str) -> Result<(), KeyError> {
+        match self.0.change(Change::Forget(key.into())).await? {
+            0 => Err(KeyError::Invalid(
+                "the key is not deleted, and no other history of it is known".into(),
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Moves a key from one host to the host `to`, or else to the best other host. Returns once `from` is no member.
+    ///
+    /// # Errors
+    /// If no host can take the key. After [`KeyError::Unconfirmed`], the move continues.
+    pub async fn move_key(
+        &self,
+        key: &str,
+        from: PeerId,
+        to: Option<PeerId>,
+    ) -> Result<(), KeyError> {
+        let entry = self.entry(key).await?;
+        let has_target = to.is_some_and(|it| entry.hosts.contains(&it));
+        if entry.phase != KeyPhase::Founded {
+            return Err(KeyError::Invalid("only a founded key can move".into()));
+        } else if entry.hosts.contains(&from) && has_target {
+            return Err(KeyError::Invalid("the target hosts the key already".into()));
+        } else if entry.hosts.contains(&from) {
+            self.0
+                .replace(key, entry.generation, Some(from), to)
+                .await?;
+        } else if !has_target && (to.is_some() || !entry.lists(from)) {
+            return Err(KeyError::Invalid(format!(
+                "{} does not host the key",
+                from.short()
+            )));
+        }
+        self.repeat(&|| {
+            async {
+                wait_if(
+                    self.entry(key).await?.lists(from),
+                    "the new host has not caught up",
+                )
+            }
+            .boxed()
+        })
+        .await
+    }
+
+    /// Takes over the keys that hosts hold under other directories, and returns the number of those directories.
+    ///
+    /// Start all hosts first. Afterwards, a key whose hosts are all away can be created again.
+    ///
+    /// # Errors
+    /// See [`KeyError`].
+    pub async fn adopt(&self) -> Result<usize, KeyError> {
+        let access = &self.0;
+        // The answer shows that this node has found the hosts.
+        if let Err(error @ KeyError::Directory(_)) = access.find("").await {
+            return Err(error);
+        }
+        access.meet(&access.survey("", false).await).await?;
+        let count = access.change(Change::Adopt).await?;
+        let is_pending = async || {
+            access
+                .survey("", false)
+                .await
+                .iter()
+                .any(|it| !it.others.is_empty())
+        };
+        self.repeat(&|| {
+            async { wait_if(is_pending().await, "a host still follows another directory") }.boxed()
+        })
+        .await?;
+        Ok(count)
+    }
+
+    /// Keeps keys from being founded or deleted during `lease`. Returns whether the hold `id` was in force.
+    #[cfg(feature = "cli")]
+    pub(crate) async fn hold(&self, id: u64, lease: Duration) -> Result<bool, KeyError> {
+        let millis = u64::try_from(lease.as_millis()).unwrap_or(u64::MAX);
+        Ok(self.0.change(Change::Hold { id, millis }).await? > 0)
+    }
+
+    async fn entry(&self, key: &str) -> Result<Entry, KeyError> {
+        self.0.find(key).await?.entry.ok_or(KeyError::Unknown)
+    }
+
+    fn found<'a>(
+        &'a self,
+        key: &'a str,
+        needs_import: bool,
+    ) -> BoxFuture<'a, Result<(), KeyError>> {
+        Box::pin(async move {
+            check_key(key).map_err(KeyError::Invalid)?;
+            match self.try_found(key, needs_import).await {
+                Err(error) if error.is_transient() && !matches!(error, KeyError::Directory(_)) => {}
+                known => return known,
+            }
+            self.repeat(&|| self.try_found(key, needs_import).boxed())
+                .await?;
+            // From now on, the key needs no directory.
+            self.repeat(&|| {
+                async { wait_if(!self.0.is_announced(key), "no host announces the key") }.boxed()
+            })
+            .await
+        })
+    }
+
+    async fn try_found(&self, key: &str, needs_import: bool) -> Result<(), KeyError> {
+        let found = self.0.find(key).await?;
+        match found
+            .entry
+            .as_ref()
+            .map(|it| (it.phase, it.terms.needs_import))
+        {
+            _ if found.is_deleted && !needs_import => return Err(KeyError::Deleted),
+            Some((KeyPhase::Founded, _)) => return Ok(()),
+            Some((KeyPhase::Restored, _)) if !needs_import => return Ok(()),
+            Some((KeyPhase::Deleting, _)) => return wait_if(true, ERASING),
+            Some((KeyPhase::Planned, is_for_import)) if is_for_import || !needs_import => {}
+            _ => {
+                self.0
+                    .plan(key, &found, self.0.survey(key, false).await, needs_import)
+                    .await?
+            }
+        }
+        wait_if(true, "the hosts are still founding the key")
+    }
+
+    fn remove<'a>(
+        &'a self,
+        key: &'a str,
+        keeps_messages: bool,
+    ) -> BoxFuture<'a, Result<(), KeyError>> {
+        Box::pin(async move {
+            self.repeat(&|| self.try_remove(key, keeps_messages).boxed())
+                .await
+        })
+    }
+
+    async fn try_remove(&self, key: &str, keeps_messages: bool) -> Result<(), KeyError> {
+        let found = self.0.find(key).await?;
+        let Some(entry) = found.entry else {
+            let answers = self.0.survey(key, false).await;
+            wait_if(
+                answers
+                    .iter()
+                    .filter_map(|it| it.record)
+                    .any(|it| it.stage == Stage::Founded),
+                "a host still holds the key",
+            )?;
+            return found.is_deleted.then_some(()).ok_or(KeyError::Unknown);
+        };
+        if keeps_messages && matches!(entry.phase, KeyPhase::Founded | KeyPhase::Restored) {
+            match self
+                .0
+                .survey(key, true)
+                .await
+                .iter()
+                .filter_map(|it| it.messages)
+                .max()
+            {
+                Some(0) => {}
+                Some(count) => {
+                    return Err(KeyError::Undelivered(format!(
+                        "{count} message(s) wait in its outboxes"
+                    )));
+                }
+                None => {
+                    return Err(KeyError::Undelivered(
+                        "it has no leader that could check its outboxes".into(),
+                    ));
+                }
+            }
+        }
+        if entry.phase != KeyPhase::Deleting {
+            self.0.step(key, entry.generation, Step::Delete).await?;
+        }
+        wait_if(true, ERASING)
+    }
+
+    async fn repeat<'a>(
+        &self,
+        attempt: &(dyn Fn() -> BoxFuture<'a, Result<(), KeyError>> + Sync),
+    ) -> Result<(), KeyError> {
+        let (began, mut pause) = (rt::now(), POLL);
+        loop {
+            match attempt().await {
+                Err(error)
+                    if error.is_transient() && began.elapsed() < self.0.options.command_timeout =>
+                {
+                    rt::sleep(pause.step()).await
+                }
+                result => return result,
+            }
+        }
+    }
+}
+
+const ERASING: &str =
+    "most hosts have yet to erase the key; if they are gone for good, run `mosaik keyed forget`";
+
+fn wait_if(is_pending: bool, why: &str) -> Result<(), KeyError> {
+    match is_pending {
+        true => Err(KeyError::Unconfirmed(why.into())),
+        false => Ok(()),
+    }
+}
+
+impl fmt::Debug for Operator {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Operator").field(&self.0.family).finish()
+    }
+}

@@ -1,0 +1,113 @@
+//! Compares a host's record of a key with the directory, and names the host's next step.
+
+use serde::{Deserialize, Serialize};
+
+use super::directory::{Change, Directory, DirectoryId, Entry, Generation, KeyPhase, Step, Terms};
+use crate::id::PeerId;
+
+/// A host stores this before its member writes a log, and removes it after the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Record {
+    pub(crate) directory: DirectoryId,
+    pub(crate) generation: Generation,
+    pub(crate) terms: Terms,
+    pub(crate) stage: Stage,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) enum Stage {
+    Planned,
+    Founded,
+    /// The generation has been founded, but the directory has another. The log stays, and no member runs.
+    SetAside,
+}
+
+/// A host acts on a duty only after a linearizable read.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Duty {
+    Rest,
+    Store(Record),
+    Commit(Change),
+    /// Let the member found, and commit `Founded` if it leads.
+    Found,
+    /// Keep the members in line with the entry's hosts.
+    Serve(Entry),
+    /// Save an export, and erase the key.
+    Erase,
+}
+
+pub(crate) fn duty(directory: &Directory, me: PeerId, key: &str, record: Option<Record>) -> Duty {
+    let entry = directory.entries.get(key);
+    let Some(record) = record else {
+        return entry.map_or(Duty::Rest, |entry| {
+            without_record(directory.id, me, key, entry)
+        });
+    };
+    let Record {
+        generation,
+        terms,
+        stage,
+        ..
+    } = record;
+    if directory.tombstones.contains(&generation) {
+        return Duty::Erase;
+    }
+    if record.directory != directory.id {
+        return match directory.others.get(&record.directory) {
+            None => Duty::Commit(Change::Meet(record.directory)),
+            Some(false) => Duty::Rest,
+            Some(true) => Duty::Store(Record {
+                directory: directory.id,
+                ..record
+            }),
+        };
+    }
+    let claim = || {
+        Duty::Commit(Change::Claim {
+            key: key.into(),
+            generation,
+            terms,
+            host: me,
+            directory: directory.id,
+        })
+    };
+    let enter = |stage| Duty::Store(Record { stage, ..record });
+    let is_excluded = directory.excludes(key, generation);
+    match (entry.filter(|it| it.generation == generation), stage) {
+        (Some(own), Stage::Planned) if own.phase == KeyPhase::Planned => Duty::Found,
+        (Some(_), Stage::Planned | Stage::SetAside) => enter(Stage::Founded),
+        (Some(own), Stage::Founded) if own.phase == KeyPhase::Founded && !own.lacks(me) => {
+            Duty::Serve(own.clone())
+        }
+        (None, Stage::Planned) if is_excluded || entry.is_some_and(|it| it.hosts.contains(&me)) => {
+            Duty::Erase
+        }
+        // Another host may know that this generation has been founded.
+        (None, Stage::Planned) => Duty::Rest,
+        (None, Stage::Founded) if is_excluded => enter(Stage::SetAside),
+        (None, Stage::SetAside) if is_excluded && directory.rivals.contains_key(&generation) => {
+            Duty::Rest
+        }
+        // A restored directory has not changed its mind about a rival.
+        (None, Stage::SetAside) if !is_excluded && entry.is_some() => Duty::Rest,
+        _ => claim(),
+    }
+}
+
+fn without_record(directory: DirectoryId, me: PeerId, key: &str, entry: &Entry) -> Duty {
+    let (generation, terms) = (entry.generation, entry.terms);
+    if entry.leaving.contains(&me) {
+        return Duty::Commit(Change::Step(key.into(), generation, Step::Left(me)));
+    }
+    let stage = match entry.phase {
+        _ if !entry.hosts.contains(&me) => return Duty::Rest,
+        KeyPhase::Planned => Stage::Planned,
+        _ => Stage::Founded,
+    };
+    Duty::Store(Record {
+        directory,
+        generation,
+        terms,
+        stage,
+    })
+}

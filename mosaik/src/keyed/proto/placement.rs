@@ -1,0 +1,62 @@
+//! Chooses the hosts of a key.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::id::{PeerId, keyed::MAX_HOSTED};
+
+/// A live host.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Candidate {
+    pub(crate) peer: PeerId,
+    pub(crate) zone: Option<String>,
+    /// The number of its keys. A host reports only those of other keyed groups, and the directory adds its own.
+    pub(crate) load: usize,
+    /// Whether the host would take the key.
+    pub(crate) is_willing: bool,
+}
+
+/// Fewer hosts than `need` can take a key. `full` others are at their limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Shortage {
+    pub(crate) have: usize,
+    pub(crate) need: usize,
+    pub(crate) full: usize,
+}
+
+/// Adds hosts until there are `need`: first from the least used zone, then by load. `salt` breaks ties, so that the keys of
+/// a dead host burden all other hosts.
+pub(super) fn fill(
+    mut hosts: BTreeSet<PeerId>,
+    need: usize,
+    candidates: &[Candidate],
+    salt: u128,
+) -> Result<BTreeSet<PeerId>, Shortage> {
+    while hosts.len() < need {
+        let free = candidates
+            .iter()
+            .filter(|it| it.is_willing && !hosts.contains(&it.peer));
+        let best = free
+            .clone()
+            .filter(|it| it.load < MAX_HOSTED)
+            .min_by_key(|it| {
+                let neighbours = candidates.iter().filter(|other| {
+                    other.zone.is_some() && other.zone == it.zone && hosts.contains(&other.peer)
+                });
+                let mixed = it.peer.as_bytes().iter().fold(salt, |mixed, byte| {
+                    (mixed ^ u128::from(*byte)).wrapping_mul(salt | 1)
+                });
+                (neighbours.count(), it.load, mixed)
+            });
+        let best = best
+            .ok_or_else(|| Shortage {
+                have: hosts.len(),
+                need,
+                full: free.count(),
+            })?
+            .peer;
+        hosts.insert(best);
+    }
+    Ok(hosts)
+}
