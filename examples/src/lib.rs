@@ -86,6 +86,8 @@ mod book {
     mod outboxes {}
     #[doc = include_str!("../../book/src/once.md")]
     mod once {}
+    #[doc = include_str!("../../book/src/keyed.md")]
+    mod keyed {}
     #[doc = include_str!("../../book/src/topics.md")]
     mod topics {}
     #[doc = include_str!("../../book/src/queues.md")]

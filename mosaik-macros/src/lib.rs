@@ -152,6 +152,7 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | `quiesce_after = "…"` | `"5s"` | how long the group must be idle before it quiesces |
 /// | `upgrade_after = "…"` | `"10m"` | how long all members must run newer types before the group switches to them |
 /// | `ignore_stored_types`, or `ignore_stored_types = true` | `false` | opens stored data whose types do not fit; set it for one start only |
+/// | `per = Type` | none | makes one group for each key of this type, and the functions `keyed` and `key_of`; see `mosaik::keyed`; not for stores |
 /// | `event = Type` | none | the type that commands pass to `Ctx::emit`, and that `follow` returns; not for stores |
 /// | `previous = Type` | none | the deployed state, which runs until the switch converts it with `From`; not for stores |
 /// | `strict` | | makes a clock or a random generator in a command a compile error; not for stores |
@@ -201,6 +202,7 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | attribute | type | meaning |
 /// |---|---|---|
 /// | `#[outbox(to = Group::command)]` | `Outbox<T>` | that group applies each message exactly once, in order |
+/// | the same, to a group with `per` | `KeyedOutbox<Key, T>` | each key applies its messages exactly once, in order |
 /// | `#[outbox(topic)]` | `Outbox<T>` | the durable topic of `T` stores each message exactly once, in order |
 /// | `#[outbox(run = function)]` | `Outbox<T>` | the leader calls an `async fn(EffectKey, T, &Resource, …) -> Result<_, _>` for each message, at least once |
 /// | `#[inbox]` | `Inbox` | lets the group receive messages from any number of outboxes |
