@@ -1,6 +1,9 @@
 //! Requests to the directory and to the hosts of one keyed group.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::{
+    sync::{Mutex, atomic::Ordering},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::future::join_all;
@@ -19,9 +22,11 @@ use super::{
     },
 };
 use crate::{
-    groups::{GroupBuilder, GroupClient, Groups, Options, number},
+    compact::VecMap,
+    groups::{GroupBuilder, GroupClient, Groups, Options, layer::CharterId, number},
     id::{GroupId, PeerId, keyed},
-    rt, wire,
+    rt::{self, Instant, lock},
+    wire,
 };
 
 /// A host that is silent for this time counts as away.
@@ -35,6 +40,8 @@ pub(super) struct Access {
     pub(super) options: Options,
     directory: GroupClient<Directory>,
     surveys: Semaphore,
+    /// When each host has last let a survey wait. The surveys that have queued meanwhile skip that host.
+    silent: Mutex<VecMap<PeerId, Instant>>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -48,6 +55,8 @@ pub(super) struct Question {
 pub(super) struct Answer {
     pub(super) candidate: Candidate,
     pub(super) founders: usize,
+    /// The charter and the id of the directory that the host follows, if that directory has a leader.
+    pub(super) follows: Option<(CharterId, DirectoryId)>,
     pub(super) record: Option<Record>,
     /// The directories of the host's keys, but for the directory that it follows.
     pub(super) others: Vec<DirectoryId>,
@@ -73,6 +82,7 @@ impl Access {
             options,
             directory,
             surveys: Semaphore::new(MAX_SURVEYS),
+            silent: Mutex::default(),
         }
     }
 
@@ -118,6 +128,15 @@ impl Access {
     }
 
     pub(super) async fn list(&self) -> Result<Vec<(String, Entry)>, KeyError> {
+        let (catalog, id) = (self.groups.peer_table().catalog(), self.directory.id());
+        let charters: Vec<_> = catalog
+            .iter()
+            .filter_map(|it| it.group(id)?.charter)
+            .chain(self.directory.caller().charter().map(|it| *it.as_bytes()))
+            .collect();
+        if charters.windows(2).any(|it| it[0] != it[1]) {
+            self.meet(&self.survey("", false).await).await?;
+        }
         let listed = self.directory.ask::<_, Listed>(number(LIST), &()).await;
         listed
             .map_err(KeyError::Directory)?
@@ -139,8 +158,21 @@ impl Access {
                 .any(|it| it.group(id).is_some_and(|it| it.charter.is_some()))
     }
 
+    /// Whether the catalog lists a host that could join the entry's hosts.
+    pub(super) fn has_spare(&self, entry: &Entry) -> bool {
+        let catalog = self.groups.peer_table().catalog();
+        let hosts = catalog
+            .iter()
+            .filter(|it| it.group(self.directory.id()).is_some_and(|it| it.writer));
+        hosts
+            .map(|it| it.peer())
+            .chain([self.me()])
+            .any(|it| !entry.hosts.contains(&it))
+    }
+
     /// Asks all live hosts about a key.
     pub(super) async fn survey(&self, key: &str, counts_messages: bool) -> Vec<Answer> {
+        let queued = rt::now();
         let _turn = self.surveys.acquire().await;
         let (peers, id) = (self.groups.peer_table(), self.directory.id());
         let mut hosts: Vec<_> = peers
@@ -150,6 +182,8 @@ impl Access {
             .map(|it| it.peer())
             .collect();
         hosts.extend(peers.local_member(&id).map(|_| self.me()));
+        lock(&self.silent).retain(|host, _| hosts.contains(host));
+        hosts.retain(|host| lock(&self.silent).get(host).is_none_or(|at| *at <= queued));
         let question = Question {
             key: key.into(),
             counts_messages,
@@ -160,7 +194,21 @@ impl Access {
                 .map(|host| rt::timeout(SILENCE, self.ask(*host, &question))),
         )
         .await;
-        answers.into_iter().flatten().flatten().collect()
+        for (host, _) in hosts.iter().zip(&answers).filter(|(_, it)| it.is_err()) {
+            lock(&self.silent).insert(*host, rt::now());
+        }
+        let mut answers: Vec<Answer> = answers.into_iter().flatten().flatten().collect();
+        let own = self.directory.caller().charter();
+        for answer in &mut answers {
+            let other = answer
+                .follows
+                .filter(|(charter, _)| own.is_some_and(|own| own != *charter));
+            answer.candidate.is_willing &= answer.follows.is_some() && other.is_none();
+            answer
+                .others
+                .extend(other.map(|(_, id)| id).filter(|id| *id != 0));
+        }
+        answers
     }
 
     async fn ask(&self, host: PeerId, question: &Question) -> Option<Answer> {

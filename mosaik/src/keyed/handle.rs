@@ -9,13 +9,14 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+use tokio::sync::watch;
 
 use super::{
     access::Access,
     error::KeyError,
     host::{self, Kind},
     operator::Operator,
-    proto::directory::{Directory, KeyPhase},
+    proto::directory::Directory,
 };
 use crate::{
     compact::{Order, VecMap},
@@ -23,12 +24,17 @@ use crate::{
         Application, GroupBuilder, GroupClient, Refusal,
         layer::{Caller, KeyCheck, KeyedGroup, key_text, parse_key},
     },
-    id::keyed::{self, MAX_KEYS},
-    rt::{self, Backoff, lock},
+    id::{
+        PeerId,
+        keyed::{self, MAX_KEYS},
+    },
+    rt::{self, Backoff, Instant, lock},
 };
 
 /// The longest name of a keyed group, in bytes. With a key, it must fit the name of a group.
 const MAX_NAME: usize = 120;
+/// The least time between two questions about an announced key.
+const SHARED_FOR: Duration = Duration::from_millis(100);
 /// The pause between two questions whether the key of a waiting call exists.
 const RECHECK: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
@@ -54,7 +60,8 @@ impl<M: Application + KeyedGroup> GroupBuilder<M> {
         self.open_keyed(true)
     }
 
-    fn open_keyed(self, hosts: bool) -> Keyed<M> {
+    fn open_keyed(mut self, hosts: bool) -> Keyed<M> {
+        self.options.is_keyed.0 = true;
         let kind = Kind {
             state: TypeId::of::<M>(),
             join: |groups, name, options| {
@@ -199,6 +206,8 @@ impl Shared {
             Box::new(Lookup {
                 shared: Arc::downgrade(self),
                 key: key.clone(),
+                asked_at: Mutex::default(),
+                hosts: watch::Sender::default(),
             })
         });
         clients.insert(key, client.clone());
@@ -208,10 +217,7 @@ impl Shared {
     fn keys(&self) -> BoxFuture<'_, Result<Vec<String>, KeyError>> {
         Box::pin(async {
             let mut entries = self.operator.0.list().await?;
-            entries.retain(|(_, it)| {
-                it.phase != KeyPhase::Deleting
-                    && (it.phase != KeyPhase::Planned || it.terms.needs_import)
-            });
+            entries.retain(|(_, it)| it.exists());
             let mut keys: Vec<_> = entries.into_iter().map(|(key, _)| key).collect();
             // Only a string keeps a leading zero.
             if !(self.kind.is_key)("01") {
@@ -231,10 +237,31 @@ impl Shared {
 #[derive(Debug)]
 struct Lookup {
     shared: Weak<Shared>,
+    /// When any call has last asked for this key.
+    asked_at: Mutex<Option<Instant>>,
+    hosts: watch::Sender<Vec<PeerId>>,
     key: String,
 }
 
+impl Lookup {
+    /// During a failover, thousands of calls can wait for a key that is announced.
+    fn may_ask(&self, shared: &Shared) -> bool {
+        let mut asked_at = lock(&self.asked_at);
+        if asked_at.is_some_and(|it| it.elapsed() < SHARED_FOR)
+            && shared.operator.0.is_announced(&self.key)
+        {
+            return false;
+        }
+        *asked_at = Some(rt::now());
+        true
+    }
+}
+
 impl KeyCheck for Lookup {
+    fn hosts(&self) -> &watch::Sender<Vec<PeerId>> {
+        &self.hosts
+    }
+
     fn unknown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             let (mut pause, mut is_first) = (RECHECK, true);
@@ -242,12 +269,17 @@ impl KeyCheck for Lookup {
                 // The catalog can still list a deleted key, so a call that waits asks anyway.
                 if let Some(shared) = self.shared.upgrade()
                     && !(std::mem::take(&mut is_first) && shared.operator.0.is_announced(&self.key))
+                    && self.may_ask(&shared)
                     && let Ok(found) = shared.operator.0.find(&self.key).await
-                    && (found.is_deleted
-                        || (found.entry.is_none() && !shared.operator.0.is_announced(&self.key)))
                 {
-                    lock(&shared.clients).remove(&self.key);
-                    return;
+                    if found.is_deleted
+                        || (found.entry.is_none() && !shared.operator.0.is_announced(&self.key))
+                    {
+                        lock(&shared.clients).remove(&self.key);
+                        return;
+                    }
+                    self.hosts
+                        .send_replace(found.entry.into_iter().flat_map(|it| it.hosts).collect());
                 }
                 rt::sleep(pause.step()).await;
             }

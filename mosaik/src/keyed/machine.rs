@@ -60,7 +60,7 @@ impl Application for Directory {
             let found = here.look(|it| Found {
                 epoch: it.epoch,
                 entry: it.entries.get(&key).cloned(),
-                is_deleted: it.deleted.contains(&key),
+                is_deleted: it.deleted.contains_key(&key),
                 is_whole: it.check_whole().is_ok(),
             })?;
             Ok(reply.put(&found)?)

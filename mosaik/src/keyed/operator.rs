@@ -18,6 +18,8 @@ use crate::{
     rt::{self, Backoff},
 };
 
+/// The pause after a refusal, which has cost the directory a log entry.
+const AFTER_REFUSAL: Duration = Duration::from_millis(500);
 /// The pause between two reads of the directory while an operation is in flight.
 const POLL: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
 
@@ -173,7 +175,7 @@ impl Operator {
                 .any(|it| !it.others.is_empty())
         };
         self.repeat(&|| {
-            async { wait_if(is_pending().await, "a host still follows another directory") }.boxed()
+            async { wait_if(is_pending().await, "a host still follows another directory; if two directories run, `mosaik group end` ends one") }.boxed()
         })
         .await?;
         Ok(count)
@@ -219,9 +221,11 @@ impl Operator {
             .map(|it| (it.phase, it.terms.needs_import))
         {
             _ if found.is_deleted && !needs_import => return Err(KeyError::Deleted),
-            Some((KeyPhase::Founded, _)) => return Ok(()),
+            Some((KeyPhase::Founded, _)) => {
+                return wait_if(needs_import && !self.0.is_announced(key), HOSTS_GONE);
+            }
             Some((KeyPhase::Restored, _)) if !needs_import => return Ok(()),
-            Some((KeyPhase::Deleting, _)) => return wait_if(true, ERASING),
+
             Some((KeyPhase::Planned, is_for_import)) if is_for_import || !needs_import => {}
             _ => {
                 self.0
@@ -294,7 +298,13 @@ impl Operator {
                 Err(error)
                     if error.is_transient() && began.elapsed() < self.0.options.command_timeout =>
                 {
-                    rt::sleep(pause.step()).await
+                    let is_refused = matches!(error, KeyError::Held | KeyError::TooFewHosts { .. });
+                    rt::sleep(if is_refused {
+                        rt::jitter(AFTER_REFUSAL)
+                    } else {
+                        pause.step()
+                    })
+                    .await
                 }
                 result => return result,
             }
@@ -302,6 +312,7 @@ impl Operator {
     }
 }
 
+const HOSTS_GONE: &str = "no running host holds the key; if its hosts are gone for good, run `mosaik keyed delete --force` first";
 const ERASING: &str =
     "most hosts have yet to erase the key; if they are gone for good, run `mosaik keyed forget`";
 

@@ -93,6 +93,12 @@ impl Storage {
         sizes.inspect_err(|failure| self.writer.fail(failure))
     }
 
+    /// The stored state of one log. Fences no handle.
+    pub(crate) async fn state(&self, group: GroupId) -> Result<Option<GroupState>, Failure> {
+        let engine = self.writer.engine().clone();
+        rt::blocking(move || engine.state(group)).await
+    }
+
     /// The stored state of each log. Fences no handle.
     pub(crate) async fn states(&self) -> Result<Vec<(GroupId, GroupState)>, Failure> {
         let engine = self.writer.engine().clone();

@@ -8,7 +8,7 @@ use tracing::{Instrument, info, info_span, warn};
 
 use super::{
     shared::{Held, Host},
-    steward::{Progress, Steward},
+    steward::{Progress, Steward, is_evicted},
 };
 use crate::{
     groups::{
@@ -24,7 +24,9 @@ use crate::{
 
 /// The pause while a duty waits for other nodes, or fails.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
-/// A duty that fails for this time is a problem.
+/// The pause after lasting failures to save or erase a key.
+const SAVE_AGAIN: Duration = Duration::from_secs(60);
+/// A duty that fails for this time is a problem, and is then tried at this interval.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 pub(super) struct Keeper {
@@ -33,6 +35,8 @@ pub(super) struct Keeper {
     held: Held,
     steward: Steward,
     failing_since: Option<Instant>,
+    /// Whether the last member has stopped with an export.
+    is_saved: bool,
 }
 
 impl Keeper {
@@ -48,6 +52,7 @@ impl Keeper {
             },
             steward: Steward::default(),
             failing_since: None,
+            is_saved: false,
         };
         keeper.follow_record();
         host.directory.tasks().spawn(keeper.run().instrument(span));
@@ -63,6 +68,15 @@ impl Keeper {
                     lock(&self.host.keys).remove(&self.key);
                     return;
                 }
+                // Each attempt may write an export.
+                Progress::Waits
+                    if self.held.failure.is_some()
+                        && self.held.record.is_some()
+                        && self.held.member.is_none() =>
+                {
+                    Some(SAVE_AGAIN)
+                }
+                Progress::Waits if self.held.failure.is_some() => Some(rt::jitter(PATIENCE)),
                 Progress::Waits => Some(rt::jitter(pause.step())),
                 _ if self.is_planned() => Some(rt::jitter(pause.step())),
                 _ => {
@@ -106,6 +120,11 @@ impl Keeper {
             .is_some_and(|it| it.stage == Stage::Planned)
     }
 
+    /// Whether a drain waits for a member whose founding was never confirmed.
+    fn is_abandoned(&self) -> bool {
+        self.is_planned() && self.held.member.as_ref().is_some_and(is_evicted)
+    }
+
     async fn turn(&mut self) -> anyhow::Result<Progress> {
         if let Some((record, member)) = self.held.record.zip(self.held.member.as_ref())
             && self.is_planned()
@@ -118,7 +137,11 @@ impl Keeper {
             .await?;
         }
         match (self.local_duty(), &self.held.member) {
-            (Duty::Rest, _) => return Ok(Progress::Done),
+            (Duty::Rest, _) if !self.host.directory.is_online() => {
+                self.steward = Steward::default();
+                return Ok(Progress::Waits);
+            }
+            (Duty::Rest, _) if !self.is_abandoned() => return Ok(Progress::Done),
             (Duty::Serve(entry), Some(member)) => {
                 if let Some(progress) = self.steward.idle(&self.host, member, &entry) {
                     return Ok(progress);
@@ -159,6 +182,9 @@ impl Keeper {
                 {
                     self.erase(record, Exit::Stop).await?;
                 }
+            }
+            (Duty::Rest, Some(record)) if self.is_abandoned() => {
+                self.erase(record, Exit::Save).await?
             }
             (Duty::Erase, Some(record)) => self.erase(record, Exit::Save).await?,
             _ => {}
@@ -228,6 +254,7 @@ impl Keeper {
     }
 
     fn member(&mut self, record: Record) -> Group<()> {
+        self.is_saved = false;
         let access = &self.host.access;
         let join = || {
             let mut options = access.options.clone();
@@ -241,14 +268,17 @@ impl Keeper {
 
     /// A member that has ended earlier cannot save its state. The next attempt opens a new member, which can.
     async fn stop(&mut self, record: Record, exit: Exit) -> anyhow::Result<()> {
+        if self.is_saved {
+            return Ok(());
+        }
         let member = self.member(record);
         let shared = &member.joined().shared;
         shared.wish(|it| it.seat.exit = Some(exit));
         member.when().ended().await;
         self.held.member = None;
-        let is_done = shared.seat().is_some_and(|it| it.exit != Some(Exit::Save));
+        self.is_saved = shared.seat().is_some_and(|it| it.exit == Some(Exit::Saved));
         ensure!(
-            is_done,
+            self.is_saved || (exit == Exit::Stop && shared.seat().is_some()),
             "its state cannot be saved as an export, so its data stay; the log has the cause"
         );
         Ok(())

@@ -16,6 +16,8 @@ use crate::{
         Group, Groups, Options,
         layer::{Caller, Companion},
     },
+    id::{GroupId, PeerId, keyed::MAX_HOSTED},
+    keyed::proto::directory::KeyPhase,
     keyed::{
         access::{Access, Answer, Question, SILENCE},
         proto::{
@@ -47,6 +49,8 @@ pub(super) struct Host {
     pub(super) founders: usize,
     pub(super) directory: Group<Directory>,
     pub(super) records: Records,
+    /// Whether the host had no key at its start.
+    pub(super) is_new: std::sync::OnceLock<bool>,
     /// The keys that have a task.
     pub(super) keys: Mutex<VecMap<String, Held>>,
     /// Notified after each change of the directory. `false` until the stored keys are opened.
@@ -100,14 +104,27 @@ impl Host {
             Some(_) => Ok(None),
             None => self.objection(&key).await,
         };
-        let Held { record, member, .. } = self.held(&key);
+        let Held {
+            record,
+            member,
+            failure,
+            ..
+        } = self.held(&key);
+        // The member of a deleted key has stopped, even if its state cannot be saved.
+        let is_stuck = failure.is_some()
+            && member.is_none()
+            && record.is_some_and(|record| {
+                self.directory
+                    .look(|it| it.tombstones.contains(&record.generation))
+            });
         let own = self.directory.look(|it| it.id);
         let others: BTreeSet<_> = lock(&self.keys)
             .values()
             .filter_map(|it| Some(it.record?.directory))
             .filter(|it| *it != own)
             .collect();
-        let is_unfit = groups.is_draining()
+        let is_unfit = is_stuck
+            || groups.is_draining()
             || !groups.peer_table().own_writers().has(&self.directory.id())
             || record.is_some_and(|it| it.stage == Stage::SetAside)
             || member.as_ref().is_some_and(|it| {
@@ -139,7 +156,8 @@ impl Host {
                 is_willing: !is_unfit && others.is_empty() && objection == Ok(None),
             },
             founders: self.founders,
-            record,
+            follows: self.directory.caller().charter().map(|it| (it, own)),
+            record: record.filter(|_| !is_stuck),
             others: others.into_iter().collect(),
             objection: objection.unwrap_or_default(),
             messages,
@@ -160,6 +178,36 @@ impl Companion for Host {
 
     fn is_starting(&self) -> bool {
         !*self.changes.borrow()
+    }
+
+    /// A new host may have taken the place of any absent host. A deployment must not stop the next host before the keys have moved.
+    fn awaited_key(&self) -> Option<String> {
+        let (peers, me) = (self.access.groups.peer_table(), self.access.me());
+        let load = self.access.groups.keys_beside(&self.access.family) + lock(&self.keys).len();
+        let may_replace = self.is_new.get() == Some(&true) && load < MAX_HOSTED;
+        let (entries, catalog) = (
+            self.directory.look(|it| it.entries.clone()),
+            peers.catalog(),
+        );
+        let mut founded = entries
+            .iter()
+            .filter(|(_, it)| it.phase == KeyPhase::Founded);
+        founded.find_map(|(key, entry)| {
+            let name = self.access.name(key);
+            let id = GroupId::from_name(&name);
+            let holds = |peer: &&PeerId| match **peer == me {
+                true => self.held(key).member.is_some(),
+                false => catalog
+                    .get(peer)
+                    .is_some_and(|it| it.group(id).is_some_and(|it| it.charter.is_some())),
+            };
+            let (present, absent): (Vec<&PeerId>, Vec<_>) =
+                entry.hosts.union(&entry.leaving).partition(holds);
+            let is_short = !absent.is_empty() || present.len() < entry.terms.founders;
+            let is_awaited =
+                (may_replace && is_short) || (absent.contains(&&me) && entry.hosts.contains(&me));
+            (is_awaited && present.len() > entry.terms.founders / 2).then_some(name)
+        })
     }
 
     fn problems(&self) -> Vec<(bool, String)> {

@@ -42,13 +42,14 @@ impl Steward {
             shared.status().borrow().clone(),
             host.access.groups.peer_table().catalog(),
         );
+        let members = member.members();
         let is_absent = |peer: &&PeerId| {
             let writes = catalog
                 .get(peer)
                 .is_some_and(|it| it.group(member.id()).is_some_and(|it| it.writer));
-            let is_refused = status.refusals.iter().any(|(it, _)| it == *peer);
+            let is_member = members.iter().any(|it| it.peer == **peer);
             **peer != me
-                && (!writes || is_refused || status.missing.iter().any(|(it, _)| it == *peer))
+                && (!writes || !is_member || status.missing.iter().any(|(it, _)| it == *peer))
         };
         let vacancy = (entry.hosts.len() < entry.terms.founders).then_some(None);
         let absent = entry
@@ -62,10 +63,15 @@ impl Steward {
         self.absent = absent
             .map(|it| (it, self.absent.get(&it).copied().unwrap_or_else(rt::now)))
             .collect();
-        if is_evicted(member) || !entry.hosts.contains(&me) || self.overdue(host, entry).is_some() {
+        if is_evicted(member)
+            || !entry.hosts.contains(&me)
+            || self
+                .overdue(host, entry)
+                .is_some_and(|_| host.access.has_spare(entry) || !entry.leaving.is_empty())
+        {
             return None;
         }
-        let members = member.members();
+
         let all_vote = entry
             .hosts
             .iter()
@@ -128,7 +134,7 @@ impl Steward {
     }
 }
 
-fn is_evicted(member: &Group<()>) -> bool {
+pub(super) fn is_evicted(member: &Group<()>) -> bool {
     member
         .joined()
         .shared

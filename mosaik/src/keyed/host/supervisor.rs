@@ -61,6 +61,7 @@ pub(crate) fn start(access: Arc<Access>, kind: Kind, refused: Option<Refusal>) {
         kind,
         founders,
         directory,
+        is_new: Default::default(),
         keys: Mutex::default(),
         changes: watch::Sender::new(false),
         problems: Mutex::default(),
@@ -79,6 +80,7 @@ async fn open_stored(host: &Arc<Host>) -> Vec<std::path::PathBuf> {
     loop {
         match host.records.load().await {
             Ok(loaded) => {
+                host.is_new.get_or_init(|| loaded.is_empty());
                 let started = loaded
                     .into_iter()
                     .map(|it| it.map(|(key, record)| Keeper::start(host, key, Some(record))));

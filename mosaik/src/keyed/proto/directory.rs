@@ -21,8 +21,8 @@ pub(crate) struct Directory {
     /// Changes with each import, after which a creator must ask the hosts again.
     pub(crate) epoch: u64,
     pub(crate) entries: BTreeMap<String, Entry>,
-    /// The keys that cannot be created again.
-    pub(crate) deleted: BTreeSet<String>,
+    /// The keys that cannot be created again, each with whether that is known only from a backup.
+    pub(crate) deleted: BTreeMap<String, bool>,
     /// The generations that hosts erase.
     pub(crate) tombstones: BTreeSet<Generation>,
     /// The generations that have served, although the key has another generation here.
@@ -78,6 +78,8 @@ pub(crate) enum Change {
         host: PeerId,
         directory: DirectoryId,
     },
+    /// A host has set this generation aside.
+    Rival(String, Generation),
     Forget(String),
     /// A host has a key of this other directory.
     Meet(DirectoryId),
@@ -138,6 +140,7 @@ impl Directory {
                 host,
                 ..
             } => self.claim(key, generation, terms, host),
+            Change::Rival(key, generation) => _ = self.rivals.insert(generation, key),
             Change::Forget(key) => return Ok(self.forget(&key)),
             Change::Meet(other) if other == self.id => {}
             Change::Meet(other) => _ = self.others.entry(other).or_default(),
@@ -163,8 +166,8 @@ impl Directory {
     pub(crate) fn after_import(&mut self, epoch: u64) {
         self.epoch = epoch;
         self.holds.clear();
-        self.entries
-            .retain(|_, it| matches!(it.phase, KeyPhase::Founded | KeyPhase::Restored));
+        self.deleted.values_mut().for_each(|it| *it = true);
+        self.entries.retain(|_, it| it.exists());
         for entry in self.entries.values_mut() {
             *entry = Entry::new(
                 entry.generation,
@@ -186,7 +189,7 @@ impl Directory {
 
     /// Whether another generation, or a deletion, excludes this generation.
     pub(super) fn excludes(&self, key: &str, generation: Generation) -> bool {
-        self.deleted.contains(key)
+        self.deleted.get(key) == Some(&false)
             || self
                 .entries
                 .get(key)
@@ -198,10 +201,10 @@ impl Directory {
         let entry = self.entries.get(&key);
         let is_free = match entry.map(|it| it.phase) {
             None | Some(KeyPhase::Planned) => true,
-            Some(KeyPhase::Restored) => plan.terms.needs_import,
-            Some(KeyPhase::Founded | KeyPhase::Deleting) => false,
+            Some(KeyPhase::Restored | KeyPhase::Deleting) => plan.terms.needs_import,
+            Some(KeyPhase::Founded) => false,
         };
-        if self.deleted.contains(&key) && !plan.terms.needs_import {
+        if self.deleted.contains_key(&key) && !plan.terms.needs_import {
             return Err(Denial::Deleted);
         } else if !is_free || plan.seen != (self.epoch, entry.map(|it| it.generation)) {
             return Err(Denial::Stale);
@@ -259,7 +262,8 @@ impl Directory {
             (Step::Delete, _) => {
                 entry.phase = KeyPhase::Deleting;
                 entry.leaving.append(&mut entry.hosts);
-                self.deleted.insert(key.clone());
+                self.deleted.insert(key.clone(), false);
+                self.bury_rivals(&key);
                 self.tombstones.insert(generation);
             }
             _ => return Err(Denial::Stale),
@@ -273,12 +277,10 @@ impl Directory {
     }
 
     fn claim(&mut self, key: String, generation: Generation, terms: Terms, host: PeerId) {
-        if self.tombstones.contains(&generation) {
-            return;
-        } else if self.excludes(&key, generation) {
-            self.rivals.insert(generation, key);
+        if self.tombstones.contains(&generation) || self.excludes(&key, generation) {
             return;
         }
+        self.deleted.remove(&key);
         self.rivals.remove(&generation);
         let known = self
             .entries
@@ -293,10 +295,16 @@ impl Directory {
     }
 
     fn forget(&mut self, key: &str) -> usize {
-        if self.deleted.remove(key) {
+        let was_deleted = self.deleted.remove(key).is_some();
+        if was_deleted {
             self.entries.remove(key);
-            return 1;
         }
+        self.bury_rivals(key) + usize::from(was_deleted)
+    }
+
+    fn bury_rivals(&mut self, key: &str) -> usize {
+        let current = self.entries.get(key).map(|it| it.generation);
+        self.rivals.retain(|it, _| Some(*it) != current);
         let before = self.rivals.len();
         self.tombstones.extend(
             self.rivals
@@ -330,6 +338,12 @@ impl Entry {
             hosts,
             leaving: BTreeSet::new(),
         }
+    }
+
+    /// Whether the key has a state, which may be unavailable.
+    pub(crate) fn exists(&self) -> bool {
+        self.phase != KeyPhase::Deleting
+            && (self.phase != KeyPhase::Planned || self.terms.needs_import)
     }
 
     pub(crate) fn lists(&self, host: PeerId) -> bool {

@@ -75,7 +75,8 @@ pub(crate) fn duty(directory: &Directory, me: PeerId, key: &str, record: Option<
     let is_excluded = directory.excludes(key, generation);
     match (entry.filter(|it| it.generation == generation), stage) {
         (Some(own), Stage::Planned) if own.phase == KeyPhase::Planned => Duty::Found,
-        (Some(_), Stage::Planned | Stage::SetAside) => enter(Stage::Founded),
+        (Some(_), Stage::Planned) => enter(Stage::Founded),
+        (Some(own), Stage::SetAside) if own.phase == KeyPhase::Founded => enter(Stage::Founded),
         (Some(own), Stage::Founded) if own.phase == KeyPhase::Founded && !own.lacks(me) => {
             Duty::Serve(own.clone())
         }
@@ -85,11 +86,9 @@ pub(crate) fn duty(directory: &Directory, me: PeerId, key: &str, record: Option<
         // Another host may know that this generation has been founded.
         (None, Stage::Planned) => Duty::Rest,
         (None, Stage::Founded) if is_excluded => enter(Stage::SetAside),
-        (None, Stage::SetAside) if is_excluded && directory.rivals.contains_key(&generation) => {
-            Duty::Rest
-        }
-        // A restored directory has not changed its mind about a rival.
-        (None, Stage::SetAside) if !is_excluded && entry.is_some() => Duty::Rest,
+        // Such a history never claims the key, because a restored directory may have forgotten the history that won.
+        (_, Stage::SetAside) if directory.rivals.contains_key(&generation) => Duty::Rest,
+        (_, Stage::SetAside) => Duty::Commit(Change::Rival(key.into(), generation)),
         _ => claim(),
     }
 }

@@ -23,7 +23,7 @@ use crate::{
         proto::membership::Goal,
         supervisor::control::TaskControl,
     },
-    id::{GroupId, PeerId},
+    id::{GroupId, PeerId, keyed},
 };
 
 /// A group after a transfer, a removal or a drain.
@@ -194,6 +194,7 @@ impl Groups {
         let keys = keys.iter().copied().map(Some).chain([None]);
         let keys: Vec<_> = keys.map(options::derived).collect();
         let mut drained: Vec<Steered> = Vec::new();
+        let mut directory: Option<(String, [u8; 32])> = None;
         loop {
             let trials = names.into_iter().map(|name| self.find_key(at, name, &keys));
             let found: Keys = all(trials.collect()).await?;
@@ -202,10 +203,16 @@ impl Groups {
             drained.extend(all::<_, Vec<_>>(retirements.collect()).await?);
             self.check_no_vote(at).await?;
             // The members of keys have ended, and the member of their directory has not.
-            let directory = found
-                .iter()
-                .find(|(name, _)| crate::id::keyed::family_of_directory(name).is_some());
-            let first = directory.or(found.first_key_value());
+            directory = directory.or_else(|| {
+                found
+                    .clone()
+                    .into_iter()
+                    .find(|(name, _)| keyed::family_of_directory(name).is_some())
+            });
+            let first = directory
+                .as_ref()
+                .map(|(name, key)| (name, key))
+                .or(found.first_key_value());
             let (name, key) =
                 first.map_or((NO_GROUP, keys[0]), |(name, key)| (name.as_str(), *key));
             let why = match self.order_at(at, name, key, Order::Seal).await {
@@ -369,11 +376,31 @@ impl Groups {
         })
     }
 
+    /// Whether the group is a key that its former host no longer lists. The leader or the seal has the last word.
+    fn has_moved_off(&self, at: PeerId, name: &str) -> bool {
+        let entry = self.peer_table().mesh().entry(&at);
+        entry
+            .zip(keyed::split(name))
+            .is_some_and(|(entry, (family, _))| {
+                entry.group(keyed::directory_name(family).into()).is_some()
+                    && entry.group(name.into()).is_none()
+            })
+    }
+
     /// Repeats an order while another node is busy or not reached.
     async fn order_at(&self, at: PeerId, name: &str, key: [u8; 32], order: Order) -> Answer {
         let pursuit = Pursuit::new(self.peer_table(), name, at);
         loop {
             let answer = pursuit.send(&key, at, order, LONGEST + TIMEOUT).await;
+            if matches!(answer, Err(Failure::NotYet(_)))
+                && order != Order::Seal
+                && self.has_moved_off(at, name)
+            {
+                return Ok(Outcome {
+                    leader: None,
+                    voters: 0,
+                });
+            }
             if !pursuit.repeats(&answer).await {
                 return answer;
             }

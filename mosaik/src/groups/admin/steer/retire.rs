@@ -92,6 +92,8 @@ async fn evict(peer_table: &PeerTable, shared: &GroupInner, is_trial: bool) -> A
             .filter(|it| it.leader.is_some())
             .unwrap_or(last);
         if !pursuit.repeats(&waits).await {
+            // A move that has begun continues.
+            shared.wish(|it| it.seat.is_evicted = false);
             return waits;
         }
     }

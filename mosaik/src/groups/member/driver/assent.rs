@@ -68,16 +68,17 @@ impl Canvass {
             return host.shared().founding_delay().set(false);
         }
         if host.shared().seat().is_some() {
-            // The directory has chosen the founders.
+            // The directory has chosen the founders. All of them must accept, so one proposer suffices.
             if host.running().is_none() {
-                member.set_backers(
-                    member
-                        .peer_sessions()
-                        .iter()
-                        .map(|it| it.member)
-                        .chain([host.me()])
-                        .collect(),
-                );
+                let is_first = member
+                    .candidacy()
+                    .is_some_and(|(it, _)| it == Candidacy::First);
+                let all = member
+                    .peer_sessions()
+                    .into_iter()
+                    .map(|it| it.member)
+                    .chain([host.me()]);
+                member.set_backers(all.filter(|_| is_first).collect());
             }
             return;
         }

@@ -139,6 +139,12 @@ impl Memory {
         let mut advice = format!(
             "waiting for the voters of charter {charter}; if they are gone for good, {recover}`mosaik group end` starts the group afresh"
         );
+        if host.shared().seat().is_some() {
+            advice = advice.replace(
+                "`mosaik group end` starts the group afresh",
+                "a backup can restore the key",
+            );
+        }
         if is_volatile(host) {
             advice += "; after a minute, new writers may found an empty group, and this state is then lost";
         }

@@ -608,11 +608,9 @@ impl Driver {
             let is_spare = self.host.node().is_none();
             self.stop_replica().await;
             // An operator cannot export a dormant log beforehand.
-            if let Some(charter_id) = self
-                .host
-                .log_charter()
-                .filter(|_| is_spare && self.host.parts().remembers())
-            {
+            if let Some(charter_id) = self.host.log_charter().filter(|_| {
+                (is_spare && self.host.parts().remembers()) || self.host.shared().seat().is_some()
+            }) {
                 Box::pin(memory::export(&mut self.host, charter_id)).await?;
             }
             self.host.forget().await?;
