@@ -86,6 +86,11 @@ groups:
         for: 30m
         labels: { severity: warning }
         annotations: { summary: "A leader task or lock task of group {{ $labels.group }} fails every few minutes." }
+      - alert: MosaikKeysStuck
+        expr: max by (network, group) (max_over_time(mosaik_node_alerts{alert="KeysStuck"}[1m])) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations: { summary: "Keys of {{ $labels.group }} need an operator: run `mosaik status`." }
 
       # Outboxes. Only the leader reports them, so each rule bridges an election.
       - alert: MosaikOutboxStuck

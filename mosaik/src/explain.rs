@@ -30,6 +30,8 @@ pub struct Explanation {
     pub(crate) discovery: DiscoveryStatus,
     pub(crate) streams: StreamsExplanation,
     pub(crate) groups: Vec<GroupExplanation>,
+    /// The lines about keyed groups.
+    pub(crate) keyed: Vec<String>,
     pub(crate) services: Vec<ServiceExplanation>,
     pub(crate) names: PeerNames,
 }
@@ -61,6 +63,7 @@ impl Explanation {
         }
         self.discovery(f)?;
         write!(f, "{}", self.streams)?;
+        self.keyed.iter().try_for_each(|it| writeln!(f, "{it}"))?;
         for group in &self.groups {
             write!(f, "{group}")?;
         }

@@ -25,7 +25,7 @@ pub(super) struct Row {
 
 pub(super) fn rows(survey: &Survey) -> Vec<Row> {
     let mut rows = Vec::new();
-    for (name, group) in survey.groups() {
+    for (name, group) in survey.lines() {
         for it in &group.outboxes {
             let cells = [
                 format!("{name}.{}", it.name),

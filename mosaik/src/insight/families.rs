@@ -3,8 +3,8 @@
 use crate::{
     compact::{VecMap, VecSet},
     status::{
-        Alert, Calls, Channel, Group, Kind, Latency, OutboxFlow, Role, Route, Severity, Status,
-        TopicReader,
+        Alert, Calls, Channel, Group, KeyedNames, Kind, Latency, OutboxFlow, Role, Route, Severity,
+        Status, TopicReader,
     },
 };
 
@@ -86,8 +86,11 @@ pub(super) fn of(status: &Status, names: &mut Names) -> Vec<Family> {
     );
     let subjects = status.health.problems.iter().map(|it| &it.subject);
     let troubled = subjects.filter(|it| it.kind == Kind::Group);
-    let held = status.groups.iter().map(|it| &it.name);
-    names.update("group", held.chain(troubled.map(|it| &it.name)));
+    let keyed = KeyedNames::of(&status.keyed);
+    let troubled = troubled
+        .map(|it| &it.name)
+        .filter(|it| keyed.family(it).is_none());
+    names.update("group", status.lines().map(|it| &it.name).chain(troubled));
     let mut all = Families {
         network: &status.network,
         names,
@@ -96,12 +99,12 @@ pub(super) fn of(status: &Status, names: &mut Names) -> Vec<Family> {
     };
     all.node(status);
     all.problems(status);
-    all.alerts(status);
+    all.alerts(status, &keyed);
     all.producers(status);
     all.consumers(status);
     all.services(status);
-    status.groups.iter().for_each(|group| all.group(group));
-    status.groups.iter().for_each(|group| all.outboxes(group));
+    status.lines().for_each(|group| all.group(group));
+    status.lines().for_each(|group| all.outboxes(group));
     status.groups.iter().for_each(|group| all.topic(group));
     all.families.into_values().collect()
 }
@@ -198,7 +201,7 @@ impl Families<'_> {
         }
     }
 
-    fn alerts(&mut self, status: &Status) {
+    fn alerts(&mut self, status: &Status, keyed: &KeyedNames) {
         let problems = status.health.problems.iter();
         for it in problems.filter(|it| it.alert != Alert::General) {
             let name = |kind| match it.subject.kind == kind {
@@ -209,7 +212,7 @@ impl Families<'_> {
                 ("alert", &format!("{:?}", it.alert)),
                 ("kind", &it.subject.kind.to_string()),
                 ("severity", &it.severity.to_string()),
-                ("group", name(Kind::Group)),
+                ("group", &keyed.line(name(Kind::Group))),
                 ("topic", name(Kind::Topic)),
             ]);
             self.add(
@@ -434,6 +437,23 @@ impl Families<'_> {
         );
         if it.role != Role::Client {
             self.replica(it);
+            if let Some(keys) = it.keys {
+                self.add(
+                    "mosaik_keyed_hosted_keys",
+                    "Keys that this node hosts.",
+                    Sum(keys.all),
+                );
+                self.add(
+                    "mosaik_keyed_led_keys",
+                    "Keys that this node leads.",
+                    Sum(keys.led),
+                );
+                self.add(
+                    "mosaik_keyed_offline_keys",
+                    "Hosted keys that are not online.",
+                    Sum(keys.offline),
+                );
+            }
         }
         // Observers and clients do not know the voters, and a zero would raise their alarm.
         if !matches!(it.role, Role::Client | Role::Observer) {

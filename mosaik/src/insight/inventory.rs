@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 use crate::{
     discovery::{Catalog, Discovery, check_name},
     groups::Groups,
-    id::{GroupId, PeerId},
+    id::{GroupId, PeerId, keyed},
     rt::{self, Instant, lock},
+    status::KeyedNames,
 };
 
 /// The shortest interval between two readings of the catalog.
@@ -21,7 +22,7 @@ const MAX_SIGHTINGS: usize = 16_384;
 /// One node's evidence of groups.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Inventory {
-    /// The groups for which the program has a handle, such as a client that waits.
+    /// The groups for which the program has a handle, such as a client that waits. A directory stands for its keys.
     pub(crate) used: Vec<String>,
     /// The groups with a member's log in the data directory. A log from before 0.1.2 has no name.
     pub(crate) stored: Vec<(GroupId, Option<String>)>,
@@ -34,7 +35,19 @@ pub(crate) struct Inventory {
 impl Inventory {
     pub(super) async fn take(groups: &Groups, sightings: &Mutex<Sightings>) -> Self {
         let stored = groups.peer_table().own_writers().stored().await;
-        let used = groups.facts().report().groups.into_keys();
+        let facts = groups.facts();
+        let held = facts.report().groups;
+        let names = KeyedNames::of(&facts.keyed(&held, &mut Vec::new()));
+        let directories = names
+            .0
+            .iter()
+            .map(|it| keyed::directory_name(it))
+            .filter(|it| !held.contains_key(it));
+        let used = held
+            .keys()
+            .filter(|it| names.family(it).is_none())
+            .cloned()
+            .chain(directories);
         // A group with a bad name exists only if it is stored.
         let used = used.filter(|it| check_name(it).is_ok()).collect();
         let mut sightings = lock(sightings);
@@ -50,7 +63,7 @@ impl Inventory {
     }
 }
 
-/// The founded groups that the catalog has listed, by name.
+/// The founded groups that the catalog has listed, by name. Keys are left out, because only their directory knows whether they still exist.
 #[derive(Debug, Default)]
 pub(super) struct Sightings(BTreeMap<String, Sighting>);
 
@@ -94,7 +107,12 @@ impl Sightings {
                 withdrawn: None,
             };
             for group in entry.groups().iter().filter(|it| it.charter.is_some()) {
-                if let Some(known) = self.0.get_mut(&group.name) {
+                let directory = keyed::split(&group.name).map(|it| keyed::directory_name(it.0));
+                if directory.is_some_and(|it| {
+                    self.0.contains_key(&it) || entry.group(GroupId::from_name(&it)).is_some()
+                }) {
+                    self.0.remove(&group.name);
+                } else if let Some(known) = self.0.get_mut(&group.name) {
                     *known = sighting;
                 } else if self.0.len() < MAX_SIGHTINGS {
                     self.0.insert(group.name.clone(), sighting);

@@ -44,6 +44,8 @@ impl Readiness {
 
     /// Lets the node be ready while the named group or store is not online. Its problems are still listed.
     /// [`Network::run`](crate::Network::run) also continues if that member stops.
+    ///
+    /// The name `market/*` keeps a starting host from waiting for the keys of `market`.
     pub fn ignore_group(&self, name: &str) {
         lock(&self.0).ignored.insert(name.into());
     }

@@ -30,6 +30,7 @@ pub(crate) fn node(number: u8, edit: impl FnOnce(&mut Status)) -> Node {
         servers: Vec::new(),
         clients: Vec::new(),
         groups: Vec::new(),
+        keyed: Vec::new(),
         links: Vec::new(),
         disk: None,
         names: Vec::new(),

@@ -34,12 +34,20 @@ impl Survey {
                 groups.entry(&group.name).or_default().push((status, group));
             }
         }
+        let keyed = self.keyed_names();
         let reasons = |node: &Node| {
             if let Some(silence) = &node.silence {
                 return vec![format!("its work is unknown, because {silence}")];
             }
-            let groups = groups.iter().filter_map(|(name, views)| {
-                Some(format!("group `{name}` {}", objection(views, node.peer)?))
+            let mut alike: VecMap<_, Vec<&str>> = VecMap::new();
+            for (name, views) in &groups {
+                if let Some(why) = objection(views, node.peer) {
+                    alike.entry((keyed.line(name), why)).or_default().push(name);
+                }
+            }
+            let groups = alike.iter().map(|((_, why), names)| match names.len() - 1 {
+                0 => format!("group `{}` {why}", names[0]),
+                more => format!("group `{}`, like {more} more key(s), {why}", names[0]),
             });
             let servers = node.status.iter().flat_map(|it| &it.servers);
             groups

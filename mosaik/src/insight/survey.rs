@@ -6,8 +6,10 @@ use serde::Serialize;
 
 use crate::{
     compact::{VecMap, VecSet},
-    id::{PeerId, PeerNames},
-    status::{Alert, Group, Kind, Problem, Role, Severity, Status, Subject, Voter, peer_text},
+    id::{PeerId, PeerNames, keyed},
+    status::{
+        Alert, Group, KeyedNames, Kind, Problem, Role, Severity, Status, Subject, Voter, peer_text,
+    },
 };
 
 /// The statuses of all live nodes, returned by [`Network::survey`](crate::Network::survey).
@@ -112,6 +114,7 @@ impl Survey {
     }
 
     /// The problems of all nodes, the faults first. A problem that several nodes report appears once.
+    /// So does a kind of problem that more than three keys of a keyed group have.
     pub fn problems(&self) -> Vec<Finding> {
         let mut found: BTreeMap<Problem, Vec<PeerId>> = BTreeMap::new();
         let mut reported = Vec::new();
@@ -129,7 +132,14 @@ impl Survey {
             problem.alert = alerts.get(&problem).copied().unwrap_or(problem.alert);
             found.entry(problem).or_default().push(peer);
         }
-        for group in self.groups().into_values() {
+        let keyed = self.keyed_names();
+        let has_failed_disk = self
+            .statuses()
+            .any(|(_, it)| it.health.raises(Alert::DiskFailed));
+        // With working disks, an offline key that no host reports is just being created.
+        let is_new =
+            |it: &Group| !it.is_online && !has_failed_disk && keyed.family(&it.name).is_some();
+        for group in self.groups().into_values().filter(|it| !is_new(it)) {
             if let Some(fault) = self.unreported(group, &found) {
                 let holders = self
                     .nodes
@@ -152,7 +162,39 @@ impl Survey {
             problem.cause = remembered.apply(&problem.cause);
             Finding { problem, nodes }
         };
-        found.into_iter().map(finding).collect()
+        fold(&keyed, found).into_iter().map(finding).collect()
+    }
+
+    pub(crate) fn keyed_names(&self) -> KeyedNames {
+        let mut names = KeyedNames::of(self.statuses().flat_map(|(_, it)| &it.keyed));
+        for node in self.nodes.iter().filter(|it| !it.is_alive()) {
+            names.0.extend(node.offers.keyed_names().0);
+        }
+        names
+    }
+
+    /// Like [`groups`](Self::groups), but with one line for all keys of a keyed group.
+    #[cfg(feature = "cli")]
+    pub(crate) fn lines(&self) -> VecMap<String, Group> {
+        let (names, mut lines) = (self.keyed_names(), VecMap::new());
+        for mut line in names.0.iter().map(|it| Group::line(it)) {
+            let mut views = self.statuses().flat_map(|(_, it)| &it.keyed);
+            line.is_online = views.any(|it| it.name == line.name && it.role != Role::Client);
+            lines.insert(line.name.clone(), line);
+        }
+        for (name, group) in self.groups() {
+            match lines.get_mut(&names.line(name)) {
+                Some(line) => {
+                    line.add_key(group);
+                    let lags = group.voters.iter().filter_map(|it| it.behind);
+                    line.behind = lags.fold(line.behind, u64::max);
+                    // A key without voters may be just being created.
+                    line.is_online &= group.is_online || group.voters.is_empty();
+                }
+                None => _ = lines.insert(name.to_owned(), group.clone()),
+            }
+        }
+        lines
     }
 
     /// The best view of each group: that of the latest leader, or else that of the most advanced member.
@@ -229,6 +271,33 @@ impl Survey {
                 .then(|| subject.fault("no member is online", "see the problems of its nodes"))
         };
         Some(fault?.raising(Alert::GroupOffline))
+    }
+}
+
+fn fold(
+    names: &KeyedNames,
+    found: BTreeMap<Problem, Vec<PeerId>>,
+) -> BTreeMap<Problem, Vec<PeerId>> {
+    let mut found = Vec::from_iter(found);
+    names.fold(found.iter_mut().map(|it| &mut it.0));
+    let mut folded: BTreeMap<Problem, Vec<PeerId>> = BTreeMap::new();
+    for (problem, mut nodes) in found {
+        let known = folded.entry(problem).or_default();
+        nodes.retain(|it| !known.contains(it));
+        known.extend(nodes);
+    }
+    folded
+}
+
+impl Offers {
+    pub(crate) fn keyed_names(&self) -> KeyedNames {
+        KeyedNames(
+            self.groups
+                .iter()
+                .filter_map(|it| keyed::family_of_directory(it))
+                .map(Into::into)
+                .collect(),
+        )
     }
 }
 

@@ -9,7 +9,6 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use tokio::sync::watch;
 
 use super::{
     access::Access,
@@ -28,7 +27,7 @@ use crate::{
         PeerId,
         keyed::{self, MAX_KEYS},
     },
-    rt::{self, Backoff, Instant, lock},
+    rt::{self, Backoff, Instant, lock, watch},
 };
 
 /// The longest name of a keyed group, in bytes. With a key, it must fit the name of a group.
@@ -207,7 +206,7 @@ impl Shared {
                 shared: Arc::downgrade(self),
                 key: key.clone(),
                 asked_at: Mutex::default(),
-                hosts: watch::Sender::default(),
+                hosts: watch::Sender::new(Vec::new()),
             })
         });
         clients.insert(key, client.clone());

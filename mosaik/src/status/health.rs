@@ -12,7 +12,7 @@ use super::text::escaped;
 #[non_exhaustive]
 pub struct Health {
     /// Whether the node's groups are online and caught up, the program's conditions hold, and the node is neither
-    /// draining nor stopping.
+    /// draining nor stopping. The keys of a keyed group count only while their host starts.
     pub is_ready: bool,
     /// The faults, followed by the risks. A ready node can have both.
     pub problems: Vec<Problem>,
@@ -89,6 +89,8 @@ pub enum Alert {
     DeadLetters,
     /// A durable share is paused, or has jobs but no worker.
     ShareStuck,
+    /// A keyed group needs an operator, for example because all hosts of a key are gone.
+    KeysStuck,
     /// The problem has no rule of its own, so `MosaikFault` or `MosaikRisk` reports it.
     #[default]
     #[serde(other)]

@@ -4,6 +4,7 @@
 
 mod calls;
 mod health;
+mod keyed;
 mod latency;
 mod node;
 mod outbox;
@@ -13,11 +14,12 @@ mod topic;
 
 pub(crate) use calls::{Counts, Tally, Timing, Verdict};
 pub use health::{Alert, Health, Kind, Problem, Severity, Subject};
+pub(crate) use keyed::{KeyedNames, line_name};
 pub use latency::Latency;
 pub(crate) use latency::Stopwatch;
 pub use node::{
-    Calls, Channel, Client, Consumer, Disk, Group, Link, Missing, NamedPeer, Obstacle, Producer,
-    Recent, Role, Route, Server, Share, Status, Voter,
+    Calls, Channel, Client, Consumer, Disk, Group, KeyCounts, Link, Missing, NamedPeer, Obstacle,
+    Producer, Recent, Role, Route, Server, Share, Status, Voter,
 };
 pub use outbox::{OutboxFlow, OutboxStatus};
 pub(crate) use topic::split_feed;

@@ -8,7 +8,7 @@ use crate::{
     compact::{Order as _, VecMap, VecSet},
     id::PeerId,
     insight::{Calls, Finding, Kind, Node, Offers, Role, Severity, Silence, Status, Survey},
-    status::{split_feed, text::escaped},
+    status::{KeyedNames, split_feed, text::escaped},
 };
 
 /// The number of nodes that a problem names.
@@ -119,6 +119,7 @@ pub(super) fn all(now: &Survey, before: Option<&Survey>) -> Vec<Table> {
         now,
         before,
         problems: now.problems(),
+        keyed: now.keyed_names(),
     };
     let mut tables = vec![view.nodes(), view.topics(), view.services(), view.groups()];
     tables.extend(
@@ -176,6 +177,7 @@ struct View<'a> {
     now: &'a Survey,
     before: Option<VecMap<PeerId, &'a Status>>,
     problems: Vec<Finding>,
+    keyed: KeyedNames,
 }
 
 impl View<'_> {
@@ -328,10 +330,13 @@ impl View<'_> {
     }
 
     fn groups(&self) -> Table {
-        let best = self.now.groups();
+        let best = self.now.lines();
         let row = |name: &str| {
             let sent = |it: &Status| {
-                sum(named(&it.groups, |it| &it.name, name).map(|it| it.commands.latency.count()))
+                let keyed = it.keyed.iter().filter(|it| it.name == name);
+                sum(named(&it.groups, |it| &it.name, name)
+                    .chain(keyed)
+                    .map(|it| it.commands.latency.count()))
             };
             let (rate, best) = (self.total(&sent), best.get(name));
             let own = self
@@ -342,13 +347,17 @@ impl View<'_> {
                 .map(|it| it.behind);
             let voters = best.iter().flat_map(|it| &it.voters);
             let lag = own
+                .chain(best.map(|it| it.behind))
                 .chain(voters.clone().filter_map(|voter| voter.behind))
                 .max()
                 .unwrap_or(0);
             let reachable = best.map_or(0, |it| self.now.working_voters(it));
             let spare = reachable.checked_sub(voters.clone().count() / 2 + 1);
             let cells = [
-                known(best.and_then(|it| Some(self.now.name_of(self.now.leader_of(it)?)))),
+                known(best.and_then(|it| match it.keys {
+                    Some(keys) => Some(keys.to_string()),
+                    None => Some(self.now.name_of(self.now.leader_of(it)?)),
+                })),
                 known(
                     Some(voters.count())
                         .filter(|all| *all > 0)
@@ -361,7 +370,10 @@ impl View<'_> {
             ];
             self.row(Kind::Group, name, cells, (rate, lag))
         };
-        let names = self.offered(|it| &it.groups).chain(best.keys().copied());
+        let names = self
+            .offered(|it| &it.groups)
+            .filter(|it| self.keyed.family(it).is_none())
+            .chain(best.keys().map(String::as_str));
         let headers = [
             "GROUP",
             "STATE",
@@ -398,10 +410,12 @@ impl View<'_> {
         (rate, lag): (f64, u64),
     ) -> Row {
         let mut problems = self.problems.iter().map(|it| &it.problem);
+        let family = self.keyed.family(name).filter(|_| kind == Kind::Group);
+        let covers = |it: &str| it == name || (family.is_some() && self.keyed.family(it) == family);
         let worst = problems
-            .find(|it| it.subject.kind == kind && it.subject.name == name)
+            .find(|it| it.subject.kind == kind && covers(&it.subject.name))
             .map(|it| it.severity);
-        let is_reported = self.now.statuses().any(|(node, _)| {
+        let is_reported = self.now.statuses().any(|(node, status)| {
             let Offers {
                 produces,
                 consumes,
@@ -411,6 +425,7 @@ impl View<'_> {
             [produces, consumes, services, groups]
                 .into_iter()
                 .any(|list| has(list, name))
+                || status.keyed.iter().any(|it| it.name == name)
         });
         let state = worst.map_or_else(
             || if is_reported { "ok" } else { "unknown" }.into(),
@@ -485,10 +500,7 @@ fn work(status: &Status) -> u64 {
         .chain(status.consumers.iter().chain(workers).map(|it| it.datums));
     let served = status.servers.iter().flat_map(|it| &it.methods);
     let called = status.clients.iter().flat_map(|it| &it.methods);
-    let asked = status
-        .groups
-        .iter()
-        .flat_map(|it| [&it.commands, &it.queries]);
+    let asked = status.lines().flat_map(|it| [&it.commands, &it.queries]);
     sum(datums.chain(
         served
             .chain(called)

@@ -10,7 +10,7 @@ use super::{once::as_text, top::Screen};
 use crate::{
     cli::signal::End,
     insight::{
-        Kind, Silence, Subject, Survey,
+        Alert, Group, Kind, OutboxStatus, Silence, Subject, Survey,
         samples::{bank, node, producer},
     },
 };
@@ -179,4 +179,53 @@ fn status_prints_problems_first_and_no_control_character() {
     );
     assert_eq!(lines.last().unwrap(), "bank ok node-1 3 of 3 1 - 0 0");
     assert!(as_text(&survey(1), 3).contains("old version"));
+}
+
+#[test]
+fn thousand_keys_fold_into_one_line() {
+    let host = |number| {
+        node(number, |status| {
+            let mut line = Group::line("market");
+            for key in 0..1000 {
+                let outbox = OutboxStatus {
+                    name: "fills".into(),
+                    backlog: 2,
+                    ..OutboxStatus::default()
+                };
+                let key = Group {
+                    name: format!("market/{key:0128}"),
+                    spare: Some(0),
+                    outboxes: vec![outbox],
+                    ..bank(number)
+                };
+                let risk = Subject::new(Kind::Group, &key.name).risk("weak", "wait");
+                status
+                    .health
+                    .problems
+                    .push(risk.raising(Alert::NoVoterToSpare));
+                line.add_key(&key);
+                status.groups.push(key);
+            }
+            status.groups.push(Group {
+                name: "plain/1".into(),
+                ..bank(number)
+            });
+            status.keyed.push(line);
+            assert!(serde_json::to_vec(status).unwrap().len() < crate::wire::MAX_FRAME / 4);
+        })
+    };
+    let survey = Survey {
+        nodes: [1, 2, 3].map(host).into(),
+    };
+    let lines: Vec<_> = as_text(&survey, usize::MAX).lines().map(words).collect();
+    assert!(lines.len() < 20, "{lines:#?}");
+    for start in [
+        "risk group `market/*`: 1000 keys (",
+        "market/* risk 1000 keys 3 of 3 0",
+        "plain/1 ok node-1",
+        "market/*.fills (effect) ok flowing 0 2000",
+    ] {
+        assert!(lines.iter().any(|it| it.starts_with(start)), "{lines:#?}");
+    }
+    assert_eq!(survey.needed_for(survey.nodes[0].peer).len(), 1);
 }

@@ -2,12 +2,12 @@
 
 use serde::Serialize;
 
-use super::tracker::{Reading, Readings, Tracker, Verb};
+use super::tracker::{Reading, Readings, Tracker, Verb, hub_name};
 use crate::{
     compact::{Order as _, VecMap, VecSet},
     id::PeerId,
     insight::{Finding, Node, Survey},
-    status::{Kind, Missing, Obstacle, OutboxFlow, OutboxStatus, Producer, Severity},
+    status::{Kind, Missing, Obstacle, OutboxFlow, OutboxStatus, Producer, Severity, line_name},
 };
 
 /// A label leaves out a lag below this, or below one second of the edge's rate. Such a lag is in flight.
@@ -95,10 +95,15 @@ struct Folder<'a> {
 impl Flow {
     /// Nodes fold into one box if they run the same executable and have handles for the same names.
     pub(super) fn new(survey: &Survey, tracker: &Tracker, problems: &[Finding]) -> Self {
+        let (keyed, mut problems) = (survey.keyed_names(), problems.to_vec());
+        let subjects = problems.iter_mut().map(|it| &mut it.problem.subject);
+        for subject in subjects.filter(|it| it.kind == Kind::Group) {
+            subject.name = hub_name(&keyed, &subject.name);
+        }
         let mut folder = Folder {
             survey,
             tracker,
-            problems,
+            problems: &problems,
             producers: VecMap::new(),
             provided: VecSet::new(),
             hubs: VecMap::new(),
@@ -259,10 +264,17 @@ impl Folder<'_> {
 
     /// An effect, and a link from a group to itself, have no second box.
     fn add_links(&mut self) {
-        for (name, group) in self.survey.groups() {
+        let lines = self.survey.lines();
+        // An outbox to a keyed group has the declared name.
+        let target =
+            |to: &String| match !lines.contains_key(to) && lines.contains_key(&line_name(to)) {
+                true => line_name(to),
+                false => to.clone(),
+            };
+        for (name, group) in &lines {
             for outbox in &group.outboxes {
-                if let Some(to) = outbox.to.as_deref().filter(|to| *to != name) {
-                    let [from, to] = [name, to].map(|it| self.hub_of(&(Kind::Group, it.into())));
+                if let Some(to) = outbox.to.as_ref().map(target).filter(|to| to != name) {
+                    let [from, to] = [name, &to].map(|it| self.hub_of(&(Kind::Group, it.into())));
                     self.flow.edges.push(Edge {
                         from,
                         to,
@@ -274,12 +286,14 @@ impl Folder<'_> {
     }
 
     fn describe_hubs(&mut self) {
-        let groups = self.survey.groups();
+        let groups = self.survey.lines();
         for (key @ (kind, name), &index) in &self.hubs {
             let group = groups.get(name.as_str()).filter(|_| *kind == Kind::Group);
             let voters = group.map_or(&[][..], |group| &group.voters);
             let working = group.map_or(0, |it| self.survey.working_voters(it));
+            let keys = group.and_then(|it| it.keys);
             self.flow.boxes[index].detail = match (kind, self.provided.contains(key)) {
+                (_, true) if keys.is_some() => keys.unwrap_or_default().to_string(),
                 _ if !voters.is_empty() => {
                     let is_topic = group.is_some_and(|it| it.topic.is_some());
                     let kind = if is_topic { Kind::Topic } else { Kind::Group };

@@ -38,15 +38,9 @@ impl Timeline {
         match &self.before {
             Some(before) => {
                 compare_nodes(before, &survey, &mut changes);
-                let earlier = before.groups();
-                for (name, group) in survey.groups() {
-                    compare_group(
-                        earlier.get(name).copied(),
-                        group,
-                        &survey,
-                        tracker,
-                        &mut changes,
-                    );
+                let earlier = before.lines();
+                for (name, group) in &survey.lines() {
+                    compare_group(earlier.get(name), group, &survey, tracker, &mut changes);
                 }
             }
             None => changes.push((State::Ok, "the page's server started to watch".into())),
@@ -114,11 +108,14 @@ fn compare_group(
     }
     let Some(before) = before else { return };
     match (before.is_online, now.is_online) {
+        (true, false) if now.keys.is_some() => {
+            changes.push((State::Fault, format!("keys of `{name}` went offline")))
+        }
         (true, false) => changes.push((State::Fault, format!("group `{name}` went offline"))),
         (false, true) => changes.push((State::Ok, format!("group `{name}` came online"))),
         _ => {}
     }
-    if before.voters.is_empty() || now.voters.is_empty() {
+    if now.keys.is_some() || before.voters.is_empty() || now.voters.is_empty() {
         return;
     }
     if now.switches > before.switches {

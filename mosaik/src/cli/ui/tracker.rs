@@ -6,9 +6,9 @@ use serde::Serialize;
 
 use crate::{
     compact::VecMap,
-    id::{PeerId, PeerNames},
+    id::{PeerId, PeerNames, keyed::family_of_directory},
     insight::{Node, Survey},
-    status::{Calls, Consumer, Kind, Missing, Role, Status, split_feed},
+    status::{Calls, Consumer, KeyedNames, Kind, Missing, Role, Status, line_name, split_feed},
 };
 
 /// The number of statuses that a rate spans.
@@ -114,6 +114,7 @@ impl Tracker {
     /// A silent node has empty readings, for the handles in its last status or else for its offers.
     pub(super) fn readings(&self, node: &Node) -> Readings {
         let last = self.known(node.peer).and_then(|known| known.samples.back());
+        let keyed = node.offers.keyed_names();
         let keys: Vec<_> = match last {
             Some((_, readings)) if node.status.is_some() => return readings.clone(),
             Some((_, readings)) => readings.keys().cloned().collect(),
@@ -126,6 +127,10 @@ impl Tracker {
             .into_iter()
             .flat_map(|(verb, names)| names.iter().map(move |name| (verb, name.clone())))
             .filter(|(_, name)| split_feed(name).is_none())
+            .map(|(verb, name)| match verb {
+                Verb::Replicates => (verb, hub_name(&keyed, &name)),
+                _ => (verb, name),
+            })
             .collect(),
         };
         let empty = |key| (key, Reading::default());
@@ -178,6 +183,12 @@ impl Verb {
     }
 }
 
+/// The name of a group's box. The keys and the directory of a keyed group share one box.
+pub(super) fn hub_name(keyed: &KeyedNames, group: &str) -> String {
+    let family = family_of_directory(group).filter(|it| keyed.0.contains(*it));
+    family.map_or_else(|| keyed.line(group), line_name)
+}
+
 fn read(status: &Status) -> Readings {
     let mut readings = Readings::new();
     let mut add = |verb, name: &str, count: u64, lag: u64, missing: Option<&Missing>| {
@@ -202,7 +213,11 @@ fn read(status: &Status) -> Readings {
         let count = calls(&it.methods);
         add(Verb::Serves, &it.service, count, it.queued as u64, None);
     }
-    for it in &status.groups {
+    let keyed = KeyedNames::of(&status.keyed);
+    for it in status
+        .lines()
+        .filter(|it| hub_name(&keyed, &it.name) == it.name)
+    {
         let (verb, count) = match it.role {
             Role::Client => (Verb::Uses, calls([&it.commands, &it.queries])),
             _ => (Verb::Replicates, it.applied.unwrap_or(0)),

@@ -1,6 +1,6 @@
 //! The JSON document that the page draws. Its form is private to the page.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
@@ -33,7 +33,7 @@ pub(super) struct Viewer {
     seen: VecMap<PeerId, (String, u64)>,
 }
 
-type Groups<'a> = BTreeMap<&'a str, &'a Group>;
+type Groups = VecMap<String, Group>;
 
 impl Viewer {
     /// `at` is the time of the survey, in milliseconds since 1970.
@@ -54,7 +54,7 @@ impl Viewer {
         let problems = survey.problems();
         let topics = stored::topics(&survey, &problems);
         let flow = Flow::new(&survey, &self.tracker, &problems);
-        let groups = survey.groups();
+        let groups = survey.lines();
         let live = (survey.nodes.iter()).map(|node| live_row(node, &survey, &groups, &problems));
         let rows: Vec<_> = live.chain(self.gone_rows(&survey, &groups)).collect();
         let problems: Vec<_> = problems
@@ -63,7 +63,7 @@ impl Viewer {
             .chain(survey.nodes.is_empty().then(|| self.outage()))
             .collect();
         let columns = groups.iter().map(|(name, group)| {
-            json!({ "name": name, "is_online": group.is_online, "spare": group.spare })
+            json!({ "name": name, "is_online": group.is_online, "spare": group.spare, "keys": group.keys })
         });
         serde_json::to_vec(&json!({
             "at": at,
@@ -109,8 +109,11 @@ impl Viewer {
     }
 
     /// The rows of voters that are no longer in the catalog, or of the last nodes before an outage.
-    fn gone_rows(&self, survey: &Survey, groups: &Groups<'_>) -> Vec<Value> {
-        let voters = groups.values().flat_map(|group| &group.voters);
+    fn gone_rows(&self, survey: &Survey, groups: &Groups) -> Vec<Value> {
+        let voters = survey
+            .groups()
+            .into_values()
+            .flat_map(|group| &group.voters);
         let mut gone: BTreeSet<_> = voters.map(|voter| voter.peer).collect();
         for node in &survey.nodes {
             gone.remove(&node.peer);
@@ -134,9 +137,9 @@ impl Viewer {
     }
 }
 
-fn live_row(node: &Node, survey: &Survey, groups: &Groups<'_>, problems: &[Finding]) -> Value {
+fn live_row(node: &Node, survey: &Survey, groups: &Groups, problems: &[Finding]) -> Value {
     let cells = groups.values().map(|group| {
-        let mut own = node.status.iter().flat_map(|status| &status.groups);
+        let mut own = node.status.iter().flat_map(|status| status.lines());
         cell(node.peer, own.find(|own| own.name == group.name), group)
     });
     json!({
@@ -155,6 +158,17 @@ fn cell(peer: PeerId, own: Option<&Group>, best: &Group) -> Value {
     let behind = voter.and_then(|voter| voter.behind).unwrap_or(0);
     let missing = voter.and_then(|voter| voter.missing.as_ref());
     match own {
+        Some(Group {
+            keys: Some(keys),
+            waits,
+            behind,
+            role,
+            ..
+        }) if *role != Role::Client => json!({
+            "role": format!("{keys}, {} led", keys.led),
+            "behind": behind,
+            "trouble": waits.as_ref().map(|waits| &waits.cause),
+        }),
         Some(own) => json!({
             "role": role(own, voter.is_some(), best),
             "is_down": voter.is_some() && matches!(own.role, Role::Joining | Role::Ended),

@@ -74,6 +74,8 @@ pub(crate) struct GroupInner {
     pub(crate) companion: OnceLock<Weak<dyn Companion>>,
     /// Set on the member of a key.
     pub(crate) generation: OnceLock<u128>,
+    /// The time at which the member or the client of a key was made.
+    pub(crate) key_since: OnceLock<Instant>,
     /// Set on the client of a key.
     pub(crate) key_check: OnceLock<Box<dyn KeyCheck>>,
 }
@@ -195,6 +197,7 @@ impl GroupInner {
             is_link: AtomicBool::new(false),
             companion: OnceLock::new(),
             generation: OnceLock::new(),
+            key_since: OnceLock::new(),
             key_check: OnceLock::new(),
         })
     }

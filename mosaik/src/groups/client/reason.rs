@@ -118,7 +118,10 @@ impl GroupInner {
 
     /// If no other node takes part in this group, a node that takes part in a group with a similar name, and that name.
     pub(crate) fn similar_group(&self) -> Option<(PeerId, String)> {
-        let discovery = self.discovery()?;
+        // The names of keys are similar by design.
+        let discovery = self
+            .discovery()
+            .filter(|_| self.key_since.get().is_none())?;
         if discovery
             .catalog()
             .iter()

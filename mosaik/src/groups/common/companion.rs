@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
-use crate::{status::TopicStatus, wire::EncodeError};
+use crate::{id::PeerId, rt::watch, status::TopicStatus, wire::EncodeError};
 
 /// The part of a member that keeps files beside the state. Durable topics and the directories of keys have one.
 pub(crate) trait Companion: Send + Sync {
@@ -24,10 +24,18 @@ pub(crate) trait Companion: Send + Sync {
     fn is_starting(&self) -> bool {
         false
     }
+
+    /// A key that has a quorum, and lacks a member for which a starting host must wait.
+    fn awaited_key(&self) -> Option<String> {
+        None
+    }
 }
 
 /// The part of a key's client that asks the directory.
 pub(crate) trait KeyCheck: std::fmt::Debug + Send + Sync {
     /// Completes only if the key does not exist.
     fn unknown(&self) -> BoxFuture<'_, ()>;
+
+    /// The key's hosts in the directory's last answer to [`unknown`](Self::unknown).
+    fn hosts(&self) -> &watch::Sender<Vec<PeerId>>;
 }

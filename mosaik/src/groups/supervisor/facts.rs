@@ -5,11 +5,13 @@
 
 use std::{
     path::PathBuf,
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::{Arc, Mutex, atomic::Ordering::Relaxed},
+    time::Duration,
 };
 
 use super::{
     disk::Disk,
+    key_ledger::KeyLedger,
     node::{Node, Side},
     unjoined::Unjoined,
 };
@@ -28,7 +30,7 @@ use crate::{
         proto::{founding::charter::CharterId, upgrade::Wait},
         schema::EarlySends,
     },
-    id::{GroupId, MemberId},
+    id::{GroupId, MemberId, keyed},
     rt::lock,
     status::{Calls, Latency, OutboxStatus, Problem, TopicStatus},
 };
@@ -39,7 +41,10 @@ pub(crate) struct NodeFacts {
     pub(super) joined: Vec<GroupFacts>,
     /// The members and clients that were refused or have stopped for good.
     pub(super) failed: Vec<(Side, GroupFacts)>,
+    /// Leaves out the clients of keys that are online.
     pub(super) clients: Vec<GroupFacts>,
+    pub(super) hosts: Vec<HostFacts>,
+    pub(super) keys: Arc<Mutex<KeyLedger>>,
     pub(super) unjoined: Unjoined,
     /// The marker that damaged logs have left behind.
     pub(super) marker: Option<PathBuf>,
@@ -61,6 +66,8 @@ impl NodeFacts {
     }
 
     pub(crate) fn of(node: &Node) -> Self {
+        // Read first, so that a host that has opened its keys comes with all their members.
+        let hosts = HostFacts::all(node);
         let joined: Vec<_> = lock(&node.state)
             .joined
             .values()
@@ -79,6 +86,7 @@ impl NodeFacts {
             .map(|((_, side), shared)| (*side, GroupFacts::of_handle(shared)));
         let mut clients = node.clients();
         clients.retain(|it| !it.is_link.load(Relaxed));
+        clients.retain(|it| it.key_since.get().is_none() || !it.status().borrow().online);
         let syncs = match &*node.durable.borrow() {
             Disk::Open(storage) => storage.syncs(),
             Disk::Opening | Disk::OpenFailed { .. } => Latency::default(),
@@ -88,6 +96,8 @@ impl NodeFacts {
         let disk_failures = node.disk_failures.borrow().clone();
         Self {
             joined,
+            hosts,
+            keys: node.keys.clone(),
             failed: failed.collect(),
             clients: clients.iter().map(|it| GroupFacts::of_handle(it)).collect(),
             unjoined,
@@ -99,6 +109,56 @@ impl NodeFacts {
     }
 }
 
+/// The facts about this node as a host of one keyed group.
+#[derive(Debug)]
+pub(super) struct HostFacts {
+    pub(super) family: String,
+    pub(super) directory: GroupId,
+    /// Whether the directory's member had caught up before `waits` was read.
+    pub(super) is_current: bool,
+    /// Whether the host has been ready.
+    pub(super) has_started: bool,
+    /// Why a starting host is not ready, whatever its members do.
+    pub(super) waits: Option<String>,
+    /// Each problem, with whether it needs an operator.
+    pub(super) problems: Vec<(bool, String)>,
+}
+
+impl HostFacts {
+    fn all(node: &Node) -> Vec<Self> {
+        let mut members: Vec<_> = lock(&node.state)
+            .joined
+            .values()
+            .map(|it| it.shared.clone())
+            .collect();
+        members.extend(lock(&node.failed).values().cloned());
+        members.iter().filter_map(|it| Self::of(node, it)).collect()
+    }
+
+    fn of(node: &Node, directory: &GroupInner) -> Option<Self> {
+        let family = keyed::family_of_directory(directory.name())?;
+        let host = directory.companion.get()?.upgrade()?;
+        let has_started = lock(&node.keys).started.contains(family);
+        let is_current = directory.status().borrow().works();
+        let waits = if host.is_starting() {
+            Some("it has not opened its keys yet".into())
+        } else if is_current && !has_started {
+            host.awaited_key()
+                .map(|name| format!("`{name}` has yet to replace a missing member"))
+        } else {
+            None
+        };
+        Some(Self {
+            family: family.into(),
+            directory: directory.id(),
+            is_current,
+            has_started,
+            waits,
+            problems: host.problems(),
+        })
+    }
+}
+
 /// The facts about one member or client.
 #[derive(Debug)]
 pub(crate) struct GroupFacts {
@@ -106,6 +166,8 @@ pub(crate) struct GroupFacts {
     pub(crate) id: GroupId,
     pub(crate) status: GroupStatus,
     pub(crate) closed: Option<CloseReason>,
+    /// Set on the member or the client of a key: the time since it was made.
+    pub(super) key_age: Option<Duration>,
     /// The index of the last applied entry. On a client, the latest index that the client has seen.
     pub(crate) version: Option<u64>,
     /// Why the group is not online, if a reason is known.
@@ -164,6 +226,7 @@ impl GroupFacts {
             id: shared.id(),
             status,
             closed,
+            key_age: shared.key_since.get().map(|it| it.elapsed()),
             version: shared.progress().get(),
             obstacle,
             similar: similar.map(|(_, name)| name),
@@ -180,6 +243,11 @@ impl GroupFacts {
             spans_zones,
             replica: replica.map(|replica| ReplicaFacts::of(shared, &replica)),
         }
+    }
+
+    /// The keyed group of a key.
+    pub(super) fn family(&self) -> Option<&str> {
+        Some(self.key_age.and(keyed::split(&self.name))?.0)
     }
 
     /// The replication progress, if this member runs Raft.

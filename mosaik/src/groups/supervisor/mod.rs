@@ -4,6 +4,8 @@ pub(crate) mod control;
 mod disk;
 pub(crate) mod explanation;
 pub(crate) mod facts;
+mod key_ledger;
+mod key_report;
 pub(crate) mod member_task;
 pub(crate) mod node;
 mod report;

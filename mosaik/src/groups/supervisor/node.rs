@@ -12,6 +12,7 @@ use tracing::{Instrument as _, info_span, warn};
 
 use super::{
     disk::{Disk, DiskKeeper, REOPEN},
+    key_ledger::KeyLedger,
     resources::Resources,
     unjoined::Unjoined,
 };
@@ -78,6 +79,7 @@ pub(crate) struct Node {
     pub(crate) peer: PeerId,
     pub(crate) tasks: Tasks,
     pub(crate) state: Mutex<State>,
+    pub(super) keys: Arc<Mutex<KeyLedger>>,
     /// The members and clients that were refused or have stopped for good, until the program makes another.
     pub(super) failed: Mutex<VecMap<(GroupId, Side), Arc<GroupInner>>>,
     /// Notified once the handle of a failed member shows the reason.
@@ -162,6 +164,7 @@ impl Node {
             stop_turns: CancellationToken::new(),
             tasks,
             state: Mutex::default(),
+            keys: Arc::new(Mutex::new(KeyLedger::new())),
             failed: Mutex::default(),
             is_led,
             durable: watch::Sender::new(Disk::Opening),
@@ -204,6 +207,7 @@ impl Node {
             .send_modify(|it| it.durable = resolved.durable);
         if let Some(generation) = generation {
             shared.generation.get_or_init(|| generation);
+            lock(&self.keys).add(&shared);
         }
         // The member before this one may have stopped.
         self.peer_table.set_sickness(shared.id(), None);
@@ -222,7 +226,12 @@ impl Node {
         loop {
             for ((_, side), shared) in &*lock(&self.failed) {
                 let is_refused = matches!(&*shared.routes().borrow(), Err(CloseReason::Refused(_)));
-                if *side == Side::Member && is_refused && is_needed(shared.name()) {
+                // One key must not stop the node with all its other keys.
+                if *side == Side::Member
+                    && is_refused
+                    && shared.seat().is_none()
+                    && is_needed(shared.name())
+                {
                     return shared.clone();
                 }
             }
@@ -252,6 +261,9 @@ impl Node {
         let shared = GroupInner::hosting(name, self.peer, program, Vec::new(), &tasks);
         shared.explained_by(self.peer_table.discovery(), resolved.options.fail_fast);
         lock(&self.failed).remove(&(shared.id(), Side::Client));
+        if resolved.options.is_keyed.0 {
+            lock(&self.keys).add(&shared);
+        }
         let stopping = {
             let mut state = lock(&self.state);
             state.clients.retain(|client| client.strong_count() > 0);

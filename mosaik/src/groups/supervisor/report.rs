@@ -1,6 +1,6 @@
 //! Renders the groups of a node's status, and their problems, from the [facts](super::facts).
 
-use std::{collections::BTreeSet, path::PathBuf};
+use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
 use super::{
     facts::{GroupFacts, NodeFacts, lag},
@@ -22,7 +22,7 @@ use crate::{
         leader::alarm::Looping,
         proto::membership::Membership,
     },
-    id::{MemberId, PeerId},
+    id::{MemberId, PeerId, keyed},
     status::{Alert, Group, Kind, Missing, Obstacle, Problem, Role, Severity, Subject, Voter},
 };
 
@@ -30,6 +30,8 @@ use crate::{
 const MAX_UNJOINED: usize = 64;
 /// Maximum number of groups that the problem of a disk names.
 const MAX_NAMED: usize = 8;
+/// A new member or client of a key has this long to come online and to find its voters, before that is a problem.
+const SETTLING: Duration = Duration::from_secs(3);
 const MEND_DISK: &str = "free or mend the disk, and the node rejoins by itself; replace the disk only if its groups work on other voters, or else keep its files and restore a backup";
 const JOIN_OR_LEAVE: &str = "start a program that joins it as a durable group; to give the log up, let that program `leave`";
 
@@ -45,6 +47,8 @@ pub(crate) struct Report {
     without_disk: VecMap<String, String>,
     /// The groups that work, but have no room for a snapshot.
     without_room: Vec<String>,
+    /// The directories and keys whose storage has failed alone.
+    spared: Vec<String>,
 }
 
 /// Why a node may have groups on disk that it cannot name.
@@ -68,7 +72,28 @@ impl NodeFacts {
             report.add(facts, *side);
         }
         for facts in &self.clients {
-            report.add(facts, Side::Client);
+            // A key that no host announces may not exist. If it does, the directory's leader reports it.
+            if facts.family().is_none() || self.holders(facts.id).next().is_some() {
+                report.add(facts, Side::Client);
+            }
+        }
+        for host in &self.hosts {
+            let directory = keyed::directory_name(&host.family);
+            let problems = report
+                .problems
+                .iter_mut()
+                .filter(|it| it.subject.name == directory);
+            problems.for_each(|it| it.blocks_readiness = false);
+            report.problems.extend(self.host_problems(host));
+            let names = self
+                .members_of(host)
+                .filter(|it| it.closed.is_none())
+                .map(|it| &it.name);
+            let (failed, working): (Vec<&String>, Vec<_>) =
+                names.partition(|it| report.without_disk.contains_key(*it));
+            if !working.is_empty() {
+                report.spared.extend(failed.into_iter().cloned());
+            }
         }
         report.add_unjoined(self);
         report
@@ -98,7 +123,10 @@ impl Report {
         let names = listed(self.without_disk.keys());
         let cause = format!("{count} group(s) wait for its disk ({names}): {why}");
         Some(Problem {
-            blocks_readiness: !self.without_disk.keys().all(|name| is_ignored(name)),
+            blocks_readiness: !self
+                .without_disk
+                .keys()
+                .all(|name| is_ignored(name) || self.spared.contains(name)),
             ..node.fault(cause, MEND_DISK).raising(Alert::DiskFailed)
         })
     }
@@ -173,9 +201,18 @@ impl Report {
         let subject = Subject::new(Kind::Group, &group.name);
         if let Some(why) = disk_failure(status) {
             self.without_disk.insert(group.name.clone(), why.clone());
-        } else {
-            self.problems.extend(offline(&subject, status, &group));
-            self.problems.extend(reservations(&subject, status));
+        } else if facts.closed.is_some() || facts.key_age.is_none_or(|age| age >= SETTLING) {
+            let found = offline(&subject, status, &group)
+                .into_iter()
+                .chain(reservations(&subject, status));
+            self.problems
+                .extend(found.filter_map(|it| match facts.family() {
+                    Some(_) => (it.cause != AWAITS_VOTE).then_some(Problem {
+                        blocks_readiness: false,
+                        ..it
+                    }),
+                    None => Some(it),
+                }));
             self.problems.extend(risks(&subject, status, &group));
             match &status.full {
                 Some(note) if note.starts_with(NO_ROOM) => {
@@ -205,6 +242,7 @@ impl Report {
                 .push(subject.risk(cause, "`mosaik group show` tells why"));
         }
         match self.groups.get_mut(&group.name) {
+            _ if side == Side::Client && facts.family().is_some() => {}
             Some(known) => {
                 known.commands.add(&group.commands);
                 known.queries.add(&group.queries);
@@ -280,6 +318,7 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
         snapshot_bytes: replica.map_or(0, |it| it.snapshot_bytes),
         commands: facts.commands.clone(),
         queries: facts.queries.clone(),
+        keys: None,
     }
 }
 

@@ -103,10 +103,8 @@ pub(crate) async fn has_member(node: &Arc<Node>, group: GroupId) -> Result<bool,
     let Some(storage) = open(node).await? else {
         return Ok(false);
     };
-    let states = storage.states().await.map_err(|error| error.to_string())?;
-    Ok(states
-        .iter()
-        .any(|(id, it)| *id == group && (is_member(it) || it.last.or(it.purged).is_some())))
+    let state = storage.state(group).await.map_err(|it| it.to_string())?;
+    Ok(state.is_some_and(|it| is_member(&it) || it.last.or(it.purged).is_some()))
 }
 
 /// Erases the log and the files of a group whose member has ended, and forgets that member's failure.
@@ -135,6 +133,7 @@ pub(crate) async fn erase(node: &Arc<Node>, group: GroupId) -> Result<(), String
             .map_err(|error| error.to_string())?;
     }
     lock(&node.failed).remove(&(group, Side::Member));
+    lock(&node.keys).sweep();
     node.peer_table.set_sickness(group, None);
     node.peer_table.own_writers().remove(&group);
     Ok(())

@@ -292,10 +292,10 @@ function drawDetails(box, edges) {
 // The tables and the timeline
 
 function drawNodes() {
-  const column = ({ name, is_online, spare }) => {
+  const column = ({ name, is_online, spare, keys }) => {
     const failures = spare === null ? "online" : spare ? `${counted(spare, "voter")} to spare` : "no voter to spare";
     const state = is_online ? (spare === 0 ? "risk" : "") : "fault";
-    return html("th", {}, html("span", {}, name), html("small", { class: state }, is_online ? failures : "offline"));
+    return html("th", {}, html("span", {}, name), html("small", { class: state }, is_online ? failures : keys?.offline ? `${counted(keys.offline, "key")} offline` : "offline"));
   };
   const weight = (node) => 2 * isTrouble(node.state) + node.cells.some((cell) => cell && cell.role !== "client");
   const rows = view.nodes.toSorted((a, b) => weight(b) - weight(a) || a.name.localeCompare(b.name, "en", { numeric: true }));

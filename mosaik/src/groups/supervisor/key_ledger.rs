@@ -1,0 +1,74 @@
+//! A node's memory of its keyed groups, which outlasts the members and clients of single keys.
+
+use std::sync::{Arc, atomic::Ordering::Acquire};
+
+use crate::{
+    compact::{VecMap, VecSet},
+    groups::client::group_inner::{CloseReason, GroupInner},
+    id::keyed,
+    rt::{self, Instant, lock},
+    status::Group,
+};
+
+#[derive(Debug)]
+pub(crate) struct KeyLedger {
+    pub(super) began: Instant,
+    /// The keyed groups for which this host has been ready.
+    pub(super) started: VecSet<String>,
+    open: Vec<Arc<GroupInner>>,
+    /// For each keyed group, the counters of the handles that have ended.
+    ended: VecMap<String, Group>,
+}
+
+impl KeyLedger {
+    pub(super) fn new() -> Self {
+        Self {
+            began: rt::now(),
+            started: VecSet::new(),
+            open: Vec::new(),
+            ended: VecMap::new(),
+        }
+    }
+
+    /// Adds the member or a client of a key.
+    pub(super) fn add(&mut self, shared: &Arc<GroupInner>) {
+        if keyed::split(shared.name()).is_some() {
+            self.sweep();
+            shared.key_since.get_or_init(rt::now);
+            self.open.push(shared.clone());
+        }
+    }
+
+    /// Releases the handles that have ended.
+    pub(super) fn sweep(&mut self) {
+        let has_ended = |it: &mut Arc<GroupInner>| matches!(&*it.routes().borrow(), Err(why) if *why != CloseReason::Superseded);
+        for shared in self.open.extract_if(.., has_ended) {
+            count(&mut self.ended, &shared);
+        }
+    }
+
+    /// For each keyed group, a line with the counters of all handles since the node's start.
+    pub(super) fn totals(&mut self) -> VecMap<String, Group> {
+        self.sweep();
+        let mut totals = self.ended.clone();
+        self.open.iter().for_each(|it| count(&mut totals, it));
+        totals
+    }
+}
+
+fn count(totals: &mut VecMap<String, Group>, shared: &GroupInner) {
+    let Some((family, _)) = keyed::split(shared.name()).filter(|_| !shared.is_link.load(Acquire))
+    else {
+        return;
+    };
+    let line = totals
+        .entry(family.into())
+        .or_insert_with(|| Group::line(family));
+    let (commands, queries) = shared.calls();
+    line.commands.add(&commands);
+    line.queries.add(&queries);
+    line.timer_lateness.add(&shared.alarm.lateness.read());
+    let tasks = lock(&shared.task_records);
+    line.task_turns += tasks.turns;
+    line.task_failures += tasks.failures;
+}

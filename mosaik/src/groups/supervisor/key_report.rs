@@ -1,0 +1,156 @@
+//! The part of a [report](super::report) that concerns keyed groups as a whole.
+//!
+//! Keys hold a host back only until it is ready for the first time. That protects the quorums during a deployment, and
+//! no later event of one key takes the host's other keys out of service.
+
+use std::time::Duration;
+
+use super::facts::{GroupFacts, HostFacts, NodeFacts};
+use crate::{
+    compact::VecMap,
+    groups::common::{error::Unavailable, status::Phase},
+    id::{GroupId, PeerId, keyed},
+    rt::lock,
+    status::{Alert, Group, Kind, Missing, Obstacle, Problem, Role, Subject, line_name},
+};
+
+/// For this long after the node's start, the catalog may lack the other hosts of a key.
+const DISCOVERY: Duration = Duration::from_secs(5);
+
+impl NodeFacts {
+    pub(super) fn host_problems(&self, host: &HostFacts) -> Vec<Problem> {
+        let subject = Subject::new(Kind::Group, &line_name(&host.family));
+        let problem = |(needs_operator, text): &(bool, String)| {
+            let (cause, remedy) = text.rsplit_once("; ").unwrap_or((
+                text,
+                "if this lasts, see `mosaik keyed list` and the node's log",
+            ));
+            match needs_operator {
+                true => subject.fault(cause, remedy).raising(Alert::KeysStuck),
+                false => subject.risk(cause, remedy),
+            }
+        };
+        let mut found: Vec<_> = host.problems.iter().map(problem).collect();
+        if !host.has_started {
+            match host.waits.clone().or_else(|| self.awaited_member(host)) {
+                Some(why) => {
+                    let cause = format!("this host is starting: {why}");
+                    found.push(
+                        subject
+                            .risk(cause, "keep the other hosts running")
+                            .blocking(),
+                    );
+                }
+                None => _ = lock(&self.keys).started.insert(host.family.clone()),
+            }
+        }
+        found
+    }
+
+    /// The members of a host's directory and keys.
+    pub(super) fn members_of<'a>(
+        &'a self,
+        host: &'a HostFacts,
+    ) -> impl Iterator<Item = &'a GroupFacts> {
+        let all = self.joined.iter().chain(self.failed.iter().map(|it| &it.1));
+        all.filter(|it| it.id == host.directory || it.family() == Some(&host.family))
+    }
+
+    fn awaited_member(&self, host: &HostFacts) -> Option<String> {
+        let is_early = lock(&self.keys).began.elapsed() < DISCOVERY;
+        // `host.waits` may come from a directory that had not caught up yet.
+        let works = |it: &GroupFacts| {
+            if it.id == host.directory {
+                host.is_current
+            } else {
+                it.status.works()
+            }
+        };
+        let mut late = self
+            .members_of(host)
+            .filter(|it| !works(it) || it.status.awaits_vote);
+        if let Some(member) = late.find(|it| is_early || self.may_be_led(it)) {
+            return Some(format!("its member of `{}` has not caught up", member.name));
+        }
+        // A host that is cut off takes all keys for dead.
+        let serves = self.members_of(host).any(|it| it.status.online);
+        (!serves).then(|| "neither the directory nor a key is online".into())
+    }
+
+    /// Whether enough members run for a quorum, even if this node is not connected to them.
+    fn may_be_led(&self, member: &GroupFacts) -> bool {
+        let (status, holders) = (&member.status, self.holders(member.id));
+        let counts_itself = match (&status.unavailable, &status.phase) {
+            (
+                Some(Unavailable::NoQuorum {
+                    have,
+                    need,
+                    missing,
+                }),
+                _,
+            ) => {
+                return have + holders.filter(|it| missing.contains(it)).count() >= *need;
+            }
+            (_, Phase::Voter) | (None, Phase::Opening) => true,
+            _ => false,
+        };
+        holders.count() + usize::from(counts_itself) > status.founders / 2
+    }
+
+    /// The other live nodes that announce the state of a group.
+    pub(super) fn holders(&self, group: GroupId) -> impl Iterator<Item = PeerId> {
+        self.catalog
+            .iter()
+            .filter_map(move |it| it.group(group)?.charter.map(|_| it.peer()))
+    }
+
+    /// One line for each keyed group that this node hosts or calls. Adds the problem of a keyed group without hosts.
+    pub(crate) fn keyed(
+        &self,
+        groups: &VecMap<String, Group>,
+        problems: &mut Vec<Problem>,
+    ) -> Vec<Group> {
+        let mut lines = lock(&self.keys).totals();
+        for HostFacts { family, .. } in &self.hosts {
+            lines
+                .entry(family.clone())
+                .or_insert_with(|| Group::line(family));
+        }
+        for (family, line) in &mut lines {
+            let is_own = |name: &str| keyed::split(name).is_some_and(|it| it.0 == family);
+            let keys = groups
+                .values()
+                .filter(|it| is_own(&it.name) && it.role != Role::Client);
+            keys.for_each(|it| line.add_key(it));
+            let directory = GroupId::from_name(&keyed::directory_name(family));
+            line.role = match self.hosts.iter().any(|it| it.directory == directory) {
+                true if line.keys.is_some_and(|it| it.led > 0) => Role::Leader,
+                true => Role::Voter,
+                false => Role::Client,
+            };
+            if line.role == Role::Client
+                && self.catalog.iter().all(|it| it.group(directory).is_none())
+            {
+                let fault =
+                    Subject::new(Kind::Group, &line.name).fault("no host runs", "start the hosts");
+                problems.push(fault.raising(Alert::GroupOffline));
+            }
+            let outage = problems
+                .iter()
+                .find(|it| it.alert == Alert::GroupOffline && is_own(&it.subject.name));
+            line.waits = outage.map(|it| {
+                Missing::new(
+                    Obstacle::Other,
+                    format!("`{}`: {}", it.subject.name, it.cause),
+                )
+            });
+            let has_no_disk = |it: &GroupFacts| {
+                it.family() == Some(family)
+                    && it.status.phase == Phase::Opening
+                    && it.status.unavailable.is_some()
+            };
+            line.is_online = outage.is_none() && !self.joined.iter().any(has_no_disk);
+        }
+        lines.into_values().collect()
+    }
+}

@@ -1,0 +1,157 @@
+//! Folds the keys of a keyed group into one *line*, which has a name such as `market/*`.
+
+use super::{
+    calls::Tally,
+    health::{Alert, Kind, Problem, Subject},
+    node::{Group, KeyCounts, Role, Status},
+    outbox::OutboxStatus,
+};
+use crate::{
+    compact::{VecMap, VecSet},
+    id::keyed,
+};
+
+/// If more keys have one kind of problem, their problems fold.
+const MAX_SEPARATE: usize = 3;
+/// The most keys that a folded problem names.
+const MAX_NAMED: usize = 8;
+
+pub(crate) fn line_name(family: &str) -> String {
+    keyed::group_name(family, "*")
+}
+
+/// The names of some keyed groups. Any other group with a `/` in its name is a plain group.
+#[derive(Debug, Default)]
+pub(crate) struct KeyedNames(pub(crate) VecSet<String>);
+
+impl KeyedNames {
+    pub(crate) fn of<'a>(lines: impl IntoIterator<Item = &'a Group>) -> Self {
+        let names = lines.into_iter().filter_map(|it| keyed::split(&it.name));
+        Self(names.map(|(family, _)| family.to_owned()).collect())
+    }
+
+    /// The keyed group of a key or a line.
+    pub(crate) fn family<'a>(&self, group: &'a str) -> Option<&'a str> {
+        Some(keyed::split(group)?.0).filter(|it| self.0.contains(*it))
+    }
+
+    /// The name under which a group is shown.
+    pub(crate) fn line(&self, group: &str) -> String {
+        self.family(group).map_or_else(|| group.into(), line_name)
+    }
+
+    /// Makes the problems equal that many keys share. The caller then merges equal problems.
+    pub(crate) fn fold<'a>(&self, problems: impl IntoIterator<Item = &'a mut Problem>) {
+        let mut kinds: VecMap<_, Vec<&mut Problem>> = VecMap::new();
+        for it in problems {
+            let line = self.line(&it.subject.name);
+            if it.subject.kind == Kind::Group && line != it.subject.name {
+                // These two alerts stand for many kinds of problems.
+                let remedy =
+                    matches!(it.alert, Alert::General | Alert::Incident).then(|| it.remedy.clone());
+                kinds
+                    .entry((line, it.severity, it.alert, it.blocks_readiness, remedy))
+                    .or_default()
+                    .push(it);
+            }
+        }
+        for ((line, ..), alike) in kinds {
+            let keys: VecSet<_> = alike
+                .iter()
+                .filter_map(|it| Some(keyed::split(&it.subject.name)?.1))
+                .collect();
+            if keys.len() <= MAX_SEPARATE {
+                continue;
+            }
+            let named = Vec::from_iter(keys.iter().copied().take(MAX_NAMED)).join("`, `");
+            let more = if keys.len() > MAX_NAMED { ", …" } else { "" };
+            let first = Problem::clone(alike[0]);
+            let folded = Problem {
+                cause: format!(
+                    "{} keys (`{named}`{more}), such as `{}`: {}",
+                    keys.len(),
+                    first.subject.name,
+                    first.cause
+                ),
+                subject: Subject::new(Kind::Group, &line),
+                ..first
+            };
+            alike.into_iter().for_each(|it| it.clone_from(&folded));
+        }
+    }
+}
+
+impl Status {
+    /// The plain groups, and one line for each keyed group.
+    pub(crate) fn lines(&self) -> impl Iterator<Item = &Group> {
+        let names = KeyedNames::of(&self.keyed);
+        let plain = self
+            .groups
+            .iter()
+            .filter(move |it| names.family(&it.name).is_none());
+        plain.chain(&self.keyed)
+    }
+}
+
+impl Group {
+    /// The line of a keyed group without keys.
+    pub(crate) fn line(family: &str) -> Self {
+        Self {
+            name: line_name(family),
+            is_online: true,
+            is_durable: true,
+            keys: Some(KeyCounts::default()),
+            commands: Tally::default().read("command"),
+            queries: Tally::default().read("query"),
+            ..Self::default()
+        }
+    }
+
+    /// Adds the gauges of a key to a line. Sums saturate, because the numbers may come from peers.
+    pub(crate) fn add_key(&mut self, key: &Self) {
+        let counts = self.keys.get_or_insert_default();
+        counts.all += 1;
+        counts.offline += u64::from(!key.is_online);
+        counts.led += u64::from(key.role == Role::Leader);
+        if !key.voters.is_empty() && (self.voters.is_empty() || key.spare < self.spare) {
+            (self.voters, self.spare) = (key.voters.clone(), key.spare);
+        }
+        // A sum would change with each new key, which an alert would take for an election.
+        self.term = self.term.max(key.term);
+        self.behind = self.behind.max(key.behind);
+        for (sum, more) in [
+            (self.applied.get_or_insert(0), key.applied.unwrap_or(0)),
+            (self.committed.get_or_insert(0), key.committed.unwrap_or(0)),
+            (&mut self.log_bytes, key.log_bytes),
+            (&mut self.snapshot_bytes, key.snapshot_bytes),
+            (&mut self.timers, key.timers),
+            (&mut self.running_tasks, key.running_tasks),
+        ] {
+            *sum = sum.saturating_add(more);
+        }
+        for outbox in &key.outboxes {
+            match self
+                .outboxes
+                .iter_mut()
+                .find(|it| (&it.name, &it.to) == (&outbox.name, &outbox.to))
+            {
+                Some(sum) => sum.add(outbox),
+                None => self.outboxes.push(outbox.clone()),
+            }
+        }
+    }
+}
+
+impl OutboxStatus {
+    fn add(&mut self, other: &Self) {
+        let urgency = |it: &Self| (it.severity.map(std::cmp::Reverse), it.flow);
+        if urgency(other) > urgency(self) {
+            (self.severity, self.flow, self.cause) =
+                (other.severity, other.flow, other.cause.clone());
+        }
+        self.sent = self.sent.saturating_add(other.sent);
+        self.backlog = self.backlog.saturating_add(other.backlog);
+        self.backlog_bytes = self.backlog_bytes.saturating_add(other.backlog_bytes);
+        self.oldest_millis = self.oldest_millis.max(other.oldest_millis);
+    }
+}
