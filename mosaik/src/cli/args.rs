@@ -12,6 +12,7 @@ pub(super) use super::secrets::GroupKey;
 use super::{
     backup, data,
     encoding::Encoding,
+    keyed,
     networks::{DEFAULT_NETWORK, Served},
     outbox,
     reach::Reach,
@@ -227,6 +228,9 @@ pub(super) enum Command {
     /// Inspect durable topics, and manage their limits, consumers, dead letters and files
     #[command(subcommand, after_help = topic::EXAMPLES)]
     Topic(topic::Command),
+    /// List, create, delete and move the keys of a keyed group
+    #[command(subcommand, after_help = keyed::EXAMPLES)]
+    Keyed(keyed::Command),
     /// Print the script that completes this command in a shell
     #[command(after_help = COMPLETIONS_EXAMPLES)]
     Completions(Completions),
@@ -441,7 +445,7 @@ pub(super) struct Show {
 
 #[derive(Debug, Args)]
 pub(super) struct Wait {
-    /// Name of the group
+    /// Name of the group; a keyed group stands for its directory and all keys
     pub(super) group: String,
     /// How long the command may take before it fails, such as `1m`; no limit by default
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
@@ -479,7 +483,7 @@ pub(super) struct Timers {
 
 #[derive(Debug, Args)]
 pub(super) struct Verify {
-    /// Name of the group or store
+    /// Name of the group or store; a keyed group stands for its directory and all keys
     pub(super) group: String,
     #[command(flatten)]
     pub(super) key: GroupKey,
@@ -602,7 +606,7 @@ pub(super) struct Import {
 
 #[derive(Debug, Args)]
 pub(super) struct Upgrade {
-    /// Name of the group or store
+    /// Name of the group or store; a keyed group stands for all keys
     pub(super) group: String,
     /// Hold the switch back, so that the older program can still return
     #[arg(long)]
@@ -764,6 +768,7 @@ impl Command {
             Self::Data(command) => command.verbosity(),
             Self::Steer(command) => command.verbosity(),
             Self::Outbox(command) => command.verbosity(),
+            Self::Keyed(command) => command.verbosity(),
             Self::Topic(command) => command.verbosity(),
             Self::Backup(command) => command.verbosity(),
             Self::Group(Group::Steer(command)) => command.verbosity(),

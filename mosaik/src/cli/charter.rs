@@ -7,7 +7,7 @@ use data_encoding::HEXLOWER;
 
 use super::{
     args::{End, Resume},
-    node,
+    keyed, node,
     output::note,
     peers::settled,
     signal::{End as Ended, Interrupt},
@@ -61,6 +61,7 @@ pub(super) async fn resume(args: Resume, interrupt: &Interrupt) -> anyhow::Resul
 /// Finds the charter with this id prefix. Fails unless exactly one matches.
 async fn matching(network: &Network, group: &str, prefix: &str) -> anyhow::Result<[u8; 16]> {
     settled(network).await;
+    keyed::check_name(network, group).await?;
     let report = network.groups().report(group).await?;
     let matching = charters_with_prefix(&report, prefix);
     let mut matching = matching.into_iter();

@@ -12,7 +12,7 @@ use indicatif::{HumanBytes, ProgressBar, ProgressFinish, ProgressStyle};
 
 use super::{
     args::Export,
-    node,
+    keyed, node,
     output::{note, printable},
     peers::settled,
     signal::{End, Interrupt},
@@ -35,6 +35,7 @@ pub(super) async fn run(args: Export, interrupt: &Interrupt) -> anyhow::Result<E
     let builder = node::builder(&args.network.name, &args.node, 0)?;
     node::with(builder, interrupt, |network| async move {
         settled(&network).await;
+        keyed::check_name(&network, &args.group).await?;
         export(&network, &args).await?;
         Ok(End::Done)
     })
@@ -97,11 +98,12 @@ pub(super) fn bar(length: u64) -> anyhow::Result<ProgressBar> {
 }
 
 /// A temporary file next to the destination. Dropping an unfinished draft removes the file.
+///
+/// The file is closed between two writes, because a backup writes a thousand drafts at once.
 struct Draft {
     header: ExportHeader,
     path: PathBuf,
     partial: PathBuf,
-    file: File,
     /// The offset of the next write.
     at: u64,
     hasher: blake3::Hasher,
@@ -112,13 +114,12 @@ impl Draft {
     fn create(path: &Path, header: ExportHeader) -> io::Result<Self> {
         let at = header.encode([0; 32])?.len() as u64;
         let hasher = header.hasher()?;
-        let (partial, file) = temp_sibling(path)?;
+        let partial = temp_sibling(path)?;
         Ok(Self {
             at,
             hasher,
             path: path.into(),
             partial,
-            file,
             finished: false,
             header,
         })
@@ -126,7 +127,7 @@ impl Draft {
 
     fn push(&mut self, chunk: &[u8]) -> io::Result<()> {
         self.hasher.update(chunk);
-        self.file.write_at(self.at, chunk)?;
+        File::open(&self.partial)?.write_at(self.at, chunk)?;
         self.at += chunk.len() as u64;
         Ok(())
     }
@@ -135,8 +136,9 @@ impl Draft {
     fn finish(mut self) -> io::Result<[u8; 32]> {
         let digest = self.hasher.finalize();
         let header = self.header.encode(*digest.as_bytes())?;
-        self.file.write_at(0, &header)?;
-        self.file.sync()?;
+        let mut file = File::open(&self.partial)?;
+        file.write_at(0, &header)?;
+        file.sync()?;
         fs::rename(&self.partial, &self.path)?;
         self.finished = true;
         let dir = self.path.parent().filter(|dir| !dir.as_os_str().is_empty());
@@ -146,13 +148,13 @@ impl Draft {
 }
 
 /// Creates a file with an unused name next to `path`.
-fn temp_sibling(path: &Path) -> io::Result<(PathBuf, File)> {
+fn temp_sibling(path: &Path) -> io::Result<PathBuf> {
     loop {
         let temp_sibling = path.with_added_extension(format!("{:016x}.new", rt::random_u64()));
         match File::create_new_private(&temp_sibling) {
             // The random name is taken; try another.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-            created => return created.map(|file| (temp_sibling, file)),
+            created => return created.map(|_| temp_sibling),
         }
     }
 }

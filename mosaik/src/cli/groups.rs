@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{
     args::{Groups, Show},
-    names, node,
+    keyed, names, node,
     output::{Output, Reader, note, printable},
     peers::settled,
     signal::{End, Interrupt},
@@ -56,9 +56,10 @@ pub(super) async fn show(args: Show, interrupt: &Interrupt) -> anyhow::Result<En
 }
 
 /// Waits for discovery to settle, then fetches the group's report.
-async fn found(network: &Network, name: &str) -> Result<GroupReport, ReportError> {
+async fn found(network: &Network, name: &str) -> anyhow::Result<GroupReport> {
     settled(network).await;
-    network.groups().report(name).await
+    keyed::check_name(network, name).await?;
+    Ok(network.groups().report(name).await?)
 }
 
 async fn list(network: &Network, args: &Groups) -> anyhow::Result<()> {

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::{
     args::Import,
-    export, node,
+    export, keyed, node,
     output::{Output, note, printable},
     peers::settled,
     replace::{self, UNSAVED},
@@ -50,6 +50,7 @@ pub(super) async fn run(args: Import, interrupt: &Interrupt) -> anyhow::Result<E
     let builder = node::builder(&args.network.name, &args.node, 0)?;
     node::with(builder, interrupt, |network| async move {
         settled(&network).await;
+        keyed::check_name(&network, &args.group).await?;
         import(&network, &args, export).await?;
         Ok(End::Done)
     })
@@ -74,7 +75,7 @@ async fn import(network: &Network, args: &Import, export: Export) -> anyhow::Res
     }
     let importing = groups.import(export, Some(at), key, args.replace);
     let mut importing = importing.await.with_context(failed)?;
-    let version = transfer(&mut importing, &header).await?;
+    let version = transfer(&mut importing, &header, true).await?;
     if args.json {
         let imported = json!({
             "group": header.group,
@@ -131,6 +132,7 @@ async fn save(network: &Network, args: &Import, at: PeerId) -> anyhow::Result<()
 pub(super) async fn transfer(
     importing: &mut Importing,
     header: &ExportHeader,
+    shows_bar: bool,
 ) -> anyhow::Result<u64> {
     let failed = || format!("cannot import `{}`", printable(&header.group));
     note(format_args!(
@@ -141,7 +143,11 @@ pub(super) async fn transfer(
         importing.at(),
         HumanBytes(header.length)
     ));
-    let bar = bar(header)?;
+    let bar = if shows_bar {
+        bar(header)?
+    } else {
+        ProgressBar::hidden()
+    };
     let mut version = None;
     while let Some(step) = importing.next().await.with_context(failed)? {
         match step {

@@ -3,13 +3,21 @@
 use std::{
     fs,
     path::{Path, PathBuf},
+    sync::{Arc, OnceLock},
 };
 
 use anyhow::{Context as _, anyhow};
 use clap::Args;
 
 use super::secrets::GroupKey;
-use crate::compact::VecMap;
+use crate::{
+    compact::VecMap,
+    discovery::Discovery,
+    id::{
+        GroupId,
+        keyed::{directory_name, family_of_directory, split},
+    },
+};
 
 #[derive(Debug, Args)]
 pub(super) struct KeyOptions {
@@ -24,6 +32,8 @@ pub(super) struct KeyOptions {
 pub(super) struct Keys {
     named: VecMap<String, Option<String>>,
     default: Option<String>,
+    /// Set once the node runs. The catalog tells a key from a plain group with a slash.
+    pub(super) discovery: Arc<OnceLock<Discovery>>,
 }
 
 impl KeyOptions {
@@ -32,14 +42,35 @@ impl KeyOptions {
         Ok(Keys {
             named: named.unwrap_or_default(),
             default: self.key.get().map(str::to_owned),
+            discovery: Arc::default(),
         })
     }
 }
 
 impl Keys {
     pub(super) fn of(&self, group: &str) -> Option<&str> {
-        self.named.get(group).unwrap_or(&self.default).as_deref()
+        let named = self.named.get(group).or_else(|| self.of_family(group));
+        named.unwrap_or(&self.default).as_deref()
     }
+
+    /// The entry `market` also stands for `keys:market` and `market/7`.
+    fn of_family(&self, group: &str) -> Option<&Option<String>> {
+        let family = family_of(group)?;
+        let (catalog, id) = (
+            self.discovery.get()?.catalog(),
+            GroupId::from_name(&directory_name(family)),
+        );
+        self.named
+            .get(family)
+            .filter(|_| catalog.iter().any(|it| it.group(id).is_some()))
+    }
+}
+
+/// The keyed group to which a directory or a key of this name would belong.
+pub(super) fn family_of(group: &str) -> Option<&str> {
+    split(group)
+        .map(|(family, _)| family)
+        .or_else(|| family_of_directory(group))
 }
 
 fn read_keys(path: &Path) -> anyhow::Result<VecMap<String, Option<String>>> {

@@ -10,7 +10,7 @@
 //! - `mosaik status`, `top` and `explain` show the statuses of the nodes, and `ui` and `graph` draw them.
 //! - `mosaik get`, `call` and `follow` use stores, services and groups by their schemas (`data`).
 //! - `mosaik drain` retires a node (`steer`); `backup`, `restore` and `verify` handle backups.
-//! - `mosaik outbox` lists and mends outboxes, and `mosaik topic` durable topics.
+//! - `mosaik outbox` lists and mends outboxes, `mosaik topic` durable topics, and `mosaik keyed` the keys of keyed groups.
 //! - `mosaik schema` prints and compares schemas.
 //! - `mosaik completions` prints a shell completion script.
 //!
@@ -34,6 +34,7 @@ mod formats;
 mod groups;
 mod import;
 mod input;
+mod keyed;
 mod keys;
 mod methods;
 mod names;

@@ -29,6 +29,7 @@ pub(super) async fn with(
 ) -> anyhow::Result<End> {
     let cell = &OnceCell::<Operator>::new();
     let work = |network: Network| async move {
+        keys.discovery.get_or_init(|| network.discovery().clone());
         let operator = Operator::new(network.groups())
             .timeout(timeout)
             .keys(move |group| keys.of(group).map(str::to_owned));

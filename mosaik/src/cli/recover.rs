@@ -7,7 +7,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use super::{
     args::Recover,
-    names, node,
+    keyed, names, node,
     output::{note, printable},
     peers::settled,
     signal::{End, Interrupt},
@@ -31,6 +31,7 @@ pub(super) async fn run(args: Recover, interrupt: &Interrupt) -> anyhow::Result<
     let builder = node::builder(&args.network.name, &args.node, 0)?;
     node::with(builder, interrupt, |network| async move {
         settled(&network).await;
+keyed::check_name(&network, &args.group).await?;
         let (groups, at) = (network.groups(), resolve(&network, &args.at).await?);
         let recovered = groups.recover_at(&args.group, at, args.key.get());
         let bar = bar(&args, at)?;

@@ -81,6 +81,7 @@ fn run(command: Command) -> anyhow::Result<End> {
             Command::Data(command) => Box::pin(command.run(&interrupt)).await,
             Command::Steer(command) => Box::pin(command.run(&interrupt)).await,
             Command::Outbox(command) => Box::pin(command.run(&interrupt)).await,
+            Command::Keyed(command) => Box::pin(command.run(&interrupt)).await,
             Command::Topic(command) => Box::pin(command.run(&interrupt)).await,
             Command::Backup(command) => Box::pin(command.run(&interrupt)).await,
             Command::Group(Group::Steer(command)) => Box::pin(command.run(&interrupt)).await,

@@ -7,6 +7,7 @@ use anyhow::{Context as _, ensure};
 use super::{
     args::{self, SchemaAction},
     data::{methods_of, servers_of},
+    keyed::{self, Family},
     names, node,
     output::{Output, Reader, note, printable},
     peers::settled,
@@ -42,6 +43,9 @@ pub(super) async fn run(args: args::Schema, interrupt: &Interrupt) -> anyhow::Re
             Ok(methods) => texts.extend(methods),
             Err(error) if texts.is_empty() => return Err(error),
             Err(error) => note(error),
+        }
+        if texts.is_empty() {
+            keyed::check_name(&network, &name).await?;
         }
         ensure!(
             !texts.is_empty(),
@@ -149,28 +153,43 @@ async fn of_topic(network: &Network, name: &str) -> Vec<String> {
 }
 
 pub(super) async fn upgrade(args: args::Upgrade, interrupt: &Interrupt) -> anyhow::Result<End> {
+    let builder = node::builder(&args.network.name, &args.node, 0)?;
+    node::with(builder, interrupt, |network| async move {
+        settled(&network).await;
+        if keyed::means_all_keys(&network, &args.group).await {
+            let family = Family::new(&network, &args.group, args.key.get(), None);
+            family
+                .each(&family.listed().await?, &|it| {
+                    Box::pin(upgrade_one(&network, &args, it))
+                })
+                .await?;
+        } else {
+            upgrade_one(&network, &args, &args.group).await?;
+        }
+        Ok(End::Done)
+    })
+    .await
+}
+
+async fn upgrade_one(network: &Network, args: &args::Upgrade, group: &str) -> anyhow::Result<()> {
     let (order, effect) = match (args.hold, args.release) {
         (true, _) => (Upgrade::Hold, ", and holds the next switch back"),
         (_, true) => (Upgrade::Release, ", and may switch by itself"),
         _ => (Upgrade::Now, ", and no member has newer types"),
     };
-    let builder = node::builder(&args.network.name, &args.node, 0)?;
-    node::with(builder, interrupt, |network| async move {
-        settled(&network).await;
-        let (number, early) = network
-            .groups()
-            .upgrade_and_list(&args.group, order, args.key.get())
-            .await?;
-        for values in early {
-            note(format_args!("{}", values.after_switch()));
-        }
-        note(format_args!(
-            "`{}` writes schema {number}{effect}",
-            args.group
-        ));
-        Ok(End::Done)
-    })
-    .await
+    keyed::check_name(network, group).await?;
+    let (number, early) = network
+        .groups()
+        .upgrade_and_list(group, order, args.key.get())
+        .await?;
+    for values in early {
+        note(format_args!("{}", values.after_switch()));
+    }
+    note(format_args!(
+        "`{}` writes schema {number}{effect}",
+        printable(group)
+    ));
+    Ok(())
 }
 
 fn read(path: &Path) -> anyhow::Result<ProgramSchemas> {

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::{
     args::GroupKey,
-    node,
+    keyed, node,
     output::{note, print, printable},
     peers::settled,
     signal::{End, Interrupt},
@@ -166,6 +166,7 @@ impl Drain {
 
 impl Transfer {
     async fn run(&self, network: Network) -> anyhow::Result<Vec<Steered>> {
+        keyed::check_name(&network, &self.group).await?;
         let to = match &self.to {
             Some(given) => Some(watcher::resolve(&network, given).await?),
             None => None,
@@ -183,6 +184,7 @@ impl Transfer {
 
 impl Remove {
     async fn run(&self, network: Network) -> anyhow::Result<Vec<Steered>> {
+        keyed::check_name(&network, &self.group).await?;
         let peer = watcher::resolve_member(&network, &self.group, &self.target).await?;
         let removed = network
             .groups()

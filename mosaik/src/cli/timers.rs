@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::{
     args::Timers,
-    node,
+    keyed, node,
     output::{note, print, printable},
     peers::settled,
     signal::{End, Interrupt},
@@ -16,6 +16,7 @@ pub(super) async fn run(args: Timers, interrupt: &Interrupt) -> anyhow::Result<E
     let builder = node::builder(&args.network.name, &args.node, 0)?;
     node::with(builder, interrupt, |network| async move {
         settled(&network).await;
+keyed::check_name(&network, &args.group).await?;
         let (groups, group) = (network.groups(), printable(&args.group));
         let report = groups.report(&args.group).await?;
         let best = report.best().with_context(|| format!("no member of `{group}` answers"))?;

@@ -4,67 +4,85 @@ use anyhow::bail;
 
 use super::{
     args::{Repair, Verify},
+    keyed::{self, Family},
     names, node,
     output::{Output, note, printable},
     peers::settled,
     signal::{End, Interrupt},
     watcher::resolve,
 };
+use crate::{id::keyed::directory_name, network::Network};
 
 pub(super) async fn run(args: Verify, interrupt: &Interrupt) -> anyhow::Result<End> {
     let builder = node::builder(&args.network.name, &args.node, 0)?;
     node::with(builder, interrupt, |network| async move {
         settled(&network).await;
-        let groups = network.groups();
-        let found = groups.verify(&args.group, args.key.get()).await?;
-        let mut out = Output::new();
-        for (peer, digest) in &found.members {
-            let line = match digest {
-                Ok(digest) if found.unconfirmed.contains(peer) => {
-                    format!("{peer}  {digest:016x}  unconfirmed")
-                }
-                Ok(digest) => format!("{peer}  {digest:016x}"),
-                Err(why) => format!("{peer}  {}", printable(why)),
-            };
-            let _ = out.line(line.as_bytes())?;
+        if keyed::means_all_keys(&network, &args.group).await {
+            let family = Family::new(&network, &args.group, args.key.get(), None);
+            let mut groups = family.listed().await?;
+            groups.insert(directory_name(&args.group));
+            family
+                .each(&groups, &|it| Box::pin(verify(&network, &args, it)))
+                .await?;
+        } else {
+            verify(&network, &args, &args.group).await?;
         }
-        let _ = out.flush()?;
-        let (group, version) = (printable(&args.group), found.version);
-        if !found.has_states {
-            note(format_args!(
-                "the state has no stable encoding, so only the results of commands were compared"
-            ));
-        }
-        let report = groups.report(&args.group).await?;
-        if !found.is_equal() {
-            names::learn_members(&network, std::slice::from_ref(&report)).await;
-            for (peer, digest) in &found.members {
-                match digest {
-                    Ok(digest) => note(format_args!(
-                        "{} has the digest {digest:016x}",
-                        peer.short()
-                    )),
-                    Err(_) => note(format_args!("{} has given no digest", peer.short())),
-                }
-            }
-        }
-        for member in report.answers() {
-            if let Some(why) = member.changed_by_restart() {
-                note(format_args!("{} was {why}", member.peer.short()));
-            }
-        }
-        if !report.has_leader_with_quorum() {
-            note(format_args!("`{group}` has no leader with a quorum"));
-        }
-        if !found.is_equal() {
-            bail!("the members of `{group}` differ at version {version}, or were not all compared");
-        }
-        note(format_args!(
-            "all members of `{group}` are equal at version {version}"
-        ));
         Ok(End::Done)
     })
     .await
+}
+
+async fn verify(network: &Network, args: &Verify, name: &str) -> anyhow::Result<()> {
+    keyed::check_name(network, name).await?;
+    let prefix = keyed::prefix(&args.group, name);
+    let groups = network.groups();
+    let found = groups.verify(name, args.key.get()).await?;
+    let mut out = Output::new();
+    for (peer, digest) in &found.members {
+        let line = match digest {
+            Ok(digest) if found.unconfirmed.contains(peer) => {
+                format!("{peer}  {digest:016x}  unconfirmed")
+            }
+            Ok(digest) => format!("{peer}  {digest:016x}"),
+            Err(why) => format!("{peer}  {}", printable(why)),
+        };
+        let _ = out.line(format!("{prefix}{line}").as_bytes())?;
+    }
+    let _ = out.flush()?;
+    let (group, version) = (printable(name), found.version);
+    if !found.has_states {
+        note(format_args!(
+            "{prefix}the state has no stable encoding, so only the results of commands were compared"
+        ));
+    }
+    let report = groups.report(name).await?;
+    if !found.is_equal() {
+        names::learn_members(network, std::slice::from_ref(&report)).await;
+        for (peer, digest) in &found.members {
+            match digest {
+                Ok(digest) => note(format_args!(
+                    "{prefix}{} has the digest {digest:016x}",
+                    peer.short()
+                )),
+                Err(_) => note(format_args!("{prefix}{} has given no digest", peer.short())),
+            }
+        }
+    }
+    for member in report.answers() {
+        if let Some(why) = member.changed_by_restart() {
+            note(format_args!("{prefix}{} was {why}", member.peer.short()));
+        }
+    }
+    if !report.has_leader_with_quorum() {
+        note(format_args!("`{group}` has no leader with a quorum"));
+    }
+    if !found.is_equal() {
+        bail!("the members of `{group}` differ at version {version}, or were not all compared");
+    }
+    note(format_args!(
+        "all members of `{group}` are equal at version {version}"
+    ));
+    Ok(())
 }
 
 pub(super) async fn repair(args: Repair, interrupt: &Interrupt) -> anyhow::Result<End> {
@@ -72,6 +90,7 @@ pub(super) async fn repair(args: Repair, interrupt: &Interrupt) -> anyhow::Resul
     node::with(builder, interrupt, |network| async move {
         settled(&network).await;
         let groups = network.groups();
+        keyed::check_name(&network, &args.group).await?;
         let from = resolve(&network, &args.from).await?;
         let repaired = groups.repair(&args.group, from, args.key.get());
         let repaired = repaired.await?;

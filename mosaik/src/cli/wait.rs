@@ -2,12 +2,13 @@
 
 use std::{collections::BTreeSet, fmt::Write as _, future, time::Duration};
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use serde_json::json;
 
 use super::{
     args::Wait,
+    keyed::{self, Family},
     names, node,
     output::{Output, note, printable},
     peers::settled,
@@ -15,8 +16,12 @@ use super::{
 };
 use crate::{
     compact::VecMap,
-    groups::{GroupReport, MemberReport, MemberRole, OTHER_STATE, RepairError, Verification},
-    id::{GroupId, PeerId},
+    groups::{
+        GroupError, GroupReport, MemberReport, MemberRole, OTHER_STATE, RepairError, Unavailable,
+        Verification,
+    },
+    id::{GroupId, PeerId, keyed::directory_name},
+    keyed::KeyError,
     network::Network,
     rt,
 };
@@ -34,55 +39,104 @@ pub(super) async fn run(args: Wait, interrupt: &Interrupt) -> anyhow::Result<End
     let began = rt::now();
     let builder = node::builder(&args.network.name, &args.node, 0)?;
     node::with(builder, interrupt, |network| async move {
-        let (mut catch_up, mut is_comparing) = (CatchUp::default(), false);
-        let waiting = Box::pin(async {
-            search(&network, &args.group, &mut catch_up).await?;
-            catch_up.forget_goal();
-            for attempt in 1.. {
-                let (_, report) = wait(&network, &args.group, &mut catch_up).await?;
-                is_comparing = true;
-                match Box::pin(compare(&network, &args, &report)).await? {
-                    None => break,
-                    Some(why) if attempt == ATTEMPTS => bail!("not compared: {}", printable(&why)),
-                    Some(_) => rt::sleep(RETRY).await,
-                }
-                is_comparing = false;
+        // The hosts of a keyed group may start after this command.
+        let is_keyed = async {
+            while !keyed::means_all_keys(&network, &args.group).await {
+                rt::sleep(POLL_INTERVAL).await;
             }
-            is_comparing = false;
-            // A member may have been repaired meanwhile.
-            let (version, report) = wait(&network, &args.group, &mut catch_up).await?;
-            check_restarts(&report)?;
-            anyhow::Ok(version)
-        });
-        let version = match args.timeout {
-            None => waiting.await?,
-            Some(limit) => {
-                let left = limit.saturating_sub(rt::now().duration_since(began));
-                match rt::timeout(left, waiting).await {
-                    Ok(version) => version?,
-                    Err(_) if is_comparing => {
-                        bail!("not compared within {limit:?}: the members have caught up")
-                    }
-                    Err(_) => {
-                        let missing = missing(&network, &args.group, &catch_up);
-                        bail!("not caught up within {limit:?}: {missing}")
-                    }
-                }
-            }
+            settled(&network).await;
         };
-        if args.json {
-            let caught_up = json!({ "group": args.group, "version": version });
-            let mut out = Output::new();
-            let _ = out.line(caught_up.to_string().as_bytes())?;
-            let _ = out.flush()?;
+        tokio::select! {
+            biased;
+            () = is_keyed => Box::pin(all_keys(&network, &args, began)).await?,
+            result = Box::pin(one_group(&network, &args, &args.group, began)) => result?,
         }
-        note(format_args!(
-            "all members of `{}` have caught up to version {version}",
-            printable(&args.group)
-        ));
         Ok(End::Done)
     })
     .await
+}
+
+async fn all_keys(network: &Network, args: &Wait, began: rt::Instant) -> anyhow::Result<()> {
+    let family = Family::new(network, &args.group, args.key.get(), args.timeout);
+    one_group(network, args, &directory_name(&args.group), began)
+        .await
+        .with_context(|| family.unlisted())?;
+    let groups = match family.groups().await {
+        // To wait needs no key.
+        Err(KeyError::Directory(error @ GroupError::Unavailable(Unavailable::Refused { .. })))
+            if args.key.get().is_none() =>
+        {
+            note(printable(&format!(
+                "warning: keys without a running host are left out: {error}"
+            )));
+            family.announced()
+        }
+        listed => listed.with_context(|| family.unlisted())?,
+    };
+    family
+        .each(&groups, &|it| Box::pin(one_group(network, args, it, began)))
+        .await
+}
+
+async fn one_group(
+    network: &Network,
+    args: &Wait,
+    group: &str,
+    began: rt::Instant,
+) -> anyhow::Result<()> {
+    let mut catch_up = CatchUp {
+        is_one_of_many: group != args.group,
+        ..CatchUp::default()
+    };
+    let mut is_comparing = false;
+    let waiting = Box::pin(async {
+        if !catch_up.is_one_of_many {
+            search(network, group, &mut catch_up).await?;
+        }
+        catch_up.forget_goal();
+        for attempt in 1.. {
+            let (_, report) = wait(network, group, &mut catch_up).await?;
+            is_comparing = true;
+            match Box::pin(compare(network, args, &report)).await? {
+                None => break,
+                Some(why) if attempt == ATTEMPTS => bail!("not compared: {}", printable(&why)),
+                Some(_) => rt::sleep(RETRY).await,
+            }
+            is_comparing = false;
+        }
+        is_comparing = false;
+        // A member may have been repaired meanwhile.
+        let (version, report) = wait(network, group, &mut catch_up).await?;
+        check_restarts(&report)?;
+        anyhow::Ok(version)
+    });
+    let version = match args.timeout {
+        None => waiting.await?,
+        Some(limit) => {
+            let left = limit.saturating_sub(rt::now().duration_since(began));
+            match rt::timeout(left, waiting).await {
+                Ok(version) => version?,
+                Err(_) if is_comparing => {
+                    bail!("not compared within {limit:?}: the members have caught up")
+                }
+                Err(_) => {
+                    let missing = missing(network, group, &catch_up);
+                    bail!("not caught up within {limit:?}: {missing}")
+                }
+            }
+        }
+    };
+    if args.json {
+        let caught_up = json!({ "group": group, "version": version });
+        let mut out = Output::new();
+        let _ = out.line(caught_up.to_string().as_bytes())?;
+        let _ = out.flush()?;
+    }
+    note(format_args!(
+        "all members of `{}` have caught up to version {version}",
+        printable(group)
+    ));
+    Ok(())
 }
 
 /// Waits until discovery has found the peers. A time-out names the members that are known by then.
@@ -108,13 +162,14 @@ async fn compare(
 ) -> anyhow::Result<Option<String>> {
     let catalog = network.discovery().catalog();
     let is_old = |peer: &PeerId| catalog.get(peer).is_some_and(|it| it.is_before_0_1_2());
+    let prefix = keyed::prefix(&args.group, &report.name);
     let skip = |why: &str| {
         let why = printable(why);
-        note(format_args!("the members were not compared: {why}"));
+        note(format_args!("{prefix}the members were not compared: {why}"));
         Ok(None)
     };
     let key = args.key.get();
-    let found = match network.groups().verify(&args.group, key).await {
+    let found = match network.groups().verify(&report.name, key).await {
         Ok(found) => found,
         // To wait needs no key.
         Err(error @ RepairError::Refused(_)) if key.is_none() => return skip(&error.to_string()),
@@ -140,13 +195,13 @@ async fn compare(
             }
             Err(why) => {
                 let (peer, why) = (peer.short(), printable(why));
-                note(format_args!("{peer} was not compared: it {why}"));
+                note(format_args!("{prefix}{peer} was not compared: it {why}"));
             }
         }
     }
     if digests.len() > 1 {
         note(format_args!(
-            "the members differ at version {version}, and no majority agrees; see `mosaik group verify`"
+            "{prefix}the members differ at version {version}, and no majority agrees; see `mosaik group verify`"
         ));
     }
     Ok(None)
@@ -211,7 +266,9 @@ async fn wait(
                 bail!("{} was {why}", peer.short());
             }
             catch_up.update(&report);
-            bars.show(catch_up)?;
+            if !catch_up.is_one_of_many {
+                bars.show(catch_up)?;
+            }
             if let Some(version) = catch_up.reached() {
                 bars.clear();
                 return Ok((version, report));
@@ -226,6 +283,8 @@ async fn wait(
 /// The goal is fixed, because a member of a busy group never has all the latest commands.
 #[derive(Debug, Default)]
 struct CatchUp {
+    /// Whether the group belongs to a keyed group. The bars of its keys would overwrite each other.
+    is_one_of_many: bool,
     goal: Option<Goal>,
     /// The version of each member when it was first seen.
     from: VecMap<PeerId, u64>,

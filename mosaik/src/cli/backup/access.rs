@@ -7,11 +7,12 @@ use anyhow::anyhow;
 use super::args::Target;
 use crate::{
     cli::{
+        keyed::Family,
         keys::Keys,
         output::{note, printable},
     },
     groups::Unavailable,
-    id::PeerId,
+    id::{PeerId, keyed::directory_name},
     network::Network,
     rt,
     topics::backup::Courier,
@@ -73,6 +74,15 @@ impl Access {
 
     pub(super) fn courier(&self, network: &Network, group: &str) -> Courier {
         Courier::new(network.groups(), group, self.key(group), self.timeout)
+    }
+
+    pub(super) fn family<'a>(&self, network: &'a Network, name: &'a str) -> Family<'a> {
+        Family::new(
+            network,
+            name,
+            self.key(&directory_name(name)),
+            Some(self.timeout),
+        )
     }
 
     /// Runs `attempt` on the online members of a group in turn, until one succeeds or the time is over.

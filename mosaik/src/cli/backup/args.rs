@@ -10,7 +10,7 @@ use crate::cli::{args::parse_duration, keys::KeyOptions, replace::Saving, watche
 pub(in crate::cli) struct Backup {
     /// Directory to write; must be new or empty
     pub(super) dir: PathBuf,
-    /// Groups and stores to save; by default all that the running nodes know
+    /// Groups and stores to save, where `market` has all keys and `market/7` one; by default all that the running nodes know
     #[arg(value_name = "GROUP")]
     pub(super) groups: Vec<String>,
     /// Leave this group out, by its name or by the id that an error prints; may be repeated
@@ -34,7 +34,7 @@ pub(in crate::cli) struct Restore {
     /// Directory that `mosaik backup` wrote
     #[arg(required_unless_present = "lift")]
     pub(super) dir: Option<PathBuf>,
-    /// Groups and stores to restore; by default all of the backup
+    /// Groups and stores to restore, where `market` has all keys and `market/7` one; by default all of the backup
     #[arg(value_name = "GROUP")]
     pub(super) groups: Vec<String>,
     /// Restore also groups that have already accepted commands; their current states are saved, and then discarded

@@ -1,11 +1,13 @@
 //! `mosaik backup`: exports each group into a directory.
 
 use anyhow::{Context as _, ensure};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::{
-    access::Access,
+    access::{Access, Failure},
     args::Backup,
     directory::Directory,
+    keyed::Hold,
     links::{Links, warn},
     manifest::{Gaps, MANIFEST, Manifest, Saved},
     saver::Saver,
@@ -14,12 +16,14 @@ use super::{
 };
 use crate::{
     cli::{
+        keyed::CONCURRENT_KEYS,
         operator,
         output::note,
         peers::settled,
         signal::{End, Interrupt},
     },
     compact::VecMap,
+    id::keyed::directory_name,
     network::Network,
     outbox::operator::Operator,
     rt,
@@ -65,7 +69,7 @@ pub(super) async fn run(args: Backup, interrupt: &Interrupt) -> anyhow::Result<E
     .await
 }
 
-/// The linked groups come last. If a further linked group appears meanwhile, all of them are saved again.
+/// The keyed and the linked groups come last. If a further such group appears meanwhile, all of them are saved again.
 async fn save_all(
     network: &Network,
     operator: &Operator,
@@ -84,7 +88,7 @@ async fn save_all(
         Search::new(network, args),
         VecMap::<String, Option<Saved>>::new(),
     );
-    let (mut linked, mut links) = (Vec::new(), Links::default());
+    let (mut linked, mut links, mut families) = (Vec::new(), Links::default(), 0);
     loop {
         let wanted = search.wanted().await?;
         if let Some(group) = wanted.iter().find(|group| !saved.contains_key(*group)) {
@@ -93,12 +97,22 @@ async fn save_all(
                 saved.len() + 1,
                 wanted.len()
             ));
-            let export = saver.save_unless_linked(group).await?;
+            let export = saver.save_unless_linked(group, true).await?;
             linked.extend(export.is_none().then(|| group.clone()));
             saved.insert(group.clone(), export);
-        } else if saved.values().any(Option::is_none) {
+        } else if saved.values().any(Option::is_none) || families < search.families.len() {
+            families = search.families.len();
+            saved.retain(|group, _| !search.is_of_family(group));
+            linked.retain(|group| !search.is_of_family(group));
+            let (holds, keys) = hold_keys(saver, operator, &mut search).await?;
+            let saving = stream::iter(&keys).map(|it| saver.save_unless_linked(it, false));
+            let exports: Vec<_> = saving.buffered(CONCURRENT_KEYS).try_collect().await?;
+            for (group, export) in keys.into_iter().zip(exports) {
+                linked.extend(export.is_none().then(|| group.clone()));
+                saved.insert(group, export);
+            }
             let exports;
-            (exports, links) = together::save(saver, operator, &linked).await?;
+            (exports, links) = together::save(saver, operator, &linked, holds).await?;
             saved.extend(exports.into_iter().map(|it| (it.group.clone(), Some(it))));
         } else {
             break;
@@ -110,4 +124,33 @@ async fn save_all(
         network.explain()
     );
     Ok((saved.into_values().flatten().collect(), search.gaps, links))
+}
+
+/// Returns the holds of all keyed groups, and the names of their directories and keys.
+async fn hold_keys(
+    saver: Saver<'_>,
+    operator: &Operator,
+    search: &mut Search<'_>,
+) -> anyhow::Result<(Vec<Hold>, Vec<String>)> {
+    let (mut holds, mut groups) = (Vec::new(), Vec::new());
+    for name in &search.families {
+        let family = saver.access.family(saver.network, name);
+        let held =
+            async { anyhow::Ok((Hold::take(&family, operator).await?, family.groups().await?)) };
+        groups.push(directory_name(name));
+        match Box::pin(held).await.with_context(|| family.unlisted()) {
+            Ok((hold, keys)) => {
+                holds.push(hold);
+                groups.extend(keys);
+            }
+            Err(error) if saver.allow_stale => {
+                warn(&format!("{error:#}"));
+                search.gaps.unlisted.insert(name.clone());
+                groups.extend(family.announced());
+            }
+            Err(error) => return Err(Failure::Lasting(error).into()),
+        }
+    }
+    groups.retain(|it| !search.skips(it));
+    Ok((holds, groups))
 }

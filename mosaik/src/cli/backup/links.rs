@@ -88,9 +88,15 @@ impl Links {
 
     /// The saved groups that may receive from a sender.
     pub(super) fn receivers(&self, sender: &str) -> impl Iterator<Item = &String> {
+        let ends = VecSet::from_iter(
+            self.outboxes
+                .iter()
+                .filter(|it| it.from == sender)
+                .map(|it| it.to.as_ref()),
+        );
         self.inboxes
             .iter()
-            .filter(move |inbox| self.between(sender, inbox).next().is_some())
+            .filter(move |inbox| ends.contains(&None) || ends.contains(&Some(*inbox)))
     }
 
     /// The links of a sender that may lead to a receiver.

@@ -102,6 +102,9 @@ pub(super) struct Gaps {
     pub(super) skipped: BTreeSet<String>,
     /// The nodes that could not list all groups that they know, each with the reason.
     pub(super) unchecked: VecMap<String, String>,
+    /// The keyed groups that `--allow-stale` has saved without the list of their directory.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) unlisted: BTreeSet<String>,
 }
 
 impl Gaps {
@@ -112,6 +115,12 @@ impl Gaps {
     pub(super) fn warn(&self) {
         for group in &self.skipped {
             let text = format!("warning: the backup lacks `{group}`, which was skipped");
+            note(printable(&text));
+        }
+        for group in &self.unlisted {
+            let text = format!(
+                "warning: the backup has only those keys of `{group}` that had a running host"
+            );
             note(printable(&text));
         }
         for (node, why) in &self.unchecked {

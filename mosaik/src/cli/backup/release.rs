@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     cli::{output::printable, watcher},
+    compact::VecSet,
     network::Network,
     outbox::operator::{Condition, Operator, SavedLink},
     status::OutboxFlow,
@@ -43,7 +44,7 @@ pub(super) struct Release<'a> {
     pub(super) access: &'a Access,
     pub(super) links: &'a Links,
     /// The groups of this run, also those that an earlier run has imported.
-    pub(super) restored: Vec<&'a String>,
+    pub(super) restored: VecSet<&'a String>,
     /// Whether the other groups are to start empty.
     pub(super) is_last: bool,
 }

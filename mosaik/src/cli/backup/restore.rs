@@ -1,7 +1,7 @@
 //! `mosaik restore`: checks all files and all groups, then imports one group after another.
 //!
-//! A program may join a group only once another is restored. If the network awaits a restore, the command therefore works
-//! in rounds, each with the groups that are ready. The mode is lifted last, so an interrupted restore leaves the rest waiting.
+//! A program may join a group only once another is restored, and a key needs its directory. The command therefore works in
+//! rounds, each with the groups that are ready. The wait for a restore is lifted last, so an interrupted restore leaves the rest waiting.
 
 use std::path::Path;
 
@@ -13,6 +13,7 @@ use super::{
     access::{Access, Failure, RETRY},
     args::Restore,
     directory::Directory,
+    keyed,
     links::Links,
     manifest::{Gaps, Manifest, Saved},
     release::{self, Release},
@@ -23,7 +24,10 @@ use super::{
 };
 use crate::{
     cli::{
-        import, operator,
+        import,
+        keyed::{CONCURRENT_KEYS, is_hosted},
+        keys::family_of,
+        operator,
         output::{note, print, printable},
         peers::settled,
         replace::{self, UNSAVED},
@@ -31,7 +35,10 @@ use crate::{
     },
     compact::{Order as _, VecMap},
     groups::{Export, ImportError, ImportRefused},
-    id::GroupId,
+    id::{
+        GroupId,
+        keyed::{directory_name, family_of_directory, split},
+    },
     network::Network,
     outbox::operator::Operator,
     rt,
@@ -39,6 +46,8 @@ use crate::{
 
 /// The number of groups that are checked at a time.
 const CONCURRENT_CHECKS: usize = 16;
+/// The largest state of a key that is imported beside others, in bytes: 16 MiB.
+const SMALL: u64 = 16 << 20;
 const UNCHANGED: &str = "nothing was restored";
 const UNLIFTED: &str =
     "the groups are restored, but some nodes still wait; run `mosaik restore --lift`";
@@ -91,6 +100,7 @@ pub(super) async fn run(args: Restore, interrupt: &Interrupt) -> anyhow::Result<
                 false => note(STILL_WAITING),
             }
         }
+        Box::pin(keyed::warn_of_others(network, &access, &groups)).await;
         print(results(&groups, &versions, args.json))?;
         note(format_args!("the backup in {} is restored", dir.display()));
         Ok(End::Done)
@@ -149,8 +159,13 @@ async fn lift(network: &Network) -> anyhow::Result<()> {
 fn chosen(manifest: &Manifest, args: &Restore) -> anyhow::Result<Vec<Saved>> {
     manifest.gaps.warn();
     let mut groups = manifest.groups.clone();
+    let has = |name: &str| manifest.groups.iter().any(|it| it.group == name);
+    let covers = |name: &str, saved: &Saved| {
+        saved.group == name
+            || (family_of(&saved.group) == Some(name) && (!has(name) || has(&directory_name(name))))
+    };
     for name in &args.groups {
-        let is_saved = groups.iter().any(|saved| saved.group == *name);
+        let is_saved = groups.iter().any(|saved| covers(name, saved));
         ensure!(
             is_saved,
             "the backup has no group `{}`; `mosaik verify` lists its groups",
@@ -158,8 +173,12 @@ fn chosen(manifest: &Manifest, args: &Restore) -> anyhow::Result<Vec<Saved>> {
         );
     }
     manifest.links.check();
-    manifest.links.warn_of_halves(&args.groups);
-    groups.retain(|saved| args.groups.is_empty() || args.groups.contains(&saved.group));
+    if !args.groups.is_empty() {
+        groups.retain(|saved| args.groups.iter().any(|name| covers(name, saved)));
+        manifest
+            .links
+            .warn_of_halves(&Vec::from_iter(groups.iter().map(|it| it.group.clone())));
+    }
     for saved in groups.iter().filter(|saved| !saved.current) {
         note(format_args!(
             "warning: the saved state of `{}` may lack acknowledged writes",
@@ -205,7 +224,7 @@ impl Restorer<'_> {
                 done => partial(done),
             };
             let ready = self.next_round(&versions).await.with_context(outcome)?;
-            let mut deliveries = Box::pin(self.bring(&ready)).await.with_context(outcome)?;
+            let deliveries = Box::pin(self.bring(&ready)).await.with_context(outcome)?;
             if self.args.replace {
                 let live = self.live(&ready).await.with_context(outcome)?;
                 // A live sender would give a restored receiver messages that the restored sender lacks.
@@ -221,24 +240,72 @@ impl Restorer<'_> {
                         .with_context(outcome)?;
                 }
             }
-            // A sender without a hold delivers from its import on.
-            let mut ready = Vec::from_iter(ready);
-            ready
-                .order_by_key(|(at, _)| (self.links.unheld.contains(&self.groups[*at].group), *at));
-            for (at, is_missing) in ready {
-                let (saved, done) = (&self.groups[at], versions.len());
-                note(format_args!("group {} of {all}", done + 1));
-                let version = match is_missing {
-                    true => self.restore(saved, deliveries.remove(&at)).await,
-                    false => Ok(None),
-                };
-                versions.insert(at, version.with_context(|| partial(done))?);
-                note(format_args!("`{}` is restored", printable(&saved.group)));
-            }
+            let imported = Box::pin(self.import(ready, deliveries, &mut versions)).await;
+            imported.with_context(|| partial(versions.len()))?;
         }
         // The imports have replaced these holds, so a release would not find them.
         drop(holds);
         Ok(versions.into_values().collect())
+    }
+
+    async fn import(
+        &self,
+        ready: VecMap<usize, bool>,
+        mut deliveries: VecMap<usize, Delivery<'_>>,
+        versions: &mut Versions,
+    ) -> anyhow::Result<()> {
+        // A sender without a hold delivers from its import on, and any group may create keys from its import on.
+        let rank = |at: usize| {
+            let group = &self.groups[at].group;
+            (
+                self.links.unheld.contains(group),
+                family_of_directory(group).is_none(),
+            )
+        };
+        let mut ready = Vec::from_iter(ready);
+        ready.order_by_key(|(at, _)| (rank(*at), *at));
+        let is_small = |at: usize| is_small_key(&self.groups[at]) && !rank(at).0;
+        for batch in ready.chunk_by(|a, b| is_small(a.0) && is_small(b.0)) {
+            let imports = stream::iter(batch.iter().zip(versions.len() + 1..)).map(
+                |(&(at, is_missing), number)| {
+                    note(format_args!("group {number} of {}", self.groups.len()));
+                    let delivery = deliveries.remove(&at);
+                    async move {
+                        match is_missing {
+                            true => (at, self.restore(&self.groups[at], delivery).await),
+                            false => (at, Ok(None)),
+                        }
+                    }
+                },
+            );
+            let mut imports = imports.buffer_unordered(CONCURRENT_KEYS);
+            while let Some((at, version)) = imports.next().await {
+                versions.insert(at, version?);
+                note(format_args!(
+                    "`{}` is restored",
+                    printable(&self.groups[at].group)
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// The positions of the groups that the next round asks. A key without hosts is founded once its directory is restored.
+    async fn due(&self, done: &Versions) -> anyhow::Result<Vec<usize>> {
+        let name = |at: &usize| self.groups[*at].group.as_str();
+        let mut due = Vec::from_iter((0..self.groups.len()).filter(|at| !done.contains_key(at)));
+        let pending = Vec::from_iter(due.iter().map(name).filter_map(family_of_directory));
+        due.retain(|at| {
+            split(name(at)).is_none_or(|(family, _)| !pending.contains(&family))
+                || is_hosted(self.network, name(at))
+        });
+        keyed::prepare(
+            self.network,
+            &self.access,
+            &Vec::from_iter(due.iter().map(name)),
+        )
+        .await?;
+        Ok(due)
     }
 
     /// Brings the segments of topics to their members, before any state of the round changes.
@@ -275,11 +342,11 @@ impl Restorer<'_> {
         release.run().await
     }
 
-    /// Waits until all remaining groups accept their states, or some do in a network that awaits a restore. Returns for each
+    /// Waits until all remaining groups accept their states, or a round may begin with some. Returns for each
     /// of these groups whether it still lacks the state. A failure names each group that does not accept.
     async fn next_round(&self, done: &Versions) -> anyhow::Result<VecMap<usize, bool>> {
         let all = self.groups.len();
-        let mut asked: Vec<_> = (0..all).filter(|at| !done.contains_key(at)).collect();
+        let mut asked = Box::pin(self.due(done)).await?;
         let (mut ready, mut refused, mut waits_since) = (VecMap::new(), 0, None);
         loop {
             let is_late =
@@ -301,17 +368,33 @@ impl Restorer<'_> {
                         }
                         asked.push(at);
                     }
-                    Err(Failure::Passing(why) | Failure::Lasting(why)) => {
+                    Err(Failure::Passing(why)) => {
+                        let advice = keyed::advice(self.network, group).await;
+                        note(printable(&format!(
+                            "cannot restore `{group}`: {why:#}{advice}"
+                        )));
+                        refused += 1;
+                    }
+                    Err(Failure::Lasting(why)) => {
                         note(printable(&format!("cannot restore `{group}`: {why:#}")));
                         refused += 1;
                     }
                 }
             }
-            // Before a state is discarded, each group that exists must have answered.
-            let may_begin = !self.args.replace || !asked.iter().any(|at| self.exists(*at));
-            let is_decided = refused > 0 || (!ready.is_empty() && may_begin);
-            if asked.is_empty() || (is_decided && self.network.groups().is_restore_awaited()) {
-                if is_late && refused > 0 && self.network.groups().is_restore_awaited() {
+            let is_awaited = self.network.groups().is_restore_awaited();
+            let are_absent = !asked.iter().any(|at| self.exists(*at));
+            // Before a state is discarded, each group that exists must have answered. In a live network, all must exist.
+            let may_begin = match self.args.replace {
+                true => is_awaited && are_absent,
+                false => is_awaited || are_absent,
+            };
+            let is_decided = if refused > 0 {
+                is_awaited
+            } else {
+                may_begin && !ready.is_empty()
+            };
+            if asked.is_empty() || is_decided {
+                if is_late && refused > 0 && is_awaited {
                     note(JOIN_FIRST);
                 }
                 ensure!(
@@ -389,14 +472,20 @@ impl Restorer<'_> {
         };
         // Segments can take long. A first pass fetches them, so that the saved states are those just before the imports.
         if self.groups.iter().any(|it| it.segments.is_some()) {
-            for early in Box::pin(together::save(saver(false), self.operator, &live.linked))
-                .await?
-                .0
+            for early in Box::pin(together::save(
+                saver(false),
+                self.operator,
+                &live.linked,
+                Vec::new(),
+            ))
+            .await?
+            .0
             {
                 rt::fs::remove(&dir.join(&early.file))?;
             }
         }
-        let (mut saved, links) = together::save(saver(false), self.operator, &live.linked).await?;
+        let (mut saved, links) =
+            together::save(saver(false), self.operator, &live.linked, Vec::new()).await?;
         for (name, is_old) in &live.others {
             saved.push(saver(*is_old).save(name).await?);
         }
@@ -441,7 +530,7 @@ impl Restorer<'_> {
         let started = self.access.on_member(self.network, group, attempt).await;
         match started.map_err(anyhow::Error::from).with_context(failed)? {
             Some((mut importing, header)) => {
-                let version = import::transfer(&mut importing, &header).await;
+                let version = import::transfer(&mut importing, &header, !is_small_key(saved)).await;
                 Ok(Some(version.map_err(Failure::Lasting)?))
             }
             None => Ok(None),
@@ -452,6 +541,10 @@ impl Restorer<'_> {
         let (dir, saved) = (self.dir.to_owned(), saved.clone());
         rt::blocking(move || verify::load(&dir, &saved)).await
     }
+}
+
+fn is_small_key(saved: &Saved) -> bool {
+    split(&saved.group).is_some() && saved.bytes <= SMALL && saved.segments.is_none()
 }
 
 /// Judges a member's answer to an offer. Returns `None` if the group is already restored.

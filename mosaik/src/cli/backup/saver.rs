@@ -36,16 +36,20 @@ pub(super) struct Saver<'a> {
 
 impl Saver<'_> {
     pub(super) async fn save(self, group: &str) -> anyhow::Result<Saved> {
-        self.copy_alone(self.open(group).await?).await
+        self.copy_alone(self.open(group).await?, true).await
     }
 
     /// Returns `None` if the group has an inbox, or an outbox to a group.
-    pub(super) async fn save_unless_linked(self, group: &str) -> anyhow::Result<Option<Saved>> {
+    pub(super) async fn save_unless_linked(
+        self,
+        group: &str,
+        shows_bar: bool,
+    ) -> anyhow::Result<Option<Saved>> {
         let Some(exporting) = self.open_unless(group, true).await? else {
             return Ok(None);
         };
         let member = exporting.at();
-        let saved = self.copy_alone(exporting).await?;
+        let saved = self.copy_alone(exporting, shows_bar).await?;
         // A switch may have come just before the capture. If the member is silent now, its earlier answer stands.
         let fields = fields_at(self.network, group, member).await;
         Ok((!fields.is_ok_and(FieldKinds::is_linked)).then_some(saved))
@@ -82,14 +86,18 @@ impl Saver<'_> {
         opened.with_context(|| failed(group))
     }
 
-    async fn copy_alone(self, exporting: Exporting) -> anyhow::Result<Saved> {
+    async fn copy_alone(self, exporting: Exporting, shows_bar: bool) -> anyhow::Result<Saved> {
         if !exporting.is_current() {
             note(format_args!(
                 "warning: the state of `{}` may lack acknowledged writes",
                 printable(&exporting.header().group)
             ));
         }
-        let bar = export::bar(exporting.header().length)?;
+        let bar = if shows_bar {
+            export::bar(exporting.header().length)?
+        } else {
+            ProgressBar::hidden()
+        };
         self.copy(exporting, &bar).await
     }
 

@@ -9,10 +9,17 @@ use futures::{StreamExt as _, stream};
 
 use super::{access::RETRY, args::Backup, manifest::Gaps};
 use crate::{
-    cli::output::{note, printable},
+    cli::{
+        keyed::is_keyed,
+        keys::family_of,
+        output::{note, printable},
+    },
     compact::VecMap,
     discovery::WATCHER,
-    id::{GroupId, PeerId},
+    id::{
+        GroupId, PeerId,
+        keyed::{directory_name, family_of_directory},
+    },
     insight::{self, Inventory},
     network::Network,
     rt,
@@ -33,6 +40,8 @@ pub(super) struct Search<'a> {
     /// The nodes whose entries have had all their pages once.
     fully_read: BTreeSet<PeerId>,
     asked: BTreeSet<PeerId>,
+    /// The keyed groups to save. Their directories list their keys, so no evidence of a key counts.
+    pub(super) families: BTreeSet<String>,
     pub(super) gaps: Gaps,
 }
 
@@ -52,22 +61,44 @@ impl<'a> Search<'a> {
             evidence: VecMap::new(),
             fully_read: BTreeSet::new(),
             asked: BTreeSet::new(),
+            families: BTreeSet::new(),
             gaps: Gaps::default(),
         }
     }
 
-    /// The groups to save. A later call also returns the groups of the nodes that discovery has found meanwhile.
+    /// The groups to save, apart from `families`. A later call also returns the groups of the nodes that discovery has found meanwhile.
     ///
     /// # Errors
     /// If a group is known to exist, but no member appears within the timeout.
     pub(super) async fn wanted(&mut self) -> anyhow::Result<BTreeSet<String>> {
         if !self.args.groups.is_empty() {
-            return Ok(self.args.groups.iter().cloned().collect());
+            self.read_catalog();
+            self.add_families(self.args.groups.clone()).await;
+            let is_plain = |it: &str| {
+                !self.families.contains(it) || self.announced.contains_key(&GroupId::from_name(it))
+            };
+            return Ok(self
+                .args
+                .groups
+                .iter()
+                .filter(|it| is_plain(it) && !self.is_of_family(it))
+                .cloned()
+                .collect());
         }
         let (began, mut has_waited) = (rt::now(), false);
         loop {
             let incomplete = self.read_catalog();
             self.ask_new_nodes().await;
+            let kept = self
+                .announced
+                .iter()
+                .filter(|(id, _)| self.skipped_as(**id).is_none());
+            self.add_families(
+                kept.filter_map(|(_, it)| family_of_directory(it))
+                    .map(Into::into)
+                    .collect(),
+            )
+            .await;
             let Some(why) = incomplete.or_else(|| self.missing()) else {
                 break;
             };
@@ -78,16 +109,46 @@ impl<'a> Search<'a> {
             rt::sleep(RETRY).await;
         }
         let known = self.announced.keys().chain(self.evidence.keys());
-        self.gaps.skipped = known
+        let skipped: Vec<_> = known
             .filter_map(|id| self.skipped_as(*id).cloned())
             .collect();
-        let wanted = (self.announced.iter()).filter(|(id, _)| self.skipped_as(**id).is_none());
+        self.gaps.skipped.extend(skipped);
+        let wanted = (self.announced.iter())
+            .filter(|(id, name)| self.skipped_as(**id).is_none() && !self.is_of_family(name));
         Ok(wanted.map(|(_, name)| name.clone()).collect())
+    }
+
+    async fn add_families(&mut self, names: Vec<String>) {
+        for name in names {
+            if !self.families.contains(&name) && is_keyed(self.network, &name).await {
+                self.families.insert(name);
+            }
+        }
+    }
+
+    pub(super) fn is_of_family(&self, group: &str) -> bool {
+        family_of(group).is_some_and(|it| self.families.contains(it))
+    }
+
+    /// Whether `--skip` leaves this key out, which is then noted as a gap.
+    pub(super) fn skips(&mut self, group: &str) -> bool {
+        let skipped = self.skipped_as(GroupId::from_name(group)).cloned();
+        skipped.map(|it| self.gaps.skipped.insert(it)).is_some()
     }
 
     /// The value of `--skip` that stands for this group.
     fn skipped_as(&self, id: GroupId) -> Option<&String> {
-        (self.args.skip.iter()).find(|it| GroupId::from_name(it) == id || **it == id.short())
+        let name = |id| {
+            self.announced
+                .get(&id)
+                .or_else(|| self.evidence.get(&id)?.name.as_ref())
+        };
+        let is_family = |it: &str| {
+            name(id).and_then(|name| family_of(name)) == Some(it)
+                && name(GroupId::from_name(&directory_name(it))).is_some()
+        };
+        (self.args.skip.iter())
+            .find(|it| GroupId::from_name(it) == id || **it == id.short() || is_family(it))
     }
 
     /// Returns a reason to wait if an entry lacks pages.
@@ -155,6 +216,7 @@ impl<'a> Search<'a> {
     /// Describes the groups that are known to exist, and have no running member.
     fn missing(&self) -> Option<String> {
         let missing = (self.evidence.iter())
+            .filter(|(_, it)| it.name.as_ref().is_none_or(|name| !self.is_of_family(name)))
             .filter(|(id, _)| !self.announced.contains_key(id) && self.skipped_as(**id).is_none());
         let lines = missing.map(
             |(

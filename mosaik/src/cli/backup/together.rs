@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 use anyhow::{Context as _, bail};
 use futures::{
     TryStreamExt as _,
-    future::{join_all, try_join},
+    future::{join_all, try_join, try_join_all},
     stream::FuturesUnordered,
 };
 use indicatif::ProgressBar;
@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     access::Failure,
+    keyed::Hold,
     links::{Links, warn},
     manifest::Saved,
     saver::Saver,
@@ -42,10 +43,12 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// The most captures of one group. Only a delivery from before the holds makes a further capture necessary.
 const MAX_CAPTURES: usize = 8;
 
+/// The holds of `keys` end with the captures too.
 pub(super) async fn save(
     saver: Saver<'_>,
     operator: &Operator,
     groups: &[String],
+    mut keys: Vec<Hold>,
 ) -> anyhow::Result<(Vec<Saved>, Links)> {
     let (mut members, mut links) = (VecMap::new(), Links::default());
     let found = join_all(groups.iter().map(|group| prepare(saver, operator, group))).await;
@@ -84,19 +87,12 @@ pub(super) async fn save(
             released: CancellationToken::new(),
             bar: export::bar(0)?,
         };
-        saved = cut.save(&members, &mut links).await?;
+        saved = cut
+            .save(&members, &mut links, std::mem::take(&mut keys))
+            .await?;
     }
-    // The wait for these groups is over.
-    let access = &saver.access.without_wait();
-    for group in &links.unheld {
-        saved.push(Saver { access, ..saver }.save(group).await?);
-        if fields_of(saver.network, group)
-            .await
-            .is_none_or(|it| it.receives)
-        {
-            links.inboxes.push(group.clone());
-        }
-    }
+    try_join_all(keys.into_iter().map(Hold::release)).await?;
+    saved.extend(save_unheld(saver, &mut links).await?);
     if links.outboxes.is_empty() {
         links.inboxes.clear();
     }
@@ -109,6 +105,22 @@ pub(super) async fn save(
         }
     }
     Ok((saved, links))
+}
+
+async fn save_unheld(saver: Saver<'_>, links: &mut Links) -> anyhow::Result<Vec<Saved>> {
+    let mut saved = Vec::new();
+    // The wait for these groups is over.
+    let access = &saver.access.without_wait();
+    for group in &links.unheld {
+        saved.push(Saver { access, ..saver }.save(group).await?);
+        if fields_of(saver.network, group)
+            .await
+            .is_none_or(|it| it.receives)
+        {
+            links.inboxes.push(group.clone());
+        }
+    }
+    Ok(saved)
 }
 
 /// A topic without a quorum takes no pin, and deletes no file.
@@ -163,6 +175,7 @@ impl Cut<'_> {
         &self,
         members: &VecMap<&str, PeerId>,
         links: &mut Links,
+        keys: Vec<Hold>,
     ) -> anyhow::Result<Vec<Saved>> {
         let began = rt::now();
         let holds = self
@@ -193,6 +206,7 @@ impl Cut<'_> {
             }
             links.outboxes = self.operator.links(&all).await?;
             holds.release().await?;
+            try_join_all(keys.into_iter().map(Hold::release)).await?;
             let (count, millis) = (all.len(), (rt::now() - began).as_millis());
             self.bar.suspend(|| {
                 note(format_args!(

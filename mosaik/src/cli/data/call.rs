@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     cli::{
+        keyed,
         output::{Reader, note},
         signal::{End, Interrupt},
         watcher,
@@ -59,7 +60,10 @@ impl Calling<'_> {
         match at {
             _ if !servers.is_empty() => {}
             Some(at) => bail!("{} does not serve `{name}`", at.short()),
-            None => bail!("no live peer has a service or a group `{name}`"),
+            None => {
+                keyed::check_name(network, name).await?;
+                bail!("no live peer has a service or a group `{name}`")
+            }
         }
         let (_, methods) = methods_of(network, name, &servers, Some(wanted)).await?;
         match methods.iter().find(|it| it.signature.name == wanted) {

@@ -8,7 +8,7 @@ use futures::{StreamExt as _, stream};
 use super::args::Common;
 use crate::{
     cli::{
-        node,
+        keyed, node,
         output::printable,
         peers::settled,
         signal::{End, Interrupt},
@@ -48,6 +48,7 @@ pub(super) async fn connect(
     name: &str,
     common: &Common,
 ) -> anyhow::Result<(DynamicClient, Arc<GroupSchema>)> {
+    keyed::check_name(network, name).await?;
     ensure!(
         is_group(network, name),
         "no live peer takes part in a group `{name}`"

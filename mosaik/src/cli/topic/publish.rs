@@ -1,6 +1,6 @@
 //! `mosaik pub` on a durable topic: stores each line of JSON as one datum.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{collections::VecDeque, future::poll_fn, time::Duration};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use serde_json::Value;
@@ -12,8 +12,8 @@ use crate::{
     rt,
     status::text::escaped,
     topics::{
-        AppendError,
-        operator::{JsonProducer, Queued},
+        AppendError, ReadError,
+        operator::{JsonProducer, Operator, Place, Queued, Schemas},
     },
 };
 
@@ -52,7 +52,8 @@ impl Storing {
                 .map_err(|_| anyhow!("no node that stores `{topic}` was found within {limit:?}"))?,
             None => found.await,
         };
-        let producer = operator?.timeout(timeout).producer(topic).await;
+        let operator = operator?.timeout(timeout);
+        let producer = operator.producer(topic).await;
         let producer = producer.map_err(|error| anyhow!(escaped(&error.to_string())))?;
         match (
             producer.has_key(),
@@ -64,8 +65,45 @@ impl Storing {
             (false, true) => bail!(
                 "the datums of `{topic}` have no keys; the key of its group is given by `--group-key`"
             ),
-            _ => Ok(producer),
+            _ => {}
         }
+        if let Some(field) = &self.key_field {
+            let fits = rt::timeout(timeout, self.fits_newest(&operator, topic)).await;
+            ensure!(
+                fits.map_err(|_| anyhow!("`{topic}` has not answered within {timeout:?}"))??,
+                "`{field}` is not the key of the newest datum of `{topic}`: name the field that has `#[key]`, or give `--key KEY`"
+            );
+        }
+        Ok(producer)
+    }
+
+    /// Whether a reader finds the newest datum by its `--key-field`. The stored schemas do not name that field.
+    async fn fits_newest(&self, operator: &Operator, topic: &str) -> anyhow::Result<bool> {
+        let page = async |place, keys: &[String]| {
+            let mut cursor = operator.cursor(topic, place, keys, None);
+            match poll_fn(|cx| cursor.poll_page(cx)).await {
+                Ok(()) => Ok(Some(cursor)),
+                Err(ReadError::Dropped { .. } | ReadError::Lost { .. }) => Ok(None),
+                Err(error) => Err(anyhow!(escaped(&error.to_string()))),
+            }
+        };
+        let end = page(Place::Latest, &[]).await?.map_or(0, |it| it.end);
+        let (place, mut schemas) = (
+            Place::AfterOffset(end.saturating_sub(1)),
+            Schemas::default(),
+        );
+        let newest = page(place, &[]).await?.and_then(|mut cursor| {
+            schemas.learn(std::mem::take(&mut cursor.layouts));
+            let (run, payload) = cursor.peek()?;
+            Some(schemas.decode(run.layout, payload?))
+        });
+        // An unfit field fails with the first line.
+        let Some(Ok(Some(key))) = newest.map(|it| self.key_of(&it.to_string())) else {
+            return Ok(true);
+        };
+        Ok(page(place, &[key])
+            .await?
+            .is_none_or(|it| it.peek().is_some_and(|(run, _)| run.first.offset() == end)))
     }
 
     /// Stores the lines up to the first failure, and no later line.

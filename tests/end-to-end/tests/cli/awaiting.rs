@@ -137,3 +137,31 @@ async fn replace_names_the_network_and_can_be_undone() {
         assert_eq!(site.add("counts", 0).await, 8);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn restore_without_the_mode_follows_late_groups() {
+    let old = Site::new("lost", |it| it).await;
+    let dir = &old.path("backup");
+    // These plain groups only look like a directory and its key.
+    tokio::join!(
+        old.add("keys:api", 1),
+        old.add("api/1", 2),
+        old.add("child", 3)
+    );
+    old.check(&["backup", dir], 0, "3 group(s)");
+
+    let new = Site::new("empty", |it| it).await;
+    let (node, parent) = (new.node.clone(), new.group("keys:api"));
+    tokio::spawn(async move {
+        while parent.read(Counter::value).await.unwrap() == 0 {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+        ["api/1", "child"].map(|name| node.groups().join::<Counter>(name))
+    });
+    new.check(&["restore", dir], 0, "is restored");
+    assert_eq!(
+        tokio::join!(new.add("api/1", 0), new.add("child", 0)),
+        (2, 3)
+    );
+}

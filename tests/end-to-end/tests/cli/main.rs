@@ -10,6 +10,7 @@ mod differences;
 mod encodings;
 mod history;
 mod importing;
+mod keyed;
 mod mistakes;
 mod names;
 mod operating;
@@ -276,6 +277,7 @@ fn help_has_examples_and_exit_codes() {
         &["verify"],
         &["outbox"],
         &["topic"],
+        &["keyed"],
         &["group", "show"],
         &["completions"],
     ] {
@@ -297,7 +299,7 @@ fn completions_cover_subcommands_and_options() {
         let mut completions = Mosaik::start(&world, &["completions", shell]);
         let script = completions.out.rest().join("\n");
         assert_eq!(completions.code(), 0, "{shell}");
-        for word in ["mosaik", "beacon", "bootstrap"] {
+        for word in ["mosaik", "beacon", "bootstrap", "adopt"] {
             assert!(script.contains(word), "{shell}: no `{word}` in {script}");
         }
     }

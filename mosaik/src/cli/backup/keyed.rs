@@ -1,0 +1,154 @@
+//! The keys of keyed groups: holds their lists for a backup, and founds them for a restore.
+//!
+//! A key that is created after the listing could take messages that the captured sender has dropped. The hold prevents that.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use anyhow::{Context as _, ensure};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use tokio::sync::oneshot;
+use tracing::Span;
+
+use super::{
+    access::{Access, Failure},
+    links::warn,
+    manifest::Saved,
+};
+use crate::{
+    cli::keyed::{CONCURRENT_KEYS, Family, is_hosted, is_keyed},
+    id::keyed::{family_of_directory, split},
+    keyed,
+    network::Network,
+    outbox::operator::Operator,
+    rt::{self, Tasks},
+};
+
+/// The hold of a killed command lapses after this time.
+const LEASE: Duration = Duration::from_secs(15);
+/// The pause between two renewals.
+const RENEWAL: Duration = Duration::from_secs(3);
+
+/// Keeps the keys of one keyed group from being created or deleted. Dropping the value releases the hold.
+pub(super) struct Hold {
+    family: String,
+    end: oneshot::Sender<()>,
+    ended: oneshot::Receiver<anyhow::Result<()>>,
+}
+
+impl Hold {
+    pub(super) async fn take(family: &Family<'_>, operator: &Operator) -> anyhow::Result<Self> {
+        let ((reply, taken), (end, ends), (result, ended)) =
+            (oneshot::channel(), oneshot::channel(), oneshot::channel());
+        let (keys, id) = (family.operator.clone(), rt::random_u64());
+        // The command's own thread blocks on files, and may be interrupted. A hold that is not released lapses.
+        Tasks::new(Span::current()).spawn(operator.keepers.track_future(async move {
+            let answer = keys.hold(id, LEASE).await;
+            let is_taken = answer.is_ok();
+            drop(reply.send(answer));
+            if is_taken {
+                drop(result.send(keep(&keys, id, ends).await));
+            }
+        }));
+        taken.await??;
+        Ok(Self {
+            family: family.name.into(),
+            end,
+            ended,
+        })
+    }
+
+    /// Fails unless the hold has lasted until now.
+    pub(super) async fn release(self) -> anyhow::Result<()> {
+        drop(self.end);
+        let ended = self
+            .ended
+            .await?
+            .with_context(|| format!("cannot hold the keys of `{}`", self.family));
+        Ok(ended.map_err(Failure::Lasting)?)
+    }
+}
+
+/// A renewal brings a lapsed hold back, so each answer counts.
+async fn keep(
+    keys: &keyed::Operator,
+    id: u64,
+    mut ends: oneshot::Receiver<()>,
+) -> anyhow::Result<()> {
+    let mut has_lasted = true;
+    while has_lasted && rt::timeout(RENEWAL, &mut ends).await.is_err() {
+        has_lasted = keys.hold(id, LEASE).await?;
+    }
+    has_lasted &= keys.hold(id, Duration::ZERO).await?;
+    ensure!(has_lasted, "the hold has lapsed; run the command again");
+    Ok(())
+}
+
+/// Founds each of these groups that is a key without hosts. Such a key serves only after its import.
+pub(super) async fn prepare(
+    network: &Network,
+    access: &Access,
+    groups: &[&str],
+) -> anyhow::Result<()> {
+    let keys = Vec::from_iter(
+        groups
+            .iter()
+            .filter(|it| !is_hosted(network, it))
+            .filter_map(|it| split(it)),
+    );
+    for name in BTreeSet::from_iter(keys.iter().map(|(family, _)| *family)) {
+        if !is_keyed(network, name).await {
+            continue;
+        }
+        let operator = &access.family(network, name).operator;
+        let founding = stream::iter(keys.iter().filter(|(family, _)| *family == name)).map(
+            |(_, key)| async move {
+                operator
+                    .prepare_import(key)
+                    .await
+                    .with_context(|| format!("cannot found `{name}/{key}`"))
+            },
+        );
+        founding
+            .buffer_unordered(CONCURRENT_KEYS)
+            .try_collect::<()>()
+            .await
+            .map_err(Failure::Lasting)?;
+    }
+    Ok(())
+}
+
+/// The way out for a key that cannot take its import.
+pub(super) async fn advice(network: &Network, group: &str) -> String {
+    match split(group) {
+        Some((family, _)) if is_keyed(network, family).await => format!(
+            "; if its hosts are gone for good, run `mosaik keyed delete --force {group}` and `mosaik keyed forget {group}` first"
+        ),
+        _ => String::new(),
+    }
+}
+
+/// Warns of each key of a restored directory that this run has not restored.
+pub(super) async fn warn_of_others(network: &Network, access: &Access, restored: &[Saved]) {
+    for name in restored
+        .iter()
+        .filter_map(|it| family_of_directory(&it.group))
+    {
+        if !is_keyed(network, name).await {
+            continue;
+        }
+        let listed = access.family(network, name).listed().await;
+        let groups = listed
+            .inspect_err(|error| warn(&format!("{error:#}")))
+            .unwrap_or_default();
+        for group in groups
+            .iter()
+            .filter(|group| restored.iter().all(|it| it.group != **group))
+        {
+            let fate = match is_hosted(network, group) {
+                true => "keeps its state",
+                false => "is unavailable until its hosts return, or you restore or delete it",
+            };
+            warn(&format!("`{group}` was not restored, and {fate}"));
+        }
+    }
+}

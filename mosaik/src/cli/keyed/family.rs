@@ -1,0 +1,210 @@
+//! Tells keyed groups from plain groups, and runs a command on all keys.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use anyhow::{Context as _, bail, ensure};
+use futures::{StreamExt as _, future::LocalBoxFuture, stream};
+
+use crate::{
+    cli::output::{note, printable},
+    groups::Options,
+    id::{
+        GroupId,
+        keyed::{directory_name, group_name, split},
+    },
+    keyed::{KeyError, KeyPhase, Operator},
+    network::Network,
+    rt,
+};
+
+/// The number of keys on which a command works at a time.
+pub(in crate::cli) const CONCURRENT_KEYS: usize = 16;
+/// The pause between two checks for the deletion of a key.
+const POLL: Duration = Duration::from_secs(2);
+
+/// One keyed group.
+pub(in crate::cli) struct Family<'a> {
+    network: &'a Network,
+    pub(in crate::cli) name: &'a str,
+    pub(in crate::cli) operator: Operator,
+}
+
+impl<'a> Family<'a> {
+    pub(in crate::cli) fn new(
+        network: &'a Network,
+        name: &'a str,
+        key: Option<&str>,
+        timeout: Option<Duration>,
+    ) -> Self {
+        let mut options = Options {
+            key: key.map(Into::into),
+            ..Options::default()
+        };
+        options.command_timeout = timeout.unwrap_or(options.command_timeout);
+        Self {
+            network,
+            name,
+            operator: Operator::new(network.groups(), name, options),
+        }
+    }
+
+    /// The groups of the keys that exist, with or without hosts.
+    pub(in crate::cli) async fn groups(&self) -> Result<BTreeSet<String>, KeyError> {
+        let (mut groups, mut unlisted) = (BTreeSet::new(), self.announced());
+        for info in self.operator.list().await? {
+            let group = group_name(self.name, &info.key);
+            unlisted.remove(&group);
+            if matches!(info.phase, KeyPhase::Founded | KeyPhase::Restored) {
+                groups.insert(group);
+            }
+        }
+        // An older directory has yet to adopt such a key. But the catalog may also lag behind a deletion.
+        for group in unlisted {
+            if self
+                .network
+                .groups()
+                .report(&group)
+                .await
+                .is_ok_and(|it| it.has_leader_with_quorum())
+            {
+                groups.insert(group);
+            }
+        }
+        Ok(groups)
+    }
+
+    /// The groups of the keys that live hosts hold. This needs no directory.
+    pub(in crate::cli) fn announced(&self) -> BTreeSet<String> {
+        let mut groups = BTreeSet::new();
+        for entry in self.network.discovery().catalog().iter() {
+            let names = entry
+                .groups()
+                .iter()
+                .filter(|it| it.charter.is_some())
+                .map(|it| &it.name);
+            groups.extend(
+                names
+                    .filter(|it| split(it).is_some_and(|(family, _)| family == self.name))
+                    .cloned(),
+            );
+        }
+        groups
+    }
+
+    pub(in crate::cli) fn unlisted(&self) -> String {
+        format!("cannot list the keys of `{}`", printable(self.name))
+    }
+
+    /// Works on all these groups, and names each failure. A key that is deleted meanwhile does not count.
+    pub(in crate::cli) async fn each<'g>(
+        &self,
+        groups: &'g BTreeSet<String>,
+        work: &dyn Fn(&'g str) -> LocalBoxFuture<'g, anyhow::Result<()>>,
+    ) -> anyhow::Result<()> {
+        let runs = stream::iter(groups).map(|group| async move {
+            let deleted = async {
+                rt::sleep(POLL).await;
+                while is_hosted(self.network, group) || !self.is_deleted(group).await {
+                    rt::sleep(POLL).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                result = work(group) => (group, result),
+                () = deleted => (group, Ok(())),
+            }
+        });
+        let mut results: Vec<_> = runs.buffer_unordered(CONCURRENT_KEYS).collect().await;
+        results.retain(|(_, result)| result.is_err());
+        if !results.is_empty()
+            && let Ok(Ok(left)) = rt::timeout(POLL, self.groups()).await
+        {
+            results.retain(|(group, _)| left.contains(*group) || split(group).is_none());
+        }
+        for (group, result) in &results {
+            if let Err(error) = result {
+                note(printable(&format!("`{group}`: {error:#}")));
+            }
+        }
+        let (all, name) = (groups.len(), printable(self.name));
+        ensure!(
+            results.is_empty(),
+            "failed for {} of the {all} group(s) of `{name}`",
+            results.len()
+        );
+        note(format_args!("done for all {all} group(s) of `{name}`"));
+        Ok(())
+    }
+
+    /// Like [`groups`](Self::groups), with an error for the user.
+    pub(in crate::cli) async fn listed(&self) -> anyhow::Result<BTreeSet<String>> {
+        self.groups().await.with_context(|| self.unlisted())
+    }
+
+    async fn is_deleted(&self, group: &str) -> bool {
+        split(group).is_some() && self.groups().await.is_ok_and(|it| !it.contains(group))
+    }
+}
+
+/// Whether a live node has the directory of this name. A plain group may be called `keys:…` too, so its types decide.
+pub(in crate::cli) async fn is_keyed(network: &Network, name: &str) -> bool {
+    let (groups, id) = (network.groups(), GroupId::from_name(&directory_name(name)));
+    let catalog = network.discovery().catalog();
+    let hosts = catalog
+        .iter()
+        .filter(|it| it.group(id).is_some() && !it.is_before_0_1_2());
+    let mut answers = stream::iter(hosts)
+        .map(|it| groups.written_types(id, it.peer()))
+        .buffer_unordered(CONCURRENT_KEYS);
+    let mut has_hosts = false;
+    while let Some(answer) = answers.next().await {
+        if let Ok(schema) = answer {
+            return schema
+                .state()
+                .is_some_and(|it| it.schema.name() == Some("Directory"))
+                && schema.methods().any(|it| it.name == "change");
+        }
+        has_hosts = true;
+    }
+    has_hosts
+}
+
+/// Whether the name is that of a keyed group, and of no plain group.
+pub(in crate::cli) async fn means_all_keys(network: &Network, name: &str) -> bool {
+    !has_nodes(network, name) && is_keyed(network, name).await
+}
+
+/// For a command on one group, refuses the bare name of a keyed group, and a key without a live host.
+pub(in crate::cli) async fn check_name(network: &Network, group: &str) -> anyhow::Result<()> {
+    let family = split(group).map_or(group, |(family, _)| family);
+    if has_nodes(network, group) || !Box::pin(is_keyed(network, family)).await {
+        return Ok(());
+    }
+    let (group, family) = (printable(group), printable(family));
+    let problem = match group == family {
+        true => format!("`{family}` is a keyed group, so name one key, as in `{family}/KEY`"),
+        false => format!("the key `{group}` does not exist, or all its hosts are down"),
+    };
+    bail!("{problem}; `mosaik keyed list {family}` lists the keys")
+}
+
+/// Begins a line about `group`, if the given name stands for several groups.
+pub(in crate::cli) fn prefix(given: &str, group: &str) -> String {
+    match given == group {
+        true => String::new(),
+        false => format!("{}  ", printable(group)),
+    }
+}
+
+/// Whether a live node holds a state of the group.
+pub(in crate::cli) fn is_hosted(network: &Network, group: &str) -> bool {
+    let (catalog, id) = (network.discovery().catalog(), GroupId::from_name(group));
+    catalog
+        .iter()
+        .any(|it| it.group(id).is_some_and(|it| it.charter.is_some()))
+}
+
+fn has_nodes(network: &Network, group: &str) -> bool {
+    let (catalog, id) = (network.discovery().catalog(), GroupId::from_name(group));
+    catalog.iter().any(|it| it.group(id).is_some())
+}

@@ -1,0 +1,342 @@
+//! `mosaik keyed`, and the other commands on keyed groups.
+
+use std::{cell::Cell, time::Duration};
+
+use futures::{StreamExt as _, future::join_all, stream};
+use mosaik::{
+    Builder, Ctx, Network,
+    keyed::Keyed,
+    outbox::{Inbox, KeyedOutbox},
+};
+use mosaik_tests::{loopback, within};
+
+use crate::{
+    terminal::{Mosaik, World},
+    value,
+};
+
+#[mosaik::group(name = "purse", per = u32, founders = 1, join = tag("purses"))]
+#[derive(Default)]
+struct Purse {
+    balance: i64,
+    #[inbox]
+    inbox: Inbox,
+    #[outbox(to = Self::credit)]
+    wires: KeyedOutbox<u32, i64>,
+}
+
+#[mosaik::group]
+impl Purse {
+    #[command]
+    fn pay(&mut self, ctx: &Ctx, to: u32, amount: i64) {
+        self.balance -= amount;
+        self.wires.send_to(ctx, to, amount);
+    }
+
+    #[command(inbox)]
+    fn credit(&mut self, amount: i64) {
+        self.balance += amount;
+    }
+
+    #[query]
+    fn books(&self) -> (i64, usize) {
+        (self.balance, self.wires.len())
+    }
+}
+
+#[mosaik::group(name = "tenant", per = String, founders = 1)]
+#[derive(Default)]
+struct Tenant {
+    count: u64,
+}
+
+#[mosaik::group]
+impl Tenant {
+    #[command]
+    fn add(&mut self, amount: u64) -> u64 {
+        self.count += amount;
+        self.count
+    }
+}
+
+struct Site {
+    node: Network,
+    world: World,
+}
+
+impl Site {
+    async fn new(options: fn(Builder) -> Builder) -> Self {
+        let world = World::new("keyed");
+        let builder = loopback(&world.network).data_dir(world.runtime.path().join("data"));
+        Self {
+            node: options(builder).build().await.unwrap(),
+            world,
+        }
+    }
+
+    fn tenants(&self) -> Keyed<Tenant> {
+        Tenant::group_builder(&self.node).key("sesame").host_keys()
+    }
+
+    async fn add(&self, key: &str, amount: u64) -> u64 {
+        within(self.tenants().get(key.into()).add(amount))
+            .await
+            .unwrap()
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.world.runtime.path().join(name).display().to_string()
+    }
+
+    fn start(&self, line: &str) -> Mosaik {
+        let line = format!("{line} --bootstrap {}", self.node.local().ticket());
+        self.world.start(&Vec::from_iter(line.split(' ')))
+    }
+
+    /// Runs the command, and returns its output, followed by its notes.
+    async fn check(&self, line: &str, code: i32, text: &str) -> String {
+        let mut command = self.start(line);
+        let ended = tokio::task::spawn_blocking(move || {
+            (command.err.rest(), command.out.rest(), command.code())
+        });
+        let (err, out, found) = ended.await.unwrap();
+        let all = [out, err].concat().join("\n");
+        assert!(
+            found == code && all.contains(text),
+            "{line}: {found}: {all}"
+        );
+        all
+    }
+
+    /// The balances of the first purses, once all their messages have arrived.
+    async fn balances(&self, count: u32) -> Vec<i64> {
+        let purses = Purse::keyed(&self.node);
+        let books = || join_all((0..count).map(async |key| purses.get(key).books().await.unwrap()));
+        within(async {
+            while books().await.iter().any(|it| it.1 > 0) {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        })
+        .await;
+        books().await.iter().map(|it| it.0).collect()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn interrupted_restore_of_64_linked_keys_continues() {
+    const KEYS: u32 = 64;
+    let old = Site::new(|it| it.tags(["purses"])).await;
+    let (dir, purses) = (old.path("backup"), &Purse::keyed(&old.node));
+    stream::iter(0..KEYS)
+        .for_each_concurrent(8, async |key| purses.create(key).await.unwrap())
+        .await;
+    let pay = async |purses: &Keyed<Purse>, key: u32| {
+        purses
+            .get(key)
+            .pay((key + 1) % KEYS, i64::from(key) + 1)
+            .await
+            .unwrap()
+    };
+    join_all((0..KEYS).map(|key| pay(purses, key))).await;
+    // This message waits in the backup, because its key does not exist.
+    purses.get(0).pay(KEYS, 1000).await.unwrap();
+    let is_saved = Cell::new(false);
+    let load = async {
+        for key in (0..KEYS).cycle().take_while(|_| !is_saved.get()) {
+            pay(purses, key).await;
+        }
+    };
+    tokio::join!(load, async {
+        old.check(&format!("backup {dir}"), 0, "65 group(s)").await;
+        is_saved.set(true);
+    });
+    old.node.shutdown().await;
+    assert_eq!(Mosaik::start(&old.world, &["verify", &dir]).code(), 0);
+
+    let new = Site::new(|it| it.tags(["purses"]).await_restore()).await;
+    let (restore, purses) = (format!("restore {dir}"), &Purse::keyed(&new.node));
+    for last in ["`keys:purse` is restored", "group 30 of 65"] {
+        let mut killed = new.start(&restore);
+        tokio::task::block_in_place(|| killed.err.expect(last));
+    }
+    let said = new.check(&restore, 0, "restored at version").await;
+    assert!(said.matches("already restored").count() > 10, "{said}");
+    assert_eq!(purses.keys().await.unwrap().len(), KEYS as usize);
+    purses.create(KEYS).await.unwrap();
+    join_all((0..KEYS).map(|key| pay(purses, key))).await;
+    let balances = new.balances(KEYS + 1).await;
+    assert_eq!(
+        (balances.iter().sum::<i64>(), balances[KEYS as usize]),
+        (0, 1000),
+        "{balances:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn replace_sets_keys_back_and_revives_deleted_keys() {
+    let site = Site::new(|it| it.tags(["purses"])).await;
+    let (dir, purses) = (site.path("backup"), Purse::keyed(&site.node));
+    for key in 0..4 {
+        purses.create(key).await.unwrap();
+    }
+    for (from, to, amount) in [(0, 1, 5), (0, 3, 1), (3, 0, 1)] {
+        purses.get(from).pay(to, amount).await.unwrap();
+    }
+    site.balances(4).await;
+    purses.delete(3).await.unwrap();
+    let said = site
+        .check(&format!("backup {dir} purse"), 0, "4 group(s)")
+        .await;
+    assert!(!said.contains("warning"), "{said}");
+    purses.get(0).pay(2, 100).await.unwrap();
+    purses.delete(1).await.unwrap();
+    purses.create(9).await.unwrap();
+    site.check(
+        &format!("restore {dir} purse --replace"),
+        0,
+        "`purse/9` was not restored, and keeps",
+    )
+    .await;
+    purses.get(0).pay(1, 1).await.unwrap();
+    purses.get(2).pay(1, 2).await.unwrap();
+    assert_eq!(site.balances(3).await, [-6, 8, -2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn text_keys_are_saved_by_name_and_with_their_secret() {
+    let (old, new) = (Site::new(|it| it).await, Site::new(|it| it).await);
+    let (dir, keys, names) = (
+        old.path("backup"),
+        old.path("keys"),
+        ["a", "A", "../é b", "left"],
+    );
+    std::fs::write(&keys, r#"{"tenant": "sesame"}"#).unwrap();
+    new.tenants();
+    for (key, amount) in names.into_iter().zip(1..) {
+        old.tenants().create(key.into()).await.unwrap();
+        old.add(key, amount).await;
+    }
+    let unknown = old.tenants().get("unknown".into());
+    unknown.add(1).await.unwrap_err();
+    let backup = async |rest, code, text| {
+        old.check(&format!("backup {dir}{rest} --keys {keys}"), code, text)
+            .await
+    };
+    tokio::join!(
+        backup(" --skip tenant/left", 0, "4 group(s)"),
+        backup("2 --skip tenant", 1, "no group was found"),
+        backup("3 tenant/left", 0, "1 group(s)")
+    );
+    new.check(
+        &format!("restore {dir} --keys {keys}"),
+        0,
+        "`tenant/left` was not restored, and is unavailable",
+    )
+    .await;
+    new.check(
+        &format!("restore {dir}3 --keys {keys}"),
+        0,
+        "tenant/left: restored",
+    )
+    .await;
+    for (key, amount) in names.into_iter().zip(1..) {
+        assert_eq!(new.add(key, 0).await, amount, "{key}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn moved_key_is_lost_with_its_host_and_restored() {
+    let site = Site::new(|it| it.tags(["purses"])).await;
+    let (dir, purses) = (site.path("backup"), Purse::keyed(&site.node));
+    for key in 0..2 {
+        purses.create(key).await.unwrap();
+    }
+    purses.get(0).pay(1, 5).await.unwrap();
+    let host = async |name| {
+        let builder = loopback(&site.world.network)
+            .tags(["purses"])
+            .bootstrap([site.node.local().addr()]);
+        builder.data_dir(site.path(name)).build().await.unwrap()
+    };
+    // The third host keeps the directory's quorum.
+    let (other, _third) = (host("other").await, host("third").await);
+    let [from, to] = [&site.node, &other].map(|it| it.local().id());
+    site.check(
+        &format!("keyed move purse/1 --from {from} --to {to}"),
+        0,
+        "moved",
+    )
+    .await;
+    site.check(&format!("backup {dir}"), 0, "3 group(s)").await;
+    other.shutdown().await;
+
+    let restore = format!("restore {dir} purse/1");
+    let failures = [
+        (
+            format!("backup {dir}2 --timeout 2s"),
+            "cannot export `purse/1`",
+        ),
+        (
+            format!("{restore} --timeout 2s"),
+            "keyed delete --force purse/1",
+        ),
+        ("group verify purse".into(), "failed for"),
+        ("keyed delete purse/1 --timeout 2s".into(), "--force"),
+    ];
+    join_all(
+        failures
+            .iter()
+            .map(|(line, text)| site.check(line, 1, text)),
+    )
+    .await;
+    site.check(
+        "keyed delete purse/1 --force --timeout 1s",
+        1,
+        "keyed forget",
+    )
+    .await;
+    site.check("keyed forget purse/1", 0, "forgotten").await;
+    site.check(&restore, 0, "purse/1: restored").await;
+    purses.get(0).pay(1, 1).await.unwrap();
+    assert_eq!(site.balances(2).await, [-6, 6]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn commands_take_one_key_or_all() {
+    let site = Site::new(|it| it).await;
+    site.tenants().create("a".into()).await.unwrap();
+    let check = async |line: &str, code, text: &str| {
+        site.check(&format!("{line} --key sesame"), code, text)
+            .await
+    };
+    check("keyed create tenant/b", 0, "tenant/b: exists").await;
+    let cases = [
+        ("keyed create tenant", 2, "as in `market/7`"),
+        ("keyed list tenants", 1, "no live peer hosts"),
+        ("keyed adopt tenant --json", 0, r#""adopted":0"#),
+        ("call tenant/a add 4711 --write", 0, "4711"),
+        ("call tenant add 1 --write", 1, "name one key"),
+        ("follow tenant/c", 1, "`tenant/c` does not exist"),
+        ("group upgrade tenant --hold", 0, "all 2 group(s)"),
+        ("group wait tenant --json", 0, r#""group":"tenant/b""#),
+    ];
+    join_all(cases.map(|(line, code, text)| check(line, code, text))).await;
+    tokio::join!(
+        check("group verify tenant", 0, "all 3 group(s)"),
+        site.check("group wait tenant", 0, "all 2 group(s)")
+    );
+    check("keyed delete tenant/b", 0, "deleted").await;
+    let (listed, _) = tokio::join!(
+        check("keyed list tenant --json", 0, "tenant/a"),
+        check("keyed create tenant/b", 1, "has been deleted")
+    );
+    assert_eq!(
+        value(&listed)["hosts"][0],
+        site.node.local().id().to_string()
+    );
+}
