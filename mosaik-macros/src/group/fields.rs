@@ -42,7 +42,7 @@ enum Role {
     Link {
         receiver: Path,
         command: Ident,
-        limit: u64,
+        limit: Option<u64>,
     },
     Topic {
         limit: u64,
@@ -108,7 +108,7 @@ pub(super) fn take(
                     ));
                     continue;
                 }
-                _ => parse(&attribute, &item.ident),
+                _ => parse(&attribute, &item.ident).and_then(|it| fitted(it, &field.ty)),
             };
             if derives_serde && !serde.iter().any(|(name, _)| name == "default") {
                 field.attrs.push(parse_quote!(#[serde(default)]));
@@ -136,6 +136,33 @@ pub(super) fn take(
     errors.extend(misplaced.map(|it| syn::Error::new_spanned(it, text)));
     declared.strip(is_attribute);
     found
+}
+
+fn has_lanes(ty: &Type) -> bool {
+    match ty {
+        Type::Group(it) => has_lanes(&it.elem),
+        Type::Path(it) => it
+            .path
+            .segments
+            .last()
+            .is_some_and(|it| it.ident == "KeyedOutbox"),
+        _ => false,
+    }
+}
+
+/// Refuses the options that a `KeyedOutbox` lacks.
+fn fitted(role: Role, ty: &Type) -> syn::Result<Role> {
+    match role {
+        Role::Link { limit: Some(_), .. } if has_lanes(ty) => refuse(
+            ty,
+            "with a `limit`, one key would stop all others: remove it, and let the command check `len_of(&key)`",
+        ),
+        Role::Topic { .. } | Role::Effect(..) if has_lanes(ty) => refuse(
+            ty,
+            "only an outbox to a keyed group has keys: make this field an `Outbox<Message>`",
+        ),
+        role => Ok(role),
+    }
 }
 
 fn refuse<T>(at: impl ToTokens, text: &str) -> syn::Result<T> {
@@ -283,12 +310,12 @@ fn outbox(whole: &Meta, args: TokenStream, state: &Ident) -> syn::Result<Role> {
         _ if form.is_none() => refuse(whole, FORMS),
         (Some(run), ..) => Ok(Role::Effect(run, options)),
         (_, Some(option), _) => refuse(option, "only an outbox with `run` has this option"),
-        (.., Some(to)) => link(to, limit),
+        (.., Some(to)) => link(to, options.limit),
         (.., None) => Ok(Role::Topic { limit }),
     }
 }
 
-fn link(to: Path, limit: u64) -> syn::Result<Role> {
+fn link(to: Path, limit: Option<u64>) -> syn::Result<Role> {
     let (colon, segments) = (to.leading_colon, Vec::from_iter(&to.segments));
     match segments.split_last() {
         Some((last, group @ [_, ..])) => Ok(Role::Link {
@@ -396,7 +423,10 @@ impl Field {
         }
         let (expected, inner) = if self.is("outbox") {
             (
-                quote!(Outbox<_>),
+                match has_lanes(ty) {
+                    true => quote!(KeyedOutbox<_, _>),
+                    false => quote!(Outbox<_>),
+                },
                 checks::encodable(ty, &Generics::default(), &private),
             )
         } else if self.is("inbox") {
@@ -441,10 +471,15 @@ impl Field {
                 command,
                 limit,
             } => {
-                let (name, limit) = (delivery(command), *limit as usize);
+                let (name, limit) = (delivery(command), limit.unwrap_or(LIMIT) as usize);
                 // The projection moves an error from the group's name to the command's name.
                 let receiver = quote_spanned!(command.span()=> <#receiver as #private::checks::Identity<true>>::Same);
-                quote_spanned!(command.span()=> link::<#receiver, _, { #private::number(#name) }>(#access, #limit))
+                let types =
+                    quote_spanned!(command.span()=> <#receiver, _, { #private::number(#name) }>);
+                match has_lanes(ty) {
+                    true => quote_spanned!(command.span()=> lanes::#types(#access)),
+                    false => quote_spanned!(command.span()=> link::#types(#access, #limit)),
+                }
             }
             Role::Topic { limit } => {
                 let (root, limit) = (runtime.root(), *limit as usize);

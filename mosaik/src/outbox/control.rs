@@ -3,14 +3,15 @@
 use std::any::Any;
 
 use super::{
-    fields::Fields,
-    message::{Change, Holding, Listed, Listing, Order, Page, Read},
+    fields::{Fields, OutboxField},
+    message::{Change, Holding, Listed, Listing, Order, Page, Read, TO_KEYS},
     state::{
+        lanes::{lane_name, split_lane},
         ledger::{Head, Lease},
         queue::Queue,
     },
 };
-use crate::groups::Ctx;
+use crate::{groups::Ctx, id::keyed::group_name};
 
 /// A page takes no further message once it has this size: 1 MiB.
 const PAGE_BYTES: usize = 1024 * 1024;
@@ -24,17 +25,21 @@ pub(super) fn apply(fields: &Fields, state: &mut dyn Any, ctx: &Ctx, order: Orde
     let (settings, inbox) = (ctx.settings(), fields.inbox.as_ref());
     match order {
         Order::Outbox(name, what) => {
-            let queue = fields
-                .named(state, &name)
-                .and_then(|it| it.field.open(state, settings));
-            queue.is_some_and(|queue| change(queue, ctx, what))
+            let (name, key) = split_lane(&name);
+            let outbox = fields.named(state, name);
+            let Some(key) = key else {
+                let queue = outbox.and_then(|it| it.field.open(state, settings));
+                return queue.is_some_and(|queue| change(queue, ctx, what));
+            };
+            let lanes = outbox.and_then(|it| it.lanes.as_ref()?.open(state, settings));
+            lanes.is_some_and(|it| it.change(key, Box::new(|lane| change(lane, ctx, what))))
         }
         Order::Holds(holding) => {
             let mut has_all = true;
             for outbox in fields.outboxes.iter().filter(|it| it.is_link()) {
-                if let Some(queue) = outbox.field.open(state, settings) {
-                    has_all &= hold(&mut queue.ledger_mut().head, holding, ctx.index());
-                }
+                outbox.each_head(state, settings, |head| {
+                    has_all &= hold(head, holding, ctx.index())
+                });
             }
             has_all
         }
@@ -120,17 +125,13 @@ fn hold(head: &mut Head, holding: Holding, renewed: u64) -> bool {
 }
 
 pub(super) fn list(fields: &Fields, state: &dyn Any) -> Listing {
-    let outboxes = fields.outboxes.iter().map(|outbox| {
-        let ledger = outbox.field.of(state).ledger();
-        Listed {
-            head: Head {
-                name: outbox.name(state).into(),
-                ..ledger.head.clone()
-            },
+    let outboxes = fields.outboxes.iter().flat_map(|outbox| {
+        outbox.queues(state).map(move |(key, queue)| Listed {
+            head: shown(outbox, state, key),
             is_link: outbox.is_link(),
-            backlog: ledger.marks.len() as u64,
-            oldest: ledger.marks.front().copied(),
-        }
+            backlog: queue.ledger().marks.len() as u64,
+            oldest: queue.ledger().marks.front().copied(),
+        })
     });
     Listing {
         outboxes: outboxes.collect(),
@@ -143,17 +144,14 @@ pub(super) fn list(fields: &Fields, state: &dyn Any) -> Listing {
 }
 
 pub(super) fn read(fields: &Fields, state: &dyn Any, read: &Read) -> Page {
-    let unused = || {
-        fields
-            .outboxes
-            .iter()
-            .find(|it| it.name(state) == read.outbox)
+    let (name, key) = split_lane(&read.outbox);
+    let unused = || fields.outboxes.iter().find(|it| it.name(state) == name);
+    let outbox = fields.named(state, name).or_else(unused)?;
+    let head = shown(outbox, state, key);
+    let Some(queue) = outbox.queue(state, key) else {
+        // After a restore, a receiver may know a lane that has not begun here.
+        return outbox.lanes.as_ref().map(|_| (head, Vec::new()));
     };
-    let queue = fields
-        .named(state, &read.outbox)
-        .or_else(unused)?
-        .field
-        .of(state);
     let (ledger, mut messages, mut bytes) = (queue.ledger(), Vec::new(), 0);
     let indices = ledger.count_before(read.from)..ledger.marks.len();
     for at in indices.take(PAGE_MESSAGES.min(read.most as usize)) {
@@ -173,5 +171,21 @@ pub(super) fn read(fields: &Fields, state: &dyn Any, read: &Read) -> Page {
             break;
         }
     }
-    Some((ledger.head.clone(), messages))
+    Some((head, messages))
+}
+
+/// The head of an outbox or of a lane, with the names that operators see.
+fn shown(outbox: &OutboxField, state: &dyn Any, key: Option<&str>) -> Head {
+    let (name, trunk) = (outbox.name(state), &outbox.field.of(state).ledger().head);
+    let queue = outbox.queue(state, key);
+    let mut head = queue.map_or_else(|| trunk.of_new_lane(), |it| it.ledger().head.clone());
+    head.name = key.map_or_else(|| name.into(), |key| lane_name(name, key));
+    match key {
+        Some(key) if head.receiver.is_empty() && !trunk.receiver.is_empty() => {
+            head.receiver = group_name(&trunk.receiver, key)
+        }
+        None if outbox.lanes.is_some() => (head.receiver, head.former) = (TO_KEYS.into(), None),
+        _ => {}
+    }
+    head
 }

@@ -11,7 +11,8 @@ use futures::future::BoxFuture;
 use super::state::{
     binding::{Bound, Label},
     inbox::{Envelope, Inbox, Receipt},
-    ledger::Kept,
+    lanes::Lanes,
+    ledger::{Head, Kept},
     queue::Queue,
     seen::{Table, Window},
 };
@@ -64,7 +65,9 @@ impl Field<dyn Table> {
 }
 
 pub(super) struct OutboxField {
+    /// With lanes, this is the trunk.
     pub(super) field: Field<dyn Queue>,
+    pub(super) lanes: Option<Field<dyn Lanes>>,
     /// The backlog at which the group takes no outside commands.
     pub(super) limit: usize,
     pub(super) target: Target,
@@ -73,6 +76,45 @@ pub(super) struct OutboxField {
 impl OutboxField {
     pub(super) fn is_link(&self) -> bool {
         matches!(self.target, Target::Group(_))
+    }
+
+    /// The lane of a key, or without a key the outbox itself.
+    pub(super) fn queue<'a>(&self, state: &'a dyn Any, key: Option<&str>) -> Option<&'a dyn Queue> {
+        match key {
+            Some(key) => self.lanes.as_ref()?.of(state).get(key),
+            None => Some(self.field.of(state)),
+        }
+    }
+
+    pub(super) fn busy_lanes<'a>(
+        &self,
+        state: &'a dyn Any,
+    ) -> impl Iterator<Item = (&'a str, &'a dyn Queue)> {
+        self.lanes.iter().flat_map(move |it| it.of(state).busy())
+    }
+
+    /// The outbox itself, and each lane with its key.
+    pub(super) fn queues<'a>(
+        &self,
+        state: &'a dyn Any,
+    ) -> impl Iterator<Item = (Option<&'a str>, &'a dyn Queue)> {
+        let lanes = self.lanes.iter().flat_map(move |it| it.of(state).all());
+        std::iter::once((None, self.field.of(state))).chain(lanes.map(|(key, it)| (Some(key), it)))
+    }
+
+    /// Changes the heads of an open outbox and of its lanes.
+    pub(super) fn each_head(
+        &self,
+        state: &mut dyn Any,
+        settings: Option<&Settings>,
+        mut change: impl FnMut(&mut Head),
+    ) {
+        if let Some(queue) = self.field.open(state, settings) {
+            change(&mut queue.ledger_mut().head);
+            if let Some(lanes) = &self.lanes {
+                (lanes.get_mut)(state).each_head(&mut change);
+            }
+        }
     }
 
     /// The name by which operators know the outbox.
@@ -90,7 +132,8 @@ pub(super) enum Target {
 }
 
 pub(crate) type Delivery = BoxFuture<'static, Result<Receipt, GroupError>>;
-pub(crate) type Connect = Box<dyn FnOnce() -> Caller + Send>;
+/// Takes the name of the receiver, or of the group of one of its keys.
+pub(crate) type Connect = Box<dyn FnOnce(String) -> Caller + Send>;
 
 /// The `to` of an outbox.
 pub(crate) struct Receiver {
@@ -148,9 +191,12 @@ impl Fields {
     pub(super) fn is_full(&self, state: &dyn Any) -> bool {
         let mut bytes = 0;
         self.outboxes.iter().any(|outbox| {
-            let queue = outbox.field.of(state);
-            bytes += queue.bytes();
-            queue.ledger().marks.len() >= outbox.limit || bytes >= MAX_BYTES
+            let (mut count, lanes) = (0, outbox.busy_lanes(state).map(|(_, it)| it));
+            for queue in lanes.chain([outbox.field.of(state)]) {
+                bytes += queue.bytes();
+                count += queue.ledger().marks.len();
+            }
+            count >= outbox.limit || bytes >= MAX_BYTES
         })
     }
 }

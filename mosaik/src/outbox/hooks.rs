@@ -1,6 +1,6 @@
 //! Ties the declared fields and commands to a group, as its [`Layer`].
 
-use std::any::Any;
+use std::{any::Any, iter::repeat};
 
 use super::{
     control,
@@ -152,9 +152,7 @@ impl Layer for Hooks {
 
     fn imported(&self, state: &mut dyn Any, settings: &Settings, charter: [u8; 16]) {
         for outbox in &self.fields.outboxes {
-            if let Some(queue) = outbox.field.open(state, Some(settings)) {
-                queue.ledger_mut().head.imported(charter);
-            }
+            outbox.each_head(state, Some(settings), |head| head.imported(charter));
             // The name starts the link, whose receiver may have messages that this state has never sent.
             if outbox.is_link() {
                 self.give_name(outbox, state, settings);
@@ -191,8 +189,9 @@ impl Layer for Hooks {
                 worth,
             })
         };
-        for outbox in &self.fields.outboxes {
-            let (field, ledger) = (outbox.field.label.name, outbox.field.of(state).ledger());
+        let outboxes = self.fields.outboxes.iter();
+        for (outbox, (_, queue)) in outboxes.flat_map(|it| repeat(it).zip(it.queues(state))) {
+            let (field, ledger) = (outbox.field.label.name, queue.ledger());
             let facts = format!(
                 "{} {:?} {}",
                 ledger.marks.len(),

@@ -22,13 +22,16 @@ pub(super) const LIST: &str = "outbox.list";
 /// Takes a [`Read`], and returns a [`Page`].
 pub(super) const READ: &str = "outbox.read";
 
+/// The receiver that the queries name for an outbox with lanes. That entry has the holds, and the lanes have entries of their own.
+pub(super) const TO_KEYS: &str = "(keys)";
+
 /// A hold lapses after this time without a renewal.
 pub(super) const LEASE: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename = "OutboxOrder")]
 pub(super) enum Order {
-    /// Changes the named outbox.
+    /// Changes the named outbox or lane.
     Outbox(String, Change),
     /// Changes the holds of all outboxes that have a receiver.
     Holds(Holding),
@@ -51,7 +54,7 @@ pub(super) enum Change {
     Confirm(String),
     /// Drops the messages that the receiver has applied.
     Drop(Position),
-    /// Removes messages whose effects have run or are skipped.
+    /// Removes messages whose effects have run, or that are skipped without their receiver.
     Remove(Vec<Position>),
     /// Stores outputs whose `then` cannot run, and the panic that is the cause.
     Keep(Vec<Kept>, Option<Block>),

@@ -2,7 +2,7 @@
 //!
 //! An [`Outbox`] is a field of a group's state. A message is queued if and only if its command is applied. Another group
 //! then applies the message exactly once and in order, or the leader runs an effect for it at least once. A [`Seen`] table
-//! gives a repeated command its first answer.
+//! gives a repeated command its first answer. A [`KeyedOutbox`] sends to the keys of a keyed group.
 //!
 //! ```
 //! use mosaik::{Ctx, outbox::{EffectKey, Inbox, Outbox, Seen}};
@@ -59,6 +59,7 @@ mod hooks;
 mod message;
 #[cfg(feature = "cli")]
 pub mod operator;
+mod presence;
 mod state;
 mod tasks;
 mod undelivered;
@@ -66,6 +67,7 @@ mod undelivered;
 pub use declare::destination::Destination;
 pub use state::{
     inbox::Inbox,
+    lanes::KeyedOutbox,
     position::{EffectKey, OutboxMark},
     queue::Outbox,
     seen::Seen,

@@ -27,6 +27,8 @@ Examples:
   mosaik outbox show market fills            the oldest messages of an outbox
   mosaik outbox retry market fills           run a blocked message again, after the fix is deployed
   mosaik outbox skip market fills 17         give message 17 up
+  mosaik outbox skip accounts orders/7 40 --through
+                                             give up the messages to the absent key 7, up to message 40
   mosaik outbox resume market fills          propose where a waiting link resumes, or end a restore's hold
   mosaik outbox resume market fills 75       deliver from message 75 on, and drop the earlier messages
 
@@ -68,6 +70,9 @@ pub(in crate::cli) enum Command {
         one: One,
         /// The message, as `list` and `show` number it
         number: u64,
+        /// Give up all earlier messages too; only for the lane of an unknown or deleted key
+        #[arg(long)]
+        through: bool,
     },
     /// Let a waiting link deliver again, and end the hold of a restore
     #[command(after_help = EXAMPLES)]
@@ -83,7 +88,7 @@ pub(in crate::cli) enum Command {
 pub(in crate::cli) struct One {
     /// The sending group
     group: String,
-    /// The outbox, as `list` names it
+    /// The outbox or the lane, as `list` names it
     outbox: String,
     #[command(flatten)]
     common: Common,
@@ -140,7 +145,11 @@ impl Command {
             Self::List { .. } => list::run(network, operator, group, common.json).await,
             Self::Show { one, from, limit } => one.mender(operator).show(*from, *limit).await,
             Self::Retry(one) => one.mender(operator).retry().await,
-            Self::Skip { one, number } => one.mender(operator).skip(*number).await,
+            Self::Skip {
+                one,
+                number,
+                through,
+            } => one.mender(operator).skip(*number, *through).await,
             Self::Resume { one, first } => one.mender(operator).resume(*first).await,
         }
     }

@@ -17,13 +17,15 @@ use crate::{
     },
     compact::VecSet,
     network::Network,
-    outbox::operator::{Condition, Operator, OutboxView},
+    outbox::operator::{ABSENT, Condition, Operator, OutboxView, split_lane},
     rt,
     status::{OutboxFlow, OutboxStatus, text::escaped},
 };
 
 /// The number of groups that are asked at a time.
 const MAX_ASKED: usize = 32;
+/// If some lanes of an outbox are down, this age of its oldest message tells that a lane is among them.
+const LATE: Duration = Duration::from_secs(10);
 const UNKNOWN: &str = "unknown";
 
 #[derive(Serialize)]
@@ -111,13 +113,18 @@ pub(super) async fn run(
 
 impl<'a> Row<'a> {
     fn new(group: &'a str, view: OutboxView, reported: &[OutboxStatus]) -> Self {
+        let (name, key) = split_lane(&view.name);
         let status = reported
             .iter()
-            .filter(|it| it.name == view.name)
+            .filter(|it| it.name == name)
             .max_by_key(|it| it.sent);
-        let (flow, cause) = judge(&view.condition, status);
         let now = UNIX_EPOCH + Duration::from_millis(rt::unix_millis());
         let age = view.oldest.and_then(|it| now.duration_since(it).ok());
+        let lane = key
+            .and(status)
+            .map(|all| of_lane(&view, age.unwrap_or_default(), all));
+        let status = lane.as_ref().or(status);
+        let (flow, cause) = judge(&view.condition, status);
         Self {
             group,
             to: status.and_then(|it| it.to.clone()).or(view.to),
@@ -155,6 +162,31 @@ impl<'a> Row<'a> {
         line.extend((*backlog > 0).then(|| format!(", oldest {}s", self.oldest_millis / 1000)));
         let cause = self.cause.as_ref().map(|it| format!("  it {it}"));
         [line].into_iter().chain(cause).map(|it| escaped(&it))
+    }
+}
+
+/// The status of a lane. The leader reports only on the whole outbox, with the cause of its worst lane.
+fn of_lane(view: &OutboxView, age: Duration, all: &OutboxStatus) -> OutboxStatus {
+    let named = all
+        .cause
+        .as_ref()
+        .and_then(|it| it.split_once(&format!("; `{}` ", view.name)));
+    let is_late = age >= LATE && all.flow > OutboxFlow::Held;
+    let (flow, cause) = match (named, &view.condition) {
+        (Some((_, cause)), _) => (all.flow, Some(cause.into())),
+        (_, Condition::Unreachable(why)) if why == ABSENT => {
+            (OutboxFlow::Down, Some(format!("is down: {why}")))
+        }
+        (_, Condition::Open) if is_late => (
+            OutboxFlow::Down,
+            Some("is down or behind; see `mosaik status`, or the leader's log".into()),
+        ),
+        _ => (OutboxFlow::Flowing, None),
+    };
+    OutboxStatus {
+        flow,
+        cause,
+        ..OutboxStatus::default()
     }
 }
 

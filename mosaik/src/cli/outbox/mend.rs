@@ -11,6 +11,9 @@ use crate::{
     status::text::escaped,
 };
 
+/// The number of messages that are fetched at a time.
+const PAGE: u32 = 1000;
+
 /// The commands on one outbox.
 pub(super) struct Mender<'a> {
     pub(super) operator: &'a Operator,
@@ -47,7 +50,7 @@ impl Mender<'_> {
         )
     }
 
-    pub(super) async fn skip(&self, number: u64) -> anyhow::Result<()> {
+    pub(super) async fn skip(&self, number: u64, through: bool) -> anyhow::Result<()> {
         let found = self
             .operator
             .messages(self.group, self.outbox, number, 1)
@@ -55,10 +58,35 @@ impl Mender<'_> {
         let message = found.first().filter(|it| it.number == number);
         let message = message
             .with_context(|| format!("the outbox `{}` holds no message {number}", self.outbox))?;
+        if through {
+            return self.skip_through(number).await;
+        }
         // The output comes first, because it may be the last copy of the message.
         print([self.line(message)])?;
         self.operator.skip(self.group, self.outbox, number).await?;
         note(format_args!("message {number} is given up"));
+        Ok(())
+    }
+
+    async fn skip_through(&self, last: u64) -> anyhow::Result<()> {
+        let mut from = 1;
+        while from <= last {
+            let page = self
+                .operator
+                .messages(self.group, self.outbox, from, PAGE)
+                .await?;
+            print(
+                page.iter()
+                    .filter(|it| it.number <= last)
+                    .map(|it| self.line(it)),
+            )?;
+            let Some(end) = page.last() else { break };
+            from = end.number.saturating_add(1);
+        }
+        self.operator
+            .skip_through(self.group, self.outbox, last)
+            .await?;
+        note(format_args!("the messages up to {last} are given up"));
         Ok(())
     }
 

@@ -43,8 +43,8 @@ use crate::{
     wire,
 };
 
-/// Maximum number of concurrent clients per member.
-const MAX_CLIENTS: usize = 1024;
+/// Maximum number of concurrent clients per member. Each busy outbox of each key is a client of its receiver.
+const MAX_CLIENTS: usize = 8192;
 /// Maximum size of a handshake message in bytes. A membership has at most a few dozen members.
 pub(crate) const MAX_GREETING: usize = 16 * 1024;
 /// How long a client may take to send its `Hello`.

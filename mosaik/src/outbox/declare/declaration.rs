@@ -17,7 +17,7 @@ use crate::{
     compact::VecMap,
     groups::{
         Application, Ctx, GroupError, append_arguments, decode_all,
-        layer::{Caller, Layer, Setting},
+        layer::{Caller, KeyedGroup, Layer, Setting},
         number,
     },
     outbox::{
@@ -27,11 +27,15 @@ use crate::{
         state::{
             binding::Label,
             inbox::Inbox,
+            lanes::{KeyedOutbox, Lanes},
             queue::{Outbox, Queue},
             seen::{Seen, Table},
         },
     },
 };
+
+/// The backlog of all lanes of an outbox at which the group is full. Tiny messages then take about 200 MB.
+const MAX_IN_LANES: usize = 4_000_000;
 
 /// A field of type `F` in the state `M`.
 #[derive(Debug)]
@@ -120,18 +124,32 @@ impl<M: 'static> Declaration<M> {
         field: Access<M, Outbox<T>>,
         limit: usize,
     ) {
-        let receiver = Receiver {
-            locate: locate::<R>,
-            deliver: |caller, envelope, queue, indices| {
-                let outbox = cast::<Outbox<T>>(queue);
-                let messages: Vec<_> = indices.map(|at| outbox.get(at)).collect();
-                let start = COMMAND.to_le_bytes().to_vec();
-                let command =
-                    append_arguments(caller.rules(), start, COMMAND, &(envelope, messages));
-                submit(caller, command)
-            },
-        };
-        self.link_to(field, limit, receiver);
+        const {
+            assert!(
+                !R::IS_KEYED,
+                "the receiver of this outbox has keys: make the field a `KeyedOutbox<Key, Message>`, and call `send_to`"
+            );
+        }
+        self.link_to(field, limit, receiver::<R, T, COMMAND>());
+    }
+
+    /// Adds `#[outbox(to = …)]` on a [`KeyedOutbox`].
+    pub fn lanes<R: Receives<T, COMMAND> + KeyedGroup, T: Value, const COMMAND: u64>(
+        &mut self,
+        field: Access<M, KeyedOutbox<R::Key, T>>,
+    ) {
+        let trunk = Access { ..field };
+        self.fields.outboxes.push(OutboxField {
+            field: trunk.erased::<dyn Queue>(
+                "outbox",
+                Vec::new(),
+                |it| &it.trunk,
+                |it| &mut it.trunk,
+            ),
+            lanes: Some(field.erased::<dyn Lanes>("outbox", Vec::new(), |it| it, |it| it)),
+            limit: MAX_IN_LANES,
+            target: Target::Group(receiver::<R, T, COMMAND>()),
+        });
     }
 
     pub(crate) fn link_to<T: Value>(
@@ -260,6 +278,7 @@ impl<M: 'static> Declaration<M> {
         let field = field.erased::<dyn Queue>(kind, Vec::new(), |it| it, |it| it);
         self.fields.outboxes.push(OutboxField {
             field,
+            lanes: None,
             limit,
             target,
         });
@@ -278,6 +297,19 @@ impl<M: 'static> Declaration<M> {
 impl<M> fmt::Debug for Declaration<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Declaration").finish_non_exhaustive()
+    }
+}
+
+fn receiver<R: Receives<T, COMMAND>, T: Value, const COMMAND: u64>() -> Receiver {
+    Receiver {
+        locate: locate::<R>,
+        deliver: |caller, envelope, queue, indices| {
+            let outbox = cast::<Outbox<T>>(queue);
+            let messages: Vec<_> = indices.map(|at| outbox.get(at)).collect();
+            let start = COMMAND.to_le_bytes().to_vec();
+            let command = append_arguments(caller.rules(), start, COMMAND, &(envelope, messages));
+            submit(caller, command)
+        },
     }
 }
 

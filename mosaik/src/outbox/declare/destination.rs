@@ -4,6 +4,7 @@ use std::{any::TypeId, fmt};
 
 use crate::{
     groups::{Application, DeclaredGroup, GroupBuilder, Groups, Resources},
+    id::keyed::directory_name,
     outbox::fields::Connect,
 };
 
@@ -36,13 +37,18 @@ pub(super) fn locate<R: Application + DeclaredGroup>(
     sender: &str,
 ) -> (String, Connect) {
     let mut builder = groups.declared::<R>();
+    let joined = match R::IS_KEYED {
+        true => directory_name(&builder.name),
+        false => builder.name.clone(),
+    };
     if resources.has(TypeId::of::<Destination<R>>()) {
         builder = resources.declared::<Destination<R>>().0(sender, builder);
-    } else if let Some(options) = groups.joined_options(&builder.name) {
+    } else if let Some(options) = groups.joined_options(&joined) {
         builder.options = options;
+        builder.options.is_keyed.0 = R::IS_KEYED;
     }
     (
         builder.name.clone(),
-        Box::new(|| builder.connect().caller()),
+        Box::new(|name| builder.named(name).connect().caller()),
     )
 }

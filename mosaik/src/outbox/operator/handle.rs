@@ -8,6 +8,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio_util::task::TaskTracker;
 
 use super::{
@@ -15,18 +16,23 @@ use super::{
     view::{Condition, Message, OperatorError, OutboxView},
 };
 use crate::{
-    compact::VecMap,
+    compact::{VecMap, VecSet},
     groups::Groups,
     outbox::{
-        message::{Change, Holding, Listed, Order, Page, READ, RECEIPT, Read},
+        message::{Change, Holding, Listed, Order, Page, READ, RECEIPT, Read, TO_KEYS},
+        presence::{ABSENT, is_absent},
         state::{
             inbox::Receipt,
+            lanes::split_lane,
             ledger::{Head, Mark},
             position::{Block, Position},
         },
     },
     rt::lock,
 };
+
+/// The number of receivers that are asked at a time.
+const MAX_ASKED: usize = 32;
 
 type KeyOf = dyn Fn(&str) -> Option<String> + Send + Sync;
 type Result<T> = std::result::Result<T, OperatorError>;
@@ -35,7 +41,7 @@ type Result<T> = std::result::Result<T, OperatorError>;
 ///
 /// Each method takes the name of the sending group, and fails with an [`OperatorError`].
 pub struct Operator {
-    groups: Groups,
+    pub(super) groups: Groups,
     key_of: Box<KeyOf>,
     timeout: Duration,
     connections: Mutex<VecMap<String, Arc<Connection>>>,
@@ -71,12 +77,20 @@ impl Operator {
     }
 
     /// The outboxes of a group. Their receivers are asked too.
+    ///
+    /// Once an outbox to a keyed group has lanes, they appear in its place, with names such as `orders/7`. Each method takes such a name.
     pub async fn list(&self, group: &str) -> Result<Vec<OutboxView>> {
-        let mut views = Vec::new();
-        for listed in self.connect(group).await?.list().await?.outboxes {
-            views.push(self.examine(group, listed).await?.0);
-        }
-        Ok(views)
+        let mut all = self.connect(group).await?.list().await?.outboxes;
+        let lanes = all.iter().map(|it| split_lane(&it.head.name));
+        let trunks =
+            VecSet::from_iter(lanes.filter_map(|(name, key)| key.map(|_| name.to_owned())));
+        all.retain(|it| !trunks.contains(&it.head.name));
+        let views = stream::iter(all).map(|it| self.examine(group, it));
+        views
+            .buffered(MAX_ASKED)
+            .map_ok(|it| it.0)
+            .try_collect()
+            .await
     }
 
     /// One outbox of a group.
@@ -100,7 +114,12 @@ impl Operator {
                 most: most.saturating_sub(found.len() as u32),
                 wants_values: true,
             };
-            let (_, page) = self.read(group, read).await?;
+            let (head, page) = self.read(group, read).await?;
+            if head.receiver == TO_KEYS {
+                return Err(OperatorError::Unfit(format!(
+                    "the outbox `{outbox}` has a lane for each key; name one, as in `{outbox}/KEY`"
+                )));
+            }
             let Some((last, _)) = page.last() else {
                 return Ok(found);
             };
@@ -137,9 +156,9 @@ impl Operator {
     /// succeed, but its `then` does not run.
     pub async fn skip(&self, group: &str, outbox: &str, number: u64) -> Result<()> {
         let (view, at) = self.find(group, outbox).await?;
-        let is_next = view
-            .applied
-            .is_some_and(|it| it.checked_add(1) == Some(number));
+        // Messages that were skipped without the receiver leave a gap.
+        let gone = view.sent.saturating_sub(view.backlog);
+        let next = at.number.max(gone).saturating_add(1);
         match self.position(group, outbox, number).await?.1 {
             _ if matches!(view.condition, Condition::Waiting { .. }) => {
                 Err(unfit(&view, "waits, so resume it"))
@@ -149,14 +168,44 @@ impl Operator {
                 self.order(group, Order::Outbox(view.name, Change::Remove(vec![it])))
                     .await
             }
-            Some(to) if is_next => self.relocate(group, &view, at, to).await,
+            Some(_) if number == next && self.lacks_key(&view) => {
+                self.skip_through(group, outbox, number).await
+            }
+            Some(to) if number == next && view.applied.is_some() => {
+                self.relocate(group, &view, at, to).await
+            }
             Some(_) => Err(unfit(
                 &view,
-                &format!(
-                    "can skip only the receiver's next message, which is {}",
-                    at.number.saturating_add(1)
-                ),
+                &format!("can skip only the receiver's next message, which is {next}"),
             )),
+        }
+    }
+
+    /// Gives up the messages of a lane up to the number `last`, if no live node has its key.
+    ///
+    /// The key may have applied some of them before it was deleted or lost its hosts.
+    pub async fn skip_through(&self, group: &str, lane: &str, last: u64) -> Result<()> {
+        let (view, _) = self.find(group, lane).await?;
+        if !self.lacks_key(&view) {
+            return Err(OperatorError::Unfit(format!(
+                "`{lane}` is not the lane of an absent key, so it skips only one message at a time"
+            )));
+        }
+        if self.position(group, lane, last).await?.1.is_none() {
+            return Err(OperatorError::Unfit(format!(
+                "the outbox `{lane}` holds no message {last}"
+            )));
+        }
+        loop {
+            let (_, page) = self.read(group, marks(lane, 0, u32::MAX)).await?;
+            let positions = page.iter().map(|(it, _)| it.position);
+            let positions = Vec::from_iter(positions.filter(|it| it.number <= last));
+            let is_done = positions.last().is_none_or(|it| it.number == last);
+            self.order(group, Order::Outbox(lane.into(), Change::Remove(positions)))
+                .await?;
+            if is_done {
+                return Ok(());
+            }
         }
     }
 
@@ -168,6 +217,8 @@ impl Operator {
         }
         let (head, to) = self.position(group, outbox, first.wrapping_sub(1)).await?;
         let [least, most] = [head.dropped, head.last].map(|it| it.number.saturating_add(1));
+        // The message before `first` may have been skipped without the receiver.
+        let to = to.or((least..=most).contains(&first).then_some(head.dropped));
         let to = to.ok_or_else(|| {
             unfit(
                 &view,
@@ -215,7 +266,33 @@ impl Operator {
         Ok(connection)
     }
 
+    /// Whether this is a lane, and no live node has its key.
+    fn lacks_key(&self, view: &OutboxView) -> bool {
+        let to = split_lane(&view.name).1.and(view.to.as_ref());
+        to.is_some_and(|to| is_absent(&self.groups, to))
+    }
+
     async fn find(&self, group: &str, outbox: &str) -> Result<(OutboxView, Position)> {
+        if split_lane(outbox).1.is_some() {
+            let (head, page) = self.read(group, marks(outbox, 0, 1)).await?;
+            let oldest = page.first().map(|(it, _)| *it);
+            let backlog = oldest.map_or(0, |it| {
+                head.last
+                    .number
+                    .saturating_sub(it.position.number.saturating_sub(1))
+            });
+            return self
+                .examine(
+                    group,
+                    Listed {
+                        head,
+                        is_link: true,
+                        backlog,
+                        oldest,
+                    },
+                )
+                .await;
+        }
         let all = self.connect(group).await?.list().await?.outboxes;
         let listed = all
             .into_iter()
@@ -230,7 +307,8 @@ impl Operator {
         let head = listed.head;
         let mut view = OutboxView {
             is_effect: !listed.is_link,
-            to: Some(head.receiver.clone()).filter(|it| listed.is_link && !it.is_empty()),
+            to: Some(head.receiver.clone())
+                .filter(|it| listed.is_link && !it.is_empty() && it != TO_KEYS),
             sent: head.last.number,
             backlog: listed.backlog,
             oldest: listed
@@ -242,7 +320,11 @@ impl Operator {
             name: head.name,
         };
         let link = (group, &view.name);
-        if let Some(to) = &view.to {
+        if self.lacks_key(&view) {
+            if view.backlog > 0 {
+                view.condition = Condition::Unreachable(ABSENT.into());
+            }
+        } else if let Some(to) = &view.to {
             let receipt: Receipt =
                 match async { self.connect(to).await?.ask(RECEIPT, &link).await }.await {
                     Ok(receipt) => receipt,
@@ -272,17 +354,7 @@ impl Operator {
         outbox: &str,
         number: u64,
     ) -> Result<(Head, Option<Position>)> {
-        let (head, page) = self
-            .read(
-                group,
-                Read {
-                    outbox: outbox.into(),
-                    from: number,
-                    most: 1,
-                    wants_values: false,
-                },
-            )
-            .await?;
+        let (head, page) = self.read(group, marks(outbox, number, 1)).await?;
         let found = page
             .iter()
             .map(|(it, _)| it.position)
@@ -331,6 +403,16 @@ impl Operator {
 impl fmt::Debug for Operator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Operator").finish_non_exhaustive()
+    }
+}
+
+/// Asks for messages without their values.
+fn marks(outbox: &str, from: u64, most: u32) -> Read {
+    Read {
+        outbox: outbox.into(),
+        from,
+        most,
+        wants_values: false,
     }
 }
 

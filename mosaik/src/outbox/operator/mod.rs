@@ -10,6 +10,7 @@ pub use handle::Operator;
 pub use holds::Holds;
 pub use view::{Condition, Message, OperatorError, OutboxView};
 pub(crate) use {
+    super::{presence::ABSENT, state::lanes::split_lane},
     connection::FieldKinds,
     positions::{Ends, SavedLink},
 };

@@ -6,10 +6,13 @@ use serde::{Deserialize, Serialize};
 use super::{handle::Operator, view::OperatorError};
 use crate::{
     compact::VecMap,
+    id::keyed::{group_name, split},
     outbox::{
-        message::{Listing, RECEIPT},
+        message::{Listing, RECEIPT, TO_KEYS},
+        presence::is_absent,
         state::{
             inbox::Receipt,
+            lanes::split_lane,
             ledger::Head,
             position::{EffectKey, Position},
         },
@@ -23,8 +26,11 @@ use crate::{
 pub(crate) struct SavedLink {
     pub(crate) from: String,
     pub(crate) outbox: String,
-    /// `None` if the outbox has never tried to deliver, and its leader gave no status.
+    /// `None` if the outbox has never tried to deliver, and its leader gave no status. Also `None` for an outbox with lanes, each
+    /// of which is a link of its own.
     pub(crate) to: Option<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_lanes: bool,
     /// `None` if this end was not captured under the holds.
     pub(crate) sender: Option<Sent>,
     /// `None` if this end was not captured under the holds.
@@ -49,6 +55,12 @@ pub(crate) struct Applied {
 }
 
 impl SavedLink {
+    pub(crate) fn may_reach(&self, group: &str) -> bool {
+        self.to
+            .as_ref()
+            .map_or(!self.has_lanes || split(group).is_some(), |to| to == group)
+    }
+
     /// Whether both ends were captured, and the sender has the receiver's position.
     pub(crate) fn fits(&self) -> bool {
         let ends = self.sender.as_ref().zip(self.receiver.as_ref());
@@ -86,10 +98,18 @@ impl Ends {
     pub(crate) fn address(&mut self, reported: &[OutboxStatus]) {
         for head in self.listing.outboxes.iter_mut().map(|it| &mut it.head) {
             if head.receiver.is_empty() {
-                let status = reported.iter().find(|it| it.name == head.name);
-                head.receiver = status.and_then(|it| it.to.clone()).unwrap_or_default();
+                let (name, key) = split_lane(&head.name);
+                let status = reported.iter().find(|it| it.name == name);
+                if let Some(to) = status.and_then(|it| it.to.as_ref()) {
+                    head.receiver = key.map_or_else(|| to.clone(), |key| group_name(to, key));
+                }
             }
         }
+    }
+
+    fn backlog(&self, outbox: &str) -> Option<u64> {
+        let mut all = self.listing.outboxes.iter();
+        all.find(|it| it.head.name == outbox).map(|it| it.backlog)
     }
 
     fn applied(&self, from: &str, outbox: &str) -> Option<Position> {
@@ -106,8 +126,10 @@ impl Ends {
         let all = self.listing.outboxes.iter();
         let links = all.clone().filter(|it| it.is_link).map(|it| &it.head);
         links.filter(move |own| {
-            !all.clone()
-                .any(|it| it.head.name == own.name && it.head.last.number > own.last.number)
+            own.last.number > 0
+                || !all
+                    .clone()
+                    .any(|it| it.head.name == own.name && it.head.last.number > own.last.number)
         })
     }
 }
@@ -121,29 +143,56 @@ impl Operator {
         })
     }
 
-    /// Pairs the ends of these groups, which must still be held.
+    /// Pairs the ends of these groups, which must still be held. The backup has all keys of the keyed groups `whole`.
     pub(crate) async fn links(
         &self,
         groups: &VecMap<&str, Ends>,
+        whole: &[&str],
     ) -> Result<Vec<SavedLink>, OperatorError> {
         let sent = groups
             .iter()
             .flat_map(|(from, ends)| ends.heads().map(|head| self.link(from, head, groups)));
         let mut links = try_join_all(sent).await?;
+        // The positions of a deleted key stay in the other states, and concern no restore.
+        links.retain(|it| {
+            let backlog = || groups.get(it.from.as_str())?.backlog(&it.outbox);
+            it.receiver.is_some()
+                || !it.to.as_ref().is_some_and(|to| self.is_gone(to, whole))
+                || backlog() != Some(0)
+        });
         for (to, ends) in groups {
             for ((from, outbox), progress) in &ends.listing.inbox {
-                if !groups.contains_key(from.as_str()) {
-                    links.push(SavedLink {
-                        from: from.clone(),
-                        outbox: outbox.clone(),
-                        to: Some((*to).into()),
-                        sender: None,
-                        receiver: Some(applied(progress.position)),
-                    });
-                }
+                let sender = match (groups.get(from.as_str()), split_lane(outbox)) {
+                    (None, _) if !self.is_gone(from, whole) => None,
+                    // The sender has gone back to a time before this lane.
+                    (Some(it), (trunk, Some(_)))
+                        if it.backlog(trunk).is_some() && it.backlog(outbox).is_none() =>
+                    {
+                        Some(Sent {
+                            dropped: 0,
+                            last: 0,
+                            stamp: Some(applied(Position::default()).stamp),
+                        })
+                    }
+                    _ => continue,
+                };
+                links.push(SavedLink {
+                    from: from.clone(),
+                    outbox: outbox.clone(),
+                    to: Some((*to).into()),
+                    has_lanes: false,
+                    sender,
+                    receiver: Some(applied(progress.position)),
+                });
             }
         }
         Ok(links)
+    }
+
+    /// Whether a group is a key that no live node has, as after its deletion.
+    fn is_gone(&self, group: &str, whole: &[&str]) -> bool {
+        split(group)
+            .is_some_and(|(family, _)| is_absent(&self.groups, group) && whole.contains(&family))
     }
 
     async fn link(
@@ -157,6 +206,7 @@ impl Operator {
             "" => groups
                 .iter()
                 .find_map(|(to, ends)| ends.applied(from, &head.name).map(|_| *to)),
+            TO_KEYS => None,
             to => Some(to),
         };
         let at = to
@@ -164,6 +214,7 @@ impl Operator {
             .map(|ends| ends.applied(from, &head.name).unwrap_or_default());
         // A link waits until an operator confirms its new receiver, so no position fits.
         let own = match at.filter(|_| head.former.is_none()) {
+            Some(at) if at == head.dropped => Some(at),
             Some(at) => self.position(from, &head.name, at.number).await?.1,
             None => None,
         };
@@ -171,6 +222,7 @@ impl Operator {
             from: from.into(),
             outbox: head.name.clone(),
             to: to.map(Into::into),
+            has_lanes: head.receiver == TO_KEYS,
             sender: Some(Sent {
                 dropped: head.dropped.number,
                 last: head.last.number,

@@ -14,7 +14,7 @@ const MAX_HOLDS: usize = 16;
 #[serde(rename = "OutboxLedger")]
 pub(crate) struct Ledger {
     pub(crate) head: Head,
-    /// One for each queued message, by number. Concurrent effects leave gaps.
+    /// One for each queued message, by number. Concurrent effects leave gaps. A link has a gap only before its first mark.
     pub(crate) marks: VecDeque<Mark>,
     /// The outputs of finished effects whose `then` has yet to run.
     pub(crate) kept: Vec<Kept>,
@@ -104,6 +104,16 @@ impl Ledger {
 }
 
 impl Head {
+    /// The head with which a lane of this outbox begins.
+    pub(crate) fn of_new_lane(&self) -> Self {
+        Self {
+            is_imported: self.is_imported,
+            holds: self.holds.clone(),
+            is_restoring: self.is_restoring,
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn is_in(&self, charter: [u8; 16]) -> bool {
         self.charter == u128::from_be_bytes(charter)
     }

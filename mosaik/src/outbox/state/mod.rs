@@ -2,6 +2,7 @@
 
 pub(super) mod binding;
 pub(super) mod inbox;
+pub(super) mod lanes;
 pub(super) mod ledger;
 pub(super) mod position;
 pub(super) mod queue;

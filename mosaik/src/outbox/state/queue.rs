@@ -34,14 +34,16 @@ impl<T: Serialize> Outbox<T> {
     /// # Panics
     /// Panics if this outbox is not a declared field of the state.
     pub fn send(&mut self, ctx: &Ctx, message: T) -> bool {
-        let is_open = append(&mut self.ledger, label(&self.binding, ctx), ctx);
-        if is_open {
-            if let Some(bytes) = self.bytes.0.get_mut() {
-                *bytes += size(&message);
-            }
-            self.messages.push_back(message);
+        let name = self.admit(ctx);
+        name.map(|name| self.push(ctx, name, message)).is_some()
+    }
+
+    pub(super) fn push(&mut self, ctx: &Ctx, name: &str, message: T) {
+        self.ledger.push(ctx, name);
+        if let Some(bytes) = self.bytes.0.get_mut() {
+            *bytes += size(&message);
         }
-        is_open
+        self.messages.push_back(message);
     }
 
     /// Removes the message at an index.
@@ -103,6 +105,16 @@ impl<T> Outbox<T> {
         }
     }
 
+    /// Returns the field's name if the outbox is open. Otherwise notes that a message is dropped.
+    pub(super) fn admit<'a>(&self, ctx: &'a Ctx) -> Option<&'a str> {
+        admit(label(&self.binding, ctx), ctx)
+    }
+
+    pub(super) fn shrink(&mut self) {
+        self.ledger.marks.shrink_to_fit();
+        self.messages.shrink_to_fit();
+    }
+
     pub(crate) fn get(&self, at: usize) -> &T {
         &self.messages[at]
     }
@@ -125,15 +137,14 @@ fn label(binding: &Binding, ctx: &Ctx) -> Label {
     )
 }
 
-fn append(ledger: &mut Ledger, label: Label, ctx: &Ctx) -> bool {
+fn admit(label: Label, ctx: &Ctx) -> Option<&str> {
     if let Some(setting) = label.in_effect(ctx) {
-        ledger.push(ctx, &setting.names[0]);
-        return true;
+        return Some(&setting.names[0]);
     }
     if let Some(settings) = ctx.settings() {
         settings.note_early_send(label.name, ctx.index());
     }
-    false
+    None
 }
 
 /// A message that cannot be encoded counts as empty. Its delivery reports the error.

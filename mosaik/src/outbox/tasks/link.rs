@@ -15,10 +15,11 @@ use crate::{
         layer::{CharterId, GLANCE, REACHED},
         number,
     },
-    id::GroupId,
+    id::{GroupId, keyed::group_name},
     outbox::{
         fields::{Delivery, Receiver},
         message::{Change, ORDER, Order, RECEIPT, culprit},
+        presence::is_absent,
         state::{
             inbox::{Envelope, LinkId, Receipt},
             position::{Block, Position},
@@ -67,7 +68,12 @@ impl Link<'_> {
     pub(super) async fn run(outbox: &OwnOutbox<'_>, receiver: &'static Receiver) {
         let (turn, mut retry) = (outbox.turn, RETRY);
         while let Some(groups) = &Groups::of_member(&turn.group) {
-            let caller = (receiver.locate)(groups, &turn.resources, turn.group.name()).1();
+            let (mut to, connect) = (receiver.locate)(groups, &turn.resources, turn.group.name());
+            if let Some(key) = outbox.key() {
+                to = group_name(&to, key);
+                until_present(outbox, groups, &to).await;
+            }
+            let caller = connect(to);
             caller.shared.is_link.store(true, Relaxed);
             let id = (turn.group.name().into(), outbox.name.clone());
             let link = Link {
@@ -239,7 +245,7 @@ impl Link<'_> {
     async fn deliver(&self, after: Position) -> Result<Option<Receipt>, GroupError> {
         let (mut most, mut block) = (MAX_BATCH, None);
         loop {
-            let Some((count, sent)) = self
+            let Some((first, count, sent)) = self
                 .outbox
                 .read(|it| self.batch(it, after, most, block.clone()))
                 .await
@@ -259,7 +265,7 @@ impl Link<'_> {
                 Ok(receipt) => return Ok(Some(receipt)),
                 Err(error) => error,
             };
-            let (first, group) = (after.number + 1, &self.id.0);
+            let group = &self.id.0;
             match (culprit(&error, first), &error) {
                 (Some(found), _) if (first..first + count as u64).contains(&found.number) => {
                     warn!(
@@ -284,13 +290,14 @@ impl Link<'_> {
         }
     }
 
+    /// Returns the number of the first message, the count, and the delivery.
     fn batch(
         &self,
         queue: &dyn Queue,
         after: Position,
         most: usize,
         block: Option<Block>,
-    ) -> Option<(usize, Delivery)> {
+    ) -> Option<(u64, usize, Delivery)> {
         let (ledger, mut bytes) = (queue.ledger(), 0);
         let start = ledger.applied(after).filter(|_| !ledger.head.is_held())?;
         let has_room = |at: &usize| {
@@ -315,6 +322,7 @@ impl Link<'_> {
             block,
         };
         Some((
+            envelope.first.number,
             indices.len(),
             (self.receiver.deliver)(self.client.caller(), &envelope, queue, indices),
         ))
@@ -401,5 +409,16 @@ impl Link<'_> {
             .iter()
             .filter_map(|entry| entry.group(group)?.charter);
         charter.is_some_and(|own| own.is_in_memory() && held.all(|it| it == *own.as_bytes()))
+    }
+}
+
+/// Waits for the key of a lane. A short wait is no trouble, because the news of a new key takes a moment.
+async fn until_present(outbox: &OwnOutbox<'_>, groups: &Groups, to: &str) {
+    let (began, mut retry) = (rt::now(), RETRY);
+    while is_absent(groups, to) {
+        if began.elapsed() >= POLL {
+            outbox.post(Some(Trouble::Absent));
+        }
+        rt::sleep(retry.delay().min(POLL)).await;
     }
 }

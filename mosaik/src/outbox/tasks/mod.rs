@@ -4,6 +4,7 @@
 
 mod attempts;
 mod effects;
+mod lanes;
 mod link;
 pub(super) mod plan;
 mod report;

@@ -7,6 +7,7 @@ use futures::FutureExt as _;
 use super::{
     attempts::Attempts,
     effects::Effects,
+    lanes,
     link::Link,
     turn::{Board, Turn},
     upkeep,
@@ -18,7 +19,7 @@ use crate::{
 
 pub(in crate::outbox) fn plan(fields: &'static Fields) -> Vec<LayerTask> {
     let count = fields.outboxes.len();
-    let board = Board::new(vec![None; count]);
+    let board = Board::default();
     let attempts = Arc::<Attempts>::default();
     let task = |at| {
         let attempts = attempts.clone();
@@ -61,7 +62,16 @@ async fn run(turn: Turn, at: usize) {
     // A message that panics while it is copied or encoded does so on each node.
     turn.control.excuse_failure();
     match turn.fields.outboxes.get(at).map(|it| &it.target) {
-        Some(Target::Group(receiver)) => Link::run(&turn.outbox(at).await, receiver).await,
+        Some(Target::Group(receiver)) => {
+            let outbox = &turn.outbox(at).await;
+            if turn.fields.outboxes[at].lanes.is_some() {
+                lanes::to_keys(outbox, receiver).await;
+            } else if turn.group.joined().shared.generation.get().is_some() {
+                lanes::from_key(outbox, receiver).await;
+            } else {
+                Link::run(outbox, receiver).await;
+            }
+        }
         Some(Target::Effect(effect)) => Effects::new(&turn.outbox(at).await, effect).run().await,
         None => upkeep::run(&turn).await,
     }

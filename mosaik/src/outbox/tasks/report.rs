@@ -1,10 +1,11 @@
 //! Judges the outboxes and tables of a state.
 
-use std::{any::Any, collections::BTreeSet};
+use std::{any::Any, cmp::Reverse, collections::BTreeSet};
 
-use super::turn::{Trouble, Turn};
+use super::turn::{Trouble, Troubles, Turn};
 use crate::{
-    outbox::{fields::OutboxField, state::ledger::Lease},
+    id::keyed::group_name,
+    outbox::state::{lanes::lane_name, ledger::Lease, queue::Queue},
     rt,
     status::{Alert, Kind, OutboxFlow, OutboxStatus, Problem, Subject},
 };
@@ -13,6 +14,11 @@ use crate::{
 const FAILING: u64 = 10_000;
 /// Any other outbox is a problem once its oldest message has this age, in milliseconds.
 const SLOW: u64 = 60_000;
+/// The most lanes of an outbox that get a problem of their own.
+const MAX_NAMED: usize = 5;
+
+/// A lane with its key and its trouble.
+type Lane<'a> = (&'a str, &'a dyn Queue, Option<&'a Trouble>);
 
 #[derive(Default)]
 pub(super) struct Report {
@@ -24,12 +30,12 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// `receivers` and `troubles` have one element for each outbox.
+    /// `receivers` has one element for each outbox.
     pub(super) fn of(
         turn: &Turn,
         state: &dyn Any,
         receivers: &[Option<String>],
-        troubles: &[Option<Trouble>],
+        troubles: &Troubles,
     ) -> Self {
         let (fields, now, mut report) = (turn.fields, rt::unix_millis(), Self::default());
         let (subject, is_full) = (
@@ -38,25 +44,34 @@ impl Report {
         );
         let mut refusal = BTreeSet::new();
         for (at, outbox) in fields.outboxes.iter().enumerate() {
-            let head = &outbox.field.of(state).ledger().head;
+            let queue = outbox.field.of(state);
+            let head = &queue.ledger().head;
             let blocked = head.block.as_ref().map(|it| Trouble::Blocked(it.number));
             let overdue = turn.attempts.is_overdue(at).then(blocking_effect);
             let trouble = blocked
                 .as_ref()
                 .or(overdue.as_ref())
-                .or(troubles[at].as_ref());
-            let mut status = status(outbox, state, trouble, now);
-            status.to.clone_from(&receivers[at]);
-            // The hold of a backup ends by itself.
-            if is_full && (trouble.is_some() || head.is_restoring) && status.backlog > 0 {
-                refusal.insert(subject.name.clone());
-                if let Some(Trouble::Refused(groups)) = trouble {
-                    refusal.extend(groups.iter().cloned());
-                }
-            }
+                .or(troubles.get(&(at, None)));
+            let mut status = status(queue, trouble, now);
+            (status.name, status.to) = (outbox.name(state).into(), receivers[at].clone());
             let problem = problem(&subject, &status, trouble, head.is_restoring);
             status.severity = problem.as_ref().map(|it| it.severity);
             report.problems.extend(problem);
+            let lanes = outbox
+                .busy_lanes(state)
+                .map(|(key, it)| (key, it, troubles.get(&(at, Some(key.into())))));
+            let lanes = Vec::from_iter(lanes);
+            report.fold(&subject, &mut status, &lanes, now);
+            // The hold of a backup ends by itself.
+            if is_full && status.backlog > 0 {
+                refusal.extend(head.is_restoring.then(|| subject.name.clone()));
+                for trouble in lanes.iter().filter_map(|it| it.2).chain(trouble) {
+                    refusal.insert(subject.name.clone());
+                    if let Trouble::Refused(groups) = trouble {
+                        refusal.extend(groups.iter().cloned());
+                    }
+                }
+            }
             report.outboxes.push(status);
             report.leases.extend(&head.holds);
         }
@@ -68,6 +83,19 @@ impl Report {
                     .raising(Alert::OutboxFull),
             );
         }
+        report.judge_room(turn, state, &subject, refusal);
+        report
+    }
+
+    /// Adds the crowded tables, and the refusal if the inbox has another.
+    fn judge_room(
+        &mut self,
+        turn: &Turn,
+        state: &dyn Any,
+        subject: &Subject,
+        refusal: BTreeSet<String>,
+    ) {
+        let (fields, now) = (turn.fields, rt::unix_millis());
         let settings = turn
             .group
             .joined()
@@ -79,8 +107,8 @@ impl Report {
             .clone();
         for table in &fields.tables {
             if let Some(window) = table.window(settings.as_deref(), now) {
-                report.problems.extend(crowded(
-                    &subject,
+                self.problems.extend(crowded(
+                    subject,
                     table.label.name,
                     table.of(state).room(window),
                     window.keys,
@@ -91,9 +119,52 @@ impl Report {
             .inbox
             .as_ref()
             .filter(|it| settings.is_some_and(|all| all.get(it.label.setting).is_some()));
-        report.new_refusal = Some(Vec::from_iter(refusal))
+        self.new_refusal = Some(Vec::from_iter(refusal))
             .filter(|new| inbox.is_some_and(|it| it.of(state).refusal != *new));
-        report
+    }
+
+    /// Adds the lanes to the status of their outbox, and names those with the worst problems.
+    fn fold(&mut self, subject: &Subject, all: &mut OutboxStatus, lanes: &[Lane<'_>], now: u64) {
+        let mut late = Vec::new();
+        for &(key, queue, trouble) in lanes {
+            let mut lane = status(queue, trouble, now);
+            all.backlog += lane.backlog;
+            all.backlog_bytes += lane.backlog_bytes;
+            all.oldest_millis = all.oldest_millis.max(lane.oldest_millis);
+            // The outbox itself reports the hold of a restore.
+            if (trouble.is_some() || lane.oldest_millis >= SLOW)
+                && !queue.ledger().head.is_restoring
+            {
+                lane.name = lane_name(&all.name, key);
+                lane.to = all.to.as_ref().map(|to| group_name(to, key));
+                late.push((problem(subject, &lane, trouble, false), lane));
+            }
+        }
+        late.sort_by_key(|(problem, lane)| {
+            let rank = problem
+                .as_ref()
+                .map(|it| (Reverse(it.severity), it.alert == Alert::OutboxStuck));
+            Reverse((rank, lane.oldest_millis))
+        });
+        if let Some((problem, worst)) = late.first() {
+            let (count, cause) = (late.len(), worst.cause.as_deref().unwrap_or_default());
+            all.cause = Some(format!(
+                "has {count} late lane(s); `{}` {cause}",
+                worst.name
+            ));
+            (all.flow, all.severity) = (worst.flow, problem.as_ref().map(|it| it.severity));
+        }
+        let mut problems = late.into_iter().filter_map(|(problem, _)| problem);
+        self.problems.extend(problems.by_ref().take(MAX_NAMED));
+        self.problems.extend(problems.next().map(|next| Problem {
+            cause: format!(
+                "its outbox `{}` has {} more lane(s) with a problem",
+                all.name,
+                problems.count() + 1
+            ),
+            remedy: "`mosaik outbox list` shows all lanes".into(),
+            ..next
+        }));
     }
 
     /// Whether only a command or a task can change the report.
@@ -112,13 +183,8 @@ fn blocking_effect() -> Trouble {
     }
 }
 
-fn status(
-    outbox: &OutboxField,
-    state: &dyn Any,
-    trouble: Option<&Trouble>,
-    now: u64,
-) -> OutboxStatus {
-    let queue = outbox.field.of(state);
+/// The status without its names.
+fn status(queue: &dyn Queue, trouble: Option<&Trouble>, now: u64) -> OutboxStatus {
     let (head, marks) = (&queue.ledger().head, &queue.ledger().marks);
     let age = marks.front().map_or(0, |it| now.saturating_sub(it.sent));
     let (flow, cause) = match trouble {
@@ -131,7 +197,6 @@ fn status(
         ),
     };
     OutboxStatus {
-        name: outbox.name(state).into(),
         flow,
         cause,
         sent: head.last.number,
@@ -173,6 +238,10 @@ fn problem(
         ),
         Some(Trouble::Stuck { remedy, .. }) => (OutboxStuck, *remedy),
         _ if age < FAILING && age > 0 || outbox.backlog == 0 => return None,
+        Some(Trouble::Absent) => (
+            OutboxDown,
+            "create the key, or start its hosts; `mosaik outbox skip --through` gives the messages up",
+        ),
         Some(Trouble::Refused(_)) => (OutboxDown, "mend the outboxes of those groups"),
         Some(Trouble::Down(_)) if outbox.to.is_some() => (
             OutboxDown,

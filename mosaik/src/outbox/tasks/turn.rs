@@ -1,6 +1,6 @@
 //! A task's access to its own group during one turn as the leader.
 
-use std::{any::Any, sync::Arc, time::Duration};
+use std::{any::Any, collections::BTreeMap, sync::Arc, time::Duration};
 
 use tracing::{info, warn};
 
@@ -10,7 +10,11 @@ use crate::{
     outbox::{
         fields::Fields,
         message::{Change, ORDER, Order},
-        state::queue::Queue,
+        presence::ABSENT,
+        state::{
+            lanes::{lane_name, split_lane},
+            queue::Queue,
+        },
     },
     rt::{self, Backoff, watch},
     status::OutboxFlow,
@@ -21,13 +25,17 @@ pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Durati
 /// The polling interval while a panicked command is being undone.
 const RESTORING: Duration = Duration::from_millis(10);
 
-/// The trouble of each outbox, which its task posts for the upkeep.
-pub(super) type Board = watch::Sender<Vec<Option<Trouble>>>;
+/// The troubles that the tasks post for the upkeep.
+pub(super) type Board = watch::Sender<Troubles>;
+/// By the index of an outbox, and the key of a lane.
+pub(super) type Troubles = BTreeMap<(usize, Option<String>), Trouble>;
 
 /// Why the messages of an outbox do not move. The texts hold no data of the application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Trouble {
     Down(String),
+    /// No node has the key of a lane.
+    Absent,
     /// No retry helps.
     Stuck {
         why: String,
@@ -43,7 +51,7 @@ pub(super) enum Trouble {
 impl Trouble {
     pub(super) fn flow(&self) -> OutboxFlow {
         match self {
-            Self::Down(_) | Self::Stuck { .. } => OutboxFlow::Down,
+            Self::Down(_) | Self::Absent | Self::Stuck { .. } => OutboxFlow::Down,
             Self::Refused(_) => OutboxFlow::Refused,
             Self::Waiting(_) => OutboxFlow::Waiting,
             Self::Blocked(_) => OutboxFlow::Blocked,
@@ -54,6 +62,7 @@ impl Trouble {
     pub(super) fn text(&self) -> String {
         match self {
             Self::Down(why) | Self::Stuck { why, .. } => format!("is down: {why}"),
+            Self::Absent => format!("is down: {ABSENT}"),
             Self::Refused(groups) => format!(
                 "is refused, because the outboxes of `{}` are full",
                 groups.join("`, `")
@@ -114,7 +123,7 @@ impl Turn {
     }
 }
 
-/// The outbox of a task.
+/// The outbox of a task, or one of its lanes.
 pub(super) struct OwnOutbox<'a> {
     pub(super) turn: &'a Turn,
     pub(super) at: usize,
@@ -122,9 +131,32 @@ pub(super) struct OwnOutbox<'a> {
 }
 
 impl OwnOutbox<'_> {
+    pub(super) fn lane(&self, key: &str) -> Self {
+        Self {
+            name: lane_name(&self.name, key),
+            ..*self
+        }
+    }
+
+    pub(super) fn key(&self) -> Option<&str> {
+        split_lane(&self.name).1
+    }
+
+    /// Waits until there are messages, or until there are none.
+    pub(super) async fn until_busy(&self, is_busy: bool) {
+        let (field, key) = (&self.turn.fields.outboxes[self.at], self.key());
+        let check = |state: &dyn Any| {
+            let queue = field.queue(state, key);
+            (queue.is_some_and(|it| !it.ledger().marks.is_empty()) == is_busy).then_some(())
+        };
+        self.turn.until(check).await;
+    }
+
     pub(super) async fn until<T>(&self, mut find: impl FnMut(&dyn Queue) -> Option<T>) -> T {
-        let field = &self.turn.fields.outboxes[self.at].field;
-        self.turn.until(|state| find(field.of(state))).await
+        let (field, key) = (&self.turn.fields.outboxes[self.at], self.key());
+        self.turn
+            .until(|state| find(field.queue(state, key)?))
+            .await
     }
 
     pub(super) async fn read<T>(&self, mut read: impl FnMut(&dyn Queue) -> T) -> T {
@@ -140,8 +172,9 @@ impl OwnOutbox<'_> {
     /// Posts the outbox's trouble, and logs each change of its kind.
     pub(super) fn post(&self, trouble: Option<Trouble>) {
         self.turn.board.send_if_modified(|board| {
-            let before = std::mem::replace(&mut board[self.at], trouble);
-            let (now, group) = (&board[self.at], self.turn.group.name());
+            let before = board.remove(&self.place());
+            board.extend(trouble.clone().map(|it| (self.place(), it)));
+            let (now, group) = (&trouble, self.turn.group.name());
             match now {
                 _ if now.as_ref().map(Trouble::flow) == before.as_ref().map(Trouble::flow) => {}
                 Some(now) => warn!(group, "the outbox `{}` {}", self.name, now.text()),
@@ -150,10 +183,16 @@ impl OwnOutbox<'_> {
             *now != before
         });
     }
+
+    fn place(&self) -> (usize, Option<String>) {
+        (self.at, self.key().map(Into::into))
+    }
 }
 
 impl Drop for OwnOutbox<'_> {
     fn drop(&mut self) {
-        self.turn.board.send_modify(|board| board[self.at] = None);
+        self.turn
+            .board
+            .send_if_modified(|board| board.remove(&self.place()).is_some());
     }
 }

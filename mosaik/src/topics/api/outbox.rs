@@ -35,7 +35,7 @@ pub fn publish_outbox<M: 'static, T: DurableTopic>(
             let builder = group_builder(groups, T::declaration().name, options_of::<T>(groups));
             (
                 builder.name.clone(),
-                Box::new(|| builder.connect().caller()),
+                Box::new(|_| builder.connect().caller()),
             )
         },
         deliver: deliver::<T>,

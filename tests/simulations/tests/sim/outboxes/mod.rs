@@ -5,6 +5,7 @@ mod campaign;
 mod deployments;
 mod effects;
 mod keys;
+mod lanes;
 mod links;
 mod removals;
 mod restores;

@@ -1,0 +1,16 @@
+//! Tells whether a group is there, without a call.
+
+use crate::{groups::Groups, id::GroupId};
+
+pub(crate) const ABSENT: &str = "the key is unknown or deleted, or all its hosts are away";
+
+/// Whether no live node announces a history of the group.
+pub(super) fn is_absent(groups: &Groups, group: &str) -> bool {
+    let (discovery, id) = (
+        &groups.peer_table().mesh().discovery,
+        GroupId::from_name(group),
+    );
+    let catalog = discovery.catalog();
+    let mut nodes = catalog.iter().chain([discovery.me()]);
+    nodes.all(|it| it.group(id).is_none_or(|it| it.charter.is_none()))
+}

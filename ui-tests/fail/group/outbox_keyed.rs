@@ -1,0 +1,15 @@
+use mosaik::outbox::*;
+
+#[mosaik::group]
+#[derive(Default)]
+struct Shop {
+    #[outbox(to = Depot::take, limit = 5)]
+    limited: KeyedOutbox<u32, u64>,
+    #[outbox(topic)]
+    published: KeyedOutbox<u32, u64>,
+}
+
+#[mosaik::group]
+impl Shop {}
+
+fn main() {}
