@@ -30,6 +30,8 @@ impl Application for Directory {
     type Operation = Change;
     type Image = Self;
 
+    const IS_REBUILT: bool = true;
+
     fn interface() -> Interface {
         let mut interface = Interface::of::<Self>(SchemaSource::Traced(Schema::trace::<Self>));
         interface.command::<(Change,), Outcome>(CHANGE);

@@ -37,6 +37,8 @@ pub struct KeyInfo {
     pub key: String,
     /// The key's phase.
     pub phase: KeyPhase,
+    /// Whether [`Keyed::keys`](super::Keyed::keys) lists the key.
+    pub exists: bool,
     /// The nodes that hold the key, or are fetching it.
     pub hosts: Vec<PeerId>,
     /// The nodes that are giving the key up.
@@ -60,6 +62,7 @@ impl Operator {
         let info = |(key, entry): (String, Entry)| KeyInfo {
             key,
             phase: entry.phase,
+            exists: entry.exists(),
             hosts: entry.hosts.into_iter().collect(),
             leaving: entry.leaving.into_iter().collect(),
         };

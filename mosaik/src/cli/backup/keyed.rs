@@ -16,6 +16,7 @@ use super::{
 };
 use crate::{
     cli::keyed::{CONCURRENT_KEYS, Family, is_hosted, is_keyed},
+    compact::VecMap,
     id::keyed::{family_of_directory, split},
     keyed,
     network::Network,
@@ -30,7 +31,7 @@ const RENEWAL: Duration = Duration::from_secs(3);
 
 /// Keeps the keys of one keyed group from being created or deleted. Dropping the value releases the hold.
 pub(super) struct Hold {
-    family: String,
+    pub(super) family: String,
     end: oneshot::Sender<()>,
     ended: oneshot::Receiver<anyhow::Result<()>>,
 }
@@ -117,14 +118,51 @@ pub(super) async fn prepare(
     Ok(())
 }
 
-/// The way out for a key that cannot take its import.
-pub(super) async fn advice(network: &Network, group: &str) -> String {
-    match split(group) {
-        Some((family, _)) if is_keyed(network, family).await => format!(
-            "; if its hosts are gone for good, run `mosaik keyed delete --force {group}` and `mosaik keyed forget {group}` first"
-        ),
-        _ => String::new(),
+/// The phase of each key, if the name is that of a keyed group.
+pub(super) async fn phases(
+    network: &Network,
+    access: &Access,
+    name: &str,
+) -> anyhow::Result<Option<VecMap<String, keyed::KeyPhase>>> {
+    if !is_keyed(network, name).await {
+        return Ok(None);
     }
+    let family = access.family(network, name);
+    let listed = family
+        .operator
+        .list()
+        .await
+        .with_context(|| family.unlisted())?;
+    Ok(Some(
+        listed.into_iter().map(|it| (it.key, it.phase)).collect(),
+    ))
+}
+
+/// Fails if a saved key exists on hosts that are away. After the import of its directory, it would get a second history.
+pub(super) async fn check_hosted(
+    network: &Network,
+    access: &Access,
+    saved: &[Saved],
+) -> anyhow::Result<()> {
+    let keys = Vec::from_iter(
+        saved
+            .iter()
+            .filter(|it| !is_hosted(network, &it.group))
+            .filter_map(|it| split(&it.group)),
+    );
+    for name in BTreeSet::from_iter(keys.iter().map(|(family, _)| *family)) {
+        for (key, phase) in phases(network, access, name).await?.unwrap_or_default() {
+            let group = format!("{name}/{key}");
+            let is_away = phase == keyed::KeyPhase::Founded
+                && keys.contains(&(name, &key))
+                && !is_hosted(network, &group);
+            ensure!(
+                !is_away,
+                "no running host holds `{group}`; if its hosts are gone for good, run `mosaik keyed delete --force {group}` first"
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Warns of each key of a restored directory that this run has not restored.

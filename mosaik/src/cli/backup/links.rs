@@ -88,22 +88,17 @@ impl Links {
 
     /// The saved groups that may receive from a sender.
     pub(super) fn receivers(&self, sender: &str) -> impl Iterator<Item = &String> {
-        let ends = VecSet::from_iter(
-            self.outboxes
-                .iter()
-                .filter(|it| it.from == sender)
-                .map(|it| it.to.as_ref()),
-        );
+        let links = Vec::from_iter(self.outboxes.iter().filter(|it| it.from == sender));
         self.inboxes
             .iter()
-            .filter(move |inbox| ends.contains(&None) || ends.contains(&Some(*inbox)))
+            .filter(move |inbox| links.iter().any(|it| it.may_reach(inbox)))
     }
 
     /// The links of a sender that may lead to a receiver.
     pub(super) fn between(&self, sender: &str, receiver: &str) -> impl Iterator<Item = &SavedLink> {
         self.outboxes
             .iter()
-            .filter(move |it| it.from == sender && it.to.as_ref().is_none_or(|to| to == receiver))
+            .filter(move |it| it.from == sender && it.may_reach(receiver))
     }
 }
 

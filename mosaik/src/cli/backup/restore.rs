@@ -3,7 +3,7 @@
 //! A program may join a group only once another is restored, and a key needs its directory. The command therefore works in
 //! rounds, each with the groups that are ready. The wait for a restore is lifted last, so an interrupted restore leaves the rest waiting.
 
-use std::path::Path;
+use std::{cell::RefCell, path::Path};
 
 use anyhow::{Context as _, ensure};
 use futures::{StreamExt as _, stream};
@@ -39,6 +39,7 @@ use crate::{
         GroupId,
         keyed::{directory_name, family_of_directory, split},
     },
+    keyed::KeyPhase,
     network::Network,
     outbox::operator::Operator,
     rt,
@@ -82,6 +83,7 @@ pub(super) async fn run(args: Restore, interrupt: &Interrupt) -> anyhow::Result<
     let work = async |network: &Network, operator: &Operator| {
         settled(network).await;
         let restorer = Restorer {
+            deleted: RefCell::default(),
             network,
             operator,
             links: &manifest.links,
@@ -161,8 +163,7 @@ fn chosen(manifest: &Manifest, args: &Restore) -> anyhow::Result<Vec<Saved>> {
     let mut groups = manifest.groups.clone();
     let has = |name: &str| manifest.groups.iter().any(|it| it.group == name);
     let covers = |name: &str, saved: &Saved| {
-        saved.group == name
-            || (family_of(&saved.group) == Some(name) && (!has(name) || has(&directory_name(name))))
+        saved.group == name || (family_of(&saved.group) == Some(name) && has(&directory_name(name)))
     };
     for name in &args.groups {
         let is_saved = groups.iter().any(|saved| covers(name, saved));
@@ -199,6 +200,8 @@ struct Restorer<'a> {
     checked: Vec<Checked>,
     access: Access,
     export_access: Access,
+    /// The keys that this run leaves deleted.
+    deleted: RefCell<Vec<String>>,
 }
 
 /// The groups whose states `--replace` discards.
@@ -218,6 +221,11 @@ impl Restorer<'_> {
         let partial =
             |done| format!("only {done} of {all} groups are restored; run the command again");
         let mut holds = Vec::new();
+        if self.args.replace && !self.network.groups().is_restore_awaited() {
+            Box::pin(keyed::check_hosted(self.network, &self.access, self.groups))
+                .await
+                .context(UNCHANGED)?;
+        }
         while versions.len() < all {
             let outcome = || match versions.len() {
                 0 => UNCHANGED.into(),
@@ -242,6 +250,7 @@ impl Restorer<'_> {
             }
             let imported = Box::pin(self.import(ready, deliveries, &mut versions)).await;
             imported.with_context(|| partial(versions.len()))?;
+            Box::pin(self.skip_deleted(&mut versions)).await?;
         }
         // The imports have replaced these holds, so a release would not find them.
         drop(holds);
@@ -290,6 +299,31 @@ impl Restorer<'_> {
         Ok(())
     }
 
+    /// A repeated restore keeps the changes since its first run, and the deletion of a key is such a change.
+    async fn skip_deleted(&self, done: &mut Versions) -> anyhow::Result<()> {
+        let earlier = done.iter().filter(|(_, version)| version.is_none());
+        for family in Vec::from_iter(
+            earlier.filter_map(|(at, _)| family_of_directory(&self.groups[*at].group)),
+        ) {
+            let listed = keyed::phases(self.network, &self.access, family).await?;
+            for (at, Saved { group, .. }) in self.groups.iter().enumerate() {
+                if let Some(((of, key), listed)) = split(group).zip(listed.as_ref())
+                    && of == family
+                    && !done.contains_key(&at)
+                    && !self.args.groups.contains(group)
+                    && listed.get(key).is_none_or(|it| *it == KeyPhase::Deleting)
+                {
+                    note(printable(&format!(
+                        "`{group}` has been deleted since its directory was restored; name it to restore it"
+                    )));
+                    done.insert(at, None);
+                    self.deleted.borrow_mut().push(group.clone());
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// The positions of the groups that the next round asks. A key without hosts is founded once its directory is restored.
     async fn due(&self, done: &Versions) -> anyhow::Result<Vec<usize>> {
         let name = |at: &usize| self.groups[*at].group.as_str();
@@ -333,7 +367,12 @@ impl Restorer<'_> {
             operator: self.operator,
             access: &self.export_access,
             links: self.links,
-            restored: self.groups.iter().map(|it| &it.group).collect(),
+            restored: self
+                .groups
+                .iter()
+                .map(|it| &it.group)
+                .filter(|it| !self.deleted.borrow().contains(it))
+                .collect(),
             is_last: self.args.lift,
         };
         if self.args.replace {
@@ -368,14 +407,7 @@ impl Restorer<'_> {
                         }
                         asked.push(at);
                     }
-                    Err(Failure::Passing(why)) => {
-                        let advice = keyed::advice(self.network, group).await;
-                        note(printable(&format!(
-                            "cannot restore `{group}`: {why:#}{advice}"
-                        )));
-                        refused += 1;
-                    }
-                    Err(Failure::Lasting(why)) => {
+                    Err(Failure::Passing(why) | Failure::Lasting(why)) => {
                         note(printable(&format!("cannot restore `{group}`: {why:#}")));
                         refused += 1;
                     }

@@ -204,7 +204,8 @@ impl Cut<'_> {
                 }
                 all.insert(*group, ends);
             }
-            links.outboxes = self.operator.links(&all).await?;
+            let whole = Vec::from_iter(keys.iter().map(|it| it.family.as_str()));
+            links.outboxes = self.operator.links(&all, &whole).await?;
             holds.release().await?;
             try_join_all(keys.into_iter().map(Hold::release)).await?;
             let (count, millis) = (all.len(), (rt::now() - began).as_millis());

@@ -12,7 +12,7 @@ use crate::{
         GroupId,
         keyed::{directory_name, group_name, split},
     },
-    keyed::{KeyError, KeyPhase, Operator},
+    keyed::{KeyError, Operator},
     network::Network,
     rt,
 };
@@ -54,7 +54,7 @@ impl<'a> Family<'a> {
         for info in self.operator.list().await? {
             let group = group_name(self.name, &info.key);
             unlisted.remove(&group);
-            if matches!(info.phase, KeyPhase::Founded | KeyPhase::Restored) {
+            if info.exists {
                 groups.insert(group);
             }
         }

@@ -69,10 +69,10 @@ fn text_of_json(json: serde_json::Result<String>, type_name: &str) -> Result<Str
 }
 
 pub(crate) fn check_key(text: &str) -> Result<(), String> {
-    match (1..=MAX_KEY).contains(&text.len()) && !text.contains(char::is_control) {
+    match (1..=MAX_KEY).contains(&text.len()) && !text.contains(char::is_control) && text != "*" {
         true => Ok(()),
         false => Err(format!(
-            "a key has 1 to {MAX_KEY} bytes, and no control characters"
+            "a key has 1 to {MAX_KEY} bytes without control characters, and is not `*`"
         )),
     }
 }

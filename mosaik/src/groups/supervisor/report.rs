@@ -82,7 +82,7 @@ impl NodeFacts {
             let problems = report
                 .problems
                 .iter_mut()
-                .filter(|it| it.subject.name == directory);
+                .filter(|it| it.subject.name == directory && it.cause != YOUNGER);
             problems.for_each(|it| it.blocks_readiness = false);
             report.problems.extend(self.host_problems(host));
             let names = self

@@ -4,6 +4,7 @@ use std::{
     any::TypeId,
     collections::BTreeSet,
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -31,6 +32,8 @@ use crate::{
     wire::{self, EncodeError},
 };
 
+/// The catalog can list a killed host for this long.
+const STAYS_LISTED: Duration = Duration::from_secs(8);
 /// The most problems that a host lists.
 const MAX_PROBLEMS: usize = 16;
 
@@ -46,6 +49,7 @@ pub(crate) struct Kind {
 pub(super) struct Host {
     pub(super) access: Arc<Access>,
     pub(super) kind: Kind,
+    pub(super) began: rt::Instant,
     pub(super) founders: usize,
     pub(super) directory: Group<Directory>,
     pub(super) records: Records,
@@ -203,7 +207,9 @@ impl Companion for Host {
             };
             let (present, absent): (Vec<&PeerId>, Vec<_>) =
                 entry.hosts.union(&entry.leaving).partition(holds);
-            let is_short = !absent.is_empty() || present.len() < entry.terms.founders;
+            let is_doubtful = self.began.elapsed() < STAYS_LISTED && !entry.lists(me);
+            let is_short =
+                is_doubtful || !absent.is_empty() || present.len() < entry.terms.founders;
             let is_awaited =
                 (may_replace && is_short) || (absent.contains(&&me) && entry.hosts.contains(&me));
             (is_awaited && present.len() > entry.terms.founders / 2).then_some(name)

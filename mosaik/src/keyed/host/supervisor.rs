@@ -59,6 +59,7 @@ pub(crate) fn start(access: Arc<Access>, kind: Kind, refused: Option<Refusal>) {
         records: Records::new(data_dir, family),
         access: access.clone(),
         kind,
+        began: rt::now(),
         founders,
         directory,
         is_new: Default::default(),

@@ -249,13 +249,14 @@ impl Directory {
                 entry.hosts.retain(|it| Some(*it) != old);
                 candidates.retain(|it| Some(it.peer) != old);
                 let need = entry.terms.founders.min(entry.hosts.len() + 1);
-                entry.hosts = fill(
-                    entry.hosts,
-                    need,
-                    &self.with_loads(&key, candidates),
-                    generation,
-                )
-                .map_err(Denial::Short)?;
+                let all = self.with_loads(&key, candidates);
+                // Choosing a leaving host would undo a move, so that host is the last resort.
+                let mut staying = all.clone();
+                staying.retain(|it| !entry.leaving.contains(&it.peer));
+                let choose =
+                    |among: &[Candidate]| fill(entry.hosts.clone(), need, among, generation);
+                let chosen = choose(&staying).or_else(|_| choose(&all));
+                entry.hosts = chosen.map_err(Denial::Short)?;
                 entry.leaving = &(&entry.leaving | &before) - &entry.hosts;
             }
             (Step::Left(host), _) => _ = entry.leaving.remove(&host),

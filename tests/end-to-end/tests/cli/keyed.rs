@@ -143,7 +143,10 @@ async fn interrupted_restore_of_64_linked_keys_continues() {
     purses.get(0).pay(KEYS, 1000).await.unwrap();
     let is_saved = Cell::new(false);
     let load = async {
+        // Without a pace, the load would starve the backup on a busy machine.
+        let mut pace = tokio::time::interval(Duration::from_millis(250));
         for key in (0..KEYS).cycle().take_while(|_| !is_saved.get()) {
+            pace.tick().await;
             pay(purses, key).await;
         }
     };
@@ -245,6 +248,14 @@ async fn text_keys_are_saved_by_name_and_with_their_secret() {
     for (key, amount) in names.into_iter().zip(1..) {
         assert_eq!(new.add(key, 0).await, amount, "{key}");
     }
+    new.tenants().delete("a".into()).await.unwrap();
+    new.check(
+        &format!("restore {dir} --keys {keys}"),
+        0,
+        "`tenant/a` has been deleted",
+    )
+    .await;
+    assert_eq!(new.tenants().keys().await.unwrap(), ["../é b", "A", "left"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -273,19 +284,18 @@ async fn moved_key_is_lost_with_its_host_and_restored() {
     .await;
     site.check(&format!("backup {dir}"), 0, "3 group(s)").await;
     other.shutdown().await;
+    purses.keys().await.unwrap();
 
     let restore = format!("restore {dir} purse/1");
     let failures = [
         (
-            format!("backup {dir}2 --timeout 2s"),
+            format!("backup {dir}2 --timeout 5s"),
             "cannot export `purse/1`",
         ),
-        (
-            format!("{restore} --timeout 2s"),
-            "keyed delete --force purse/1",
-        ),
+        (format!("{restore} --timeout 5s"), "keyed delete --force"),
+        (format!("restore {dir} --replace --timeout 5s"), "`purse/1`"),
         ("group verify purse".into(), "failed for"),
-        ("keyed delete purse/1 --timeout 2s".into(), "--force"),
+        ("keyed delete purse/1 --timeout 5s".into(), "--force"),
     ];
     join_all(
         failures
@@ -294,12 +304,11 @@ async fn moved_key_is_lost_with_its_host_and_restored() {
     )
     .await;
     site.check(
-        "keyed delete purse/1 --force --timeout 1s",
+        "keyed delete purse/1 --force --timeout 5s",
         1,
         "keyed forget",
     )
     .await;
-    site.check("keyed forget purse/1", 0, "forgotten").await;
     site.check(&restore, 0, "purse/1: restored").await;
     purses.get(0).pay(1, 1).await.unwrap();
     assert_eq!(site.balances(2).await, [-6, 6]);
@@ -339,4 +348,6 @@ async fn commands_take_one_key_or_all() {
         value(&listed)["hosts"][0],
         site.node.local().id().to_string()
     );
+    check("keyed forget tenant/b", 0, "forgotten").await;
+    site.tenants().create("b".into()).await.unwrap();
 }
