@@ -203,7 +203,7 @@ fn of_loss(subject: &Subject, reader: &TopicReader) -> Option<Problem> {
     let (things, remedy) = match reader.is_share {
         true if reader.has_missed_lately => (
             "job(s)",
-            "make up for those jobs; start further workers, or keep more with `mosaik topic limits`",
+            "make up for those jobs; start further workers, or keep more with `mosaik topic limits`; this fault ends after an hour",
         ),
         false if reader.missed > 0 => (
             "datum(s)",

@@ -39,6 +39,7 @@ async fn pub_stores_lines_that_sub_replays() {
     site.fails(publish, "has no schema yet");
     site.send("a1", 1).await;
     site.fails("pub trades", "have keys");
+    site.fails("pub trades --key-field cents", "is not the key");
     site.fails("pub trades --key a --group-key wrong", "refuses this node");
     site.fails("sub trades --history 1", "do not apply to a durable topic");
     site.run(publish, &lines(2..=2000), 0, "");
