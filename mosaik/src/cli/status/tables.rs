@@ -355,7 +355,7 @@ impl View<'_> {
             let spare = reachable.checked_sub(voters.clone().count() / 2 + 1);
             let cells = [
                 known(best.and_then(|it| match it.keys {
-                    Some(keys) => Some(keys.to_string()),
+                    Some(keys) => (it.is_online || keys.all > 0).then(|| keys.to_string()),
                     None => Some(self.now.name_of(self.now.leader_of(it)?)),
                 })),
                 known(

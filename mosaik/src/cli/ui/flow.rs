@@ -291,7 +291,7 @@ impl Folder<'_> {
             let group = groups.get(name.as_str()).filter(|_| *kind == Kind::Group);
             let voters = group.map_or(&[][..], |group| &group.voters);
             let working = group.map_or(0, |it| self.survey.working_voters(it));
-            let keys = group.and_then(|it| it.keys);
+            let keys = group.and_then(|it| it.keys.filter(|keys| it.is_online || keys.all > 0));
             self.flow.boxes[index].detail = match (kind, self.provided.contains(key)) {
                 (_, true) if keys.is_some() => keys.unwrap_or_default().to_string(),
                 _ if !voters.is_empty() => {

@@ -77,7 +77,7 @@ const icon = (name) => svg("svg", { class: "icon", viewBox: "0 0 14 14", "aria-h
 const marked = (classes, name, text) => html("span", { class: `marked ${classes}` }, icon(name), text);
 // Causes put names between backticks.
 // A backtick inside a word belongs to a name.
-const prose = (text) => text.split(/(?<!\S)`(.+?)`(?=[\s.,:;)]|$)/s).map((part, index) => (index % 2 ? html("code", {}, part) : part));
+const prose = (text) => text.split(/(?<![^\s(])`(.+?)`(?=[\s.,:;)]|$)/s).map((part, index) => (index % 2 ? html("code", {}, part) : part));
 const noun = (count, word) => (count === 1 ? word : `${word}s`);
 const counted = (count, word) => `${count} ${noun(count, word)}`;
 const some = (names) => (names.length > 4 ? `${names.slice(0, 3).join(", ")} and ${names.length - 3} more` : names.join(", "));

@@ -99,7 +99,7 @@ fn sound_groups_of_one_to_three_raise_no_alert() {
 }
 
 /// The series of nodes whose metrics keep their values.
-fn lasting(metrics: &[String]) -> Vec<(String, String)> {
+pub(super) fn lasting(metrics: &[String]) -> Vec<(String, String)> {
     let mut series = Vec::new();
     for (at, text) in metrics.iter().enumerate() {
         for line in text

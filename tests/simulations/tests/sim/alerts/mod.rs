@@ -1,6 +1,7 @@
 //! No probe, status or alert is green while an operator has to act, and none is red while nobody has to.
 
 mod accidents;
+mod keyed;
 mod rules;
 mod statuses;
 mod update;
