@@ -1,5 +1,7 @@
 //! Runs the examples whose roles come from tags, and stops their leaders.
 
+mod exchange;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     io::{BufRead as _, BufReader},
@@ -40,9 +42,20 @@ impl Processes {
     }
 
     fn start(&mut self, at: usize, tags: &str) {
-        let child = example(self.example)
-            .envs([("MOSAIK_NETWORK", &*self.network), ("MOSAIK_TAGS", tags)])
-            .envs([("MOSAIK_OFFLINE", "1"), ("MOSAIK_BIND", "127.0.0.1:0")])
+        self.spawn(at, self.command().env("MOSAIK_TAGS", tags));
+    }
+
+    fn command(&self) -> Command {
+        let mut command = example(self.example);
+        command
+            .current_dir(self.data.path())
+            .env("MOSAIK_NETWORK", &self.network)
+            .envs([("MOSAIK_OFFLINE", "1"), ("MOSAIK_BIND", "127.0.0.1:0")]);
+        command
+    }
+
+    fn spawn(&mut self, at: usize, command: &mut Command) {
+        let child = command
             .env("MOSAIK_DATA_DIR", self.data.path().join(at.to_string()))
             .stdout(Stdio::piped())
             .spawn();
