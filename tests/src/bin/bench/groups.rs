@@ -13,6 +13,7 @@ mod commands;
 mod durable;
 mod fail_over;
 mod idle;
+mod keyed;
 mod leave;
 mod memory;
 mod openraft;
@@ -33,7 +34,7 @@ use crate::{
 /// The subject's name on the command line.
 pub(crate) const SUBJECT: &str = "groups";
 
-const SECTIONS: [Section; 13] = [
+const SECTIONS: [Section; 14] = [
     Section {
         name: "start",
         run: |plan| start::run(plan).boxed(),
@@ -85,6 +86,10 @@ const SECTIONS: [Section; 13] = [
     Section {
         name: "outboxes",
         run: |plan| outboxes::run(plan).boxed(),
+    },
+    Section {
+        name: "keyed",
+        run: |plan| keyed::run(plan).boxed(),
     },
 ];
 

@@ -2,7 +2,7 @@
 
 use mosaik_tests::loopback;
 
-use super::{fail_over, idle, memory, restart, timers};
+use super::{fail_over, idle, keyed, memory, restart, timers};
 use crate::{
     child::{build, line},
     nodes::online,
@@ -14,6 +14,8 @@ pub(super) const MEMBER: &str = "member";
 pub(super) const IDLE: &str = "idle";
 /// `RESTART NETWORK DIR TICKET…`: runs a durable member of the `Weigher` group until killed.
 pub(super) const RESTART: &str = "restart";
+/// `KEYED NETWORK DIR TICKET…`: hosts keys or plain groups until standard input closes.
+pub(super) const KEYED: &str = "keyed";
 /// `MEMORY COMMANDS`: executes the commands on three nodes and prints the memory used.
 pub(super) const MEMORY: &str = "memory";
 /// `TIMERS COUNT`: sets the timers on three nodes and prints the memory used.
@@ -40,6 +42,12 @@ pub(crate) async fn child(args: &[String]) -> anyhow::Result<()> {
             let builder = loopback(name).bootstrap(bootstrap).data_dir(dir);
             let network = builder.build().await?;
             restart::run_member(&network).await?;
+            network.shutdown().await;
+        }
+        [role, name, dir, bootstrap @ ..] if role == KEYED => {
+            let builder = loopback(name).bootstrap(bootstrap).data_dir(dir);
+            let network = builder.build().await?;
+            keyed::run_host(&network).await?;
             network.shutdown().await;
         }
         [role, commands] if role == MEMORY => memory::count(commands.parse()?).await?,
