@@ -125,7 +125,7 @@ impl<M: KeyedGroup> Keyed<M> {
     /// Deletes a key for good, once its outboxes are empty. Each host first saves the state as an export in its data
     /// directory. Does nothing if the key has been deleted.
     ///
-    /// Stop the key's writers first. A command that arrives during the deletion is only in the exports, with its messages.
+    /// Stop the key's writers first, or its outboxes may never be empty. Commands wait during the last check.
     ///
     /// # Errors
     /// If the key has never existed, is unavailable, or has messages that it cannot deliver. See [`KeyError`].

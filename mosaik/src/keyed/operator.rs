@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc, time::Duration};
 use futures::{FutureExt, future::BoxFuture};
 
 use super::{
-    access::Access,
+    access::{Access, Answer, SILENCE},
     error::KeyError,
     proto::{
         directory::{Change, Entry, KeyPhase, Step},
@@ -263,32 +263,46 @@ impl Operator {
             )?;
             return found.is_deleted.then_some(()).ok_or(KeyError::Unknown);
         };
+        let step = |step| self.0.step(key, entry.generation, step);
         if keeps_messages && matches!(entry.phase, KeyPhase::Founded | KeyPhase::Restored) {
-            match self
-                .0
-                .survey(key, true)
-                .await
-                .iter()
-                .filter_map(|it| it.messages)
-                .max()
-            {
-                Some(0) => {}
-                Some(count) => {
-                    return Err(KeyError::Undelivered(format!(
-                        "{count} message(s) wait in its outboxes"
-                    )));
-                }
-                None => {
-                    return Err(KeyError::Undelivered(
-                        "it has no leader that could check its outboxes".into(),
-                    ));
-                }
+            // A frozen key cannot drop the messages that it has delivered, so it must be empty before.
+            check_empty(&self.0.survey(key, true).await)?;
+            let id = rt::random_u64();
+            step(Step::Freeze(id)).await?;
+            let deleted = async {
+                check_empty(&self.frozen(key, id).await?)?;
+                step(Step::Delete(Some(id))).await
+            };
+            if let Err(error) = deleted.await {
+                return step(Step::Thaw(id)).await.and(Err(error));
             }
-        }
-        if entry.phase != KeyPhase::Deleting {
-            self.0.step(key, entry.generation, Step::Delete).await?;
+        } else if entry.phase != KeyPhase::Deleting {
+            step(Step::Delete(None)).await?;
         }
         wait_if(true, ERASING)
+    }
+
+    /// Returns the answers of the live hosts, once all have stored the freeze and the leader has counted.
+    async fn frozen(&self, key: &str, id: u64) -> Result<Vec<Answer>, KeyError> {
+        let (began, mut pause) = (rt::now(), POLL);
+        loop {
+            let answers = self.0.survey(key, true).await;
+            let mut records = answers
+                .iter()
+                .filter_map(|it| it.record)
+                .filter(|it| it.stage == Stage::Founded);
+            if records.all(|it| it.freeze == Some(id))
+                && answers.iter().any(|it| it.messages.is_some())
+            {
+                return Ok(answers);
+            }
+            if began.elapsed() > 2 * SILENCE {
+                return Err(KeyError::Undelivered(
+                    "a host has not stopped its commands".into(),
+                ));
+            }
+            rt::sleep(pause.step()).await;
+        }
     }
 
     async fn repeat<'a>(
@@ -318,6 +332,18 @@ impl Operator {
 const HOSTS_GONE: &str = "no running host holds the key; if its hosts are gone for good, run `mosaik keyed delete --force` first";
 const ERASING: &str =
     "most hosts have yet to erase the key; if they are gone for good, run `mosaik keyed forget`";
+
+fn check_empty(answers: &[Answer]) -> Result<(), KeyError> {
+    match answers.iter().filter_map(|it| it.messages).max() {
+        Some(0) => Ok(()),
+        Some(count) => Err(KeyError::Undelivered(format!(
+            "{count} message(s) wait in its outboxes"
+        ))),
+        None => Err(KeyError::Undelivered(
+            "it has no leader that could check its outboxes".into(),
+        )),
+    }
+}
 
 fn wait_if(is_pending: bool, why: &str) -> Result<(), KeyError> {
     match is_pending {

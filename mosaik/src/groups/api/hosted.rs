@@ -31,6 +31,18 @@ impl Groups {
             || stored::has_member(&self.inner, GroupId::from_name(name)).await?)
     }
 
+    /// Succeeds if this node leads a key whose gate is closed, and all earlier proposals are applied.
+    pub(crate) async fn flush_frozen(&self, group: GroupId) -> Option<()> {
+        let replica = self
+            .peer_table()
+            .local_member(&group)?
+            .serving()
+            .borrow()
+            .clone();
+        let replica = replica.filter(|it| it.gate().is_closed())?;
+        replica.fence().await.ok().map(drop)
+    }
+
     /// Erases the log and the files of a group whose member has ended.
     pub(crate) async fn erase(&self, name: &str) -> Result<(), String> {
         stored::erase(&self.inner, GroupId::from_name(name)).await

@@ -6,6 +6,8 @@ pub(crate) struct Seat {
     pub(crate) gate: Gate,
     /// Whether a drain or a removal waits for the host to move the key away.
     pub(crate) is_evicted: bool,
+    /// Keeps commands and timers out of the log, while a deletion checks the outboxes.
+    pub(crate) is_frozen: bool,
     /// Stops the member at once.
     pub(crate) exit: Option<Exit>,
 }

@@ -136,7 +136,7 @@ impl SupportedCommands {
     }
 
     /// Whether commands and timers are refused for now.
-    pub(super) fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.is_paused.load(Ordering::Acquire) || self.awaits_restore.load(Ordering::Acquire)
     }
 

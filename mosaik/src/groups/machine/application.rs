@@ -62,6 +62,10 @@ pub trait Application: Default + Send + Sync + 'static {
     #[doc(hidden)]
     const STEADY_TIME: bool = false;
 
+    /// Whether the members bring the state's content to any charter, so that they can leave a charter that has ended.
+    #[doc(hidden)]
+    const IS_REBUILT: bool = false;
+
     /// Returns the schemas that members compare to check that they are compatible.
     #[doc(hidden)]
     fn interface() -> Interface;

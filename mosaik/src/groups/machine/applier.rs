@@ -570,7 +570,7 @@ impl Applier {
     fn end(&mut self, winner: Charter) -> ItemReply {
         let state = &mut self.state;
         if winner.charter_id != self.charter_id && state.superseded.is_none() {
-            let commands = state.commands;
+            let commands = state.commands && !self.machine.is_rebuilt();
             state.superseded = Some(Superseded { winner, commands });
         }
         ItemReply::Verdict

@@ -140,6 +140,9 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     /// The kind of clock behind the time that commands see.
     fn time_source(&self) -> Source;
 
+    /// See [`Application::IS_REBUILT`].
+    fn is_rebuilt(&self) -> bool;
+
     /// Captures a snapshot. Commands are blocked during the capture, but not during encoding.
     fn snapshot(&self) -> Encode;
 
@@ -592,6 +595,10 @@ impl<M: Application> Machine for ErasedMachine<M> {
 
     fn convert_outputs(&mut self, transcoders: Vec<Option<Arc<Transcoder>>>) {
         self.transcoders = transcoders;
+    }
+
+    fn is_rebuilt(&self) -> bool {
+        M::IS_REBUILT
     }
 
     fn time_source(&self) -> Source {

@@ -438,6 +438,10 @@ impl Machine for Translating {
         self.current.time_source()
     }
 
+    fn is_rebuilt(&self) -> bool {
+        self.current.is_rebuilt()
+    }
+
     fn snapshot(&self) -> Encode {
         self.captured(|machine| machine.snapshot())
     }

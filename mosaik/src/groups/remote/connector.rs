@@ -186,6 +186,13 @@ impl ConnectorState {
         Some(until)
     }
 
+    /// Tells the pin of a key's client the hosts that the directory names, and subscribes to them.
+    fn follow_hosts(&mut self, shared: &GroupInner) -> Option<watch::Receiver<Vec<PeerId>>> {
+        let hosts = shared.key_check.get()?.hosts().subscribe();
+        self.pinned.as_mut()?.on_hosts(&hosts.borrow());
+        Some(hosts)
+    }
+
     /// Updates the candidate members from the charters that the other nodes and the local node
     /// hold.
     fn list(&mut self, holders: Vec<(PeerId, CharterId)>, own: Option<(PeerId, CharterId)>) {
@@ -281,6 +288,7 @@ impl Connector {
         loop {
             groups.mark_unchanged();
             let pinned_until = known.update_pin(rt::now());
+            let mut hosts = known.follow_hosts(&connector.shared);
             let local_member = connector.peer_table.local_member(&connector.shared.id());
             let mut serving = local_member
                 .as_ref()
@@ -335,6 +343,7 @@ impl Connector {
                     }
                 }
                 () = own_changed(serving.as_mut()) => {}
+                () = own_changed(hosts.as_mut()) => {}
                 () = wait_until(until.into_iter().chain(pinned_until).min()) => {}
             }
         }

@@ -44,6 +44,11 @@ impl PinnedCharter {
         *self.lost.get_or_insert(now) + KEEPS_CHARTER
     }
 
+    /// Counts the present hosts of a key among the former holders. A key that is created again can have other hosts.
+    pub(crate) fn on_hosts(&mut self, hosts: &[PeerId]) {
+        self.holders.extend(hosts.iter().copied());
+    }
+
     /// Returns the charters that may serve the client, given the charter that each node holds.
     ///
     /// While any node holds the pinned charter, no other charter qualifies. Otherwise, the charters

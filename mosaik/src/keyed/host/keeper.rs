@@ -235,6 +235,10 @@ impl Keeper {
         self.publish();
         let record = self.held.record.filter(|it| it.stage != Stage::SetAside)?;
         let member = self.member(record);
+        member
+            .joined()
+            .shared
+            .wish(|it| it.seat.is_frozen = record.freeze.is_some());
         let gate = match record.stage {
             Stage::Founded if record.terms.needs_import => Gate::AwaitsImport,
             Stage::Founded => Gate::Open,

@@ -3,7 +3,7 @@
 use std::{
     any::TypeId,
     collections::BTreeSet,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::Ordering},
     time::Duration,
 };
 
@@ -89,21 +89,23 @@ impl Host {
         lock(&self.keys).get(key).cloned().unwrap_or_default()
     }
 
-    async fn describe(
-        &self,
-        Question {
-            key,
-            counts_messages,
-        }: Question,
-    ) -> Answer {
+    /// Without a count, the key is not deleted. The count of a frozen key is final.
+    async fn count_messages(&self, member: &Group<()>, record: Record) -> Option<u64> {
+        let Access {
+            groups, options, ..
+        } = &*self.access;
+        if record.freeze.is_some() {
+            groups.flush_frozen(member.id()).await?;
+        }
+        let client = (self.kind.connect)(groups, member.name().into(), options.clone());
+        client.shared.is_link.store(true, Ordering::Release);
+        outbox::undelivered(&client).await.ok()
+    }
+
+    async fn describe(&self, key: String, counts_messages: bool) -> Answer {
         // `self` owns the sender, so the channel stays open.
         drop(self.changes.subscribe().wait_for(|is_open| *is_open).await);
-        let Access {
-            groups,
-            family,
-            options,
-            ..
-        } = &*self.access;
+        let Access { groups, family, .. } = &*self.access;
         let objection = match self.held(&key).record {
             Some(_) => Ok(None),
             None => self.objection(&key).await,
@@ -135,19 +137,16 @@ impl Host {
                 it.joined().shared.seat().is_some_and(|it| it.is_evicted)
                     || it.joined().shared.routes().borrow().is_err()
             });
-        let mut messages = None;
-        if counts_messages && member.is_some_and(|it| it.is_leader()) {
-            let client = (self.kind.connect)(groups, self.access.name(&key), options.clone());
-            client
-                .shared
-                .is_link
-                .store(true, std::sync::atomic::Ordering::Release);
-            // Without a count, the key is not deleted.
-            messages = rt::timeout(SILENCE, outbox::undelivered(&client))
+        let messages = match member
+            .filter(|it| counts_messages && it.is_leader())
+            .zip(record)
+        {
+            Some((member, record)) => rt::timeout(SILENCE, self.count_messages(&member, record))
                 .await
                 .ok()
-                .and_then(Result::ok);
-        }
+                .flatten(),
+            None => None,
+        };
         Answer {
             candidate: Candidate {
                 peer: self.access.me(),
@@ -173,7 +172,13 @@ impl Companion for Host {
     fn answer(&self, request: Bytes) -> BoxFuture<'_, Result<Vec<u8>, EncodeError>> {
         Box::pin(async move {
             match wire::decode_first(&request) {
-                Ok((question, _)) => wire::encode(&self.describe(question).await),
+                Ok((
+                    Question {
+                        key,
+                        counts_messages,
+                    },
+                    _,
+                )) => wire::encode(&self.describe(key, counts_messages).await),
                 // The caller takes this host for silent.
                 Err(_) => Ok(Vec::new()),
             }

@@ -20,7 +20,7 @@ use crate::{
     keyed::{
         access::Access,
         error::KeyError,
-        proto::directory::{Directory, Generation, KeyPhase},
+        proto::directory::{Directory, Generation, KeyPhase, Step},
     },
     rt::{self, Instant, fs, lock, watch},
 };
@@ -28,6 +28,8 @@ use crate::{
 const TICK: Duration = Duration::from_secs(1);
 /// After this time, a key that no host announces is a problem. If it is planned and lacks a founder, it gets a new generation.
 const PATIENCE: Duration = Duration::from_secs(3);
+/// A freeze ends after this time, or at most twice this time.
+const FROZEN: Duration = Duration::from_secs(8);
 /// After this time, a planned key gets a new generation although all its founders answer.
 const STUCK: Duration = Duration::from_secs(60);
 
@@ -71,7 +73,7 @@ pub(crate) fn start(access: Arc<Access>, kind: Kind, refused: Option<Refusal>) {
     if shared.companion.set(companion).is_ok() {
         shared.tasks().spawn(async move {
             let damaged = open_stored(&host).await;
-            futures::join!(follow(&host), oversee(&host, damaged));
+            futures::join!(follow(&host), oversee(&host, damaged), thaw(&host));
         });
     }
 }
@@ -172,6 +174,28 @@ async fn oversee(host: &Host, mut damaged: Vec<std::path::PathBuf>) {
             debug!(%error, "a key cannot be planned again");
         }
         rt::sleep(TICK).await;
+    }
+}
+
+/// Ends the freezes of deletions whose callers have gone.
+async fn thaw(host: &Host) {
+    let mut before = Vec::new();
+    loop {
+        let frozen: Vec<_> = host.directory.look(|it| {
+            it.entries
+                .iter()
+                .filter_map(|(key, it)| Some((key.clone(), it.generation, it.freeze?)))
+                .collect()
+        });
+        for (key, generation, id) in frozen.iter().filter(|it| before.contains(*it)) {
+            if host.directory.is_leader()
+                && let Err(error) = host.access.step(key, *generation, Step::Thaw(*id)).await
+            {
+                warn!(%error, key, "an interrupted deletion still stops the commands of a key");
+            }
+        }
+        before = frozen;
+        rt::sleep(FROZEN).await;
     }
 }
 

@@ -41,6 +41,8 @@ pub(crate) struct Entry {
     pub(crate) hosts: BTreeSet<PeerId>,
     /// Former hosts that may still be members.
     pub(crate) leaving: BTreeSet<PeerId>,
+    /// The id of the deletion for which the key takes no commands.
+    pub(crate) freeze: Option<u64>,
 }
 
 /// The facts that never change within a generation.
@@ -105,7 +107,10 @@ pub(crate) enum Step {
     Replace(Option<PeerId>, Vec<Candidate>),
     /// A leaving host is no longer a member, or has erased the key.
     Left(PeerId),
-    Delete,
+    Freeze(u64),
+    Thaw(u64),
+    /// With an id, takes effect only during that freeze.
+    Delete(Option<u64>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -239,8 +244,8 @@ impl Directory {
             .ok_or(Denial::Stale)?
             .clone();
         match (step, entry.phase) {
-            (Step::Founded, KeyPhase::Founded) | (Step::Delete, KeyPhase::Deleting) => {}
-            (Step::Founded | Step::Delete, _) if !self.holds.is_empty() => {
+            (Step::Founded, KeyPhase::Founded) | (Step::Delete(_), KeyPhase::Deleting) => {}
+            (Step::Founded | Step::Freeze(_) | Step::Delete(_), _) if !self.holds.is_empty() => {
                 return Err(Denial::Held);
             }
             (Step::Founded, KeyPhase::Planned) => entry.phase = KeyPhase::Founded,
@@ -260,7 +265,11 @@ impl Directory {
                 entry.leaving = &(&entry.leaving | &before) - &entry.hosts;
             }
             (Step::Left(host), _) => _ = entry.leaving.remove(&host),
-            (Step::Delete, _) => {
+            (Step::Freeze(id), KeyPhase::Founded) if entry.freeze.is_none() => {
+                entry.freeze = Some(id)
+            }
+            (Step::Thaw(id), _) => _ = entry.freeze.take_if(|it| *it == id),
+            (Step::Delete(id), _) if id.is_none() || id == entry.freeze => {
                 entry.phase = KeyPhase::Deleting;
                 entry.leaving.append(&mut entry.hosts);
                 self.deleted.insert(key.clone(), false);
@@ -338,6 +347,7 @@ impl Entry {
             terms,
             hosts,
             leaving: BTreeSet::new(),
+            freeze: None,
         }
     }
 

@@ -12,6 +12,8 @@ pub(crate) struct Record {
     pub(crate) generation: Generation,
     pub(crate) terms: Terms,
     pub(crate) stage: Stage,
+    /// See [`Entry::freeze`].
+    pub(crate) freeze: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -77,6 +79,10 @@ pub(crate) fn duty(directory: &Directory, me: PeerId, key: &str, record: Option<
         (Some(own), Stage::Planned) if own.phase == KeyPhase::Planned => Duty::Found,
         (Some(_), Stage::Planned) => enter(Stage::Founded),
         (Some(own), Stage::SetAside) if own.phase == KeyPhase::Founded => enter(Stage::Founded),
+        (Some(own), Stage::Founded) if own.freeze != record.freeze => Duty::Store(Record {
+            freeze: own.freeze,
+            ..record
+        }),
         (Some(own), Stage::Founded) if own.phase == KeyPhase::Founded && !own.lacks(me) => {
             Duty::Serve(own.clone())
         }
@@ -108,5 +114,6 @@ fn without_record(directory: DirectoryId, me: PeerId, key: &str, entry: &Entry) 
         generation,
         terms,
         stage,
+        freeze: entry.freeze,
     })
 }

@@ -201,7 +201,11 @@ impl World {
             .filter(|_| self.left.deletes > 0)
         {
             add(&|it| {
-                it.is_deleted = it.commit(Change::Step(KEY.into(), entry.generation, Step::Delete))
+                it.is_deleted = it.commit(Change::Step(
+                    KEY.into(),
+                    entry.generation,
+                    Step::Delete(None),
+                ))
             });
         }
         if self.directory.check_whole().is_err() {

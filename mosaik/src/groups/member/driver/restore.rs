@@ -20,13 +20,18 @@ pub(super) fn is_awaited(host: &Host) -> bool {
         .holds(host.group(), is_shared)
 }
 
+/// Whether a key takes no commands, although it is not empty.
+pub(super) fn is_frozen(host: &Host) -> bool {
+    host.shared().seat().is_some_and(|it| it.is_frozen)
+}
+
 /// Holds back this node's calls and proposals, or lets them pass.
 pub(super) fn update(host: &Host, catch_up: &mut CatchUp) {
     let replica = host.running().map(|it| it.replica());
     let is_empty = replica.is_none_or(|it| !it.has_commands());
     let waits = is_empty && is_awaited(host);
     if let Some(replica) = replica {
-        replica.gate().set_awaits_restore(waits);
+        replica.gate().set_awaits_restore(waits || is_frozen(host));
     }
     let has_waited = host.shared().set_awaits_restore(waits);
     if has_waited && !waits && is_empty {

@@ -128,7 +128,7 @@ fn open_machine(
         clocks: host.peer_table().clocks().clone(),
         alarm: host.shared().alarm.clone(),
         may_fire_fairly: Box::new(move || member.upgrade().is_some_and(|it| it.all_know_stance())),
-        awaits_restore: restore::is_awaited(host),
+        awaits_restore: restore::is_awaited(host) || restore::is_frozen(host),
     };
     Ok((machine, parts, review))
 }

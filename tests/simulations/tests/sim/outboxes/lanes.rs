@@ -406,3 +406,27 @@ fn keys_send_by_each_kind_of_outbox_and_then_rest() {
         assert_eq!(stamps.len(), 4);
     });
 }
+
+#[test]
+#[ignore = "long"]
+fn deletion_discards_no_acknowledged_message() {
+    fair(1, 1, async |fair| {
+        let mut outcomes = BTreeSet::new();
+        for key in 2..14 {
+            fair.stalls.create(key).await.unwrap();
+            let stall = fair.stalls.get(key);
+            stall.stock(1).await.unwrap();
+            let late = async {
+                fair.site
+                    .world
+                    .sleep(Duration::from_micros(50 << key))
+                    .await;
+                stall.clog().await
+            };
+            let (deleted, sent) = tokio::join!(fair.stalls.delete(key), late);
+            assert_ne!(deleted.is_ok(), sent.is_ok(), "{deleted:?}, {sent:?}");
+            outcomes.insert(sent.is_ok());
+        }
+        assert_eq!(outcomes.len(), 2);
+    });
+}
