@@ -25,6 +25,7 @@ mod health;
 mod hidden_changes;
 mod history;
 mod import;
+mod keyed;
 mod lag;
 mod locks;
 mod lost_entries;

@@ -1,0 +1,171 @@
+//! Keys outlive a directory that is down, stale, lost or founded twice.
+
+use mosaik::{GroupError, keyed::KeyError};
+
+use super::engines::{DIRECTORY, ENGINE, Engines, builder, exports, markets, member};
+use crate::outboxes::site::{export, import, require, simulate};
+
+#[test]
+#[ignore = "long"]
+fn hosts_restart_and_serve_while_directory_is_down() {
+    simulate(async |world| {
+        let engines = Engines::found(world, 5, &[7]).await;
+        engines.check(7, &[7]).await;
+        let (hosts, others) = engines.split(7);
+        engines.crash(&world.make_hosts(5)).await;
+        engines.start(&hosts[..2]).await;
+        let node = engines.node(&hosts[0]);
+        engines.markets.get(7).submit(1).await.unwrap();
+        markets(&node).get(7).submit(2).await.unwrap();
+        assert!(!member(&node, DIRECTORY).unwrap().is_online);
+        let (created, called) = futures::join!(engines.markets.create(8), async {
+            engines.markets.get(9).orders().await
+        });
+        assert!(
+            matches!(created, Err(KeyError::Directory(_))),
+            "{created:?}"
+        );
+        assert!(!matches!(called.unwrap_err(), GroupError::UnknownKey(_)));
+        engines.start(&others).await;
+        engines.check(7, &[7, 1, 2]).await;
+        engines
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn older_directory_adopts_keys_and_erases_nothing() {
+    simulate(async |world| {
+        let engines = Engines::found(world, 4, &[6, 7]).await;
+        let (desk, older) = (
+            &engines.markets,
+            export(&engines.desk, DIRECTORY).await.unwrap(),
+        );
+        let from = engines.check(7, &[7]).await[0].peer();
+        desk.operator().move_key("7", from, None).await.unwrap();
+        desk.delete(6).await.unwrap();
+        engines.open(8).await;
+        import(&engines.desk, &older, true).await.unwrap();
+        desk.create(8).await.unwrap();
+        engines.check(8, &[8]).await;
+        assert!(
+            engines
+                .check(7, &[7])
+                .await
+                .iter()
+                .all(|it| it.peer() != from)
+        );
+        // The directory has forgotten the deletion, and must not found that key empty.
+        desk.create(6).await.unwrap();
+        engines.until_fault("market/6").await;
+        assert!(engines.split(6).0.is_empty());
+        desk.operator().discard("6").await.unwrap();
+        engines.until_healthy().await;
+        engines
+    });
+}
+
+async fn charter(node: &mosaik::Network) -> [u8; 16] {
+    let report = node.groups().report(DIRECTORY).await.unwrap();
+    report.answers().find_map(|it| it.charter).unwrap()
+}
+
+/// Ends a charter of the directory, and waits until the other charter knows of its keys.
+async fn end(engines: &Engines, charter: [u8; 16]) {
+    let groups = engines.desk.groups();
+    engines
+        .until("the charter's end", async || {
+            groups.end_charter(DIRECTORY, charter, None).await
+        })
+        .await;
+    engines.until_fault("another directory").await;
+    let created = engines.markets.create(9).await;
+    assert!(
+        matches!(created, Err(KeyError::OtherDirectory)),
+        "{created:?}"
+    );
+}
+
+#[test]
+#[ignore = "long"]
+fn lost_directory_founds_nothing_until_adoption() {
+    simulate(async |world| {
+        let engines = Engines::found(world, 5, &[7]).await;
+        let lost = [&engines.check(7, &[7]).await[..1], &engines.split(7).1].concat();
+        let charter = charter(&engines.desk).await;
+        engines.crash(&lost).await;
+        lost.iter().for_each(|it| it.disk().wipe());
+        engines.start(&lost).await;
+        end(&engines, charter).await;
+        engines.markets.get(7).submit(1).await.unwrap();
+        assert_eq!(engines.markets.operator().adopt().await.unwrap(), 1);
+        assert_eq!(engines.markets.keys().await.unwrap(), [7]);
+        engines.open(9).await;
+        engines.check(7, &[7, 1]).await;
+        engines.until_healthy().await;
+        engines
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn new_nodes_that_are_cut_off_found_no_key() {
+    simulate(async |world| {
+        let (engines, hosts) = (Engines::none(world).await, world.make_hosts(6));
+        engines.isolate(&hosts[3..]);
+        for host in &hosts {
+            let builder = builder(world, host)
+                .name(host.name())
+                .founded_by(["n1", "n2", "n3"]);
+            engines.run(host, builder, ENGINE).await;
+        }
+        engines.open(7).await;
+        let new = markets(&engines.node(&hosts[3]));
+        assert!(matches!(new.create(7).await, Err(KeyError::Directory(_))));
+        world.heal_all();
+        new.create(7).await.unwrap();
+        assert_eq!(new.get(7).orders().await.unwrap(), [7]);
+        engines.until_directory().await;
+        engines.open(8).await;
+        // The directory's choice overrides `founded_by`.
+        assert_eq!(engines.check(8, &[8]).await[0].name(), "n4");
+        engines
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn history_under_second_directory_is_set_aside() {
+    simulate(async |world| {
+        let engines = Engines::found(world, 3, &[7]).await;
+        let new = &world.make_hosts(6)[3..];
+        engines.isolate(new);
+        engines.start(new).await;
+        let node = engines.node(&new[0]);
+        let rivals = markets(&node);
+        for key in [7, 8] {
+            engines
+                .until("a key", async || rivals.create(key).await)
+                .await;
+            rivals.get(key).submit(100).await.unwrap();
+        }
+        let charter = charter(&node).await;
+        world.heal_all();
+        end(&engines, charter).await;
+        assert_eq!(engines.markets.operator().adopt().await.unwrap(), 1);
+        engines.until_fault("aside").await;
+        engines.check(7, &[7]).await;
+        engines.check(8, &[100]).await;
+        assert_eq!(rivals.get(7).orders().await.unwrap(), [7]);
+        engines.markets.operator().forget("7").await.unwrap();
+        for host in new {
+            engines
+                .until("an export", async || {
+                    require(exports(host).contains(&vec![100]), exports(host))
+                })
+                .await;
+        }
+        engines.until_healthy().await;
+        engines
+    });
+}

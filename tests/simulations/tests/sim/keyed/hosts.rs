@@ -1,0 +1,219 @@
+//! The choice of a key's hosts, and their change after a death, a move or a drain.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use futures::future::join_all;
+
+use super::engines::{ENGINE, EVICT_AFTER, Engines, builder, is_among};
+use crate::outboxes::site::{check_words, simulate};
+
+#[test]
+#[ignore = "long"]
+fn hosts_are_least_loaded_in_different_zones() {
+    simulate(async |world| {
+        let (engines, hosts) = (Engines::none(world).await, world.make_hosts(6));
+        let zones = ["a", "a", "a", "b", "b", "c"];
+        for (host, zone) in hosts.iter().zip(zones) {
+            engines
+                .run(host, builder(world, host).zone(zone), ENGINE)
+                .await;
+        }
+        engines.until_directory().await;
+        join_all((0..6).map(|key| engines.open(key))).await;
+        let mut loads = [0; 6];
+        for key in 0..6 {
+            let chosen = engines.check(key, &[key.into()]).await;
+            let chosen = (0..6).filter(|at| is_among(&hosts[*at], &chosen));
+            assert_eq!(
+                BTreeSet::from_iter(chosen.clone().map(|at| zones[at])).len(),
+                3
+            );
+            chosen.for_each(|at| loads[at] += 1);
+        }
+        assert_eq!(loads, [2, 2, 2, 3, 3, 6]);
+        engines
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn dead_host_is_replaced_and_erases_copy_on_return() {
+    simulate(async |world| {
+        let engines = Engines::found(world, 4, &[7]).await;
+        let old = engines.check(7, &[7]).await;
+        engines.crash(&old[..1]).await;
+        let began = world.elapsed();
+        engines.markets.get(7).submit(1).await.unwrap();
+        engines.check(7, &[7, 1]).await;
+        let waited = world.elapsed() - began;
+        assert!(
+            waited > EVICT_AFTER && waited < EVICT_AFTER * 3,
+            "{waited:?}"
+        );
+        engines.start(&old[..1]).await;
+        engines.until_erased(&old[0]).await;
+        assert!(!is_among(&old[0], &engines.check(7, &[7, 1]).await));
+        engines.until_healthy().await;
+        // A host with a leftover log would refuse the key.
+        engines
+            .markets
+            .operator()
+            .move_key("7", old[1].peer(), Some(old[0].peer()))
+            .await
+            .unwrap();
+        assert!(is_among(&old[0], &engines.check(7, &[7, 1]).await));
+        engines
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn wiped_host_gets_its_key_again() {
+    simulate(async |world| {
+        let engines = Engines::found(world, 3, &[7]).await;
+        let hosts = engines.check(7, &[7]).await;
+        engines.crash(&hosts[..1]).await;
+        hosts[0].disk().wipe();
+        engines.start(&hosts[..1]).await;
+        engines.check(7, &[7]).await;
+        engines
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn key_moves_away_and_back_while_it_serves() {
+    simulate(async |world| {
+        let engines = Engines::found(world, 4, &[7]).await;
+        let mut orders = vec![7];
+        for round in 0..4 {
+            let from = engines.check(7, &orders).await.remove(round % 3).peer();
+            let to = engines.split(7).1[0].peer();
+            let moving = async {
+                let operator = engines.markets.operator();
+                match round {
+                    0 => drop(
+                        engines
+                            .desk
+                            .groups()
+                            .remove("market/7", from, None)
+                            .await
+                            .unwrap(),
+                    ),
+                    1 => operator.move_key("7", from, None).await.unwrap(),
+                    _ => operator.move_key("7", from, Some(to)).await.unwrap(),
+                }
+            };
+            futures::join!(moving, async {
+                for order in 0..10 {
+                    engines.markets.get(7).submit(order).await.unwrap();
+                    orders.push(order);
+                    world.sleep(Duration::from_millis(order * order)).await;
+                }
+            });
+            engines.check(7, &orders).await;
+            assert_eq!(engines.split(7).1[0].peer(), from);
+        }
+        let (hosts, spare) = engines.split(7);
+        for (from, to) in [(&hosts[0], &hosts[1]), (&hosts[0], &world.host("desk"))] {
+            engines
+                .markets
+                .operator()
+                .move_key("7", from.peer(), Some(to.peer()))
+                .await
+                .unwrap_err();
+        }
+        engines.until_erased(&spare[0]).await;
+        engines
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn drain_moves_all_keys_or_is_refused() {
+    simulate(async |world| {
+        let (engines, hosts) = (
+            Engines::found(world, 5, &[1, 2, 3]).await,
+            world.make_hosts(5),
+        );
+        let groups = engines.desk.groups();
+        engines.node(&hosts[0]).drain().await.unwrap();
+        groups.drain_at(hosts[1].peer(), &[]).await.unwrap();
+        engines.crash(&hosts[1..2]).await;
+        check_words(engines.node(&hosts[2]).drain().await.unwrap_err(), "host");
+        check_words(
+            groups.drain_at(hosts[3].peer(), &[]).await.unwrap_err(),
+            "host",
+        );
+        let began = world.elapsed();
+        engines.open(4).await;
+        for key in 1..=4 {
+            assert!(!is_among(
+                &hosts[0],
+                &engines.check(key, &[key.into()]).await
+            ));
+        }
+        assert!(world.elapsed() - began < EVICT_AFTER / 2);
+        engines
+    });
+}
+
+/// Cuts off the old host (0), the new host (1), or both, as soon as the new host has the key.
+fn check_partitioned_change(is_drain: bool, sides: &[&[usize]]) {
+    for side in sides {
+        simulate(async |world| {
+            let engines = Engines::found(world, 5, &[7]).await;
+            let old = engines.check(7, &[7]).await;
+            let change = async || match is_drain {
+                true => anyhow::Ok(drop(engines.node(&old[0]).drain().await?)),
+                false => Ok(engines
+                    .markets
+                    .operator()
+                    .move_key("7", old[0].peer(), None)
+                    .await?),
+            };
+            let (changed, ()) = futures::join!(change(), async {
+                let new = engines
+                    .until("a new host", async || {
+                        engines
+                            .split(7)
+                            .0
+                            .into_iter()
+                            .find(|it| !is_among(it, &old))
+                            .ok_or("none")
+                    })
+                    .await;
+                engines.isolate(&Vec::from_iter(
+                    side.iter().map(|at| [&old[0], &new][*at].clone()),
+                ));
+                engines.markets.get(7).submit(1).await.unwrap();
+                world.sleep(EVICT_AFTER * 2).await;
+                world.heal_all();
+            });
+            if is_drain && changed.is_err() {
+                engines.until("a drain", change).await;
+            }
+            assert!(!is_among(&old[0], &engines.check(7, &[7, 1]).await));
+            engines
+        });
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn move_ends_despite_partition() {
+    check_partitioned_change(false, &[&[1]]);
+}
+
+#[test]
+#[ignore = "long"]
+fn drain_ends_despite_partition() {
+    check_partitioned_change(true, &[&[0, 1]]);
+}
+
+#[test]
+#[ignore = "longest"]
+fn longest_changes_end_despite_other_partitions() {
+    check_partitioned_change(false, &[&[0], &[0, 1]]);
+    check_partitioned_change(true, &[&[0], &[1]]);
+}

@@ -1,0 +1,8 @@
+//! A group for each key: its life, its hosts and its directory, under faults.
+
+mod campaign;
+mod directory;
+mod engines;
+mod founding;
+mod hosts;
+mod life;
