@@ -88,6 +88,8 @@ mod book {
     mod once {}
     #[doc = include_str!("../../book/src/keyed.md")]
     mod keyed {}
+    #[doc = include_str!("../../book/src/operating-keyed.md")]
+    mod operating_keyed {}
     #[doc = include_str!("../../book/src/topics.md")]
     mod topics {}
     #[doc = include_str!("../../book/src/queues.md")]

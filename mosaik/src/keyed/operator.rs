@@ -105,6 +105,8 @@ impl Operator {
     /// Frees the name of a deleted key, so that it can get a second history. Hosts of the first history that return
     /// can serve it until they reach the directory.
     ///
+    /// First skip the messages that wait for the key, because the first history may have applied some. `mosaik keyed forget` checks that.
+    ///
     /// For a key that exists, lets hosts erase the other histories that they have set aside. Their exports stay.
     ///
     /// # Errors

@@ -425,7 +425,10 @@ impl View<'_> {
             [produces, consumes, services, groups]
                 .into_iter()
                 .any(|list| has(list, name))
-                || status.keyed.iter().any(|it| it.name == name)
+                || status
+                    .keyed
+                    .iter()
+                    .any(|it| it.name == name && it.role != Role::Client)
         });
         let state = worst.map_or_else(
             || if is_reported { "ok" } else { "unknown" }.into(),

@@ -214,7 +214,7 @@ fn describe(name: &str, phase: KeyPhase) -> (bool, String) {
         KeyPhase::Restored => (
             true,
             format!(
-                "`{name}` is in the restored directory, but no running host holds it; bring its hosts back, or finish the restore"
+                "`{name}` is in the restored directory, but no running host holds it; bring its hosts back, finish the restore, or run `mosaik keyed delete --force`"
             ),
         ),
         KeyPhase::Deleting => (

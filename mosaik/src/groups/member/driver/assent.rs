@@ -64,23 +64,8 @@ impl Canvass {
     pub(super) fn update(&mut self, host: &Host, base: &BaseSchema, memory: &Memory) {
         let (member, founders) = (host.member(), host.resolved().founders);
         (self.waits, self.knows_holder) = (None, false);
-        if founders == 1 {
-            return host.shared().founding_delay().set(false);
-        }
-        if host.shared().seat().is_some() {
-            // The directory has chosen the founders. All of them must accept, so one proposer suffices.
-            if host.running().is_none() {
-                let is_first = member
-                    .candidacy()
-                    .is_some_and(|(it, _)| it == Candidacy::First);
-                let all = member
-                    .peer_sessions()
-                    .into_iter()
-                    .map(|it| it.member)
-                    .chain([host.me()]);
-                member.set_backers(all.filter(|_| is_first).collect());
-            }
-            return;
+        if founders == 1 || host.shared().seat().is_some() {
+            return skip(host);
         }
         let Some((candidacy, tie)) = member.candidacy() else {
             return;
@@ -140,6 +125,23 @@ impl Canvass {
             Err(wait) => Some(wait.to_string()),
         };
         member.set_backers(decision.unwrap_or_default());
+    }
+}
+
+/// A single founder needs no assent, nor do the founders that a directory has chosen. All of those must accept, so one proposes.
+fn skip(host: &Host) {
+    host.shared().founding_delay().set(false);
+    if host.resolved().founders > 1 && host.running().is_none() {
+        let member = host.member();
+        let is_first = member
+            .candidacy()
+            .is_some_and(|(it, _)| it == Candidacy::First);
+        let all = member
+            .peer_sessions()
+            .into_iter()
+            .map(|it| it.member)
+            .chain([host.me()]);
+        member.set_backers(all.filter(|_| is_first).collect());
     }
 }
 
