@@ -77,7 +77,7 @@ const icon = (name) => svg("svg", { class: "icon", viewBox: "0 0 14 14", "aria-h
 const marked = (classes, name, text) => html("span", { class: `marked ${classes}` }, icon(name), text);
 // Causes put names between backticks.
 // A backtick inside a word belongs to a name.
-const prose = (text) => text.split(/(?<!\S)`(.+?)`(?=[\s.,:;)]|$)/s).map((part, index) => (index % 2 ? html("code", {}, part) : part));
+const prose = (text) => text.split(/(?<![^\s(])`(.+?)`(?=[\s.,:;)]|$)/s).map((part, index) => (index % 2 ? html("code", {}, part) : part));
 const noun = (count, word) => (count === 1 ? word : `${word}s`);
 const counted = (count, word) => `${count} ${noun(count, word)}`;
 const some = (names) => (names.length > 4 ? `${names.slice(0, 3).join(", ")} and ${names.length - 3} more` : names.join(", "));
@@ -292,10 +292,10 @@ function drawDetails(box, edges) {
 // The tables and the timeline
 
 function drawNodes() {
-  const column = ({ name, is_online, spare }) => {
+  const column = ({ name, is_online, spare, keys }) => {
     const failures = spare === null ? "online" : spare ? `${counted(spare, "voter")} to spare` : "no voter to spare";
     const state = is_online ? (spare === 0 ? "risk" : "") : "fault";
-    return html("th", {}, html("span", {}, name), html("small", { class: state }, is_online ? failures : "offline"));
+    return html("th", {}, html("span", {}, name), html("small", { class: state }, is_online ? failures : keys?.offline ? `${counted(keys.offline, "key")} offline` : "offline"));
   };
   const weight = (node) => 2 * isTrouble(node.state) + node.cells.some((cell) => cell && cell.role !== "client");
   const rows = view.nodes.toSorted((a, b) => weight(b) - weight(a) || a.name.localeCompare(b.name, "en", { numeric: true }));

@@ -139,6 +139,12 @@ impl Memory {
         let mut advice = format!(
             "waiting for the voters of charter {charter}; if they are gone for good, {recover}`mosaik group end` starts the group afresh"
         );
+        if host.shared().seat().is_some() {
+            advice = advice.replace(
+                "`mosaik group end` starts the group afresh",
+                "a backup can restore the key",
+            );
+        }
         if is_volatile(host) {
             advice += "; after a minute, new writers may found an empty group, and this state is then lost";
         }
@@ -366,9 +372,10 @@ async fn final_state(host: &mut Host, charter_id: CharterId) -> Result<MachineSt
 }
 
 /// Saves the state of a dormant log as an export file. If the disk fails, the log must stay.
-pub(super) async fn export(host: &mut Host, charter_id: CharterId) -> Result<(), DriverExit> {
+/// Returns `false` if the state is damaged.
+pub(super) async fn export(host: &mut Host, charter_id: CharterId) -> Result<bool, DriverExit> {
     if !file::holds_values(host.log()).await? {
-        return Ok(());
+        return Ok(true);
     }
     let store = match host.open_store(charter_id).await {
         Err(error @ OpenError::Damaged { .. }) => Err(error.to_string()),
@@ -395,8 +402,9 @@ pub(super) async fn export(host: &mut Host, charter_id: CharterId) -> Result<(),
         }
         Ok(None) => {}
         Err(why) => {
-            error!(%charter_id, why, "leaving the charter; its state is damaged, and cannot be saved")
+            error!(%charter_id, why, "leaving the charter; its state is damaged, and cannot be saved");
+            return Ok(false);
         }
     }
-    Ok(())
+    Ok(true)
 }

@@ -187,6 +187,9 @@ impl Driver {
     /// group, so this member is not online.
     async fn turn(&mut self) -> Result<(), DriverExit> {
         let shared = self.host.shared().clone();
+        if shared.seat().is_some_and(|it| it.exit.is_some()) {
+            return Err(DriverExit::Asked);
+        }
         {
             // Boxed, so that a group that waits does not keep the memory of the work.
             let mut work = Box::pin(self.work());
@@ -330,6 +333,7 @@ impl Driver {
                 leave::announce_departure(&self.host, known).await;
                 leave::renew_empty_log(&self.host).await;
                 leave::note_left(&self.host, keeps_vote).await;
+                leave::save_for_host(&mut self.host).await;
                 power_cut::note_clean_stop(self.host.log()).await;
             }
             DriverExit::Halted(_) => self.host.offer_export().await,
@@ -604,11 +608,9 @@ impl Driver {
             let is_spare = self.host.node().is_none();
             self.stop_replica().await;
             // An operator cannot export a dormant log beforehand.
-            if let Some(charter_id) = self
-                .host
-                .log_charter()
-                .filter(|_| is_spare && self.host.parts().remembers())
-            {
+            if let Some(charter_id) = self.host.log_charter().filter(|_| {
+                (is_spare && self.host.parts().remembers()) || self.host.shared().seat().is_some()
+            }) {
                 Box::pin(memory::export(&mut self.host, charter_id)).await?;
             }
             self.host.forget().await?;

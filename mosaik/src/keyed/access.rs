@@ -1,0 +1,302 @@
+//! Requests to the directory and to the hosts of one keyed group.
+
+use std::{
+    sync::{Mutex, atomic::Ordering},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+
+use super::{
+    error::KeyError,
+    machine::{CHANGE, FIND, Found, LIST, Listed},
+    proto::{
+        directory::{
+            Change, Directory, DirectoryId, Entry, Generation, Outcome, Plan, Step, Terms,
+        },
+        duty::{Record, Stage},
+        placement::Candidate,
+    },
+};
+use crate::{
+    compact::VecMap,
+    groups::{GroupBuilder, GroupClient, Groups, Options, layer::CharterId, number},
+    id::{GroupId, PeerId, keyed},
+    rt::{self, Instant, lock},
+    wire,
+};
+
+/// A host that is silent for this time counts as away.
+pub(super) const SILENCE: Duration = Duration::from_secs(2);
+/// The most surveys that a node has in flight for one keyed group.
+const MAX_SURVEYS: usize = 16;
+
+pub(super) struct Access {
+    pub(super) groups: Groups,
+    pub(super) family: String,
+    pub(super) options: Options,
+    directory: GroupClient<Directory>,
+    surveys: Semaphore,
+    /// When each host has last let a survey wait. The surveys that have queued meanwhile skip that host.
+    silent: Mutex<VecMap<PeerId, Instant>>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Question {
+    pub(super) key: String,
+    pub(super) counts_messages: bool,
+}
+
+/// A host's answer about one key.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Answer {
+    pub(super) candidate: Candidate,
+    pub(super) founders: usize,
+    /// The charter and the id of the directory that the host follows, if that directory has a leader.
+    pub(super) follows: Option<(CharterId, DirectoryId)>,
+    pub(super) record: Option<Record>,
+    /// The directories of the host's keys, but for the directory that it follows.
+    pub(super) others: Vec<DirectoryId>,
+    /// Why the key must not be created.
+    pub(super) objection: Option<String>,
+    /// The number of messages in the key's outboxes, if they were counted. Only the key's leader counts.
+    pub(super) messages: Option<u64>,
+}
+
+impl Access {
+    pub(super) fn new(family: &str, directory: GroupBuilder<Directory>) -> Self {
+        let (groups, options) = (directory.groups.clone(), directory.options.clone());
+        let directory = directory.connect();
+        // Existing keys work without the directory, so readiness must not wait for this client.
+        directory
+            .caller()
+            .shared
+            .is_link
+            .store(true, Ordering::Release);
+        Self {
+            groups,
+            family: family.into(),
+            options,
+            directory,
+            surveys: Semaphore::new(MAX_SURVEYS),
+            silent: Mutex::default(),
+        }
+    }
+
+    pub(super) fn me(&self) -> PeerId {
+        self.groups.peer_table().mesh().me
+    }
+
+    pub(super) fn name(&self, key: &str) -> String {
+        keyed::group_name(&self.family, key)
+    }
+
+    pub(super) async fn change(&self, change: Change) -> Result<usize, KeyError> {
+        let outcome = self
+            .directory
+            .call::<_, Outcome>(number(CHANGE), &(change,))
+            .await;
+        outcome
+            .map_err(KeyError::Directory)?
+            .map_err(KeyError::denied)
+    }
+
+    pub(super) async fn step(
+        &self,
+        key: &str,
+        generation: Generation,
+        step: Step,
+    ) -> Result<(), KeyError> {
+        self.change(Change::Step(key.into(), generation, step))
+            .await
+            .map(drop)
+    }
+
+    /// Fails for a key that only another directory may know.
+    pub(super) async fn find(&self, key: &str) -> Result<Found, KeyError> {
+        let found: Found = self
+            .directory
+            .ask(number(FIND), &(key.to_owned(),))
+            .await
+            .map_err(KeyError::Directory)?;
+        (found.is_whole || found.entry.is_some())
+            .then_some(found)
+            .ok_or(KeyError::OtherDirectory)
+    }
+
+    pub(super) async fn list(&self) -> Result<Vec<(String, Entry)>, KeyError> {
+        let (catalog, id) = (self.groups.peer_table().catalog(), self.directory.id());
+        let charters: Vec<_> = catalog
+            .iter()
+            .filter_map(|it| it.group(id)?.charter)
+            .chain(self.directory.caller().charter().map(|it| *it.as_bytes()))
+            .collect();
+        if charters.windows(2).any(|it| it[0] != it[1]) {
+            self.meet(&self.survey("", false).await).await?;
+        }
+        let listed = self.directory.ask::<_, Listed>(number(LIST), &()).await;
+        listed
+            .map_err(KeyError::Directory)?
+            .map_err(KeyError::denied)
+    }
+
+    /// Whether a live node announces that it holds the founded key.
+    pub(super) fn is_announced(&self, key: &str) -> bool {
+        let (peers, id) = (
+            self.groups.peer_table(),
+            GroupId::from_name(&self.name(key)),
+        );
+        peers
+            .local_member(&id)
+            .is_some_and(|it| it.announced_charter().is_some())
+            || peers
+                .catalog()
+                .iter()
+                .any(|it| it.group(id).is_some_and(|it| it.charter.is_some()))
+    }
+
+    /// Whether the catalog lists a host that could join the entry's hosts.
+    pub(super) fn has_spare(&self, entry: &Entry) -> bool {
+        let catalog = self.groups.peer_table().catalog();
+        let hosts = catalog
+            .iter()
+            .filter(|it| it.group(self.directory.id()).is_some_and(|it| it.writer));
+        hosts
+            .map(|it| it.peer())
+            .chain([self.me()])
+            .any(|it| !entry.hosts.contains(&it))
+    }
+
+    /// Asks all live hosts about a key.
+    pub(super) async fn survey(&self, key: &str, counts_messages: bool) -> Vec<Answer> {
+        let queued = rt::now();
+        let _turn = self.surveys.acquire().await;
+        let (peers, id) = (self.groups.peer_table(), self.directory.id());
+        let mut hosts: Vec<_> = peers
+            .catalog()
+            .iter()
+            .filter(|it| it.group(id).is_some())
+            .map(|it| it.peer())
+            .collect();
+        hosts.extend(peers.local_member(&id).map(|_| self.me()));
+        lock(&self.silent).retain(|host, _| hosts.contains(host));
+        hosts.retain(|host| lock(&self.silent).get(host).is_none_or(|at| *at <= queued));
+        let question = Question {
+            key: key.into(),
+            counts_messages,
+        };
+        let answers = join_all(
+            hosts
+                .iter()
+                .map(|host| rt::timeout(SILENCE, self.ask(*host, &question))),
+        )
+        .await;
+        for (host, _) in hosts.iter().zip(&answers).filter(|(_, it)| it.is_err()) {
+            lock(&self.silent).insert(*host, rt::now());
+        }
+        let mut answers: Vec<Answer> = answers.into_iter().flatten().flatten().collect();
+        let own = self.directory.caller().charter();
+        for answer in &mut answers {
+            let other = answer
+                .follows
+                .filter(|(charter, _)| own.is_some_and(|own| own != *charter));
+            answer.candidate.is_willing &= answer.follows.is_some() && other.is_none();
+            answer
+                .others
+                .extend(other.map(|(_, id)| id).filter(|id| *id != 0));
+        }
+        answers
+    }
+
+    async fn ask(&self, host: PeerId, question: &Question) -> Option<Answer> {
+        let question = Bytes::from(wire::encode(question).ok()?);
+        let asked = async {
+            self.groups
+                .line(self.directory.id(), host, &self.options)
+                .await?
+                .ask(question)
+                .await
+        };
+        let answer = Box::pin(asked).await.inspect_err(
+            |error| tracing::debug!(?error, host = %host.short(), "a host does not answer"),
+        );
+        // A later version may append fields.
+        Some(wire::decode_first(&answer.ok()?).ok()?.0)
+    }
+
+    /// Tells the directory of the other directories that the hosts have named.
+    pub(super) async fn meet(&self, answers: &[Answer]) -> Result<(), KeyError> {
+        for other in answers.iter().flat_map(|it| &it.others) {
+            self.change(Change::Meet(*other)).await?;
+        }
+        Ok(())
+    }
+
+    /// Plans a new generation, unless a host has the key. `answers` must be newer than `found`.
+    pub(super) async fn plan(
+        &self,
+        key: &str,
+        found: &Found,
+        answers: Vec<Answer>,
+        needs_import: bool,
+    ) -> Result<(), KeyError> {
+        if let Some(why) = answers.iter().find_map(|it| it.objection.clone()) {
+            return Err(KeyError::Invalid(why));
+        }
+        self.meet(&answers).await?;
+        let is_held = |record: Record| {
+            record.stage == Stage::Founded || (record.stage == Stage::SetAside && !needs_import)
+        };
+        if self.is_announced(key) || answers.iter().filter_map(|it| it.record).any(is_held) {
+            return Err(KeyError::Unconfirmed(
+                "a node holds the key, and the directory has not adopted it yet".into(),
+            ));
+        }
+        let founders = answers.iter().map(|it| it.founders).max();
+        let founders = founders.ok_or_else(|| KeyError::Unconfirmed("no host answers".into()))?;
+        let plan = Plan {
+            seen: (found.epoch, found.entry.as_ref().map(|it| it.generation)),
+            terms: Terms {
+                founders,
+                needs_import,
+            },
+            candidates: answers.into_iter().map(|it| it.candidate).collect(),
+        };
+        self.change(Change::Plan(key.into(), plan)).await.map(drop)
+    }
+
+    /// Adds the host `new`, or else the best host, in the place of `old`.
+    pub(super) async fn replace(
+        &self,
+        key: &str,
+        generation: Generation,
+        old: Option<PeerId>,
+        new: Option<PeerId>,
+    ) -> Result<(), KeyError> {
+        let mut candidates: Vec<_> = self
+            .survey(key, false)
+            .await
+            .into_iter()
+            .map(|it| it.candidate)
+            .collect();
+        candidates.retain(|it| new.is_none_or(|new| new == it.peer));
+        // A refusal would keep the directory awake, and grow its log.
+        if let Some(entry) = self.find(key).await?.entry
+            && !candidates
+                .iter()
+                .any(|it| it.is_willing && !entry.hosts.contains(&it.peer))
+        {
+            let have = entry.hosts.iter().filter(|it| Some(**it) != old).count();
+            return Err(KeyError::TooFewHosts {
+                have,
+                need: entry.terms.founders,
+                full: 0,
+            });
+        }
+        self.step(key, generation, Step::Replace(old, candidates))
+            .await
+    }
+}

@@ -1,0 +1,246 @@
+//! The state that the tasks of a host share, and the host's answers to other nodes.
+
+use std::{
+    any::TypeId,
+    collections::BTreeSet,
+    sync::{Arc, Mutex, atomic::Ordering},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+
+use super::records::Records;
+use crate::{
+    compact::VecMap,
+    groups::{
+        Group, Groups, Options,
+        layer::{Caller, Companion},
+    },
+    id::{GroupId, PeerId, keyed::MAX_HOSTED},
+    keyed::proto::directory::KeyPhase,
+    keyed::{
+        access::{Access, Answer, Question, SILENCE},
+        proto::{
+            directory::Directory,
+            duty::{Record, Stage},
+            placement::Candidate,
+        },
+    },
+    outbox,
+    rt::{self, lock, watch},
+    wire::{self, EncodeError},
+};
+
+/// The catalog can list a killed host for this long.
+const STAYS_LISTED: Duration = Duration::from_secs(8);
+/// The most problems that a host lists.
+const MAX_PROBLEMS: usize = 16;
+
+/// The functions that need the program's types.
+#[derive(Clone, Copy)]
+pub(crate) struct Kind {
+    pub(crate) state: TypeId,
+    pub(crate) join: fn(&Groups, String, Options) -> Group<()>,
+    pub(crate) connect: fn(&Groups, String, Options) -> Caller,
+    pub(crate) is_key: fn(&str) -> bool,
+}
+
+pub(super) struct Host {
+    pub(super) access: Arc<Access>,
+    pub(super) kind: Kind,
+    pub(super) began: rt::Instant,
+    pub(super) founders: usize,
+    pub(super) directory: Group<Directory>,
+    pub(super) records: Records,
+    /// Whether the host had no key at its start.
+    pub(super) is_new: std::sync::OnceLock<bool>,
+    /// The keys that have a task.
+    pub(super) keys: Mutex<VecMap<String, Held>>,
+    /// Notified after each change of the directory. `false` until the stored keys are opened.
+    pub(super) changes: watch::Sender<bool>,
+    /// The problems that belong to no task of a key, each with whether it needs an operator.
+    pub(super) problems: Mutex<Vec<(bool, String)>>,
+}
+
+/// The state of a key's task.
+#[derive(Clone, Default)]
+pub(super) struct Held {
+    pub(super) record: Option<Record>,
+    pub(super) member: Option<Group<()>>,
+    /// Why the task's duty keeps failing.
+    pub(super) failure: Option<String>,
+}
+
+impl Host {
+    /// Says why this node cannot begin to host a key, if it cannot. Fails if the disk does.
+    pub(super) async fn objection(&self, key: &str) -> Result<Option<String>, String> {
+        let (name, me) = (self.access.name(key), self.access.me().short());
+        if !(self.kind.is_key)(key) {
+            return Ok(Some(format!(
+                "{key:?} does not have the type of the keys on {me}"
+            )));
+        }
+        let is_stray = self.access.groups.holds(&name).await? && self.held(key).record.is_none();
+        Ok(is_stray.then(|| format!("{me} has a group `{name}` that it does not know as a key; give the keyed group another name, or replace that node")))
+    }
+
+    fn held(&self, key: &str) -> Held {
+        lock(&self.keys).get(key).cloned().unwrap_or_default()
+    }
+
+    /// Without a count, the key is not deleted. The count of a frozen key is final.
+    async fn count_messages(&self, member: &Group<()>, record: Record) -> Option<u64> {
+        let Access {
+            groups, options, ..
+        } = &*self.access;
+        if record.freeze.is_some() {
+            groups.flush_frozen(member.id()).await?;
+        }
+        let client = (self.kind.connect)(groups, member.name().into(), options.clone());
+        client.shared.is_link.store(true, Ordering::Release);
+        outbox::undelivered(&client).await.ok()
+    }
+
+    async fn describe(&self, key: String, counts_messages: bool) -> Answer {
+        // `self` owns the sender, so the channel stays open.
+        drop(self.changes.subscribe().wait_for(|is_open| *is_open).await);
+        let Access { groups, family, .. } = &*self.access;
+        let objection = match self.held(&key).record {
+            Some(_) => Ok(None),
+            None => self.objection(&key).await,
+        };
+        let Held {
+            record,
+            member,
+            failure,
+            ..
+        } = self.held(&key);
+        // The member of a deleted key has stopped, even if its state cannot be saved.
+        let is_stuck = failure.is_some()
+            && member.is_none()
+            && record.is_some_and(|record| {
+                self.directory
+                    .look(|it| it.tombstones.contains(&record.generation))
+            });
+        let own = self.directory.look(|it| it.id);
+        let others: BTreeSet<_> = lock(&self.keys)
+            .values()
+            .filter_map(|it| Some(it.record?.directory))
+            .filter(|it| *it != own)
+            .collect();
+        let is_unfit = is_stuck
+            || groups.is_draining()
+            || !groups.peer_table().own_writers().has(&self.directory.id())
+            || record.is_some_and(|it| it.stage == Stage::SetAside)
+            || member.as_ref().is_some_and(|it| {
+                it.joined().shared.seat().is_some_and(|it| it.is_evicted)
+                    || it.joined().shared.routes().borrow().is_err()
+            });
+        let messages = match member
+            .filter(|it| counts_messages && it.is_leader())
+            .zip(record)
+        {
+            Some((member, record)) => rt::timeout(SILENCE, self.count_messages(&member, record))
+                .await
+                .ok()
+                .flatten(),
+            None => None,
+        };
+        Answer {
+            candidate: Candidate {
+                peer: self.access.me(),
+                zone: groups
+                    .peer_table()
+                    .spreading()
+                    .zone()
+                    .map(|it| it.to_string()),
+                load: groups.keys_beside(family),
+                is_willing: !is_unfit && others.is_empty() && objection == Ok(None),
+            },
+            founders: self.founders,
+            follows: self.directory.caller().charter().map(|it| (it, own)),
+            record: record.filter(|_| !is_stuck),
+            others: others.into_iter().collect(),
+            objection: objection.unwrap_or_default(),
+            messages,
+        }
+    }
+}
+
+impl Companion for Host {
+    fn answer(&self, request: Bytes) -> BoxFuture<'_, Result<Vec<u8>, EncodeError>> {
+        Box::pin(async move {
+            match wire::decode_first(&request) {
+                Ok((
+                    Question {
+                        key,
+                        counts_messages,
+                    },
+                    _,
+                )) => wire::encode(&self.describe(key, counts_messages).await),
+                // The caller takes this host for silent.
+                Err(_) => Ok(Vec::new()),
+            }
+        })
+    }
+
+    fn is_starting(&self) -> bool {
+        !*self.changes.borrow()
+    }
+
+    /// A new host may have taken the place of any absent host. A deployment must not stop the next host before the keys have moved.
+    fn awaited_key(&self) -> Option<String> {
+        let (peers, me) = (self.access.groups.peer_table(), self.access.me());
+        let load = self.access.groups.keys_beside(&self.access.family) + lock(&self.keys).len();
+        let may_replace = self.is_new.get() == Some(&true) && load < MAX_HOSTED;
+        let (entries, catalog) = (
+            self.directory.look(|it| it.entries.clone()),
+            peers.catalog(),
+        );
+        let mut founded = entries
+            .iter()
+            .filter(|(_, it)| it.phase == KeyPhase::Founded);
+        founded.find_map(|(key, entry)| {
+            let name = self.access.name(key);
+            let id = GroupId::from_name(&name);
+            let holds = |peer: &&PeerId| match **peer == me {
+                true => self.held(key).member.is_some(),
+                false => catalog
+                    .get(peer)
+                    .is_some_and(|it| it.group(id).is_some_and(|it| it.charter.is_some())),
+            };
+            let (present, absent): (Vec<&PeerId>, Vec<_>) =
+                entry.hosts.union(&entry.leaving).partition(holds);
+            let is_doubtful = self.began.elapsed() < STAYS_LISTED && !entry.lists(me);
+            let is_short =
+                is_doubtful || !absent.is_empty() || present.len() < entry.terms.founders;
+            let is_awaited =
+                (may_replace && is_short) || (absent.contains(&&me) && entry.hosts.contains(&me));
+            (is_awaited && present.len() > entry.terms.founders / 2).then_some(name)
+        })
+    }
+
+    fn problems(&self) -> Vec<(bool, String)> {
+        let mut problems = lock(&self.problems).clone();
+        for (key, held) in lock(&self.keys).iter() {
+            if held.record.is_some_and(|it| it.stage == Stage::SetAside) {
+                let name = self.access.name(key);
+                problems.push((true, format!("this node has set another history of `{name}` aside, and saved it in `groups/exports`; `mosaik keyed forget` ends that")));
+            }
+            problems.extend(
+                held.failure
+                    .as_ref()
+                    .map(|why| (false, format!("`{}`: {why}", self.access.name(key)))),
+            );
+        }
+        if problems.len() > MAX_PROBLEMS {
+            let more = problems.split_off(MAX_PROBLEMS - 1);
+            problems.push((
+                more.iter().any(|it| it.0),
+                format!("{} more keys have problems", more.len()),
+            ));
+        }
+        problems
+    }
+}
