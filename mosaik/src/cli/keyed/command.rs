@@ -210,7 +210,7 @@ async fn check_no_backlog(
     for sender in survey
         .nodes
         .iter()
-        .filter_map(|it| it.status.as_ref().ok())
+        .filter_map(|it| it.status.as_ref())
         .flat_map(|it| &it.groups)
     {
         if sender

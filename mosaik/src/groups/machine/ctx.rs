@@ -274,6 +274,7 @@ mod tests {
             emitter: None,
             timers: None,
             settings: None,
+            keyed_name: None,
             lost_event: Default::default(),
         };
         ctx.begin_command(command);
