@@ -108,12 +108,15 @@ pub(super) fn is_settled(info: &KeyInfo, nodes: &[Network]) -> Result<(), String
     require(holders == 3, (info, holders))
 }
 
+/// A node with its handles.
+type Running = (Network, Box<dyn Any + Send>);
+
 pub(super) struct Engines {
     pub(super) world: World,
     pub(super) desk: Network,
     /// The desk's handle.
     pub(super) markets: Keyed<Market>,
-    nodes: RefCell<BTreeMap<PeerId, (Network, Box<dyn Any + Send>)>>,
+    nodes: RefCell<BTreeMap<PeerId, Running>>,
 }
 
 impl Engines {

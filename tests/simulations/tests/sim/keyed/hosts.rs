@@ -165,7 +165,12 @@ fn check_partitioned_change(is_drain: bool, sides: &[&[usize]]) {
             let engines = Engines::found(world, 5, &[7]).await;
             let old = engines.check(7, &[7]).await;
             let change = async || match is_drain {
-                true => anyhow::Ok(drop(engines.node(&old[0]).drain().await?)),
+                true => engines
+                    .node(&old[0])
+                    .drain()
+                    .await
+                    .map(drop)
+                    .map_err(anyhow::Error::from),
                 false => Ok(engines
                     .markets
                     .operator()

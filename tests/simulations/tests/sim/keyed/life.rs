@@ -58,10 +58,7 @@ fn deleted_key_is_exported_and_refused_until_forgotten() {
         for client in &clients {
             check_unknown(client.submit(2).await, "market/7");
         }
-        assert!(matches!(
-            desk.create(7).await,
-            Err(KeyError::Deleted { .. })
-        ));
+        assert!(matches!(desk.create(7).await, Err(KeyError::Deleted)));
         for host in &hosts {
             engines
                 .until("an export", async || {
