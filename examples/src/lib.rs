@@ -64,8 +64,8 @@ mod book {
     mod operating {}
     #[doc = include_str!("../../book/src/seeing.md")]
     mod seeing {}
-    #[doc = include_str!("../../book/src/page.md")]
-    mod page {}
+    #[doc = include_str!("../../book/src/stopping.md")]
+    mod stopping {}
     #[doc = include_str!("../../book/src/shell.md")]
     mod shell {}
     #[doc = include_str!("../../book/src/kubernetes.md")]

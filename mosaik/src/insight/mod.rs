@@ -1,7 +1,7 @@
 //! Statuses, health and metrics: what a running network has made of itself.
 //!
-//! Each node builds one [`Status`] on demand. Its probes and metrics, the `mosaik` command and the command's page all
-//! read that status, so they cannot disagree.
+//! Each node builds one [`Status`] on demand. Its probes, its labelled metrics, and the commands `status`, `top`, `ui`
+//! and `graph` show that status.
 //!
 //! - [`Network::status`](crate::Network::status) and [`Network::health`](crate::Network::health) describe this node.
 //! - [`Network::survey`](crate::Network::survey) fetches the statuses of all nodes. Any node of the network may ask.
