@@ -40,6 +40,30 @@ mod book {
     mod lock {}
     #[doc = include_str!("../../book/src/beside-std.md")]
     mod beside_std {}
+    #[doc = include_str!("../../book/src/glossary.md")]
+    mod glossary {}
+    #[doc = include_str!("../../book/src/attributes.md")]
+    mod attributes {}
+    #[doc = include_str!("../../book/src/events.md")]
+    mod events {}
+    #[doc = include_str!("../../book/src/stream-reference.md")]
+    mod stream_reference {}
+    #[doc = include_str!("../../book/src/share-reference.md")]
+    mod share_reference {}
+    #[doc = include_str!("../../book/src/topic-reference.md")]
+    mod topic_reference {}
+    #[doc = include_str!("../../book/src/service-reference.md")]
+    mod service_reference {}
+    #[doc = include_str!("../../book/src/group-reference.md")]
+    mod group_reference {}
+    #[doc = include_str!("../../book/src/task-reference.md")]
+    mod task_reference {}
+    #[doc = include_str!("../../book/src/outbox-reference.md")]
+    mod outbox_reference {}
+    #[doc = include_str!("../../book/src/discovery-reference.md")]
+    mod discovery_reference {}
+    #[doc = include_str!("../../book/src/store-reference.md")]
+    mod store_reference {}
     #[doc = include_str!("../../book/src/durability.md")]
     mod durability {}
     #[doc = include_str!("../../book/src/online.md")]
