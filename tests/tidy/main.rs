@@ -3,6 +3,7 @@
 //!
 //! Each test lists all violations with file and line. The tables at the top define the rules.
 
+mod book;
 mod cycles;
 mod scanner;
 
@@ -19,7 +20,7 @@ use scanner::{Target, code, functions, paths, shipped, tokens, use_tree};
 /// The modules of `mosaik/src` that each module may use. Higher layers may use lower layers:
 /// `id, wire ← rt ← transport ← discovery ← tickets, schema ← declare ← mesh ← {streams, groups, services}`,
 /// `groups ← collections`, and `network` on top. `id` uses `wire` to encode tickets. All modules may use `compact`.
-const DIRECTION: [(&str, &str); 26] = [
+const DIRECTION: [(&str, &str); 27] = [
     ("compact", ""),
     ("wire", ""),
     ("id", "wire"),
@@ -63,7 +64,11 @@ const DIRECTION: [(&str, &str); 26] = [
         "topics",
         "id wire rt discovery schema declare streams groups outbox status network",
     ),
-    ("keyed", "id wire rt schema declare groups outbox"),
+    (
+        "keyed",
+        "id wire rt discovery schema declare groups outbox status",
+    ),
+    ("testing", "id rt groups collections outbox topics"),
     ("sim", "id rt transport network"),
     (
         "cli",
