@@ -59,7 +59,8 @@ fn book_stays_within_its_word_limits() {
 #[test]
 fn links_lead_to_files_and_headings() {
     let mut wrong = Violations::new("mend the link");
-    let is_markdown = |file: &PathBuf| file.extension().is_some_and(|it| it == "md");
+    let is_markdown =
+        |file: &PathBuf| file.exists() && file.extension().is_some_and(|it| it == "md");
     for file in tracked().into_iter().filter(is_markdown) {
         for (number, line) in prose(&read(&file)) {
             let outside_code: String = line.split('`').step_by(2).collect();
