@@ -58,6 +58,7 @@
 //! - [`service`] declares methods that other nodes call. [`services`] documents their guarantees.
 //! - [`discovery`] lists the live peers with their tags, topics and groups.
 //! - [`Network::explain`] reports which parts of a node are waiting, and why.
+//! - [`testing`] runs groups and stores in a unit test, without a node.
 //! - [`insight`] documents statuses, health and metrics.
 //!
 //! # Features
@@ -69,6 +70,7 @@
 //! - `otel`: calls and commands carry their caller's OpenTelemetry trace context.
 //! - `portmap`, on by default: asks the router to forward a port, through UPnP, PCP or NAT-PMP.
 //! - `sim`: whole networks in one test, in virtual time, with faults: see `mosaik::sim`.
+//! - `tdx`: tickets that prove an allowed image in an Intel TDX guest: see `mosaik::tickets::tdx`.
 //!
 //! # What it is not
 //!
@@ -101,6 +103,7 @@ pub mod services;
 pub mod sim;
 mod status;
 pub mod streams;
+pub mod testing;
 pub mod tickets;
 pub mod topics;
 mod trace;

@@ -51,6 +51,15 @@ impl Expansion<'_> {
                     #private::Entered::<#content>::builder(network.groups())
                 }
             }
+
+            #[automatically_derived]
+            impl #parameters #root::testing::LabStore for #store #conditions {
+                type Writer = #writer;
+
+                fn open_in(__lab: &#root::testing::Lab) -> #writer {
+                    __lab.enter::<#content, #writer>()
+                }
+            }
         }
     }
 

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     declare::{self, Declaration, GroupDecl, SchemaSource},
-    groups::{GroupBuilder, GroupError, Groups, Options, Refusal, Version},
+    groups::{Group, GroupBuilder, GroupError, Groups, Options, Refusal, Version},
     schema::{Schema, SchemaError},
 };
 
@@ -44,7 +44,7 @@ pub trait DeclaredStore: Replicated {
 }
 
 /// The layout of the store that a type declares.
-struct Several<D>(PhantomData<fn() -> D>);
+pub(super) struct Several<D>(PhantomData<fn() -> D>);
 
 impl<D: DeclaredStore> Layout for Several<D> {
     type States = <D::Collections as StoredList>::States;
@@ -75,12 +75,19 @@ pub(super) fn enter<C: StoredList, L: Layout<States = C::States>>(
         true => builder.join(),
         false => builder.observe(),
     };
-    let published = group.beside(|replica| replica.published.clone());
-    let store = Store::new(group.without_state(), published);
-    let readers = group.beside(|replica| C::readers(&store, 0, L::WRITES, &replica.states));
+    let (store, readers) = handles::<C, L>(&group);
     if writer && store.published().keep() {
         ttl_task::start(store.clone());
     }
+    (store, readers)
+}
+
+pub(super) fn handles<C: StoredList, L: Layout<States = C::States>>(
+    group: &Group<Replica<L>>,
+) -> (Store, C::Readers) {
+    let published = group.beside(|replica| replica.published.clone());
+    let store = Store::new(group.without_state(), published);
+    let readers = group.beside(|replica| C::readers(&store, 0, L::WRITES, &replica.states));
     (store, readers)
 }
 
@@ -136,8 +143,8 @@ fn register<D: DeclaredStore, L: Layout>(
 
 /// The open store that `D` declares. `#[mosaik::replicated]` builds its handle types from this.
 pub struct Entered<D: DeclaredCollections> {
-    store: Store,
-    readers: <D::Collections as CollectionList>::Readers,
+    pub(super) store: Store,
+    pub(super) readers: <D::Collections as CollectionList>::Readers,
 }
 
 impl<D: DeclaredStore> Entered<D> {

@@ -44,6 +44,7 @@ mod queue;
 pub(crate) mod reading;
 mod replica;
 mod set;
+pub(crate) mod solo;
 mod state;
 mod store;
 mod store_layout;

@@ -91,7 +91,7 @@ pub use admin::{ExportRefused as NoExport, ImportRefused as NoImport};
 
 pub(crate) use api::caller::{append, append_arguments, decode_all};
 pub(crate) use common::options::{Names, setters};
-pub(crate) use member::peers::{RestoreConfig, RestoreRecord};
+pub(crate) use member::peers::{OperatorSecret, RestoreConfig, RestoreRecord};
 pub(crate) use message::peer::MAX_ZONE;
 pub(crate) use supervisor::{facts::NodeFacts, node::Config};
 
@@ -102,6 +102,15 @@ pub(crate) use schema::{Cursor as ConversionCursor, GroupTypes, Role};
 #[cfg(feature = "cli")]
 pub(crate) use {api::group_client::dynamic::DynamicClient, schema::methods::Method};
 pub(crate) use {machine::Program, schema::GroupSchema};
+
+/// Groups without a node, for tests.
+pub(crate) mod solo {
+    pub(crate) use super::{
+        api::solo::{SoloGroup, SoloGroups},
+        machine::solo::{Inputs, LEADER},
+        proto::group_time::MAX_TIME,
+    };
+}
 
 /// The supervision of tasks, which locks share with leads.
 pub(crate) mod turns {
@@ -123,6 +132,7 @@ pub(crate) mod layer {
         },
         common::{
             companion::{Companion, KeyCheck},
+            right::Right,
             seat::{Exit, Gate},
         },
         machine::layer::{

@@ -137,10 +137,20 @@ pub(crate) type Connect = Box<dyn FnOnce(String) -> Caller + Send>;
 
 /// The `to` of an outbox.
 pub(crate) struct Receiver {
+    pub(crate) address: Address,
     /// Takes the sender's name, and returns the receiver's name.
     pub(crate) locate: fn(&Groups, &Resources, &str) -> (String, Connect),
     /// Encodes the messages at these indices.
     pub(crate) deliver: fn(Caller, &Envelope, &dyn Queue, Range<usize>) -> Delivery,
+}
+
+/// Encodes the message at an index as a datum.
+type EncodeDatum = fn(&dyn Queue, usize) -> Result<Vec<u8>, GroupError>;
+
+/// The declared name of a receiver, for a sender without a node.
+pub(crate) enum Address {
+    Group(fn() -> &'static str),
+    Topic(fn() -> &'static str, EncodeDatum),
 }
 
 /// Runs an effect once, and returns one encoded output for each message.

@@ -17,7 +17,8 @@ use crate::{
     groups::{
         AskError, Ctx, Interface, Reply, Unknown,
         layer::{
-            Content, Decoded, GLANCE, Layer, LayerCommand, LazyCommands, REACHED, Settings, Worth,
+            Content, Decoded, GLANCE, Layer, LayerCommand, LazyCommands, REACHED, Right, Settings,
+            Worth,
         },
         number,
     },
@@ -40,7 +41,14 @@ pub(super) trait Command: Send + Sync {
     fn decode<'a>(&'static self, fields: &'static Fields, arguments: &'a [u8]) -> Decoded<'a>;
 
     /// The room that the command needs.
-    fn demand(&self, _: &Fields, _state: &dyn Any, _: &Settings, _arguments: &[u8]) -> Demand {
+    fn demand(
+        &self,
+        _: &Fields,
+        _state: &dyn Any,
+        _: &Settings,
+        _arguments: &[u8],
+        _now: u64,
+    ) -> Demand {
         Demand::Nothing
     }
 }
@@ -60,6 +68,11 @@ pub(super) struct Orders;
 impl Command for Orders {
     fn declare(&self, interface: &mut Interface) {
         interface.command::<(Order,), bool>(ORDER);
+        interface.guard(ORDER, |order| match Unknown::all_arguments(order) {
+            // A link moves itself if one of its groups has begun empty.
+            Ok(Order::Relocate { link, .. }) => Right::VolatileLink(link.0.into()),
+            _ => Right::Operator,
+        });
     }
 
     fn decode<'a>(&'static self, fields: &'static Fields, arguments: &'a [u8]) -> Decoded<'a> {
@@ -174,9 +187,14 @@ impl Layer for Hooks {
         settings: &Settings,
         count: u32,
         commands: LazyCommands<'_>,
+        now: u64,
     ) -> bool {
         // If a key panics here, it panics again in its command, whose caller then gets the error.
-        rt::caught(|| self.find_excess(state, settings, count, commands).is_some()).unwrap_or(false)
+        rt::caught(|| {
+            self.find_excess(state, settings, count, commands, now)
+                .is_some()
+        })
+        .unwrap_or(false)
     }
 
     fn contents(&self, state: &dyn Any) -> Vec<Content> {
@@ -261,8 +279,9 @@ impl Hooks {
         settings: &Settings,
         count: u32,
         commands: LazyCommands<'_>,
+        now: u64,
     ) -> Option<()> {
-        let (is_full, now) = (self.fields.is_full(state), rt::unix_millis());
+        let is_full = self.fields.is_full(state);
         let windows = self
             .fields
             .tables
@@ -280,7 +299,7 @@ impl Hooks {
             let (number, arguments) = Unknown::number(rest).ok()?;
             let command = self.commands.get(&number);
             match command.map_or(Demand::Messages, |it| {
-                it.demand(&self.fields, state, settings, arguments)
+                it.demand(&self.fields, state, settings, arguments, now)
             }) {
                 Demand::Nothing => {}
                 _ if is_full => return Some(()),

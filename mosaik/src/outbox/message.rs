@@ -11,7 +11,7 @@ use super::state::{
     ledger::{Head, Kept, Lease, Mark},
     position::{Block, Position},
 };
-use crate::{groups::GroupError, rt};
+use crate::{groups::GroupError, rt, wire};
 
 /// Takes an [`Order`], and returns whether it took effect.
 pub(super) const ORDER: &str = "outbox.order";
@@ -60,6 +60,8 @@ pub(super) enum Change {
     Keep(Vec<Kept>, Option<Block>),
     /// Lets the `then` of this message run again.
     Retry(u64),
+    /// Notes the history of the key to which a lane delivers first.
+    Offer { charter: u128, is_blank: bool },
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -98,6 +100,20 @@ pub(super) struct Read {
 
 /// The head of an outbox, and messages with their values as JSON. `None` if there is no such outbox.
 pub(super) type Page = Option<(Head, Vec<(Mark, String)>)>;
+
+/// A message and the encoded output of its effect.
+pub(super) type Done = (Position, Vec<u8>);
+
+/// Encodes the arguments of a `then` command, which are a `(String, Vec<(Position, Output)>)`.
+pub(super) fn then_arguments(outbox: &str, done: &[Done]) -> Result<Vec<u8>, GroupError> {
+    let unencodable = |error: wire::EncodeError| GroupError::Encoding(error.to_string());
+    let mut arguments = wire::encode(&(outbox, done.len())).map_err(unencodable)?;
+    for (position, output) in done {
+        arguments.extend(wire::encode(position).map_err(unencodable)?);
+        arguments.extend(output);
+    }
+    Ok(arguments)
+}
 
 /// Runs the user's command for one message of a batch. A panic continues with the message's number before its text.
 pub(super) fn naming_panics(number: u64, run: impl FnOnce()) {

@@ -60,6 +60,7 @@ mod message;
 #[cfg(feature = "cli")]
 pub mod operator;
 mod presence;
+pub(crate) mod solo;
 mod state;
 mod tasks;
 mod undelivered;
@@ -73,11 +74,11 @@ pub use state::{
     seen::Seen,
 };
 
-pub(crate) use undelivered::undelivered;
+pub(crate) use undelivered::{Undelivered, undelivered};
 
 // Durable topics receive from outboxes.
 pub(crate) use {
-    fields::{Delivery, Receiver},
+    fields::{Address, Delivery, Receiver},
     state::{
         inbox::{Envelope, LinkId, Receipt},
         queue::Queue,

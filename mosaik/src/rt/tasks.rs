@@ -27,7 +27,8 @@ tokio::task_local! {
 /// Spawns tasks that end with the network they belong to.
 #[derive(Clone, Debug)]
 pub(crate) struct Tasks {
-    runtime: Handle,
+    /// If `None`, each task runs on the runtime that spawns it.
+    runtime: Option<Handle>,
     tracker: TaskTracker,
     /// The trackers of the enclosing sets, which also count this set's tasks.
     outer: Arc<[TaskTracker]>,
@@ -42,8 +43,21 @@ pub(crate) struct Tasks {
 impl Tasks {
     /// Creates an empty set whose tasks run inside `span` on the current runtime.
     pub(crate) fn new(span: tracing::Span) -> Self {
+        Self::on(Some(Handle::current()), span)
+    }
+
+    /// Creates an empty set that needs no runtime until its first task.
+    pub(crate) fn without_runtime() -> Self {
+        Self::on(None, tracing::Span::none())
+    }
+
+    pub(crate) fn has_runtime(&self) -> bool {
+        self.runtime.is_some()
+    }
+
+    fn on(runtime: Option<Handle>, span: tracing::Span) -> Self {
         Self {
-            runtime: Handle::current(),
+            runtime,
             tracker: TaskTracker::new(),
             outer: Arc::default(),
             token: Arc::default(),
@@ -122,7 +136,12 @@ impl Tasks {
         if let Some(process) = &self.process {
             return process.spawn(task);
         }
-        self.runtime.spawn(task)
+        match &self.runtime {
+            Some(runtime) => runtime.spawn(task),
+            None => Handle::try_current()
+                .expect("this call starts a task: use `#[tokio::test]` and `.await`")
+                .spawn(task),
+        }
     }
 
     /// Makes [`wait`](Self::wait) wait until the token is dropped, as if it were a task.

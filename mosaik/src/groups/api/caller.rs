@@ -10,17 +10,21 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::{FutureExt as _, future::BoxFuture};
 use serde::de::DeserializeOwned;
 
 use crate::{
     groups::{
         client::{
-            group_inner::GroupInner, pending_command::PendingCommand, session::ClientSession,
+            group_inner::GroupInner,
+            pending_command::{PendingCommand, check_len},
+            session::ClientSession,
+            with_cursor,
         },
         common::{
             error::{GroupError, Refusal, Unavailable},
             pending::Pending,
+            status::GroupStatus,
         },
         leader::permit::Permit,
         machine::{MAX_COMMANDS, StateMachine, lost_event, number},
@@ -51,6 +55,18 @@ impl Caller {
     /// The encoding rules for the program's types.
     pub(crate) fn rules(&self) -> &Rules {
         self.shared.program().rules()
+    }
+
+    /// Pauses after a failed call. If this node lacks a ticket, the pause ends as soon as the node is admitted.
+    pub(crate) async fn back_off(&self, delay: Duration) {
+        let lacks_ticket = |it: &GroupStatus| it.unavailable.iter().any(Unavailable::lacks_ticket);
+        let mut status = self.shared.status().subscribe();
+        let is_refused = lacks_ticket(&status.borrow());
+        tokio::select! {
+            biased;
+            () = status.wait_for(|it| !lacks_ticket(it)).map(drop), if is_refused => {}
+            () = rt::sleep(delay) => {}
+        }
     }
 
     /// The charter of the leader that calls go to.
@@ -123,16 +139,20 @@ impl Caller {
             connected,
             permit,
         } = self;
-        let began = rt::now();
-        let span = command_span(&shared);
-        let mut timing = begin(&shared, &shared.commands, began)
-            .inspect_err(|error| _ = conclude(&span, Some(error)))?;
         let finish = move |outputs: &[u8]| match lost_event::find(outputs) {
             Some(why) => Err(GroupError::Encoding(format!(
                 "the command was applied, but {why}"
             ))),
             None => finish(outputs),
         };
+        if let Some(solo) = shared.solo.get() {
+            check_len(&commands)?;
+            return finish(&solo.submit(count, commands)?);
+        }
+        let began = rt::now();
+        let span = command_span(&shared);
+        let mut timing = begin(&shared, &shared.commands, began)
+            .inspect_err(|error| _ = conclude(&span, Some(error)))?;
         let pending_command = span.around(|| match count {
             1 if permit.is_none() => PendingCommand::of_one(shared.clone(), commands),
             _ => PendingCommand::new(shared.clone(), count, commands).map(|it| it.under(permit)),
@@ -171,6 +191,9 @@ impl Caller {
     /// Waits until the local replica can serve a linearizable read. Returns the number of entries that the
     /// state must hold for that read.
     pub(crate) async fn read(&self) -> Result<u64, GroupError> {
+        if self.shared.solo.get().is_some() {
+            return Ok(0);
+        }
         let began = rt::now();
         let mut timing = begin(&self.shared, &self.shared.queries, began)?;
         let ready = self.answered(began, self.catch_up()).await;
@@ -212,6 +235,13 @@ impl Caller {
     }
 
     async fn answer(&self, query: &Bytes) -> Result<Bytes, GroupError> {
+        if let Some(solo) = self.shared.solo.get() {
+            let (answer, cursor) = solo.query(query)?;
+            if let Some(cursor) = cursor.filter(|_| with_cursor::is_wanted(self.shared.id())) {
+                with_cursor::record(cursor);
+            }
+            return Ok(answer);
+        }
         let began = rt::now();
         let mut timing = begin(&self.shared, &self.shared.queries, began)?;
         let result = match self

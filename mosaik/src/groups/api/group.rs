@@ -221,6 +221,9 @@ impl<M> Group<M> {
 
     /// Waits until the state is not being restored, and holds the first `entries` entries.
     async fn wait_until_restored(&self, entries: u64) -> Result<(), GroupError> {
+        if self.local_with(entries, |_| ()).is_some() {
+            return Ok(());
+        }
         let restored = async {
             while self.local_with(entries, |_| ()).is_none() {
                 rt::sleep(RESTORING).await;

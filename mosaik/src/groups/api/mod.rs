@@ -14,4 +14,5 @@ mod hosted;
 pub(crate) mod key;
 pub(crate) mod layer_task;
 pub(crate) mod lead;
+pub(crate) mod solo;
 mod transfer;

@@ -1,8 +1,11 @@
 //! The state that a group's handles share with its driver.
 
-use std::sync::{
-    Arc, Mutex, OnceLock, Weak,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    fmt,
+    sync::{
+        Arc, Mutex, OnceLock, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use super::{
@@ -25,8 +28,8 @@ use crate::{
             wishes::Wishes,
         },
         leader::{alarm::AlarmState, reads::Reads},
-        machine::{Program, applied_index::AppliedIndex},
-        message::result::{NO_ROOM, SubmitError},
+        machine::{Program, applied_index::AppliedIndex, solo::Solo},
+        message::result::{NEEDS_OPERATOR, NO_ROOM, SubmitError},
         proto::{founding::message::Awaited, upgrade::Wait},
         schema::Untranslatable,
     },
@@ -37,7 +40,6 @@ use crate::{
 };
 
 /// The state that a group's handles share with its driver.
-#[derive(Debug)]
 pub(crate) struct GroupInner {
     id: GroupId,
     name: String,
@@ -78,6 +80,17 @@ pub(crate) struct GroupInner {
     pub(crate) key_since: OnceLock<Instant>,
     /// Set on the client of a key.
     pub(crate) key_check: OnceLock<Box<dyn KeyCheck>>,
+    /// Set on a group without a node. All calls then go there.
+    pub(crate) solo: OnceLock<Arc<Solo>>,
+}
+
+impl fmt::Debug for GroupInner {
+    /// Omits the calls in flight, and all that derives from the key.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("GroupInner")
+            .field("name", &self.name)
+            .finish_non_exhaustive()
+    }
 }
 
 /// Recovery requests from operators to the driver.
@@ -176,7 +189,10 @@ impl GroupInner {
             awaited,
             progress: Arc::default(),
             client: ClientSession::default(),
-            reads: Reads::start(round, tasks),
+            reads: match tasks.has_runtime() {
+                true => Reads::start(round, tasks),
+                false => Reads::default(),
+            },
             tasks: tasks.clone(),
             route,
             status: watch::Sender::default(),
@@ -199,6 +215,7 @@ impl GroupInner {
             generation: OnceLock::new(),
             key_since: OnceLock::new(),
             key_check: OnceLock::new(),
+            solo: OnceLock::new(),
         })
     }
 
@@ -293,6 +310,9 @@ impl GroupInner {
 
     /// The error for a command or query that `peer` does not know.
     pub(crate) fn unsupported(&self, number: u64, peer: PeerId) -> GroupError {
+        if number == NEEDS_OPERATOR {
+            return GroupError::Refused(Refusal::Operator);
+        }
         if number == NO_ROOM {
             return GroupError::Busy;
         }

@@ -390,7 +390,7 @@ impl PendingCommand {
     }
 }
 
-fn check_len(commands: &[u8]) -> Result<(), GroupError> {
+pub(crate) fn check_len(commands: &[u8]) -> Result<(), GroupError> {
     match commands.len() {
         len if len > MAX_ITEM => Err(GroupError::TooLarge {
             len,

@@ -20,8 +20,8 @@ use crate::{
 /// Maximum number of queries that wait for a round.
 const MAX_WAITING: usize = 65_536;
 
-/// Gathers queries into rounds. Clones share it.
-#[derive(Clone, Debug)]
+/// Gathers queries into rounds. Clones share it. The default runs no rounds.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Reads {
     inner: Arc<Inner>,
 }

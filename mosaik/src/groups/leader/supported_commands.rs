@@ -13,7 +13,7 @@ use crate::{
         proto::versions::Gaps,
     },
     id::PeerId,
-    rt::lock,
+    rt::{self, lock},
 };
 
 /// The commands that this member may propose: all commands that it knows, except for the [`Gaps`].
@@ -173,7 +173,9 @@ impl SupportedCommands {
         if self.has_layer
             && let Some(batch) = item.batch()
             && batch.schema == self.machine.schema()
-            && self.machine.lacks_room(batch.count, batch.commands)
+            && self
+                .machine
+                .lacks_room(batch.count, batch.commands, &rt::unix_millis)
         {
             let (command, peer) = (NO_ROOM, self.me);
             return Err(SubmitError::Unsupported { command, peer });

@@ -210,7 +210,8 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     fn layer(&self) -> Option<(&'static dyn Layer, &dyn AnyState)>;
 
     /// Whether the leader must refuse these commands for now, because the state has no room for them.
-    fn lacks_room(&self, _count: u32, _commands: &[u8]) -> bool {
+    /// `now` reads the wall clock, in milliseconds since 1970.
+    fn lacks_room(&self, _count: u32, _commands: &[u8], _now: &dyn Fn() -> u64) -> bool {
         false
     }
 

@@ -23,7 +23,7 @@ pub(crate) type LayerCommand =
 pub(crate) type Decoded<'a> = Result<(LayerCommand, &'a [u8]), Unknown>;
 
 /// The additions to one type of state.
-pub trait Layer: Send + Sync {
+pub trait Layer: Any + Send + Sync {
     /// Adds the layer's commands, queries and settings.
     fn declare(&self, interface: &mut Interface);
 
@@ -50,6 +50,7 @@ pub trait Layer: Send + Sync {
         settings: &Settings,
         count: u32,
         commands: LazyCommands<'_>,
+        now: u64,
     ) -> bool;
 
     /// Lists the contents that a conversion from a `previous` type must keep.

@@ -34,6 +34,7 @@ mod previous;
 mod program;
 pub(crate) mod recorder;
 pub(crate) mod replay;
+pub(crate) mod solo;
 pub(crate) mod state;
 mod state_machine;
 

@@ -533,13 +533,15 @@ impl Machine for Translating {
             .or_else(|| self.previous.as_ref()?.0.layer())
     }
 
-    fn lacks_room(&self, count: u32, commands: &[u8]) -> bool {
+    fn lacks_room(&self, count: u32, commands: &[u8], now: &dyn Fn() -> u64) -> bool {
         let (selection, mut lacks) = (self.schemas.get(), false);
         if let (Some((layer, state)), Some(settings)) =
             (self.machine(&selection).layer(), &selection.settings)
         {
             let commands = || Some(read_commands(&selection, count, commands).ok()?.0);
-            state.look(&mut |state| lacks = layer.lacks_room(state, settings, count, &commands));
+            state.look(&mut |state| {
+                lacks = layer.lacks_room(state, settings, count, &commands, now())
+            });
         }
         lacks
     }

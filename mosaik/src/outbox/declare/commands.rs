@@ -22,7 +22,6 @@ use crate::{
             seen::{Seen, Window},
         },
     },
-    rt,
 };
 
 /// A value in a command.
@@ -211,8 +210,9 @@ impl<M: 'static, A: Value, K: Ord + Clone + 'static, V: Value> Command for Once<
         state: &dyn Any,
         settings: &Settings,
         arguments: &[u8],
+        now: u64,
     ) -> Demand {
-        let window = self.window(fields, Some(settings), rt::unix_millis());
+        let window = self.window(fields, Some(settings), now);
         let (Some(window), Ok((arguments, _))) = (window, Unknown::arguments(arguments)) else {
             return Demand::Messages;
         };

@@ -21,7 +21,7 @@ use crate::{
         number,
     },
     outbox::{
-        fields::{Delivery, Field, Fields, OutboxField, Receiver, Target},
+        fields::{Address, Delivery, Field, Fields, OutboxField, Receiver, Target},
         hooks::{Command, Hooks, Orders},
         message::ORDER,
         state::{
@@ -302,6 +302,7 @@ impl<M> fmt::Debug for Declaration<M> {
 
 fn receiver<R: Receives<T, COMMAND>, T: Value, const COMMAND: u64>() -> Receiver {
     Receiver {
+        address: Address::Group(|| R::declaration().name),
         locate: locate::<R>,
         deliver: |caller, envelope, queue, indices| {
             let outbox = cast::<Outbox<T>>(queue);

@@ -167,7 +167,7 @@ fn readable<O: DeserializeOwned>(bytes: Vec<u8>) -> Result<Vec<u8>, String> {
 }
 
 /// Empty for a type that cannot be traced, which only a group with a stated schema can have.
-fn schema<O: Serialize + DeserializeOwned>() -> Vec<u8> {
+pub(crate) fn schema<O: Serialize + DeserializeOwned>() -> Vec<u8> {
     let (schema, rules) = Schema::trace_written::<O>(false);
     let full = schema.ok().map(|it| FullSchema::of::<O>(&it, &rules));
     full.map_or_else(Vec::new, |it| {

@@ -10,3 +10,4 @@ mod effect;
 pub use commands::{HasInbox, Receives, Remembers, Then};
 pub use declaration::{Access, Declaration};
 pub use effect::{Effect, Pace, Run};
+pub(super) use {commands::Value, effect::schema as output_schema};

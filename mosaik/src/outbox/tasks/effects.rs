@@ -14,7 +14,7 @@ use crate::{
     groups::{GroupError, turns::caught},
     outbox::{
         fields::{Effect, Then},
-        message::{Change, culprit},
+        message::{Change, Done, culprit, then_arguments},
         state::{
             ledger::{Kept, Ledger},
             position::{Block, Position},
@@ -22,13 +22,9 @@ use crate::{
         },
     },
     rt::{self, lock},
-    wire,
 };
 
 const OVERSIZED: &str = "deploy an effect with a smaller output, which then runs again; `mosaik outbox skip` gives its `then` up";
-
-/// A message and its encoded output.
-type Done = (Position, Vec<u8>);
 
 pub(super) struct Effects<'a> {
     outbox: &'a OwnOutbox<'a>,
@@ -227,13 +223,7 @@ impl<'a> Effects<'a> {
 
     /// Returns `false` if the outbox is blocked.
     async fn run_then(&self, then: &Then, done: &[Done]) -> Result<bool, GroupError> {
-        let unencodable = |error: wire::EncodeError| GroupError::Encoding(error.to_string());
-        // The encoding of `(String, Vec<(Position, Output)>)`.
-        let mut arguments = wire::encode(&(&self.outbox.name, done.len())).map_err(unencodable)?;
-        for (position, output) in done {
-            arguments.extend(wire::encode(position).map_err(unencodable)?);
-            arguments.extend(output);
-        }
+        let arguments = then_arguments(&self.outbox.name, done)?;
         match self
             .outbox
             .turn

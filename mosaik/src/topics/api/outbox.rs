@@ -8,10 +8,11 @@ use super::builder::{DurableTopic, codec_of, group_builder, options_of};
 use crate::{
     groups::{GroupError, Unavailable, layer::Caller},
     outbox::{
-        Delivery, Envelope, Outbox, Queue, Receipt, Receiver,
+        Address, Delivery, Envelope, Outbox, Queue, Receipt, Receiver,
         declare::{Access, Declaration},
     },
     rt,
+    streams::Key,
     topics::{
         client::{codec::Codec, writer::Writer},
         state::{
@@ -31,6 +32,13 @@ pub fn publish_outbox<M: 'static, T: DurableTopic>(
     limit: usize,
 ) {
     let receiver = Receiver {
+        address: Address::Topic(
+            || T::declaration().name,
+            |queue, at| {
+                let codec = codec_of::<T>().map_err(GroupError::Encoding)?;
+                Ok(datum::<T>(&codec, queue, at)?.1)
+            },
+        ),
         locate: |groups, _, _| {
             let builder = group_builder(groups, T::declaration().name, options_of::<T>(groups));
             (
@@ -49,20 +57,10 @@ fn deliver<T: DurableTopic>(
     queue: &dyn Queue,
     indices: Range<usize>,
 ) -> Delivery {
-    let outbox: &Outbox<T> = (queue as &dyn Any)
-        .downcast_ref()
-        .expect("the field has this type");
     let encode = |codec: Codec| {
         let (mut records, mut stamps, mut before) = (Vec::new(), Vec::new(), envelope.after);
         for at in indices {
-            let (key, payload) = codec.encode(outbox.get(at)).map_err(GroupError::Encoding)?;
-            if payload.len() > MAX_DATUM {
-                return Err(GroupError::TooLarge {
-                    len: payload.len(),
-                    limit: MAX_DATUM,
-                    unit: "bytes",
-                });
-            }
+            let (key, payload) = datum::<T>(&codec, queue, at)?;
             Record {
                 key,
                 payload: &payload,
@@ -89,6 +87,26 @@ fn deliver<T: DurableTopic>(
         Ok((codec, batch)) => append(Writer::new(caller, codec), batch).boxed(),
         Err(error) => ready(Err(error)).boxed(),
     }
+}
+
+/// Encodes the message at an index.
+fn datum<T: DurableTopic>(
+    codec: &Codec,
+    queue: &dyn Queue,
+    at: usize,
+) -> Result<(Option<Key>, Vec<u8>), GroupError> {
+    let outbox: &Outbox<T> = (queue as &dyn Any)
+        .downcast_ref()
+        .expect("the field has this type");
+    let (key, payload) = codec.encode(outbox.get(at)).map_err(GroupError::Encoding)?;
+    if payload.len() > MAX_DATUM {
+        return Err(GroupError::TooLarge {
+            len: payload.len(),
+            limit: MAX_DATUM,
+            unit: "bytes",
+        });
+    }
+    Ok((key, payload))
 }
 
 /// The link shows each error as its cause, and asks for the topic's position before it tries again.

@@ -9,6 +9,7 @@ mod dht;
 mod groups;
 mod handover;
 mod killed_server;
+mod lab;
 mod network;
 mod processes;
 mod services;

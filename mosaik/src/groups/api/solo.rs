@@ -1,0 +1,175 @@
+//! The handles of a [solo group](crate::groups::machine::solo).
+
+use std::{
+    any::{Any, type_name},
+    sync::{Arc, Mutex, MutexGuard, Weak},
+};
+
+use super::group::Group;
+use crate::{
+    compact::VecMap,
+    groups::{
+        client::group_inner::GroupInner,
+        common::status::Phase,
+        machine::{
+            Application, Local, Program, host,
+            layer::{Layer, Look},
+            solo::{Inputs, LEADER, Machines, Solo, TERM},
+        },
+        member::driver::Stop,
+        proto::journal::{Bookmark, each_event},
+        schema::Runs,
+        supervisor::node::JoinedGroup,
+    },
+    id::MemberId,
+    rt::{Tasks, lock, watch},
+};
+
+/// Solo groups by name, which share their inputs.
+pub(crate) struct SoloGroups {
+    inputs: Arc<Mutex<Inputs>>,
+    groups: Mutex<VecMap<String, Arc<SoloGroup>>>,
+}
+
+impl SoloGroups {
+    pub(crate) fn new(inputs: Inputs) -> Self {
+        Self {
+            inputs: Arc::new(Mutex::new(inputs)),
+            groups: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn inputs(&self) -> MutexGuard<'_, Inputs> {
+        lock(&self.inputs)
+    }
+
+    /// Founds a group, unless it exists. Panics if the type is invalid, or is not the group's type.
+    #[track_caller]
+    pub(crate) fn open<M: Application>(&self, name: &str, is_key: bool) -> Group<M> {
+        let mut groups = lock(&self.groups);
+        if !groups.contains_key(name) {
+            match SoloGroup::found::<M>(name, is_key, self.inputs.clone()) {
+                Ok(group) => groups.insert(name.into(), Arc::new(group)),
+                Err(why) => panic!("the group `{name}` is refused: {why}"),
+            };
+        }
+        match groups.get(name).and_then(|it| it.typed()) {
+            Some(group) => group,
+            None => panic!(
+                "`{name}` is open with another type than `{}`",
+                type_name::<M>()
+            ),
+        }
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<Arc<SoloGroup>> {
+        lock(&self.groups).get(name).cloned()
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<SoloGroup>> {
+        lock(&self.groups).values().cloned().collect()
+    }
+}
+
+/// A solo group without its type.
+pub(crate) struct SoloGroup {
+    pub(crate) group: Group<()>,
+    pub(crate) layer: Option<&'static dyn Layer>,
+    solo: Arc<Solo>,
+    look: Arc<Look>,
+    /// The last entry whose events were taken.
+    taken: Mutex<Bookmark>,
+}
+
+impl SoloGroup {
+    fn found<M: Application>(
+        name: &str,
+        is_key: bool,
+        inputs: Arc<Mutex<Inputs>>,
+    ) -> Result<Self, String> {
+        let keyed_name = is_key.then(|| Arc::<str>::from(name));
+        let (program, local, machines) = empty::<M>(keyed_name.clone())?;
+        let shared =
+            GroupInner::hosting(name, LEADER, program, Vec::new(), &Tasks::without_runtime());
+        let separate = Box::new(move || empty::<M>(keyed_name.clone()).map(|it| it.2));
+        let solo = Solo::found(name, inputs, shared.progress().clone(), machines, separate)?;
+        shared.status().send_modify(|status| {
+            let me = Some(MemberId {
+                peer: LEADER,
+                boot: 0,
+            });
+            (status.me, status.leader, status.term) = (me, me, Some(TERM));
+            (status.phase, status.online) = (Phase::Voter, true);
+        });
+        let solo = shared.solo.get_or_init(|| Arc::new(solo)).clone();
+        let joined = JoinedGroup {
+            shared,
+            options: Arc::default(),
+            writer: true,
+            stop: watch::Sender::new(Stop::No),
+            dialer: None,
+            node: Weak::new(),
+            local: Arc::new(local.clone()),
+        };
+        Ok(Self {
+            group: Group::new(joined, Local::nothing()),
+            layer: M::layer_of_state(),
+            solo,
+            look: local.erased(Runs::Current),
+            taken: Mutex::new(Bookmark {
+                charter: None,
+                after: 0,
+            }),
+        })
+    }
+
+    /// Returns `None` if the state has another type.
+    fn typed<M: Application>(&self) -> Option<Group<M>> {
+        let joined = self.group.joined();
+        let local = joined.local.downcast_ref::<Local<M>>()?;
+        Some(Group::new(joined.clone(), local.clone()))
+    }
+
+    pub(crate) fn is<M>(&self, group: &Group<M>) -> bool {
+        Arc::ptr_eq(&self.group.joined().shared, &group.joined().shared)
+    }
+
+    pub(crate) fn solo(&self) -> &Solo {
+        &self.solo
+    }
+
+    pub(crate) fn program(&self) -> &Program {
+        self.group.joined().shared.program()
+    }
+
+    pub(crate) fn look<T>(&self, mut look: impl FnMut(&dyn Any) -> T) -> T {
+        let mut found = None;
+        (self.look)(&mut |state| found = Some(look(state)));
+        found.expect("a panic is undone before its call returns")
+    }
+
+    /// Takes the encoded events since the last call. Returns `None` if some are lost.
+    pub(crate) fn take_events(&self) -> Option<Vec<Vec<u8>>> {
+        let (journal, _) = self.program().events()?;
+        let (mut taken, mut events) = (lock(&self.taken), Vec::new());
+        loop {
+            let page = lock(journal).page(*taken, u64::MAX);
+            *taken = page.next;
+            if page.entries.is_empty() {
+                return (!page.is_reset).then_some(events);
+            }
+            for event in page.entries.iter().flat_map(|(_, it)| each_event(it)) {
+                events.push(event.ok()?.to_vec());
+            }
+        }
+    }
+}
+
+fn empty<M: Application>(
+    keyed_name: Option<Arc<str>>,
+) -> Result<(Program, Local<M>, Machines), String> {
+    let (mut program, _) = Program::of::<M>().map_err(|why| why.to_string())?;
+    program.keyed_name = keyed_name;
+    let (local, machine) = host::<M>(&program);
+    Ok((program, local, [machine(), machine()]))
+}

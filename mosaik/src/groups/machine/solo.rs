@@ -1,0 +1,359 @@
+//! A *solo* group has one replica and a log in memory, but no node. Each entry is applied before its call returns.
+//!
+//! The lab of `mosaik::testing` holds such groups.
+
+use std::{
+    fmt,
+    ops::Range,
+    sync::{Arc, Mutex},
+};
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use tokio::task::coop::unconstrained;
+
+use super::{
+    Applier, ENTRY_FORMAT, Entry, FatalError, Item, ItemReply, Machine, Program, QueryError,
+    Unknown,
+    applied_index::AppliedIndex,
+    entry::MAX_ITEMS,
+    replay::{self, Records},
+};
+use crate::{
+    groups::{
+        common::error::GroupError,
+        proto::{
+            blob::Blob,
+            comparison::{Point, Typed},
+            cursor::Cursor,
+            founding::charter::CharterId,
+            log_id::LogId,
+            session::{Request, SessionId},
+        },
+        snapshot::store::SnapshotStore,
+        storage::{Kind, Record},
+    },
+    id::{GroupId, PeerId},
+    rt::lock,
+};
+
+/// The leader of each solo group.
+pub(crate) const LEADER: PeerId = PeerId::from_bytes([0x1a; 32]);
+/// The term of each entry.
+pub(crate) const TERM: u64 = 1;
+/// The most timers that one entry fires.
+const MAX_FIRED: u32 = 256;
+/// Timers that keep setting themselves count as a loop after this many entries at one time.
+const MAX_REPEATS: usize = 64;
+/// The most snapshots in one comparison, because each copies the whole state.
+const MAX_SNAPSHOTS: usize = 64;
+
+/// The inputs that a node would add to each command.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Inputs {
+    /// Milliseconds since 1970.
+    pub(crate) now: u64,
+    pub(crate) caller: PeerId,
+    /// Determines the charters, and so the random numbers of commands.
+    pub(crate) seed: u64,
+}
+
+/// Two machines that share one state. The first applies entries, and the second reads.
+pub(crate) type Machines = [Box<dyn Machine>; 2];
+
+pub(crate) struct Solo {
+    inputs: Arc<Mutex<Inputs>>,
+    progress: Arc<AppliedIndex>,
+    /// Makes an empty state for a comparison.
+    separate: Box<dyn Fn() -> Result<Machines, String> + Send + Sync>,
+    history: Mutex<History>,
+}
+
+struct History {
+    replica: Replica,
+    log: Vec<Record>,
+    /// The replica's digests after each entry of the log.
+    points: Vec<Point>,
+    /// The time of the last entry.
+    now: u64,
+}
+
+impl Solo {
+    pub(crate) fn found(
+        name: &str,
+        inputs: Arc<Mutex<Inputs>>,
+        progress: Arc<AppliedIndex>,
+        machines: Machines,
+        separate: Box<dyn Fn() -> Result<Machines, String> + Send + Sync>,
+    ) -> Result<Self, String> {
+        let Inputs { now, seed, .. } = *lock(&inputs);
+        let hash = blake3::hash(&[&seed.to_le_bytes(), name.as_bytes()].concat());
+        let charter = CharterId::from_bytes(std::array::from_fn(|at| hash.as_bytes()[at]));
+        let history = History {
+            replica: Replica::new(machines, GroupId::from_name(name), charter)?,
+            log: Vec::new(),
+            points: Vec::new(),
+            now,
+        };
+        let solo = Self {
+            inputs,
+            progress,
+            separate,
+            history: Mutex::new(history),
+        };
+        // Cursors count from after entry 0, so that entry must have no events.
+        solo.append(&mut lock(&solo.history), Vec::new())?;
+        // The first firing begins the periods.
+        solo.fire()?;
+        Ok(solo)
+    }
+
+    /// Applies commands as one entry, and returns their outputs.
+    pub(crate) fn submit(&self, count: u32, commands: Bytes) -> Result<Blob, GroupError> {
+        let mut history = lock(&self.history);
+        let Inputs { now, caller, .. } = *lock(&self.inputs);
+        let machine = &history.replica.reader;
+        let checked = machine.check(count, &commands, &mut |_| {});
+        checked.map_err(|error| GroupError::Encoding(error.to_string()))?;
+        if machine.lacks_room(count, &commands, &|| now) {
+            return Err(GroupError::Busy);
+        }
+        // Each entry has its own session, so no step of the clock lets a session expire.
+        let session = SessionId((history.log.len() * MAX_ITEMS) as u64);
+        let request = Request {
+            session,
+            sequence: 0,
+            unanswered: 0,
+        };
+        let items = vec![
+            Item::Open { peer: caller },
+            Item::Commands {
+                request,
+                count,
+                commands,
+            },
+            Item::Close { session },
+        ];
+        match self
+            .append(&mut history, items)
+            .map_err(GroupError::Stopped)?
+            .swap_remove(1)
+        {
+            ItemReply::Applied(outputs) => Ok(outputs),
+            ItemReply::Panicked { command, message } => {
+                Err(GroupError::Panicked { command, message })
+            }
+            other => unreachable!("a new session got the reply {other:?}"),
+        }
+    }
+
+    /// Returns the answer, and the state's cursor if the group has events.
+    pub(crate) fn query(&self, query: &[u8]) -> Result<(Bytes, Option<Cursor>), GroupError> {
+        let machine = &lock(&self.history).replica.reader;
+        let cursor = machine.emitter().and_then(|it| lock(&it.journal).settled);
+        match machine.query(query) {
+            Ok(answer) => Ok((answer.into(), cursor)),
+            Err(QueryError::Panicked { message }) => Err(GroupError::QueryPanicked(message)),
+            Err(error) => Err(GroupError::Encoding(error.to_string())),
+        }
+    }
+
+    /// The time at which the next timer is due.
+    pub(crate) fn next_timer(&self) -> Option<u64> {
+        lock(&self.history).replica.applier.timers().next
+    }
+
+    /// Fires the due timers. Stops at a timer that panics, and at a loop.
+    pub(crate) fn fire(&self) -> Result<(), String> {
+        let (mut history, mut repeats) = (lock(&self.history), 0);
+        let (now, panics) = (
+            lock(&self.inputs).now,
+            history.replica.applier.timer_panics().0,
+        );
+        while history
+            .replica
+            .applier
+            .timers()
+            .next
+            .is_some_and(|due| due <= now)
+        {
+            self.append(
+                &mut history,
+                vec![Item::Fire {
+                    leader: LEADER,
+                    most: MAX_FIRED,
+                }],
+            )?;
+            let applier = &history.replica.applier;
+            if applier.timer_panics().0 != panics {
+                return Err(applier.timer_panics().1.message.clone());
+            }
+            if let Some(repeat) = applier.timers().last_firing.repeat {
+                repeats += 1;
+                if repeats == MAX_REPEATS {
+                    return Err(format!(
+                        "the timer `{}` keeps being set to a time that has passed",
+                        repeat.method
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the state with a copy that was encoded and decoded.
+    pub(crate) fn restart(&self) -> Result<(), String> {
+        lock(&self.history).replica.restart()
+    }
+
+    /// Applies the log to a new replica, and describes the first difference. If `restarts`, that replica passes through snapshots.
+    pub(crate) fn compare(&self, program: &Program, restarts: bool) -> Result<(), String> {
+        let History {
+            replica,
+            log,
+            points,
+            ..
+        } = &*lock(&self.history);
+        let snapshots = &replica.snapshots;
+        let mut other = Replica::new(
+            (self.separate)()?,
+            snapshots.group(),
+            snapshots.charter_id(),
+        )?;
+        let interval = log.len().div_ceil(MAX_SNAPSHOTS);
+        for (at, (record, expected)) in log.iter().zip(points).enumerate() {
+            let (_, point) = other.apply(record, log)?;
+            if point.replies != expected.replies {
+                return Err(format!("{} has another result", describe(record, program)));
+            }
+            if point.events != expected.events {
+                return Err(format!("{} emits other events", describe(record, program)));
+            }
+            if restarts && (log.len() - 1 - at).is_multiple_of(interval) {
+                other.restart()?;
+            }
+        }
+        match other.digest()? == replica.digest()? {
+            true => Ok(()),
+            false => Err("the final state differs".into()),
+        }
+    }
+
+    fn append(&self, history: &mut History, items: Vec<Item>) -> Result<Vec<ItemReply>, String> {
+        let (now, index) = (lock(&self.inputs).now, history.log.len() as u64);
+        let uptime = now - std::mem::replace(&mut history.now, now);
+        let entry = Entry {
+            now,
+            uptime,
+            check: None,
+            items,
+        };
+        let record = Record {
+            id: LogId { term: TERM, index },
+            kind: Kind::Commands {
+                format: ENTRY_FORMAT,
+            },
+            payload: entry.encode().map_err(text)?,
+        };
+        let (replies, point) = history.replica.apply(&record, &history.log)?;
+        history.log.push(record);
+        history.points.push(point);
+        self.progress.advance(index);
+        Ok(replies)
+    }
+}
+
+impl fmt::Debug for Solo {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Solo").finish_non_exhaustive()
+    }
+}
+
+struct Replica {
+    applier: Applier,
+    reader: Box<dyn Machine>,
+    /// Stays empty, because reading a stored snapshot needs a runtime. The applier's checkpoint serves instead.
+    snapshots: SnapshotStore,
+}
+
+impl Replica {
+    fn new(
+        [machine, reader]: Machines,
+        group: GroupId,
+        charter: CharterId,
+    ) -> Result<Self, String> {
+        Ok(Self {
+            applier: Applier::new(machine, charter, None).map_err(text)?,
+            reader,
+            snapshots: SnapshotStore::memory(group, charter),
+        })
+    }
+
+    fn apply(
+        &mut self,
+        record: &Record,
+        log: &[Record],
+    ) -> Result<(Vec<ItemReply>, Point), String> {
+        let applied = unconstrained(replay::apply(
+            &mut self.applier,
+            record,
+            &self.snapshots,
+            &log,
+        ))
+        .now_or_never();
+        let replies = applied
+            .expect("a log in memory never waits")
+            .map_err(text)?;
+        self.applier.settle();
+        let recorder = self.applier.recorder();
+        recorder.capture(record.id.index, None);
+        let capture = recorder.take().captures.pop();
+        Ok((
+            replies,
+            capture.expect("each applied entry has digests").point,
+        ))
+    }
+
+    fn restart(&mut self) -> Result<(), String> {
+        let image = self.applier.freeze().ok_or("the replica has stopped")?;
+        let mut content = Vec::new();
+        (image.encode)(&mut content).map_err(text)?;
+        let restored = self.applier.restoring()(&content).map(|state| {
+            self.applier.restored(state, image.events);
+            self.applier.keep();
+        });
+        self.applier.settle();
+        restored.map_err(text)
+    }
+
+    fn digest(&self) -> Result<Typed, String> {
+        self.reader.freeze().digest()
+    }
+}
+
+impl Records for &[Record] {
+    async fn read(&self, range: Range<u64>) -> Result<Vec<Record>, FatalError> {
+        Ok(self[range.start as usize..range.end as usize].to_vec())
+    }
+}
+
+/// Names an entry by its first command.
+fn describe(record: &Record, program: &Program) -> String {
+    let items = Entry::decode(&record.payload)
+        .map(|it| it.items)
+        .unwrap_or_default();
+    let what = match items
+        .iter()
+        .find_map(Item::batch)
+        .map(|it| Unknown::number(it.commands))
+    {
+        Some(Ok((number, _))) if program.is_named() => format!("`{}`", program.name(number)),
+        Some(_) => "a command".into(),
+        None => "a timer".into(),
+    };
+    format!("{what} at version {}", record.id.index)
+}
+
+fn text(error: impl fmt::Display) -> String {
+    error.to_string()
+}

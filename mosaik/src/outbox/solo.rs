@@ -1,0 +1,276 @@
+//! Moves the messages of a solo group step by step, with the commands that the leader's tasks send.
+
+use std::{any::Any, sync::Arc};
+
+use futures::FutureExt as _;
+
+use super::{
+    declare::{Value, output_schema},
+    fields::{Address, Effect, OutboxField, Receiver, Target},
+    hooks::Hooks,
+    message::{Change, Done, ORDER, Order, then_arguments},
+    state::{
+        inbox::Envelope,
+        lanes::{lane_name, split_lane},
+        ledger::Kept,
+        position::Position,
+        queue::{Outbox, Queue},
+    },
+};
+use crate::{
+    groups::{
+        GroupError, Resources, append,
+        layer::Caller,
+        number,
+        solo::{SoloGroup, SoloGroups},
+    },
+    id::keyed::group_name,
+};
+
+/// An outbox of a solo group, or one of its lanes.
+pub(crate) struct SoloOutbox {
+    pub(crate) sender: Arc<SoloGroup>,
+    field: &'static OutboxField,
+    key: Option<String>,
+}
+
+impl SoloOutbox {
+    /// The outboxes and lanes that hold messages.
+    pub(crate) fn busy(sender: &Arc<SoloGroup>) -> Vec<Self> {
+        let mut busy = Vec::new();
+        for field in fields(sender) {
+            sender.look(|state| {
+                let queues = field
+                    .queues(state)
+                    .filter(|(_, it)| !it.ledger().marks.is_empty());
+                busy.extend(queues.map(|(key, _)| Self {
+                    sender: sender.clone(),
+                    field,
+                    key: key.map(Into::into),
+                }));
+            });
+        }
+        busy
+    }
+
+    /// Finds an outbox by the name of its field.
+    pub(crate) fn named(sender: Arc<SoloGroup>, name: &str) -> Result<Self, String> {
+        let ((name, key), all) = (split_lane(name), fields(&sender));
+        let Some(field) = all.iter().find(|it| it.field.label.name == name) else {
+            let known = Vec::from_iter(all.iter().map(|it| it.field.label.name));
+            return Err(format!(
+                "`{}` has no outbox `{name}`; it has {known:?}",
+                sender.group.name()
+            ));
+        };
+        match (key, &field.lanes) {
+            (None, Some(_)) => Err(format!(
+                "`{name}` has a lane for each key: write `{name}/KEY`"
+            )),
+            (Some(_), None) => Err(format!("`{name}` has no keys")),
+            _ => Ok(Self {
+                sender,
+                field,
+                key: key.map(Into::into),
+            }),
+        }
+    }
+
+    pub(crate) fn name(&self) -> String {
+        self.with_key(self.field.field.label.name)
+    }
+
+    pub(crate) fn backlog(&self) -> usize {
+        self.read(|it| it.ledger().marks.len())
+    }
+
+    pub(crate) fn is_link(&self) -> bool {
+        self.field.is_link()
+    }
+
+    /// Returns `None` if the messages have another type.
+    pub(crate) fn messages<T: Clone + 'static>(&self) -> Option<Vec<T>> {
+        self.read(|it| {
+            Some(
+                (it as &dyn Any)
+                    .downcast_ref::<Outbox<T>>()?
+                    .iter()
+                    .cloned()
+                    .collect(),
+            )
+        })
+    }
+
+    /// Delivers the oldest message. If the receiver is a topic, returns its name and the encoded datum.
+    pub(crate) fn deliver(
+        &self,
+        groups: &SoloGroups,
+    ) -> Result<Option<(&'static str, Vec<u8>)>, String> {
+        let Target::Group(receiver) = &self.field.target else {
+            return Err("it has an effect: call `run_effects` or `complete`".into());
+        };
+        let position = self.oldest()?;
+        let datum = match receiver.address {
+            Address::Topic(name, encode) => Some((
+                name(),
+                self.read(|it| encode(it, 0)).map_err(|it| it.to_string())?,
+            )),
+            Address::Group(name) => {
+                let to = self
+                    .key
+                    .as_ref()
+                    .map_or(name().into(), |key| group_name(name(), key));
+                let found = groups.get(&to).ok_or_else(|| {
+                    format!("its receiver `{to}` is not in the lab: open it first")
+                })?;
+                self.send(receiver, found.group.caller(), position)?;
+                None
+            }
+        };
+        self.change(Change::Drop(position)).map(|()| datum)
+    }
+
+    /// Calls the effect once, for the oldest messages.
+    pub(crate) async fn run_effect(&self, resources: &Resources) -> Result<Vec<Done>, String> {
+        let effect = self.effect()?;
+        if let Some((_, name)) = effect.needs.iter().find(|(id, _)| !resources.has(*id)) {
+            return Err(format!(
+                "its effect needs a `{name}`: call `resource`, or skip the effect with `complete`"
+            ));
+        }
+        let (positions, running) = self.read(|queue| {
+            let marks = queue.ledger().marks.iter().take(effect.batch);
+            let (indices, positions): (Vec<_>, Vec<_>) =
+                marks.map(|it| it.position).enumerate().unzip();
+            (
+                positions,
+                (effect.start)(
+                    queue,
+                    &indices,
+                    resources.clone(),
+                    self.sender.group.caller(),
+                ),
+            )
+        });
+        let outputs = running
+            .await
+            .map_err(|why| format!("its effect fails: {why}"))?;
+        let count = positions.len();
+        if outputs.len() != count {
+            return Err(format!(
+                "its effect has returned {} output(s) for {count} message(s)",
+                outputs.len()
+            ));
+        }
+        Ok(positions.into_iter().zip(outputs).collect())
+    }
+
+    /// Finishes the oldest message as if its effect had returned `output`.
+    pub(crate) fn complete<O: Value>(&self, output: &O) -> Result<(), String> {
+        let (effect, position, schema) = (self.effect()?, self.oldest()?, output_schema::<O>());
+        let value =
+            append(self.sender.group.rules(), Vec::new(), output).map_err(|it| it.to_string())?;
+        let output = match &effect.then {
+            Some(then) => (then.revive)(&Kept {
+                position,
+                schema,
+                value,
+            }),
+            None if value.is_empty() => Ok(value),
+            None => Err("without `then`, the output is `()`".into()),
+        };
+        self.finish((
+            position,
+            output.map_err(|why| format!("the output has the wrong type: {why}"))?,
+        ))
+    }
+
+    fn send(&self, receiver: &Receiver, to: Caller, position: Position) -> Result<(), String> {
+        let envelope = Envelope {
+            link: (self.sender.group.name().into(), self.stored_name()),
+            after: self.read(|it| it.ledger().head.dropped),
+            first: position,
+            last: position,
+            block: None,
+        };
+        let receipt = applied(self.read(|it| (receiver.deliver)(to.clone(), &envelope, it, 0..1)))?;
+        match receipt.progress.position {
+            reached if reached == position => Ok(()),
+            other => Err(self.read(|it| it.ledger().head.misfit(other))),
+        }
+    }
+
+    /// Removes a message whose effect has run, and applies `then`.
+    pub(crate) fn finish(&self, (position, output): Done) -> Result<(), String> {
+        let Some(then) = &self.effect()?.then else {
+            return self.change(Change::Remove(vec![position]));
+        };
+        let arguments = then_arguments(&self.stored_name(), &[(position, output)])
+            .map_err(|it| it.to_string())?;
+        removed(applied(
+            self.sender.group.call_encoded(then.command, &arguments),
+        )?)
+    }
+
+    fn change(&self, change: Change) -> Result<(), String> {
+        let order = Order::Outbox(self.stored_name(), change);
+        removed(applied(self.sender.group.call(number(ORDER), &order))?)
+    }
+
+    fn effect(&self) -> Result<&'static Effect, String> {
+        match &self.field.target {
+            Target::Effect(effect) => Ok(effect),
+            Target::Group(_) => Err("it has no effect: call `deliver`".into()),
+        }
+    }
+
+    fn oldest(&self) -> Result<Position, String> {
+        let oldest = self.read(|it| it.ledger().marks.front().copied());
+        Ok(oldest.ok_or("it holds no message")?.position)
+    }
+
+    fn stored_name(&self) -> String {
+        self.sender
+            .look(|state| self.with_key(self.field.name(state)))
+    }
+
+    fn with_key(&self, name: &str) -> String {
+        self.key
+            .as_ref()
+            .map_or(name.into(), |key| lane_name(name, key))
+    }
+
+    /// The empty trunk stands in for a lane that has not begun.
+    fn read<T>(&self, mut read: impl FnMut(&dyn Queue) -> T) -> T {
+        self.sender.look(|state| {
+            let queue = self.field.queue(state, self.key.as_deref());
+            read(queue.unwrap_or_else(|| self.field.field.of(state)))
+        })
+    }
+}
+
+impl PartialEq for SoloOutbox {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.sender, &other.sender) && self.name() == other.name()
+    }
+}
+
+fn fields(group: &SoloGroup) -> &'static [OutboxField] {
+    let hooks = group
+        .layer
+        .and_then(|it| (it as &dyn Any).downcast_ref::<Hooks>());
+    hooks
+        .map(|it| it.fields.outboxes.as_slice())
+        .unwrap_or_default()
+}
+
+fn applied<T>(command: impl Future<Output = Result<T, GroupError>>) -> Result<T, String> {
+    let result = command.now_or_never().expect("a solo group never waits");
+    result.map_err(|error| error.to_string())
+}
+
+fn removed(is_removed: bool) -> Result<(), String> {
+    is_removed
+        .then_some(())
+        .ok_or_else(|| "another call has removed the message".into())
+}

@@ -1,0 +1,168 @@
+//! The methods of a lab that read and move the messages of outboxes.
+
+use std::any::type_name;
+
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{
+    error::LabError,
+    lab::{Lab, or_panic},
+    now::Now as _,
+};
+use crate::{
+    groups::{Group, decode_all, solo::LEADER},
+    outbox::solo::SoloOutbox,
+    rt::lock,
+    topics::DurableTopic,
+};
+
+/// The longest chain of messages that cause each other, in one call.
+const MAX_ROUNDS: usize = 1000;
+/// After this many messages, a call begins no further round. Messages that multiply would never reach `MAX_ROUNDS`.
+const MAX_MOVED: usize = 200_000;
+
+impl Lab {
+    /// Returns the messages that wait in an outbox. `outbox` is the field's name, or a lane such as `orders/7`.
+    #[track_caller]
+    pub fn messages<T: Clone + 'static>(&self, group: &Group<impl Sized>, outbox: &str) -> Vec<T> {
+        let messages = self.outbox(group, outbox).messages();
+        or_panic(messages.ok_or_else(|| {
+            format!(
+                "the messages of `{outbox}` are not of type `{}`",
+                type_name::<T>()
+            )
+        }))
+    }
+
+    /// Delivers all messages to their groups, keys and topics, and then the messages that those cause. Returns their number.
+    ///
+    /// # Errors
+    /// If a receiver panics or is not open, its message stays. The other outboxes continue, and the call returns the first error.
+    /// The call also fails if messages still cause new messages after 1,000 rounds or 200,000 messages.
+    pub fn deliver(&self) -> Result<usize, LabError> {
+        self.drain(true).now()
+    }
+
+    /// Delivers the oldest message of one outbox or lane, so that a test can choose the order between outboxes.
+    ///
+    /// # Errors
+    /// Fails if there is no message, or if the receiver panics or is not open.
+    #[track_caller]
+    pub fn deliver_next<M>(&self, group: &Group<M>, outbox: &str) -> Result<(), LabError> {
+        let outbox = self.outbox(group, outbox);
+        self.deliver_oldest(&outbox)
+            .map_err(|why| stuck(&outbox, why))
+    }
+
+    /// Returns all datums that were [delivered](Self::deliver) to a durable topic, oldest first.
+    #[track_caller]
+    pub fn published<T: DurableTopic>(&self) -> Vec<T> {
+        let (datums, topic) = (lock(&self.datums), T::declaration().name);
+        let datums = datums.iter().filter(|(name, _)| *name == topic);
+        or_panic(
+            datums
+                .map(|(_, it)| decode_all(it))
+                .collect::<Result<_, _>>(),
+        )
+    }
+
+    /// Sets the [resource](crate::Builder::resource) of this type, which effects take by reference.
+    pub fn resource<T: Send + Sync + 'static>(&self, value: T) {
+        lock(&self.resources).insert(value);
+    }
+
+    /// Calls the effects of all outboxes with `run`, one at a time, and applies each `then`. Returns the number of messages.
+    ///
+    /// # Errors
+    /// If an effect fails or lacks a resource, or its `then` panics, the message stays. The next call repeats the effect with the
+    /// same key. The other outboxes continue, within the limits of [`deliver`](Self::deliver).
+    pub async fn run_effects(&self) -> Result<usize, LabError> {
+        self.drain(false).await
+    }
+
+    /// Skips the effect of an outbox's oldest message, and applies `then` with this output. Without `then`, pass `()`.
+    ///
+    /// # Errors
+    /// Fails if there is no message, if the output has the wrong type, or if `then` panics.
+    #[track_caller]
+    pub fn complete<M, O: Serialize + DeserializeOwned + Send + 'static>(
+        &self,
+        group: &Group<M>,
+        outbox: &str,
+        output: O,
+    ) -> Result<(), LabError> {
+        let outbox = self.outbox(group, outbox);
+        self.as_leader(|| outbox.complete(&output))
+            .map_err(|why| stuck(&outbox, why))
+    }
+
+    /// Empties the links, or else the outboxes with effects.
+    async fn drain(&self, links: bool) -> Result<usize, LabError> {
+        let (mut moved, mut failed) = (0, Vec::<(SoloOutbox, String)>::new());
+        for round in 0.. {
+            let mut busy = Vec::from_iter(self.groups.all().iter().flat_map(SoloOutbox::busy));
+            busy.retain(|it| it.is_link() == links && failed.iter().all(|(other, _)| other != it));
+            let Some(first) = busy.first() else { break };
+            if round == MAX_ROUNDS || moved >= MAX_MOVED {
+                return Err(stuck(
+                    first,
+                    format!("after {moved} messages, they still cause new messages"),
+                ));
+            }
+            for outbox in busy {
+                match self.pass_backlog(&outbox).await {
+                    Ok(count) => moved += count,
+                    Err(why) => failed.push((outbox, why)),
+                }
+            }
+        }
+        failed
+            .into_iter()
+            .next()
+            .map_or(Ok(moved), |(outbox, why)| Err(stuck(&outbox, why)))
+    }
+
+    /// Passes on the messages that an outbox holds now, and returns their number.
+    async fn pass_backlog(&self, outbox: &SoloOutbox) -> Result<usize, String> {
+        let (backlog, mut count) = (outbox.backlog(), 0);
+        if outbox.is_link() {
+            return (0..backlog)
+                .try_for_each(|_| self.deliver_oldest(outbox))
+                .map(|()| backlog);
+        }
+        let resources = lock(&self.resources).clone();
+        while count < backlog {
+            for done in outbox.run_effect(&resources).await? {
+                self.as_leader(|| outbox.finish(done))?;
+                count += 1;
+            }
+        }
+        Ok(count)
+    }
+
+    fn deliver_oldest(&self, outbox: &SoloOutbox) -> Result<(), String> {
+        let datum = self.as_leader(|| outbox.deliver(&self.groups))?;
+        lock(&self.datums).extend(datum);
+        Ok(())
+    }
+
+    fn as_leader<T>(&self, act: impl FnOnce() -> T) -> T {
+        let caller = self.set_caller(LEADER);
+        let result = act();
+        self.set_caller(caller);
+        result
+    }
+
+    #[track_caller]
+    fn outbox<M>(&self, group: &Group<M>, name: &str) -> SoloOutbox {
+        or_panic(SoloOutbox::named(self.own(group), name))
+    }
+}
+
+fn stuck(outbox: &SoloOutbox, why: String) -> LabError {
+    LabError::Outbox {
+        group: outbox.sender.group.name().into(),
+        outbox: outbox.name(),
+        why,
+    }
+}
