@@ -6,8 +6,10 @@ mod book {
     mod readme {}
     #[doc = include_str!("../../book/src/introduction.md")]
     mod introduction {}
-    #[doc = include_str!("../../book/src/getting-started.md")]
-    mod getting_started {}
+    #[doc = include_str!("../../book/src/tutorial.md")]
+    mod tutorial {}
+    #[doc = include_str!("../../book/src/testing.md")]
+    mod testing {}
     #[doc = include_str!("../../book/src/streams.md")]
     mod streams {}
     #[doc = include_str!("../../book/src/services.md")]
@@ -70,8 +72,12 @@ mod book {
     mod online {}
     #[doc = include_str!("../../book/src/accidents.md")]
     mod accidents {}
+    #[doc = include_str!("../../book/src/access.md")]
+    mod access {}
     #[doc = include_str!("../../book/src/tickets.md")]
     mod tickets {}
+    #[doc = include_str!("../../book/src/ticket-reference.md")]
+    mod ticket_reference {}
     #[doc = include_str!("../../book/src/history.md")]
     mod history {}
     #[doc = include_str!("../../book/src/shares.md")]

@@ -1,6 +1,7 @@
 //! Runs the multi-process examples as their documentation describes.
 
 mod declared;
+mod tutorial;
 
 use std::{
     path::PathBuf,
