@@ -261,6 +261,11 @@ impl Track {
                 is_repeated,
                 until: now + lease * PROBATION,
             },
+            // One stalled round trip can raise the lease to many seconds, and the probation must shrink with the lease again.
+            (Pace::OnProbation { is_repeated, until }, None) => Pace::OnProbation {
+                is_repeated,
+                until: until.min(now + lease * PROBATION),
+            },
             (pace, _) => pace,
         };
         let is_held = matches!(self.pace, Pace::OnProbation { is_repeated: true, until } if !has_passed(until));
@@ -344,6 +349,27 @@ mod tests {
                 .filter(|at| me == 1 && !at.is_zero()),
             contact: &|member| Some(Duration::from_millis(members[member].0)),
         })
+    }
+
+    #[test]
+    fn probation_shrinks_with_the_lease() {
+        let mut track = Track {
+            pace: Pace::Slow { is_repeated: true },
+            ..Track::default()
+        };
+        for (now, lease, is_held) in [
+            (0, 7000, true),
+            (3, 250, true),
+            (9, 250, false),
+            (10, 7000, false),
+        ] {
+            let (now, lease) = (Duration::from_secs(now), Duration::from_millis(lease));
+            assert_eq!(
+                track.judge_pace(now, lease, |it| it <= now).is_some(),
+                is_held,
+                "{now:?}"
+            );
+        }
     }
 
     #[test]
