@@ -16,12 +16,8 @@ use super::{
 };
 use crate::{
     compact::VecMap,
-    groups::{
-        GroupError, GroupReport, MemberReport, MemberRole, OTHER_STATE, RepairError, Unavailable,
-        Verification,
-    },
+    groups::{GroupReport, MemberReport, MemberRole, OTHER_STATE, RepairError, Verification},
     id::{GroupId, PeerId, keyed::directory_name},
-    keyed::KeyError,
     network::Network,
     rt,
 };
@@ -61,18 +57,7 @@ async fn all_keys(network: &Network, args: &Wait, began: rt::Instant) -> anyhow:
     one_group(network, args, &directory_name(&args.group), began)
         .await
         .with_context(|| family.unlisted())?;
-    let groups = match family.groups().await {
-        // To wait needs no key.
-        Err(KeyError::Directory(error @ GroupError::Unavailable(Unavailable::Refused { .. })))
-            if args.key.get().is_none() =>
-        {
-            note(printable(&format!(
-                "warning: keys without a running host are left out: {error}"
-            )));
-            family.announced()
-        }
-        listed => listed.with_context(|| family.unlisted())?,
-    };
+    let groups = family.listed().await?;
     family
         .each(&groups, &|it| Box::pin(one_group(network, args, it, began)))
         .await

@@ -11,7 +11,10 @@ use super::{
     Entry,
     proto::{entry::Record, rtt::Rtt},
 };
-use crate::{id::PeerId, rt};
+use crate::{
+    id::{GroupId, PeerId},
+    rt,
+};
 
 /// The other live peers of the network at one moment; this peer itself is not among them.
 ///
@@ -39,6 +42,17 @@ impl Catalog {
     /// Whether no other peer is known.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
+    }
+
+    /// The peers that announce a state of the group.
+    pub(crate) fn holders(&self, group: GroupId) -> impl Iterator<Item = PeerId> {
+        self.iter()
+            .filter_map(move |it| it.group(group)?.charter.map(|_| it.peer()))
+    }
+
+    /// Whether any peer announces a state of the group.
+    pub(crate) fn has_holder(&self, group: GroupId) -> bool {
+        self.holders(group).next().is_some()
     }
 
     /// The peers, in the order of their ids.

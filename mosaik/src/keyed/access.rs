@@ -22,9 +22,10 @@ use super::{
     },
 };
 use crate::{
-    compact::VecMap,
+    compact::{VecMap, VecSet},
     groups::{GroupBuilder, GroupClient, Groups, Options, layer::CharterId, number},
     id::{GroupId, PeerId, keyed},
+    outbox::Undelivered,
     rt::{self, Instant, lock},
     wire,
 };
@@ -62,8 +63,8 @@ pub(super) struct Answer {
     pub(super) others: Vec<DirectoryId>,
     /// Why the key must not be created.
     pub(super) objection: Option<String>,
-    /// The number of messages in the key's outboxes, if they were counted. Only the key's leader counts.
-    pub(super) messages: Option<u64>,
+    /// The messages in the key's outboxes, if they were counted. Only the key's leader counts.
+    pub(super) messages: Option<Undelivered>,
 }
 
 impl Access {
@@ -152,10 +153,7 @@ impl Access {
         peers
             .local_member(&id)
             .is_some_and(|it| it.announced_charter().is_some())
-            || peers
-                .catalog()
-                .iter()
-                .any(|it| it.group(id).is_some_and(|it| it.charter.is_some()))
+            || peers.catalog().has_holder(id)
     }
 
     /// Whether the catalog lists a host that could join the entry's hosts.
@@ -229,7 +227,7 @@ impl Access {
 
     /// Tells the directory of the other directories that the hosts have named.
     pub(super) async fn meet(&self, answers: &[Answer]) -> Result<(), KeyError> {
-        for other in answers.iter().flat_map(|it| &it.others) {
+        for other in VecSet::from_iter(answers.iter().flat_map(|it| &it.others)) {
             self.change(Change::Meet(*other)).await?;
         }
         Ok(())

@@ -126,6 +126,7 @@ impl<M: KeyedGroup> Keyed<M> {
     /// directory. Does nothing if the key has been deleted.
     ///
     /// Stop the key's writers first, or its outboxes may never be empty. Commands wait during the last check.
+    /// If the key has outboxes, all its hosts must run.
     ///
     /// # Errors
     /// If the key has never existed, is unavailable, or has messages that it cannot deliver. See [`KeyError`].

@@ -15,6 +15,7 @@ use super::{
 use crate::{
     groups::{Groups, Options, layer::check_key},
     id::{PeerId, keyed},
+    outbox::Undelivered,
     rt::{self, Backoff},
 };
 
@@ -105,7 +106,7 @@ impl Operator {
     /// Frees the name of a deleted key, so that it can get a second history. Hosts of the first history that return
     /// can serve it until they reach the directory.
     ///
-    /// First skip the messages that wait for the key, because the first history may have applied some. `mosaik keyed forget` checks that.
+    /// A lane that has delivered to the first history waits for `mosaik outbox resume`.
     ///
     /// For a key that exists, lets hosts erase the other histories that they have set aside. Their exports stay.
     ///
@@ -123,7 +124,7 @@ impl Operator {
     /// Moves a key from one host to the host `to`, or else to the best other host. Returns once `from` is no member.
     ///
     /// # Errors
-    /// If no host can take the key. After [`KeyError::Unconfirmed`], the move continues.
+    /// If no host can take the key, or `to` fails during the move. After [`KeyError::Unconfirmed`], the move continues.
     pub async fn move_key(
         &self,
         key: &str,
@@ -155,7 +156,17 @@ impl Operator {
             }
             .boxed()
         })
-        .await
+        .await?;
+        match to {
+            Some(to) if !self.entry(key).await?.hosts.contains(&to) => {
+                Err(KeyError::Invalid(format!(
+                    "the key has left {}, but another host has replaced the target {}",
+                    from.short(),
+                    to.short()
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Takes over the keys that hosts hold under other directories, and returns the number of those directories.
@@ -268,11 +279,15 @@ impl Operator {
         let step = |step| self.0.step(key, entry.generation, step);
         if keeps_messages && matches!(entry.phase, KeyPhase::Founded | KeyPhase::Restored) {
             // A frozen key cannot drop the messages that it has delivered, so it must be empty before.
-            check_empty(&self.0.survey(key, true).await)?;
+            let answers = self.0.survey(key, true).await;
+            let has_outboxes = check_empty(&answers)?;
+            if has_outboxes {
+                check_present(&entry, &answers)?;
+            }
             let id = rt::random_u64();
             step(Step::Freeze(id)).await?;
             let deleted = async {
-                check_empty(&self.frozen(key, id).await?)?;
+                check_empty(&self.frozen(key, id, has_outboxes).await?)?;
                 step(Step::Delete(Some(id))).await
             };
             if let Err(error) = deleted.await {
@@ -284,19 +299,27 @@ impl Operator {
         wait_if(true, ERASING)
     }
 
-    /// Returns the answers of the live hosts, once all have stored the freeze and the leader has counted.
-    async fn frozen(&self, key: &str, id: u64) -> Result<Vec<Answer>, KeyError> {
-        let (began, mut pause) = (rt::now(), POLL);
+    /// Returns answers with a count that the leader has made after the hosts had stored the freeze.
+    async fn frozen(&self, key: &str, id: u64, needs_all: bool) -> Result<Vec<Answer>, KeyError> {
+        // A host that is added later begins frozen.
+        let entry = self.entry(key).await?;
+        let (began, mut pause, mut is_frozen) = (rt::now(), POLL, false);
         loop {
-            let answers = self.0.survey(key, true).await;
-            let mut records = answers
-                .iter()
-                .filter_map(|it| it.record)
-                .filter(|it| it.stage == Stage::Founded);
-            if records.all(|it| it.freeze == Some(id))
-                && answers.iter().any(|it| it.messages.is_some())
-            {
+            let answers = self.0.survey(key, is_frozen).await;
+            if answers.iter().any(|it| it.messages.is_some()) {
                 return Ok(answers);
+            }
+            if needs_all && !is_frozen {
+                check_present(&entry, &answers)?;
+            }
+            let has_stopped =
+                |it: &Answer| match it.record.filter(|it| it.generation == entry.generation) {
+                    Some(record) => record.freeze == Some(id),
+                    None => !needs_all || !entry.hosts.contains(&it.candidate.peer),
+                };
+            if !is_frozen && answers.iter().all(has_stopped) {
+                is_frozen = true;
+                continue;
             }
             if began.elapsed() > 2 * SILENCE {
                 return Err(KeyError::Undelivered(
@@ -335,10 +358,30 @@ const HOSTS_GONE: &str = "no running host holds the key; if its hosts are gone f
 const ERASING: &str =
     "most hosts have yet to erase the key; if they are gone for good, run `mosaik keyed forget`";
 
-fn check_empty(answers: &[Answer]) -> Result<(), KeyError> {
-    match answers.iter().filter_map(|it| it.messages).max() {
-        Some(0) => Ok(()),
-        Some(count) => Err(KeyError::Undelivered(format!(
+/// A host that misses the freeze could take the lead after the count, and accept a command that sends a message.
+fn check_present(entry: &Entry, answers: &[Answer]) -> Result<(), KeyError> {
+    let mut hosts = entry.hosts.union(&entry.leaving);
+    match hosts.find(|host| answers.iter().all(|it| it.candidate.peer != **host)) {
+        Some(host) => Err(KeyError::Undelivered(format!(
+            "its host {} does not answer, and could still add messages",
+            host.short()
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Returns whether the key has outboxes.
+fn check_empty(answers: &[Answer]) -> Result<bool, KeyError> {
+    match answers
+        .iter()
+        .filter_map(|it| it.messages)
+        .max_by_key(|it| it.count)
+    {
+        Some(Undelivered {
+            count: 0,
+            has_outboxes,
+        }) => Ok(has_outboxes),
+        Some(Undelivered { count, .. }) => Err(KeyError::Undelivered(format!(
             "{count} message(s) wait in its outboxes"
         ))),
         None => Err(KeyError::Undelivered(

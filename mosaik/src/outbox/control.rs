@@ -65,6 +65,7 @@ fn change(queue: &mut dyn Queue, ctx: &Ctx, change: Change) -> bool {
             }
             ledger.head.enter(ctx.charter_id());
         }
+        Change::Offer { charter, is_blank } => ledger.head.offer(charter, is_blank),
         Change::Confirm(to) => {
             return ledger.head.receiver == to && ledger.head.former.take().is_some();
         }

@@ -10,7 +10,9 @@ pub(super) fn is_absent(groups: &Groups, group: &str) -> bool {
         &groups.peer_table().mesh().discovery,
         GroupId::from_name(group),
     );
-    let catalog = discovery.catalog();
-    let mut nodes = catalog.iter().chain([discovery.me()]);
-    nodes.all(|it| it.group(id).is_none_or(|it| it.charter.is_none()))
+    discovery
+        .me()
+        .group(id)
+        .is_none_or(|it| it.charter.is_none())
+        && !discovery.catalog().has_holder(id)
 }

@@ -23,7 +23,6 @@ use crate::{
     },
     keyed::{KeyInfo, KeyPhase},
     network::Network,
-    outbox,
 };
 
 pub(in crate::cli) const EXAMPLES: &str = "\
@@ -60,13 +59,7 @@ pub(in crate::cli) enum Command {
     },
     /// Free the name of a deleted key, or let hosts erase a second history of a key
     #[command(after_help = EXAMPLES)]
-    Forget {
-        #[command(flatten)]
-        one: One,
-        /// Let a new key get the messages that wait for the deleted key, which may have applied some of them
-        #[arg(long)]
-        force: bool,
-    },
+    Forget(One),
     /// Move a key from one host to another
     #[command(after_help = EXAMPLES)]
     Move {
@@ -161,13 +154,7 @@ impl Command {
             Self::Create(_) => (operator.create(key).await, "exists"),
             Self::Delete { force: false, .. } => (operator.delete(key).await, "deleted"),
             Self::Delete { force: true, .. } => (operator.discard(key).await, "deleted"),
-            Self::Forget { force, .. } => {
-                if !force && !family.listed().await?.contains(&group) {
-                    let checked = Box::pin(check_no_backlog(network, name, &group, common)).await;
-                    checked.context("a new key could apply a message of the deleted key again; run `mosaik outbox skip`, or pass `--force`")?;
-                }
-                (operator.forget(key).await, "forgotten")
-            }
+            Self::Forget(_) => (operator.forget(key).await, "forgotten"),
             Self::Move { from, to, .. } => {
                 let from = watcher::resolve_member(network, &group, from).await?;
                 let to = watcher::resolve_any(network, to.as_deref()).await?;
@@ -186,50 +173,11 @@ impl Command {
         match self {
             Self::List(all) | Self::Adopt(all) => (&all.group, "", &all.common),
             Self::Create(one)
-            | Self::Forget { one, .. }
+            | Self::Forget(one)
             | Self::Delete { one, .. }
             | Self::Move { one, .. } => (&one.group.0, &one.group.1, &one.common),
         }
     }
-}
-
-/// A lane that has dropped no message yet would fit the empty inbox of a new key.
-async fn check_no_backlog(
-    network: &Network,
-    family: &str,
-    group: &str,
-    common: &Common,
-) -> anyhow::Result<()> {
-    let (survey, secret) = (
-        watcher::survey(network).await,
-        common.key.get().map(str::to_owned),
-    );
-    let operator = outbox::operator::Operator::new(network.groups())
-        .timeout(common.timeout)
-        .keys(move |_| secret.clone());
-    for sender in survey
-        .nodes
-        .iter()
-        .filter_map(|it| it.status.as_ref())
-        .flat_map(|it| &it.groups)
-    {
-        if sender
-            .outboxes
-            .iter()
-            .any(|it| it.to.as_deref() == Some(family) && it.backlog > 0)
-        {
-            for lane in operator.list(&sender.name).await? {
-                ensure!(
-                    lane.backlog == 0 || lane.to.as_deref() != Some(group),
-                    "{} message(s) wait in `{}` of `{}`",
-                    lane.backlog,
-                    lane.name,
-                    sender.name
-                );
-            }
-        }
-    }
-    Ok(())
 }
 
 fn line(network: &Network, family: &str, info: &KeyInfo, json: bool) -> String {

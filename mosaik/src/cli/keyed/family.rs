@@ -198,10 +198,10 @@ pub(in crate::cli) fn prefix(given: &str, group: &str) -> String {
 
 /// Whether a live node holds a state of the group.
 pub(in crate::cli) fn is_hosted(network: &Network, group: &str) -> bool {
-    let (catalog, id) = (network.discovery().catalog(), GroupId::from_name(group));
-    catalog
-        .iter()
-        .any(|it| it.group(id).is_some_and(|it| it.charter.is_some()))
+    network
+        .discovery()
+        .catalog()
+        .has_holder(GroupId::from_name(group))
 }
 
 fn has_nodes(network: &Network, group: &str) -> bool {

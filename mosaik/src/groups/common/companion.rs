@@ -3,20 +3,30 @@
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
-use crate::{id::PeerId, rt::watch, status::TopicStatus, wire::EncodeError};
+use crate::{
+    id::PeerId,
+    rt::watch,
+    status::{Problem, TopicStatus},
+    wire::EncodeError,
+};
 
 /// The part of a member that keeps files beside the state. Durable topics and the directories of keys have one.
 pub(crate) trait Companion: Send + Sync {
     /// Answers a node that has proved the group's key and tickets.
     fn answer(&self, request: Bytes) -> BoxFuture<'_, Result<Vec<u8>, EncodeError>>;
 
+    /// Returns the answer that refuses a request, if the peer may not make it without the operator's secret.
+    fn refusal(&self, _request: &[u8], _is_member: bool) -> Result<Option<Vec<u8>>, EncodeError> {
+        Ok(None)
+    }
+
     /// Describes the state and the files. Takes the state's lock.
     fn status(&self) -> Option<TopicStatus> {
         None
     }
 
-    /// The problems of a host of keys, each with whether it needs an operator.
-    fn problems(&self) -> Vec<(bool, String)> {
+    /// The problems of a host of keys.
+    fn problems(&self) -> Vec<Problem> {
         Vec::new()
     }
 

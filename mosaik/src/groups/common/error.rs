@@ -240,6 +240,14 @@ impl Unavailable {
     fn is_transient(&self) -> bool {
         !matches!(self, Self::Ticket { .. } | Self::Refused { .. })
     }
+
+    /// Whether a new ticket of this node can end the obstacle.
+    pub(crate) fn lacks_ticket(&self) -> bool {
+        match self {
+            Self::Refused { why, .. } => matches!(why, Refusal::Ticket { .. }),
+            other => matches!(other, Self::Ticket { .. }),
+        }
+    }
 }
 
 impl fmt::Display for Unavailable {
@@ -332,7 +340,13 @@ pub enum Refusal {
         /// How the types differ, and what to do.
         why: String,
     },
+    /// The request steers, replaces or exports, and this node has not proved the other node's
+    /// [`operator_secret`](crate::Builder::operator_secret).
+    Operator,
 }
+
+/// The text of [`Refusal::Operator`]. Earlier versions cannot decode that variant, so it travels as `BadOptions` with this text.
+pub(crate) const NO_OPERATOR: &str = "the operator's secret is missing or wrong";
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -355,6 +369,10 @@ impl fmt::Display for Refusal {
                 f,
                 "this node already takes part in the group, with another state machine or other options, or as an \
                  observer (6); declare the same everywhere, and join as a writer first"
+            ),
+            Self::Operator => write!(
+                f,
+                "{NO_OPERATOR} (12); give it with `--operator-secret-file`, MOSAIK_OPERATOR_SECRET or `operator_secret`"
             ),
             Self::BadOptions(reason) => write!(f, "bad options (7): {reason}"),
             Self::PanicAbort => write!(
@@ -465,6 +483,11 @@ pub enum CharterError {
     /// The request timed out, but may still take effect. Check the group.
     #[error("the request did not complete in time; check the group's status")]
     TimedOut,
+    /// The state of a key is damaged on this node, so no export can be saved. The files stay.
+    #[error(
+        "this node's copy of the key is damaged and cannot be exported, so its files stay; replace this node"
+    )]
+    Unsaved,
 }
 
 struct LeaderName(Option<PeerId>);

@@ -8,6 +8,8 @@ pub(crate) struct Seat {
     pub(crate) is_evicted: bool,
     /// Keeps commands and timers out of the log, while a deletion checks the outboxes.
     pub(crate) is_frozen: bool,
+    /// Whether the key is frozen, and the directory that could end the freeze is offline.
+    pub(crate) is_in_doubt: bool,
     /// Stops the member at once.
     pub(crate) exit: Option<Exit>,
 }

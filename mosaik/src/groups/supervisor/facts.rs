@@ -120,8 +120,7 @@ pub(super) struct HostFacts {
     pub(super) has_started: bool,
     /// Why a starting host is not ready, whatever its members do.
     pub(super) waits: Option<String>,
-    /// Each problem, with whether it needs an operator.
-    pub(super) problems: Vec<(bool, String)>,
+    pub(super) problems: Vec<Problem>,
 }
 
 impl HostFacts {

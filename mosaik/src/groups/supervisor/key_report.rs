@@ -9,7 +9,7 @@ use super::facts::{GroupFacts, HostFacts, NodeFacts};
 use crate::{
     compact::VecMap,
     groups::common::{error::Unavailable, status::Phase},
-    id::{GroupId, PeerId, keyed},
+    id::{GroupId, keyed},
     rt::lock,
     status::{Alert, Group, Kind, Missing, Obstacle, Problem, Role, Subject, line_name},
 };
@@ -20,17 +20,7 @@ const DISCOVERY: Duration = Duration::from_secs(5);
 impl NodeFacts {
     pub(super) fn host_problems(&self, host: &HostFacts) -> Vec<Problem> {
         let subject = Subject::new(Kind::Group, &line_name(&host.family));
-        let problem = |(needs_operator, text): &(bool, String)| {
-            let (cause, remedy) = text.rsplit_once("; ").unwrap_or((
-                text,
-                "if this lasts, see `mosaik keyed list` and the node's log",
-            ));
-            match needs_operator {
-                true => subject.fault(cause, remedy).raising(Alert::KeysStuck),
-                false => subject.risk(cause, remedy),
-            }
-        };
-        let mut found: Vec<_> = host.problems.iter().map(problem).collect();
+        let mut found = host.problems.clone();
         if !host.has_started {
             match host.waits.clone().or_else(|| self.awaited_member(host)) {
                 Some(why) => {
@@ -79,7 +69,7 @@ impl NodeFacts {
 
     /// Whether enough members run for a quorum, even if this node is not connected to them.
     fn may_be_led(&self, member: &GroupFacts) -> bool {
-        let (status, holders) = (&member.status, self.holders(member.id));
+        let (status, holders) = (&member.status, self.catalog.holders(member.id));
         let counts_itself = match (&status.unavailable, &status.phase) {
             (
                 Some(Unavailable::NoQuorum {
@@ -95,13 +85,6 @@ impl NodeFacts {
             _ => false,
         };
         holders.count() + usize::from(counts_itself) > status.founders / 2
-    }
-
-    /// The other live nodes that announce the state of a group.
-    pub(super) fn holders(&self, group: GroupId) -> impl Iterator<Item = PeerId> {
-        self.catalog
-            .iter()
-            .filter_map(move |it| it.group(group)?.charter.map(|_| it.peer()))
     }
 
     /// One line for each keyed group that this node hosts or calls. Adds the problem of a keyed group without hosts.

@@ -73,7 +73,7 @@ impl NodeFacts {
         }
         for facts in &self.clients {
             // A key that no host announces may not exist. If it does, the directory's leader reports it.
-            if facts.family().is_none() || self.holders(facts.id).next().is_some() {
+            if facts.family().is_none() || self.catalog.has_holder(facts.id) {
                 report.add(facts, Side::Client);
             }
         }

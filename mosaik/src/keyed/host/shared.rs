@@ -13,22 +13,23 @@ use futures::future::BoxFuture;
 use super::records::Records;
 use crate::{
     compact::VecMap,
+    discovery,
     groups::{
         Group, Groups, Options,
         layer::{Caller, Companion},
     },
     id::{GroupId, PeerId, keyed::MAX_HOSTED},
-    keyed::proto::directory::KeyPhase,
     keyed::{
         access::{Access, Answer, Question, SILENCE},
         proto::{
-            directory::Directory,
+            directory::{Directory, KeyPhase},
             duty::{Record, Stage},
             placement::Candidate,
         },
     },
-    outbox,
+    outbox::{self, Undelivered},
     rt::{self, lock, watch},
+    status::{self, Alert, Problem, Severity, Subject, line_name},
     wire::{self, EncodeError},
 };
 
@@ -36,6 +37,8 @@ use crate::{
 const STAYS_LISTED: Duration = Duration::from_secs(8);
 /// The most problems that a host lists.
 const MAX_PROBLEMS: usize = 16;
+/// The remedy for a problem that usually ends by itself.
+pub(super) const WATCH: &str = "if this lasts, see `mosaik keyed list` and the node's log";
 
 /// The functions that need the program's types.
 #[derive(Clone, Copy)]
@@ -59,8 +62,8 @@ pub(super) struct Host {
     pub(super) keys: Mutex<VecMap<String, Held>>,
     /// Notified after each change of the directory. `false` until the stored keys are opened.
     pub(super) changes: watch::Sender<bool>,
-    /// The problems that belong to no task of a key, each with whether it needs an operator.
-    pub(super) problems: Mutex<Vec<(bool, String)>>,
+    /// The problems that belong to no task of a key.
+    pub(super) problems: Mutex<Vec<Problem>>,
 }
 
 /// The state of a key's task.
@@ -85,12 +88,53 @@ impl Host {
         Ok(is_stray.then(|| format!("{me} has a group `{name}` that it does not know as a key; give the keyed group another name, or replace that node")))
     }
 
+    /// A problem that needs an operator.
+    pub(super) fn fault(&self, cause: String, remedy: &str) -> Problem {
+        self.subject()
+            .fault(cause, remedy)
+            .raising(Alert::KeysStuck)
+    }
+
+    pub(super) fn risk(&self, cause: String, remedy: &str) -> Problem {
+        self.subject().risk(cause, remedy)
+    }
+
+    fn subject(&self) -> Subject {
+        Subject::new(status::Kind::Group, &line_name(&self.access.family))
+    }
+
+    /// The members of two generations never meet, so only the catalog shows a key that serves under two directories.
+    fn doubled_keys(&self) -> Vec<Problem> {
+        let discovery = &self.access.groups.peer_table().mesh().discovery;
+        let (catalog, me) = (discovery.catalog(), discovery.me());
+        let differs = |peer: &discovery::Entry, id| {
+            let [own, other] = [&me, peer].map(|it| it.group(id)?.charter);
+            own.zip(other).is_some_and(|(own, other)| own != other)
+        };
+        let strangers =
+            Vec::from_iter(catalog.iter().filter(|it| differs(it, self.directory.id())));
+        let keys = lock(&self.keys);
+        let members = keys.values().filter_map(|it| it.member.as_ref());
+        members
+            .filter(|member| strangers.iter().any(|it| differs(it, member.id())))
+            .map(|member| {
+                self.fault(
+                    format!(
+                        "`{}` has a second history under another directory",
+                        member.name()
+                    ),
+                    "end one charter of the directory with `mosaik group end`",
+                )
+            })
+            .collect()
+    }
+
     fn held(&self, key: &str) -> Held {
         lock(&self.keys).get(key).cloned().unwrap_or_default()
     }
 
     /// Without a count, the key is not deleted. The count of a frozen key is final.
-    async fn count_messages(&self, member: &Group<()>, record: Record) -> Option<u64> {
+    async fn count_messages(&self, member: &Group<()>, record: Record) -> Option<Undelivered> {
         let Access {
             groups, options, ..
         } = &*self.access;
@@ -206,9 +250,7 @@ impl Companion for Host {
             let id = GroupId::from_name(&name);
             let holds = |peer: &&PeerId| match **peer == me {
                 true => self.held(key).member.is_some(),
-                false => catalog
-                    .get(peer)
-                    .is_some_and(|it| it.group(id).is_some_and(|it| it.charter.is_some())),
+                false => catalog.holders(id).any(|it| it == **peer),
             };
             let (present, absent): (Vec<&PeerId>, Vec<_>) =
                 entry.hosts.union(&entry.leaving).partition(holds);
@@ -221,25 +263,30 @@ impl Companion for Host {
         })
     }
 
-    fn problems(&self) -> Vec<(bool, String)> {
-        let mut problems = lock(&self.problems).clone();
+    fn problems(&self) -> Vec<Problem> {
+        let mut problems = self.doubled_keys();
+        problems.extend_from_slice(&lock(&self.problems));
         for (key, held) in lock(&self.keys).iter() {
             if held.record.is_some_and(|it| it.stage == Stage::SetAside) {
                 let name = self.access.name(key);
-                problems.push((true, format!("this node has set another history of `{name}` aside, and saved it in `groups/exports`; `mosaik keyed forget` ends that")));
+                let cause = format!(
+                    "this node has set another history of `{name}` aside, and saved it in `groups/exports`"
+                );
+                problems.push(self.fault(cause, "`mosaik keyed forget` ends that"));
             }
             problems.extend(
                 held.failure
                     .as_ref()
-                    .map(|why| (false, format!("`{}`: {why}", self.access.name(key)))),
+                    .map(|why| self.risk(format!("`{}`: {why}", self.access.name(key)), WATCH)),
             );
         }
         if problems.len() > MAX_PROBLEMS {
             let more = problems.split_off(MAX_PROBLEMS - 1);
-            problems.push((
-                more.iter().any(|it| it.0),
-                format!("{} more keys have problems", more.len()),
-            ));
+            let cause = format!("{} more keys have problems", more.len());
+            problems.push(match more.iter().any(|it| it.severity == Severity::Fault) {
+                true => self.fault(cause, WATCH),
+                false => self.risk(cause, WATCH),
+            });
         }
         problems
     }

@@ -11,7 +11,7 @@ use tracing::{debug, warn};
 use super::{
     keeper::Keeper,
     records::Records,
-    shared::{Host, Kind},
+    shared::{Host, Kind, WATCH},
 };
 use crate::{
     compact::VecMap,
@@ -23,6 +23,7 @@ use crate::{
         proto::directory::{Directory, Generation, KeyPhase, Step},
     },
     rt::{self, Instant, fs, lock, watch},
+    status::Problem,
 };
 
 const TICK: Duration = Duration::from_secs(1);
@@ -91,9 +92,9 @@ async fn open_stored(host: &Arc<Host>) -> Vec<std::path::PathBuf> {
             }
             Err(error) => {
                 warn!(%error, "the records of the keys cannot be read");
-                *lock(&host.problems) = vec![(
-                    true,
+                *lock(&host.problems) = vec![host.fault(
                     format!("the folder `keyed` in the data directory cannot be read: {error}"),
+                    "check the disk, and the permissions of the folder",
                 )];
                 rt::sleep(PATIENCE).await;
             }
@@ -123,6 +124,7 @@ async fn follow(host: &Arc<Host>) {
             }
             host.changes.send_replace(true);
         }
+        mark_doubts(host, is_online);
         // The version starts again with a new charter, which only the tick notices.
         let _ = rt::timeout(
             TICK,
@@ -132,19 +134,42 @@ async fn follow(host: &Arc<Host>) {
     }
 }
 
+/// Only the directory knows whether a frozen key is deleted, so such a key is offline without the directory.
+fn mark_doubts(host: &Host, has_directory: bool) {
+    for member in lock(&host.keys)
+        .values()
+        .filter_map(|it| it.member.as_ref())
+    {
+        let shared = &member.joined().shared;
+        let seat = shared.seat().unwrap_or_default();
+        let is_in_doubt = seat.is_frozen && !has_directory;
+        if is_in_doubt != seat.is_in_doubt {
+            shared.wish(|it| it.seat.is_in_doubt = is_in_doubt);
+        }
+    }
+}
+
 async fn oversee(host: &Host, mut damaged: Vec<std::path::PathBuf>) {
     let mut since: VecMap<Generation, Instant> = VecMap::new();
     loop {
         damaged.retain(|path| fs::exists(path).unwrap_or(true));
-        let mut problems: Vec<_> = damaged.iter().map(|path| (true, format!("{} is damaged, so this node cannot host that key; copy the file from another host of the key, and restart", path.display()))).collect();
+        let mut problems = Vec::from_iter(damaged.iter().map(|path| {
+            host.fault(
+                format!(
+                    "{} is damaged, so this node cannot host that key",
+                    path.display()
+                ),
+                "copy the file from another host of the key, and restart",
+            )
+        }));
         let mut silent = Vec::new();
         if host.directory.is_leader() && host.directory.is_online() {
-            problems.extend(
-                host.directory
-                    .look(Directory::check_whole)
-                    .err()
-                    .map(|it| (true, KeyError::denied(it).to_string())),
-            );
+            if host.directory.look(Directory::check_whole).is_err() {
+                problems.push(host.fault(
+                    "a host has keys of another directory".into(),
+                    "start all hosts, and run `mosaik keyed adopt`",
+                ));
+            }
             silent = host.directory.look(|it| {
                 it.entries
                     .iter()
@@ -163,7 +188,7 @@ async fn oversee(host: &Host, mut damaged: Vec<std::path::PathBuf>) {
         problems.extend(
             silent
                 .iter()
-                .map(|(key, _, phase)| describe(&host.access.name(key), *phase)),
+                .map(|(key, _, phase)| describe(host, key, *phase)),
         );
         *lock(&host.problems) = problems;
         silent.retain(|(.., phase)| *phase == KeyPhase::Planned);
@@ -199,29 +224,24 @@ async fn thaw(host: &Host) {
     }
 }
 
-fn describe(name: &str, phase: KeyPhase) -> (bool, String) {
+fn describe(host: &Host, key: &str, phase: KeyPhase) -> Problem {
+    let name = host.access.name(key);
     match phase {
-        KeyPhase::Planned => (
-            false,
+        KeyPhase::Planned => host.risk(
             format!("`{name}` is planned, but its hosts have not founded it yet"),
+            WATCH,
         ),
-        KeyPhase::Founded => (
-            true,
-            format!(
-                "no running host holds `{name}`; bring its hosts back, or restore it from a backup"
-            ),
+        KeyPhase::Founded => host.fault(
+            format!("no running host holds `{name}`"),
+            "bring its hosts back, or restore it from a backup",
         ),
-        KeyPhase::Restored => (
-            true,
-            format!(
-                "`{name}` is in the restored directory, but no running host holds it; bring its hosts back, finish the restore, or run `mosaik keyed delete --force`"
-            ),
+        KeyPhase::Restored => host.fault(
+            format!("`{name}` is in the restored directory, but no running host holds it"),
+            "bring its hosts back, finish the restore, or run `mosaik keyed delete --force`",
         ),
-        KeyPhase::Deleting => (
-            false,
-            format!(
-                "`{name}` is deleted, but most of its hosts have not erased it; if they are gone for good, run `mosaik keyed forget`"
-            ),
+        KeyPhase::Deleting => host.risk(
+            format!("`{name}` is deleted, but most of its hosts have not erased it"),
+            "if they are gone for good, run `mosaik keyed forget`",
         ),
     }
 }

@@ -45,6 +45,9 @@ pub(crate) struct Head {
     pub(crate) is_restoring: bool,
     /// Set if `then` has panicked.
     pub(crate) block: Option<Block>,
+    /// The charter of the key to which a lane has offered its first messages.
+    #[serde(default)]
+    pub(crate) offered_to: Option<u128>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -148,6 +151,18 @@ impl Head {
             .take()
             .or(Some(before))
             .filter(|it| !it.is_empty() && *it != self.receiver);
+    }
+
+    /// Notes the charter of a lane's key. A blank key cannot tell which messages an earlier history has applied.
+    pub(crate) fn offer(&mut self, charter: u128, is_blank: bool) {
+        let earlier = self.offered_to.replace(charter);
+        if let Some(earlier) = earlier.filter(|it| is_blank && *it != charter) {
+            self.former.get_or_insert(format!(
+                "{} (charter {:016x})",
+                self.receiver,
+                earlier >> 64
+            ));
+        }
     }
 
     /// A held outbox delivers nothing and drops nothing.

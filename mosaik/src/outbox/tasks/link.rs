@@ -11,7 +11,7 @@ use tracing::warn;
 use super::turn::{OwnOutbox, RETRY, Trouble};
 use crate::{
     groups::{
-        GroupClient, GroupError, Groups,
+        GroupClient, GroupError, Groups, Unavailable,
         layer::{CharterId, GLANCE, REACHED},
         number,
     },
@@ -113,7 +113,7 @@ impl Link<'_> {
                         },
                         _ => Trouble::Down(self.cause(&error)),
                     }));
-                    rt::sleep(retry.delay()).await;
+                    self.client.caller().back_off(retry.delay()).await;
                     if !self.client.is_online() {
                         return;
                     }
@@ -149,6 +149,9 @@ impl Link<'_> {
         let receipt: Receipt = self.client.ask(number(RECEIPT), &self.id).await?;
         let mut status = self.client.caller().shared.status().subscribe();
         let leader = status.borrow().leader;
+        if self.offer(&receipt).await? {
+            return Ok(());
+        }
         let applied = watch::Sender::new(receipt.progress.position);
         if self
             .outbox
@@ -188,6 +191,28 @@ impl Link<'_> {
             Some(_) => Err(Stop::Troubled(Trouble::Waiting(head.misfit(head.dropped)))),
             None => Ok(()),
         }
+    }
+
+    /// Until its first drop, a lane would also fit a key that was deleted and created again. So the lane stores the key's charter
+    /// before it delivers. Returns whether the lane has changed.
+    async fn offer(&self, receipt: &Receipt) -> Result<bool, GroupError> {
+        let head = self.outbox.read(|it| it.ledger().head.clone()).await;
+        if self.outbox.key().is_none() || head.dropped.number > 0 {
+            return Ok(false);
+        }
+        let charter = self
+            .client
+            .caller()
+            .charter()
+            .ok_or(GroupError::Unavailable(Unavailable::NoMember))?;
+        let (charter, is_blank) = (u128::from_be_bytes(*charter.as_bytes()), receipt.is_blank);
+        let is_new = head.offered_to != Some(charter);
+        if is_new {
+            self.outbox
+                .change(Change::Offer { charter, is_blank })
+                .await?;
+        }
+        Ok(is_new)
     }
 
     async fn keep_delivering(

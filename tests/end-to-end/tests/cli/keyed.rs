@@ -337,7 +337,7 @@ async fn commands_take_one_key_or_all() {
     join_all(cases.map(|(line, code, text)| check(line, code, text))).await;
     tokio::join!(
         check("group verify tenant", 0, "all 3 group(s)"),
-        site.check("group wait tenant", 0, "all 2 group(s)")
+        site.check("group wait tenant", 1, "cannot list the keys")
     );
     check("keyed delete tenant/b", 0, "deleted").await;
     let (listed, _) = tokio::join!(

@@ -11,7 +11,9 @@ use super::{
     lead,
     message::{Answer, Failure, Order, Outcome},
     pursue::{Pursuit, does_not_run},
+    requester::Requester,
     seal::seal,
+    undo::undo,
 };
 use crate::{groups::client::group_inner::GroupInner, id::keyed};
 use crate::{
@@ -35,6 +37,7 @@ pub(in crate::groups::admin) fn execute<'a>(
     peer_table: &'a PeerTable,
     member: &'a LocalMember,
     order: Order,
+    from: Requester,
 ) -> BoxFuture<'a, Answer> {
     Box::pin(async move {
         match order {
@@ -43,14 +46,28 @@ pub(in crate::groups::admin) fn execute<'a>(
                 retire(peer_table, member.shared().name(), is_trial).await
             }
             Order::Drain => {
-                let _draining = peer_table.own_writers().begin_drain();
-                let outcome = retire(peer_table, member.shared().name(), false).await?;
-                peer_table.own_writers().await_order();
+                let writers = peer_table.own_writers();
+                let draining = writers.begin_drain(from.peer, from.is_proved);
+                let outcome = drain(peer_table, member.shared().name()).await?;
+                draining.await_order();
                 Ok(outcome)
             }
-            Order::Seal => seal(peer_table).await,
+            Order::Seal => seal(peer_table, from).await,
+            Order::Undo => undo(peer_table, from).await,
         }
     })
+}
+
+/// Like `retire`, as a part of a drain that can be undone. A key stays with its new host.
+pub(super) async fn drain(peer_table: &PeerTable, name: &str) -> Answer {
+    let group = GroupId::from_name(name);
+    if peer_table
+        .local_member(&group)
+        .is_none_or(|it| it.shared().seat().is_none())
+    {
+        peer_table.own_writers().note_drained(group);
+    }
+    retire(peer_table, name, false).await
 }
 
 /// Makes this node an observer of the group. A trial only asks whether the leader would agree.
@@ -182,7 +199,7 @@ impl Retirement<'_> {
         // Only an observer is safe from a promotion, so the leader must confirm the removal once more.
         let current = peer_table.local_member(&self.group);
         if was_observer && current.is_some_and(|it| Arc::ptr_eq(&it, &member)) {
-            peer_table.own_writers().remove(&self.group);
+            peer_table.own_writers().retire(&self.group);
             return Ok(outcome);
         }
         member.notify(Notice::Retire { is_released });
@@ -210,10 +227,7 @@ impl Drop for Retirement<'_> {
 
 /// Whether any node announces or reports a charter. That charter may list an earlier incarnation of this node.
 async fn is_founded(peer_table: &PeerTable, name: &str) -> bool {
-    let (catalog, group) = (peer_table.catalog(), GroupId::from_name(name));
-    let is_announced =
-        (catalog.iter()).any(|it| it.group(group).is_some_and(|it| it.charter.is_some()));
-    is_announced
+    peer_table.catalog().has_holder(GroupId::from_name(name))
         || (ask::report(peer_table, name.into()).await).is_ok_and(|it| !it.charters().is_empty())
 }
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 use tracing::{debug, info, warn};
 
 use super::{host::Host, orphan, parts::Stop};
-use crate::groups::common::seat::Exit;
 use crate::{
     groups::{
+        common::seat::Exit,
         message::peer::{Control, LastMembership, LeaveReason},
         proto::membership::quorum,
         storage::{
@@ -144,6 +144,18 @@ pub(super) async fn announce_departure(host: &Host, known: Option<(LastMembershi
         last_membership,
     };
     host.peer_table().broadcast(group, &goodbye);
+}
+
+/// Makes the peers end their sessions with this observer, whose driver starts again as a writer.
+pub(super) fn announce_restart(host: &Host) {
+    let group = host.group();
+    let absent = Control::Absent {
+        group,
+        boot: host.me().boot,
+        leave_reason: None,
+        last_membership: None,
+    };
+    host.peer_table().broadcast(group, &absent);
 }
 
 /// Finds the last membership in the log, given that `known` is the last membership up to entry

@@ -136,15 +136,13 @@ impl Memory {
             }
             None => "",
         };
+        let last_resort = match host.shared().seat() {
+            Some(_) => "a backup can restore the key",
+            None => "`mosaik group end` starts the group afresh",
+        };
         let mut advice = format!(
-            "waiting for the voters of charter {charter}; if they are gone for good, {recover}`mosaik group end` starts the group afresh"
+            "waiting for the voters of charter {charter}; if they are gone for good, {recover}{last_resort}"
         );
-        if host.shared().seat().is_some() {
-            advice = advice.replace(
-                "`mosaik group end` starts the group afresh",
-                "a backup can restore the key",
-            );
-        }
         if is_volatile(host) {
             advice += "; after a minute, new writers may found an empty group, and this state is then lost";
         }

@@ -3,9 +3,9 @@
 //! Raft runs as usual, so the group elects leaders, changes its members and takes imports.
 
 use super::{catch_up::CatchUp, host::Host};
-use crate::groups::common::seat::Gate;
 use crate::groups::common::{
     error::Unavailable,
+    seat::Gate,
     status::{GroupStatus, Phase},
 };
 
@@ -42,6 +42,11 @@ pub(super) fn update(host: &Host, catch_up: &mut CatchUp) {
 
 /// Takes a waiting member offline. Any other obstacle goes first, because it also hinders the restore.
 pub(super) fn describe(host: &Host, status: &mut GroupStatus) {
+    if status.online && host.shared().seat().is_some_and(|it| it.is_in_doubt) {
+        let why =
+            "a deletion has stopped this key's commands, and the directory of the keys is offline";
+        (status.online, status.unavailable) = (false, Some(Unavailable::NoProgress(why.into())));
+    }
     // A waiting source names no leader, which keeps the observers of all versions offline.
     let has_waiting_source = matches!(status.phase, Phase::Following { .. })
         && matches!(

@@ -72,7 +72,7 @@ use crate::{
     discovery::RestoreStage,
     groups::{
         client::group_inner::CloseReason,
-        common::{status::PeerRefusal, wishes::Wishes},
+        common::{error::CharterError, status::PeerRefusal, wishes::Wishes},
         member::local_member::Notice,
         message::peer::{Control, Stance},
         proto::{
@@ -336,6 +336,7 @@ impl Driver {
                 leave::save_for_host(&mut self.host).await;
                 power_cut::note_clean_stop(self.host.log()).await;
             }
+            DriverExit::Reinstated => leave::announce_restart(&self.host),
             DriverExit::Halted(_) => self.host.offer_export().await,
             DriverExit::Storage(_) | DriverExit::Refused(_) => {}
         }
@@ -490,6 +491,8 @@ impl Driver {
                 if boot != self.host.me().boot => {}
             Notice::Removed { .. } => self.on_removal().await?,
             Notice::Retire { is_released } => self.retire(is_released).await?,
+            Notice::Reinstate if self.host.member().writer() || self.host.is_stopping() => {}
+            Notice::Reinstate => return Err(DriverExit::Reinstated),
             Notice::RolledBack { from, rollback, .. } => self.on_rollback(from, rollback).await,
         }
         Ok(())
@@ -611,7 +614,12 @@ impl Driver {
             if let Some(charter_id) = self.host.log_charter().filter(|_| {
                 (is_spare && self.host.parts().remembers()) || self.host.shared().seat().is_some()
             }) {
-                Box::pin(memory::export(&mut self.host, charter_id)).await?;
+                let is_saved = Box::pin(memory::export(&mut self.host, charter_id)).await?;
+                if !is_saved && self.host.shared().seat().is_some() {
+                    // An operator that has disconnected finds the cause in the status.
+                    let _ = operator.send(Err(CharterError::Unsaved));
+                    return Err(DriverExit::storage(CharterError::Unsaved));
+                }
             }
             self.host.forget().await?;
             self.rivals = Rivals::default();

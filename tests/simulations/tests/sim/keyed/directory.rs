@@ -1,6 +1,8 @@
 //! Keys outlive a directory that is down, stale, lost or founded twice.
 
-use mosaik::{GroupError, keyed::KeyError};
+use std::time::Duration;
+
+use mosaik::{GroupError, keyed::KeyError, sim::Host};
 
 use super::engines::{DIRECTORY, ENGINE, Engines, builder, exports, markets, member};
 use crate::outboxes::site::{export, import, require, simulate};
@@ -151,6 +153,7 @@ fn history_under_second_directory_is_set_aside() {
         }
         let charter = charter(&node).await;
         world.heal_all();
+        engines.until_fault("`market/7` has a second history").await;
         end(&engines, charter).await;
         assert_eq!(engines.markets.operator().adopt().await.unwrap(), 1);
         engines.until_fault("aside").await;
@@ -166,6 +169,47 @@ fn history_under_second_directory_is_set_aside() {
                 .await;
         }
         engines.until_healthy().await;
+        engines
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn frozen_key_is_offline_until_directory_returns() {
+    let record = |host: &Host| {
+        let mut files = host.disk().files().into_iter();
+        host.disk()
+            .read(files.find(|it| it.extension().is_some_and(|it| it == "key"))?)
+    };
+    simulate(async |world| {
+        let engines = Engines::found(world, 5, &[7]).await;
+        let (hosts, client) = (engines.check(7, &[7]).await, engines.markets.get(7));
+        let (lost, before) = (
+            [&hosts[2..], &engines.split(7).1].concat(),
+            record(&hosts[0]),
+        );
+        let frozen = async {
+            while hosts.iter().any(|it| record(it) == before) {
+                world.sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = frozen => {}
+            deleted = engines.markets.delete(7) => panic!("no freeze before {deleted:?}"),
+        }
+        engines.crash(&lost).await;
+        engines.until_fault("a deletion has stopped").await;
+        engines
+            .until("an offline client", async || {
+                require(!client.is_online(), "online")
+            })
+            .await;
+        engines.start(&lost).await;
+        engines
+            .until("a thaw", async || client.submit(1).await)
+            .await;
+        engines.check(7, &[7, 1]).await;
         engines
     });
 }

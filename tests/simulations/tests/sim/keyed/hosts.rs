@@ -4,8 +4,8 @@ use std::{collections::BTreeSet, time::Duration};
 
 use futures::future::join_all;
 
-use super::engines::{ENGINE, EVICT_AFTER, Engines, builder, is_among};
-use crate::outboxes::site::{check_words, simulate};
+use super::engines::{ENGINE, EVICT_AFTER, Engines, Market, builder, is_among};
+use crate::outboxes::site::{check_words, require, simulate};
 
 #[test]
 #[ignore = "long"]
@@ -221,4 +221,33 @@ fn drain_ends_despite_partition() {
 fn longest_changes_end_despite_other_partitions() {
     check_partitioned_change(false, &[&[0], &[0, 1]]);
     check_partitioned_change(true, &[&[0], &[1]]);
+}
+
+#[test]
+#[ignore = "long"]
+fn move_fails_if_another_host_replaces_target() {
+    simulate(async |world| {
+        let engines = Engines::found(world, 5, &[7]).await;
+        let (from, to) = (
+            engines.check(7, &[7]).await[0].peer(),
+            &engines.split(7).1[..1],
+        );
+        let patient = Market::group_builder(&engines.desk)
+            .named("market")
+            .command_timeout(EVICT_AFTER * 6)
+            .keyed();
+        let moving = patient.operator().move_key("7", from, Some(to[0].peer()));
+        let (moved, ()) = futures::join!(moving, async {
+            engines
+                .until("the target's member", async || {
+                    require(engines.split(7).0.len() == 4, "none")
+                })
+                .await;
+            engines.crash(to).await;
+        });
+        let error = moved.unwrap_err().to_string();
+        assert!(error.contains("replaced the target"), "{error}");
+        engines.check(7, &[7]).await;
+        engines
+    });
 }

@@ -430,3 +430,36 @@ fn deletion_discards_no_acknowledged_message() {
         assert_eq!(outcomes.len(), 2);
     });
 }
+
+#[test]
+#[ignore = "long"]
+fn key_with_outboxes_is_deleted_only_with_all_hosts() {
+    fair(3, 3, async |fair| {
+        let host = fair.crash(0).await;
+        check_words(fair.stalls.delete(0).await.unwrap_err(), "does not answer");
+        fair.stalls.get(0).stock(1).await.unwrap();
+        fair.start(host).await;
+        fair.stalls.delete(0).await.unwrap();
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn recreated_key_gets_no_message_of_deleted_key() {
+    fair(1, 1, async |fair| {
+        let sender = fair.site.leader().await.host;
+        fair.ship(0..1, 0..1).await;
+        // The sender crashes before it drops the applied message.
+        while fair.stalls.get(0).look().await.unwrap().0.is_empty() {}
+        sender.crash().await;
+        fair.stalls.delete(0).await.unwrap();
+        fair.stalls.operator().forget("0").await.unwrap();
+        fair.stalls.create(0).await.unwrap();
+        fair.site.start(hall).await;
+        fair.ship(0..1, 1..2).await;
+        fair.site.until_fault("its receiver has changed").await;
+        let operator = fair.site.operator().await;
+        operator.resume("hall", "goods/0", 2).await.unwrap();
+        fair.until_items(0, [1]).await;
+    });
+}
