@@ -156,9 +156,11 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | `event = Type` | none | the type that commands pass to `Ctx::emit`, and that `follow` returns; not for stores |
 /// | `previous = Type` | none | the deployed state, which runs until the switch converts it with `From`; not for stores |
 /// | `strict` | | makes a clock or a random generator in a command a compile error; not for stores |
+/// | `strict = types` | | like `strict`, and also checks the type of each event, and nested types for a `HashMap` |
 /// | `preference = prefer`, or `leader = prefer` | neutral | this member's leadership preference: `prefer` or `avoid` |
 /// | `key = …` | none | a secret that members must prove they know: any value that converts into a `String` |
 /// | `ticket = …` | none | a `mosaik::tickets::TicketValidator` for a ticket that members and clients must hold; if repeated, all tickets are required |
+/// | `member_ticket = …` | none | like `ticket`, for a further ticket that only members, observers and exporting nodes must hold; clients check it of the members |
 /// | `schema = "…"` | traced | a version that identifies the schema of the state, and of arguments and results that cannot be traced |
 /// | `derive(none)`, `derive(skip(Clone, …))` | | omits all derives, or the listed ones |
 /// | `crate = path` | `::mosaik` | the path of the runtime crate; must be given on the `impl` block too |
@@ -168,6 +170,14 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// A `HashMap` or `HashSet` iterates in a different order on each replica. In a field or a command
 /// argument, these types are errors unless marked with `#[nondeterministic_ok]`. In a command's
 /// return type, they are always errors.
+///
+/// The attribute sees only the names in these types. With `strict = types`, the node also searches the types nested in
+/// the state, the commands and the event, as far as serde reads them. If it finds a `HashMap` or `HashSet`, every call
+/// fails with the name of the field. Once a field of the state has `#[nondeterministic_ok]`, the search also skips the
+/// state's fields with `#[cfg]`, `#[serde(with)]` or the like.
+///
+/// With `strict = types`, `ctx.emit(…)` compiles only with the type of `event`. This check covers the functions of the
+/// `impl` block, except inside a macro call.
 ///
 /// # On the `impl` block
 ///

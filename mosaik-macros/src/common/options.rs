@@ -14,7 +14,7 @@ use crate::{
     path::Runtime,
 };
 
-pub(crate) const VALID: [&str; 27] = [
+pub(crate) const VALID: [&str; 28] = [
     "name",
     "per",
     "join",
@@ -34,6 +34,7 @@ pub(crate) const VALID: [&str; 27] = [
     "leader",
     "key",
     "ticket",
+    "member_ticket",
     "schema",
     "event",
     "previous",
@@ -45,7 +46,7 @@ pub(crate) const VALID: [&str; 27] = [
 ];
 
 /// Options that may be given more than once.
-const REPEATED: [&str; 1] = ["ticket"];
+const REPEATED: [&str; 2] = ["ticket", "member_ticket"];
 
 /// The values of `preference`. Its other name `leader` takes the first two.
 const PREFERENCES: [(&str, &str); 3] = [
@@ -70,6 +71,8 @@ pub(crate) struct Options {
     pub(crate) previous: Option<syn::Type>,
     /// Whether a clock or the like in a command is an error.
     pub(crate) is_strict: bool,
+    /// Whether an event of another type, or a nested `HashMap`, is an error too.
+    pub(crate) has_strict_types: bool,
     pub(crate) joining: Joining,
     pub(crate) runtime: Runtime,
     /// The derives that the user opted out of.
@@ -78,6 +81,7 @@ pub(crate) struct Options {
     settings: Vec<(&'static str, Setting)>,
     /// Expressions that evaluate to ticket validators.
     pub(crate) tickets: Vec<Expr>,
+    member_tickets: Vec<Expr>,
 }
 
 /// The value of an option.
@@ -121,6 +125,17 @@ pub(crate) fn parse(args: TokenStream, without: &[&str]) -> (Options, Vec<syn::E
     (options, errors)
 }
 
+/// Parses `strict`, and returns whether it has the value `types`.
+fn strict_types(meta: &ParseNestedMeta<'_>) -> syn::Result<bool> {
+    if meta.input.is_empty() || meta.input.peek(Token![,]) {
+        return Ok(false);
+    }
+    match value(meta).and_then(Ident::parse_any) {
+        Ok(word) if word == "types" => Ok(true),
+        _ => Err(meta.error("expected `strict` or `strict = types`")),
+    }
+}
+
 fn conflict_with_keys(option: &str) -> Option<&'static str> {
     match option {
         "voters" => Some("each key has `founders` hosts"),
@@ -141,13 +156,11 @@ impl Options {
             "per" => self.per = Some(value(meta)?.parse()?),
             "event" => self.event = Some(value(meta)?.parse()?),
             "previous" => self.previous = Some(value(meta)?.parse()?),
-            "strict" if meta.input.is_empty() || meta.input.peek(Token![,]) => {
-                self.is_strict = true
-            }
-            "strict" => return Err(meta.error("`strict` takes no value")),
+            "strict" => (self.is_strict, self.has_strict_types) = (true, strict_types(meta)?),
             "crate" => self.runtime = Runtime::at(Path::parse_mod_style(value(meta)?)?),
             "derive" => self.skip = derives::option(meta)?,
             "ticket" => self.tickets.push(value(meta)?.parse()?),
+            "member_ticket" => self.member_tickets.push(value(meta)?.parse()?),
             _ => self.setting(key, meta)?,
         }
         Ok(())
@@ -201,11 +214,12 @@ impl Options {
             let value = setting.expand(&root);
             quote!(#options.#field = #value;)
         });
-        let tickets = &self.tickets;
+        let (tickets, member_tickets) = (&self.tickets, &self.member_tickets);
         quote! {
             let mut #options = <#root::groups::Options as ::core::default::Default>::default();
             #(#statements)*
             #(#options.tickets.require(#tickets);)*
+            #(#options.member_tickets.require(#member_tickets);)*
             #options
         }
     }

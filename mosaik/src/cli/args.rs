@@ -16,7 +16,7 @@ use super::{
     networks::{DEFAULT_NETWORK, Served},
     outbox,
     reach::Reach,
-    secrets::SharedSecret,
+    secrets::{OperatorSecret, SharedSecret},
     status, steer, topic, ui,
     variables::{Credential, parse_switch},
 };
@@ -706,6 +706,8 @@ pub(super) struct Node {
         hide_env_values = true
     )]
     pub(super) also_accepted: Vec<String>,
+    #[command(flatten)]
+    pub(super) operator_secret: OperatorSecret,
     /// Secret key of this node, 64 hexadecimal digits, so that it has the same id each time; a fresh one unless given
     #[arg(
         long,

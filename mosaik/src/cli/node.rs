@@ -48,6 +48,9 @@ pub(super) fn builder(network: &str, node: &Node, index: u16) -> anyhow::Result<
     if let Some(secret) = node.shared_secret.get() {
         builder = builder.shared_secret(secret);
     }
+    if let Some(secret) = node.operator_secret.get() {
+        builder = builder.operator_secret(secret);
+    }
     for secret in &node.also_accepted {
         builder = builder.also_accept_secret(secret);
     }

@@ -48,3 +48,32 @@ impl GroupKey {
         self.key.as_deref().or(self.key_file.as_deref())
     }
 }
+
+#[derive(Args)]
+pub(super) struct OperatorSecret {
+    /// Secret that nodes may require for all that steers, replaces or exports
+    #[arg(
+        long,
+        value_name = "SECRET",
+        env = "MOSAIK_OPERATOR_SECRET",
+        hide_env_values = true
+    )]
+    operator_secret: Option<String>,
+    /// File that holds the operator's secret
+    #[arg(long, value_name = "FILE", env = "MOSAIK_OPERATOR_SECRET_FILE", hide_env_values = true, value_parser = Credential(read_secret), conflicts_with = "operator_secret")]
+    operator_secret_file: Option<String>,
+}
+
+impl OperatorSecret {
+    pub(super) fn get(&self) -> Option<&str> {
+        self.operator_secret
+            .as_deref()
+            .or(self.operator_secret_file.as_deref())
+    }
+}
+
+impl std::fmt::Debug for OperatorSecret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("OperatorSecret").finish_non_exhaustive()
+    }
+}

@@ -16,11 +16,12 @@ use crate::{groups::Steered, network::Network};
 
 const DRAIN_EXAMPLES: &str = "\
 The node keeps running as an observer of its groups, and is no longer ready. Stop it afterwards. Do not drain a node
-that only restarts.
+that only restarts. The node stays ready if the command proves no key, no ticket and no operator's secret.
 
 Examples:
   mosaik drain orders-4                      take all leads and votes off the node with this name
   mosaik drain 5c3f --key A --also-key B     a node whose groups have different keys
+  mosaik drain orders-4 --undo               let the node vote and be ready again
 
 Exit codes:
   0    every group has committed the change
@@ -77,6 +78,9 @@ pub(super) struct Drain {
     /// Key of another group of the node; may be repeated
     #[arg(long, value_name = "KEY")]
     also_key: Vec<String>,
+    /// Undo a drain: the node joins its groups as a new member, and becomes ready again
+    #[arg(long)]
+    undo: bool,
     #[command(flatten)]
     common: Common,
 }
@@ -147,6 +151,11 @@ impl Drain {
         let peer = watcher::resolve(&network, &self.target).await?;
         let keys = self.also_key.iter().map(String::as_str);
         let keys: Vec<_> = self.common.key().into_iter().chain(keys).collect();
+        if self.undo {
+            network.groups().undrain_at(peer, &keys).await?;
+            note(format_args!("{} is not drained any more", peer.short()));
+            return Ok(Vec::new());
+        }
         let drained = network.groups().drain_at(peer, &keys).await;
         let drained = drained.with_context(|| format!("{} is not drained", peer.short()))?;
         match drained.is_empty() {
@@ -158,6 +167,9 @@ impl Drain {
                 "{} is drained, and may be stopped",
                 peer.short()
             )),
+        }
+        if keys.is_empty() {
+            note("without a key, a ticket or the operator's secret, a drain leaves the node ready");
         }
         warn_of_few_voters(&drained);
         Ok(drained)

@@ -80,7 +80,7 @@ impl Sources {
             discovery: discovery.status(),
             exclusion: discovery.exclusion(),
             is_drained: peer_table.own_writers().is_drained(),
-            is_draining: self.groups.is_draining(),
+            is_draining: peer_table.own_writers().is_out_of_service(),
             groups,
         }
     }

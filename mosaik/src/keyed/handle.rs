@@ -126,6 +126,8 @@ impl<M: KeyedGroup> Keyed<M> {
     /// directory. Does nothing if the key has been deleted.
     ///
     /// Stop the key's writers first, or its outboxes may never be empty. Commands wait during the last check.
+    ///
+    /// If the hosts have an [`operator_secret`](crate::Builder::operator_secret), this node needs it too.
     /// If the key has outboxes, all its hosts must run.
     ///
     /// # Errors

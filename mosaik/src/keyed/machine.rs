@@ -3,10 +3,13 @@
 use rand::Rng;
 use serde::{Deserialize, Serialize};
 
-use super::proto::directory::{Change, Denial, Directory, Entry, Outcome};
+use super::proto::directory::{Change, Denial, Directory, Entry, Outcome, Step};
 use crate::{
     declare::SchemaSource,
-    groups::{Application, AskError, Ctx, Here, Interface, Reply, Unencodable, Unknown, number},
+    groups::{
+        Application, AskError, Ctx, Here, Interface, Reply, Unencodable, Unknown, layer::Right,
+        number,
+    },
     schema::Schema,
 };
 
@@ -35,6 +38,9 @@ impl Application for Directory {
     fn interface() -> Interface {
         let mut interface = Interface::of::<Self>(SchemaSource::Traced(Schema::trace::<Self>));
         interface.command::<(Change,), Outcome>(CHANGE);
+        interface.guard(CHANGE, |it| {
+            Unknown::all_arguments(it).map_or(Right::Operator, right)
+        });
         interface.query::<(String,), Found>(FIND);
         interface.query::<(), Listed>(LIST);
         interface
@@ -87,6 +93,23 @@ impl Application for Directory {
 
     fn imported(&mut self, _: [u8; 16], index: u64) {
         self.after_import(index);
+    }
+}
+
+/// Clients create keys, hosts keep them running, and only operators delete or restore them.
+fn right(change: Change) -> Right {
+    match change {
+        Change::Plan(_, plan) if plan.terms.needs_import => Right::Operator,
+        Change::Plan(..) | Change::Meet(_) => Right::Client,
+        Change::Claim { .. }
+        | Change::Rival(..)
+        | Change::Step(_, _, Step::Founded | Step::Replace(..) | Step::Left(_) | Step::Thaw(_)) => {
+            Right::Member
+        }
+        Change::Step(_, _, Step::Freeze(_) | Step::Delete(_))
+        | Change::Forget(_)
+        | Change::Adopt
+        | Change::Hold { .. } => Right::Operator,
     }
 }
 

@@ -12,17 +12,21 @@ use std::{
 use futures::future::BoxFuture;
 use tracing::{info, info_span, warn};
 
+#[cfg(feature = "tdx")]
+use super::attestation::{self, Renewal};
 use super::{
     Bootstrap, Network, bootstrap::Start, datadir::DataDir, env, handle::NodeParts,
     run::EarlySignals, sockets,
 };
+#[cfg(feature = "tdx")]
+use crate::tickets::tdx::{Attester, TdxError};
 #[cfg(any(test, feature = "sim"))]
 use crate::transport::memory::Fabric;
 use crate::{
     declare::{self, ConflictError},
     discovery::{self, Discovery, EntryError},
     groups::{self, Groups, MAX_ZONE},
-    id::{NetworkId, ParseAddrError, PeerAddr, SecretKey},
+    id::{NetworkId, ParseAddrError, PeerAddr, SecretKey, SecretText},
     insight::{self, Insight, Readiness, Sources},
     mesh::Mesh,
     rt::{self, Tasks},
@@ -62,15 +66,19 @@ pub struct Builder {
     pub(super) bootstrap: Vec<Bootstrap>,
     pub(super) tags: Vec<String>,
     pub(super) access_tickets: Vec<AccessTicket>,
-    pub(super) shared_secret: Option<String>,
-    pub(super) also_accepted: Vec<String>,
+    #[cfg(feature = "tdx")]
+    attester: Option<Attester>,
+    pub(super) shared_secret: Option<SecretText>,
+    pub(super) also_accepted: Vec<SecretText>,
+    pub(super) operator_secret: Option<groups::OperatorSecret>,
     pub(super) offline: bool,
     pub(super) bind: Vec<SocketAddr>,
     tcp: bool,
     tcp_port: u16,
     pub(super) relays: Option<Vec<String>>,
     relay_authorities: Vec<Vec<u8>>,
-    relay_proxy: Option<String>,
+    /// The URL may hold a password.
+    relay_proxy: Option<SecretText>,
     external: BTreeSet<SocketAddr>,
     local_rendezvous: bool,
     rendezvous_dir: Option<PathBuf>,
@@ -106,8 +114,11 @@ impl Builder {
             bootstrap: Vec::new(),
             tags: Vec::new(),
             access_tickets: Vec::new(),
+            #[cfg(feature = "tdx")]
+            attester: None,
             shared_secret: None,
             also_accepted: Vec::new(),
+            operator_secret: None,
             offline: false,
             bind: Vec::new(),
             tcp: true,
@@ -141,7 +152,7 @@ impl Builder {
     ///
     /// - As the `mosaik` command reads them: `MOSAIK_NETWORK`, `MOSAIK_BOOTSTRAP`, `MOSAIK_OFFLINE`, `MOSAIK_NO_DHT`,
     ///   `MOSAIK_NO_LAN`, `MOSAIK_DHT_BOOTSTRAP`, `MOSAIK_SHARED_SECRET`, `MOSAIK_SHARED_SECRET_FILE`,
-    ///   `MOSAIK_ALSO_ACCEPT_SECRET`, `MOSAIK_SECRET_KEY` and `MOSAIK_ACCESS_TICKET`.
+    ///   `MOSAIK_ALSO_ACCEPT_SECRET`, `MOSAIK_OPERATOR_SECRET`, `MOSAIK_OPERATOR_SECRET_FILE`, `MOSAIK_SECRET_KEY` and `MOSAIK_ACCESS_TICKET`.
     /// - Single values: `MOSAIK_NAME`, `MOSAIK_ZONE`, `MOSAIK_DATA_DIR`, `MOSAIK_HTTP` and `MOSAIK_AWAIT_RESTORE`.
     /// - Lists with commas: `MOSAIK_TAGS`, `MOSAIK_FOUNDED_BY`, `MOSAIK_BIND` and `MOSAIK_RELAYS`.
     ///
@@ -274,13 +285,24 @@ impl Builder {
         self
     }
 
+    /// Makes this node carry and renew an [attested ticket](crate::tickets::tdx). Default: none.
+    ///
+    /// [`build`](Self::build) fails without a first quote, with a data directory that is not declared
+    /// [sealed](Attester::sealed_disk), or with a key from `MOSAIK_SECRET_KEY`. A key given to
+    /// [`secret_key`](Self::secret_key) must never exist outside the guest.
+    #[cfg(feature = "tdx")]
+    pub fn attest(mut self, attester: Attester) -> Self {
+        self.attester = Some(attester);
+        self
+    }
+
     /// Sets a secret that peers must prove they know before they can connect. Default: none, so the
     /// network id is enough to join.
     ///
     /// An empty secret makes [`build`](Self::build) fail, so that an unset environment variable
     /// cannot open the network.
     pub fn shared_secret(mut self, secret: impl Into<String>) -> Self {
-        self.shared_secret = Some(secret.into());
+        self.shared_secret = Some(SecretText(secret.into()));
         self
     }
 
@@ -296,7 +318,19 @@ impl Builder {
     /// Start a round only after every node has completed the previous round. Nodes that are one
     /// round apart find and accept each other.
     pub fn also_accept_secret(mut self, secret: impl Into<String>) -> Self {
-        self.also_accepted.push(secret.into());
+        self.also_accepted.push(SecretText(secret.into()));
+        self
+    }
+
+    /// Sets the operator's credential. Default: none, so a group's key also allows steering, replacing and exporting that group.
+    ///
+    /// This node then refuses such requests, and drains, unless the peer proves that it knows the secret. The node also proves
+    /// the secret in its own requests. The secret itself is never sent.
+    ///
+    /// Give the same long random text to all members and to the operators, and not to clients. An empty secret makes
+    /// [`build`](Self::build) fail.
+    pub fn operator_secret(mut self, secret: impl Into<String>) -> Self {
+        self.operator_secret = Some(groups::OperatorSecret(secret.into().into()));
         self
     }
 
@@ -375,7 +409,7 @@ impl Builder {
     ///
     /// An invalid URL makes [`build`](Self::build) fail.
     pub fn relay_proxy(mut self, url: impl ToString) -> Self {
-        self.relay_proxy = Some(url.to_string());
+        self.relay_proxy = Some(SecretText(url.to_string()));
         self
     }
 
@@ -503,6 +537,12 @@ impl Builder {
             .map_err(|error| BuildError::Signals(error.to_string()))?;
         let bootstrap = self.peers()?;
         self.check_texts()?;
+        #[cfg(feature = "tdx")]
+        attestation::check_key(
+            self.attester.as_ref(),
+            self.data_dir.is_some(),
+            self.reads_env,
+        )?;
         let reach = self.reach()?;
         #[cfg(feature = "http")]
         let listener = listen(self.http).await?;
@@ -514,6 +554,13 @@ impl Builder {
         let identity = Identity::new(key, self.network, self.shared_secret.as_deref())
             .also_accepting(&self.also_accepted);
         let peer = identity.peer();
+        #[cfg(feature = "tdx")]
+        let renewal = Renewal::begin(
+            self.attester.take(),
+            (self.network, peer),
+            &mut self.access_tickets,
+        )
+        .await?;
         if let Some(other) = unbound(&self.bind) {
             info!("{other}");
         }
@@ -529,6 +576,10 @@ impl Builder {
             span.in_scope(|| self.start(endpoint, bootstrap, data_dir, simulated, tasks))?;
         #[cfg(feature = "http")]
         let parts = parts.serving(listener);
+        #[cfg(feature = "tdx")]
+        if let Some(renewal) = renewal {
+            parts.tasks.spawn(renewal.run(parts.insight.clone()));
+        }
         let network = span.in_scope(|| Network::start(parts, simulated));
         if let Some(signals) = signals {
             signals.hand_to(&network).await;
@@ -546,6 +597,13 @@ impl Builder {
     }
 
     fn check_texts(&self) -> Result<(), BuildError> {
+        if self
+            .operator_secret
+            .as_ref()
+            .is_some_and(|it| it.0.trim().is_empty())
+        {
+            return Err(BuildError::EmptyOperatorSecret);
+        }
         for secret in self.shared_secret.iter().chain(&self.also_accepted) {
             if secret.is_empty() {
                 return Err(BuildError::EmptySecret);
@@ -600,7 +658,8 @@ impl Builder {
             (discovery_pool.clone(), discovery_connections),
             tasks.clone(),
         )?;
-        let mesh = |pool: &Pool| Mesh::new(pool.clone(), discovery.clone(), tasks.clone());
+        let status_mesh = Mesh::new(status_pool.clone(), discovery.clone(), tasks.clone());
+        let mesh = |pool: &Pool| status_mesh.with_pool(pool);
         let tcp = TcpCarrier::new(&endpoint, self.tcp.then_some(self.tcp_port));
         let services = Services::start(mesh(&services_pool), services_connections, tcp.clone());
         let streams = Streams::start(mesh(&streams_pool), streams_connections, tcp.clone());
@@ -623,7 +682,7 @@ impl Builder {
             readiness,
             endpoint: endpoint.clone(),
             pools: pools.clone(),
-            mesh: mesh(&status_pool),
+            mesh: status_mesh,
             streams: streams.clone(),
             groups: groups.clone(),
             services: services.clone(),
@@ -664,6 +723,7 @@ impl Builder {
                 founded_by: self.founded_by.as_deref().map(Into::into),
             },
             heal: self.heal_damaged_logs,
+            operator_secret: self.operator_secret.clone(),
             restore: groups::RestoreConfig {
                 is_awaited: self.awaits_restore,
                 record: data_dir.map(|dir| dir.restore.clone()).unwrap_or_default(),
@@ -796,10 +856,10 @@ impl Builder {
             .iter()
             .map(|pem| parse_authorities(pem));
         let authorities: Result<Vec<_>, _> = authorities.collect();
-        let proxy = |url: &String| parse_relay(url).ok_or(BuildError::RelayProxy);
+        let proxy = |url: &str| parse_relay(url).ok_or(BuildError::RelayProxy);
         Ok(Reach {
             authorities: authorities.map_err(BuildError::RelayAuthority)?.concat(),
-            proxy: self.relay_proxy.as_ref().map(proxy).transpose()?,
+            proxy: self.relay_proxy.as_deref().map(proxy).transpose()?,
             outside: !self.offline,
             relays: relays.transpose()?,
             external: self.external.clone(),
@@ -917,6 +977,9 @@ pub enum BuildError {
     /// The shared secret is empty. Provide a secret, or do not call `shared_secret`.
     #[error("the shared secret is empty; give one, or leave `shared_secret` out")]
     EmptySecret,
+    /// The operator's secret is empty or blank.
+    #[error("the operator's secret is empty; give one, or leave `operator_secret` out")]
+    EmptyOperatorSecret,
     /// A relay URL is invalid. Use `https://`, or `http://` for a relay without a certificate.
     #[error("`{0}` is not the URL of a relay: give one such as `https://relay.example`")]
     Relay(String),
@@ -955,6 +1018,10 @@ pub enum BuildError {
         /// The directory.
         path: PathBuf,
     },
+    /// The node cannot [attest](Builder::attest) its key.
+    #[cfg(feature = "tdx")]
+    #[error(transparent)]
+    Attestation(#[from] TdxError),
     /// No socket could be bound.
     #[error(transparent)]
     Bind(#[from] BindError),

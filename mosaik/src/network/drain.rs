@@ -1,4 +1,4 @@
-//! Prepares a node for its final stop.
+//! Prepares a node for its final stop, or takes that back.
 
 use super::Network;
 use crate::groups::{SteerError, Steered};
@@ -33,5 +33,16 @@ impl Network {
     /// group's leader confirms that the node has no vote.
     pub async fn drain(&self) -> Result<Vec<Steered>, SteerError> {
         self.groups().drain().await
+    }
+
+    /// Undoes a drain without a restart. Does nothing if the node is not drained.
+    ///
+    /// The node joins each group that the drain has retired it from as a new member, and is ready once it has caught up.
+    /// Calls through its handles wait meanwhile. The keys of a keyed group stay with their new hosts.
+    ///
+    /// # Errors
+    /// If one of those groups is offline for 30 seconds. The node then keeps observing that group, and the call is safe to repeat.
+    pub async fn undrain(&self) -> Result<(), SteerError> {
+        self.groups().undrain_at(self.local().id(), &[]).await
     }
 }

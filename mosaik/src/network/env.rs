@@ -8,18 +8,28 @@ use super::{
     builder::{BuildError, Builder, MAX_NAME},
     datadir,
     values::{PeerList, is_true, list, parse_access_ticket, parse_secret_key, plain, read_secret},
-    variables::{self, ALSO_ACCEPTED, DATA_DIR, EMPTY, NETWORK, RELAYS, SECRET, SECRET_FILE},
+    variables::{
+        self, ALSO_ACCEPTED, DATA_DIR, EMPTY, NETWORK, OPERATOR, OPERATOR_FILE, RELAYS, SECRET,
+        SECRET_FILE,
+    },
 };
-use crate::{groups::MAX_ZONE, insight::Doubt, transport::parse_relay};
+use crate::{
+    groups::{MAX_ZONE, OperatorSecret},
+    id::SecretText,
+    insight::Doubt,
+    transport::parse_relay,
+};
 
 /// Sets an option from a variable's text. An error never quotes the text, which may be a misplaced secret.
 type Setter = fn(&mut Builder, &str) -> Result<(), String>;
 
 /// The variables that must not be empty. A gap in a template would else open the network, or lose the data.
-const NEVER_EMPTY: [&str; 6] = [
+const NEVER_EMPTY: [&str; 8] = [
     NETWORK,
     SECRET,
     SECRET_FILE,
+    OPERATOR,
+    OPERATOR_FILE,
     "MOSAIK_SECRET_KEY",
     DATA_DIR,
     RELAYS,
@@ -47,13 +57,22 @@ const VARIABLES: &[(&str, Setter)] = &[
     #[cfg(feature = "lan")]
     ("MOSAIK_NO_LAN", |it, text| forbid(&mut it.lan, text)),
     (SECRET, |it, text| {
-        set(&mut it.shared_secret, Some(text.into()))
+        set(&mut it.shared_secret, Some(SecretText(text.into())))
     }),
     (SECRET_FILE, |it, path| {
-        set(&mut it.shared_secret, Some(read_secret(path)?))
+        set(&mut it.shared_secret, Some(SecretText(read_secret(path)?)))
     }),
     (ALSO_ACCEPTED, |it, text| {
-        set(&mut it.also_accepted, vec![text.into()])
+        set(&mut it.also_accepted, vec![SecretText(text.into())])
+    }),
+    (OPERATOR, |it, text| {
+        set(&mut it.operator_secret, Some(OperatorSecret(text.into())))
+    }),
+    (OPERATOR_FILE, |it, path| {
+        set(
+            &mut it.operator_secret,
+            Some(OperatorSecret(read_secret(path)?.into())),
+        )
     }),
     ("MOSAIK_SECRET_KEY", |it, text| {
         set(&mut it.key, Some(parse_secret_key(text)?))
@@ -114,11 +133,15 @@ pub(super) fn apply(builder: &mut Builder, all: &[(OsString, OsString)]) -> Resu
             Some(_) if variable == SECRET_FILE && var(SECRET).is_some() => {
                 Err(format!("{SECRET} is set too; unset one of them"))
             }
+            Some(_) if variable == OPERATOR_FILE && var(OPERATOR).is_some() => {
+                Err(format!("{OPERATOR} is set too; unset one of them"))
+            }
             Some(text) => setter(builder, text).and_then(|()| {
-                let in_file = builder
-                    .shared_secret
-                    .as_deref()
-                    .filter(|_| variables::names_file(variable));
+                let in_file = match variable {
+                    OPERATOR_FILE => builder.operator_secret.as_ref().map(|it| &*it.0),
+                    _ => builder.shared_secret.as_deref(),
+                };
+                let in_file = in_file.filter(|_| variables::names_file(variable));
                 variables::check(variable, in_file.unwrap_or(text))
             }),
         };
@@ -230,6 +253,10 @@ mod tests {
     fn check(given: Builder, name: &str, text: &str, expected: Builder) {
         let found = with(given, &[(&format!("MOSAIK_{name}"), text)]).unwrap();
         assert_eq!(format!("{found:?}"), format!("{expected:?}"));
+        // `Debug` hides these fields.
+        assert_eq!(found.shared_secret, expected.shared_secret);
+        assert_eq!(found.also_accepted, expected.also_accepted);
+        assert_eq!(found.access_tickets, expected.access_tickets);
     }
 
     #[test]
@@ -379,8 +406,11 @@ mod tests {
             .chain(["${sesame}".into(), "sesame # old".into()])
         {
             assert_eq!(doubted(NETWORK, &text).network, (&text).into());
-            assert_eq!(doubted(ALSO_ACCEPTED, &text).also_accepted, [&*text]);
-            assert_eq!(doubted(SECRET, &text).shared_secret, Some(text));
+            assert_eq!(
+                doubted(ALSO_ACCEPTED, &text).also_accepted,
+                [SecretText(text.clone())]
+            );
+            assert_eq!(doubted(SECRET, &text).shared_secret, Some(SecretText(text)));
         }
         let id = crate::NetworkId::random();
         check(new(), "NETWORK", &format!("'{id}'"), Builder::new(id));
@@ -388,7 +418,7 @@ mod tests {
         let path = file.path().to_str().unwrap();
         std::fs::write(path, "'sesame'\n").unwrap();
         assert_eq!(
-            doubted(SECRET_FILE, path).shared_secret.unwrap(),
+            doubted(SECRET_FILE, path).shared_secret.unwrap().0,
             "'sesame'"
         );
         for blank in spellings("") {
@@ -468,6 +498,22 @@ mod tests {
         for own in ["COLOUR", "SHARD", "FILE", "DATE"] {
             check(new(), own, "red", new());
         }
+    }
+
+    #[test]
+    fn operator_secret_comes_from_text_or_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "sesame\n").unwrap();
+        let both = [
+            (OPERATOR, "sesame"),
+            (OPERATOR_FILE, file.path().to_str().unwrap()),
+        ];
+        for variable in both {
+            let builder = with(new(), &[variable]).unwrap();
+            assert_eq!(&*builder.operator_secret.unwrap().0, "sesame");
+        }
+        assert!(with(new(), &both).is_err());
+        let _ = doubted("MOSAIK_OPERATER_SECRET", "sesame");
     }
 
     #[test]

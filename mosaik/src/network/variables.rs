@@ -11,6 +11,8 @@ pub(super) const NETWORK: &str = "MOSAIK_NETWORK";
 pub(super) const SECRET: &str = "MOSAIK_SHARED_SECRET";
 pub(super) const SECRET_FILE: &str = "MOSAIK_SHARED_SECRET_FILE";
 pub(super) const ALSO_ACCEPTED: &str = "MOSAIK_ALSO_ACCEPT_SECRET";
+pub(super) const OPERATOR: &str = "MOSAIK_OPERATOR_SECRET";
+pub(super) const OPERATOR_FILE: &str = "MOSAIK_OPERATOR_SECRET_FILE";
 pub(super) const DATA_DIR: &str = "MOSAIK_DATA_DIR";
 pub(super) const RELAYS: &str = "MOSAIK_RELAYS";
 const DHT_BOOTSTRAP: &str = "MOSAIK_DHT_BOOTSTRAP";
@@ -60,6 +62,8 @@ const KNOWN: &[(&str, Form)] = &[
     ("MOSAIK_ZONE", Form::Optional),
     ("MOSAIK_BIND", Form::Optional),
     ("MOSAIK_HTTP", Form::Optional),
+    (OPERATOR, Form::Literal),
+    (OPERATOR_FILE, Form::File),
 ];
 
 fn form(variable: &str) -> Option<Form> {
@@ -83,8 +87,10 @@ pub(crate) fn counts_as_unset(variable: &str, text: &str) -> bool {
 pub(crate) fn check(variable: &str, text: &str) -> Result<Option<Doubt>, String> {
     let is_blank = plain(text).is_empty();
     Ok(match (variable, form(variable)) {
-        (SECRET | ALSO_ACCEPTED, _) if is_blank => return Err(EMPTY.into()),
-        (SECRET_FILE, _) if is_blank => return Err("the secret in the file is blank".into()),
+        (SECRET | ALSO_ACCEPTED | OPERATOR, _) if is_blank => return Err(EMPTY.into()),
+        (SECRET_FILE | OPERATOR_FILE, _) if is_blank => {
+            return Err("the secret in the file is blank".into());
+        }
         (_, Some(Form::File)) => literal(&format!("the secret in {variable}"), text),
         // The parser of a random id ignores quotes.
         (NETWORK, _) if text.parse() == Ok(NetworkId::from(text)) => None,
@@ -149,10 +155,11 @@ pub(crate) struct Unknown {
 }
 
 impl Unknown {
-    /// Whether the mistake leaves the network open or the data volatile. Any other variable may be the program's own.
+    /// Whether the mistake leaves the network or its steering open, or the data volatile. Any other variable may be the program's own.
     pub(crate) fn is_risk(&self, has_secret: bool, has_data_dir: bool) -> bool {
         match self.meant {
             Some(SECRET | SECRET_FILE) => !has_secret,
+            Some(OPERATOR | OPERATOR_FILE) => true,
             Some(DATA_DIR) => !has_data_dir,
             _ => false,
         }

@@ -12,6 +12,8 @@ use crate::{discovery::Entry, rt};
 
 /// How often validators with replaceable keys are asked for a change.
 const REVISION_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a validator is asked for a pending verdict.
+pub(crate) const PENDING_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The validators of a topic or group. A peer needs a valid ticket for each validator. Default: no
 /// validators, so all peers are admitted.
@@ -19,7 +21,7 @@ const REVISION_INTERVAL: Duration = Duration::from_secs(1);
 /// Two values are equal if they require the same classes in the same order. This equality is used
 /// to compare the options of two declarations.
 #[derive(Clone, Default)]
-pub struct RequiredTickets(Vec<Arc<dyn TicketValidator>>);
+pub struct RequiredTickets(pub(super) Vec<Arc<dyn TicketValidator>>);
 
 /// Why a peer may not take part.
 ///
@@ -32,6 +34,8 @@ pub(crate) struct Denial {
     /// The earliest time at which one of the peer's tickets may become valid, by its start or by a
     /// new key.
     pub(crate) again: Option<SystemTime>,
+    /// Whether a ticket is still being verified, so that the denial is not final.
+    pub(crate) is_pending: bool,
 }
 
 impl RequiredTickets {
@@ -43,6 +47,11 @@ impl RequiredTickets {
     /// Adds the requirement of a ticket that `validator` accepts.
     pub fn require(&mut self, validator: impl TicketValidator) {
         self.0.push(Arc::new(validator));
+    }
+
+    /// The requirements of both sets.
+    pub(crate) fn and(&self, other: &Self) -> Self {
+        Self([&self.0[..], &other.0].concat())
     }
 
     /// Whether no ticket is required.
@@ -92,6 +101,7 @@ fn check_one(
         class: class.into(),
         why: "it carries none".into(),
         again: None,
+        is_pending: false,
     };
     let mut longest: Option<SystemTime> = None;
     for ticket in holder.tickets().iter().filter(|t| t.class == class) {
@@ -101,10 +111,12 @@ fn check_one(
             Err(why) => {
                 let again = match why {
                     Rejection::NotYet(begin) => Some(begin),
+                    Rejection::Pending => Some(now + PENDING_INTERVAL),
                     _ => None,
                 };
                 let new_keys = keys_revision(validator).map(|_| now + REVISION_INTERVAL);
                 denial.again = [denial.again, again, new_keys].into_iter().flatten().min();
+                denial.is_pending |= why == Rejection::Pending;
                 denial.why = why.to_string();
             }
         }
@@ -138,7 +150,7 @@ pub(super) fn next_revision_check() -> SystemTime {
 }
 
 /// The wall clock.
-fn now() -> SystemTime {
+pub(super) fn now() -> SystemTime {
     UNIX_EPOCH + Duration::from_millis(rt::unix_millis())
 }
 

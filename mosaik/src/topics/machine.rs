@@ -13,7 +13,8 @@ use crate::{
     declare::{Schema, SchemaSource},
     groups::{
         Application, AskError, Ctx, Group, Here, Interface, Leadable, Reply, Unencodable, Unknown,
-        layer::Layer, number,
+        layer::{Layer, Right},
+        number,
     },
     outbox::declare::{Access, Declaration},
 };
@@ -82,6 +83,9 @@ impl Application for Log {
         let mut interface = Interface::of::<Self>(SchemaSource::Traced(Schema::trace::<Self>));
         interface.keeps_files = true;
         COMMANDS.iter().for_each(|it| (it.declare)(&mut interface));
+        interface.guard(Order::NAME, |_| Right::Operator);
+        // Only the leader itself sends this command, which can drop datums.
+        interface.guard(Upkeep::NAME, |_| Right::Operator);
         INBOX.declare(&mut interface);
         interface
     }

@@ -17,7 +17,10 @@ use crate::{
     compact::Order as _,
     groups::{
         Groups,
-        common::{error::Refusal, options},
+        common::{
+            error::{NO_OPERATOR, Refusal},
+            options,
+        },
         member::{
             local_member::LocalMember,
             peers::{PeerConnection, PeerTable},
@@ -210,7 +213,12 @@ pub(super) async fn answer<S>(
     link: &mut Link<S, AdminResponse>,
     time_limit: Duration,
 ) -> Result<AdminResponse, Unanswered> {
-    (within(time_limit, link.rx.answer()).await).map_err(Unanswered::link)
+    match within(time_limit, link.rx.answer()).await {
+        Ok(AdminResponse::Refused(Refusal::BadOptions(why))) if why == NO_OPERATOR => {
+            Ok(AdminResponse::Refused(Refusal::Operator))
+        }
+        answer => answer.map_err(Unanswered::link),
+    }
 }
 
 /// Sends an admin request. Also returns the connection, which verifies the node's key

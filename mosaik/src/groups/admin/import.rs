@@ -25,7 +25,10 @@ use crate::{
         common::{error::Refusal, options},
         machine::{ImportId, ImportReply, Item, ItemReply, MAX_IMPORT, Step},
         member::{local_member::LocalMember, peers::PeerConnection, replica::Replica},
-        message::{client::End, result::SubmitError},
+        message::{
+            client::End,
+            result::{NEEDS_OPERATOR, SubmitError},
+        },
         proto::fencing,
         schema::{GroupSchema, SchemaState, Selection},
         snapshot::{
@@ -116,6 +119,9 @@ pub enum ImportRefused {
     /// An earlier `mosaik restore` has given the group this state. Only that command gets this answer.
     #[error("the group was already restored from this file")]
     AlreadyRestored,
+    /// The member that took the import lacks the leader's [`operator_secret`](crate::Builder::operator_secret).
+    #[error("the leader refuses the importing member: {}", Refusal::Operator)]
+    NoOperator,
 }
 
 fn limit_text(length: u64) -> String {
@@ -846,6 +852,10 @@ async fn submit(
         let route = import_route(&mut routes).await?;
         match route.submit(Item::Import(Box::new(step.clone()))).await {
             Ok((at, ItemReply::Import(taken))) => return Ok((at.index, taken)),
+            Err(SubmitError::Unsupported {
+                command: NEEDS_OPERATOR,
+                ..
+            }) => return Err(ImportRefused::NoOperator),
             Ok(_) | Err(SubmitError::Malformed | SubmitError::Unsupported { .. }) => {
                 return Err(ImportRefused::Unsupported);
             }

@@ -4,7 +4,7 @@ use std::{io, time::Duration};
 
 use crate::{
     discovery::{Catalog, Entry, RestoreStage},
-    groups::Groups,
+    groups::{Groups, common::error::Refusal},
     id::PeerId,
     rt,
 };
@@ -29,6 +29,9 @@ pub enum LiftError {
     /// These nodes have not confirmed within 30 s. The call is safe to repeat.
     #[error("the lift is not confirmed by {}; check their logs and disks", list(.0))]
     Unconfirmed(Vec<PeerId>),
+    /// This waiting node requires an [operator's secret](crate::Builder::operator_secret) that the caller lacks. Nothing has changed.
+    #[error("{} refuses the lift: {}", .0.short(), Refusal::Operator)]
+    Refused(PeerId),
 }
 
 impl Groups {
@@ -52,6 +55,7 @@ impl Groups {
         ) {
             return Err(LiftError::NoWriter);
         }
+        Box::pin(self.check_may_lift()).await?;
         let _order = (table.restore_mode().order_lift().await).map_err(LiftError::DataDir)?;
         let began = rt::now();
         loop {
@@ -70,6 +74,26 @@ impl Groups {
                 table.discovery().suspect(entry).await;
             }
         }
+    }
+
+    /// Gives a caller without the operator's secret an error at once. The waiting nodes would ignore its lift.
+    async fn check_may_lift(&self) -> Result<(), LiftError> {
+        let table = self.peer_table();
+        let refusal = |peer| async move {
+            let conn = table.connect(peer).await.ok()?;
+            conn.operator.is_refused().await.then_some(peer)
+        };
+        let mut asked = Vec::new();
+        for entry in waiting(&table.catalog()) {
+            asked.push(rt::timeout(PROBE_AFTER, refusal(entry.peer())));
+        }
+        let refusing = rt::join_all(asked)
+            .await
+            .into_iter()
+            .flatten()
+            .flatten()
+            .next();
+        refusing.map_or(Ok(()), |peer| Err(LiftError::Refused(peer)))
     }
 
     /// Whether another live node awaits a restore.

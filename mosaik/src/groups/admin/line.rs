@@ -77,7 +77,11 @@ impl Groups {
         if proof.map_err(LineError::Refused)? != conn.proof_as(&key, End::Member, group) {
             return Err(LineError::Refused(Refusal::Key));
         }
-        match conn.admissions.admit(group, &options.tickets) {
+        match conn
+            .admissions
+            .admit_soon(group, &options.all_tickets())
+            .await
+        {
             Ok(()) => Ok(Line::Remote(Box::new(Frames::new(conn, halves)))),
             Err(NotAdmitted::Unknown) => Err(Unanswered::Unknown.into()),
             Err(NotAdmitted::Denied(denial)) => Err(LineError::Refused(denial.into())),
@@ -114,10 +118,15 @@ pub(super) async fn serve(
     conn: &PeerConnection,
     halves: Halves,
 ) -> Result<(), LinkError> {
-    let (group, key, tickets) = (member.group(), *member.key(), member.tickets().clone());
+    let (group, key, tickets) = (
+        member.group(),
+        *member.key(),
+        member.client_tickets().clone(),
+    );
     let Some(companion) = member.shared().companion.get().cloned() else {
         return refuse(halves, CloseCode::NotFound);
     };
+    let weak = Arc::downgrade(&member);
     drop(member);
     let mut link = Link::<Result<Proof, Refusal>, Proof>::resume(halves, MAX_GREETING);
     if within(TIMEOUT, link.rx.answer()).await? != conn.proof_as(&key, End::Client, group) {
@@ -140,6 +149,13 @@ pub(super) async fn serve(
         let Some(companion) = companion.upgrade() else {
             return Ok(());
         };
+        let is_member = || weak.upgrade().is_some_and(|it| it.is_member(conn));
+        if conn.operator.is_missing()
+            && let Some(refusal) = companion.refusal(&request, is_member())?
+        {
+            within(TRANSFER, frames.send(refusal.into())).await?;
+            continue;
+        }
         let answer = tokio::select! {
             biased;
             answer = companion.answer(request) => answer?,

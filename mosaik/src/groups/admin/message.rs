@@ -97,6 +97,11 @@ pub(super) enum AdminAction {
 }
 
 impl AdminAction {
+    /// Whether the answer holds data of the state.
+    pub(super) fn is_export(self) -> bool {
+        self.end() == End::Export && self != Self::Verify
+    }
+
     /// The role for which the operator must prove the key.
     pub(super) fn end(self) -> End {
         match self {

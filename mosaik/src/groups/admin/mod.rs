@@ -3,6 +3,7 @@
 //! An operator opens its own stream, on a connection that peer sessions may share. The operator
 //! needs neither a peer session nor the group's state machine. Any node that was admitted to the
 //! network may ask for a report. An admin request must prove knowledge of the group's key.
+//! If the member's node has an operator's secret, a request that steers, replaces or exports must prove that secret too.
 //!
 //! - `report` defines the reports of members, [`own_report`] writes them, and [`ask`] collects them.
 //! - [`recover`] asks a member to recover from a lost quorum.

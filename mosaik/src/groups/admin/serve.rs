@@ -18,7 +18,10 @@ use super::{
 use crate::{
     groups::{
         client::charter_requests::CharterRequest,
-        common::error::Refusal,
+        common::{
+            error::{NO_OPERATOR, Refusal},
+            options,
+        },
         member::{
             local_member::LocalMember,
             peers::{PeerConnection, PeerTable},
@@ -88,8 +91,10 @@ pub(in crate::groups) fn serve<'a>(
             {
                 serve_stopped(&stopped, conn, halves).await
             }
-            (Header::Order { group }, Some(_)) if group == GroupId::from_name(steer::NO_GROUP) => {
-                serve_without_group(peer_table, halves).await
+            (Header::Order { group }, Some(conn))
+                if group == GroupId::from_name(steer::NO_GROUP) =>
+            {
+                serve_without_group(peer_table, conn, halves).await
             }
             (Header::Line { group }, Some(conn))
                 if let Some(member) = peer_table.local_member(&group) =>
@@ -109,9 +114,20 @@ async fn serve_request(
     halves: Halves,
 ) -> Result<(), LinkError> {
     let (order, halves) = receive(halves).await?;
-    let rules = (local_member.key(), local_member.tickets());
+    let tickets = match order.what.is_export() {
+        true => local_member.tickets(),
+        false => local_member.client_tickets(),
+    };
+    let needs_operator = match order.what {
+        AdminAction::Verify => false,
+        AdminAction::Steer(order) => !steer::is_upkeep(order, local_member, conn),
+        _ => true,
+    };
+    let rules = (local_member.key(), tickets);
     let answer = if let Some(refusal) = refusal(&order, conn, local_member.group(), rules).await {
         refusal
+    } else if needs_operator && conn.operator.is_missing() {
+        no_operator(conn, order.what)
     } else if let Ok(_permit) = local_member.admin_permits().try_acquire() {
         if order.what == AdminAction::Recover {
             warn!(peer = %conn.connection.peer().short(), "an operator asks to recover");
@@ -126,6 +142,10 @@ async fn serve_request(
             }
             AdminAction::Timers => {
                 return timers::send(local_member, Operator::resume(halves)).await;
+            }
+            AdminAction::Steer(order) => {
+                let from = steer::Requester::of(conn, steer::is_guarded(local_member));
+                AdminResponse::Steered(steer::execute(peer_table, local_member, order, from).await)
             }
             what => execute(peer_table, local_member, what).await,
         }
@@ -153,7 +173,8 @@ pub(super) async fn execute(
         }
         AdminAction::Upgrade(order) => AdminResponse::Upgraded(order.execute(local_member).await),
         AdminAction::Steer(order) => {
-            AdminResponse::Steered(steer::execute(peer_table, local_member, order).await)
+            let from = steer::Requester::own(peer_table);
+            AdminResponse::Steered(steer::execute(peer_table, local_member, order, from).await)
         }
         AdminAction::Verify | AdminAction::Repair(_) => {
             Box::pin(verify::execute(local_member, what)).await
@@ -190,6 +211,8 @@ async fn serve_stopped(
     let rules = (&stopped.key, &stopped.tickets);
     let answer = if let Some(refusal) = refusal(&order, conn, stopped.shared.id(), rules).await {
         refusal
+    } else if conn.operator.is_missing() {
+        no_operator(conn, order.what)
     } else if let Some(_exporting) = stopped.try_begin_export() {
         return export::send_stopped(stopped, conn, Operator::resume(halves), order.what).await;
     } else {
@@ -198,14 +221,34 @@ async fn serve_stopped(
     reply(halves, &answer).await
 }
 
-/// Serves the end of a drain on a node that runs no member, and therefore has no key to ask for.
-async fn serve_without_group(peer_table: &PeerTable, halves: Halves) -> Result<(), LinkError> {
+/// Serves the orders for a whole node. The key of any of its clients counts as a proof.
+async fn serve_without_group(
+    peer_table: &PeerTable,
+    conn: &PeerConnection,
+    halves: Halves,
+) -> Result<(), LinkError> {
     let (order, halves) = receive(halves).await?;
-    if order.what != AdminAction::Steer(steer::Order::Seal) {
-        return refuse(halves, CloseCode::NotFound);
-    }
-    let answer = AdminResponse::Steered(steer::seal_without_key(peer_table).await);
+    let group = GroupId::from_name(steer::NO_GROUP);
+    let fits = |key: &[u8; 32]| {
+        *key != options::derived(None) && order.proof == conn.proof_as(key, order.what.end(), group)
+    };
+    let from = steer::Requester::of(conn, peer_table.own_writers().has_client_key(fits));
+    let answer = match order.what {
+        what if conn.operator.is_missing() => no_operator(conn, what),
+        AdminAction::Steer(steer::Order::Seal) => {
+            AdminResponse::Steered(steer::seal_without_group(peer_table, from).await)
+        }
+        AdminAction::Steer(steer::Order::Undo) => {
+            AdminResponse::Steered(steer::undo_without_group(peer_table, from).await)
+        }
+        _ => return refuse(halves, CloseCode::NotFound),
+    };
     reply(halves, &answer).await
+}
+
+fn no_operator(conn: &PeerConnection, what: AdminAction) -> AdminResponse {
+    warn!(peer = %conn.connection.peer().short(), ?what, "admin request lacks the operator's secret");
+    AdminResponse::Refused(Refusal::BadOptions(NO_OPERATOR.into()))
 }
 
 async fn receive(halves: Halves) -> Result<(AdminRequest, Halves), LinkError> {

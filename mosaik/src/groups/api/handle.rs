@@ -53,8 +53,14 @@ impl Groups {
         connections: mpsc::Receiver<Connection>,
         tcp: TcpCarrier,
     ) -> Self {
-        let peer_table =
-            PeerTable::start(mesh, connections, tcp, admin::serve, config.restore.clone());
+        let peer_table = PeerTable::start(
+            mesh,
+            connections,
+            tcp,
+            admin::serve,
+            config.restore.clone(),
+            config.operator_secret.clone(),
+        );
         Self {
             inner: Node::new(config, peer_table, admin::is_led),
         }
@@ -437,7 +443,7 @@ impl<M: Application> GroupBuilder<M> {
 
     /// Connects to the group as a client, which holds no replica and is not a member.
     ///
-    /// The relevant options are `command_timeout`, `fail_fast`, `key` and `ticket`. The key and the tickets must
+    /// The relevant options are `command_timeout`, `fail_fast`, `key`, `ticket` and `member_ticket`. The key and the tickets must
     /// match the members' settings.
     pub fn connect(self) -> GroupClient<M> {
         let Options {

@@ -238,7 +238,14 @@ impl PeerRoute {
             kind: Kind::Forward,
         };
         let session = self.local_member.peer_session(&self.leader);
-        let has_greeted = session.ok_or(LinkError::Truncated)?.conn.has_greeted;
+        let (has_greeted, operator) = session
+            .map(|it| (it.conn.has_greeted, it.conn.operator))
+            .ok_or(LinkError::Truncated)?;
+        tokio::select! {
+            biased;
+            () = operator.present() => {}
+            () = self.tasks.cancelled() => return Err(LinkError::Truncated),
+        }
         let halves = self.local_member.open(header).await?;
         // Members do not get status updates on this stream.
         let (status_updates, _) = watch::channel(None);

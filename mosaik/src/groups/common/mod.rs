@@ -5,6 +5,7 @@ pub(crate) mod error;
 pub(crate) mod event;
 pub(crate) mod options;
 pub(crate) mod pending;
+pub(crate) mod right;
 pub(crate) mod seat;
 pub(crate) mod status;
 pub(crate) mod task_failures;

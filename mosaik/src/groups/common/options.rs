@@ -1,6 +1,6 @@
 //! The options of a group, and how members compare them.
 
-use std::{sync::Arc, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
 use super::error::Refusal;
 use crate::{
@@ -9,6 +9,7 @@ use crate::{
         membership,
         timing::Timing,
     },
+    id::Redacted,
     tickets::RequiredTickets,
     wire,
 };
@@ -18,7 +19,7 @@ use crate::{
 /// All members must declare the same options, and `key` is compared by proof. The exceptions are
 /// local to each member: `command_timeout`, `fail_fast`, `quiesce_after`, `preference`,
 /// `upgrade_after` and `ignore_stored_types`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Options {
     /// The number of members that found the group together: 1 to 9. Use 3 in production.
@@ -93,6 +94,10 @@ pub struct Options {
     /// All members must require the same ticket classes, but each member may validate tickets
     /// differently.
     pub tickets: RequiredTickets,
+    /// The further tickets that members, observers and exporting nodes must carry. Default: none.
+    ///
+    /// A client needs none of them, and uses only members that carry them. All members must require the same classes.
+    pub member_tickets: RequiredTickets,
     /// Whether this member prefers or avoids leadership. Default: neutral.
     pub preference: Preference,
     /// How long all members must run the same newer types before the group switches to them. Default
@@ -114,6 +119,30 @@ pub struct Options {
     pub(crate) generation: Option<u128>,
     /// Whether the type declares `per`.
     pub(crate) is_keyed: Uncompared,
+}
+
+impl fmt::Debug for Options {
+    /// Shows only whether a key is set.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Options")
+            .field("founders", &self.founders)
+            .field("voters", &self.voters)
+            .field("durable", &self.durable)
+            .field("evict_after", &self.evict_after)
+            .field("recover_after", &self.recover_after)
+            .field("command_timeout", &self.command_timeout)
+            .field("fail_fast", &self.fail_fast)
+            .field("heartbeat", &self.heartbeat)
+            .field("election_timeout", &self.election_timeout)
+            .field("quiesce_after", &self.quiesce_after)
+            .field("key", &self.key.as_ref().map(|_| Redacted))
+            .field("tickets", &self.tickets)
+            .field("member_tickets", &self.member_tickets)
+            .field("preference", &self.preference)
+            .field("upgrade_after", &self.upgrade_after)
+            .field("ignore_stored_types", &self.ignore_stored_types)
+            .finish_non_exhaustive()
+    }
 }
 
 /// A flag that does not make two sets of options unequal.
@@ -141,6 +170,7 @@ impl Default for Options {
             quiesce_after: Duration::from_secs(5),
             key: None,
             tickets: RequiredTickets::new(),
+            member_tickets: RequiredTickets::new(),
             preference: Preference::Neutral,
             upgrade_after: Duration::from_secs(600),
             ignore_stored_types: false,
@@ -178,7 +208,7 @@ pub enum Preference {
 }
 
 /// A member's validated options, with the network's defaults filled in.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) struct ResolvedOptions {
     pub(crate) founders: usize,
     pub(crate) durable: bool,
@@ -187,8 +217,17 @@ pub(crate) struct ResolvedOptions {
     pub(crate) terms: Terms,
     pub(crate) voter_options: membership::Options,
     pub(crate) key: [u8; 32],
+    /// See [`Options::all_tickets`].
+    pub(crate) member_tickets: RequiredTickets,
     pub(crate) options: Options,
     pub(crate) names: Names,
+}
+
+impl fmt::Debug for ResolvedOptions {
+    /// Omits the derived key, which is as good as the key.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.options.fmt(f)
+    }
 }
 
 /// This node's name, and the names that founders must have.
@@ -262,14 +301,26 @@ impl Options {
             terms,
             voter_options,
             key,
+            member_tickets: self.all_tickets(),
             options: self,
             names: Names::default(),
         })
     }
 
+    /// All tickets that a member must carry.
+    pub(crate) fn all_tickets(&self) -> RequiredTickets {
+        self.tickets.and(&self.member_tickets)
+    }
+
     /// The digest of the options that must be equal on all members.
     fn compared(&self, founders: usize) -> Result<Digest, Refusal> {
         let options = (founders, self.voters, self.evict_after, self.recover_after);
+        if !self.member_tickets.is_empty() {
+            // No version without this option has such a digest. Its members would give the state to any client.
+            let classes =
+                [&self.tickets, &self.member_tickets].map(|it| Vec::from_iter(it.classes()));
+            return digest("member options", &(options, classes, self.generation));
+        }
         if let Some(generation) = self.generation {
             return digest(
                 "options",
@@ -448,6 +499,14 @@ macro_rules! setters {
         /// any tickets already required. Default: none. See [`tickets`](crate::tickets).
         pub fn ticket(mut self, validator: impl $crate::tickets::TicketValidator) -> Self {
             self.options.tickets.require(validator);
+            self
+        }
+
+        /// Requires members, observers and exporting nodes to carry a further ticket that `validator` accepts. Default: none.
+        ///
+        /// A client needs no such ticket, and uses only members that carry it.
+        pub fn member_ticket(mut self, validator: impl $crate::tickets::TicketValidator) -> Self {
+            self.options.member_tickets.require(validator);
             self
         }
 

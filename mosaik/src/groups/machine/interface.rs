@@ -13,13 +13,14 @@ use crate::{
     compact::VecMap,
     declare::SchemaSource,
     groups::{
+        common::right::{GuardedCommand, Right},
         proto::{
             timers::TimerMethod,
             versions::{Announced, MAX_METHODS, Methods, Signature},
         },
         schema::{self, Compound, ProgramSchema, Role, Setting},
     },
-    schema::{Effort, FullSchema, Schema, SchemaError},
+    schema::{Effort, FullSchema, Schema, SchemaError, find_unordered},
     wire::{self, Rules},
 };
 
@@ -55,6 +56,7 @@ pub struct Interface {
     pub(super) hazards: Vec<String>,
     /// Whether each member keeps files beside the state, without which the state is of no use.
     pub(crate) keeps_files: bool,
+    pub(super) guarded: Vec<GuardedCommand>,
 }
 
 /// A command or query.
@@ -75,6 +77,12 @@ pub(crate) enum InterfaceError {
         what: String,
         error: SchemaError,
     },
+    /// A group with `strict = types` has a `HashMap` or the like.
+    #[error(
+        "{what} holds {found} which has a different order on each replica: use a `BTreeMap` or `BTreeSet`; if nothing \
+         depends on the order, mark the state's field or the command's argument with `#[nondeterministic_ok]`"
+    )]
+    Unordered { what: &'static str, found: String },
     /// Two method names hash to the same number.
     #[error("`{0}` and `{1}` hash to the same number: rename one of them")]
     Number(&'static str, &'static str),
@@ -95,6 +103,12 @@ impl Interface {
         let full = FullSchema::of::<State>(&state, &interface.rules);
         interface.program.add(schema::STATE, STATE.into(), full);
         interface
+    }
+
+    /// Restricts a command on nodes with an operator's secret. `right` takes the encoded arguments.
+    pub(crate) fn guard(&mut self, command: &str, right: fn(&[u8]) -> Right) {
+        let number = number(command);
+        self.guarded.push(GuardedCommand { number, right });
     }
 
     /// Creates the interface of a store. The fingerprint covers `Layout`, snapshots have the form of
@@ -185,6 +199,7 @@ impl Interface {
             event: None,
             hazards: Vec::new(),
             keeps_files: false,
+            guarded: Vec::new(),
         }
     }
 
@@ -238,6 +253,14 @@ impl Interface {
     /// Adds a warning about a command that the macro takes for not deterministic.
     pub fn hazard(&mut self, file: &str, line: u32, text: &str) {
         self.hazards.push(format!("{file}:{line}: {text}"));
+    }
+
+    /// Refuses the program if `T` holds a `HashMap` or the like, at any depth.
+    pub fn require_order<T: DeserializeOwned>(&mut self, what: &'static str) {
+        if let Some(found) = find_unordered::<T>() {
+            self.fault
+                .get_or_insert(InterfaceError::Unordered { what, found });
+        }
     }
 
     /// Adds a command.

@@ -17,7 +17,7 @@ use crate::{
     compact::VecMap,
     declare::{TypeCache, once},
     groups::{
-        common::error::Refusal,
+        common::{error::Refusal, right::GuardedCommand},
         proto::{
             journal::Journal,
             versions::{Announced, MAX_METHODS},
@@ -36,6 +36,7 @@ pub(crate) struct Program {
     named: bool,
     /// See [`Interface::keeps_files`].
     pub(crate) keeps_files: bool,
+    pub(crate) guarded: Vec<GuardedCommand>,
     /// The group's name, if the group belongs to a key.
     pub(crate) keyed_name: Option<Arc<str>>,
     announced: Arc<Announced>,
@@ -96,6 +97,10 @@ impl Program {
             emitters: [Some(current), previous].map(emitter),
             named: schema.schema.is_named,
             keeps_files: interface.keeps_files,
+            guarded: types
+                .clone()
+                .flat_map(|one| one.0.guarded.clone())
+                .collect(),
             announced: Arc::new(interface.announced()?),
             names: interface.names(),
             hazards: types.flat_map(|one| one.0.hazards.clone()).collect(),

@@ -81,6 +81,8 @@ pub(crate) struct Gateway {
     local_member: Arc<LocalMember>,
     replica: Arc<Replica>,
     client: PeerId,
+    /// `None` for a client on this node.
+    conn: Option<PeerConnection>,
     /// The schema at the time of the handshake. The client connects again after a switch.
     selection: Arc<Selection>,
 }
@@ -101,6 +103,7 @@ impl Gateway {
             local_member: local_member.clone(),
             replica,
             client,
+            conn: None,
             selection,
         })
     }
@@ -173,6 +176,11 @@ impl Gateway {
         };
         if !is_sound {
             return Err(SubmitError::Malformed);
+        }
+        if let Some(conn) = &self.conn {
+            let guarded = &self.local_member.shared().program().guarded;
+            self.replica
+                .check_right(item, conn, guarded, || self.local_member.is_member(conn))?;
         }
         self.route().ok_or(SubmitError::NotLeader { leader: None })
     }
@@ -333,9 +341,10 @@ impl LocalMember {
         let gateway = Gateway::open(&self, conn.connection.peer());
         let compared = gateway.as_ref().filter(|_| !translates);
         let refusal = self.refuse(&conn, &hello, compared).await;
-        let (Some(_place), Some(gateway), None) = (place, gateway, &refusal) else {
+        let (Some(_place), Some(mut gateway), None) = (place, gateway, &refusal) else {
             return link.tx.reply(&refusal.unwrap_or(Welcome::NotNow)).await;
         };
+        gateway.conn = Some(conn.clone());
         let (updates, gateway) = (gateway.updates(conn.has_greeted.clone()), Arc::new(gateway));
         let welcome = Welcome::Served {
             charter_id: gateway.replica.charter_id(),
@@ -373,7 +382,9 @@ impl LocalMember {
             return Some(Welcome::Refused(why));
         }
         // Check tickets last, so that they are monitored only for valid clients of the group.
-        let admitted = conn.admissions.admit_soon(self.group(), self.tickets());
+        let admitted = conn
+            .admissions
+            .admit_soon(self.group(), self.client_tickets());
         match admitted.await {
             Ok(()) => None,
             Err(NotAdmitted::Denied(denial)) => Some(Welcome::Refused(denial.into())),

@@ -230,6 +230,8 @@ pub(crate) enum Notice {
         /// charter retires.
         is_released: bool,
     },
+    /// This observer should become a writer, because a drain is undone.
+    Reinstate,
     /// A member's node heartbeats timed out while the group was quiesced.
     Silent,
 }
@@ -377,7 +379,12 @@ impl LocalMember {
         &self.resolved.key
     }
 
+    /// The tickets of members and observers, which exports need too.
     pub(crate) fn tickets(&self) -> &RequiredTickets {
+        &self.resolved.member_tickets
+    }
+
+    pub(crate) fn client_tickets(&self) -> &RequiredTickets {
         &self.resolved.options.tickets
     }
 
@@ -658,6 +665,13 @@ impl LocalMember {
         }
     }
 
+    /// Whether the peer on this connection is a member or an observer of the group.
+    pub(crate) fn is_member(&self, conn: &PeerConnection) -> bool {
+        let core = self.core();
+        let session = core.peer_sessions.get(&conn.connection.peer());
+        session.is_some_and(|it| it.conn.is_on(&conn.connection))
+    }
+
     pub(crate) fn has_session(&self, member: &MemberId, connection: &Connection) -> bool {
         let peer_session = self.peer_session(member);
         peer_session.is_some_and(|peer_session| peer_session.conn.is_on(connection))
@@ -758,6 +772,7 @@ impl LocalMember {
     pub(crate) async fn serve(
         self: Arc<Self>,
         header: GroupHeader,
+        conn: &PeerConnection,
         mut halves: Halves,
     ) -> Result<(), LinkError> {
         let GroupHeader {
@@ -795,6 +810,8 @@ impl LocalMember {
                 let forwarded = Arc::new(Forwarded {
                     replica: replica.clone(),
                     from,
+                    conn: conn.clone(),
+                    guarded: self.shared.program().guarded.clone(),
                 });
                 let served = Box::pin(async {
                     let Link { tx, mut rx } = Link::<(), _>::resume(halves, wire::MAX_FRAME);

@@ -10,6 +10,7 @@ pub(crate) mod follow;
 pub(crate) mod local_member;
 pub(crate) mod peers;
 pub(crate) mod replica;
+mod rights;
 pub(crate) mod schema_status;
 mod snapshot_copy;
 pub(crate) mod stopped;

@@ -4,9 +4,10 @@ use std::{fmt, sync::Arc};
 
 use futures::FutureExt as _;
 
-use super::comparison::Comparison;
+use super::{comparison::Comparison, peers::PeerConnection, rights};
 use crate::{
     groups::{
+        common::right::GuardedCommand,
         leader::{
             alarm::{Alarm, AlarmState, MayFireFairly},
             clock::Clock,
@@ -22,7 +23,7 @@ use crate::{
             applied_index::AppliedIndex,
         },
         message::{
-            result::{ReadIndexResult, SubmitError, SubmitResult},
+            result::{NEEDS_OPERATOR, ReadIndexResult, SubmitError, SubmitResult},
             traces::Traces,
         },
         proto::{
@@ -291,6 +292,24 @@ impl Replica {
         Ok(ask(hand_over).await.into())
     }
 
+    /// Fails if the item needs the operator's secret, and the peer has not proved it.
+    pub(super) fn check_right(
+        &self,
+        item: &Item,
+        conn: &PeerConnection,
+        guarded: &[GuardedCommand],
+        is_member: impl Fn() -> bool,
+    ) -> Result<(), SubmitError> {
+        if conn.operator.is_missing() {
+            let right = rights::needed(item, guarded, &*self.checker);
+            if !rights::is_granted(right, conn, self.charter_id, is_member) {
+                let (command, peer) = (NEEDS_OPERATOR, self.me.peer);
+                return Err(SubmitError::Unsupported { command, peer });
+            }
+        }
+        Ok(())
+    }
+
     /// Validates and proposes an item from another member or a client.
     pub(crate) fn submit_for(&self, item: Item, traces: &Traces, reply_to: ReplyTo) -> Work {
         let reply_to = reply_to.traced(&self.name, &item, traces);
@@ -420,6 +439,8 @@ async fn read_index(node: Node) -> ReadIndexResult {
 pub(crate) struct Forwarded {
     pub(crate) replica: Arc<Replica>,
     pub(crate) from: MemberId,
+    pub(crate) conn: PeerConnection,
+    pub(crate) guarded: Vec<GuardedCommand>,
 }
 
 impl Forwarded {
@@ -441,6 +462,13 @@ impl RequestHandler for Forwarded {
         traces: Traces,
         responder: Responder<(LogId, ItemReply)>,
     ) -> Work {
+        if let Err(refusal) = self
+            .replica
+            .check_right(&item, &self.conn, &self.guarded, || true)
+        {
+            responder.respond(Err(refusal));
+            return None;
+        }
         self.called()
             .submit_for(item, &traces, ReplyTo::Stream(responder))
     }

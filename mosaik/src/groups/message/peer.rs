@@ -56,6 +56,8 @@ pub(crate) enum Header {
     Interface { group: GroupId },
     /// Requests to the member of a durable topic.
     Line { group: GroupId },
+    /// The sender's proof of the operator's secret, if it has one. Versions without that secret drop this stream.
+    Operator { proof: Option<[u8; 32]> },
 }
 
 impl Header {

@@ -32,6 +32,8 @@ pub(crate) enum SubmitError {
 /// The command in a [`SubmitError::Unsupported`] which says that the state has no room for the item. Callers of all
 /// versions can read that variant, and withdraw their earlier attempts.
 pub(crate) const NO_ROOM: u64 = 0;
+/// Like [`NO_ROOM`], for an item that needs the operator's secret.
+pub(crate) const NEEDS_OPERATOR: u64 = 1;
 
 /// An item's log position and reply, or the reason why it has none.
 pub(crate) type SubmitResult = Result<(LogId, ItemReply), SubmitError>;

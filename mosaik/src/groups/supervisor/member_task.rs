@@ -75,6 +75,7 @@ impl MemberTask {
                 DriverExit::Halted(why) => (why.clone(), Some(CloseReason::Stopped(why))),
                 DriverExit::Refused(why) => (why.to_string(), Some(CloseReason::Refused(why))),
                 DriverExit::Storage(why) => (why, None),
+                DriverExit::Reinstated => continue,
             };
             let Some(ended) = ended else {
                 warn!(why = text, "the group waits for its storage");
@@ -123,7 +124,7 @@ impl MemberTask {
         let denied =
             |Denial { class, why, .. }| self.shared.wait_for(Unavailable::Ticket { class, why });
         let mesh = self.node.peer_table.mesh();
-        mesh.own_tickets(&self.resolved.options.tickets, denied)
+        mesh.own_tickets(&self.resolved.member_tickets, denied)
             .await;
         self.shared.status().send_modify(|status| {
             if matches!(status.unavailable, Some(Unavailable::Ticket { .. })) {

@@ -1,12 +1,13 @@
 //! The groups and clients of one node, and the storage that they share.
 
 use std::{
+    fmt,
     path::PathBuf,
     sync::{Arc, Mutex, OnceLock, Weak},
     time::Duration,
 };
 
-use futures::future::BoxFuture;
+use futures::{FutureExt as _, future::BoxFuture};
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument as _, info_span, warn};
 
@@ -29,7 +30,7 @@ use crate::{
         member::{
             comparison::Turns,
             driver::Stop,
-            peers::{PeerTable, RestoreConfig},
+            peers::{OperatorSecret, PeerTable, RestoreConfig},
         },
         message::client::Version,
         proto::founding::message::Awaited,
@@ -62,6 +63,7 @@ pub(crate) struct Config {
     /// Whether damaged logs are replaced from the peers.
     pub(crate) heal: bool,
     pub(crate) restore: RestoreConfig,
+    pub(crate) operator_secret: Option<OperatorSecret>,
     /// Peers to ask before founding alone.
     pub(crate) bootstrap: Vec<PeerId>,
     /// Whether every peer source must finish a lookup before this node founds a group alone.
@@ -72,7 +74,6 @@ pub(crate) struct Config {
 pub(crate) type IsLed = fn(&PeerTable, String) -> BoxFuture<'_, bool>;
 
 /// The state that all groups of a node share.
-#[derive(Debug)]
 pub(crate) struct Node {
     pub(crate) config: Config,
     pub(crate) peer_table: PeerTable,
@@ -103,6 +104,15 @@ pub(crate) struct Node {
     /// Each outgoing snapshot transfer holds a slot.
     pub(super) slots: Slots,
     pub(super) turns: Turns,
+}
+
+impl fmt::Debug for Node {
+    /// Omits the groups, whose proofs and digests would let a reader test guesses of a key.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Node")
+            .field("peer", &self.peer)
+            .finish_non_exhaustive()
+    }
 }
 
 /// Whether a handle holds a replica.
@@ -244,7 +254,7 @@ impl Node {
         Arc::new(Dialer {
             peer_table: self.peer_table.downgrade(),
             key: resolved.key,
-            tickets: resolved.options.tickets.clone(),
+            tickets: resolved.member_tickets.clone(),
             version: Version::of(program, resolved.terms.fingerprint),
         })
     }
@@ -281,7 +291,8 @@ impl Node {
             tasks: tasks.clone(),
         };
         let span = info_span!("client", name);
-        tasks.spawn(connector.run().instrument(span));
+        let key = self.peer_table.own_writers().note_client(resolved.key);
+        tasks.spawn(connector.run().instrument(span).map(|()| drop(key)));
         (shared.clone(), Connected::new(shared, dialer, tasks))
     }
 

@@ -9,7 +9,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use crate::{
     groups::{
         Application, Ctx, DeclaredGroup, Interface, Unknown,
-        layer::{Decoded, LayerCommand, Setting, SettingId, Settings},
+        layer::{Decoded, LayerCommand, Right, Setting, SettingId, Settings},
     },
     outbox::{
         fields::Fields,
@@ -128,6 +128,7 @@ pub(super) struct Finish<M, T, O, Form> {
 impl<M: 'static, T: Value, O: Value, Form: 'static> Command for Finish<M, T, O, Form> {
     fn declare(&self, interface: &mut Interface) {
         interface.command::<(String, Vec<(Position, O)>), bool>(self.name);
+        interface.guard(self.name, |_| Right::Member);
     }
 
     fn decode<'a>(&'static self, fields: &'static Fields, arguments: &'a [u8]) -> Decoded<'a> {

@@ -8,10 +8,11 @@ use serde::Serialize;
 
 use super::{keeper::Keeper, pages, report};
 use crate::{
-    groups::layer::Companion,
+    groups::{Refusal, layer::Companion},
     rt,
     status::TopicStatus,
     topics::{
+        error::ReadError,
         message::{Failure, LONG_POLL, Request, Synced},
         state::log::{Log, SegmentId},
         summary::{LetterPage, Summary},
@@ -25,6 +26,18 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 impl Companion for Keeper {
     fn status(&self) -> Option<TopicStatus> {
         report::status(self)
+    }
+
+    fn refusal(&self, request: &[u8], is_member: bool) -> Result<Option<Vec<u8>>, EncodeError> {
+        match wire::decode(request) {
+            // Members repair their files from each other.
+            Ok(Request::Fetch(_)) if is_member => Ok(None),
+            Ok(Request::Fetch(_) | Request::Put(..)) => {
+                let refusal = ReadError::Refused(Refusal::Operator.to_string());
+                encode::<()>(Err(refusal.into())).map(Some)
+            }
+            _ => Ok(None),
+        }
     }
 
     fn answer(&self, request: Bytes) -> BoxFuture<'_, Result<Vec<u8>, EncodeError>> {

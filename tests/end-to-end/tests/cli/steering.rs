@@ -493,6 +493,8 @@ fn node_without_groups_is_drained_only_once_it_has_no_vote() {
         groups.remove("counts", id, Some(KEY)).await.unwrap();
         assert!(!is_draining(&idle));
         assert_eq!(groups.drain_at(id, &[]).await.unwrap(), []);
+        assert!(!is_draining(&idle));
+        assert_eq!(idle.drain().await.unwrap(), []);
         assert!(is_draining(&idle) && idle.health().to_string().contains("has finished"));
     });
 }

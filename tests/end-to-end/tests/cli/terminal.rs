@@ -75,6 +75,8 @@ impl Mosaik {
             "SHARED_SECRET",
             "ALSO_ACCEPT_SECRET",
             "GROUP_KEY",
+            "OPERATOR_SECRET",
+            "OPERATOR_SECRET_FILE",
             "NO_DHT",
             "DHT_BOOTSTRAP",
             "NO_LAN",

@@ -10,7 +10,7 @@ use std::{
 };
 
 use mosaik::{
-    Ctx, Network,
+    Builder, Ctx, Network,
     outbox::Outbox,
     topics::{ReadError, TopicMember, TopicPosition},
 };
@@ -64,15 +64,23 @@ struct Site {
 
 impl Site {
     async fn new(count: usize, awaits_restore: bool) -> Self {
+        Self::with(count, |it| {
+            if awaits_restore {
+                it.await_restore()
+            } else {
+                it
+            }
+        })
+        .await
+    }
+
+    async fn with(count: usize, options: impl Fn(Builder) -> Builder) -> Self {
         let (world, mut nodes) = (World::new("topic backups"), Vec::<Network>::new());
         for at in 0..count {
-            let mut builder = loopback(&world.network)
+            let builder = loopback(&world.network)
                 .bootstrap(nodes.iter().map(|it| it.local().addr()))
                 .data_dir(world.runtime.path().join(format!("data{at}")));
-            if awaits_restore {
-                builder = builder.await_restore();
-            }
-            nodes.push(builder.build().await.unwrap());
+            nodes.push(options(builder).build().await.unwrap());
         }
         let members = nodes
             .iter()
@@ -375,4 +383,36 @@ async fn export_of_a_topic_is_refused() {
     .await;
     let own = within(site.nodes[0].groups().export(GROUP, None, Some("sesame"))).await;
     assert!(own.unwrap_err().to_string().contains("`mosaik backup`"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn backup_restore_and_undo_need_the_operator() {
+    let old = Site::with(1, |it| it.operator_secret("words")).await;
+    let new = Site::with(1, |it| it.operator_secret("words").await_restore()).await;
+    let (dir, file, id) = (
+        old.path("backup"),
+        old.path("secret"),
+        new.nodes[0].local().id().to_string(),
+    );
+    fs::write(&file, "words\n").unwrap();
+    let (till, _restored) = (old.till(), new.till());
+    for _ in 0..6 {
+        within(till.sell()).await.unwrap();
+    }
+    old.read(6).await;
+    for (site, args, done) in [
+        (&old, &["backup", &dir][..], "were held"),
+        (&new, &["restore", &dir], "no longer awaits"),
+        (&new, &["drain", &id, "--undo"], "not drained any more"),
+    ] {
+        site.check(args, 1, "operator's secret is missing").await;
+        site.check(
+            &[args, &["--operator-secret-file", &file]].concat(),
+            0,
+            done,
+        )
+        .await;
+    }
+    assert_eq!(new.read(6).await, [1, 2, 3, 4, 5, 6]);
 }

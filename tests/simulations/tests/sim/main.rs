@@ -1,6 +1,10 @@
 //! Networks in simulated worlds.
 
+mod access;
 mod alerts;
+mod applications;
+mod attestation;
+mod auction;
 mod breaks;
 mod changed_types;
 mod charters;
@@ -47,6 +51,7 @@ mod shares;
 mod slow;
 mod streams;
 mod three_voters;
+mod tickets;
 mod timers;
 mod topic_health;
 mod topic_members;

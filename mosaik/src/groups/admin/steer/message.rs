@@ -21,6 +21,8 @@ pub(in crate::groups::admin) enum Order {
     Seal,
     /// Like `Retire`, as a part of a drain. The node is not ready meanwhile.
     Drain,
+    /// Reverse a drain in all groups of the node.
+    Undo,
 }
 
 pub(in crate::groups::admin) type Answer = Result<Outcome, Failure>;

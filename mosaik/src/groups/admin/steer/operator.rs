@@ -8,8 +8,10 @@ use tokio::sync::oneshot;
 use super::{
     message::{Answer, Failure, NO_GROUP, Order, Outcome},
     pursue::{LONGEST, MAX_CONCURRENT, Pursuit},
-    retire::retire,
+    requester::Requester,
+    retire::{drain, retire},
     seal::seal,
+    undo::undo,
 };
 use crate::{
     compact::VecMap,
@@ -56,10 +58,10 @@ pub enum SteerError {
         /// The node that was named.
         peer: PeerId,
     },
-    /// Pass the key and the tickets that the members use.
-    #[error("`{}` refuses: {why}", .group.escape_debug())]
+    /// Pass the key, the tickets and the operator's secret that the members use.
+    #[error("{} refuses: {why}", refuser(.group))]
     Refused {
-        /// The group's name.
+        /// The group's name. It is empty if the node as a whole refuses.
         group: String,
         /// The reason for the refusal.
         why: Refusal,
@@ -104,6 +106,21 @@ pub enum SteerError {
         /// Why the last attempt has failed.
         why: String,
     },
+    /// The drain is not undone in all groups. The call is safe to repeat.
+    #[error("the drain of {} is not undone: {}", .peer.short(), .why.replace(char::is_control, " "))]
+    StillDrained {
+        /// The node that was named.
+        peer: PeerId,
+        /// The cause.
+        why: String,
+    },
+}
+
+fn refuser(group: &str) -> String {
+    match group {
+        NO_GROUP => "the node".into(),
+        _ => format!("`{}`", group.escape_debug()),
+    }
 }
 
 /// The groups of a node, with their derived keys.
@@ -180,7 +197,10 @@ impl Groups {
     /// Runs [`Network::drain`](crate::Network::drain) on the node `at`. `keys` must hold the key of each of its
     /// groups that has a key.
     ///
-    /// Returns the node's groups. A node without groups needs no key.
+    /// Returns the node's groups.
+    ///
+    /// The node stays ready unless this call proves a credential: the operator's secret, or a key or ticket of one of its
+    /// groups. For a node whose members need neither, the key of any of its clients counts.
     ///
     /// # Errors
     /// See [`SteerError`].
@@ -194,10 +214,12 @@ impl Groups {
         let keys = keys.iter().copied().map(Some).chain([None]);
         let keys: Vec<_> = keys.map(options::derived).collect();
         let mut drained: Vec<Steered> = Vec::new();
+        let mut has_key = false;
         let mut directory: Option<(String, [u8; 32])> = None;
         loop {
             let trials = names.into_iter().map(|name| self.find_key(at, name, &keys));
             let found: Keys = all(trials.collect()).await?;
+            has_key |= found.values().any(|it| *it != options::derived(None));
             let retirements = (found.iter())
                 .map(|(name, key)| concluded(name, self.order_at(at, name, *key, Order::Drain)));
             drained.extend(all::<_, Vec<_>>(retirements.collect()).await?);
@@ -225,10 +247,73 @@ impl Groups {
                 Err(Failure::Outdated(_)) if found.is_empty() => {
                     "it runs a version that cannot be steered, and announces no group".into()
                 }
-                sealed => return conclude(name, sealed).map(|_| drained),
+                sealed => {
+                    conclude(name, sealed)?;
+                    if !has_key {
+                        self.seal_as_client(at, &keys[..keys.len() - 1]).await?;
+                    }
+                    return Ok(drained);
+                }
             };
             return Err(SteerError::Undrained { peer: at, why });
         }
+    }
+
+    /// Repeats the seal with each key, because the node may know that key only as a client.
+    async fn seal_as_client(&self, at: PeerId, keys: &[[u8; 32]]) -> Result<(), SteerError> {
+        for key in keys {
+            match self.order_at(at, NO_GROUP, *key, Order::Seal).await {
+                Err(Failure::NotYet(why)) => return Err(SteerError::Undrained { peer: at, why }),
+                // The node requires tickets or runs an earlier version, so the first seal has counted.
+                Err(Failure::StillWrites(_) | Failure::Outdated(_)) => break,
+                sealed => conclude(NO_GROUP, sealed)?,
+            };
+        }
+        Ok(())
+    }
+
+    /// Runs [`Network::undrain`](crate::Network::undrain) on the node `at`. If the node's groups have keys, `keys` must hold one of them.
+    ///
+    /// # Errors
+    /// If the drain has proved a credential or came from the node's own program, and this call proves none. See [`SteerError`].
+    pub async fn undrain_at(&self, at: PeerId, keys: &[&str]) -> Result<(), SteerError> {
+        let answer = match at == self.peer_table().mesh().me {
+            true => Box::pin(undo(self.peer_table(), Requester::own(self.peer_table()))).await,
+            false => Box::pin(self.undo_at(at, keys)).await?,
+        };
+        let why = match answer {
+            Err(Failure::NotYet(why) | Failure::Impossible(why)) => why,
+            Err(Failure::Outdated(_)) => "its version cannot undo a drain; restart the node".into(),
+            answer => return conclude(NO_GROUP, answer).map(drop),
+        };
+        Err(SteerError::StillDrained { peer: at, why })
+    }
+
+    /// Tries each key on the node and on each of its groups, until the node accepts the order.
+    async fn undo_at(&self, at: PeerId, keys: &[&str]) -> Result<Answer, SteerError> {
+        let entry = self.peer_table().mesh().entry(&at);
+        let entry = entry.ok_or(SteerError::UnknownNode(at))?;
+        let mut names = vec![NO_GROUP];
+        names.extend(entry.groups().iter().map(|it| it.name.as_str()));
+        let keys = Vec::from_iter(
+            keys.iter()
+                .copied()
+                .map(Some)
+                .chain([None])
+                .map(options::derived),
+        );
+        let mut refusal = Refusal::Key;
+        for name in names {
+            for key in &keys {
+                match self.order_at(at, name, *key, Order::Undo).await {
+                    Err(Failure::Refused(Refusal::Key)) => {}
+                    Err(Failure::Refused(why @ Refusal::Ticket { .. })) => refusal = why,
+                    Err(_) if self.has_moved_off(at, name) => break,
+                    answer => return Ok(answer),
+                }
+            }
+        }
+        Ok(Err(Failure::Refused(refusal)))
     }
 
     /// Retires from the group of a key that has enough other hosts.
@@ -266,14 +351,15 @@ impl Groups {
     fn drain_here(&self) -> BoxFuture<'_, Result<Vec<Steered>, SteerError>> {
         Box::pin(async {
             let writers = self.peer_table().own_writers();
-            let _draining = writers.begin_drain();
+            let from = Requester::own(self.peer_table());
+            let _draining = writers.begin_drain(from.peer, from.is_proved);
             let mut drained = Vec::new();
             loop {
                 let names = writers.names();
                 self.retire_from(&names, true).await?;
                 drained.extend(self.retire_from(&names, false).await?);
                 self.check_no_vote(self.peer_table().mesh().me).await?;
-                match seal(self.peer_table()).await {
+                match seal(self.peer_table(), from).await {
                     Err(Failure::StillWrites(_)) => {}
                     sealed => return conclude(NO_GROUP, sealed).map(|_| drained),
                 }
@@ -351,8 +437,10 @@ impl Groups {
         names: &[String],
         is_trial: bool,
     ) -> Result<Vec<Steered>, SteerError> {
-        let retirements =
-            (names.iter()).map(|name| concluded(name, retire(self.peer_table(), name, is_trial)));
+        let retirements = names.iter().map(|name| match is_trial {
+            true => concluded(name, retire(self.peer_table(), name, true)),
+            false => concluded(name, drain(self.peer_table(), name)),
+        });
         all(retirements.collect()).await
     }
 
@@ -396,6 +484,9 @@ impl Groups {
                 && order != Order::Seal
                 && self.has_moved_off(at, name)
             {
+                if order == Order::Undo {
+                    return answer;
+                }
                 return Ok(Outcome {
                     leader: None,
                     voters: 0,

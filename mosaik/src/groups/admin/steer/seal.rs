@@ -9,11 +9,12 @@ use futures::{StreamExt as _, future::BoxFuture, stream};
 use super::{
     message::{Answer, Failure, NO_GROUP, Outcome},
     pursue::{MAX_CONCURRENT, Pursuit},
+    requester::{Requester, is_guarded},
 };
 use crate::{
     groups::{
         admin::{ask, report::MemberReport},
-        member::peers::PeerTable,
+        member::peers::{Draining, PeerTable},
     },
     id::GroupId,
 };
@@ -26,20 +27,30 @@ const SEALED: Outcome = Outcome {
     voters: 0,
 };
 
-/// Seals the node for an operator that has proved no key. A node with a member names that member's group.
-pub(in crate::groups::admin) async fn seal_without_key(peer_table: &PeerTable) -> Answer {
-    match peer_table.local_members().pop() {
+/// Seals the node for an operator that has proved no member's key. A node with a guarded member names that member's group.
+pub(in crate::groups::admin) async fn seal_without_group(
+    peer_table: &PeerTable,
+    from: Requester,
+) -> Answer {
+    match peer_table
+        .local_members()
+        .into_iter()
+        .rfind(|it| is_guarded(it))
+    {
         Some(member) => Err(Failure::StillWrites(member.shared().name().into())),
-        None => seal(peer_table).await,
+        None => seal(peer_table, from).await,
     }
 }
 
-/// Marks the node as drained, unless it may still vote.
-pub(super) async fn seal(peer_table: &PeerTable) -> Answer {
-    let (me, _draining) = (peer_table.mesh().me, peer_table.own_writers().begin_drain());
+/// Marks the node as drained, unless it may still vote. A requester that has proved nothing gets the answer, and leaves no mark.
+pub(super) async fn seal(peer_table: &PeerTable, from: Requester) -> Answer {
+    let me = peer_table.mesh().me;
+    let draining = peer_table
+        .own_writers()
+        .begin_drain(from.peer, from.is_proved);
     let pursuit = Pursuit::new(peer_table, NO_GROUP, me);
     loop {
-        let answer = attempt(peer_table).await;
+        let answer = attempt(peer_table, &draining).await;
         if !pursuit.repeats(&answer).await {
             return answer.map_err(|failure| match failure {
                 Failure::NotYet(why) => Failure::MayVote(me, why),
@@ -49,7 +60,7 @@ pub(super) async fn seal(peer_table: &PeerTable) -> Answer {
     }
 }
 
-async fn attempt(peer_table: &PeerTable) -> Answer {
+async fn attempt(peer_table: &PeerTable, draining: &Draining<'_>) -> Answer {
     let writers = peer_table.own_writers();
     if let Some(name) = writers.names().pop() {
         return Err(Failure::StillWrites(name));
@@ -79,7 +90,7 @@ async fn attempt(peer_table: &PeerTable) -> Answer {
             votes.join(", ")
         )));
     }
-    match writers.seal().pop() {
+    match draining.seal().pop() {
         Some(name) => Err(Failure::StillWrites(name)),
         None => Ok(SEALED),
     }

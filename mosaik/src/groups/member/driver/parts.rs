@@ -131,6 +131,8 @@ pub(crate) enum DriverExit {
     Halted(String),
     /// This program is incompatible with the data on disk.
     Refused(Refusal),
+    /// A drain is undone. The caller should restart the driver as a writer.
+    Reinstated,
 }
 
 impl DriverExit {

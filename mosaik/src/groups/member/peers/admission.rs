@@ -27,7 +27,8 @@ pub(crate) struct Admissions {
     peer: PeerId,
     mesh: Mesh,
     news: Arc<Notify>,
-    held: Mutex<VecMap<GroupId, Authorization>>,
+    /// By group and number of tickets, so that a member which is also a client keeps its stricter authorization.
+    held: Mutex<VecMap<(GroupId, usize), Authorization>>,
 }
 
 impl Admissions {
@@ -51,7 +52,7 @@ impl Admissions {
         if required.is_empty() {
             return Ok(());
         }
-        self.hold(group, self.mesh.authorize(&self.peer, required)?);
+        self.hold(group, required, self.mesh.authorize(&self.peer, required)?);
         Ok(())
     }
 
@@ -63,14 +64,23 @@ impl Admissions {
     ) -> Result<(), NotAdmitted> {
         if !required.is_empty() {
             let authorization = self.mesh.authorize_soon(&self.peer, required).await?;
-            self.hold(group, authorization);
+            self.hold(group, required, authorization);
         }
         Ok(())
     }
 
-    fn hold(&self, group: GroupId, authorization: Authorization) {
-        lock(&self.held).insert(group, authorization);
+    fn hold(&self, group: GroupId, required: &RequiredTickets, authorization: Authorization) {
+        lock(&self.held).insert((group, required.classes().count()), authorization);
         self.news.notify_one();
+    }
+
+    /// The charter that the peer announces as a writer of `group`.
+    pub(crate) fn written_charter(&self, group: GroupId) -> Option<[u8; 16]> {
+        self.mesh
+            .entry(&self.peer)?
+            .group(group)
+            .filter(|it| it.writer)?
+            .charter
     }
 
     /// Wakes the task that reviews tickets, because a refusal may end at a known time.
@@ -80,7 +90,7 @@ impl Admissions {
 
     /// Drops the authorization after this node or the peer has left the group.
     pub(crate) fn forget(&self, group: &GroupId) {
-        lock(&self.held).remove(group);
+        lock(&self.held).retain(|(of, _), _| of != group);
     }
 
     /// Rechecks authorizations that have expired or whose catalog entry has changed. Returns the

@@ -11,7 +11,12 @@ use std::{
 use tokio::sync::mpsc;
 use tracing::debug;
 
-use super::{admission::Admissions, ping::PingTracker, round_trip::RoundTrips};
+use super::{
+    admission::Admissions,
+    operator_proof::{OperatorProof, OperatorSecret},
+    ping::PingTracker,
+    round_trip::RoundTrips,
+};
 use crate::{
     groups::{
         leader::peer_clocks::Clocks,
@@ -43,6 +48,7 @@ pub(crate) struct PeerConnection {
     round_trips: Arc<Mutex<RoundTrips>>,
     /// The groups that the peer's tickets authorize.
     pub(crate) admissions: Arc<Admissions>,
+    pub(crate) operator: Arc<OperatorProof>,
     pub(super) uses: Uses,
     /// Keeps the connection open, if this handle came from `in_use`.
     in_use: Option<Arc<Use>>,
@@ -56,8 +62,10 @@ impl PeerConnection {
         clocks: Clocks,
         admissions: Admissions,
         tcp: Arc<TcpCarrier>,
+        secret: Option<&OperatorSecret>,
     ) -> Self {
         Self {
+            operator: Arc::new(OperatorProof::new(secret, connection.clone(), &session)),
             connection,
             session,
             control,

@@ -85,6 +85,8 @@ impl PeerTable {
     /// proofs and keeps the connection open.
     pub(crate) async fn connect(&self, peer: PeerId) -> Result<PeerConnection, ConnectError> {
         let connection = self.mesh().connect(&peer).await?;
-        Ok(self.wait_for_control_stream(&connection).await?.in_use())
+        let conn = self.wait_for_control_stream(&connection).await?.in_use();
+        conn.operator.present().await;
+        Ok(conn)
     }
 }

@@ -13,6 +13,7 @@ mod connection;
 mod dial;
 mod idle;
 mod node_heartbeat;
+mod operator_proof;
 mod ping;
 mod presences;
 mod restore_files;
@@ -27,8 +28,9 @@ mod writers;
 
 pub(crate) use connection::PeerConnection;
 pub(crate) use node_heartbeat::{Awake, WatchGuard};
+pub(crate) use operator_proof::OperatorSecret;
 pub(crate) use restore_files::RestoreRecord;
 pub(crate) use restore_mode::RestoreConfig;
 pub(crate) use sickness::Sickness;
 pub(crate) use table::{PeerTable, WeakPeerTable};
-pub(crate) use writers::{DataDirectory, Stored};
+pub(crate) use writers::{DataDirectory, Draining, Stored};

@@ -5,7 +5,7 @@
 
 use std::{
     collections::BTreeSet,
-    io,
+    fmt, io,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -13,7 +13,7 @@ use std::{
 
 use futures::{
     FutureExt as _,
-    future::{ready, select_ok},
+    future::{BoxFuture, ready, select_ok},
 };
 use tracing::{debug, info, warn};
 
@@ -41,10 +41,23 @@ pub(crate) struct RestoreConfig {
     pub(crate) data_dir: Option<PathBuf>,
 }
 
+/// Finds out whether a peer knows this node's operator's secret.
+pub(super) struct IsOperator(
+    pub(super) Box<dyn Fn(PeerId) -> BoxFuture<'static, bool> + Send + Sync>,
+);
+
+impl fmt::Debug for IsOperator {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("IsOperator")
+    }
+}
+
 /// One node's part in a restore.
 #[derive(Debug)]
 pub(crate) struct RestoreMode {
     mesh: Mesh,
+    /// Set if a lift needs the operator's secret.
+    is_operator: Option<IsOperator>,
     /// Locked while a file is written.
     data_dir: tokio::sync::Mutex<Option<PathBuf>>,
     stage: watch::Sender<Option<RestoreStage>>,
@@ -53,9 +66,14 @@ pub(crate) struct RestoreMode {
 }
 
 impl RestoreMode {
-    pub(super) fn start(mesh: Mesh, config: RestoreConfig) -> Arc<Self> {
+    pub(super) fn start(
+        mesh: Mesh,
+        config: RestoreConfig,
+        is_operator: Option<IsOperator>,
+    ) -> Arc<Self> {
         let mode = Arc::new(Self {
             mesh,
+            is_operator,
             data_dir: config.data_dir.into(),
             stage: watch::Sender::new(None),
             waiting: watch::Sender::new(config.record.waiting),
@@ -175,6 +193,12 @@ impl RestoreMode {
                 // The exchange replaces the entry of an earlier process with the same key.
                 let synced = discovery.sync_with(entry.addr().clone()).await;
                 synced.map_err(|error| debug!(%error, "a node with the lift does not answer"))?;
+                if let Some(IsOperator(is_operator)) = &self.is_operator
+                    && !is_operator(entry.peer()).await
+                {
+                    debug!("a node with the lift has not proved the operator's secret");
+                    return Err(());
+                }
                 self.mesh
                     .entry(&entry.peer())
                     .filter(has_lift)

@@ -94,7 +94,7 @@ async fn stream(
                 && member.has_session(&header.from, connection) =>
         {
             let halves = conn.carry(&header.kind, halves);
-            member.serve(header, halves).await
+            member.serve(header, conn, halves).await
         }
         Header::Client { group } | Header::TranslatingClient { group }
             if let (Some(member), Some(conn)) = (member(group), conn.clone()) =>
@@ -113,6 +113,9 @@ async fn stream(
         }
         Header::Report { .. } | Header::Order { .. } | Header::Line { .. } => {
             operator(peer_table, conn.as_ref(), header, halves).await
+        }
+        Header::Operator { proof } if let Some(conn) = &conn => {
+            Box::pin(conn.operator.serve(proof, halves)).await
         }
         Header::Control => refuse(halves, CloseCode::Malformed),
         _ => refuse(halves, CloseCode::NotFound),

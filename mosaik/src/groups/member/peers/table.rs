@@ -13,8 +13,9 @@ use super::{
     admission::Admissions,
     dial, idle,
     node_heartbeat::{self, Awake, NodeHeartbeats, WatchGuard},
+    operator_proof::OperatorSecret,
     presences::Presences,
-    restore_mode::{RestoreConfig, RestoreMode},
+    restore_mode::{IsOperator, RestoreConfig, RestoreMode},
     serve::{self, ServeOperator},
     sickness::{Sickness, Sicknesses},
     spreading::Spreading,
@@ -55,12 +56,26 @@ impl WeakPeerTable {
     pub(crate) fn upgrade(&self) -> Option<PeerTable> {
         self.0.upgrade().map(|inner| PeerTable { inner })
     }
+
+    fn operator_check(self) -> IsOperator {
+        IsOperator(Box::new(move |peer| {
+            let table = self.upgrade();
+            Box::pin(async move {
+                let Some(table) = table else { return false };
+                table
+                    .connect(peer)
+                    .await
+                    .is_ok_and(|it| it.operator.is_proved())
+            })
+        }))
+    }
 }
 
 #[derive(Debug)]
 struct Inner {
     mesh: Mesh,
     tcp: Arc<TcpCarrier>,
+    operator_secret: Option<OperatorSecret>,
     state: Mutex<State>,
     /// Counts changes of the groups of this node.
     groups: watch::Sender<u64>,
@@ -102,9 +117,10 @@ impl PeerTable {
         tcp: TcpCarrier,
         serve_operator: ServeOperator,
         restore: RestoreConfig,
+        operator_secret: Option<OperatorSecret>,
     ) -> Self {
         let tasks = &mesh.tasks;
-        let inner = Inner {
+        let inner = |weak: &Weak<Inner>| Inner {
             mesh: mesh.clone(),
             tcp: Arc::new(tcp.leaving_half()),
             state: Mutex::default(),
@@ -114,12 +130,19 @@ impl PeerTable {
             clocks: Clocks::default(),
             writers: Writers::default(),
             spreading: Spreading::default(),
-            restore_mode: RestoreMode::start(mesh.clone(), restore),
+            restore_mode: RestoreMode::start(
+                mesh.clone(),
+                restore,
+                operator_secret
+                    .as_ref()
+                    .map(|_| WeakPeerTable(weak.clone()).operator_check()),
+            ),
+            operator_secret,
             announces: Notify::new(),
             admissions: Arc::default(),
         };
         let peer_table = Self {
-            inner: Arc::new(inner),
+            inner: Arc::new_cyclic(inner),
         };
         let serving = peer_table.clone();
         mesh.serve(connections, move |it| {
@@ -481,6 +504,7 @@ impl PeerTable {
             inner.clocks.clone(),
             admissions,
             inner.tcp.clone(),
+            inner.operator_secret.as_ref(),
         );
         let link = Link {
             conn: conn.clone(),

@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 
 use crate::{
     compact::VecMap,
-    id::GroupId,
+    id::{GroupId, PeerId},
     rt::{self, Instant, lock},
 };
 
@@ -25,6 +25,13 @@ struct State {
     names: VecMap<GroupId, String>,
     /// The number of drains in flight.
     drains: usize,
+    /// The number of those drains whose requester has proved a credential.
+    proved_drains: usize,
+    /// The last requester of a drain that has proved a credential, until the drain is undone.
+    drainer: Option<PeerId>,
+    /// The groups in which this node would be a writer without a drain.
+    drained: VecMap<GroupId, String>,
+    client_keys: Vec<Weak<ClientKey>>,
     /// Whether a drain has completed. The node then only observes the groups that it joins.
     is_drained: bool,
     /// When this node has last completed an order of a drain by another node.
@@ -63,7 +70,13 @@ impl Stored {
 }
 
 /// Counts as a drain in flight until it is dropped.
-pub(crate) struct Draining<'a>(&'a Writers);
+pub(crate) struct Draining<'a> {
+    writers: &'a Writers,
+    is_proved: bool,
+}
+
+/// The derived key of a client. While this value lives, that key is a credential for a drain.
+pub(crate) struct ClientKey([u8; 32]);
 
 impl Writers {
     pub(crate) fn set_directory(&self, directory: Weak<dyn DataDirectory>) {
@@ -82,13 +95,24 @@ impl Writers {
     /// Records how the program has entered a group.
     pub(crate) fn enter(&self, name: &str, is_writer: bool) {
         let (mut state, group) = (lock(&self.0), GroupId::from_name(name));
+        match is_writer && state.is_drained {
+            true => state.drained.insert(group, name.into()),
+            false => state.drained.remove(&group),
+        };
         match is_writer && !state.is_drained {
             true => state.names.insert(group, name.into()),
             false => state.names.remove(&group),
         };
     }
 
+    /// Forgets a group that the program has left.
     pub(crate) fn remove(&self, group: &GroupId) {
+        let mut state = lock(&self.0);
+        state.names.remove(group);
+        state.drained.remove(group);
+    }
+
+    pub(crate) fn retire(&self, group: &GroupId) {
         lock(&self.0).names.remove(group);
     }
 
@@ -108,21 +132,73 @@ impl Writers {
         lock(&self.0).is_shut_down
     }
 
-    /// Keeps the node draining until the operator's next order is due.
-    pub(crate) fn await_order(&self) {
-        lock(&self.0).ordered = Some(rt::now());
+    pub(crate) fn note_client(&self, key: [u8; 32]) -> Arc<ClientKey> {
+        let (mut state, key) = (lock(&self.0), Arc::new(ClientKey(key)));
+        state.client_keys.retain(|it| it.strong_count() > 0);
+        state.client_keys.push(Arc::downgrade(&key));
+        key
     }
 
-    pub(crate) fn begin_drain(&self) -> Draining<'_> {
-        lock(&self.0).drains += 1;
-        Draining(self)
+    pub(crate) fn has_client_key(&self, fits: impl Fn(&[u8; 32]) -> bool) -> bool {
+        let keys = lock(&self.0).client_keys.clone();
+        keys.iter().filter_map(Weak::upgrade).any(|it| fits(&it.0))
     }
 
-    /// Marks the node as drained, unless it may still vote. Returns the names of the groups that prevent the mark.
-    pub(crate) fn seal(&self) -> Vec<String> {
+    /// A proof in one group also counts for the requester's orders in groups without a key.
+    pub(crate) fn begin_drain(&self, by: PeerId, is_proved: bool) -> Draining<'_> {
         let mut state = lock(&self.0);
-        state.is_drained |= state.names.is_empty();
-        state.names.values().cloned().collect()
+        let is_proved = is_proved || state.drainer == Some(by);
+        state.drains += 1;
+        if is_proved {
+            state.proved_drains += 1;
+            state.drainer = Some(by);
+        }
+        Draining {
+            writers: self,
+            is_proved,
+        }
+    }
+
+    pub(crate) fn drainer(&self) -> Option<PeerId> {
+        lock(&self.0).drainer
+    }
+
+    /// Records that a drain retires this node from a group, if the node is a writer there.
+    pub(crate) fn note_drained(&self, group: GroupId) {
+        let mut state = lock(&self.0);
+        if let Some(name) = state.names.get(&group).cloned() {
+            state.drained.insert(group, name);
+        }
+    }
+
+    /// Removes the mark of a drain, and returns the drained groups. Returns `None` while a drain is in flight.
+    pub(crate) fn unseal(&self) -> Option<Vec<String>> {
+        let mut state = lock(&self.0);
+        (state.drains == 0).then(|| {
+            (state.is_drained, state.ordered) = (false, None);
+            state.drained.values().cloned().collect()
+        })
+    }
+
+    /// Lets the next driver of a drained group start as a writer, unless another drain has completed.
+    pub(crate) fn reinstate(&self, group: &GroupId) {
+        let mut state = lock(&self.0);
+        if let Some(name) = state
+            .drained
+            .get(group)
+            .filter(|_| !state.is_drained)
+            .cloned()
+        {
+            state.names.insert(*group, name);
+        }
+    }
+
+    /// Completes the reversal of a drain, unless another drain has begun.
+    pub(crate) fn forget_drain(&self) {
+        let mut state = lock(&self.0);
+        if state.drains == 0 && !state.is_drained {
+            (state.drainer, state.drained) = (None, VecMap::new());
+        }
     }
 
     pub(crate) fn is_drained(&self) -> bool {
@@ -130,16 +206,39 @@ impl Writers {
     }
 
     pub(crate) fn is_draining(&self) -> bool {
+        self.is_out_of_service() || lock(&self.0).drains > 0
+    }
+
+    /// Whether a drain keeps the node from being ready.
+    pub(crate) fn is_out_of_service(&self) -> bool {
         let state = lock(&self.0);
         let awaits_order = state
             .ordered
             .is_some_and(|it| it.elapsed() < BETWEEN_ORDERS);
-        state.is_drained || state.drains > 0 || awaits_order
+        state.is_drained || state.proved_drains > 0 || awaits_order
+    }
+}
+
+impl Draining<'_> {
+    /// Keeps the node draining until the operator's next order is due.
+    pub(crate) fn await_order(self) {
+        if self.is_proved {
+            lock(&self.writers.0).ordered = Some(rt::now());
+        }
+    }
+
+    /// Marks the node as drained, unless it may still vote. Returns the names of the groups that prevent the mark.
+    pub(crate) fn seal(&self) -> Vec<String> {
+        let mut state = lock(&self.writers.0);
+        state.is_drained |= self.is_proved && state.names.is_empty();
+        state.names.values().cloned().collect()
     }
 }
 
 impl Drop for Draining<'_> {
     fn drop(&mut self) {
-        lock(&self.0.0).drains -= 1;
+        let mut state = lock(&self.writers.0);
+        state.drains -= 1;
+        state.proved_drains -= usize::from(self.is_proved);
     }
 }

@@ -1,0 +1,61 @@
+//! Decides which items a peer without the operator's secret may submit.
+
+use super::peers::PeerConnection;
+use crate::groups::{
+    common::right::{GuardedCommand, Right},
+    machine::{Item, Machine},
+    proto::founding::charter::CharterId,
+};
+
+/// The right that an item needs.
+///
+/// A batch of several commands with a guarded command needs an operator. After that refusal, a caller sends each of its calls alone.
+pub(super) fn needed(item: &Item, guarded: &[GuardedCommand], machine: &dyn Machine) -> Right {
+    let Some(batch) = item.batch() else {
+        return match item {
+            Item::Import(_) => Right::Operator,
+            _ => Right::Client,
+        };
+    };
+    let find = |number| guarded.iter().find(|it| it.number == number);
+    if batch.count == 1 {
+        let command = batch.commands.split_first_chunk();
+        let right = command.and_then(|(number, arguments)| {
+            Some((find(u64::from_le_bytes(*number))?.right)(arguments))
+        });
+        return right.unwrap_or(Right::Client);
+    }
+    // This member may be unable to decode a batch that the leader can, so the bytes are searched first.
+    let appears = |it: &GuardedCommand| {
+        let number = it.number.to_le_bytes();
+        batch.commands.windows(number.len()).any(|it| it == number)
+    };
+    if !guarded.iter().any(appears) {
+        return Right::Client;
+    }
+    let mut is_guarded = batch.schema != machine.schema();
+    let decoded = machine.check(batch.count, batch.commands, &mut |it| {
+        is_guarded |= find(it).is_some()
+    });
+    match is_guarded || decoded.is_err() {
+        true => Right::Operator,
+        false => Right::Client,
+    }
+}
+
+/// Whether a peer without the operator's secret has a right in the given charter.
+pub(super) fn is_granted(
+    right: Right,
+    conn: &PeerConnection,
+    charter_id: CharterId,
+    is_member: impl Fn() -> bool,
+) -> bool {
+    match right {
+        Right::Client => true,
+        Right::Member => is_member(),
+        Right::VolatileLink(sender) => conn.admissions.written_charter(sender).is_some_and(|it| {
+            charter_id.is_in_memory() || CharterId::from_bytes(it).is_in_memory()
+        }),
+        Right::Operator => false,
+    }
+}

@@ -1,0 +1,98 @@
+//! The readiness of a node after a drain, and the reversal of a drain.
+
+use mosaik_tests::{machines::Counter, within};
+
+use super::site::*;
+
+#[test]
+fn gateway_stays_ready_unless_drain_proves_its_key() {
+    simulate(async |world| {
+        let (nodes, _members) = voters(world, &[""], |it| counts(it).key(KEY)).await;
+        let (gateway, groups) = (node(world, "").await, nodes[0].groups());
+        let (client, id) = (counts(&gateway).key(KEY).connect(), gateway.local().id());
+        client.execute(1).await.unwrap();
+        let _open = groups.join::<Counter>("open");
+        for observes in [false, true] {
+            if observes {
+                within(gateway.groups().observe::<Counter>("open").when().online()).await;
+            }
+            meet(&nodes[0], &gateway).await;
+            for keys in [&[][..], &[""], &["wrong"]] {
+                groups.drain_at(id, keys).await.unwrap();
+                assert!(gateway.health().is_ready);
+            }
+            groups.drain_at(id, &["wrong", KEY]).await.unwrap();
+            check_refused(groups.undrain_at(id, &["wrong"]).await, "key");
+            assert!(!gateway.health().is_ready);
+            groups.undrain_at(id, &["wrong", KEY]).await.unwrap();
+            assert!(gateway.health().is_ready);
+        }
+        gateway.drain().await.unwrap();
+        check_refused(groups.undrain_at(id, &[]).await, "key");
+        assert!(!gateway.health().is_ready);
+    });
+}
+
+#[test]
+fn unproved_drain_takes_only_votes_of_open_groups() {
+    simulate(async |world| {
+        let (nodes, members) = voters(world, &[""; 3], counts).await;
+        let (groups, id) = (nodes[0].groups(), nodes[2].local().id());
+        groups.drain_at(id, &[]).await.unwrap();
+        assert!(members[0].members().iter().all(|it| it.peer != id));
+        until(|| nodes[2].health().is_ready).await;
+        groups.undrain_at(id, &[]).await.unwrap();
+        within(members[0].when().voters(3)).await;
+        // The drain ends in the open group, and the key of the other group still counts.
+        let locked = nodes[2]
+            .groups()
+            .builder::<Counter>("locked")
+            .key(KEY)
+            .observe();
+        until(|| nodes[2].discovery().me().group(locked.id()).is_some()).await;
+        meet(&nodes[0], &nodes[2]).await;
+        groups.drain_at(id, &[KEY]).await.unwrap();
+        assert!(nodes[2].health().to_string().contains("finished draining"));
+    });
+}
+
+#[test]
+fn undone_drain_returns_votes_and_keeps_commands() {
+    for words in ["user member", "user member disk storage"] {
+        simulate(async |world| {
+            let (nodes, members) = voters(world, &[words; 3], guarded).await;
+            let (groups, id) = (nodes[1].groups(), nodes[0].local().id());
+            let later = groups.join::<Counter>("later");
+            within(later.when().online()).await;
+            for round in 1..=2 {
+                groups.drain_at(id, &[KEY]).await.unwrap();
+                within(nodes[0].groups().join::<Counter>("later").when().online()).await;
+                assert_eq!(later.members().len(), 1);
+                check_refused(groups.undrain_at(id, &[]).await, "key");
+                let (undone, count) =
+                    tokio::join!(groups.undrain_at(id, &[KEY]), members[0].execute(1));
+                assert_eq!((undone, count.unwrap()), (Ok(()), round));
+                within(members[1].when().voters(3)).await;
+                until(|| later.members().len() == 2 && nodes[0].health().is_ready).await;
+            }
+            world.hosts()[1].crash().await;
+            assert_eq!(members[0].execute(1).await.unwrap(), 3);
+        });
+    }
+}
+
+#[test]
+fn undo_keeps_the_copy_of_an_offline_group() {
+    simulate(async |world| {
+        let (nodes, members) = voters(world, &["disk"; 3], counts).await;
+        members[2].execute(7).await.unwrap();
+        nodes[2].drain().await.unwrap();
+        let hosts = world.hosts();
+        world.partition(&hosts[..2], &hosts[2..]);
+        until(|| !members[2].is_online()).await;
+        check_refused(nodes[2].undrain().await, "keeps its copy");
+        world.heal_all();
+        nodes[2].undrain().await.unwrap();
+        assert_eq!(members[2].query(()).await.unwrap(), 7);
+    });
+}

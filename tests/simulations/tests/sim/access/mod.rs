@@ -1,0 +1,6 @@
+//! The credentials of clients, members and operators.
+
+mod drains;
+mod members;
+mod site;
+mod table;
