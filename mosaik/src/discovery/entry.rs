@@ -14,7 +14,7 @@ use super::proto::{
 };
 #[cfg(test)]
 use crate::id::SecretKey;
-use crate::id::{GroupId, PeerAddr, PeerId, TopicId};
+use crate::id::{GroupId, NetworkId, PeerAddr, PeerId, TopicId};
 
 /// A peer as its verified, signed entry describes it. Clones are cheap.
 #[derive(Clone)]
@@ -25,6 +25,11 @@ pub struct Entry {
 
 /// The tag of a node that only looks at the network. Surveys leave such nodes out.
 pub(crate) const WATCHER: &str = "mosaik.watcher";
+
+/// The digest by which entries name their network. The id itself is a capability.
+pub(crate) fn network_digest(id: &NetworkId) -> [u8; 32] {
+    blake3::derive_key("mosaik/discovery/network/1", id.as_bytes())
+}
 
 /// The role of a peer in a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -52,6 +57,11 @@ impl Entry {
     /// The id of the peer that signed this entry.
     pub fn peer(&self) -> PeerId {
         self.record.peer()
+    }
+
+    #[cfg(feature = "tdx")]
+    pub(crate) fn network_digest(&self) -> [u8; 32] {
+        self.record.body().network
     }
 
     /// The peer's name. Versions before 0.1.3 announce none.

@@ -10,12 +10,14 @@ use crate::{
     declare::Predicates,
     id::PeerId,
     rt,
-    tickets::{Authorization, Denial, NotAdmitted, RequiredTickets, until},
+    tickets::{Authorization, Denial, NotAdmitted, PENDING_INTERVAL, RequiredTickets, until},
     transport::{Alpn, CloseCode, Connection},
 };
 
 /// How long to wait for a requesting peer to appear in the catalog.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for a pending verdict on a peer's ticket.
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often predicates are checked without a change of the catalog, for round-trip times.
 const RECHECK: Duration = Duration::from_secs(1);
 /// Bounds on the delay before tickets are checked again, because the wall clock may be adjusted.
@@ -91,11 +93,12 @@ impl Mesh {
         peer: &PeerId,
         required: &RequiredTickets,
     ) -> Result<Authorization, NotAdmitted> {
+        self.validators.note(required);
         let entry = self.entry(peer).ok_or(NotAdmitted::Unknown)?;
         Authorization::check(entry, required).map_err(NotAdmitted::Denied)
     }
 
-    /// Like `authorize`, but waits briefly for the peer to appear in the catalog.
+    /// Like `authorize`, but waits briefly for the peer to appear in the catalog, and for a pending verdict.
     pub(crate) async fn authorize_soon(
         &self,
         peer: &PeerId,
@@ -103,7 +106,15 @@ impl Mesh {
     ) -> Result<Authorization, NotAdmitted> {
         let listed = rt::timeout(CATALOG_TIMEOUT, self.until(|it| it.contains(peer))).await;
         listed.map_err(|_| NotAdmitted::Unknown)?;
-        self.authorize(peer, required)
+        let deadline = rt::now() + VERDICT_TIMEOUT;
+        loop {
+            match self.authorize(peer, required) {
+                Err(NotAdmitted::Denied(denial)) if denial.is_pending && rt::now() < deadline => {
+                    rt::sleep(PENDING_INTERVAL).await;
+                }
+                decided => return decided,
+            }
+        }
     }
 
     /// Calls `review` now, on each change of the catalog, on `news`, and at the time that `review` has returned.
@@ -131,10 +142,13 @@ impl Mesh {
 
     /// Waits until this node carries the required tickets. Reports each denial meanwhile.
     pub(crate) async fn own_tickets(&self, required: &RequiredTickets, denied: impl Fn(Denial)) {
+        self.validators.note(required);
         let mut edits = self.discovery.edits();
         while let Err(denial) = required.check_now(&self.discovery.me()) {
             let again = denial.again;
-            denied(denial);
+            if !denial.is_pending {
+                denied(denial);
+            }
             tokio::select! {
                 biased;
                 Ok(()) = edits.changed() => {}

@@ -9,6 +9,7 @@ use crate::{
     discovery::{Catalog, Discovery, Entry},
     id::PeerId,
     rt::Tasks,
+    tickets::ValidatorsInUse,
     transport::{ConnectError, Connection, Pool},
 };
 
@@ -19,6 +20,7 @@ pub(crate) struct Mesh {
     pub(crate) me: PeerId,
     pub(crate) discovery: Discovery,
     pub(crate) tasks: Tasks,
+    pub(crate) validators: ValidatorsInUse,
     pool: Pool,
 }
 
@@ -28,7 +30,16 @@ impl Mesh {
             me: discovery.me().peer(),
             discovery,
             tasks,
+            validators: ValidatorsInUse::default(),
             pool,
+        }
+    }
+
+    /// The mesh of another protocol of the same node.
+    pub(crate) fn with_pool(&self, pool: &Pool) -> Self {
+        Self {
+            pool: pool.clone(),
+            ..self.clone()
         }
     }
 

@@ -2,6 +2,8 @@
 //!
 //! This is the only module that knows all subsystems.
 
+#[cfg(feature = "tdx")]
+mod attestation;
 mod bootstrap;
 mod builder;
 mod datadir;

@@ -123,6 +123,7 @@ impl Node {
 
     /// Announces a server, unless its declaration is invalid.
     pub(super) fn add_server(&self, server: &Arc<Server>, checked: Result<(), String>) {
+        (self.mesh.validators).note(&server.config.requirements.tickets);
         let mut state = lock(&self.state);
         state.servers.retain(|it| it.strong_count() > 0);
         state.servers.push(Arc::downgrade(server));

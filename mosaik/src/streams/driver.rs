@@ -14,10 +14,11 @@ use super::{
     topic::{MAX_TOPICS, Topic},
 };
 use crate::{
-    discovery::{DepartReason, Entry, EntryError, Event, Offer, TopicInfo},
+    discovery::{Catalog, DepartReason, Entry, EntryError, Event, Offer, TopicInfo},
     id::{PeerId, TopicId},
     mesh::PeerTasks,
     rt::{self, Tasks},
+    tickets::PENDING_INTERVAL,
     transport::Connection,
 };
 
@@ -76,6 +77,9 @@ async fn announce(node: Node) {
     loop {
         changes.mark_unchanged();
         let ([produced, ended], consumed) = (node.epochs(), node.consumed());
+        for topic in produced.iter().map(|it| &it.0).chain(&consumed) {
+            node.mesh().validators.note(&topic.options.tickets);
+        }
         let with_jobs = node.topics_with_jobs();
         let fences = produced.iter().filter_map(|&(ref it, epoch, round)| {
             let (topic, token) = (it.name.as_str(), it.fence?);
@@ -156,7 +160,9 @@ async fn fence_producers(node: Node) {
     loop {
         changes.mark_unchanged();
         let current = catalog.borrow_and_update().clone();
+        let mut is_pending = false;
         for topic in node.produced() {
+            is_pending |= has_pending_turn(&topic, &current);
             let is_rival = |entry: &Entry| {
                 entry.peer() != node.peer()
                     && entry.produces(topic.id).is_some()
@@ -170,6 +176,7 @@ async fn fence_producers(node: Node) {
             biased;
             Ok(()) = catalog.changed() => {}
             Ok(()) = changes.changed() => {}
+            () = rt::sleep(PENDING_INTERVAL), if is_pending => {}
             else => return,
         }
     }
@@ -193,8 +200,10 @@ async fn supervise(node: Node, receive_queue: Arc<ReceiveQueue>, consumer: Tasks
     });
     loop {
         changes.mark_unchanged();
+        let is_pending;
         let mut producers: Vec<PeerId> = {
             let catalog = catalog.borrow_and_update();
+            is_pending = has_pending_turn(receive_queue.topic(), &catalog);
             let producing = catalog
                 .iter()
                 .filter(|entry| receive_queue.offer_in(entry).is_some())
@@ -214,11 +223,7 @@ async fn supervise(node: Node, receive_queue: Arc<ReceiveQueue>, consumer: Tasks
             )
         };
         learn_turns(&node, &receive_queue, lost, noticed);
-        producers.extend(
-            receive_queue
-                .turns()
-                .owing(|peer| node.mesh().is_live(peer)),
-        );
+        producers.extend(receive_queue.turns().owing(|it| node.mesh().is_live(it)));
         // The catalog that shows a new producer also shows whether the saved producers live.
         if (producers.iter()).any(|peer| *peer != node.peer() && receive_queue.is_new(peer)) {
             receive_queue.report_gone(|peer| !node.mesh().is_live(peer));
@@ -243,6 +248,7 @@ async fn supervise(node: Node, receive_queue: Arc<ReceiveQueue>, consumer: Tasks
             Ok(()) = turns.changed() => {}
             () = &mut reporting => {}
             () = &mut watching => {}
+            () = rt::sleep(PENDING_INTERVAL), if is_pending => {}
         }
     }
 }
@@ -277,6 +283,12 @@ async fn report_gone_producers(node: &Node, receive_queue: &ReceiveQueue) {
             break;
         }
     }
+}
+
+/// Whether the ticket of a fenced producer is still being verified. No change of the catalog announces the verdict.
+fn has_pending_turn(topic: &Topic, catalog: &Catalog) -> bool {
+    let is_pending = |entry: Entry| entry.has_turn(&topic.name) && topic.awaits_verdict(&entry);
+    !topic.options.tickets.is_empty() && catalog.iter().any(is_pending)
 }
 
 /// Takes a producer's fencing token from the catalog.

@@ -306,7 +306,7 @@ impl Node {
             && self
                 .mesh()
                 .entry(peer)
-                .is_some_and(|it| !topic.may_consume_from(&it))
+                .is_some_and(|it| !topic.awaits_verdict(&it) && !topic.may_consume_from(&it))
     }
 
     /// Stops `producer` from expecting the consumers of a peer that has restarted during the turn.

@@ -221,6 +221,13 @@ impl Topic {
         self.options.tickets.check_now(producer).is_ok()
             && self.options.consumer_requires.hold(producer)
     }
+
+    /// Whether a ticket of the producer is still being verified. Ask this before `may_consume_from`, because the verdict
+    /// may arrive between the two calls.
+    pub(super) fn awaits_verdict(&self, producer: &Entry) -> bool {
+        let checked = self.options.tickets.check_now(producer);
+        checked.is_err_and(|denial| denial.is_pending)
+    }
 }
 
 /// Maximum number of produced topics per node, and of announced consumed topics: 15,360. This

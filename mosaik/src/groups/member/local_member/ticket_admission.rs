@@ -95,6 +95,7 @@ impl LocalMember {
                 None
             }
             Err(NotAdmitted::Unknown) => None,
+            Err(NotAdmitted::Denied(denial)) if denial.is_pending => denial.again,
             Err(NotAdmitted::Denied(denial)) => {
                 let again = denial.again;
                 if join_request.denial.as_ref() != Some(&denial) {
