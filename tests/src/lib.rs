@@ -9,11 +9,15 @@ pub mod transfers;
 pub mod upgrade;
 pub mod values;
 
-/// The pages of the book whose examples need the features `sim` and `otel`.
+/// The pages of the book whose examples need the features `sim`, `otel` and `tdx`.
 #[cfg(doctest)]
 mod book {
+    #[doc = include_str!("../../book/src/attestation.md")]
+    mod attestation {}
     #[doc = include_str!("../../book/src/simulation.md")]
     mod simulation {}
+    #[doc = include_str!("../../book/src/simulation-reference.md")]
+    mod simulation_reference {}
     #[doc = include_str!("../../book/src/traces.md")]
     mod traces {}
 }
