@@ -10,6 +10,7 @@ mod addr;
 pub(crate) mod keyed;
 mod names;
 mod network;
+mod secret;
 
 use std::{fmt, str::FromStr};
 
@@ -21,6 +22,7 @@ pub use addr::{ParseAddrError, PeerAddr, Ticket};
 pub(crate) use addr::{is_private, unquoted};
 pub(crate) use names::PeerNames;
 pub use network::ParseNetworkIdError;
+pub(crate) use secret::{Redacted, SecretText};
 
 /// Number of hexadecimal digits in the short form of an id, as log lines print it.
 const SHORT_LEN: usize = 10;

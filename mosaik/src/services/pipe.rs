@@ -2,6 +2,7 @@
 
 use std::{
     convert::Infallible,
+    fmt,
     sync::{
         Arc, Mutex, Weak,
         atomic::{AtomicU64, Ordering},
@@ -40,7 +41,6 @@ const READ_SIZES: (usize, usize) = (4 * 1024, 256 * 1024);
 const ENDED: &str = "the other side has ended the session";
 
 /// The messages that one side of a session has queued.
-#[derive(Debug)]
 pub(super) struct Outbox {
     /// The revision of the other side.
     pub(super) revision: Revision,
@@ -49,6 +49,13 @@ pub(super) struct Outbox {
     /// The cost of the express items whose arrival the client has not reported.
     express: AtomicU64,
     closed: CancellationToken,
+}
+
+impl fmt::Debug for Outbox {
+    /// Omits the queued calls, whose metadata may hold tokens.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Outbox").finish_non_exhaustive()
+    }
 }
 
 impl Outbox {

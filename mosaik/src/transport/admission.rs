@@ -16,6 +16,8 @@
 //!
 //! [exported keying material]: https://www.rfc-editor.org/rfc/rfc8446#section-7.5
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -23,7 +25,7 @@ use super::{
     connection::{Carrier, Facts},
 };
 use crate::{
-    id::{NetworkId, PeerId, SecretKey},
+    id::{NetworkId, PeerId, Redacted, SecretKey, SecretText},
     rt,
     wire::PROTOCOL_VERSION,
 };
@@ -58,7 +60,7 @@ impl Identity {
     }
 
     /// Also accepts dialers that know one of these secrets.
-    pub(crate) fn also_accepting(mut self, secrets: &[String]) -> Self {
+    pub(crate) fn also_accepting(mut self, secrets: &[SecretText]) -> Self {
         let keys = secrets.iter();
         let keys = keys.map(|secret| MacKey::new(self.network, Some(secret)));
         self.also_accepted = keys.collect();
@@ -95,8 +97,13 @@ impl Identity {
 }
 
 /// A key derived from the network id and the shared secret.
-#[derive(Debug)]
 struct MacKey([u8; 32]);
+
+impl fmt::Debug for MacKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        Redacted.fmt(f)
+    }
+}
 
 impl MacKey {
     fn new(network: NetworkId, shared_secret: Option<&str>) -> Self {

@@ -1,6 +1,6 @@
 //! How an endpoint is reached from outside its local network: relays, external addresses, and ports that routers forward.
 
-use std::{borrow::Cow, collections::BTreeSet, net::SocketAddr};
+use std::{borrow::Cow, collections::BTreeSet, fmt, net::SocketAddr};
 
 use ::iroh::{
     RelayMode, RelayUrl, TransportAddr,
@@ -17,7 +17,7 @@ use tokio_rustls::rustls::{
 use crate::{id::PeerAddr, rt};
 
 /// How an endpoint is reached from outside its local network. Default: not at all.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Reach {
     /// Whether to use DNS address lookup, router port mapping and, unless `relays` is set, the
     /// public relays.
@@ -30,6 +30,17 @@ pub(crate) struct Reach {
     pub(crate) proxy: Option<RelayUrl>,
     /// Addresses that belong to no local interface, such as a container's published port.
     pub(crate) external: BTreeSet<SocketAddr>,
+}
+
+impl fmt::Debug for Reach {
+    /// Omits the proxy, whose URL may hold a password.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Reach")
+            .field("outside", &self.outside)
+            .field("relays", &self.relays)
+            .field("external", &self.external)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Reach {

@@ -4,7 +4,7 @@
 //! it. A [`Record`] is an entry that was decoded, checked against every limit and verified. Only
 //! records enter a catalog.
 
-use std::{cmp::Ordering, sync::Arc};
+use std::{cmp::Ordering, fmt, sync::Arc};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -53,12 +53,22 @@ pub(crate) struct Version {
 /// A credential that a peer carries in its entry for other peers to validate.
 ///
 /// Not to be confused with [`Ticket`](crate::Ticket), which says where a peer can be reached.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct AccessTicket {
     /// The kind of ticket, such as `jwt`. The class determines which validator checks the ticket.
     pub class: String,
     /// The ticket's bytes. They count towards the entry's limit of 64 KiB.
     pub data: Bytes,
+}
+
+impl fmt::Debug for AccessTicket {
+    /// Omits the bytes, because a token may also be valid outside the network.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AccessTicket")
+            .field("class", &self.class)
+            .field("len", &self.data.len())
+            .finish_non_exhaustive()
+    }
 }
 
 /// The content of an entry.
