@@ -9,6 +9,7 @@ mod jwk;
 mod key;
 mod key_set;
 mod pem;
+mod requirement;
 mod token;
 
 use std::{
@@ -23,6 +24,7 @@ use serde_json::Value;
 pub use self::{algorithm::Algorithm, error::JwtError, key_set::JwtKeySet};
 use self::{
     key::{SigningKey, VerifyingKey},
+    requirement::{Listed, elements, find},
     token::{Fault, Unverified},
 };
 use super::{AccessTicket, Rejection, TicketValidator, Validity};
@@ -30,6 +32,8 @@ use crate::{compact::VecMap, discovery::Entry, id::PeerId, rt};
 
 /// The default ticket class.
 const CLASS: &str = "jwt";
+/// The default claim that names the holder.
+const SUBJECT: &str = "sub";
 /// The default tolerance for clock skew.
 const LEEWAY: Duration = Duration::from_secs(5);
 
@@ -37,11 +41,14 @@ const LEEWAY: Duration = Duration::from_secs(5);
 ///
 /// A token must be signed with the key, and its `sub` claim must be the holder's [`PeerId`] in
 /// display form. Tokens are visible to the whole network, so this check stops a peer from using
-/// another peer's token.
+/// another peer's token. If the issuer sets `sub` itself, choose another [`peer_claim`](Self::peer_claim).
 ///
 /// The `exp` claim is required unless [`unlimited`](Self::unlimited) is set, and `nbf` is enforced
-/// if present. Add further requirements with [`issuer`](Self::issuer), [`audience`](Self::audience)
-/// and [`claim`](Self::claim).
+/// if present. Add further requirements with [`issuer`](Self::issuer), [`audience`](Self::audience),
+/// [`claim`](Self::claim), [`claim_contains`](Self::claim_contains), [`scope`](Self::scope) and
+/// [`token_type`](Self::token_type).
+///
+/// A nested claim is named by a JSON Pointer, such as `/realm_access/roles`.
 #[derive(Clone)]
 pub struct Jwt {
     class: String,
@@ -50,6 +57,9 @@ pub struct Jwt {
     issuer: Option<String>,
     audience: Option<String>,
     claims: VecMap<String, Value>,
+    listed: Vec<Listed>,
+    peer_claim: String,
+    token_type: Option<String>,
     leeway: Duration,
     unlimited: bool,
 }
@@ -57,7 +67,7 @@ pub struct Jwt {
 /// The payload of a token.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Claims {
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     sub: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     exp: Option<f64>,
@@ -67,10 +77,9 @@ struct Claims {
     more: VecMap<String, Value>,
 }
 
-/// The claims that identify the holder, issuer and audience.
+/// The claims that identify the issuer and the audience.
 #[derive(Deserialize)]
 struct Parties {
-    sub: Option<String>,
     iss: Option<Value>,
     aud: Option<Value>,
 }
@@ -112,6 +121,9 @@ impl Jwt {
             issuer: None,
             audience: None,
             claims: VecMap::new(),
+            listed: Vec::new(),
+            peer_claim: SUBJECT.into(),
+            token_type: None,
             leeway: LEEWAY,
             unlimited: false,
         }
@@ -150,6 +162,34 @@ impl Jwt {
         self
     }
 
+    /// Requires a claim that is an array with this element, such as `("roles", "trader")`, or that is this value alone.
+    /// If you repeat the call, a token needs all the values.
+    pub fn claim_contains(mut self, name: impl Into<String>, value: impl Into<Value>) -> Self {
+        let (claim, value) = (name.into(), value.into());
+        self.listed.push(Listed::Element { claim, value });
+        self
+    }
+
+    /// Requires a scope in the claim `scope` or `scp`, which is a string of words or an array. If you repeat the call
+    /// or give several words, a token needs all the scopes.
+    pub fn scope(mut self, scope: impl Into<String>) -> Self {
+        self.listed.push(Listed::Scope(scope.into()));
+        self
+    }
+
+    /// Sets the claim that must hold the holder's [`PeerId`], alone or in an array. Default: `sub`.
+    pub fn peer_claim(mut self, name: impl Into<String>) -> Self {
+        self.peer_claim = name.into();
+        self
+    }
+
+    /// Requires this `typ` in the header, such as `at+jwt`. Case and the prefix `application/` are ignored. Default: any
+    /// type, or none.
+    pub fn token_type(mut self, typ: impl Into<String>) -> Self {
+        self.token_type = Some(typ.into());
+        self
+    }
+
     /// Sets the tolerated clock skew between issuer and validators. Default: 5 s.
     pub fn leeway(mut self, leeway: Duration) -> Self {
         self.leeway = leeway;
@@ -163,13 +203,58 @@ impl Jwt {
         self
     }
 
-    /// Returns the claims if the token is valid for any of the keys.
-    fn read(&self, token: &[u8], holder: PeerId) -> Result<Claims, Fault> {
-        let text = self.open(&Unverified::parse(token)?)?;
-        let claims = serde_json::from_slice(&text)?;
-        let parties: Parties = serde_json::from_slice(&text)?;
-        parties.check(holder, self.issuer.as_deref(), self.audience.as_deref())?;
+    /// Parses the claims in `text`, and checks all requirements except the signature and the times.
+    fn read(&self, token: &Unverified<'_>, text: &[u8], holder: PeerId) -> Result<Claims, Fault> {
+        if let Some(typ) = self.token_type.as_ref().filter(|typ| !token.has_type(typ)) {
+            return Err(Fault::Unmet(format!("its type (`typ`) is not `{typ}`")));
+        }
+        let claims = serde_json::from_slice(text)?;
+        let parties: Parties = serde_json::from_slice(text)?;
+        let all: Value = serde_json::from_slice(text)?;
+        self.check_holder(&all, holder)?;
+        parties.check(self.issuer.as_deref(), self.audience.as_deref())?;
+        for (name, value) in &self.claims {
+            if find(&all, name) != Some(value) {
+                return Err(Fault::Unmet(format!("its claim `{name}` is not {value}")));
+            }
+        }
+        for listed in &self.listed {
+            listed.check(&all).map_err(Fault::Unmet)?;
+        }
         Ok(claims)
+    }
+
+    fn check_holder(&self, claims: &Value, holder: PeerId) -> Result<(), Fault> {
+        let name = &self.peer_claim;
+        match find(claims, name) {
+            Some(peers) if elements(peers).contains(&holder.to_string().into()) => Ok(()),
+            Some(_) if name == SUBJECT => Err(Fault::Subject),
+            Some(_) => Err(Fault::Unmet(format!(
+                "its claim `{name}` is not the peer that carries it"
+            ))),
+            None => Err(Fault::Unmet(format!("it has no claim `{name}`"))),
+        }
+    }
+
+    fn validity(&self, claims: &Claims, now: SystemTime) -> Result<Validity, Rejection> {
+        if let Some(begin) = claims.nbf {
+            let begin = time(begin)
+                .ok_or_else(|| Rejection::Invalid("its `nbf` is out of range".into()))?;
+            let begin = begin.checked_sub(self.leeway).unwrap_or(UNIX_EPOCH);
+            if begin > now {
+                return Err(Rejection::NotYet(begin));
+            }
+        }
+        match claims.exp {
+            None if self.unlimited => Ok(Validity::Unlimited),
+            None => Err(Rejection::Invalid("it has no expiry time (`exp`)".into())),
+            // An expiry beyond the range of `SystemTime` counts as unlimited.
+            Some(end) => match time(end).and_then(|end| end.checked_add(self.leeway)) {
+                None => Ok(Validity::Unlimited),
+                Some(end) if end <= now => Err(Rejection::Expired(end)),
+                Some(end) => Ok(Validity::Until(end)),
+            },
+        }
     }
 
     /// Checks the signature. The token's `kid` selects among the keys of sets. Other keys have no
@@ -188,19 +273,10 @@ impl Jwt {
 }
 
 impl Parties {
-    /// Checks that the token belongs to `holder` and has the required issuer and audience.
-    fn check(
-        &self,
-        holder: PeerId,
-        issuer: Option<&str>,
-        audience: Option<&str>,
-    ) -> Result<(), Fault> {
-        let subject = self.sub.as_deref().ok_or(Fault::Missing("sub"))?;
+    /// Checks that the token has the required issuer and audience.
+    fn check(&self, issuer: Option<&str>, audience: Option<&str>) -> Result<(), Fault> {
         let is_from = claim_matches(self.iss.as_ref(), issuer).ok_or(Fault::Missing("iss"))?;
         let is_for = claim_matches(self.aud.as_ref(), audience).ok_or(Fault::Missing("aud"))?;
-        if subject != holder.to_string() {
-            return Err(Fault::Subject);
-        }
         if !is_from {
             return Err(Fault::Issuer);
         }
@@ -245,37 +321,27 @@ impl TicketValidator for Jwt {
         holder: &Entry,
         now: SystemTime,
     ) -> Result<Validity, Rejection> {
-        let claims = self.read(&ticket.data, holder.peer());
-        let claims = claims.map_err(|fault| Rejection::Invalid(fault.to_string()))?;
-        for (name, value) in &self.claims {
-            if claims.more.get(name) != Some(value) {
-                let why = format!("its claim `{name}` is not {value}");
-                return Err(Rejection::Invalid(why));
-            }
+        let token = Unverified::parse(&ticket.data)?;
+        let check = |text: &[u8]| self.validity(&self.read(&token, text, holder.peer())?, now);
+        let opened = self.open(&token);
+        // A fetch cannot help a token that has expired, or that is meant for another validator.
+        if let (Err(Fault::UnknownKey), Some(id)) = (&opened, token.key_id())
+            && let Ok(Ok(_) | Err(Rejection::NotYet(_))) = token.claims().map(|text| check(&text))
+        {
+            self.key_sets.iter().for_each(|set| set.report_unknown(id));
         }
-        if let Some(begin) = claims.nbf {
-            let begin = time(begin)
-                .ok_or_else(|| Rejection::Invalid("its `nbf` is out of range".into()))?;
-            let begin = begin.checked_sub(self.leeway).unwrap_or(UNIX_EPOCH);
-            if begin > now {
-                return Err(Rejection::NotYet(begin));
-            }
-        }
-        match claims.exp {
-            None if self.unlimited => Ok(Validity::Unlimited),
-            None => Err(Rejection::Invalid("it has no expiry time (`exp`)".into())),
-            // An expiry beyond the range of `SystemTime` counts as unlimited.
-            Some(end) => match time(end).and_then(|end| end.checked_add(self.leeway)) {
-                None => Ok(Validity::Unlimited),
-                Some(end) if end <= now => Err(Rejection::Expired(end)),
-                Some(end) => Ok(Validity::Until(end)),
-            },
-        }
+        check(&opened?)
     }
 
     fn keys_revision(&self) -> Option<u64> {
         let revisions = self.key_sets.iter().map(JwtKeySet::revision);
         revisions.reduce(u64::wrapping_add)
+    }
+}
+
+impl From<Fault> for Rejection {
+    fn from(fault: Fault) -> Self {
+        Self::Invalid(fault.to_string())
     }
 }
 
@@ -287,6 +353,9 @@ impl fmt::Debug for Jwt {
             .field("issuer", &self.issuer)
             .field("audience", &self.audience)
             .field("claims", &self.claims)
+            .field("listed", &self.listed)
+            .field("peer_claim", &self.peer_claim)
+            .field("token_type", &self.token_type)
             .finish_non_exhaustive()
     }
 }
@@ -298,6 +367,8 @@ pub struct JwtIssuer {
     class: String,
     key: SigningKey,
     key_id: Option<String>,
+    token_type: String,
+    peer_claim: String,
     claims: VecMap<String, Value>,
 }
 
@@ -326,6 +397,8 @@ impl JwtIssuer {
             class: CLASS.into(),
             key,
             key_id: None,
+            token_type: "JWT".into(),
+            peer_claim: SUBJECT.into(),
             claims: VecMap::new(),
         }
     }
@@ -342,6 +415,18 @@ impl JwtIssuer {
         self
     }
 
+    /// Sets `typ` in the header. Default: `JWT`.
+    pub fn token_type(mut self, typ: impl Into<String>) -> Self {
+        self.token_type = typ.into();
+        self
+    }
+
+    /// Sets the top-level claim that names the holder. Default: `sub`.
+    pub fn peer_claim(mut self, name: impl Into<String>) -> Self {
+        self.peer_claim = name.into();
+        self
+    }
+
     /// Sets the `iss` claim. Default: omitted.
     pub fn issuer(self, issuer: impl Into<String>) -> Self {
         self.claim("iss", issuer.into())
@@ -352,7 +437,7 @@ impl JwtIssuer {
         self.claim("aud", audience.into())
     }
 
-    /// Adds a claim. The `sub` and `exp` claims are set by `issue` and cannot be overridden.
+    /// Adds a claim. The [`peer_claim`](Self::peer_claim) and `exp` are set by `issue` and cannot be overridden.
     pub fn claim(mut self, name: impl Into<String>, value: impl Into<Value>) -> Self {
         self.claims.insert(name.into(), value.into());
         self
@@ -365,15 +450,21 @@ impl JwtIssuer {
     pub fn issue(&self, holder: PeerId, valid_for: Duration) -> Result<AccessTicket, JwtError> {
         let now = Duration::from_millis(rt::unix_millis());
         let mut more = self.claims.clone();
-        more.retain(|name, _| name != "sub" && name != "exp");
+        more.insert(self.peer_claim.clone(), holder.to_string().into());
+        more.remove("exp");
+        let sub = match more.remove(SUBJECT) {
+            Some(Value::String(sub)) => sub,
+            Some(_) => return Err(JwtError::Signing("`sub` must be a string".into())),
+            None => String::new(),
+        };
         let nbf = more.remove("nbf").and_then(|value| value.as_f64());
         let claims = Claims {
-            sub: holder.to_string(),
+            sub,
             exp: Some(now.saturating_add(valid_for).as_secs_f64()),
             nbf,
             more,
         };
-        let token = token::sign(&claims, &self.key, self.key_id.as_deref())?;
+        let token = token::sign(&claims, &self.key, &self.token_type, self.key_id.as_deref())?;
         Ok(AccessTicket {
             class: self.class.clone(),
             data: Bytes::from(token),

@@ -102,6 +102,8 @@ pub(super) enum KeyType {
     Rsa,
     /// An RSA key whose file allows only PSS padding.
     RsaPss,
+    /// Known only so that errors can name it.
+    P521,
     OtherCurve,
     Other,
 }
@@ -116,6 +118,7 @@ impl fmt::Display for KeyType {
             Self::Ed25519 => "an Ed25519 key",
             Self::Rsa => "an RSA key",
             Self::RsaPss => "an RSA-PSS key",
+            Self::P521 => "a key on an unsupported curve (P-521, for ES512)",
             Self::OtherCurve => "a key on an unsupported curve",
             Self::Other => "a key of an unsupported type",
         })

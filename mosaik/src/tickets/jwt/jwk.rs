@@ -28,6 +28,8 @@ enum Skip {
     Purpose(&'static str),
     #[error("its `{0}` is not supported")]
     Unsupported(&'static str),
+    #[error("its `crv` is not supported (P-521, for ES512)")]
+    Es512,
     #[error("its `{0}` is missing or malformed")]
     Malformed(&'static str),
     #[error("it is a private key; remove `d` and the other private members")]
@@ -114,6 +116,7 @@ fn key_type(jwk: &Value) -> Result<KeyType, Skip> {
         ("EC", Some("P-384")) => Ok(KeyType::P384),
         ("EC", Some("secp256k1")) => Ok(KeyType::Secp256k1),
         ("OKP", Some("Ed25519")) => Ok(KeyType::Ed25519),
+        ("EC", Some("P-521")) => Err(Skip::Es512),
         ("EC" | "OKP", Some(_)) => Err(Skip::Unsupported("crv")),
         ("EC" | "OKP", None) => Err(Skip::Malformed("crv")),
         _ => Err(Skip::Unsupported("kty")),

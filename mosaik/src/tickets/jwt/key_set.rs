@@ -3,13 +3,19 @@
 use std::{
     fmt,
     sync::{Arc, Mutex},
+    time::Duration,
 };
+
+use tokio::sync::Notify;
 
 use super::{
     error::JwtError,
     jwk::{self, Jwk},
 };
-use crate::rt::lock;
+use crate::rt::{self, Instant, lock};
+
+/// The least time between two reports of an unknown key, so that bad tokens cannot flood the identity provider.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A JSON Web Key Set ([RFC 7517](https://www.rfc-editor.org/rfc/rfc7517#section-5)), as an
 /// identity provider publishes it. Clones share the keys, so [`replace`](Self::replace) affects
@@ -32,12 +38,30 @@ use crate::rt::lock;
 /// # Ok::<(), mosaik::tickets::JwtError>(())
 /// ```
 #[derive(Clone)]
-pub struct JwtKeySet(Arc<Mutex<Current>>);
+pub struct JwtKeySet {
+    current: Arc<Mutex<Current>>,
+    has_unknown: Arc<Notify>,
+}
 
 struct Current {
     keys: Arc<[Jwk]>,
     /// The number of replacements.
     revision: u64,
+    /// The latest unknown `kid` that is not reported yet.
+    unknown: Option<String>,
+    next_report: Option<Instant>,
+}
+
+impl Current {
+    /// Takes the unknown `kid`, unless a replacement has added its key.
+    fn take_unknown(&mut self) -> Option<String> {
+        let id = self.unknown.take()?;
+        if self.keys.iter().any(|key| key.id.as_ref() == Some(&id)) {
+            return None;
+        }
+        self.next_report = Some(rt::now() + REPORT_INTERVAL);
+        Some(id)
+    }
 }
 
 impl JwtKeySet {
@@ -51,7 +75,16 @@ impl JwtKeySet {
     /// Fails if the document is not a key set, has more than 256 keys, or has no usable key.
     pub fn from_json(json: impl AsRef<[u8]>) -> Result<Self, JwtError> {
         let keys = jwk::read_set(json.as_ref())?.into();
-        Ok(Self(Arc::new(Mutex::new(Current { keys, revision: 0 }))))
+        let current = Current {
+            keys,
+            revision: 0,
+            unknown: None,
+            next_report: None,
+        };
+        Ok(Self {
+            current: Arc::new(Mutex::new(current)),
+            has_unknown: Arc::default(),
+        })
     }
 
     /// Replaces all keys with the keys of this document.
@@ -64,18 +97,48 @@ impl JwtKeySet {
     /// Fails like [`from_json`](Self::from_json). The set then keeps its keys.
     pub fn replace(&self, json: impl AsRef<[u8]>) -> Result<(), JwtError> {
         let keys = jwk::read_set(json.as_ref())?.into();
-        let mut current = lock(&self.0);
+        let mut current = lock(&self.current);
         current.keys = keys;
         current.revision += 1;
         Ok(())
     }
 
+    /// Waits until a token names a key that the set lacks, and returns that `kid`. Fetch the set again then, and call
+    /// [`replace`](Self::replace).
+    ///
+    /// Only a token that meets the validator's other requirements counts, also if it came before this call. Among all
+    /// clones, at most one call returns in ten seconds. The `kid` is a peer's unverified text. Cancel-safe.
+    pub async fn unknown_key(&self) -> String {
+        loop {
+            let reported = self.has_unknown.notified();
+            let pause = {
+                let mut current = lock(&self.current);
+                let pause = current.next_report.filter(|at| *at > rt::now());
+                if pause.is_none()
+                    && let Some(id) = current.take_unknown()
+                {
+                    return id;
+                }
+                pause
+            };
+            match pause {
+                Some(until) => rt::sleep_until(until).await,
+                None => reported.await,
+            }
+        }
+    }
+
+    pub(super) fn report_unknown(&self, id: &str) {
+        lock(&self.current).unknown = Some(id.into());
+        self.has_unknown.notify_waiters();
+    }
+
     pub(super) fn keys(&self) -> Arc<[Jwk]> {
-        lock(&self.0).keys.clone()
+        lock(&self.current).keys.clone()
     }
 
     pub(super) fn revision(&self) -> u64 {
-        lock(&self.0).revision
+        lock(&self.current).revision
     }
 }
 

@@ -170,6 +170,10 @@ fn curve(parameters: Option<&AnyRef<'_>>) -> Result<KeyType, BadKey> {
         (p256::NistP256::OID, KeyType::P256),
         (p384::NistP384::OID, KeyType::P384),
         (k256::Secp256k1::OID, KeyType::Secp256k1),
+        (
+            const { ObjectIdentifier::new_unwrap("1.3.132.0.35") },
+            KeyType::P521,
+        ),
     ];
     Ok(look_up(&known, name.ok_or(BadKey::UnnamedCurve)?).unwrap_or(KeyType::OtherCurve))
 }

@@ -59,7 +59,7 @@ fn invalid(jwt: &Jwt, ticket: &AccessTicket) -> String {
 
 /// A token of exactly these claims.
 fn token(claims: &Value) -> AccessTicket {
-    ticket(token::sign(claims, &issuer().key, None).unwrap())
+    ticket(token::sign(claims, &issuer().key, "JWT", None).unwrap())
 }
 
 fn ticket(token: impl Into<Bytes>) -> AccessTicket {
@@ -363,7 +363,6 @@ fn header_is_checked_against_the_standard() {
         (r#"{"alg":"HS256","crit":["exp"],"exp":1}"#, "InvalidToken"),
         (r#"{"alg":"HS256","kid":1}"#, "JSON error: invalid type"),
         (r#"{"alg":"none"}"#, "JSON error: unknown variant `none`"),
-        (r#"{"alg":"ES512"}"#, "JSON error: unknown variant `ES512`"),
         ("{}", "JSON error: missing field `alg`"),
         ("{", "JSON error: EOF"),
     ] {

@@ -18,6 +18,11 @@ pub(super) enum Fault {
     /// The header's algorithm differs from the algorithms of the keys.
     #[error("it is signed by another algorithm")]
     Algorithm,
+    #[error("it is signed by ES512, which is not supported; use ES256 or ES384")]
+    Es512,
+    /// The token does not meet a requirement of the validator.
+    #[error("{0}")]
+    Unmet(String),
     #[error("it is not signed with the key")]
     Signature,
     #[error("its key id (`kid`) is not in the key set")]
@@ -47,7 +52,7 @@ pub(super) enum Fault {
 /// The header of a locally issued token.
 #[derive(Serialize)]
 struct NewHeader<'a> {
-    typ: &'static str,
+    typ: &'a str,
     #[serde(with = "Name")]
     alg: Algorithm,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -83,11 +88,12 @@ struct Header {
 pub(super) fn sign(
     claims: &impl Serialize,
     key: &SigningKey,
+    typ: &str,
     kid: Option<&str>,
 ) -> Result<String, JwtError> {
     let failed = |error: serde_json::Error| JwtError::Signing(error.to_string());
     let header = NewHeader {
-        typ: "JWT",
+        typ,
         alg: key.algorithm(),
         kid,
     };
@@ -113,7 +119,7 @@ impl<'a> Unverified<'a> {
     pub(super) fn parse(token: &'a [u8]) -> Result<Self, Fault> {
         let (message, signature) = split(token.trim_ascii_end())?;
         let (header, claims) = split(message)?;
-        let header: Header = serde_json::from_slice(&BASE64.decode(header)?)?;
+        let header = Header::parse(&BASE64.decode(header)?)?;
         if !header.is_understood() {
             return Err(Fault::Form);
         }
@@ -129,6 +135,19 @@ impl<'a> Unverified<'a> {
         self.header.kid.as_deref()
     }
 
+    /// Compares `typ` as a media type (RFC 7515, section 4.1.9).
+    pub(super) fn has_type(&self, required: &str) -> bool {
+        let full = |typ: &str| {
+            let prefix = if typ.contains('/') {
+                ""
+            } else {
+                "application/"
+            };
+            format!("{prefix}{typ}").to_ascii_lowercase()
+        };
+        self.header.typ.as_deref().map(full) == Some(full(required))
+    }
+
     /// The claims, in JSON, if the token is signed with one of the keys.
     pub(super) fn open(&self, keys: &[&VerifyingKey]) -> Result<Vec<u8>, Fault> {
         let fitting = keys.iter().filter(|key| key.algorithm() == self.header.alg);
@@ -140,11 +159,23 @@ impl<'a> Unverified<'a> {
         if !fitting.any(|key| key.verify(self.message, &signature)) {
             return Err(Fault::Signature);
         }
+        self.claims()
+    }
+
+    /// The claims, in JSON, without a check of the signature.
+    pub(super) fn claims(&self) -> Result<Vec<u8>, Fault> {
         Ok(BASE64.decode(self.claims)?)
     }
 }
 
 impl Header {
+    fn parse(json: &[u8]) -> Result<Self, Fault> {
+        serde_json::from_slice(json).map_err(|error| match serde_json::from_slice::<Value>(json) {
+            Ok(header) if header["alg"] == "ES512" => Fault::Es512,
+            _ => error.into(),
+        })
+    }
+
     /// Whether the token can be read without an extension that is not supported here.
     ///
     /// The only extension that a header may name is `b64` ([RFC 7797](https://www.rfc-editor.org/rfc/rfc7797)), as long
