@@ -10,7 +10,7 @@ use super::{
     driver::Driver,
     event::EVENT_BACKLOG,
     local_entry::LocalEntry,
-    names,
+    names, own_tickets,
     proto::{
         candidates::Source,
         entry::{AccessTicket, Body, GroupInfo, SignedEntry},
@@ -29,6 +29,10 @@ use crate::{
 
 /// How long a graceful shutdown waits for peers to receive the tombstone.
 const FAREWELL: Duration = Duration::from_millis(250);
+/// How long a change of this node's tags or tickets may take to reach all peers.
+const SPREADING: Duration = Duration::from_secs(2);
+/// The time between the attempts of a refused node while such a change spreads.
+const EARLY_RETRY: Duration = Duration::from_millis(100);
 
 /// A handle to the catalog of a network and to this node's own entry. Clones share the same state.
 #[derive(Clone, Debug)]
@@ -66,7 +70,7 @@ impl Discovery {
         tasks: Tasks,
     ) -> Result<Self, EntryError> {
         let id = endpoint.identity().network();
-        let network = blake3::derive_key("mosaik/discovery/network/1", id.as_bytes());
+        let network = super::network_digest(&id);
         let addr = endpoint.addr().borrow().clone();
         let identity = endpoint.identity().clone();
         let own = LocalEntry::new(identity, network, addr, |body| config.describe(body))?;
@@ -183,15 +187,41 @@ impl Discovery {
         });
     }
 
-    /// Adds an access ticket to this node's entry.
+    /// Adds an access ticket to this node's entry, beside the other tickets of its class.
+    ///
+    /// Expired JSON Web Tokens leave the entry once their class has a current token. The expiry of other tickets is
+    /// unknown. If they fill the entry, the oldest ticket of the largest class leaves with a warning, so renew them with
+    /// [`replace_tickets`](Self::replace_tickets).
     ///
     /// # Errors
-    /// Fails if there are too many tickets or the ticket is too large.
+    /// Fails if the ticket is too large, or if the entry is full and no ticket can leave. The entry then stays unchanged.
     pub fn add_ticket(&self, ticket: AccessTicket) -> Result<(), EntryError> {
+        let mut displaced = Vec::new();
+        self.edit(|body| displaced = own_tickets::add(&mut body.tickets, ticket))?;
+        for AccessTicket { class, .. } in displaced {
+            tracing::warn!(
+                class,
+                "the oldest ticket has left the full entry; renew with `replace_tickets`"
+            );
+        }
+        Ok(())
+    }
+
+    /// Replaces this node's tickets of each class that occurs in `tickets`. Other classes stay.
+    ///
+    /// Peers see either the old or the new tickets. If the new tickets are valid, nothing is interrupted.
+    ///
+    /// # Errors
+    /// Fails if the tickets are too many or too large. The old tickets then stay.
+    pub fn replace_tickets(
+        &self,
+        tickets: impl IntoIterator<Item = AccessTicket>,
+    ) -> Result<(), EntryError> {
+        let tickets: Vec<_> = tickets.into_iter().collect();
         self.edit(|body| {
-            if !body.tickets.contains(&ticket) {
-                body.tickets.push(ticket);
-            }
+            body.tickets
+                .retain(|old| tickets.iter().all(|new| new.class != old.class));
+            body.tickets.extend(tickets);
         })
     }
 
@@ -255,6 +285,17 @@ impl Discovery {
     /// Returns a counter that increases with each edit of the local entry.
     pub(crate) fn edits(&self) -> watch::Receiver<u64> {
         self.shared.edits.subscribe()
+    }
+
+    /// Completes when a refused node should cut its back-off short, because its tags or tickets have changed.
+    ///
+    /// The node does not learn when the change reaches the refusing peer, so it retries while the change spreads.
+    pub(crate) async fn early_retry(&self) {
+        let mut changed = self.shared.credentials_changed.subscribe();
+        let is_recent = |at: &Option<rt::Instant>| at.is_some_and(|at| at.elapsed() < SPREADING);
+        // `self` holds the sender, so the wait cannot fail.
+        drop(changed.wait_for(is_recent).await);
+        rt::sleep(EARLY_RETRY).await;
     }
 
     /// Replaces the offers of streams in the local entry.
@@ -456,7 +497,15 @@ impl Discovery {
     }
 
     fn edit(&self, edit: impl FnOnce(&mut Body)) -> Result<(), EntryError> {
+        let before = self.shared.own().record().clone();
         if self.shared.own().edit(edit)? {
+            let after = self.shared.own().record().clone();
+            let (old, new) = (before.body(), after.body());
+            if old.tags != new.tags || old.tickets != new.tickets {
+                self.shared
+                    .credentials_changed
+                    .send_replace(Some(rt::now()));
+            }
             self.shared.own_changed.notify_one();
             self.shared.edits.send_modify(|edits| *edits += 1);
         }

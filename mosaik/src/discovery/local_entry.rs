@@ -6,12 +6,15 @@ use std::{
     sync::Arc,
 };
 
-use super::proto::{
-    entry::{
-        Body, EntryError, GroupInfo, Lists, MAX_ADDRS, Record, TopicInfo, Version, check_name,
+use super::{
+    own_tickets,
+    proto::{
+        entry::{
+            Body, EntryError, GroupInfo, Lists, MAX_ADDRS, Record, TopicInfo, Version, check_name,
+        },
+        offer::{is_foreign, is_label},
+        pages::MAX_LISTED,
     },
-    offer::{is_foreign, is_label},
-    pages::MAX_LISTED,
 };
 use crate::{
     compact::Order as _,
@@ -171,12 +174,13 @@ impl LocalEntry {
         self.edit(|body| body.addr = announced(addr))
     }
 
-    /// Signs the same content with a new version, so that the entry does not expire on other nodes.
+    /// Signs a new version, so that the entry does not expire on other nodes. Expired tickets leave the entry.
     pub(super) fn refresh(&mut self) -> Result<(), EntryError> {
-        let body = Body {
+        let mut body = Body {
             version: self.next(),
             ..self.record.body().clone()
         };
+        own_tickets::remove_expired(&mut body.tickets);
         self.sign(body)
     }
 

@@ -44,6 +44,7 @@ mod handle;
 mod local_entry;
 mod names;
 mod outbound;
+mod own_tickets;
 mod proto;
 mod rate_limit;
 mod reason;
@@ -69,7 +70,8 @@ pub use proto::{
 pub use snapshot::Catalog;
 
 pub(crate) use config::Config;
-pub(crate) use entry::WATCHER;
+pub(crate) use entry::{WATCHER, network_digest};
+pub(crate) use own_tickets::TokenClaims;
 pub(crate) use proto::{
     entry::check_name,
     offer::{Offer, RestoreStage},

@@ -96,6 +96,8 @@ pub(super) struct DiscoveryInner {
     pub(super) own_changed: Notify,
     /// Counts the edits of our own entry.
     pub(super) edits: watch::Sender<u64>,
+    /// When the program last changed our tags or tickets.
+    pub(super) credentials_changed: watch::Sender<Option<Instant>>,
     pub(super) snapshots: watch::Receiver<Catalog>,
     /// The driver holds the strong sender, so that event streams end when the driver stops.
     pub(super) events: broadcast::WeakSender<Event>,
@@ -139,6 +141,7 @@ impl DiscoveryInner {
             inputs,
             own_changed: Notify::new(),
             edits: watch::Sender::new(0),
+            credentials_changed: watch::Sender::new(None),
             snapshots,
             events,
             rtts,

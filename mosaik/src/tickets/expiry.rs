@@ -1,17 +1,13 @@
 //! Finds the node's own tickets that expire soon. Only JSON Web Tokens reveal their expiry without a validator.
 
-use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
-use serde::Deserialize;
-
 use super::AccessTicket;
-use crate::compact::VecMap;
+use crate::{compact::VecMap, discovery::TokenClaims};
 
 /// A token expires soon in the last tenth of its life, but at most for this many seconds.
 const LONGEST_WARNING: f64 = 24.0 * 3600.0;
 /// A token without `iat` expires soon in its last 60 seconds.
 const DEFAULT_WARNING: f64 = 60.0;
 
-#[derive(Deserialize)]
 struct Times {
     iat: Option<f64>,
     exp: f64,
@@ -21,10 +17,9 @@ struct Times {
 pub(crate) fn expiring(tickets: &[AccessTicket], now: f64) -> Vec<(&str, bool)> {
     let mut last: VecMap<&str, Times> = VecMap::new();
     for ticket in tickets {
-        let times = times(&ticket.data).unwrap_or(Times {
-            iat: None,
-            exp: f64::INFINITY,
-        });
+        let claims = TokenClaims::read(ticket);
+        let (iat, exp) = claims.map_or((None, f64::INFINITY), |it| (it.issued, it.expires));
+        let times = Times { iat, exp };
         if last
             .get(&*ticket.class)
             .is_none_or(|known| known.exp < times.exp)
@@ -42,13 +37,10 @@ pub(crate) fn expiring(tickets: &[AccessTicket], now: f64) -> Vec<(&str, bool)> 
         .collect()
 }
 
-fn times(token: &[u8]) -> Option<Times> {
-    let claims = token.split(|byte| *byte == b'.').nth(1)?;
-    serde_json::from_slice(&BASE64.decode(claims).ok()?).ok()
-}
-
 #[cfg(test)]
 mod tests {
+    use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
+
     use super::*;
 
     #[track_caller]

@@ -4,7 +4,7 @@
 //! ([`Builder::access_ticket`](crate::Builder::access_ticket)) or later
 //! ([`Discovery::add_ticket`](crate::Discovery::add_ticket)). Topics and groups declared with
 //! `ticket = validator()` admit only peers with a valid ticket, and both sides check each other.
-//! [`Jwt`] validates JSON Web Tokens. For other credentials, such as machine attestation, implement
+//! [`Jwt`] validates JSON Web Tokens. The feature `tdx` adds attested tickets. For other credentials, implement
 //! [`TicketValidator`].
 //!
 //! ```
@@ -28,7 +28,8 @@
 //! A ticket is checked when its holder asks to join, whenever the holder's entry changes, and when
 //! the ticket expires. A peer without a valid ticket is disconnected immediately with
 //! [`CloseCode::TicketExpired`]. Once the peer adds a new ticket, it is readmitted without a
-//! restart. To renew a ticket, add the new ticket before the old ticket expires.
+//! restart. To renew a ticket, call [`Discovery::replace_tickets`](crate::Discovery::replace_tickets)
+//! before the old ticket expires.
 //!
 //! If the keys of a [`JwtKeySet`] are replaced, admitted and refused peers are checked again.
 //!
@@ -39,16 +40,20 @@
 
 mod authorization;
 mod expiry;
+mod in_use;
 mod jwt;
 mod required;
+#[cfg(feature = "tdx")]
+pub mod tdx;
 
 use std::time::SystemTime;
 
 pub(crate) use authorization::{Authorization, NotAdmitted};
 pub(crate) use expiry::expiring;
+pub(crate) use in_use::ValidatorsInUse;
 pub use jwt::{Algorithm, Jwt, JwtError, JwtIssuer, JwtKeySet};
 pub use required::RequiredTickets;
-pub(crate) use required::{Denial, until};
+pub(crate) use required::{Denial, PENDING_INTERVAL, until};
 
 pub use crate::discovery::AccessTicket;
 use crate::discovery::Entry;
@@ -85,6 +90,13 @@ pub trait TicketValidator: Send + Sync + 'static {
     fn keys_revision(&self) -> Option<u64> {
         None
     }
+
+    /// The time at which the validator's own keys or collateral expire. Default: `None`, for never.
+    ///
+    /// The node's health reports a risk from two days before that time, and a fault afterwards.
+    fn keys_expiry(&self) -> Option<SystemTime> {
+        None
+    }
 }
 
 /// How long a ticket is valid.
@@ -109,4 +121,8 @@ pub enum Rejection {
     /// The ticket does not meet the requirements, for the given reason.
     #[error("{0}")]
     Invalid(String),
+    /// A task is still verifying the ticket. A new peer waits, and is checked again every 10 ms. An admitted peer is
+    /// disconnected, so answer from its previous ticket during a renewal.
+    #[error("it is still being verified")]
+    Pending,
 }

@@ -14,6 +14,8 @@ use crate::{
 
 /// Time between fetches of one peer's entry.
 const FETCH_INTERVAL: Duration = Duration::from_secs(1);
+/// The same for an entry with tickets. A few tickets make an entry large, and their holder may wait for admission.
+const TICKET_FETCH_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum number of entry fetches in flight. Exchanges cover any overflow.
 const MAX_FETCHES: usize = 8;
 /// Minimum delay of a hint whose entry cannot be fetched immediately.
@@ -55,9 +57,13 @@ impl Hints {
         }
         let now = rt::now();
         let busy = self.fetching.contains(&peer) || self.fetching.len() >= MAX_FETCHES;
-        if busy || self.fetched.contains(&peer, now) {
+        let mut left = self.fetched.left(&peer, now);
+        if (cx.catalog.record(&peer)).is_some_and(|it| !it.body().tickets.is_empty()) {
+            left = left.saturating_sub(FETCH_INTERVAL - TICKET_FETCH_INTERVAL);
+        }
+        if busy || !left.is_zero() {
             if self.hinted.len() < MAX_HINTED && self.hinted.insert(peer) {
-                let wait = self.fetched.left(&peer, now).max(HINT_WAIT);
+                let wait = left.max(HINT_WAIT);
                 cx.timers.set(wait, Timer::Hint(peer, version, from));
             }
             return;

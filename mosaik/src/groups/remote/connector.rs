@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     compact::VecMap,
-    discovery::RestoreStage,
+    discovery::{Catalog, RestoreStage},
     groups::{
         client::{
             group_inner::GroupInner,
@@ -158,6 +158,8 @@ struct ConnectorState {
     pinned: Option<PinnedCharter>,
     /// Explains why the client does not connect to the nodes that hold another charter.
     waits: Option<String>,
+    /// The catalog in which the members' tickets were last seen.
+    catalog: Option<Catalog>,
 }
 
 impl ConnectorState {
@@ -205,6 +207,8 @@ impl ConnectorState {
         let members = ordered(holders).into_iter().filter(fits);
         self.members = members.map(|(peer, _)| peer).collect();
         self.own = own.filter(fits).map(|(peer, _)| peer);
+        self.refusals
+            .retain(|peer, _| self.members.contains(peer) || self.own == Some(*peer));
         let is_alone = self.members.is_empty() && self.own.is_none();
         let pinned = self
             .pinned
@@ -216,6 +220,22 @@ impl ConnectorState {
                 "waits a minute for the members of charter {charter}, as others hold another one"
             )
         });
+    }
+
+    /// Ends the back-off from the members whose tickets have changed.
+    fn retry_renewed(&mut self, catalog: &Catalog) {
+        if let Some(before) = self.catalog.replace(catalog.clone()) {
+            self.selection.retry(|peer| {
+                let entries = before.get(peer).zip(catalog.get(peer));
+                entries.is_some_and(|(old, new)| old.tickets() != new.tickets())
+            });
+        }
+    }
+
+    /// Ends the back-off from the members that have refused this node's tickets.
+    fn retry_refusing(&mut self) {
+        self.selection
+            .retry(|peer| matches!(self.refusals.get(peer), Some(Refusal::Ticket { .. })));
     }
 
     /// Handles the result of a connection attempt.
@@ -285,6 +305,7 @@ impl Connector {
         let mut dials = Dials::new();
         let mut catalog = connector.peer_table.catalogs();
         let mut groups = connector.peer_table.group_changes();
+        let mut early_retry = Box::pin(connector.peer_table.discovery().early_retry());
         loop {
             groups.mark_unchanged();
             let pinned_until = known.update_pin(rt::now());
@@ -298,10 +319,8 @@ impl Connector {
                 .and_then(|own| Some(own.borrow_and_update().as_ref()?.charter_id()));
             let own = own.map(|charter| (connector.shared.peer(), charter));
             known.list(connector.holders(&catalog.borrow_and_update()), own);
+            known.retry_renewed(&catalog.borrow());
             let (members, own) = (&known.members, known.own);
-            known
-                .refusals
-                .retain(|peer, _| members.contains(peer) || own == Some(*peer));
             let current = known.served.as_ref().map(Served::current);
             let decision = known.selection.decide(rt::now(), members, own, current);
             connector.publish_status(&known);
@@ -332,16 +351,12 @@ impl Connector {
                     }
                     known.dialed(peer, outcome);
                 }
-                changed = catalog.changed() => {
-                    if changed.is_err() {
-                        return;
-                    }
+                () = &mut early_retry, if !known.refusals.is_empty() => {
+                    early_retry.set(connector.peer_table.discovery().early_retry());
+                    known.retry_refusing();
                 }
-                changed = groups.changed() => {
-                    if changed.is_err() {
-                        return;
-                    }
-                }
+                changed = catalog.changed() => if changed.is_err() { return },
+                changed = groups.changed() => if changed.is_err() { return },
                 () = own_changed(serving.as_mut()) => {}
                 () = own_changed(hosts.as_mut()) => {}
                 () = wait_until(until.into_iter().chain(pinned_until).min()) => {}
@@ -376,7 +391,7 @@ impl Connector {
     }
 
     /// The other nodes that hold the group's state, with their charter ids.
-    pub(super) fn holders(&self, catalog: &crate::discovery::Catalog) -> Vec<(PeerId, CharterId)> {
+    pub(super) fn holders(&self, catalog: &Catalog) -> Vec<(PeerId, CharterId)> {
         let group = self.shared.id();
         let holders = catalog.iter().filter_map(|entry| {
             let held = entry.group(group)?.charter?;
@@ -528,8 +543,8 @@ impl Connector {
         let halves = halves.map_err(|error| Unserved::away(&error))?;
         let admitted = peer_connection
             .admissions
-            .admit(group, &self.dialer.tickets);
-        admitted.map_err(|why| match why {
+            .admit_soon(group, &self.dialer.tickets);
+        admitted.await.map_err(|why| match why {
             NotAdmitted::Unknown => Unserved::Away("it is not in the catalog any more".into()),
             NotAdmitted::Denied(denial) => Unserved::Away(format!("it has {denial}")),
         })?;

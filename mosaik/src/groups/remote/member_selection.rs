@@ -154,6 +154,11 @@ impl MemberSelection {
         self.tried.insert(peer, now);
     }
 
+    /// Ends the back-off from the members that `may_serve_now`.
+    pub(crate) fn retry(&mut self, may_serve_now: impl Fn(&PeerId) -> bool) {
+        self.failures.retain(|peer, _| !may_serve_now(peer));
+    }
+
     fn pause(&self, peer: &PeerId) -> Option<Instant> {
         self.failures.get(peer).map(|failure| failure.until)
     }

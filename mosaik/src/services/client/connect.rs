@@ -120,8 +120,12 @@ async fn keep_session(routes: Arc<Routes>, claim: Claim) {
             backoff.reset();
         }
         if offer() == instance {
-            // Both results lead to the next try.
-            drop(rt::timeout(backoff.delay(), mesh.entry_changed(&peer)).await);
+            tokio::select! {
+                biased;
+                () = mesh.entry_changed(&peer) => {}
+                () = mesh.discovery.early_retry() => backoff.reset(),
+                () = rt::sleep(backoff.delay()) => {}
+            }
         }
     }
 }

@@ -176,6 +176,7 @@ impl Session {
                 () = self.consumer.cancelled() => break,
                 () = mesh.rebooted(&self.peer, boot) => backoff.reset(),
                 () = mesh.entry_changed(&self.peer), if ended.is_for_admission() || awaits_producer => backoff.reset(),
+                () = mesh.discovery.early_retry(), if ended.is_for_admission() => backoff.reset(),
                 () = rt::sleep(backoff.delay()) => {}
             }
         }

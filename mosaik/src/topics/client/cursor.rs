@@ -248,7 +248,7 @@ impl Cursor {
         let (holder, has_place) = (self.holder.clone(), self.has_place.clone());
         self.access.caller.shared.tasks().spawn(async move {
             if has_failed {
-                rt::sleep(ERROR_PAUSE).await;
+                reader.access.caller.back_off(ERROR_PAUSE).await;
             }
             let is_named = holder.is_some();
             let page = tokio::select! {

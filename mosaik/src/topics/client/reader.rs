@@ -23,6 +23,8 @@ use crate::{
 
 /// A missing segment or a refusal becomes an error after this time, because a member that serves the reader may be restarting.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// The time between attempts after a refusal. A new ticket on either side can end the refusal at any moment.
+const REFUSED_PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) struct Reader {
     pub(crate) access: Access,
@@ -82,9 +84,15 @@ impl Reader {
             role,
             if_new,
         };
+        let began = rt::now();
         loop {
             match insist(&self.access.caller, &claim).await {
                 Err(GroupError::SessionExpired) => {}
+                Err(GroupError::Unavailable(why))
+                    if why.lacks_ticket() && began.elapsed() < PATIENCE =>
+                {
+                    rt::sleep(REFUSED_PAUSE).await
+                }
                 result => {
                     return result
                         .map_err(ReadError::of_group)?
@@ -108,6 +116,10 @@ impl Reader {
                         || declined_at.get_or_insert_with(rt::now).elapsed() >= PATIENCE
                     {
                         return Err(error);
+                    }
+                    if matches!(error, ReadError::Refused(_)) {
+                        retry.reset();
+                        rt::sleep(REFUSED_PAUSE).await;
                     }
                 }
                 Err(Failure::Unavailable(why)) => {
