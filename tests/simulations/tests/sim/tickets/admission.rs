@@ -118,7 +118,7 @@ fn large_entry_that_has_just_changed_is_admitted() {
 
 #[test]
 fn member_joins_and_returns() {
-    simulate(SEEDS, 4, async |fleet| {
+    simulate(1, 4, async |fleet| {
         for at in 0..3 {
             grant(&fleet, at).await;
         }

@@ -81,7 +81,10 @@ fn entry_full_of_needed_tokens_refuses_another() {
             let ticket = issuer().claim("role", role).issue(node.local().id(), HOUR);
             node.discovery().add_ticket(ticket.unwrap())
         };
-        (0..64).try_for_each(add).unwrap();
+        for door in ["front", "back", "vault"] {
+            node.discovery().add_ticket(opaque("badge", door)).unwrap();
+        }
+        (3..64).try_for_each(add).unwrap();
         let before = carried(&fleet);
         assert!(add(64).unwrap_err().to_string().contains("65 tickets"));
         assert_eq!(carried(&fleet), before);
