@@ -177,7 +177,7 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// state's fields with `#[cfg]`, `#[serde(with)]` or the like.
 ///
 /// With `strict = types`, `ctx.emit(…)` compiles only with the type of `event`. This check covers the functions of the
-/// `impl` block, except inside a macro call.
+/// `impl` block. It skips the arguments of macros, and a function that shadows `ctx`.
 ///
 /// # On the `impl` block
 ///

@@ -15,6 +15,8 @@ pub(crate) struct Names<'a> {
     pub(crate) repeated: &'a [&'a str],
     /// The options of a related attribute, and the place of that attribute.
     pub(crate) elsewhere: (&'a [&'a str], &'a str),
+    /// Options that users expect but that the attribute lacks, each with its error message.
+    pub(crate) absent: &'a [(&'a str, &'a str)],
 }
 
 /// Parses the options and returns all errors. Calls `set` to parse the value of each option.
@@ -27,6 +29,7 @@ pub(crate) fn parse(
         valid,
         repeated,
         elsewhere: (misplaced, place),
+        absent,
     } = names;
     let mut errors = Vec::new();
     let mut seen: Vec<String> = Vec::new();
@@ -45,6 +48,8 @@ pub(crate) fn parse(
             set(&name, &meta)
         } else if misplaced.contains(&name.as_str()) {
             Err(meta.error(format!("`{name}` does not belong here: move it to {place}")))
+        } else if let Some((_, message)) = absent.iter().find(|it| it.0 == name) {
+            Err(meta.error(message))
         } else {
             Err(meta.error(format!(
                 "unknown option; the valid ones are {}",

@@ -129,7 +129,7 @@ impl Expansion<'_> {
         let private = &self.private;
         let on_wire = self.methods.iter().filter(|each| each.sendable);
         let on_wire = on_wire.filter(|each| each.kind != Kind::Timer);
-        let timers = self.timer_interface();
+        let (timers, order) = (self.timer_interface(), self.require_order());
         let entries = on_wire.map(|method| {
             let (conditions, name) = (&method.conditions, method.name());
             let (arguments, output) = (self.sent(method), self.checked(&method.output));
@@ -144,6 +144,7 @@ impl Expansion<'_> {
             #(#entries)*
             #timers
             #(#hazards)*
+            #order
             <Self as #private::DeclaredGroup>::declare_event(&mut interface);
             if let ::core::option::Option::Some(__layer) = <Self as #private::DeclaredGroup>::declared_layer() {
                 __layer.declare(&mut interface);

@@ -2,7 +2,7 @@
 
 use proc_macro2::TokenStream;
 use quote::quote;
-use syn::{Ident, Path, Type, ext::IdentExt};
+use syn::{Ident, ImplItem, ItemImpl, Path, Type, ext::IdentExt};
 
 use super::{
     borrowing,
@@ -10,6 +10,7 @@ use super::{
     methods::Expansion,
     variable,
 };
+use crate::common::hints;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Handle {
@@ -145,6 +146,33 @@ impl Expansion<'_> {
                 #(#batched)*
             }
         }
+    }
+
+    /// Generates the advice for calls of the methods that have no attribute.
+    pub(super) fn hints(&self, block: &ItemImpl) -> TokenStream {
+        let functions = block.items.iter().filter_map(|item| match item {
+            ImplItem::Fn(function) => Some(&function.sig),
+            _ => None,
+        });
+        let unmarked = functions.filter(|it| self.methods.iter().all(|one| one.ident != it.ident));
+        let (names, private) = (hints::methods(unmarked), &self.private);
+        let advice = quote!(#private::checks::MarkedAsCommandOrQuery);
+        let of_batch = borrowing(&self.generics, true);
+        let handles = [
+            (self.handle("Group", quote!()), &self.generics),
+            (self.handle("Client", quote!()), &self.generics),
+            (self.handle("Local", quote!('_,)), &self.generics),
+            (
+                self.handle("Batch", quote!('__group, __Outputs,)),
+                &of_batch,
+            ),
+        ];
+        let all = handles.iter().flat_map(|(handle, generics)| {
+            names
+                .iter()
+                .map(|name| hints::hint(handle, generics, name, &advice))
+        });
+        quote!(#(#[allow(deprecated, clippy::all, clippy::pedantic)] #all)*)
     }
 
     /// Generates the methods that both handles have: `batch`, and one per command and query.

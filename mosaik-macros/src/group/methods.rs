@@ -12,7 +12,7 @@ use super::{
     hazards::{self, Hazard},
     lead,
     method::{self, Kind, Method},
-    replace_self, strip_parens,
+    replace_self, strict_types, strip_parens,
 };
 use crate::{
     common::{
@@ -63,6 +63,8 @@ pub(super) fn group(args: TokenStream, mut block: ItemImpl) -> TokenStream {
     if let Some(stubs) = expansion.misplaced(&block) {
         return quote!(#error #block const _: () = { #stubs };);
     }
+    strict_types::check_events(&mut block, &methods, &expansion.private);
+    let hints = expansion.hints(&block);
     let (application, handles) = (expansion.application(), expansion.handles());
     let (private, state) = (&expansion.private, &expansion.state);
     let (parameters, _, conditions) = expansion.generics.split_for_impl();
@@ -74,6 +76,7 @@ pub(super) fn group(args: TokenStream, mut block: ItemImpl) -> TokenStream {
             impl #parameters #private::checks::OneImplBlockPerGroupSoMergeTheBlocks for #state #conditions {}
             #application
             #handles
+            #hints
         };
     }
 }

@@ -15,6 +15,7 @@ mod misplaced;
 mod replace_self;
 mod signature;
 mod state;
+mod strict_types;
 mod timers;
 mod valid;
 mod wrapped;

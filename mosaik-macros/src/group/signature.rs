@@ -14,6 +14,8 @@ pub(super) struct Argument {
     pub(super) ty: Type,
     /// `T`, if the type is `&T`.
     pub(super) borrowed: Option<Type>,
+    /// Whether the argument has `#[nondeterministic_ok]`.
+    pub(super) is_excepted: bool,
 }
 
 /// The usable parts of a signature, and its errors.
@@ -54,14 +56,13 @@ pub(super) fn parse(kind: Kind, signature: &mut Signature) -> Parsed {
             }
             None => {}
         }
-        let (argument, wrong) = argument(kind, &input.pat, &input.ty, arguments.len());
+        let (mut argument, wrong) = argument(kind, &input.pat, &input.ty, arguments.len());
+        argument.is_excepted = excepted.contains(&at);
         arguments.push(argument);
         errors.extend(wrong);
         if kind == Kind::Command && !excepted.contains(&at) {
-            errors.extend(unordered(
-                &input.ty,
-                "mark the argument with `#[nondeterministic_ok]`",
-            ));
+            let remedy = "mark the argument with `#[nondeterministic_ok]`";
+            errors.extend(unordered(&input.ty, remedy));
         }
     }
     if let Some(argument) = arguments.get(MAX_ARGUMENTS) {
@@ -255,6 +256,7 @@ fn argument(kind: Kind, pattern: &Pat, ty: &Type, at: usize) -> (Argument, Vec<s
         ident,
         ty: ty.clone(),
         borrowed,
+        is_excepted: false,
     };
     (argument, errors)
 }

@@ -4,7 +4,7 @@ use proc_macro2::TokenStream;
 use quote::quote;
 use syn::{Generics, Ident, Visibility, parse_quote};
 
-use super::{borrowing, derived_ident, fields, valid};
+use super::{borrowing, derived_ident, fields, strict_types, valid};
 use crate::common::{
     checks, declaration, derives, error,
     item::{self, Declared},
@@ -48,6 +48,7 @@ pub(super) fn group(args: TokenStream, item: TokenStream) -> TokenStream {
         .into_iter()
         .any(fields::is_attribute);
     let derives_serde = declared.derives.deserialize || !options.skip.deserialize;
+    let parts = strict_types::parts(&declared);
     let fields = fields::take(&mut declared, derives_serde, &mut errors);
     let fallback = (has_attributes && fields.is_empty())
         .then(|| fields::fallback(&declared, &options.runtime.private()));
@@ -59,7 +60,7 @@ pub(super) fn group(args: TokenStream, item: TokenStream) -> TokenStream {
         return quote!(#error #item);
     }
     let expansion = Expansion::new(&declared, &options);
-    let (declaration, joining) = (expansion.declaration(&fields), expansion.joining());
+    let (declaration, joining) = (expansion.declaration(&fields, &parts), expansion.joining());
     let (member, client) = (expansion.member(), expansion.client());
     let local = expansion.local();
     let (batch, keyed) = (expansion.batch(), expansion.keyed());
@@ -115,7 +116,11 @@ impl<'a> Expansion<'a> {
     }
 
     /// Generates `impl DeclaredGroup` and the submission to the registry.
-    fn declaration(&self, fields: &[fields::Field]) -> TokenStream {
+    fn declaration(
+        &self,
+        fields: &[fields::Field],
+        parts: &[(TokenStream, String)],
+    ) -> TokenStream {
         let Self { root, private, .. } = self;
         let (ident, options) = (&self.declared.ident, self.options);
         let name = declaration::name(self.declared, options.name.as_ref(), &options.runtime);
@@ -145,6 +150,8 @@ impl<'a> Expansion<'a> {
                 .push(parse_quote!(Self: #serde::de::DeserializeOwned + 'static));
         }
         let (event, emits) = self.event(&mut generics).unzip();
+        let order = strict_types::declare(parts, options, &mut generics);
+        let may_emit = strict_types::may_emit(self.declared, options);
         let (parameters, arguments, conditions) = generics.split_for_impl();
         quote! {
             #[automatically_derived]
@@ -169,9 +176,11 @@ impl<'a> Expansion<'a> {
                 #previous
                 #event
                 #layer
+                #order
             }
 
             #emits
+            #may_emit
             #replaced
             #markers
             #submission

@@ -14,7 +14,7 @@ use super::{
     call::{Call, Parameter},
     options::{Options, Setting},
 };
-use crate::common::{checks, fields};
+use crate::common::{checks, fields, hints::hint};
 
 /// The items beside the annotated item.
 pub(super) fn service(service: &Service, options: &Options) -> TokenStream {
@@ -40,6 +40,7 @@ pub(super) fn service(service: &Service, options: &Options) -> TokenStream {
         .as_ref()
         .map(|own| entries(service, own, options));
     let with_metadata = [&client, &all].map(|it| with_metadata(it, &root));
+    let hints = hints(service, options);
     let allowed = quote! {
         #[allow(dead_code, private_interfaces, clippy::too_many_arguments, clippy::used_underscore_binding)]
     };
@@ -56,6 +57,7 @@ pub(super) fn service(service: &Service, options: &Options) -> TokenStream {
         const _: () = {
             #(#declarations)*
             #entries
+            #hints
             #(#with_metadata)*
 
             #allowed
@@ -71,6 +73,23 @@ pub(super) fn service(service: &Service, options: &Options) -> TokenStream {
             }
         };
     }
+}
+
+/// The advice for calls of methods without `#[call]`, and for the functions of a group.
+fn hints(service: &Service, options: &Options) -> TokenStream {
+    let (private, generics) = (options.runtime.private(), Generics::default());
+    let mut all = TokenStream::new();
+    let advice = quote!(#private::checks::MarkedAsCall);
+    for name in &service.unmarked {
+        all.extend(["Client", "All"].map(|it| hint(&service.named(it), &generics, name, &advice)));
+    }
+    if let Some(own) = &service.own {
+        let advice = quote!(#private::checks::IsGroup);
+        all.extend(
+            ["join", "observe", "connect"].map(|it| hint(own, &generics, &local(it), &advice)),
+        );
+    }
+    all
 }
 
 /// A trait adds these methods, so the user's calls and methods with the same names hide them.

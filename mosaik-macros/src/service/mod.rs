@@ -12,7 +12,7 @@ use syn::{
 };
 
 use self::{call::Call, options::Options};
-use crate::common::{error, replace_self::ReplaceSelf, source::Scope};
+use crate::common::{error, hints, replace_self::ReplaceSelf, source::Scope};
 
 /// The methods that the attribute adds to the annotated item.
 const ADDED: [&str; 3] = ["serve", "server_builder", "client"];
@@ -25,6 +25,8 @@ struct Service {
     /// The type of an `impl` block, or `None` for a trait.
     own: Option<Type>,
     calls: Vec<Call>,
+    /// The methods that are no calls.
+    unmarked: Vec<Ident>,
 }
 
 pub(crate) fn service(args: TokenStream, item: TokenStream) -> TokenStream {
@@ -93,7 +95,7 @@ fn of_impl(
         ImplItem::Fn(it) => Some((&mut it.attrs, it.vis.clone(), &mut it.sig)),
         _ => None,
     });
-    let calls = calls(methods, Some(&own), errors);
+    let (calls, unmarked) = calls(methods, Some(&own), errors);
     check_generics(&block.generics)?;
     if let Some((path, _)) = &block.trait_ {
         return Err(Error::new_spanned(
@@ -123,6 +125,7 @@ fn of_impl(
         vis,
         own: Some(own),
         calls,
+        unmarked,
     })
 }
 
@@ -132,7 +135,7 @@ fn of_trait(declared: &mut ItemTrait, errors: &mut Vec<Error>) -> syn::Result<Se
         TraitItem::Fn(it) => Some((&mut it.attrs, vis.clone(), &mut it.sig)),
         _ => None,
     });
-    let calls = calls(methods, None, errors);
+    let (calls, unmarked) = calls(methods, None, errors);
     check_generics(&declared.generics)?;
     let calls = calls.ok_or_else(|| no_calls(&ident))?;
     declared.colon_token.get_or_insert_default();
@@ -148,16 +151,18 @@ fn of_trait(declared: &mut ItemTrait, errors: &mut Vec<Error>) -> syn::Result<Se
         vis,
         own: None,
         calls,
+        unmarked,
     })
 }
 
-/// Parses the methods with `#[call]`, and removes the attributes that rustc does not know. Returns `None` if no
-/// method has `#[call]`.
+/// Parses the methods with `#[call]`, and removes the attributes that rustc does not know. The calls are `None` if no
+/// method has `#[call]`. Also returns the names of the other methods.
 fn calls<'a>(
     methods: impl Iterator<Item = (&'a mut Vec<Attribute>, Visibility, &'a mut Signature)>,
     own: Option<&Type>,
     errors: &mut Vec<Error>,
-) -> Option<Vec<Call>> {
+) -> (Option<Vec<Call>>, Vec<Ident>) {
+    let mut unmarked = Vec::new();
     let mut calls: Option<Vec<Call>> = None;
     for (attrs, vis, signature) in methods {
         let name = signature.ident.to_string();
@@ -169,6 +174,7 @@ fn calls<'a>(
             signature.ident = quote::format_ident!("_{name}");
         }
         let Some(parsed) = Call::take(attrs, vis, signature, own) else {
+            unmarked.push(&*signature);
             continue;
         };
         let calls = calls.get_or_insert_default();
@@ -185,7 +191,7 @@ fn calls<'a>(
             Err(error) => errors.push(error),
         }
     }
-    calls
+    (calls, hints::methods(unmarked.into_iter()))
 }
 
 fn check_generics(generics: &Generics) -> syn::Result<()> {

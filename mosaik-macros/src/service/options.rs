@@ -53,11 +53,17 @@ const OF_SERVICE: Names<'static> = Names {
         "server_hook",
         "client_hook",
     ],
+    absent: &[(
+        "join",
+        "a service has no `join`, because your program creates its value: on each node that should serve, call \
+         `value.serve(&network).detach()`",
+    )],
 };
 const OF_CALL: Names<'static> = Names {
     valid: CALL,
     elsewhere: (SERVICE, "`#[mosaik::service(…)]`"),
     repeated: &[],
+    absent: &[],
 };
 /// The longest name of a service or a method, in bytes.
 const MAX_NAME: usize = 200;

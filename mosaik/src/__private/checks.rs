@@ -134,6 +134,43 @@ pub const fn stored<T: Stored>() -> bool {
 /// Two `#[group]` blocks in different modules both implement this trait, and the compiler's error shows its name.
 pub trait OneImplBlockPerGroupSoMergeTheBlocks {}
 
+/// No type implements this trait. Its message answers the call of a method that a group's handle lacks.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` lacks this method, because the method has no `#[command]` or `#[query]`",
+    label = "not a command or a query",
+    note = "put `#[command]` on the method if it takes `&mut self`, or `#[query]` if it takes `&self`"
+)]
+pub trait MarkedAsCommandOrQuery {}
+
+/// No type implements this trait. Its message answers the call of a method that a service's client lacks.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` lacks this method, because the method has no `#[call]`",
+    label = "not a call",
+    note = "put `#[call]` on the method of the service"
+)]
+pub trait MarkedAsCall {}
+
+/// No type implements this trait. Its message answers `join`, `observe` and `connect` on a service.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is a service, and only a group has this function",
+    label = "not a function of a service",
+    note = "start a server with `value.serve(&network)`, or create a client with `{Self}::client(&network)`"
+)]
+pub trait IsGroup {}
+
+/// A state whose commands may emit an `E`. Without `strict = types`, a state may emit every type.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` does not declare this event",
+    label = "emits an undeclared event",
+    note = "name the event's type on the state, with `#[mosaik::group(event = …)]`"
+)]
+pub trait MayEmit<E> {}
+
+/// Returns `event`, and compiles if `State` may emit it.
+pub const fn declared_event<State: MayEmit<E>, E>(event: E) -> E {
+    event
+}
+
 /// Whether a constant has 1 to `max` bytes, no ASCII control character, and no space at either end.
 pub const fn is_name(name: &str, max: usize) -> bool {
     let mut bytes = name.as_bytes();

@@ -33,7 +33,7 @@ use model::Table;
 use model::Type;
 pub use resolve::Resolver;
 pub(crate) use resolve::{Dropped, FullSchema, Losses, Plan, Transcoder};
-pub(crate) use trace::Effort;
+pub(crate) use trace::{Effort, find_unordered};
 use trace::{TraceError, Traced};
 
 /// Largest encoded schema, in bytes: 64 KiB.

@@ -26,12 +26,14 @@ use super::{
 };
 use crate::{
     mesh::Mesh,
-    rt::{lock, watch},
+    rt::{self, Instant, lock, watch},
     status,
     transport::{Connection, tcp::TcpCarrier},
 };
 
 const DEFAULT_GRACE: Duration = Duration::from_secs(5);
+/// A `Serving` that is dropped within this time was probably never bound to a variable.
+const DROPPED_AT_ONCE: Duration = Duration::from_millis(5);
 
 /// Serves and calls services without the attribute. Returned by [`Network::services`](crate::Network::services).
 ///
@@ -373,19 +375,30 @@ impl ServerBuilder {
         Serving {
             node: self.node,
             server,
+            began: rt::now(),
+            is_detached: false,
         }
     }
 }
 
-/// A running server. Dropping it closes the server in the background.
+/// A running server. Dropping it closes the server in the background, so keep it or [detach](Self::detach) it.
 #[derive(Debug)]
-#[must_use = "dropping it closes the server"]
+#[must_use = "dropping it closes the server, and so does `let _ =`: write `let _serving =`, or call `.detach()`"]
 pub struct Serving {
     node: Arc<Node>,
     server: Arc<Server>,
+    began: Instant,
+    is_detached: bool,
 }
 
 impl Serving {
+    /// Keeps the server until the node shuts down.
+    ///
+    /// If the service holds a `Network`, the node runs until [`shutdown`](crate::Network::shutdown).
+    pub fn detach(mut self) {
+        self.is_detached = true;
+    }
+
     /// Withdraws the offer, and waits until the calls in flight are answered.
     ///
     /// Queued and later calls move to other servers. After the [grace period](ServerBuilder::grace), open
@@ -444,6 +457,16 @@ impl Serving {
 
 impl Drop for Serving {
     fn drop(&mut self) {
+        if self.is_detached {
+            return;
+        }
+        if self.is_online() && rt::now().duration_since(self.began) < DROPPED_AT_ONCE {
+            tracing::warn!(
+                service = self.server.config.name,
+                "the server closes, because the result of `serve` was dropped at once: in place of `let _ =`, write \
+                 `let _serving =`, or call `.detach()`"
+            );
+        }
         self.node.mesh.tasks.spawn(self.begin_closing());
     }
 }

@@ -13,5 +13,6 @@ mod outboxes;
 mod own_derives;
 mod refused;
 mod strict;
+mod strict_types;
 mod timers;
 mod unordered;

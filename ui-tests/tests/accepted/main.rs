@@ -16,6 +16,7 @@ mod checked_fields;
 mod conditions;
 mod constant_names;
 mod group;
+mod hints;
 mod replicated;
 mod service;
 mod stream;

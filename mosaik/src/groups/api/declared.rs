@@ -23,6 +23,10 @@ pub trait DeclaredGroup: Sized + 'static {
     #[doc(hidden)]
     const IS_STRICT: bool = false;
 
+    /// Whether the attribute has the option `strict = types`.
+    #[doc(hidden)]
+    const HAS_STRICT_TYPES: bool = false;
+
     /// Whether the attribute has the option `per`.
     #[doc(hidden)]
     const IS_KEYED: bool = false;
@@ -36,6 +40,10 @@ pub trait DeclaredGroup: Sized + 'static {
     /// Adds the type that the attribute names as `event`.
     #[doc(hidden)]
     fn declare_event(_interface: &mut Interface) {}
+
+    /// Passes the types of the state and of the event to `Interface::require_order`.
+    #[doc(hidden)]
+    fn require_order(_interface: &mut Interface) {}
 
     /// The layer for the fields with `#[outbox]`, `#[inbox]` and `#[remember]`.
     #[doc(hidden)]

@@ -79,6 +79,9 @@ const MAX_COMPARED_VALUES: usize = 1 << 20;
 /// How deep the sample values may nest.
 const MAX_DEPTH: usize = 128;
 
+/// Collections whose order differs from one process to the next.
+const UNORDERED: [&str; 4] = ["HashMap", "HashSet", "DashMap", "DashSet"];
+
 /// The types that a trace has found.
 #[derive(Debug)]
 pub(super) struct Traced {
@@ -138,6 +141,14 @@ fn trace_with_tracer<T: DeserializeOwned>(effort: Effort) -> (Result<Traced, Tra
         traced.lengths = tracer.measure::<T>(&traced.announced);
     }
     (traced, tracer)
+}
+
+/// Describes the first unordered collection in `T`, as far as `T` can be traced. The text ends with a comma.
+pub(crate) fn find_unordered<T: DeserializeOwned>() -> Option<String> {
+    Some(match trace_with_tracer::<T>(Effort::Search).1.unordered? {
+        (name, Some(field)) => format!("a `{name}` in {}", field.label()),
+        (name, None) => format!("a `{name}`,"),
+    })
 }
 
 /// Returns a new search if a plain trace of `T` fails.
@@ -266,6 +277,8 @@ struct Tracer {
     asked: Option<&'static str>,
     /// The innermost named field that has failed in this round.
     failed_field: Option<Position>,
+    /// The first unordered collection, and the innermost named field around it.
+    unordered: Option<(&'static str, Option<Position>)>,
     /// Replaces `refused` and `took_sample`.
     search: Option<Search>,
     /// The input of this round's sample. Recorded only if samples are compared.
@@ -494,6 +507,15 @@ impl Tracer {
         let refused = self.refused.entry(rust_name).or_default();
         *refused += 1;
         *refused < samples
+    }
+
+    /// Notes that a sequence or a map of this Rust type was read.
+    fn end_collection(&mut self, rust_name: &'static str) {
+        let path = rust_name.split('<').next().unwrap_or_default();
+        let name = path.rsplit(':').next().unwrap_or_default();
+        if UNORDERED.contains(&name) {
+            self.unordered.get_or_insert((name, None));
+        }
     }
 
     fn count(&mut self) -> Result<(), TraceError> {

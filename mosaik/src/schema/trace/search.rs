@@ -97,6 +97,9 @@ impl Tracer {
         if error.is_some() && position.names.is_some() {
             self.failed_field.get_or_insert(position);
         }
+        if let (Some((_, field)), Some(_)) = (&mut self.unordered, position.names) {
+            field.get_or_insert(position);
+        }
         let Some(search) = &mut self.search else {
             return Ok(());
         };

@@ -241,6 +241,7 @@ impl<'de> Deserializer<'de> for Site<'_> {
         let len = usize::from(is_filled);
         tracer.put(&len);
         let (value, seen) = Self::members(tracer, len, is_filled, None, visitor)?;
+        tracer.end_collection(type_name::<V::Value>());
         tracer.filled(is_filled);
         if let Some(slot) = slot {
             let item = seen.and_then(|seen| seen.first().copied());
@@ -308,6 +309,7 @@ impl<'de> Deserializer<'de> for Site<'_> {
         let value = visitor.visit_map(&mut members)?;
         let seen = members.seen;
         tracer.filled(is_filled);
+        tracer.end_collection(type_name::<V::Value>());
         tracer.leave();
         match (slot, seen.as_slice()) {
             (Some(slot), [Some(key), Some(item)]) => {

@@ -1,0 +1,13 @@
+#[mosaik::group(strict = types)]
+#[derive(Default)]
+struct Bank(u64);
+
+#[mosaik::group]
+impl Bank {
+    #[command]
+    fn open(&mut self, ctx: &mosaik::Ctx) {
+        ctx.emit(self.0);
+    }
+}
+
+fn main() {}
