@@ -143,6 +143,23 @@ impl Host {
         self.spawn(program(self.clone()));
     }
 
+    /// Like [`start`](Self::start), for a program that returns a `Result`, as `main` does. An error fails the run,
+    /// with the name of the host.
+    pub fn try_start<F, E>(&self, program: impl Fn(Self) -> F + Send + Sync + 'static)
+    where
+        F: Future<Output = Result<(), E>> + Send + 'static,
+        E: fmt::Display,
+    {
+        self.start(move |host| {
+            let running = program(host.clone());
+            async move {
+                if let Err(error) = running.await {
+                    panic!("the program of {} failed: {error:#}", host.name());
+                }
+            }
+        });
+    }
+
     /// Whether a task was started since the last crash.
     pub fn is_up(&self) -> bool {
         lock(&self.inner.process).is_some()

@@ -43,6 +43,8 @@
 //! program given to `start` again. The scenario can use a program's handles until its host crashes.
 //! After that, requests through these handles get no answer.
 //!
+//! [`Host::try_start`] runs an application's `main`, and an [`External`] stands in for its database.
+//!
 //! # What can go wrong
 //!
 //! | | |
@@ -118,6 +120,7 @@
 
 mod campaign;
 mod disk_nemesis;
+mod external;
 pub mod history;
 mod host;
 mod nemesis;
@@ -126,6 +129,7 @@ mod world;
 
 pub use campaign::Campaign;
 pub use disk_nemesis::DiskNemesis;
+pub use external::{External, NoAnswer};
 pub use host::{Crashed, Disk, DiskImage, Host};
 pub use nemesis::Nemesis;
 pub use schedule::{Fault, Schedule, Step};

@@ -267,6 +267,11 @@ impl World {
         self.set_cut(b, a, false);
     }
 
+    /// Runs `future` on no host. A panic fails the run.
+    pub(super) fn spawn_outside(&self, future: impl Future<Output = ()> + Send + 'static) {
+        drop(self.inner.outside.boot().spawn(future));
+    }
+
     pub(super) fn set_cut(&self, from: &Host, to: &Host, cut: bool) {
         self.inner.fabric.set_cut(from.ip(), to.ip(), cut);
     }
