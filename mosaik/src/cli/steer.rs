@@ -168,7 +168,7 @@ impl Drain {
                 peer.short()
             )),
         }
-        if keys.is_empty() {
+        if keys.is_empty() && !self.common.watcher.has_credential() {
             note("without a key, a ticket or the operator's secret, a drain leaves the node ready");
         }
         warn_of_few_voters(&drained);

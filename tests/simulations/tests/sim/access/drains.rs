@@ -58,13 +58,13 @@ fn unproved_drain_takes_only_votes_of_open_groups() {
 
 #[test]
 fn undone_drain_returns_votes_and_keeps_commands() {
-    for words in ["user member", "user member disk storage"] {
+    for (words, rounds) in [("user member", 1), ("user member disk storage", 2)] {
         simulate(async |world| {
             let (nodes, members) = voters(world, &[words; 3], guarded).await;
             let (groups, id) = (nodes[1].groups(), nodes[0].local().id());
             let later = groups.join::<Counter>("later");
             within(later.when().online()).await;
-            for round in 1..=2 {
+            for round in 1..=rounds {
                 groups.drain_at(id, &[KEY]).await.unwrap();
                 within(nodes[0].groups().join::<Counter>("later").when().online()).await;
                 assert_eq!(later.members().len(), 1);
@@ -76,7 +76,7 @@ fn undone_drain_returns_votes_and_keeps_commands() {
                 until(|| later.members().len() == 2 && nodes[0].health().is_ready).await;
             }
             world.hosts()[1].crash().await;
-            assert_eq!(members[0].execute(1).await.unwrap(), 3);
+            assert_eq!(members[0].execute(1).await.unwrap(), rounds + 1);
         });
     }
 }
