@@ -306,7 +306,8 @@ impl Operator {
         let (began, mut pause, mut is_frozen) = (rt::now(), POLL, false);
         loop {
             let answers = self.0.survey(key, is_frozen).await;
-            if answers.iter().any(|it| it.messages.is_some()) {
+            let is_late = began.elapsed() > 2 * SILENCE;
+            if answers.iter().any(|it| it.messages.is_some()) || (is_frozen && is_late) {
                 return Ok(answers);
             }
             if needs_all && !is_frozen {
@@ -321,7 +322,7 @@ impl Operator {
                 is_frozen = true;
                 continue;
             }
-            if began.elapsed() > 2 * SILENCE {
+            if is_late {
                 return Err(KeyError::Undelivered(
                     "a host has not stopped its commands".into(),
                 ));
@@ -363,7 +364,7 @@ fn check_present(entry: &Entry, answers: &[Answer]) -> Result<(), KeyError> {
     let mut hosts = entry.hosts.union(&entry.leaving);
     match hosts.find(|host| answers.iter().all(|it| it.candidate.peer != **host)) {
         Some(host) => Err(KeyError::Undelivered(format!(
-            "its host {} does not answer, and could still add messages",
+            "its host {} does not answer, and could still add messages; bring that host back, or wait for its replacement",
             host.short()
         ))),
         None => Ok(()),

@@ -159,9 +159,9 @@ impl Mender<'_> {
             self.conclude(
                 &json!({ "resumed": false, "first": null, "choices": choices, "lost": lost }),
                 &format!(
-                    "the sender was restored or recovered more than once, so the receiver may or may not have the messages {first} to {}\n\
-                     resume at message {first} if the link has waited since the first time; otherwise this repeats them\n\
-                     resume at message {later} if the link has delivered them before the last time; otherwise this loses them",
+                    "the receiver may or may not have the messages {first} to {}\n\
+                     resume at message {first} if it has applied none of them; otherwise this repeats some\n\
+                     resume at message {later} if it has applied all of them; otherwise this loses some",
                     later - 1
                 ),
             )?;

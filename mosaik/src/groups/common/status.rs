@@ -70,7 +70,7 @@ pub(crate) struct GroupStatus {
     pub(crate) behind: u64,
     /// Whether this member has yet to apply entries that were committed when it joined.
     pub(crate) joining: bool,
-    /// Whether this member of a key would be online, if its directory had confirmed the founding.
+    /// Whether this member of a key would be online, if its directory had confirmed the founding, or ended a freeze.
     pub(crate) awaits_directory: bool,
     /// Whether this writer could replace a missing voter, and has never been ready.
     pub(crate) awaits_vote: bool,

@@ -431,7 +431,7 @@ fn condition(group: &str, head: &Head, receipt: Receipt) -> Condition {
 
 fn waiting(head: &Head, receiver: Position) -> Condition {
     // A receiver that is ahead has applied the messages from before the sender's import or recovery.
-    let [proposed, later] = [
+    let [proposed, mut later] = [
         head.first_inherited.unwrap_or(head.inherited),
         head.inherited,
     ]
@@ -440,8 +440,14 @@ fn waiting(head: &Head, receiver: Position) -> Condition {
             .max(head.dropped.number)
             .saturating_add(1)
     });
+    let mut why = head.misfit(receiver);
+    if head.former.is_some() {
+        later = head.last.number.saturating_add(1);
+    } else if later > proposed {
+        why += "; the sender was restored or recovered more than once";
+    }
     Condition::Waiting {
-        why: head.misfit(receiver),
+        why,
         proposed,
         later: (later > proposed).then_some(later),
     }

@@ -48,8 +48,8 @@ pub enum Condition {
         why: String,
         /// The first message that the receiver cannot have applied, unless `later` is set.
         proposed: u64,
-        /// Set after several imports or recoveries without a known delivery between them. This message follows the last of them, and
-        /// `proposed` follows the first. Only the receiver's data tell whether it has applied the messages between the two.
+        /// Set if only the receiver's data tell whether it has applied the messages from `proposed` to just before this one. That
+        /// happens after a change of the receiver, and after several imports or recoveries without a known delivery between them.
         later: Option<u64>,
     },
     /// A message has caused a panic.

@@ -188,7 +188,7 @@ impl Head {
         let Self { dropped, last, .. } = self;
         if let Some(former) = &self.former {
             return format!(
-                "its receiver has changed from `{former}`, which has at least the messages up to {dropped}"
+                "its receiver has changed from `{former}`, which may have applied messages after {dropped}"
             );
         }
         match receiver.number < dropped.number {

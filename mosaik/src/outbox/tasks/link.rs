@@ -197,7 +197,7 @@ impl Link<'_> {
     /// before it delivers. Returns whether the lane has changed.
     async fn offer(&self, receipt: &Receipt) -> Result<bool, GroupError> {
         let head = self.outbox.read(|it| it.ledger().head.clone()).await;
-        if self.outbox.key().is_none() || head.dropped.number > 0 {
+        if self.outbox.key().is_none() || (head.dropped.number > 0 && !receipt.is_blank) {
             return Ok(false);
         }
         let charter = self

@@ -73,9 +73,8 @@ impl CatchUp {
         let was_available = std::mem::replace(&mut self.was_available, is_available);
         // A turn that took too long has published an obstacle too.
         let was_blocked = || {
-            let is_in_doubt = host.shared().seat().is_some_and(|it| it.is_in_doubt);
             let status = host.shared().status().borrow();
-            status.unavailable.is_some() && !status.is_gated() && !is_in_doubt
+            status.unavailable.is_some() && !status.is_gated() && !status.awaits_directory
         };
         if was_available && (!is_available || was_blocked()) {
             self.begin_again(host.shared(), &host.parts().tasks);

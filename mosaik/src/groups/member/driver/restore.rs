@@ -25,6 +25,16 @@ pub(super) fn is_frozen(host: &Host) -> bool {
     host.shared().seat().is_some_and(|it| it.is_frozen)
 }
 
+/// Whether this member of a key, or its leader, is frozen while the directory is offline.
+fn is_in_doubt(host: &Host) -> bool {
+    let Some(seat) = host.shared().seat() else {
+        return false;
+    };
+    let leader = host.leader().and_then(|it| host.member().stance_of(&it));
+    let has_commands = host.replica().is_some_and(|it| it.has_commands());
+    seat.is_in_doubt || (has_commands && leader.is_some_and(|it| it.awaits_restore))
+}
+
 /// Holds back this node's calls and proposals, or lets them pass.
 pub(super) fn update(host: &Host, catch_up: &mut CatchUp) {
     let replica = host.running().map(|it| it.replica());
@@ -42,7 +52,8 @@ pub(super) fn update(host: &Host, catch_up: &mut CatchUp) {
 
 /// Takes a waiting member offline. Any other obstacle goes first, because it also hinders the restore.
 pub(super) fn describe(host: &Host, status: &mut GroupStatus) {
-    if status.online && host.shared().seat().is_some_and(|it| it.is_in_doubt) {
+    if status.online && is_in_doubt(host) {
+        status.awaits_directory = true;
         let why =
             "a deletion has stopped this key's commands, and the directory of the keys is offline";
         (status.online, status.unavailable) = (false, Some(Unavailable::NoProgress(why.into())));

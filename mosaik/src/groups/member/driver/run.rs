@@ -712,7 +712,8 @@ impl Driver {
             defers_to: self.recovery.defers_to(host),
             ended: self.tokens.ended(),
             distance: self.measured.stretch().distance(),
-            awaits_restore: host.shared().awaits_restore(),
+            awaits_restore: host.shared().awaits_restore()
+                || host.shared().seat().is_some_and(|it| it.is_in_doubt),
             is_incomplete: host.shared().incomplete().is_some(),
         };
         if host.member().set_stance(stance) {

@@ -188,8 +188,8 @@ async fn sender_restored_alone_resumes_at_the_proposal() {
         .await;
     site.run(1, &["outbox", "resume", "b0", "wires"])
         .await
-        .has("message 3 if the link has waited")
-        .has("message 4 if the link has delivered");
+        .has("message 3 if it has applied none")
+        .has("message 4 if it has applied all");
     site.run(0, &["outbox", "resume", "b0", "wires", "3"])
         .await
         .has("drops 1");

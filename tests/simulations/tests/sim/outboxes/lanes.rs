@@ -459,6 +459,18 @@ fn recreated_key_gets_no_message_of_deleted_key() {
         fair.ship(0..1, 1..2).await;
         fair.site.until_fault("its receiver has changed").await;
         let operator = fair.site.operator().await;
+        let condition = operator.get("hall", "goods/0").await.unwrap().condition;
+        assert!(
+            matches!(
+                condition,
+                Condition::Waiting {
+                    proposed: 1,
+                    later: Some(3),
+                    ..
+                }
+            ),
+            "{condition:?}"
+        );
         operator.resume("hall", "goods/0", 2).await.unwrap();
         fair.until_items(0, [1]).await;
     });
