@@ -190,7 +190,7 @@ impl Discovery {
     /// Adds an access ticket to this node's entry, beside the other tickets of its class.
     ///
     /// Expired JSON Web Tokens leave the entry once their class has a current token. The expiry of other tickets is
-    /// unknown. If they fill the entry, the oldest ticket of the largest class leaves with a warning, so renew them with
+    /// unknown. If they fill the entry, the oldest ticket of the largest or the same class leaves with a warning, so renew them with
     /// [`replace_tickets`](Self::replace_tickets).
     ///
     /// # Errors

@@ -107,13 +107,20 @@ fn needless_token(tickets: &[AccessTicket]) -> Option<usize> {
 
 /// Among the tickets of unknown expiry, finds the ticket with the most successors in its class. A class keeps two
 /// tickets, because the newest ticket may not be valid yet.
+///
+/// Only the largest class makes room for another class. The few tickets of a smaller class may all be needed.
 fn oldest_opaque(tickets: &[AccessTicket]) -> Option<usize> {
     let successors = |at: &usize| {
         let later = tickets[at + 1..].iter();
         later.filter(|it| it.class == tickets[*at].class).count()
     };
     let opaque = (0..tickets.len()).filter(|at| TokenClaims::read(&tickets[*at]).is_none());
+    let (added, most) = (
+        tickets.last()?,
+        (0..tickets.len()).map(|at| successors(&at)).max()?,
+    );
     opaque
+        .filter(|at| tickets[*at].class == added.class || successors(at) == most)
         .max_by_key(successors)
         .filter(|at| successors(at) >= 2)
 }

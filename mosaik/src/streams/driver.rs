@@ -14,7 +14,7 @@ use super::{
     topic::{MAX_TOPICS, Topic},
 };
 use crate::{
-    discovery::{Catalog, DepartReason, Entry, EntryError, Event, Offer, TopicInfo},
+    discovery::{DepartReason, Entry, EntryError, Event, Offer, TopicInfo},
     id::{PeerId, TopicId},
     mesh::PeerTasks,
     rt::{self, Tasks},
@@ -162,11 +162,11 @@ async fn fence_producers(node: Node) {
         let current = catalog.borrow_and_update().clone();
         let mut is_pending = false;
         for topic in node.produced() {
-            is_pending |= has_pending_turn(&topic, &current);
             let is_rival = |entry: &Entry| {
                 entry.peer() != node.peer()
                     && entry.produces(topic.id).is_some()
-                    && greater_token(&topic, entry, topic.fence.unwrap_or(0)).is_some()
+                    && greater_token(&topic, entry, topic.fence.unwrap_or(0), &mut is_pending)
+                        .is_some()
             };
             if let Some(rival) = current.iter().find(is_rival) {
                 node.fence(&topic, rival.peer());
@@ -200,14 +200,13 @@ async fn supervise(node: Node, receive_queue: Arc<ReceiveQueue>, consumer: Tasks
     });
     loop {
         changes.mark_unchanged();
-        let is_pending;
+        let mut is_pending = false;
         let mut producers: Vec<PeerId> = {
             let catalog = catalog.borrow_and_update();
-            is_pending = has_pending_turn(receive_queue.topic(), &catalog);
             let producing = catalog
                 .iter()
                 .filter(|entry| receive_queue.offer_in(entry).is_some())
-                .inspect(|entry| learn_fence(&receive_queue, entry));
+                .inspect(|entry| learn_fence(&receive_queue, entry, &mut is_pending));
             let owing = receive_queue.may_have_missed().into_iter();
             let owing = owing.filter(|peer| catalog.contains(peer));
             producing.map(|entry| entry.peer()).chain(owing).collect()
@@ -222,7 +221,7 @@ async fn supervise(node: Node, receive_queue: Arc<ReceiveQueue>, consumer: Tasks
                 turns.of(&receive_queue.topic().id),
             )
         };
-        learn_turns(&node, &receive_queue, lost, noticed);
+        is_pending |= learn_turns(&node, &receive_queue, lost, noticed);
         producers.extend(receive_queue.turns().owing(|it| node.mesh().is_live(it)));
         // The catalog that shows a new producer also shows whether the saved producers live.
         if (producers.iter()).any(|peer| *peer != node.peer() && receive_queue.is_new(peer)) {
@@ -254,18 +253,27 @@ async fn supervise(node: Node, receive_queue: Arc<ReceiveQueue>, consumer: Tasks
 }
 
 /// Records the turns that the node has noticed, and reports the `lost` peers that may have had further turns.
-fn learn_turns(node: &Node, queue: &ReceiveQueue, mut lost: Vec<PeerId>, noticed: Vec<Turn>) {
+/// Returns whether the ticket of a noticed peer is still being verified.
+fn learn_turns(
+    node: &Node,
+    queue: &ReceiveQueue,
+    mut lost: Vec<PeerId>,
+    noticed: Vec<Turn>,
+) -> bool {
     lost.retain(|peer| queue.turns().lose(*peer, queue.age()));
     lost.extend(queue.turns().take_forerunner(queue.age()));
     queue.report_unknown_gaps(&lost);
+    let mut is_pending = false;
     for turn in noticed {
-        let is_rejected = node.rejects(queue.topic(), &turn.peer);
+        let is_tolerated = node.tolerates(queue.topic(), &turn.peer);
+        is_pending |= is_tolerated.is_none();
         let mut turns = queue.turns();
         turns.learn(turn, queue.age());
-        if is_rejected {
+        if is_tolerated == Some(false) {
             turns.mute(turn.epoch);
         }
     }
+    is_pending
 }
 
 /// Reports the producers of a saved position that the catalog does not show.
@@ -285,22 +293,24 @@ async fn report_gone_producers(node: &Node, receive_queue: &ReceiveQueue) {
     }
 }
 
-/// Whether the ticket of a fenced producer is still being verified. No change of the catalog announces the verdict.
-fn has_pending_turn(topic: &Topic, catalog: &Catalog) -> bool {
-    let is_pending = |entry: Entry| entry.has_turn(&topic.name) && topic.awaits_verdict(&entry);
-    !topic.options.tickets.is_empty() && catalog.iter().any(is_pending)
-}
-
 /// Takes a producer's fencing token from the catalog.
-fn learn_fence(receive_queue: &ReceiveQueue, producer: &Entry) {
-    if let Some(token) = greater_token(receive_queue.topic(), producer, receive_queue.fence()) {
+fn learn_fence(receive_queue: &ReceiveQueue, producer: &Entry, is_pending: &mut bool) {
+    let (topic, known) = (receive_queue.topic(), receive_queue.fence());
+    if let Some(token) = greater_token(topic, producer, known, is_pending) {
         receive_queue.raise_fence(token);
     }
 }
 
 /// Returns a producer's fencing token if it exceeds `known`, and consumers would admit that producer.
-fn greater_token(topic: &Topic, producer: &Entry, known: u64) -> Option<u64> {
-    producer
-        .fence(&topic.name)
-        .filter(|token| *token > known && topic.may_consume_from(producer))
+/// Sets `is_pending` if the answer depends on a ticket that is still being verified.
+fn greater_token(
+    topic: &Topic,
+    producer: &Entry,
+    known: u64,
+    is_pending: &mut bool,
+) -> Option<u64> {
+    let token = producer.fence(&topic.name).filter(|token| *token > known)?;
+    let is_admitted = topic.may_consume_from(producer);
+    *is_pending |= is_admitted.is_none();
+    is_admitted?.then_some(token)
 }

@@ -302,11 +302,13 @@ impl Node {
 
     /// Whether the catalog shows that the consumers of `topic` do not admit `peer`.
     pub(super) fn rejects(&self, topic: &Topic, peer: &PeerId) -> bool {
-        *peer != self.peer()
-            && self
-                .mesh()
-                .entry(peer)
-                .is_some_and(|it| !topic.awaits_verdict(&it) && !topic.may_consume_from(&it))
+        self.tolerates(topic, peer) == Some(false)
+    }
+
+    /// The opposite of `rejects`, or `None` while a ticket of `peer` is being verified.
+    pub(super) fn tolerates(&self, topic: &Topic, peer: &PeerId) -> Option<bool> {
+        let entry = self.mesh().entry(peer).filter(|_| *peer != self.peer());
+        entry.map_or(Some(true), |it| topic.may_consume_from(&it))
     }
 
     /// Stops `producer` from expecting the consumers of a peer that has restarted during the turn.

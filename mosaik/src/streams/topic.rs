@@ -217,16 +217,12 @@ impl Topic {
     }
 
     /// Whether a producer's entry has the tickets and meets the predicates that consumers require.
-    pub(super) fn may_consume_from(&self, producer: &Entry) -> bool {
-        self.options.tickets.check_now(producer).is_ok()
-            && self.options.consumer_requires.hold(producer)
-    }
-
-    /// Whether a ticket of the producer is still being verified. Ask this before `may_consume_from`, because the verdict
-    /// may arrive between the two calls.
-    pub(super) fn awaits_verdict(&self, producer: &Entry) -> bool {
-        let checked = self.options.tickets.check_now(producer);
-        checked.is_err_and(|denial| denial.is_pending)
+    /// Returns `None` while a ticket is being verified. No change of the catalog announces the verdict.
+    pub(super) fn may_consume_from(&self, producer: &Entry) -> Option<bool> {
+        match self.options.tickets.check_now(producer) {
+            Ok(_) => Some(self.options.consumer_requires.hold(producer)),
+            Err(denial) => (!denial.is_pending).then_some(false),
+        }
     }
 }
 

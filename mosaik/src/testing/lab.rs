@@ -222,6 +222,9 @@ impl Lab {
 
     /// Checks that replicas agree. Two new replicas apply the log of each group and store, and the second passes through up to
     /// 64 snapshots. Both must have the same results, events and final state as the lab.
+    /// Earlier states are compared before each delivery, and after up to 500 evenly spaced commands.
+    ///
+    /// Queries are not repeated. If only queries read a field that serde skips, call [`restart`](Self::restart) and ask them again.
     ///
     /// # Errors
     /// Names the first difference.

@@ -71,7 +71,7 @@ impl Collateral {
     /// an array. Quotes are verified up to Intel's root certificate, which is built in.
     ///
     /// # Errors
-    /// Fails if a document is missing, damaged or not for TDX, or if a model is listed twice.
+    /// Fails if a document is missing, damaged, under another root or not for TDX, or if a model is listed twice.
     pub fn from_json(json: impl AsRef<[u8]>) -> Result<Self, TdxError> {
         Platforms::parse(json.as_ref(), None).map(Self::new)
     }

@@ -25,6 +25,10 @@ use super::{
 };
 use crate::{rt, tickets::required::unix};
 
+/// The public key of the Intel SGX Root CA. `dcap-qvl` holds that certificate, but does not export it.
+const INTEL_ROOT_KEY: &str = "040BA9C4C0C0C86193A3FE23D6B02CDA10A8BBD4E88E48B4458561A36E705525F5\
+    67918E2EDC88E40D860BD0CC4EE26AACC988E505A953558C453F6B0904AE7394";
+
 /// One edition of the collateral.
 pub(super) struct Platforms {
     /// The root certificate in DER. `None` stands for Intel's root.
@@ -46,21 +50,27 @@ impl Platforms {
     }
 
     fn read(json: &[u8], root: Option<Vec<u8>>) -> Result<Self> {
-        if let Some(root) = &root {
-            Certificate::from_der(root).context("the root is no certificate in DER")?;
-        }
+        let root_key = match root.as_deref().map(Certificate::from_der) {
+            Some(root) => key_of(&root.context("the root is no certificate in DER")?).to_vec(),
+            None => HEXUPPER.decode(INTEL_ROOT_KEY.as_bytes())?,
+        };
         let documents: Vec<QuoteCollateralV3> = match json.trim_ascii_start().first() {
             Some(b'[') => serde_json::from_slice(json)?,
             _ => vec![serde_json::from_slice(json)?],
         };
-        let (mut models, mut dates) = (Vec::<Model>::new(), Vec::new());
+        let mut models = Vec::<Model>::new();
+        let mut reader = Reader {
+            root_key,
+            dates: Vec::new(),
+        };
         for document in documents {
-            let model = Model::read(document, &mut dates)?;
+            let model = reader.model(document)?;
             let is_new = models.iter().all(|known| known.fmspc != model.fmspc);
             ensure!(is_new, "it lists the FMSPC {} twice", model.fmspc);
             models.push(model);
         }
-        let common = dates
+        let common = reader
+            .dates
             .into_iter()
             .reduce(|a, b| a.start.max(b.start)..a.end.min(b.end));
         let common = common.context("it lists no platform")?;
@@ -109,84 +119,93 @@ impl Platforms {
     }
 }
 
-/// The validity of each document and certificate that has been read.
-type Dates = Vec<Range<DateTime>>;
+/// Checks documents up to the root before any quote needs them, because a wrong download would disconnect all peers.
+struct Reader {
+    root_key: Vec<u8>,
+    /// The validity of each document and certificate that has been read.
+    dates: Vec<Range<DateTime>>,
+}
 
-impl Model {
-    /// Checks the signatures of the documents, because a damaged download would disconnect all peers. Their path to the
-    /// root is checked with each quote.
-    fn read(mut collateral: QuoteCollateralV3, dates: &mut Dates) -> Result<Self> {
+impl Reader {
+    fn model(&mut self, mut collateral: QuoteCollateralV3) -> Result<Model> {
         // This chain belongs to one machine, and would override the chain in the quotes of all other machines.
         collateral.pck_certificate_chain = None;
         let it = &collateral;
         let tcb: TcbInfo = serde_json::from_str(&it.tcb_info).context("`tcb_info`")?;
         let qe: QeIdentity = serde_json::from_str(&it.qe_identity).context("`qe_identity`")?;
         ensure!(tcb.id == "TDX", "it is for {}, not for TDX", tcb.id);
-        dates.push(tcb.issue_date.parse()?..tcb.next_update.parse()?);
-        dates.push(qe.issue_date.parse()?..qe.next_update.parse()?);
-        check_text(
+        ensure!(
+            qe.id == "TD_QE",
+            "`qe_identity` is for {}, not for TD_QE",
+            qe.id
+        );
+        self.dates
+            .push(tcb.issue_date.parse()?..tcb.next_update.parse()?);
+        self.dates
+            .push(qe.issue_date.parse()?..qe.next_update.parse()?);
+        self.check_text(
             &it.tcb_info,
             &it.tcb_info_signature,
             &it.tcb_info_issuer_chain,
-            dates,
         )
         .context("`tcb_info` is damaged")?;
-        check_text(
+        self.check_text(
             &it.qe_identity,
             &it.qe_identity_signature,
             &it.qe_identity_issuer_chain,
-            dates,
         )
         .context("`qe_identity` is damaged")?;
         let chain = &it.pck_crl_issuer_chain;
-        check_crl(&it.pck_crl, chain, dates).context("`pck_crl` is damaged")?;
-        check_crl(&it.root_ca_crl, chain, dates).context("`root_ca_crl` is damaged")?;
-        Ok(Self {
+        self.check_crl(&it.pck_crl, chain)
+            .context("`pck_crl` is damaged")?;
+        self.check_crl(&it.root_ca_crl, chain)
+            .context("`root_ca_crl` is damaged")?;
+        Ok(Model {
             fmspc: tcb.fmspc.to_uppercase(),
             collateral,
         })
     }
-}
 
-fn check_text(text: &str, signature: &[u8], chain: &str, dates: &mut Dates) -> Result<()> {
-    check_signature(
-        text.as_bytes(),
-        &Signature::from_slice(signature)?,
-        chain,
-        dates,
-    )
-}
-
-fn check_crl(der: &[u8], chain: &str, dates: &mut Dates) -> Result<()> {
-    let crl = CertificateList::<Rfc5280>::from_der(der)?;
-    let list = &crl.tbs_cert_list;
-    let next_update = list.next_update.context("it has no expiry")?;
-    dates.push(list.this_update.to_date_time()..next_update.to_date_time());
-    let signature = Signature::from_der(crl.signature.raw_bytes())?;
-    check_signature(&list.to_der()?, &signature, chain, dates)
-}
-
-fn check_signature(
-    signed: &[u8],
-    signature: &Signature,
-    chain: &str,
-    dates: &mut Dates,
-) -> Result<()> {
-    for block in pem::parse_many(chain)? {
-        let certificate = Certificate::from_der(block.contents())?;
-        let signer = certificate.tbs_certificate();
-        let key = signer
-            .subject_public_key_info()
-            .subject_public_key
-            .raw_bytes();
-        if RingCrypto::sig_algo()
-            .verify_signature(key, signed, signature.to_der().as_bytes())
-            .is_ok()
-        {
-            let validity = signer.validity();
-            dates.push(validity.not_before.to_date_time()..validity.not_after.to_date_time());
-            return Ok(());
-        }
+    fn check_text(&mut self, text: &str, signature: &[u8], chain: &str) -> Result<()> {
+        let signature = Signature::from_slice(signature)?.to_der();
+        self.check_signature(text.as_bytes(), signature.as_bytes(), chain)
     }
-    Err(anyhow!("its signature fits no certificate of its chain"))
+
+    fn check_crl(&mut self, der: &[u8], chain: &str) -> Result<()> {
+        let crl = CertificateList::<Rfc5280>::from_der(der)?;
+        let list = &crl.tbs_cert_list;
+        let next_update = list.next_update.context("it has no expiry")?;
+        self.dates
+            .push(list.this_update.to_date_time()..next_update.to_date_time());
+        self.check_signature(&list.to_der()?, crl.signature.raw_bytes(), chain)
+    }
+
+    /// The root certifies the signer of each document directly.
+    fn check_signature(&mut self, signed: &[u8], signature: &[u8], chain: &str) -> Result<()> {
+        for block in pem::parse_many(chain)? {
+            let signer = Certificate::from_der(block.contents())?;
+            if has_signed(key_of(&signer), signed, signature) {
+                let (body, seal) = (signer.tbs_certificate(), signer.signature().raw_bytes());
+                let is_certified = has_signed(&self.root_key, &body.to_der()?, seal);
+                ensure!(is_certified, "its signer belongs to another root CA");
+                let validity = body.validity();
+                self.dates
+                    .push(validity.not_before.to_date_time()..validity.not_after.to_date_time());
+                return Ok(());
+            }
+        }
+        Err(anyhow!("its signature fits no certificate of its chain"))
+    }
+}
+
+fn key_of(certificate: &Certificate) -> &[u8] {
+    let key = certificate.tbs_certificate().subject_public_key_info();
+    key.subject_public_key.raw_bytes()
+}
+
+/// The signature is in DER.
+fn has_signed(key: &[u8], signed: &[u8], signature: &[u8]) -> bool {
+    RingCrypto::sig_algo()
+        .verify_signature(key, signed, signature)
+        .is_ok()
 }

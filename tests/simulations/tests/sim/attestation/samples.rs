@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use mosaik::tickets::tdx::{Collateral, Measurement, TcbStatus};
 use serde_json::Value;
 
-use super::{DAY, fails};
+use super::{DAY, authority::CURRENT, fails};
 
 type Sample = (&'static [u8], &'static str);
 
@@ -71,6 +71,22 @@ fn real_outdated_platform_is_refused() {
     );
 }
 
+#[tokio::test]
+async fn document_under_another_root_replaces_nothing() {
+    let (quote, collateral, date) = load(VERSION_4);
+    let foreign: Value = serde_json::from_str(&CURRENT.json()).unwrap();
+    for part in ["", "tcb_info", "qe_identity", "crl"] {
+        let mut mixed: Value = serde_json::from_str(VERSION_4.1).unwrap();
+        for (name, value) in foreign.as_object().unwrap() {
+            if name.contains(part) {
+                mixed[name] = value.clone();
+            }
+        }
+        fails(collateral.replace(mixed.to_string()).await, "another root");
+    }
+    collateral.inspect(quote, date).unwrap();
+}
+
 #[test]
 fn damaged_collateral_is_refused_by_name() {
     let json = VERSION_4.1;
@@ -86,6 +102,10 @@ fn damaged_collateral_is_refused_by_name() {
         let words = format!("`{}` is damaged", field.trim_end_matches("_signature"));
         fails(Collateral::from_json(damaged.to_string()), &words);
     }
+    fails(
+        Collateral::from_json(json.replace("TD_QE", "QE")),
+        "not for TD_QE",
+    );
     fails(Collateral::from_json("{}"), "missing field");
     fails(Collateral::from_json(" []"), "no platform");
     fails(Collateral::from_json(format!("[{json},{json}]")), "twice");

@@ -158,11 +158,6 @@ fn debug_guest_or_bad_platform_is_refused() {
         .await;
         verdict(&lenient, &outdated).await.unwrap();
         fails(verdict(&tdx, &outdated).await, "status OutOfDate");
-        let under_intel = strict(&Collateral::from_json(CURRENT.json()).unwrap());
-        fails(
-            verdict(&under_intel, &entry(&world, GOOD).await).await,
-            "root CA",
-        );
     });
 }
 
