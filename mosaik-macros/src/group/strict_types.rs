@@ -156,6 +156,8 @@ impl VisitMut for Events<'_> {
         if call.method == "emit"
             && matches!(&*call.receiver, Expr::Path(it) if it.path.is_ident(&self.context))
             && let Some(event) = call.args.first_mut()
+// Clippy warns about a unit that is passed on.
+&& !matches!(event, Expr::Tuple(it) if it.elems.is_empty())
         {
             let private = self.private;
             let stated = call.turbofish.as_ref().and_then(|it| it.args.first());

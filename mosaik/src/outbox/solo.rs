@@ -25,6 +25,7 @@ use crate::{
         solo::{SoloGroup, SoloGroups},
     },
     id::keyed::group_name,
+    rt,
 };
 
 /// An outbox of a solo group, or one of its lanes.
@@ -152,9 +153,14 @@ impl SoloOutbox {
                 ),
             )
         });
-        let outputs = running
-            .await
-            .map_err(|why| format!("its effect fails: {why}"))?;
+        // An effect that does not wait needs no runtime.
+        let outputs = match tokio::runtime::Handle::try_current() {
+            Ok(_) => rt::timeout(effect.timeout, running)
+                .await
+                .map_err(|_| format!("its effect has not finished within {:?}", effect.timeout))?,
+            Err(_) => running.await,
+        };
+        let outputs = outputs.map_err(|why| format!("its effect fails: {why}"))?;
         let count = positions.len();
         if outputs.len() != count {
             return Err(format!(

@@ -71,7 +71,7 @@ pub struct MapView<K, V>(Arc<MapState<K, V>>);
 
 /// A replicated map that is sorted by key, similar to [`BTreeMap`](std::collections::BTreeMap).
 ///
-/// A sorted map has the same operations as [`Map`] and uses less memory. Operations that are O(1)
+/// A sorted map has the same operations as [`Map`]. Operations that are O(1)
 /// on a `Map` take O(log n). Reading a range of keys takes O(log n + length of the range).
 ///
 /// # Example

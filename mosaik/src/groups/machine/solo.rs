@@ -47,6 +47,8 @@ const MAX_FIRED: u32 = 256;
 const MAX_REPEATS: usize = 64;
 /// The most snapshots in one comparison, because each copies the whole state.
 const MAX_SNAPSHOTS: usize = 64;
+/// The most states that one comparison digests, beside those before a delivery.
+const MAX_DIGESTS: usize = 500;
 
 /// The inputs that a node would add to each command.
 #[derive(Clone, Copy, Debug)]
@@ -215,11 +217,15 @@ impl Solo {
             ..
         } = &*lock(&self.history);
         let snapshots = &replica.snapshots;
-        let mut other = Replica::new(
-            (self.separate)()?,
-            snapshots.group(),
-            snapshots.charter_id(),
-        )?;
+        let fresh = || {
+            Replica::new(
+                (self.separate)()?,
+                snapshots.group(),
+                snapshots.charter_id(),
+            )
+        };
+        // The twin has the states that the first replica has left behind.
+        let (mut other, mut twin) = (fresh()?, fresh()?);
         let interval = log.len().div_ceil(MAX_SNAPSHOTS);
         for (at, (record, expected)) in log.iter().zip(points).enumerate() {
             let (_, point) = other.apply(record, log)?;
@@ -228,6 +234,16 @@ impl Solo {
             }
             if point.events != expected.events {
                 return Err(format!("{} emits other events", describe(record, program)));
+            }
+            twin.apply(record, log)?;
+            let precedes_delivery = !is_order(record, program)
+                && log.get(at + 1).is_some_and(|it| is_order(it, program));
+            let is_due = precedes_delivery || at.is_multiple_of(log.len().div_ceil(MAX_DIGESTS));
+            if is_due && other.digest()? != twin.digest()? {
+                return Err(format!(
+                    "the state differs after {}",
+                    describe(record, program)
+                ));
             }
             if restarts && (log.len() - 1 - at).is_multiple_of(interval) {
                 other.restart()?;
@@ -337,12 +353,24 @@ impl Records for &[Record] {
     }
 }
 
-/// Names an entry by its first command.
+/// Whether an entry may remove the messages of an outbox. Only the commands of layers have a dot in their names.
+fn is_order(record: &Record, program: &Program) -> bool {
+    first_command(record, program).contains('.')
+}
+
 fn describe(record: &Record, program: &Program) -> String {
+    format!(
+        "{} at version {}",
+        first_command(record, program),
+        record.id.index
+    )
+}
+
+fn first_command(record: &Record, program: &Program) -> String {
     let items = Entry::decode(&record.payload)
         .map(|it| it.items)
         .unwrap_or_default();
-    let what = match items
+    match items
         .iter()
         .find_map(Item::batch)
         .map(|it| Unknown::number(it.commands))
@@ -350,8 +378,7 @@ fn describe(record: &Record, program: &Program) -> String {
         Some(Ok((number, _))) if program.is_named() => format!("`{}`", program.name(number)),
         Some(_) => "a command".into(),
         None => "a timer".into(),
-    };
-    format!("{what} at version {}", record.id.index)
+    }
 }
 
 fn text(error: impl fmt::Display) -> String {

@@ -234,7 +234,10 @@ fn verify_names_the_first_difference() {
             "event",
             "disagrees: `misbehave` at version 2 emits other events",
         ),
-        ("state", "disagrees: the final state differs"),
+        (
+            "state",
+            "disagrees: the state differs after `misbehave` at version 2",
+        ),
         (
             "cache",
             "snapshot: `misbehave` at version 3 has another result",
