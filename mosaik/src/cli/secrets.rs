@@ -5,7 +5,7 @@ use clap::Args;
 use super::variables::Credential;
 use crate::network::values::read_secret;
 
-#[derive(Debug, Args)]
+#[derive(Args)]
 pub(super) struct SharedSecret {
     /// Secret that peers must prove they know before they may connect
     #[arg(
@@ -28,7 +28,7 @@ impl SharedSecret {
     }
 }
 
-#[derive(Debug, Args)]
+#[derive(Args)]
 pub(super) struct GroupKey {
     /// Key of the group, as its members were given it; not needed if they were given none
     #[arg(
@@ -75,5 +75,17 @@ impl OperatorSecret {
 impl std::fmt::Debug for OperatorSecret {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("OperatorSecret").finish_non_exhaustive()
+    }
+}
+
+impl std::fmt::Debug for SharedSecret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SharedSecret").finish_non_exhaustive()
+    }
+}
+
+impl std::fmt::Debug for GroupKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("GroupKey").finish_non_exhaustive()
     }
 }

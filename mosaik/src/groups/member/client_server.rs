@@ -381,6 +381,19 @@ impl LocalMember {
         if let Some(Err(why)) = compared.map(|gateway| gateway.compare(&hello.version)) {
             return Some(Welcome::Refused(why));
         }
+        if let Some(class) = self.member_class().filter(|_| !conn.knows_stance()) {
+            let why = "this version of mosaik cannot check the tickets of members; upgrade it";
+            match conn.admissions.can_check_members() {
+                Some(true) => {}
+                Some(false) => {
+                    return Some(Welcome::Refused(Refusal::Ticket {
+                        class: class.into(),
+                        why: why.into(),
+                    }));
+                }
+                None => return Some(Welcome::NotNow),
+            }
+        }
         // Check tickets last, so that they are monitored only for valid clients of the group.
         let admitted = conn
             .admissions

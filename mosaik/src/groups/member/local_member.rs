@@ -384,6 +384,15 @@ impl LocalMember {
         &self.resolved.member_tickets
     }
 
+    pub(crate) fn is_guarded(&self) -> bool {
+        self.resolved.is_guarded()
+    }
+
+    /// A class of tickets that clients must check of the members.
+    pub(crate) fn member_class(&self) -> Option<&str> {
+        self.resolved.options.member_tickets.classes().next()
+    }
+
     pub(crate) fn client_tickets(&self) -> &RequiredTickets {
         &self.resolved.options.tickets
     }

@@ -74,6 +74,11 @@ impl Admissions {
         self.news.notify_one();
     }
 
+    /// Returns `None` if the catalog does not list the peer yet.
+    pub(crate) fn can_check_members(&self) -> Option<bool> {
+        Some(!self.mesh.entry(&self.peer)?.is_before_0_1_3())
+    }
+
     /// The charter that the peer announces as a writer of `group`.
     pub(crate) fn written_charter(&self, group: GroupId) -> Option<[u8; 16]> {
         self.mesh
