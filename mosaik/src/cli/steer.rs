@@ -168,8 +168,10 @@ impl Drain {
                 peer.short()
             )),
         }
-        if keys.is_empty() && !self.common.watcher.has_credential() {
-            note("without a key, a ticket or the operator's secret, a drain leaves the node ready");
+        let survey = watcher::survey(&network).await;
+        let mut statuses = survey.nodes.iter().filter_map(|it| it.status.as_ref());
+        if statuses.any(|it| it.peer == peer && it.health.is_ready) {
+            note("the node stays ready, because the drain has proved none of its credentials");
         }
         warn_of_few_voters(&drained);
         Ok(drained)

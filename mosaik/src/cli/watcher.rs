@@ -41,14 +41,6 @@ impl Watcher {
         Ok(super::node::builder(self.network(), &self.node, 0)?.tags([WATCHER]))
     }
 
-    /// Whether the node has a ticket or the operator's secret.
-    pub(super) fn has_credential(&self) -> bool {
-        let node = &self.node;
-        node.operator_secret.get().is_some()
-            || !node.access_tickets.is_empty()
-            || !node.access_ticket_files.is_empty()
-    }
-
     pub(super) fn network(&self) -> &str {
         &self.network.name
     }

@@ -144,7 +144,7 @@ async fn serve_request(
                 return timers::send(local_member, Operator::resume(halves)).await;
             }
             AdminAction::Steer(order) => {
-                let from = steer::Requester::of(conn, steer::is_guarded(local_member));
+                let from = steer::Requester::of(conn, local_member.is_guarded());
                 AdminResponse::Steered(steer::execute(peer_table, local_member, order, from).await)
             }
             what => execute(peer_table, local_member, what).await,

@@ -264,7 +264,8 @@ impl Groups {
         if resolved.durable {
             state.on_durable_join(id);
         }
-        self.peer_table().own_writers().enter(&name, writer);
+        let writers = self.peer_table().own_writers();
+        writers.enter(&name, writer, resolved.is_guarded());
         drop(state);
         let hosting = shared.clone();
         let driving = MemberTask {

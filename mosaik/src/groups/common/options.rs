@@ -230,6 +230,13 @@ impl fmt::Debug for ResolvedOptions {
     }
 }
 
+impl ResolvedOptions {
+    /// Whether a call or an order needs a key or a ticket.
+    pub(crate) fn is_guarded(&self) -> bool {
+        self.key != derived(None) || !self.options.tickets.is_empty()
+    }
+}
+
 /// This node's name, and the names that founders must have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Names {

@@ -22,7 +22,7 @@ mod undo;
 pub use operator::{SteerError, Steered};
 
 pub(super) use message::{Answer, NO_GROUP, Order};
-pub(super) use requester::{Requester, is_guarded, is_upkeep};
+pub(super) use requester::{Requester, is_upkeep};
 pub(super) use retire::execute;
 pub(super) use seal::seal_without_group;
 pub(super) use undo::undo_without_group;

@@ -3,7 +3,6 @@
 use super::message::Order;
 use crate::{
     groups::{
-        common::options,
         member::{
             local_member::LocalMember,
             peers::{PeerConnection, PeerTable},
@@ -35,11 +34,6 @@ impl Requester {
             is_proved: true,
         }
     }
-}
-
-/// Whether an order for this member needs a key or a ticket.
-pub(in crate::groups::admin) fn is_guarded(member: &LocalMember) -> bool {
-    *member.key() != options::derived(None) || !member.client_tickets().is_empty()
 }
 
 /// Whether members send this order by themselves, so that it needs no operator's secret.

@@ -9,7 +9,7 @@ use futures::{StreamExt as _, future::BoxFuture, stream};
 use super::{
     message::{Answer, Failure, NO_GROUP, Outcome},
     pursue::{MAX_CONCURRENT, Pursuit},
-    requester::{Requester, is_guarded},
+    requester::Requester,
 };
 use crate::{
     groups::{
@@ -35,14 +35,14 @@ pub(in crate::groups::admin) async fn seal_without_group(
     match peer_table
         .local_members()
         .into_iter()
-        .rfind(|it| is_guarded(it))
+        .rfind(|it| it.is_guarded())
     {
         Some(member) => Err(Failure::StillWrites(member.shared().name().into())),
         None => seal(peer_table, from).await,
     }
 }
 
-/// Marks the node as drained, unless it may still vote. A requester that has proved nothing gets the answer, and leaves no mark.
+/// Marks the node as drained, unless it may still vote. A requester that has proved nothing leaves the node ready.
 pub(super) async fn seal(peer_table: &PeerTable, from: Requester) -> Answer {
     let me = peer_table.mesh().me;
     let draining = peer_table

@@ -8,7 +8,7 @@ use tracing::info;
 use super::{
     message::{Answer, Failure, NO_GROUP, Outcome},
     pursue::Pursuit,
-    requester::{Requester, is_guarded},
+    requester::Requester,
 };
 use crate::{
     groups::{
@@ -23,7 +23,7 @@ pub(in crate::groups::admin) async fn undo_without_group(
     peer_table: &PeerTable,
     from: Requester,
 ) -> Answer {
-    if peer_table.local_members().iter().any(|it| is_guarded(it)) {
+    if peer_table.local_members().iter().any(|it| it.is_guarded()) {
         return Err(Failure::Refused(Refusal::Key));
     }
     undo(peer_table, from).await

@@ -34,6 +34,8 @@ struct State {
     client_keys: Vec<Weak<ClientKey>>,
     /// Whether a drain has completed. The node then only observes the groups that it joins.
     is_drained: bool,
+    /// Whether a completed drain has retired a writer. Even without a credential, that drain covers the open groups joined later.
+    has_retired: bool,
     /// When this node has last completed an order of a drain by another node.
     ordered: Option<Instant>,
     /// Whether a shutdown has stopped a member, which then cannot retire.
@@ -93,13 +95,14 @@ impl Writers {
     }
 
     /// Records how the program has entered a group.
-    pub(crate) fn enter(&self, name: &str, is_writer: bool) {
+    pub(crate) fn enter(&self, name: &str, is_writer: bool, is_guarded: bool) {
         let (mut state, group) = (lock(&self.0), GroupId::from_name(name));
-        match is_writer && state.is_drained {
+        let is_drained = state.is_drained || (state.has_retired && !is_guarded);
+        match is_writer && is_drained {
             true => state.drained.insert(group, name.into()),
             false => state.drained.remove(&group),
         };
-        match is_writer && !state.is_drained {
+        match is_writer && !is_drained {
             true => state.names.insert(group, name.into()),
             false => state.names.remove(&group),
         };
@@ -175,7 +178,7 @@ impl Writers {
     pub(crate) fn unseal(&self) -> Option<Vec<String>> {
         let mut state = lock(&self.0);
         (state.drains == 0).then(|| {
-            (state.is_drained, state.ordered) = (false, None);
+            (state.is_drained, state.has_retired, state.ordered) = (false, false, None);
             state.drained.values().cloned().collect()
         })
     }
@@ -186,7 +189,7 @@ impl Writers {
         if let Some(name) = state
             .drained
             .get(group)
-            .filter(|_| !state.is_drained)
+            .filter(|_| !state.is_sealed())
             .cloned()
         {
             state.names.insert(*group, name);
@@ -196,7 +199,7 @@ impl Writers {
     /// Completes the reversal of a drain, unless another drain has begun.
     pub(crate) fn forget_drain(&self) {
         let mut state = lock(&self.0);
-        if state.drains == 0 && !state.is_drained {
+        if state.drains == 0 && !state.is_sealed() {
             (state.drainer, state.drained) = (None, VecMap::new());
         }
     }
@@ -219,6 +222,12 @@ impl Writers {
     }
 }
 
+impl State {
+    fn is_sealed(&self) -> bool {
+        self.is_drained || self.has_retired
+    }
+}
+
 impl Draining<'_> {
     /// Keeps the node draining until the operator's next order is due.
     pub(crate) fn await_order(self) {
@@ -230,7 +239,10 @@ impl Draining<'_> {
     /// Marks the node as drained, unless it may still vote. Returns the names of the groups that prevent the mark.
     pub(crate) fn seal(&self) -> Vec<String> {
         let mut state = lock(&self.writers.0);
-        state.is_drained |= self.is_proved && state.names.is_empty();
+        if state.names.is_empty() {
+            state.is_drained |= self.is_proved;
+            state.has_retired |= !state.drained.is_empty();
+        }
         state.names.values().cloned().collect()
     }
 }
@@ -240,5 +252,10 @@ impl Drop for Draining<'_> {
         let mut state = lock(&self.writers.0);
         state.drains -= 1;
         state.proved_drains -= usize::from(self.is_proved);
+        // A drain without an effect must not make the undo of a later drain need a credential.
+        let has_effect = state.is_drained || state.ordered.is_some() || !state.drained.is_empty();
+        if state.drains == 0 && !has_effect {
+            state.drainer = None;
+        }
     }
 }

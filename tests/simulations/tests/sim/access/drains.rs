@@ -96,3 +96,37 @@ fn undo_keeps_the_copy_of_an_offline_group() {
         assert_eq!(members[2].query(()).await.unwrap(), 7);
     });
 }
+
+#[test]
+fn unproved_drain_covers_later_open_groups() {
+    simulate(async |world| {
+        let (nodes, _members) = voters(world, &[""; 2], counts).await;
+        let (groups, id) = (nodes[0].groups(), nodes[1].local().id());
+        let later = groups.join::<Counter>("later");
+        within(later.when().online()).await;
+        groups.drain_at(id, &[]).await.unwrap();
+        within(nodes[1].groups().join::<Counter>("later").when().online()).await;
+        let entry = || nodes[1].discovery().me();
+        until(|| entry().group(later.id()).is_some()).await;
+        assert!(!entry().group(later.id()).unwrap().writer);
+        let locked = nodes[1].groups().builder::<Counter>("locked").key(KEY);
+        locked.join().execute(1).await.unwrap();
+        until(|| nodes[1].health().is_ready).await;
+        nodes[1].undrain().await.unwrap();
+        until(|| later.members().len() == 2).await;
+    });
+}
+
+#[test]
+fn refused_drain_does_not_guard_a_later_undo() {
+    simulate(async |world| {
+        let (nodes, _members) = voters(world, &[""], counts).await;
+        check_refused(nodes[0].drain().await, "only voter");
+        let (other, id) = (node(world, "").await, nodes[0].local().id());
+        let member = counts(&other).join();
+        within(member.when().voters(2)).await;
+        other.groups().drain_at(id, &[]).await.unwrap();
+        other.groups().undrain_at(id, &[]).await.unwrap();
+        within(member.when().voters(2)).await;
+    });
+}
