@@ -17,7 +17,7 @@ use super::{
     watcher::resolve_any,
 };
 use crate::{
-    groups::{Export, ExportHeader, ImportStep, Importing},
+    groups::{Export, ExportError, ExportHeader, ImportStep, Importing, Refusal},
     id::PeerId,
     network::Network,
     rt,
@@ -70,7 +70,11 @@ async fn import(network: &Network, args: &Import, export: Export) -> anyhow::Res
     if args.replace && !args.saving.no_save {
         save(network, args, at)
             .await
-            .context(UNSAVED)
+            .map_err(|error| match error.downcast_ref::<ExportError>() {
+                // The member would refuse the import too.
+                Some(ExportError::Refused(Refusal::Operator { .. })) => error,
+                _ => error.context(UNSAVED),
+            })
             .with_context(failed)?;
     }
     let importing = groups.import(export, Some(at), key, args.replace);

@@ -91,7 +91,7 @@ pub use admin::{ExportRefused as NoExport, ImportRefused as NoImport};
 
 pub(crate) use api::caller::{append, append_arguments, decode_all};
 pub(crate) use common::options::{Names, setters};
-pub(crate) use member::peers::{OperatorSecret, RestoreConfig, RestoreRecord};
+pub(crate) use member::peers::{OperatorSecret, RestoreConfig, RestoreRecord, SecretMismatch};
 pub(crate) use message::peer::MAX_ZONE;
 pub(crate) use supervisor::{facts::NodeFacts, node::Config};
 

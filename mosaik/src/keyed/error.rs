@@ -5,7 +5,7 @@ use super::proto::{
     placement::Shortage,
 };
 use crate::{
-    groups::GroupError,
+    groups::{GroupError, Refusal},
     id::keyed::{MAX_HOSTED, MAX_KEYS},
 };
 
@@ -13,8 +13,8 @@ use crate::{
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeyError {
-    /// The directory has not answered. Existing keys work without it.
-    #[error("the directory of the keys has not answered: {0}")]
+    /// The directory has not answered, or refuses the request. Existing keys work without it.
+    #[error("{}", directory_failure(.0))]
     Directory(GroupError),
     /// The request cannot succeed as it is. The text says why.
     #[error("{0}")]
@@ -56,6 +56,13 @@ pub enum KeyError {
     /// The operation has not completed within the `command_timeout`, and may still take effect.
     #[error("the operation is not confirmed, and is safe to repeat: {0}")]
     Unconfirmed(String),
+}
+
+fn directory_failure(error: &GroupError) -> String {
+    match error {
+        GroupError::Refused(Refusal::Operator { .. }) => error.to_string(),
+        _ => format!("the directory of the keys has not answered: {error}"),
+    }
 }
 
 impl KeyError {

@@ -38,9 +38,11 @@ impl Application for Directory {
     fn interface() -> Interface {
         let mut interface = Interface::of::<Self>(SchemaSource::Traced(Schema::trace::<Self>));
         interface.command::<(Change,), Outcome>(CHANGE);
-        interface.guard(CHANGE, |it| {
-            Unknown::all_arguments(it).map_or(Right::Operator, right)
-        });
+        interface.guard(
+            CHANGE,
+            |it| Unknown::all_arguments(it).map_or(Right::Operator, right),
+            |it| action(Unknown::arguments::<Change>(it).ok()?.0),
+        );
         interface.query::<(String,), Found>(FIND);
         interface.query::<(), Listed>(LIST);
         interface
@@ -111,6 +113,20 @@ fn right(change: Change) -> Right {
         | Change::Adopt
         | Change::Hold { .. } => Right::Operator,
     }
+}
+
+/// Describes an operator's change for the log.
+fn action(change: Change) -> Option<String> {
+    let (verb, key) = match change {
+        Change::Plan(key, plan) if plan.terms.needs_import => ("restore", key),
+        Change::Step(key, _, Step::Replace(..)) => ("move", key),
+        Change::Step(key, _, Step::Freeze(_)) => ("freeze", key),
+        Change::Step(key, _, Step::Delete(_)) => ("delete", key),
+        Change::Forget(key) => ("forget", key),
+        Change::Adopt => return Some("adopt keys".into()),
+        _ => return None,
+    };
+    Some(format!("{verb} the key `{key}`"))
 }
 
 fn random(ctx: &Ctx) -> [u8; 16] {

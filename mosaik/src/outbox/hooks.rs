@@ -68,10 +68,13 @@ pub(super) struct Orders;
 impl Command for Orders {
     fn declare(&self, interface: &mut Interface) {
         interface.command::<(Order,), bool>(ORDER);
-        interface.guard(ORDER, |order| match Unknown::all_arguments(order) {
+        let right = |order: &[u8]| match Unknown::all_arguments(order) {
             // A link moves itself if one of its groups has begun empty.
             Ok(Order::Relocate { link, .. }) => Right::VolatileLink(link.0.into()),
             _ => Right::Operator,
+        };
+        interface.guard(ORDER, right, |it| {
+            Unknown::arguments::<Order>(it).ok()?.0.action()
         });
     }
 

@@ -45,6 +45,29 @@ pub(super) enum Order {
     Refuse(Vec<String>),
 }
 
+impl Order {
+    /// Describes an operator's order for the log.
+    pub(super) fn action(&self) -> Option<String> {
+        Some(match self {
+            Self::Outbox(name, Change::Confirm(to)) => {
+                format!("redirect the outbox `{name}` to `{to}`")
+            }
+            Self::Outbox(name, Change::Drop(_) | Change::Remove(_)) => {
+                format!("drop messages of the outbox `{name}`")
+            }
+            Self::Outbox(name, Change::Retry(number)) => {
+                format!("retry message {number} of the outbox `{name}`")
+            }
+            Self::Holds(Holding::EndRestore) => "end the hold of a restore".into(),
+            Self::Relocate { link, to, .. } => format!(
+                "continue the link `{}` of `{}` after message {}",
+                link.1, link.0, to.number
+            ),
+            Self::Outbox(..) | Self::Holds(_) | Self::Refuse(_) => return None,
+        })
+    }
+}
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename = "OutboxChange")]
 pub(super) enum Change {

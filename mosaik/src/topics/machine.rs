@@ -83,9 +83,13 @@ impl Application for Log {
         let mut interface = Interface::of::<Self>(SchemaSource::Traced(Schema::trace::<Self>));
         interface.keeps_files = true;
         COMMANDS.iter().for_each(|it| (it.declare)(&mut interface));
-        interface.guard(Order::NAME, |_| Right::Operator);
+        interface.guard(
+            Order::NAME,
+            |_| Right::Operator,
+            |it| Unknown::arguments::<Order>(it).ok()?.0.action(),
+        );
         // Only the leader itself sends this command, which can drop datums.
-        interface.guard(Upkeep::NAME, |_| Right::Operator);
+        interface.guard(Upkeep::NAME, |_| Right::Operator, |_| None);
         INBOX.declare(&mut interface);
         interface
     }

@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 
 use crate::{
     cli::output::{note, print},
-    outbox::operator::{Condition, Message, Operator, OutboxView},
+    groups::{GroupError, Refusal},
+    outbox::operator::{Condition, Message, Operator, OperatorError, OutboxView},
     status::text::escaped,
 };
 
@@ -128,8 +129,14 @@ impl Mender<'_> {
         };
         if view.is_restoring {
             let ended = self.operator.end_restore(self.group).await;
-            ended
-                .context("the restore may still hold the outbox; run `resume` without a number")?;
+            let advice = match &ended {
+                Err(OperatorError::Group {
+                    error: GroupError::Refused(Refusal::Operator { .. }),
+                    ..
+                }) => "the restore still holds the outbox",
+                _ => "the restore may still hold the outbox; run `resume` without a number",
+            };
+            ended.context(advice)?;
             note(escaped(&format!(
                 "the restore no longer holds any outbox of `{}`",
                 self.group

@@ -120,7 +120,7 @@ impl Groups {
             Some(member) => Ok(serve::execute(self.peer_table(), &member, what).await),
             None => {
                 let (_conn, mut link) = order(self.peer_table(), peer, what, &key, group).await?;
-                answer(&mut link, time_limit).await
+                verdict(&mut link, peer, time_limit).await
             }
         }
     }
@@ -213,11 +213,22 @@ pub(super) async fn answer<S>(
     link: &mut Link<S, AdminResponse>,
     time_limit: Duration,
 ) -> Result<AdminResponse, Unanswered> {
-    match within(time_limit, link.rx.answer()).await {
+    within(time_limit, link.rx.answer())
+        .await
+        .map_err(Unanswered::link)
+}
+
+/// Like [`answer`], for the first response of `peer`, which may be a refusal.
+pub(super) async fn verdict<S>(
+    link: &mut Link<S, AdminResponse>,
+    peer: PeerId,
+    time_limit: Duration,
+) -> Result<AdminResponse, Unanswered> {
+    match answer(link, time_limit).await {
         Ok(AdminResponse::Refused(Refusal::BadOptions(why))) if why == NO_OPERATOR => {
-            Ok(AdminResponse::Refused(Refusal::Operator))
+            Ok(AdminResponse::Refused(Refusal::Operator { by: peer }))
         }
-        answer => answer.map_err(Unanswered::link),
+        other => other,
     }
 }
 

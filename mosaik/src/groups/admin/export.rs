@@ -192,11 +192,11 @@ impl Groups {
         let (peer_table, group) = (self.peer_table(), GroupId::from_name(&name));
         let order = |what| ask::order(peer_table, at, what, key, group);
         let (mut peer_connection, mut link) = order(what).await?;
-        let mut answer = first_answer(&mut link).await;
+        let mut answer = first_answer(&mut link, at).await;
         if let Err(Unanswered::NoPart) = answer {
             // An older member ends the stream at a request that it does not know.
             (peer_connection, link) = order(AdminAction::Export).await?;
-            answer = first_answer(&mut link).await;
+            answer = first_answer(&mut link, at).await;
         }
         let (answer, is_current) = answer?;
         match answer {
@@ -254,8 +254,10 @@ impl Groups {
 /// the member has caught up with the leader.
 async fn first_answer(
     link: &mut Link<(), AdminResponse>,
+    peer: PeerId,
 ) -> Result<(AdminResponse, bool), Unanswered> {
-    let mut answer = ask::answer(link, CATCH_UP_TIMEOUT + IMAGE_TIMEOUT + ask::TIMEOUT).await?;
+    let mut answer =
+        ask::verdict(link, peer, CATCH_UP_TIMEOUT + IMAGE_TIMEOUT + ask::TIMEOUT).await?;
     let is_current = matches!(answer, AdminResponse::Replicated(_));
     if is_current {
         answer = ask::answer(link, STALL_TIMEOUT).await?;
@@ -417,6 +419,10 @@ pub(super) async fn send(
         Err(why) => return decline(operator, why).await,
     };
     let proof = peer_connection.proof_as(local_member.key(), End::Exporter, local_member.group());
+    peer_connection
+        .operator
+        .log
+        .transfer(local_member.shared().name(), "export");
     let sending = send_chunks(operator, proof, taken, what != AdminAction::Export);
     local_member.while_served(&replica, sending).await
 }
@@ -430,7 +436,13 @@ pub(super) async fn send_stopped(
 ) -> Result<(), LinkError> {
     let proof = peer_connection.proof_as(&stopped.key, End::Exporter, stopped.shared.id());
     match Chunks::of_stopped(stopped, what).await {
-        Ok(taken) => send_chunks(operator, proof, taken, what != AdminAction::Export).await,
+        Ok(taken) => {
+            peer_connection
+                .operator
+                .log
+                .transfer(stopped.shared.name(), "export");
+            send_chunks(operator, proof, taken, what != AdminAction::Export).await
+        }
         Err(why) => decline(operator, why).await,
     }
 }

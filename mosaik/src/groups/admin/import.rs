@@ -120,8 +120,17 @@ pub enum ImportRefused {
     #[error("the group was already restored from this file")]
     AlreadyRestored,
     /// The member that took the import lacks the leader's [`operator_secret`](crate::Builder::operator_secret).
-    #[error("the leader refuses the importing member: {}", Refusal::Operator)]
-    NoOperator,
+    #[error(
+        "the importing member {} lacks the operator's secret of the leader {}; start all members with the same secret",
+        .member.short(),
+        .leader.short()
+    )]
+    NoOperator {
+        /// The member that took the import.
+        member: PeerId,
+        /// The leader that refuses that member.
+        leader: PeerId,
+    },
 }
 
 fn limit_text(length: u64) -> String {
@@ -294,7 +303,7 @@ impl Groups {
         let ordered = ask::order(peer_table, at, AdminAction::Import, &key, group);
         let (peer_connection, link) = ordered.await?;
         let mut link = link.cast::<ImportFrame, AdminResponse>(MAX_RESPONSE);
-        match ask::answer(&mut link, ask::TIMEOUT).await? {
+        match ask::verdict(&mut link, at, ask::TIMEOUT).await? {
             AdminResponse::Importing { proof } => {
                 if proof != peer_connection.proof_as(&key, End::Importer, group) {
                     return Err(ImportError::Refused(Refusal::Key));
@@ -502,7 +511,13 @@ pub(super) async fn receive(
         .respond(&AdminResponse::Importing { proof })
         .await?;
     let answer = match take(local_member, &mut operator).await? {
-        Ok(version) => AdminResponse::Imported(version),
+        Ok(version) => {
+            peer_connection
+                .operator
+                .log
+                .transfer(local_member.shared().name(), "import");
+            AdminResponse::Imported(version)
+        }
         Err(why) => AdminResponse::NoImport(why),
     };
     operator.respond(&answer).await?;
@@ -854,8 +869,11 @@ async fn submit(
             Ok((at, ItemReply::Import(taken))) => return Ok((at.index, taken)),
             Err(SubmitError::Unsupported {
                 command: NEEDS_OPERATOR,
-                ..
-            }) => return Err(ImportRefused::NoOperator),
+                peer: leader,
+            }) => {
+                let member = local_member.me().peer;
+                return Err(ImportRefused::NoOperator { member, leader });
+            }
             Ok(_) | Err(SubmitError::Malformed | SubmitError::Unsupported { .. }) => {
                 return Err(ImportRefused::Unsupported);
             }

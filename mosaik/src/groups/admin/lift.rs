@@ -30,7 +30,7 @@ pub enum LiftError {
     #[error("the lift is not confirmed by {}; check their logs and disks", list(.0))]
     Unconfirmed(Vec<PeerId>),
     /// This waiting node requires an [operator's secret](crate::Builder::operator_secret) that the caller lacks. Nothing has changed.
-    #[error("{} refuses the lift: {}", .0.short(), Refusal::Operator)]
+    #[error("the lift is refused: {}", Refusal::Operator { by: *.0 })]
     Refused(PeerId),
 }
 

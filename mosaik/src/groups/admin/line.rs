@@ -126,7 +126,7 @@ pub(super) async fn serve(
     let Some(companion) = member.shared().companion.get().cloned() else {
         return refuse(halves, CloseCode::NotFound);
     };
-    let weak = Arc::downgrade(&member);
+    let (weak, name) = (Arc::downgrade(&member), member.shared().name().to_owned());
     drop(member);
     let mut link = Link::<Result<Proof, Refusal>, Proof>::resume(halves, MAX_GREETING);
     if within(TIMEOUT, link.rx.answer()).await? != conn.proof_as(&key, End::Client, group) {
@@ -153,6 +153,7 @@ pub(super) async fn serve(
         if conn.operator.is_missing()
             && let Some(refusal) = companion.refusal(&request, is_member())?
         {
+            conn.operator.log.lacks_secret(&name, "copy a file");
             within(TRANSFER, frames.send(refusal.into())).await?;
             continue;
         }

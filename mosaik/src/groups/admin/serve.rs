@@ -123,14 +123,16 @@ async fn serve_request(
         AdminAction::Steer(order) => !steer::is_upkeep(order, local_member, conn),
         _ => true,
     };
-    let rules = (local_member.key(), tickets);
-    let answer = if let Some(refusal) = refusal(&order, conn, local_member.group(), rules).await {
+    let (name, rules) = (local_member.shared().name(), (local_member.key(), tickets));
+    let answer = if let Some(refusal) =
+        refusal(&order, conn, (local_member.group(), name), rules).await
+    {
         refusal
     } else if needs_operator && conn.operator.is_missing() {
-        no_operator(conn, order.what)
+        no_operator(conn, name, order.what)
     } else if let Ok(_permit) = local_member.admin_permits().try_acquire() {
         if order.what == AdminAction::Recover {
-            warn!(peer = %conn.connection.peer().short(), "an operator asks to recover");
+            warn!(peer = %conn.connection.peer().short(), group = name, "an operator asks to recover");
         }
         match order.what {
             AdminAction::Export | AdminAction::ExportWithFloor | AdminAction::ExportWithFiles => {
@@ -141,6 +143,7 @@ async fn serve_request(
                 return import::receive(local_member, conn, Operator::resume(halves)).await;
             }
             AdminAction::Timers => {
+                conn.operator.log.transfer(name, "list the timers");
                 return timers::send(local_member, Operator::resume(halves)).await;
             }
             AdminAction::Steer(order) => {
@@ -208,16 +211,17 @@ async fn serve_stopped(
         halves.0.reset(CloseCode::NotFound);
         return Ok(());
     }
-    let rules = (&stopped.key, &stopped.tickets);
-    let answer = if let Some(refusal) = refusal(&order, conn, stopped.shared.id(), rules).await {
-        refusal
-    } else if conn.operator.is_missing() {
-        no_operator(conn, order.what)
-    } else if let Some(_exporting) = stopped.try_begin_export() {
-        return export::send_stopped(stopped, conn, Operator::resume(halves), order.what).await;
-    } else {
-        AdminResponse::Busy
-    };
+    let (name, rules) = (stopped.shared.name(), (&stopped.key, &stopped.tickets));
+    let answer =
+        if let Some(refusal) = refusal(&order, conn, (stopped.shared.id(), name), rules).await {
+            refusal
+        } else if conn.operator.is_missing() {
+            no_operator(conn, name, order.what)
+        } else if let Some(_exporting) = stopped.try_begin_export() {
+            return export::send_stopped(stopped, conn, Operator::resume(halves), order.what).await;
+        } else {
+            AdminResponse::Busy
+        };
     reply(halves, &answer).await
 }
 
@@ -234,7 +238,7 @@ async fn serve_without_group(
     };
     let from = steer::Requester::of(conn, peer_table.own_writers().has_client_key(fits));
     let answer = match order.what {
-        what if conn.operator.is_missing() => no_operator(conn, what),
+        what if conn.operator.is_missing() => no_operator(conn, steer::NO_GROUP, what),
         AdminAction::Steer(steer::Order::Seal) => {
             AdminResponse::Steered(steer::seal_without_group(peer_table, from).await)
         }
@@ -246,8 +250,8 @@ async fn serve_without_group(
     reply(halves, &answer).await
 }
 
-fn no_operator(conn: &PeerConnection, what: AdminAction) -> AdminResponse {
-    warn!(peer = %conn.connection.peer().short(), ?what, "admin request lacks the operator's secret");
+fn no_operator(conn: &PeerConnection, name: &str, what: AdminAction) -> AdminResponse {
+    conn.operator.log.lacks_secret(name, &format!("{what:?}"));
     AdminResponse::Refused(Refusal::BadOptions(NO_OPERATOR.into()))
 }
 
@@ -261,16 +265,22 @@ async fn receive(halves: Halves) -> Result<(AdminRequest, Halves), LinkError> {
 async fn refusal(
     order: &AdminRequest,
     conn: &PeerConnection,
-    group: GroupId,
+    (group, name): (GroupId, &str),
     (key, tickets): (&[u8; 32], &RequiredTickets),
 ) -> Option<AdminResponse> {
     if order.proof != conn.proof_as(key, order.what.end(), group) {
-        warn!(peer = %conn.connection.peer().short(), "admin request has an invalid key proof");
+        warn!(peer = %conn.connection.peer().short(), group = name, action = ?order.what, "admin request has an invalid key proof");
         return Some(AdminResponse::Refused(Refusal::Key));
     }
     match conn.admissions.admit_soon(group, tickets).await {
         Ok(()) => None,
         Err(NotAdmitted::Unknown) => Some(AdminResponse::Busy),
-        Err(NotAdmitted::Denied(denial)) => Some(AdminResponse::Refused(denial.into())),
+        Err(NotAdmitted::Denied(denial)) => {
+            let action = format!("{:?}", order.what);
+            conn.operator
+                .log
+                .refused(name, &action, &denial.to_string());
+            Some(AdminResponse::Refused(denial.into()))
+        }
     }
 }

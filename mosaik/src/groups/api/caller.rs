@@ -57,14 +57,17 @@ impl Caller {
         self.shared.program().rules()
     }
 
-    /// Pauses after a failed call. If this node lacks a ticket, the pause ends as soon as the node is admitted.
+    /// Pauses after a failed call. The pause ends as soon as a node without a ticket is admitted, or the group comes online.
     pub(crate) async fn back_off(&self, delay: Duration) {
         let lacks_ticket = |it: &GroupStatus| it.unavailable.iter().any(Unavailable::lacks_ticket);
         let mut status = self.shared.status().subscribe();
         let is_refused = lacks_ticket(&status.borrow());
+        let was_offline = !status.borrow().online;
+        let is_over =
+            |it: &GroupStatus| (is_refused && !lacks_ticket(it)) || (was_offline && it.online);
         tokio::select! {
             biased;
-            () = status.wait_for(|it| !lacks_ticket(it)).map(drop), if is_refused => {}
+            () = status.wait_for(is_over).map(drop), if is_refused || was_offline => {}
             () = rt::sleep(delay) => {}
         }
     }

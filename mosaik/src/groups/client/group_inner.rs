@@ -311,7 +311,7 @@ impl GroupInner {
     /// The error for a command or query that `peer` does not know.
     pub(crate) fn unsupported(&self, number: u64, peer: PeerId) -> GroupError {
         if number == NEEDS_OPERATOR {
-            return GroupError::Refused(Refusal::Operator);
+            return GroupError::Refused(Refusal::Operator { by: peer });
         }
         if number == NO_ROOM {
             return GroupError::Busy;

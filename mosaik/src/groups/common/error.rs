@@ -16,7 +16,7 @@ pub enum GroupError {
     #[error("the group is not available: {}{}", .0, ExplainHint(.0))]
     Unavailable(Unavailable),
     /// This member cannot take part with its current configuration; the text says what to change.
-    #[error("this member is refused: {0}")]
+    #[error("{} is refused: {}", .0.subject(), .0)]
     Refused(Refusal),
     /// The call timed out, and the command may or may not be applied. Await [`Pending::outcome`],
     /// which keeps retrying the command and never applies it twice.
@@ -342,11 +342,23 @@ pub enum Refusal {
     },
     /// The request steers, replaces or exports, and this node has not proved the other node's
     /// [`operator_secret`](crate::Builder::operator_secret).
-    Operator,
+    Operator {
+        /// The node that refuses.
+        by: PeerId,
+    },
 }
 
 /// The text of [`Refusal::Operator`]. Earlier versions cannot decode that variant, so it travels as `BadOptions` with this text.
 pub(crate) const NO_OPERATOR: &str = "the operator's secret is missing or wrong";
+
+impl Refusal {
+    fn subject(&self) -> &'static str {
+        match self {
+            Self::Operator { .. } => "the request",
+            _ => "this member",
+        }
+    }
+}
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -370,9 +382,11 @@ impl fmt::Display for Refusal {
                 "this node already takes part in the group, with another state machine or other options, or as an \
                  observer (6); declare the same everywhere, and join as a writer first"
             ),
-            Self::Operator => write!(
+            Self::Operator { by } => write!(
                 f,
-                "{NO_OPERATOR} (12); give it with `--operator-secret-file`, MOSAIK_OPERATOR_SECRET or `operator_secret`"
+                "{NO_OPERATOR} for the node {} (12); the caller and all members need the same secret, from \
+                 `--operator-secret-file`, MOSAIK_OPERATOR_SECRET or `operator_secret`",
+                by.short()
             ),
             Self::BadOptions(reason) => write!(f, "bad options (7): {reason}"),
             Self::PanicAbort => write!(

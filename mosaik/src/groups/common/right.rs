@@ -20,4 +20,6 @@ pub(crate) struct GuardedCommand {
     pub(crate) number: u64,
     /// Takes the encoded arguments.
     pub(crate) right: fn(&[u8]) -> Right,
+    /// Describes the command for the log, from its encoded arguments. Returns `None` for upkeep and for the holds of backups.
+    pub(crate) action: fn(&[u8]) -> Option<String>,
 }

@@ -105,10 +105,19 @@ impl Interface {
         interface
     }
 
-    /// Restricts a command on nodes with an operator's secret. `right` takes the encoded arguments.
-    pub(crate) fn guard(&mut self, command: &str, right: fn(&[u8]) -> Right) {
+    /// Restricts a command on nodes with an operator's secret. See [`GuardedCommand`].
+    pub(crate) fn guard(
+        &mut self,
+        command: &str,
+        right: fn(&[u8]) -> Right,
+        action: fn(&[u8]) -> Option<String>,
+    ) {
         let number = number(command);
-        self.guarded.push(GuardedCommand { number, right });
+        self.guarded.push(GuardedCommand {
+            number,
+            right,
+            action,
+        });
     }
 
     /// Creates the interface of a store. The fingerprint covers `Layout`, snapshots have the form of

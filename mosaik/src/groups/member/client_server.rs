@@ -10,7 +10,9 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::{local_member::LocalMember, peers::PeerConnection, replica::Replica, witnesses};
+use super::{
+    local_member::LocalMember, peers::PeerConnection, replica::Replica, rights, witnesses,
+};
 use crate::{
     groups::{
         client::{
@@ -181,6 +183,12 @@ impl Gateway {
             let guarded = &self.local_member.shared().program().guarded;
             self.replica
                 .check_right(item, conn, guarded, || self.local_member.is_member(conn))?;
+            if let Some(action) = rights::action(item, guarded)
+                && self.route().is_some()
+            {
+                let (operator, name) = (&conn.operator, self.local_member.shared().name());
+                operator.log.accepted(name, &action, operator.is_proved());
+            }
         }
         self.route().ok_or(SubmitError::NotLeader { leader: None })
     }

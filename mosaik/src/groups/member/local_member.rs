@@ -681,6 +681,13 @@ impl LocalMember {
         session.is_some_and(|it| it.conn.is_on(&conn.connection))
     }
 
+    /// Whether both this node and the peer may vote in the group.
+    pub(crate) fn writes_with(&self, conn: &PeerConnection) -> bool {
+        let core = self.core();
+        let session = core.peer_sessions.get(&conn.connection.peer());
+        core.writer && session.is_some_and(|it| it.writer)
+    }
+
     pub(crate) fn has_session(&self, member: &MemberId, connection: &Connection) -> bool {
         let peer_session = self.peer_session(member);
         peer_session.is_some_and(|peer_session| peer_session.conn.is_on(connection))

@@ -303,6 +303,10 @@ impl Replica {
         if conn.operator.is_missing() {
             let right = rights::needed(item, guarded, &*self.checker);
             if !rights::is_granted(right, conn, self.charter_id, is_member) {
+                let action = rights::action(item, guarded);
+                conn.operator
+                    .log
+                    .lacks_secret(&self.name, action.as_deref().unwrap_or("a hold or upkeep"));
                 let (command, peer) = (NEEDS_OPERATOR, self.me.peer);
                 return Err(SubmitError::Unsupported { command, peer });
             }

@@ -19,11 +19,8 @@ pub(super) fn needed(item: &Item, guarded: &[GuardedCommand], machine: &dyn Mach
     };
     let find = |number| guarded.iter().find(|it| it.number == number);
     if batch.count == 1 {
-        let command = batch.commands.split_first_chunk();
-        let right = command.and_then(|(number, arguments)| {
-            Some((find(u64::from_le_bytes(*number))?.right)(arguments))
-        });
-        return right.unwrap_or(Right::Client);
+        return first(batch.commands, guarded)
+            .map_or(Right::Client, |(it, arguments)| (it.right)(arguments));
     }
     // This member may be unable to decode a batch that the leader can, so the bytes are searched first.
     let appears = |it: &GuardedCommand| {
@@ -41,6 +38,26 @@ pub(super) fn needed(item: &Item, guarded: &[GuardedCommand], machine: &dyn Mach
         true => Right::Operator,
         false => Right::Client,
     }
+}
+
+/// Describes an operator's item for the log. Returns `None` for other items, for upkeep and for the holds of backups.
+pub(super) fn action(item: &Item, guarded: &[GuardedCommand]) -> Option<String> {
+    let Some(batch) = item.batch() else {
+        return matches!(item, Item::Import(_)).then(|| "import".into());
+    };
+    let (command, arguments) = first(batch.commands, guarded)?;
+    let action = (command.action)(arguments)?;
+    Some(match batch.count {
+        0 | 1 => action,
+        count => format!("{action}, and {} more", count - 1),
+    })
+}
+
+/// The first command of a batch, if it is guarded, and the bytes after its number.
+fn first<'a>(commands: &'a [u8], guarded: &[GuardedCommand]) -> Option<(GuardedCommand, &'a [u8])> {
+    let (number, arguments) = commands.split_first_chunk()?;
+    let number = u64::from_le_bytes(*number);
+    Some((*guarded.iter().find(|it| it.number == number)?, arguments))
 }
 
 /// Whether a peer without the operator's secret has a right in the given charter.

@@ -128,7 +128,7 @@ pub(super) struct Finish<M, T, O, Form> {
 impl<M: 'static, T: Value, O: Value, Form: 'static> Command for Finish<M, T, O, Form> {
     fn declare(&self, interface: &mut Interface) {
         interface.command::<(String, Vec<(Position, O)>), bool>(self.name);
-        interface.guard(self.name, |_| Right::Member);
+        interface.guard(self.name, |_| Right::Member, |_| None);
     }
 
     fn decode<'a>(&'static self, fields: &'static Fields, arguments: &'a [u8]) -> Decoded<'a> {

@@ -20,6 +20,8 @@ pub(super) enum Fault {
     Algorithm,
     #[error("it is signed by ES512, which is not supported; use ES256 or ES384")]
     Es512,
+    #[error("it begins with `Bearer `; give only the token after that word")]
+    Bearer,
     /// The token does not meet a requirement of the validator.
     #[error("{0}")]
     Unmet(String),
@@ -117,6 +119,12 @@ pub(super) struct Unverified<'a> {
 impl<'a> Unverified<'a> {
     /// Reads the header. White space after the token, such as the line end of a file, is ignored.
     pub(super) fn parse(token: &'a [u8]) -> Result<Self, Fault> {
+        if token
+            .get(..7)
+            .is_some_and(|it| it.eq_ignore_ascii_case(b"bearer "))
+        {
+            return Err(Fault::Bearer);
+        }
         let (message, signature) = split(token.trim_ascii_end())?;
         let (header, claims) = split(message)?;
         let header = Header::parse(&BASE64.decode(header)?)?;

@@ -33,7 +33,8 @@ impl Companion for Keeper {
             // Members repair their files from each other.
             Ok(Request::Fetch(_)) if is_member => Ok(None),
             Ok(Request::Fetch(_) | Request::Put(..)) => {
-                let refusal = ReadError::Refused(Refusal::Operator.to_string());
+                let by = self.access.caller.shared.peer();
+                let refusal = ReadError::Refused(Refusal::Operator { by }.to_string());
                 encode::<()>(Err(refusal.into())).map(Some)
             }
             _ => Ok(None),

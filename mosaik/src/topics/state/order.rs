@@ -37,6 +37,22 @@ pub(crate) enum Order {
     Unpin(u64),
 }
 
+impl Order {
+    /// Describes the order for the log. A backup renews its pin often, so pins are left out.
+    pub(crate) fn action(&self) -> Option<String> {
+        Some(match self {
+            Self::SetLimits { .. } => "set the limits".into(),
+            Self::ForgetConsumer(name) => format!("forget the consumer `{name}`"),
+            Self::ForgetShare(name) => format!("forget the share `{name}`"),
+            Self::Seek(name, _) => format!("move the consumer `{name}`"),
+            Self::Requeue(name, _) => format!("requeue dead letters of `{name}`"),
+            Self::Discard(name, _) => format!("discard dead letters of `{name}`"),
+            Self::AcceptLoss(_) => "accept the loss of a segment".into(),
+            Self::Pin(_) | Self::Unpin(_) => return None,
+        })
+    }
+}
+
 impl Command for Order {
     const NAME: &'static str = "topic.order";
     /// The number of things that the order has changed.

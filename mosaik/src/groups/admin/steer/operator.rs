@@ -188,7 +188,10 @@ impl Groups {
                 return Err(SteerError::NotMember { group, peer });
             }
             // A node that runs may not know of the place of its earlier incarnation, so the leader has the last word.
-            let pursuit = Pursuit::new(self.peer_table(), &group, leader);
+            let mut pursuit = Pursuit::new(self.peer_table(), &group, leader);
+            if runs {
+                pursuit.note_begun();
+            }
             let answer = Box::pin(pursuit.run(&key, Goal::Remove(peer))).await;
             conclude(&group, answer)
         })

@@ -37,6 +37,8 @@ pub(super) struct Pursuit<'a> {
     /// A member that probably knows the leader. A report of all members would wait for the dead ones.
     informant: Option<PeerId>,
     deadline: Instant,
+    /// Whether an earlier order may have taken effect.
+    has_begun: bool,
 }
 
 impl<'a> Pursuit<'a> {
@@ -46,7 +48,13 @@ impl<'a> Pursuit<'a> {
             name,
             informant: Some(informant),
             deadline: rt::now() + PATIENCE,
+            has_begun: false,
         }
+    }
+
+    /// Notes that another node has accepted an order for the same goal.
+    pub(super) fn note_begun(&mut self) {
+        self.has_begun = true;
     }
 
     /// Repeats the goal until a leader has met or refused it, or the time is over.
@@ -56,6 +64,7 @@ impl<'a> Pursuit<'a> {
             if !self.repeats(&answer).await {
                 return answer;
             }
+            self.has_begun = true;
         }
     }
 
@@ -79,23 +88,34 @@ impl<'a> Pursuit<'a> {
             return lead::attempt(&member, goal, is_trial).await;
         }
         let order = Order::Attempt { goal, is_trial };
-        match self.send(key, leader, order, ATTEMPT + TIMEOUT).await {
-            // A leader of a released version cannot confirm a transfer, but its report can.
-            Err(Failure::Outdated(_))
-                if goal == Goal::Lead(leader)
-                    || matches!(goal, Goal::Yield(from) if from != leader) =>
-            {
-                let report = self.report_of(leader).await;
-                let report = report.filter(|it| it.leads() && it.works());
-                let report =
-                    report.ok_or_else(|| Failure::not_yet("the new leader is not online"))?;
-                Ok(Outcome {
-                    leader: Some(leader),
-                    voters: report.members.iter().filter(|it| it.voter).count(),
-                })
+        let answer = self.send(key, leader, order, ATTEMPT + TIMEOUT).await;
+        let has_moved =
+            goal == Goal::Lead(leader) || matches!(goal, Goal::Yield(from) if from != leader);
+        // A leader of a released version, or with another operator's secret, confirms nothing. Its report does.
+        let may_be_met = match &answer {
+            Err(Failure::Outdated(_)) => has_moved,
+            Err(Failure::Refused(Refusal::Operator { .. })) => {
+                self.has_begun && (has_moved || matches!(goal, Goal::Remove(_)))
             }
-            answer => answer,
+            _ => false,
+        };
+        if !may_be_met {
+            return answer;
         }
+        let report = self.report_of(leader).await;
+        let report = report.filter(|it| it.leads() && it.works());
+        let report = report.ok_or_else(|| Failure::not_yet("the new leader is not online"))?;
+        if report
+            .members
+            .iter()
+            .any(|it| goal == Goal::Remove(it.peer))
+        {
+            return answer;
+        }
+        Ok(Outcome {
+            leader: Some(leader),
+            voters: report.members.iter().filter(|it| it.voter).count(),
+        })
     }
 
     /// Sends an order to another node.
@@ -109,7 +129,7 @@ impl<'a> Pursuit<'a> {
         let (what, group) = (AdminAction::Steer(order), self.group());
         let answer = async {
             let (_conn, mut link) = ask::order(self.peer_table, peer, what, key, group).await?;
-            ask::answer(&mut link, time_limit).await
+            ask::verdict(&mut link, peer, time_limit).await
         };
         let not_yet =
             |why: &dyn std::fmt::Display| Failure::NotYet(format!("{}: {why}", peer.short()));

@@ -14,6 +14,7 @@ mod dial;
 mod idle;
 mod node_heartbeat;
 mod operator_proof;
+mod order_log;
 mod ping;
 mod presences;
 mod restore_files;
@@ -28,7 +29,7 @@ mod writers;
 
 pub(crate) use connection::PeerConnection;
 pub(crate) use node_heartbeat::{Awake, WatchGuard};
-pub(crate) use operator_proof::OperatorSecret;
+pub(crate) use operator_proof::{OperatorSecret, SecretMismatch};
 pub(crate) use restore_files::RestoreRecord;
 pub(crate) use restore_mode::RestoreConfig;
 pub(crate) use sickness::Sickness;

@@ -15,9 +15,10 @@ use std::{
 use serde::{Deserialize, Serialize};
 use tracing::debug;
 
+use super::order_log::OrderLog;
 use crate::{
     groups::message::peer::{Header, MAX_HEADER},
-    transport::{Connection, Halves, Link, LinkError, within},
+    transport::{CloseCode, Connection, Halves, Link, LinkError, within},
 };
 
 /// Time limit for the exchange of proofs.
@@ -35,6 +36,16 @@ pub(crate) struct OperatorProof {
     is_proved: AtomicBool,
     /// Whether the peer refuses this node as an operator, once the peer has answered.
     is_refused: OnceLock<bool>,
+    /// Whether the peer has shown that it has no secret.
+    is_unguarded: AtomicBool,
+    pub(crate) log: OrderLog,
+}
+
+/// How a peer's secret departs from the secret of this node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum SecretMismatch {
+    Absent,
+    Different,
 }
 
 /// Hashes are compared in constant time.
@@ -64,9 +75,11 @@ impl OperatorProof {
                 own: secret.proof(session, connection.dialed()),
                 expected: secret.proof(session, !connection.dialed()),
             }),
+            log: OrderLog::new(connection.peer()),
             connection,
             is_proved: AtomicBool::new(false),
             is_refused: OnceLock::new(),
+            is_unguarded: AtomicBool::new(false),
         }
     }
 
@@ -78,6 +91,17 @@ impl OperatorProof {
     /// Whether this node has a secret that the peer has not proved.
     pub(crate) fn is_missing(&self) -> bool {
         self.proofs.is_some() && !self.is_proved()
+    }
+
+    /// The result of [`present`](Self::present) with a peer that has not proved the secret. `None` until the peer answers.
+    pub(super) fn mismatch(&self) -> Option<SecretMismatch> {
+        match self.is_refused.get() {
+            Some(true) => Some(SecretMismatch::Different),
+            _ => self
+                .is_unguarded
+                .load(Ordering::Acquire)
+                .then_some(SecretMismatch::Absent),
+        }
     }
 
     /// Proves this node's secret, if it has one. A refusal concerns only the requests that need the secret, and they report it.
@@ -94,7 +118,13 @@ impl OperatorProof {
         }
         let proof = self.proofs.as_ref().map(|it| *it.own.as_bytes());
         let header = Header::Operator { proof };
-        let is_refused = match within(TIMEOUT, header.ask(&self.connection)).await {
+        let verdict = within(TIMEOUT, header.ask(&self.connection)).await;
+        if let Ok(Verdict::NotNeeded)
+        | Err(LinkError::Truncated | LinkError::Stream(CloseCode::Malformed)) = &verdict
+        {
+            self.is_unguarded.store(true, Ordering::Release);
+        }
+        let is_refused = match verdict {
             Ok(Verdict::NotNeeded) => false,
             Ok(Verdict::Accepted(proof)) => !self.check(proof),
             Ok(Verdict::Refused) => true,
@@ -118,7 +148,10 @@ impl OperatorProof {
             Some(proofs) if proof.is_some_and(|it| self.check(it)) => {
                 Verdict::Accepted(*proofs.own.as_bytes())
             }
-            Some(_) => Verdict::Refused,
+            Some(_) => {
+                self.log.lacks_secret("", "act as an operator");
+                Verdict::Refused
+            }
         };
         let link = Link::<Verdict, ()>::resume(halves, MAX_HEADER);
         within(TIMEOUT, link.tx.reply(&verdict)).await

@@ -13,7 +13,7 @@ use super::{
     admission::Admissions,
     dial, idle,
     node_heartbeat::{self, Awake, NodeHeartbeats, WatchGuard},
-    operator_proof::OperatorSecret,
+    operator_proof::{OperatorSecret, SecretMismatch},
     presences::Presences,
     restore_mode::{IsOperator, RestoreConfig, RestoreMode},
     serve::{self, ServeOperator},
@@ -41,6 +41,8 @@ use crate::{
 const BACKLOG: usize = 16_384;
 /// Minimum interval between catalog updates, which are expensive with a thousand groups.
 const ANNOUNCE_PACE: Duration = Duration::from_millis(20);
+/// The interval at which a node with an operator's secret looks for new fellow members.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The peer connections and local members of a node. Clones share the state.
 #[derive(Clone, Debug)]
@@ -154,7 +156,38 @@ impl PeerTable {
         tasks.spawn(ticket_expiry::run(peer_table.clone()));
         tasks.spawn(idle::run(peer_table.clone()));
         tasks.spawn(peer_table.clone().announce_changes());
+        if peer_table.inner.operator_secret.is_some() {
+            tasks.spawn(peer_table.clone().compare_secrets());
+        }
         peer_table
+    }
+
+    /// Exchanges the proofs of the operator's secret with each fellow member, until the network stops.
+    async fn compare_secrets(self) {
+        loop {
+            rt::sleep(COMPARE_INTERVAL).await;
+            let mut unknown = self.unproved_members();
+            unknown.retain(|it| it.operator.mismatch().is_none());
+            let exchanges = Vec::from_iter(unknown.iter().map(|it| it.operator.present()));
+            join_all(exchanges).await;
+        }
+    }
+
+    /// The fellow members that are known to lack this node's operator's secret.
+    pub(crate) fn secret_mismatches(&self) -> Vec<(PeerId, SecretMismatch)> {
+        let members = self.unproved_members().into_iter();
+        members
+            .filter_map(|it| Some((it.connection.peer(), it.operator.mismatch()?)))
+            .collect()
+    }
+
+    /// The connections to the fellow members that have not proved this node's operator's secret.
+    fn unproved_members(&self) -> Vec<PeerConnection> {
+        let (mut conns, members) = (self.writers(), self.local_members());
+        conns.retain(|conn| {
+            conn.operator.is_missing() && members.iter().any(|it| it.writes_with(conn))
+        });
+        conns
     }
 
     /// Probes the clocks of all writers periodically, until the network stops.

@@ -40,7 +40,7 @@ fn member_without_secret_steers_only_itself() {
             let refused = groups.export("counts", Some(leader), None).await;
             assert!(matches!(
                 refused,
-                Err(ExportError::Refused(Refusal::Operator))
+                Err(ExportError::Refused(Refusal::Operator { by })) if by == leader
             ));
             check_refused(groups.transfer("counts", own, None).await, NO_OPERATOR);
             check_refused(groups.remove("counts", leader, None).await, NO_OPERATOR);
@@ -56,7 +56,12 @@ fn member_without_secret_steers_only_itself() {
                 while steps.next().await?.is_some() {}
                 anyhow::Ok(())
             };
-            check_refused(import.await, NO_OPERATOR);
+            let names = format!(
+                "{} lacks the {NO_OPERATOR} of the leader {}",
+                node.local().id().short(),
+                leader.short()
+            );
+            check_refused(import.await, &names);
             node.drain().await.unwrap();
         }
         assert_eq!(members[0].members().len(), 1);

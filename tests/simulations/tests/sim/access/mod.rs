@@ -1,6 +1,8 @@
 //! The credentials of clients, members and operators.
 
 mod drains;
+mod feeds;
 mod members;
+mod rollout;
 mod site;
 mod table;
