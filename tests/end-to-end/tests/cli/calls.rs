@@ -28,6 +28,8 @@ async fn check<T: PartialEq<E> + std::fmt::Debug, E: std::fmt::Debug>(
     let mut ticks = tokio::time::interval(Duration::from_millis(5));
     let reached = async {
         while read() != expected {
+            // A slow `read` must not use up the pause, in which the nodes on this thread run.
+            ticks.reset();
             ticks.tick().await;
         }
     };
