@@ -166,14 +166,15 @@ impl Mender<'_> {
             self.conclude(
                 &json!({ "resumed": false, "first": null, "choices": choices, "lost": lost }),
                 &format!(
-                    "the receiver may or may not have the messages {first} to {}\n\
-                     resume at message {first} if it has applied none of them; otherwise this repeats some\n\
-                     resume at message {later} if it has applied all of them; otherwise this loses some",
+                    "the messages {first} to {} may or may not have been applied\n\
+                     resume after the last applied message: at {first} if none was applied, at {later} if all were, or in between\n\
+                     a lower number repeats messages, and a higher number loses some",
                     later - 1
                 ),
             )?;
             bail!(
-                "nothing has changed; compare `mosaik outbox show` with the receiver's data, and repeat the command with a number"
+                "nothing has changed; compare `mosaik outbox show` with the receiver's data (after a change, with those of the \
+                 former receiver), and repeat the command with a number"
             );
         }
         let drops = drops(view, first);

@@ -50,6 +50,7 @@ pub enum Condition {
         proposed: u64,
         /// Set if only the receiver's data tell whether it has applied the messages from `proposed` to just before this one. That
         /// happens after a change of the receiver, and after several imports or recoveries without a known delivery between them.
+        /// Resume after the last applied message, which may lie between the two. After a change, the former receiver has those data.
         later: Option<u64>,
     },
     /// A message has caused a panic.

@@ -188,8 +188,7 @@ async fn sender_restored_alone_resumes_at_the_proposal() {
         .await;
     site.run(1, &["outbox", "resume", "b0", "wires"])
         .await
-        .has("message 3 if it has applied none")
-        .has("message 4 if it has applied all");
+        .has("at 3 if none was applied, at 4 if all were, or in between");
     site.run(0, &["outbox", "resume", "b0", "wires", "3"])
         .await
         .has("drops 1");
