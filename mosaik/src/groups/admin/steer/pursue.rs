@@ -64,7 +64,8 @@ impl<'a> Pursuit<'a> {
             if !self.repeats(&answer).await {
                 return answer;
             }
-            self.has_begun = true;
+            // A report also shows a removal that is not committed.
+            self.has_begun |= !matches!(goal, Goal::Remove(_));
         }
     }
 
