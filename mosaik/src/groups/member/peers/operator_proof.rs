@@ -149,7 +149,7 @@ impl OperatorProof {
                 Verdict::Accepted(*proofs.own.as_bytes())
             }
             Some(_) => {
-                self.log.lacks_secret("", "act as an operator");
+                self.log.lacks_secret("", "compare the secrets");
                 Verdict::Refused
             }
         };

@@ -6,6 +6,7 @@ use mosaik::Network;
 use mosaik_tests::within;
 
 use super::site::*;
+use crate::reasons::capture;
 
 #[test]
 fn steering_answers_truly_while_secrets_differ() {
@@ -64,4 +65,26 @@ fn health_names_members_without_the_same_secret() {
             until(|| risks(&nodes[0]).is_empty()).await;
         });
     }
+}
+
+#[test]
+fn log_names_accepted_and_refused_orders() {
+    capture(|log| {
+        simulate(async |world| {
+            let (nodes, _members) = voters(world, &["operator"], counts).await;
+            for (words, verdict) in [("operator", "is accepted"), ("impostor", "is refused")] {
+                let caller = node(world, words).await;
+                meet(&caller, &nodes[0]).await;
+                let exported = caller.groups().export("counts", None, None).await;
+                assert_eq!(exported.is_ok(), words == "operator");
+                let mut lines = log.lines(&format!("an operator's request {verdict}"));
+                lines.retain(|it| it.contains("counts") && it.to_lowercase().contains("export"));
+                assert!(
+                    lines.len() == 1 && lines[0].contains(&caller.local().id().short()),
+                    "{lines:?}"
+                );
+            }
+            assert!(log.lines(OPERATOR).is_empty());
+        })
+    });
 }
