@@ -76,6 +76,9 @@ impl Lab {
     /// # Errors
     /// If an effect fails or lacks a resource, or its `then` panics, the message stays. The next call repeats the effect with the
     /// same key. The other outboxes continue, within the limits of [`deliver`](Self::deliver).
+    ///
+    /// # Panics
+    /// In a tokio runtime without timers. Inside a runtime, each effect is limited to its `timeout`.
     pub async fn run_effects(&self) -> Result<usize, LabError> {
         self.drain(false).await
     }

@@ -1,6 +1,9 @@
 //! Messages to groups, keys, topics and effects.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{
+    Arc, Mutex,
+    atomic::{AtomicU64, Ordering},
+};
 
 use mosaik::{
     Ctx, GroupError, PeerId,
@@ -90,6 +93,31 @@ impl Market {
         self.trades.send(ctx, Trade(Self::key_of(ctx), size));
         assert!(size > 0, "empty order");
     }
+}
+
+#[mosaik::group(name = "lab pager")]
+#[derive(Default)]
+struct Pager {
+    #[outbox(run = hang)]
+    pages: Outbox<u64>,
+}
+
+#[mosaik::group]
+impl Pager {
+    /// Sends another message on each replica.
+    #[command]
+    fn page(&mut self, ctx: &Ctx) {
+        self.pages.send(ctx, unrepeatable());
+    }
+}
+
+fn unrepeatable() -> u64 {
+    static CALLS: AtomicU64 = AtomicU64::new(0);
+    CALLS.fetch_add(1, Ordering::Relaxed)
+}
+
+async fn hang(_: EffectKey, _: u64) -> anyhow::Result<()> {
+    std::future::pending().await
 }
 
 /// Opens the markets 1 and 2, and places orders.
@@ -185,4 +213,22 @@ fn mistaken_outboxes_are_named() {
     panics(|| lab.messages::<u8>(&desk, "payouts"), "not of type `u8`");
     fails(lab.deliver_next(&desk, "payouts"), "has an effect");
     fails(lab.complete(&desk, "orders/1", ()), "has no effect");
+}
+
+#[tokio::test(start_paused = true)]
+async fn hung_effect_times_out_and_keeps_its_message() {
+    let lab = Lab::new();
+    let pager = lab.group::<Pager>();
+    pager.page().await.unwrap();
+    fails(lab.run_effects().await, "has not finished within");
+    assert_eq!(lab.messages::<u64>(&pager, "pages").len(), 1);
+}
+
+#[test]
+fn verify_finds_differing_message_after_its_delivery() {
+    let lab = Lab::new();
+    let pager = lab.group::<Pager>();
+    pager.page().now().unwrap();
+    lab.complete(&pager, "pages", ()).unwrap();
+    fails(lab.verify(), "the state differs after `page`");
 }
