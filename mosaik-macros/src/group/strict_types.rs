@@ -153,11 +153,11 @@ struct Events<'a> {
 impl VisitMut for Events<'_> {
     fn visit_expr_method_call_mut(&mut self, call: &mut ExprMethodCall) {
         visit_mut::visit_expr_method_call_mut(self, call);
+        // A unit is left alone, because Clippy warns if it is passed on.
         if call.method == "emit"
             && matches!(&*call.receiver, Expr::Path(it) if it.path.is_ident(&self.context))
             && let Some(event) = call.args.first_mut()
-// Clippy warns about a unit that is passed on.
-&& !matches!(event, Expr::Tuple(it) if it.elems.is_empty())
+            && !matches!(event, Expr::Tuple(it) if it.elems.is_empty())
         {
             let private = self.private;
             let stated = call.turbofish.as_ref().and_then(|it| it.args.first());
