@@ -1,6 +1,6 @@
 //! Keys outlive a directory that is down, stale, lost or founded twice.
 
-use std::time::Duration;
+use std::{io::ErrorKind, time::Duration};
 
 use mosaik::{GroupError, keyed::KeyError, sim::Host};
 
@@ -173,31 +173,34 @@ fn history_under_second_directory_is_set_aside() {
     });
 }
 
-#[test]
-#[ignore = "long"]
-fn frozen_key_is_offline_until_directory_returns() {
+/// Abandons a deletion of the key 7 once the hosts have frozen it.
+async fn freeze(engines: &Engines, hosts: &[Host]) {
     let record = |host: &Host| {
         let mut files = host.disk().files().into_iter();
         host.disk()
             .read(files.find(|it| it.extension().is_some_and(|it| it == "key"))?)
     };
+    let before = record(&hosts[0]);
+    let frozen = async {
+        while hosts.iter().any(|it| record(it) == before) {
+            engines.world.sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = frozen => {}
+        deleted = engines.markets.delete(7) => panic!("no freeze before {deleted:?}"),
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn frozen_key_is_offline_until_directory_returns() {
     simulate(async |world| {
         let engines = Engines::found(world, 5, &[7]).await;
         let (hosts, client) = (engines.check(7, &[7]).await, engines.markets.get(7));
-        let (lost, before) = (
-            [&hosts[2..], &engines.split(7).1].concat(),
-            record(&hosts[0]),
-        );
-        let frozen = async {
-            while hosts.iter().any(|it| record(it) == before) {
-                world.sleep(Duration::from_millis(1)).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            () = frozen => {}
-            deleted = engines.markets.delete(7) => panic!("no freeze before {deleted:?}"),
-        }
+        let lost = [&hosts[2..], &engines.split(7).1].concat();
+        freeze(&engines, &hosts).await;
         engines.crash(&lost).await;
         engines.until_fault("a deletion has stopped").await;
         engines
@@ -212,4 +215,66 @@ fn frozen_key_is_offline_until_directory_returns() {
         engines.check(7, &[7, 1]).await;
         engines
     });
+}
+
+#[test]
+#[ignore = "long"]
+fn follower_that_missed_the_freeze_is_offline_too() {
+    simulate(async |world| {
+        let engines = Engines::found(world, 5, &[7]).await;
+        let hosts = engines.check(7, &[7]).await;
+        engines.crash(&hosts[..1]).await;
+        // The first host lacks this order, so it cannot become the leader.
+        engines.markets.get(7).submit(1).await.unwrap();
+        freeze(&engines, &hosts[1..]).await;
+        engines
+            .crash(&[&hosts[2..], &engines.split(7).1].concat())
+            .await;
+        engines.start(&hosts[..1]).await;
+        engines
+            .until("an offline follower", async || {
+                let it = member(&engines.node(&hosts[0]), "market/7").unwrap_or_default();
+                let waits = format!("{:?}", it.waits);
+                require(
+                    !it.is_online && waits.contains("a deletion has stopped"),
+                    waits,
+                )
+            })
+            .await;
+        engines
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn end_erases_the_copy_of_a_key_only_after_an_export() {
+    for is_readable in [true, false] {
+        simulate(async |world| {
+            let engines = Engines::found(world, 3, &[7]).await;
+            let (hosts, groups) = (engines.check(7, &[7]).await, engines.desk.groups());
+            let report = groups.report("market/7").await.unwrap();
+            let charter = report.answers().find_map(|it| it.charter).unwrap();
+            // The restart empties the cache of the log.
+            engines.crash(&hosts).await;
+            engines.start(&hosts[..1]).await;
+            world.sleep(Duration::from_secs(30)).await;
+            hosts[0]
+                .disk()
+                .fail_reads((!is_readable).then_some(ErrorKind::Other));
+            let ended = groups.end_charter("market/7", charter, None).await;
+            hosts[0].disk().repair();
+            assert_eq!(ended.is_ok(), is_readable, "{ended:?}");
+            if is_readable {
+                assert_eq!(exports(&hosts[0]), [[7]]);
+            } else {
+                // Two hosts are a quorum only if both have their copy.
+                engines.crash(&hosts[..1]).await;
+                engines.start(&hosts[..2]).await;
+                let orders =
+                    engines.until("a quorum", async || engines.markets.get(7).orders().await);
+                assert_eq!(orders.await, [7]);
+            }
+            engines
+        });
+    }
 }

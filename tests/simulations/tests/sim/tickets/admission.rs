@@ -117,8 +117,9 @@ fn large_entry_that_has_just_changed_is_admitted() {
 }
 
 #[test]
+#[ignore = "long"]
 fn member_joins_and_returns() {
-    simulate(1, 4, async |fleet| {
+    simulate(SEEDS, 4, async |fleet| {
         for at in 0..3 {
             grant(&fleet, at).await;
         }
