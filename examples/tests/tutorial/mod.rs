@@ -28,11 +28,13 @@ fn step_2_matches_page() {
 }
 
 #[test]
+#[ignore = "long"]
 fn steps_3_and_4_match_page() {
     check("3", include_str!("../../examples/tutorial/group.rs"));
 }
 
 #[test]
+#[ignore = "long"]
 fn step_5_matches_page() {
     check("5", include_str!("../../examples/tutorial/outbox.rs"));
 }

@@ -184,6 +184,7 @@ mod tests {
         /// After any operation, the cached entries are consecutive and extend to the end of the
         /// log.
         #[test]
+        #[ignore = "long"]
         fn cache_extends_to_end_of_log(steps in prop::collection::vec((0u8..5, 0u64..40), 0..100)) {
             let (mut recent, mut purged, mut next) = (TailCache::new(0), 0, 0u64);
             for (step, n) in steps {

@@ -203,6 +203,7 @@ async fn read_all(receiver: &mut Receiver) -> Result<BytesMut, LinkError> {
 }
 
 #[test]
+#[ignore = "long"]
 fn bytes_arrive_once_and_in_order_under_any_fault() {
     let fault = || match below(8) {
         0 => Fault::None,

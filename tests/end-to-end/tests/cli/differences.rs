@@ -41,6 +41,7 @@ fn join<const SKEW: u64>(network: &Network, name: &str) -> Group<Sum<SKEW>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn members_that_differ_fail_verify_and_wait() {
     let world = World::new("differences");
     let a = node(&world.network, &[]).await;

@@ -17,6 +17,7 @@ fn start(world: &World, line: &str, variables: &[(&str, &str)]) -> Mosaik {
 }
 
 #[test]
+#[ignore = "long"]
 fn wrong_secret_is_named_by_each_command() {
     let world = World::new("wrong secret");
     let mut beacon = start(&world, "beacon --shared-secret right", &[]);

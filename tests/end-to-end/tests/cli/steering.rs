@@ -500,6 +500,7 @@ fn node_without_groups_is_drained_only_once_it_has_no_vote() {
 }
 
 #[test]
+#[ignore = "long"]
 fn stored_vote_in_silent_group_fails_the_drain() {
     simulate(async |world| {
         // Two of the five voters are no founders.

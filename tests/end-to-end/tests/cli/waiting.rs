@@ -11,6 +11,7 @@ use crate::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn wait_returns_once_members_catch_up() {
     let world = World::new("waiting");
     let members = counting(&world, "no key is needed to look").await;

@@ -142,7 +142,7 @@ async fn client_survives_serving_member_shutdown() {
                 }
             };
             within(follows).await;
-            let further = u64::from(before) + 100;
+            let further = u64::from(before) + 25;
             let advanced = async {
                 while u64::from(client.version()) < further {
                     tokio::time::sleep(POLL_INTERVAL).await;

@@ -167,6 +167,7 @@ async fn clients_require_tickets() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn expired_ticket_cuts_member_off_until_renewed() {
     let name = unique("ends");
     let networks = nodes(&name, 3).await;
@@ -212,6 +213,7 @@ async fn expired_ticket_cuts_member_off_until_renewed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn timely_renewal_causes_no_interruption() {
     let name = unique("renewed");
     let networks = nodes(&name, 3).await;

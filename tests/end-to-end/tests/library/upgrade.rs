@@ -133,6 +133,7 @@ fn old_version_votes_and_blocks_unused_command() {
 }
 
 #[test]
+#[ignore = "long"]
 fn old_version_is_refused_after_command_is_used() {
     let mut cluster = Cluster::durable("used").with_three("bank_v2");
     assert_eq!(cluster.member(0).ask("deposit load"), "deposited 1");

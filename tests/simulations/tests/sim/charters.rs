@@ -216,6 +216,7 @@ fn forgotten_disk_waits(seeds: Range<u64>) {
 }
 
 #[test]
+#[ignore = "long"]
 fn blocked_newcomers_name_forgotten_disk() {
     let world = World::new(1);
     world.run(async {

@@ -89,6 +89,7 @@ fn datums_sent_before_producer_drop_arrive() {
 }
 
 #[test]
+#[ignore = "long"]
 fn flush_after_consumer_crash_counts_datums() {
     for seed in 0..40 {
         let world = World::new(seed);

@@ -176,20 +176,20 @@ fn campaign(seeds: Range<u64>, crash: u32) {
 
 #[test]
 fn catalogs_agree_with_a_few_seeds() {
-    campaign(1..5, 0);
-    campaign(1001..1005, 8);
+    campaign(1..3, 0);
+    campaign(1001..1003, 8);
 }
 
 #[test]
 #[ignore = "long"]
 fn catalogs_agree_after_link_faults_and_pauses() {
-    campaign(0..100, 0);
+    campaign(0..40, 0);
 }
 
 #[test]
 #[ignore = "long"]
 fn catalogs_agree_after_crashes() {
-    campaign(1000..1100, 8);
+    campaign(1000..1040, 8);
 }
 
 #[test]

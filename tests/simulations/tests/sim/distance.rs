@@ -143,6 +143,7 @@ fn failover_speeds_up_when_latency_drops() {
 }
 
 #[test]
+#[ignore = "long"]
 fn fresh_round_trips_replace_stored_ones() {
     simulate(1, 3, async |fleet| {
         let world = fleet.world;

@@ -311,6 +311,7 @@ fn group_refuses_other_length_on_disk_member_and_client() {
 }
 
 #[test]
+#[ignore = "long"]
 fn members_with_equal_lengths_meet_after_restart() {
     simulate(3, 3, async |fleet| {
         let members = [0, 1, 2].map(|at| narrow::Ledger::join(&fleet.nodes[at]));

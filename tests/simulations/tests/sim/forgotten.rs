@@ -45,6 +45,7 @@ async fn one_beside_the_other(world: &World, hosts: &[Host]) -> [Member; 2] {
 }
 
 #[test]
+#[ignore = "long"]
 fn reader_on_member_disk_preserves_log() {
     let world = World::new(5);
     world.run(async {
@@ -172,6 +173,7 @@ fn command_to_ended_empty_charter_is_redirected() {
 }
 
 #[test]
+#[ignore = "long"]
 fn yielded_disk_recovers_only_on_request() {
     let world = World::new(9);
     world.run(async {
@@ -198,6 +200,7 @@ fn yielded_disk_recovers_only_on_request() {
 }
 
 #[test]
+#[ignore = "long"]
 fn newcomer_skips_charter_with_other_options() {
     let world = World::new(10);
     world.run(async {

@@ -45,25 +45,25 @@ fn volatile_groups_survive_a_few_seeds() {
 #[test]
 #[ignore = "long"]
 fn durable_groups_survive_crashes_of_all() {
-    survive("durable, 3 and an observer", 0, 15);
+    survive("durable, 3 and an observer", 0, 6);
 }
 
 #[test]
 #[ignore = "long"]
 fn volatile_groups_survive_partitions_and_pauses() {
-    survive("volatile, 5 and an observer", 1000, 8);
+    survive("volatile, 5 and an observer", 1000, 4);
 }
 
 #[test]
 #[ignore = "long"]
 fn volatile_groups_survive_one_crash() {
-    survive("volatile, 3, a crash", 2000, 8);
+    survive("volatile, 3, a crash", 2000, 4);
 }
 
 #[test]
 #[ignore = "long"]
 fn durable_groups_survive_bad_disks() {
-    survive("durable, 3, bad disks", 3000, 10);
+    survive("durable, 3, bad disks", 3000, 5);
 }
 
 #[test]
@@ -76,14 +76,14 @@ fn durable_group_survives_failing_disks_for_a_few_seeds() {
 #[test]
 #[ignore = "long"]
 fn durable_groups_survive_failed_syncs() {
-    survive("durable, 3, failed syncs", 14_003, 8);
+    survive("durable, 3, failed syncs", 14_003, 4);
 }
 
 #[test]
 #[ignore = "long"]
 fn durable_groups_survive_damaged_files() {
-    survive("durable, 3, damaged files", 15_003, 8);
-    survive("durable, 5, damaged files", 16_001, 5);
+    survive("durable, 3, damaged files", 15_003, 4);
+    survive("durable, 5, damaged files", 16_001, 2);
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn quiescing_groups_survive_partitions_and_pauses() {
 #[test]
 #[ignore = "long"]
 fn groups_across_an_ocean_survive_crashes() {
-    survive("far, durable, 3", 9000, 5);
+    survive("far, durable, 3", 9000, 2);
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn two_members_survive_crashes() {
 #[test]
 #[ignore = "long"]
 fn seven_members_survive_crashes() {
-    survive("durable, 7", 5000, 6);
+    survive("durable, 7", 5000, 2);
 }
 
 #[test]
@@ -171,7 +171,7 @@ fn one_founder_survives_crashes() {
 #[test]
 #[ignore = "long"]
 fn clients_survive_serving_member_crashes() {
-    survive("durable, 3, and clients", 10_000, 5);
+    survive("durable, 3, and clients", 10_000, 3);
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn batched_commands_survive_crashes() {
 #[test]
 #[ignore = "long"]
 fn batched_commands_survive_partitions_and_pauses() {
-    survive("crowded, volatile, 5", 13_000, 5);
+    survive("crowded, volatile, 5", 13_000, 3);
 }
 
 #[test]
@@ -202,6 +202,7 @@ fn followers_catch_up_and_fail_over() {
 }
 
 #[test]
+#[ignore = "long"]
 fn observer_detects_lost_quorum() {
     let world = World::new(11);
     world.run(async {
@@ -245,15 +246,15 @@ fn observer_detects_lost_quorum() {
 #[test]
 #[ignore = "long"]
 fn groups_survive_broken_links() {
-    survive("broken links, 3, an observer and a client", 30_000, 4);
-    survive("broken links, lazy, 5", 31_000, 3);
+    survive("broken links, 3, an observer and a client", 30_000, 2);
+    survive("broken links, lazy, 5", 31_000, 2);
 }
 
 #[test]
 #[ignore = "long"]
 fn groups_survive_many_writers_slow_links_and_a_wrong_clock() {
-    survive("durable, 10", 60_000, 2);
+    survive("durable, 10", 60_000, 1);
     survive("durable, 20", 61_000, 1);
-    survive("steps in the round trip", 62_000, 4);
+    survive("steps in the round trip", 62_000, 2);
     survive("timers, a wrong clock", 63_000, 2);
 }

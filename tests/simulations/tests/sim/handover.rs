@@ -108,6 +108,7 @@ fn cut_off(fleet: &Fleet<'_>) {
 }
 
 #[test]
+#[ignore = "long"]
 fn only_older_consumers_start_at_first_datum() {
     scenario(async |fleet| {
         let at = |at: usize| Line::consumer_builder(&fleet.nodes[at]);
@@ -186,6 +187,7 @@ fn consumer_and_worker_behind_ring_learn_size_of_gap() {
 }
 
 #[test]
+#[ignore = "long"]
 fn paused_consumer_gets_kept_datums_or_their_number() {
     for is_dropped in [false, true] {
         for seconds in [3, 60] {

@@ -210,6 +210,7 @@ fn command_during_import_aborts_import() {
 }
 
 #[test]
+#[ignore = "long"]
 fn import_without_quorum_fails() {
     let world = World::new(8);
     world.run(async {

@@ -178,6 +178,7 @@ fn sink_with_room_lets_other_tasks_run() {
 }
 
 #[test]
+#[ignore = "long"]
 fn killed_producer_returns_with_new_sequence() {
     for lag in POLICIES {
         simulate(3, 2, async |fleet| {

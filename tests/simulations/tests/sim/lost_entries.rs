@@ -38,6 +38,7 @@ pub(crate) async fn lose_entries(hosts: &[Host], groups: &[Group<Counter>]) -> [
 }
 
 #[test]
+#[ignore = "long"]
 fn voter_that_returns_soon_after_power_cut_saves_entries() {
     for seed in 0..3 {
         let world = World::new(seed);

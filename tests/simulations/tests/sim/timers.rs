@@ -265,6 +265,7 @@ fn backlog_fires_once_in_bounded_entries() {
 }
 
 #[test]
+#[ignore = "long"]
 fn running_group_gets_timers_with_the_switch() {
     simulate(async |world| {
         let (network, _) = start_all::<before::Alarms>(world).await;

@@ -77,6 +77,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long"]
     fn connection_closes_after_last_client() {
         let world = World::new(1);
         world.run(async {

@@ -84,6 +84,7 @@ async fn check_backup_under_load(banks: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn replace_under_load_and_its_copy_conserve_the_sum() {
     let site = Site::new(3).await;
     let (dir, copies) = (site.path("backup"), site.path("copies"));

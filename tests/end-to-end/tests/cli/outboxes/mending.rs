@@ -33,6 +33,7 @@ async fn refuse(_: EffectKey, _: u128) -> Result<(), String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn blocked_link_is_shown_skipped_and_retried() {
     let site = Site::new(2).await;
     for amount in [1, POISON, POISON, 4] {

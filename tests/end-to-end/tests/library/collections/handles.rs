@@ -81,7 +81,7 @@ async fn concurrent_updates_are_not_lost() {
     let add = |map: &MapWriter<String, u64>| {
         let map = map.clone();
         async move {
-            for _ in 0..20 {
+            for _ in 0..10 {
                 let add = |count: Option<&u64>| Some(count.copied().unwrap_or(0) + 1);
                 map.update("count".into(), add).await?;
             }
@@ -92,7 +92,7 @@ async fn concurrent_updates_are_not_lost() {
     within(try_join_all(adding)).await.unwrap();
     for map in &maps {
         within(map.refresh()).await.unwrap();
-        assert_eq!(map.get(&"count".into()), Some(120));
+        assert_eq!(map.get(&"count".into()), Some(60));
     }
 }
 

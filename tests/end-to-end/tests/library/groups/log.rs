@@ -20,6 +20,7 @@ fn until(holds: impl Fn() -> bool) {
 }
 
 #[test]
+#[ignore = "long"]
 fn restarts_log_no_warning_and_a_crash_logs_one() {
     let mut cluster = Cluster::durable("log").with_three("member");
     let logs = [0, 1, 2].map(|n| cluster.log(n));

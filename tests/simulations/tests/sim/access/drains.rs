@@ -57,6 +57,7 @@ fn unproved_drain_takes_only_votes_of_open_groups() {
 }
 
 #[test]
+#[ignore = "long"]
 fn undone_drain_returns_votes_and_keeps_commands() {
     for (words, rounds) in [("user member", 1), ("user member disk storage", 2)] {
         simulate(async |world| {
@@ -82,6 +83,7 @@ fn undone_drain_returns_votes_and_keeps_commands() {
 }
 
 #[test]
+#[ignore = "long"]
 fn undo_keeps_the_copy_of_an_offline_group() {
     simulate(async |world| {
         let (nodes, members) = voters(world, &["disk"; 3], counts).await;

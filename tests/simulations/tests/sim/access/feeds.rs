@@ -64,6 +64,7 @@ fn worker_takes_no_job_from_feeder_without_ticket() {
 }
 
 #[test]
+#[ignore = "long"]
 fn link_resumes_soon_after_the_receivers_ticket() {
     simulate(async |world| {
         let (sender, receiver) = (node(world, "").await, node(world, "member").await);

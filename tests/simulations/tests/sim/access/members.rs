@@ -69,6 +69,7 @@ fn member_without_secret_steers_only_itself() {
 }
 
 #[test]
+#[ignore = "long"]
 fn keys_move_between_hosts_of_different_secrets() {
     simulate(async |world| {
         let mut hosts = Vec::new();

@@ -35,6 +35,7 @@ fn steering_answers_truly_while_secrets_differ() {
 }
 
 #[test]
+#[ignore = "long"]
 fn health_names_members_without_the_same_secret() {
     let risks = |node: &Network| {
         let causes = node.health().problems.into_iter().map(|it| it.cause);

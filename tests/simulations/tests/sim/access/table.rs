@@ -18,6 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(4);
 const ALL: &str = "secret user member operator disk";
 
 #[test]
+#[ignore = "long"]
 fn book_table_holds_in_each_cell() {
     let lines = PAGE.lines().skip_while(|it| !it.starts_with("| action |"));
     let cells =

@@ -194,6 +194,7 @@ async fn collateral_replaced_under_load_leaves_no_gap() {
 }
 
 #[test]
+#[ignore = "long"]
 fn collateral_counts_until_it_expires() {
     let world = World::new(1);
     let lasting = |seconds| Edition {
@@ -229,6 +230,7 @@ fn collateral_counts_until_it_expires() {
 }
 
 #[test]
+#[ignore = "long"]
 fn image_is_rolled_and_withdrawn() {
     let (world, images) = (World::new(1), Images::new([GOOD.image()]));
     let next = Machine {

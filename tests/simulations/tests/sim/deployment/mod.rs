@@ -336,6 +336,7 @@ fn switch_waits_for_readers_hold_and_ten_minutes() {
 }
 
 #[test]
+#[ignore = "long"]
 fn member_away_over_switch_takes_snapshot() {
     simulate(4, true, [V1; 3], async |deployment| {
         deployment.stop(2).await;
@@ -425,10 +426,17 @@ fn leader_lost_at_switch_loses_no_order() {
 #[test]
 #[ignore = "takes long"]
 fn leader_lost_at_switch_with_many_seeds() {
-    (3..30).for_each(lose_leader_at_switch);
+    (3..10).for_each(lose_leader_at_switch);
 }
 
 #[test]
+#[ignore = "longest"]
+fn longest_leader_lost_at_switch() {
+    (10..30).for_each(lose_leader_at_switch);
+}
+
+#[test]
+#[ignore = "long"]
 fn panic_in_from_leaves_way_back() {
     simulate(5, true, [V2; 3], async |deployment| {
         deployment.deploy(V3).await;

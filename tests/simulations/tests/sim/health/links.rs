@@ -5,6 +5,7 @@ use mosaik::groups::Preference;
 use super::*;
 
 #[test]
+#[ignore = "long"]
 fn observer_leaves_a_source_that_is_not_online() {
     simulate(3, 3, async |site| {
         let follows = |at: &usize| {
@@ -138,6 +139,7 @@ fn ring_keeps_its_leader_and_names_the_missing_links() {
 }
 
 #[test]
+#[ignore = "long"]
 fn hub_with_old_log_says_why_it_cannot_lead() {
     simulate(1, 5, async |site| {
         site.cut(&[(1, 0), (1, 2), (1, 3), (1, 4)]);
@@ -156,6 +158,7 @@ fn hub_with_old_log_says_why_it_cannot_lead() {
 }
 
 #[test]
+#[ignore = "long"]
 fn sick_voter_is_no_broken_link() {
     simulate(1, 5, async |mut site| {
         site.hosts[4]
@@ -172,6 +175,7 @@ fn sick_voter_is_no_broken_link() {
 }
 
 #[test]
+#[ignore = "long"]
 fn star_is_online_on_all_voters() {
     simulate(1, 5, async |site| {
         site.cut(&[(1, 2), (1, 3), (1, 4), (2, 3), (2, 4), (3, 4)]);

@@ -276,6 +276,7 @@ fn slow_disks_serve_all_calls_and_make_nothing_flap() {
 }
 
 #[test]
+#[ignore = "long"]
 fn slow_disks_that_stick_take_all_handles_offline_in_time() {
     simulate(1, 3, async |site| {
         for host in &site.hosts[1..3] {

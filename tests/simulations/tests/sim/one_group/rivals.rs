@@ -81,6 +81,7 @@ fn survivor_in_development_mode_gets_greater_tokens() {
 }
 
 #[test]
+#[ignore = "long"]
 fn recovered_charter_is_as_old_as_its_ancestor() {
     simulate(0, 6, async |it: &mut Writers| {
         let meet = |side: std::ops::Range<usize>| side.clone().map(move |at| (at, side.clone()));

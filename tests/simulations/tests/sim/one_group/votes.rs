@@ -96,6 +96,7 @@ fn volatile_group_keeps_its_declared_evict_after() {
 }
 
 #[test]
+#[ignore = "long"]
 fn rollback_that_a_later_leader_has_overtaken_keeps_the_quorum() {
     for seed in 0..2 {
         simulate(seed, 3, async |it: &mut Writers| {

@@ -56,6 +56,7 @@ fn new_window_and_limit_take_effect_at_the_switch() {
 }
 
 #[test]
+#[ignore = "long"]
 fn full_table_refuses_new_keys_and_evicts_none() {
     pair([2, 1], [V2; 2], async |a, b| {
         for cents in 1..=3 {

@@ -95,6 +95,7 @@ fn longest_crash_at_each_millisecond_applies_once() {
 }
 
 #[test]
+#[ignore = "long"]
 fn late_batch_of_paused_leader_changes_nothing() {
     pair([3, 1], [V1; 2], async |a, b| {
         a.pay([1]).await;

@@ -29,6 +29,7 @@ async fn resume(a: &Branch) -> u64 {
 }
 
 #[test]
+#[ignore = "long"]
 fn restored_sender_with_the_same_numbers_waits() {
     for replace in [false, true] {
         pair([1, 1], [V1; 2], async |a, b| {
@@ -225,6 +226,7 @@ fn volatile_side_that_was_restored_waits() {
 }
 
 #[test]
+#[ignore = "long"]
 fn states_captured_under_a_hold_fit_after_a_restore() {
     pair([1, 1], [V1; 2], async |a, b| {
         deliver(a, [1]).await;

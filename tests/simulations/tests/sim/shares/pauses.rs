@@ -76,6 +76,7 @@ fn lost_rejection_leaves_no_old_job_last() {
 }
 
 #[test]
+#[ignore = "long"]
 fn paused_producer_repeats_no_job() {
     for secs in [2, 5, 40] {
         simulate(3, 4, async |fleet| {

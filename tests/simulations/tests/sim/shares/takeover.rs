@@ -5,6 +5,7 @@ use mosaik::streams::SendError;
 use super::*;
 
 #[test]
+#[ignore = "long"]
 fn late_workers_take_over_unstarted_jobs_once() {
     // The last number limits the time, in seconds. One worker would need 30 s for each producer.
     for (producers, keys, limit) in [

@@ -217,6 +217,7 @@ fn last_step_keeps_other_tasks_and_defers_timers() {
 }
 
 #[test]
+#[ignore = "long"]
 fn excused_failures_keep_the_lead() {
     simulate(1, 3, async |world, hosts| {
         let (nodes, mut turns) = desks(world, &hosts).await;

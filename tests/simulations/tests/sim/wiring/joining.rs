@@ -109,6 +109,7 @@ fn member_that_cannot_open_fails_build() {
 }
 
 #[test]
+#[ignore = "long"]
 fn run_outlasts_a_stopped_member_but_no_refusal() {
     simulate(1, 3, async |world, hosts| {
         let new = build(world, &hosts[0], |it| it).await.unwrap();

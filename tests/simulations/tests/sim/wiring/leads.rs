@@ -149,6 +149,7 @@ fn check_lost<T: std::fmt::Debug>(result: Result<T, GroupError>, in_flight: bool
 }
 
 #[test]
+#[ignore = "long"]
 fn deposed_task_is_cancelled_and_fenced() {
     simulate(3, 3, async |world, hosts| {
         let mut trio = Trio::start(world, &hosts, 0).await;
