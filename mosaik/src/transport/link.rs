@@ -110,7 +110,12 @@ impl<T> LinkReceiver<T> {
             return Ok(None);
         };
         self.buffer.advance(HEADER_LEN);
-        Ok(Some(self.buffer.split_to(len).freeze()))
+        let frame = self.buffer.split_to(len);
+        // A log caches its latest entries. Without the copy, each small entry would keep a whole buffer alive.
+        Ok(Some(match len < MAX_READ_SIZE {
+            true => Bytes::copy_from_slice(&frame),
+            false => frame.freeze(),
+        }))
     }
 
     /// Returns this receiver if the caller has room for a frame. Otherwise waits forever, and shows the sender that

@@ -136,6 +136,19 @@ async fn frames_pass_and_end_explicitly() {
 }
 
 #[tokio::test]
+async fn small_frame_keeps_no_read_buffer_alive() {
+    for carrier in carriers() {
+        let (_a, _b, _out, near, _back, far) = streams(carrier).await;
+        let mut near = Link::<u64, u64>::new(near, LIMIT);
+        let mut far = Link::<u64, u64>::new(far, LIMIT);
+        near.tx.send(&7).await.unwrap();
+        let frame = within(far.rx.recv_frame()).await.unwrap().unwrap();
+        assert_eq!(frame[..], [7]);
+        assert!(frame.is_unique());
+    }
+}
+
+#[tokio::test]
 async fn bad_frames_are_named_errors() {
     let truncated = {
         let mut frame = wire::encode_frame("hello", LIMIT).unwrap();
