@@ -25,6 +25,11 @@ pub(crate) fn memory() -> anyhow::Result<u64> {
     sampling::memory(std::process::id(), "VmRSS:")
 }
 
+/// Resident memory without the pages of the executable, which processes share and the kernel reclaims at any time.
+pub(crate) fn private_memory() -> anyhow::Result<u64> {
+    sampling::memory(std::process::id(), "RssAnon:")
+}
+
 /// Peak resident memory of this process, in bytes.
 pub(crate) fn peak() -> anyhow::Result<u64> {
     sampling::memory(std::process::id(), "VmHWM:")

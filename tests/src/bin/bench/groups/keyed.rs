@@ -271,7 +271,7 @@ pub(super) async fn run_host(network: &Network) -> Result<()> {
             "host" => drop(Shard::group_builder(network).host_keys()),
             "keys" => println!("{}", Shard::keyed(network).keys().await?.len()),
             "cpu" => println!("{}", process::cpu()?.as_secs_f64()),
-            "memory" => println!("{}", process::memory()?),
+            "memory" => println!("{}", process::private_memory()?),
             number => join(network, number.parse()?),
         }
     }
