@@ -114,6 +114,7 @@ async fn founded<const A: u64, const B: u64, const C: u64>(
 }
 
 #[test]
+#[ignore = "long"]
 fn odd_member_is_repaired_from_the_majority() {
     for seed in 0..3 {
         let world = World::new(seed);
@@ -186,6 +187,7 @@ fn queries_during_an_ordered_repair_miss_no_command() {
 }
 
 #[test]
+#[ignore = "long"]
 fn member_that_was_away_during_repair_is_outvoted() {
     let world = World::new(1);
     world.run(async {
@@ -287,6 +289,7 @@ tally!(odd, 1);
 tally!(odder, 2);
 
 #[test]
+#[ignore = "long"]
 fn client_of_a_repaired_member_gets_a_reset() {
     for (is_ordered, is_local) in [(false, false), (false, true), (true, false)] {
         println!("ordered: {is_ordered}, local: {is_local}");

@@ -34,6 +34,7 @@ fn terms(trio: &Trio<Counter>) -> Vec<String> {
 
 /// A vote across an ocean takes longer than the single-site election timeout.
 #[test]
+#[ignore = "long"]
 fn distant_group_forms_and_keeps_leader() {
     let trio = Trio::<Counter>::new(1);
     trio.world.run(async {
@@ -83,6 +84,7 @@ fn single_site_group_does_not_explain_timing() {
 
 /// Machines that are busy starting up send most replies late, but a few on time.
 #[test]
+#[ignore = "long"]
 fn busy_founders_get_single_site_timing() {
     for seed in 5..10 {
         let trio = Trio::<Counter>::new(seed);

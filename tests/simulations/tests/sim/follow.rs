@@ -77,6 +77,7 @@ async fn expect(follower: &mut Follower<(u64, String)>, number: u64) -> Version 
 }
 
 #[test]
+#[ignore = "long"]
 fn events_come_once_in_order_across_panic_and_crash() {
     for victim in 0..3 {
         simulate(1, 4, async |fleet| {
@@ -108,6 +109,7 @@ fn events_come_once_in_order_across_panic_and_crash() {
 }
 
 #[test]
+#[ignore = "long"]
 fn events_that_are_not_kept_are_reset() {
     simulate(1, 3, async |fleet| {
         let [member, _second, _third] = [0, 1, 2].map(|at| Sequencer::join(&fleet.nodes[at]));

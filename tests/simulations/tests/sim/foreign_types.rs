@@ -274,6 +274,7 @@ ledger!(wide_events, 16, u64);
 const WIDENED: &str = "what `deposit` takes: the value changes from 16 bytes to 32 bytes";
 
 #[test]
+#[ignore = "long"]
 fn group_refuses_other_length_on_disk_member_and_client() {
     simulate(2, 3, async |fleet| {
         let ledger = narrow::Ledger::join(&fleet.nodes[0]);

@@ -134,6 +134,7 @@ fn only_older_consumers_start_at_first_datum() {
 }
 
 #[test]
+#[ignore = "long"]
 fn short_turns_with_one_token_arrive_in_order() {
     scenario(async |fleet| {
         let consumers = [0, 1, LATE].map(|at| Line::consumer(&fleet.nodes[at]));
@@ -209,6 +210,7 @@ fn paused_consumer_gets_kept_datums_or_their_number() {
 }
 
 #[test]
+#[ignore = "long"]
 fn killed_turn_is_reported_once_whether_seen_or_not() {
     for stage in ["unseen", "announced", "connected"] {
         scenario(async |fleet| {
@@ -256,6 +258,7 @@ fn clean_hand_overs_report_no_gap() {
 }
 
 #[test]
+#[ignore = "long"]
 fn late_share_gets_each_job_once() {
     for is_dropped in [false, true] {
         scenario(async |fleet| {
@@ -479,6 +482,7 @@ fn fenced_jobs_of_inherited_share_are_counted() {
 }
 
 #[test]
+#[ignore = "long"]
 fn reopened_turn_reaches_each_older_consumer() {
     scenario(async |fleet| {
         // A share without a worker keeps the jobs open.

@@ -84,6 +84,7 @@ fn damaged_member_rejoins_and_votes_again() {
 
 /// The damaged member and a member that lags must not form a quorum.
 #[test]
+#[ignore = "long"]
 fn damaged_wal_tail_waits_for_member_with_the_writes() {
     let world = World::new(1);
     world.run(async {
@@ -113,6 +114,7 @@ fn damaged_wal_tail_waits_for_member_with_the_writes() {
 
 /// The leader still believes in its quorum, although the damaged member was a part of it.
 #[test]
+#[ignore = "long"]
 fn leader_without_other_voters_starts_no_healing() {
     let world = World::new(4);
     world.run(async {

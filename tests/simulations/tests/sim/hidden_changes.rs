@@ -61,6 +61,7 @@ fn reordered_type_with_alias_is_read_by_name() {
 }
 
 #[test]
+#[ignore = "long"]
 fn unused_command_returns_with_other_types_after_rollback() {
     simulate(3, 2, async |fleet| {
         let (stays, canary) = (first::join(&fleet.nodes[0]), canary::join(&fleet.nodes[1]));

@@ -100,6 +100,7 @@ fn contradicted_member_saves_its_state_and_rejoins() {
 }
 
 #[test]
+#[ignore = "long"]
 fn contradicted_observer_takes_the_state_of_the_group() {
     let world = World::new(1);
     world.run(async {

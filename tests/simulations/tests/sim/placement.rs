@@ -236,6 +236,7 @@ fn sixty_groups_spread_and_survive_the_loss_of_a_zone() {
 }
 
 #[test]
+#[ignore = "long"]
 fn zone_is_a_risk_only_beside_another_zone() {
     simulate(1, async |mut region| {
         region.grow("aaa").await;

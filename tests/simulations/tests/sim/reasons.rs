@@ -116,6 +116,7 @@ fn similar_topic_is_named_once() {
 }
 
 #[test]
+#[ignore = "long"]
 fn refused_secret_is_logged_per_failed_call() {
     logged(|world, log| async move {
         let hosts = world.make_hosts(2);

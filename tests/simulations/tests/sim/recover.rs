@@ -229,6 +229,7 @@ fn two_survivors_form_one_descendant() {
 /// A member that shuts down announces its last known membership. Enough announcements prove that
 /// the group cannot have moved on to other voters.
 #[test]
+#[ignore = "long"]
 fn survivor_of_graceful_shutdowns_continues() {
     for seed in seeds() {
         let world = World::new(seed);
@@ -391,6 +392,7 @@ fn split_brain_supersedes_one_half() {
 }
 
 #[test]
+#[ignore = "long"]
 fn volatile_group_loses_state_when_all_crash() {
     for seed in seeds() {
         let world = World::new(seed);

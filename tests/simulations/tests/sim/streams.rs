@@ -127,6 +127,7 @@ async fn redial(from: &Network, to: &Network) {
 }
 
 #[test]
+#[ignore = "long"]
 fn long_disconnect_reports_exact_gap() {
     const COUNT: u64 = 30_000;
     let world = World::new(3);

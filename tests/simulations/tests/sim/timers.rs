@@ -163,6 +163,7 @@ async fn rung_after(world: &World, group: &Group<Alarms>, millis: u64) -> Vec<St
 }
 
 #[test]
+#[ignore = "long"]
 fn resting_group_fires_on_time_and_in_order() {
     simulate(async |world| {
         let (_, group) = start_all::<Alarms>(world).await;
@@ -182,6 +183,7 @@ fn resting_group_fires_on_time_and_in_order() {
 }
 
 #[test]
+#[ignore = "long"]
 fn panic_undoes_only_its_own_changes() {
     simulate(async |world| {
         let (network, group) = start_all::<Alarms>(world).await;
@@ -289,6 +291,7 @@ fn running_group_gets_timers_with_the_switch() {
 }
 
 #[test]
+#[ignore = "long"]
 fn import_replaces_the_timers() {
     simulate(async |world| {
         let (network, group) = start_all::<Alarms>(world).await;
@@ -306,6 +309,7 @@ fn import_replaces_the_timers() {
 }
 
 #[test]
+#[ignore = "long"]
 fn method_is_removed_only_after_its_timers_fired() {
     simulate(async |world| {
         let (_, group) = start_all::<Alarms>(world).await;

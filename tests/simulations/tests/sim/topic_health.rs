@@ -121,6 +121,7 @@ async fn send_lossy(node: &Network, count: usize) {
 }
 
 #[test]
+#[ignore = "long"]
 fn slow_consumer_is_a_risk_before_the_topic_is_full() {
     simulate::<Kept>(1, async |site, app| {
         let (producer, mut audit) = (

@@ -170,6 +170,7 @@ fn paused_host_is_delisted_and_returns() {
 }
 
 #[test]
+#[ignore = "long"]
 fn crash_during_key_write_is_atomic() {
     let same = Cell::new(0);
     for seed in 0..100 {

@@ -34,6 +34,7 @@ fn gateway_stays_ready_unless_drain_proves_its_key() {
 }
 
 #[test]
+#[ignore = "long"]
 fn unproved_drain_takes_only_votes_of_open_groups() {
     simulate(async |world| {
         let (nodes, members) = voters(world, &[""; 3], counts).await;

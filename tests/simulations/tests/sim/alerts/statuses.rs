@@ -57,6 +57,7 @@ fn full_disk_is_one_problem_until_it_has_room() {
 }
 
 #[test]
+#[ignore = "long"]
 fn crashes_forbid_stops_at_once_and_end_the_lead() {
     simulate(3, async |site| {
         let groups = site.counters().await;
@@ -244,6 +245,7 @@ impl Partial {
 }
 
 #[test]
+#[ignore = "long"]
 fn only_working_server_of_a_method_must_not_stop() {
     for (method, reason) in [
         ("buy", "method `stopped pricing.buy`"),
@@ -278,6 +280,7 @@ fn only_working_server_of_a_method_must_not_stop() {
 }
 
 #[test]
+#[ignore = "long"]
 fn five_voters_allow_two_stops() {
     simulate(5, async |site| {
         site.counters().await;

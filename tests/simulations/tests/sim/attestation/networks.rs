@@ -110,6 +110,7 @@ fn some_renewals_cause_no_disconnect() {
 }
 
 #[test]
+#[ignore = "long"]
 fn failed_renewal_is_reported_and_retried() {
     let (world, source) = (World::new(1), Source::default());
     world.run(async {

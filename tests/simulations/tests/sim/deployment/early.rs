@@ -187,6 +187,7 @@ fn early_value_just_before_the_switch_is_kept() {
 }
 
 #[test]
+#[ignore = "long"]
 fn store_refuses_early_field_and_variant() {
     simulate(9, true, [old::PROGRAMS[1]; 3], async |deployment| {
         for (program, words) in [

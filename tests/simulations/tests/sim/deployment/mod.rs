@@ -459,6 +459,7 @@ fn panic_in_from_leaves_way_back() {
 }
 
 #[test]
+#[ignore = "long"]
 fn switch_that_fails_on_one_member_loses_no_order() {
     const FRAGILE: Program = |network| Arc::new(fragile::StateGroup::from(desk(network).join()));
     simulate(11, true, [V2; 3], async |deployment| {

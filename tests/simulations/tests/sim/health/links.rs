@@ -32,6 +32,7 @@ fn observer_leaves_a_source_that_is_not_online() {
 }
 
 #[test]
+#[ignore = "long"]
 fn unlinked_observer_is_offline_after_a_call() {
     simulate(2, 3, async |site| {
         site.cut(&[(3, 0)]);

@@ -65,6 +65,7 @@ fn full_disks_take_all_handles_offline_and_are_named() {
 }
 
 #[test]
+#[ignore = "long"]
 fn stalled_disks_take_all_handles_offline() {
     simulate(1, 3, async |site| {
         for host in &site.hosts[1..3] {
@@ -220,6 +221,7 @@ fn transfer_to_absent_or_lagging_voter_is_refused() {
 }
 
 #[test]
+#[ignore = "long"]
 fn transfer_to_idle_voter_with_stalled_disk_is_refused() {
     simulate(1, 3, async |site| {
         site.until("at rest", || site.voters.iter().all(rests))

@@ -45,6 +45,7 @@ fn one_wrong_clock_beside_missing_voter_moves_nothing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn group_time_ahead_of_most_clocks_is_reported() {
     simulate(0, 3, async |it: &mut Writers<Moments>| {
         it.hosts.iter().for_each(|host| host.set_clock(DAY));

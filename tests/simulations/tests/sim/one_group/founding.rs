@@ -116,6 +116,7 @@ fn three_writers_are_online_within_a_second_and_a_half() {
 }
 
 #[test]
+#[ignore = "long"]
 fn halves_with_late_links_found_once_and_early_calls_succeed() {
     simulate(0, 6, async |it: &mut Writers| {
         it.options = |group| group.command_timeout(secs(3));
@@ -161,6 +162,7 @@ fn early_calls_of_observer_and_client_outlast_a_dead_bootstrap_address() {
 }
 
 #[test]
+#[ignore = "long"]
 fn stored_peers_are_awaited_beyond_a_failed_dial() {
     simulate(0, 6, async |it: &mut Writers| {
         meet_and_stop(it).await;

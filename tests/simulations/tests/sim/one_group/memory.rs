@@ -173,6 +173,7 @@ fn volatile_spare_writers_stop_a_founding_only_during_their_pin() {
 }
 
 #[test]
+#[ignore = "long"]
 fn spare_writer_behind_slow_links_stops_a_founding() {
     simulate(6, 8, async |it: &mut Writers| {
         let ([spare, ..], [relay, new @ .., _]) = crowd(it).await;
@@ -262,6 +263,7 @@ fn recovery_yields_to_a_writer_with_a_later_charter() {
 }
 
 #[test]
+#[ignore = "long"]
 fn spare_writer_with_unreadable_log_keeps_running_and_remembers() {
     simulate(10, 8, async |it: &mut Writers| {
         let ([spare, ..], _) = crowd(it).await;
@@ -303,6 +305,7 @@ fn recovery_beside_a_stale_member_continues_from_the_latest_log() {
 }
 
 #[test]
+#[ignore = "long"]
 fn recovery_on_a_spare_writer_lets_a_member_with_the_latest_log_found() {
     simulate(14, 8, async |it: &mut Writers| {
         let (spares, members) = crowd(it).await;

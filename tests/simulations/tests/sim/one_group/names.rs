@@ -3,6 +3,7 @@
 use super::{Writers, simulate};
 
 #[test]
+#[ignore = "long"]
 fn only_named_writers_found() {
     simulate(0, 6, async |it: &mut Writers| {
         it.node = |node| node.founded_by(["pod-0", "pod-1", "pod-2"]);

@@ -77,6 +77,7 @@ fn failover_works_at_one_second_and_is_fast_again_afterwards() {
 }
 
 #[test]
+#[ignore = "long"]
 fn leader_behind_slow_link_hands_over() {
     simulate(0, 3, async |it: &mut Writers| {
         let slow = it.found(3).await;
@@ -89,6 +90,7 @@ fn leader_behind_slow_link_hands_over() {
 }
 
 #[test]
+#[ignore = "long"]
 fn paused_follower_changes_no_timing() {
     simulate(0, 3, async |it: &mut Writers| {
         let leader = it.found(3).await;

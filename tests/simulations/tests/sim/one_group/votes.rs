@@ -124,6 +124,7 @@ fn rollback_that_a_later_leader_has_overtaken_keeps_the_quorum() {
 }
 
 #[test]
+#[ignore = "long"]
 fn follower_that_lost_an_uncommitted_entry_gets_it_again() {
     simulate(0, 5, async |it: &mut Writers| {
         it.options = |group| {

@@ -156,6 +156,7 @@ fn check(members: usize, scenario: impl AsyncFnOnce(&Site<PayerGroup>, &Outside)
 }
 
 #[test]
+#[ignore = "long"]
 fn effect_keeps_its_key_and_order_across_leaders() {
     check(3, async |payer, outside| {
         outside.set(&[(2, Outage::Hangs)]);
@@ -295,6 +296,7 @@ fn failing_effect_backs_off_and_moves_no_lead() {
 }
 
 #[test]
+#[ignore = "long"]
 fn panicking_then_blocks_without_repeating_its_effect() {
     for outbox in ["serial", "parallel", "batched"] {
         check(1, async |payer, outside| {

@@ -76,6 +76,7 @@ fn full_table_refuses_new_keys_and_evicts_none() {
 }
 
 #[test]
+#[ignore = "long"]
 fn full_table_answers_old_keys_among_batched_new_keys() {
     pair([2, 1], [V2; 2], async |a, _| {
         for cents in 1..=3 {

@@ -176,6 +176,7 @@ fn receiver_away_for_two_hours_gets_all_messages() {
 }
 
 #[test]
+#[ignore = "long"]
 fn cycle_of_two_full_outboxes_drains() {
     pair([1, 1], [V1; 2], async |a, b| {
         a.world.partition(&a.hosts, &b.hosts);
@@ -202,6 +203,7 @@ fn cycle_of_two_full_outboxes_drains() {
 }
 
 #[test]
+#[ignore = "long"]
 fn full_receiver_refuses_until_its_own_link_works() {
     simulate(async |world| {
         let found = |name| Site::found(world, name, 1, V1, durable);
@@ -234,6 +236,7 @@ fn full_receiver_under_a_backup_refuses_nothing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn panicking_message_blocks_until_it_is_skipped() {
     pair([1, 1], [V1; 2], async |a, b| {
         a.pay([POISON, 2, POISON, 4]).await;

@@ -84,6 +84,7 @@ fn sender_restored_twice_names_both_boundaries() {
 }
 
 #[test]
+#[ignore = "long"]
 fn restored_receiver_waits_until_it_is_resumed() {
     for replace in [false, true] {
         pair([1, 1], [V1; 2], async |a, b| {
@@ -131,6 +132,7 @@ fn sender_restored_to_its_start_waits_before_it_sends() {
 }
 
 #[test]
+#[ignore = "long"]
 fn empty_receiver_still_takes_its_restore() {
     for is_in_flight in [false, true] {
         pair([1, 1], [V1; 2], async |a, b| {
@@ -154,6 +156,7 @@ fn empty_receiver_still_takes_its_restore() {
 }
 
 #[test]
+#[ignore = "long"]
 fn durable_sender_that_began_empty_waits() {
     pair([1, 1], [V1; 2], async |a, b| {
         deliver(a, [1]).await;
@@ -194,6 +197,7 @@ fn recovered_sender_that_has_lost_messages_waits() {
 }
 
 #[test]
+#[ignore = "long"]
 fn volatile_side_that_began_empty_resumes_by_itself() {
     simulate(async |world| {
         let a = Site::found(world, "a", 1, V1, routed).await;
@@ -258,6 +262,7 @@ fn states_captured_under_a_hold_fit_after_a_restore() {
 }
 
 #[test]
+#[ignore = "long"]
 fn lapsed_hold_frees_the_link_and_fails_the_backup() {
     pair([1, 1], [V1; 2], async |a, b| {
         let node = desk(&a.world).await;

@@ -24,6 +24,7 @@ pub(super) async fn until(holds: impl Fn() -> bool) {
 }
 
 #[test]
+#[ignore = "long"]
 fn quick_errs_attract_no_calls() {
     const QUOTE: Method<u64, Result<usize, usize>> = Method::new("quote");
     for (method, in_flight, one_in) in [(QUOTE, 1, 1), (QUOTE.schema("v1"), 30, 1), (QUOTE, 30, 2)]

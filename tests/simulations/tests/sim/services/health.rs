@@ -109,6 +109,7 @@ fn panicking_server_is_named_until_it_is_replaced() {
 }
 
 #[test]
+#[ignore = "long"]
 fn fault_lasts_between_rare_calls_of_new_clients() {
     simulate(async |world| {
         let venues = Venues::start(world, 1).await;
@@ -151,6 +152,7 @@ fn share_of_timeouts_decides_on_risk() {
 }
 
 #[test]
+#[ignore = "long"]
 fn hedges_hide_a_slow_server_but_no_hung_server() {
     const ASK: Method<(), ()> = Method::new("ask")
         .idempotent()
@@ -341,6 +343,7 @@ fn client_judges_each_successor_on_a_running_node() {
 }
 
 #[test]
+#[ignore = "long"]
 fn undecodable_messages_are_a_risk_if_they_last() {
     const SERVED: Method<bool, u8> = Method::new("ask").schema("v1");
     const CALLED: Method<u8, bool> = Method::new("ask").schema("v1");

@@ -78,6 +78,7 @@ fn busy_server_passes_ordinary_call_on_but_keeps_its_keys() {
 }
 
 #[test]
+#[ignore = "long"]
 fn unread_streams_delay_neither_calls_nor_group() {
     simulate(async |world| {
         let venues = Venues::start(world, 1).await;

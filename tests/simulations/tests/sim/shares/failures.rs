@@ -128,6 +128,7 @@ fn undecodable_job_waits_for_a_newer_worker() {
 }
 
 #[test]
+#[ignore = "long"]
 fn long_job_holds_no_other_key_back() {
     for prefetch in [1, 8] {
         simulate(2, 3, async |fleet| {

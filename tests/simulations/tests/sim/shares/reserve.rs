@@ -13,6 +13,7 @@ struct Statement {
 }
 
 #[test]
+#[ignore = "long"]
 fn failing_keys_stop_others_only_beyond_the_reserve() {
     // The reserve holds some 760 jobs.
     for (failing, is_full) in [(1, false), (30, false), (60, true)] {

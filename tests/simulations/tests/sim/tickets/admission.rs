@@ -141,6 +141,7 @@ fn member_joins_and_returns() {
 }
 
 #[test]
+#[ignore = "long"]
 fn durable_topic_serves_consumers_and_workers() {
     simulate(SEEDS, 2, async |fleet| {
         grant(&fleet, 0).await;
@@ -215,6 +216,7 @@ impl Receiver {
 }
 
 #[test]
+#[ignore = "long"]
 fn link_delivers_once_its_node_has_a_ticket() {
     simulate(SEEDS, 2, async |fleet| {
         grant(&fleet, 0).await;

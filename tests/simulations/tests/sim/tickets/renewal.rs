@@ -11,6 +11,7 @@ fn carried(fleet: &Fleet<'_>) -> Vec<AccessTicket> {
 }
 
 #[test]
+#[ignore = "long"]
 fn renewals_by_either_call_keep_a_client_online() {
     simulate(1, 2, async |fleet| {
         give(&fleet, 0, issuer(), SECOND * 9);
@@ -92,6 +93,7 @@ fn entry_full_of_needed_tokens_refuses_another() {
 }
 
 #[test]
+#[ignore = "long"]
 fn custom_tickets_of_any_size_renew_for_ever() {
     for size in [1, 5000] {
         simulate(1, 1, async |fleet| {

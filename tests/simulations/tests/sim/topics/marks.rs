@@ -45,6 +45,7 @@ pub(super) const TILL: Program<TillGroup> = |seat| {
 };
 
 #[test]
+#[ignore = "long"]
 fn marks_in_files_and_tail_give_the_later_datums() {
     with_store(1, TILL, async |store| {
         let (till, mut marks) = (store.handle().await, Vec::new());

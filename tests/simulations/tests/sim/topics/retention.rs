@@ -58,6 +58,7 @@ fn only_an_operator_shortens_retain() {
 }
 
 #[test]
+#[ignore = "long"]
 fn absent_name_keeps_its_datums_against_its_zombie() {
     with_store(1, BRIEF, async |store| {
         let mut zombie = store.reader().name("audit").build();

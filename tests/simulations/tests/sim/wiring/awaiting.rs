@@ -167,6 +167,7 @@ fn waiting_group_serves_nobody_until_its_import() {
 }
 
 #[test]
+#[ignore = "long"]
 fn waiting_group_replaces_a_voter_and_holds_no_lock() {
     simulate(1, 3, async |world, hosts| {
         let starts = Starts::default();

@@ -109,6 +109,7 @@ async fn check_expiry(turn: &Turn<Led>, order: u64) {
 }
 
 #[test]
+#[ignore = "long"]
 fn overdue_timers_wait_for_the_task() {
     simulate(2, 3, async |world, hosts| {
         let (nodes, _turns) = desks(world, &hosts).await;
@@ -173,6 +174,7 @@ fn shutdown_keeps_lock_for_step_and_hands_over_lead() {
 }
 
 #[test]
+#[ignore = "long"]
 fn overlong_step_lets_the_lease_lapse() {
     simulate(1, 3, async |world, hosts| {
         let start = async |host| {

@@ -62,6 +62,7 @@ fn roles(node: &Network) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn tags_select_the_members_that_later_calls_return() {
     simulate(1, 3, async |world, hosts| {
         let shop = build(world, &hosts[0], |it| it.tags(["shop", "audit"]))

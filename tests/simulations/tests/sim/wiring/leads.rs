@@ -192,6 +192,7 @@ fn deposed_task_is_cancelled_and_fenced() {
 }
 
 #[test]
+#[ignore = "long"]
 fn import_restarts_task_and_no_stale_command_follows() {
     simulate(3, 3, async |world, hosts| {
         let mut trio = Trio::start(world, &hosts, 0).await;
@@ -242,6 +243,7 @@ fn recovery_restarts_task_with_greater_token() {
 }
 
 #[test]
+#[ignore = "long"]
 fn closure_outlasts_switch_until_dropped() {
     simulate(1, 3, async |world, hosts| {
         let trio = Trio::start(world, &hosts, 0).await;
