@@ -135,9 +135,18 @@ impl Access {
             .filter_map(|it| it.group(id)?.charter)
             .chain(self.directory.caller().charter().map(|it| *it.as_bytes()))
             .collect();
-        if charters.windows(2).any(|it| it[0] != it[1]) {
-            self.meet(&self.survey("", false).await).await?;
+        if charters.windows(2).all(|it| it[0] == it[1]) {
+            let listed = self.listed().await?;
+            // A directory that was founded again is empty until the old hosts have reported their keys.
+            if !listed.is_empty() {
+                return Ok(listed);
+            }
         }
+        self.meet(&self.survey("", false).await).await?;
+        self.listed().await
+    }
+
+    async fn listed(&self) -> Result<Vec<(String, Entry)>, KeyError> {
         let listed = self.directory.ask::<_, Listed>(number(LIST), &()).await;
         listed
             .map_err(KeyError::Directory)?
@@ -281,6 +290,12 @@ impl Access {
             .map(|it| it.candidate)
             .collect();
         candidates.retain(|it| new.is_none_or(|new| new == it.peer));
+        if let Some(new) = new.filter(|_| candidates.is_empty()) {
+            return Err(KeyError::Invalid(format!(
+                "the target {} does not answer, or is no host of this keyed group",
+                new.short()
+            )));
+        }
         // A refusal would keep the directory awake, and grow its log.
         if let Some(entry) = self.find(key).await?.entry
             && !candidates

@@ -24,6 +24,8 @@ pub(super) struct Found {
     pub(super) entry: Option<Entry>,
     pub(super) is_deleted: bool,
     pub(super) is_whole: bool,
+    /// Whether the deletion is known only from a backup. The key may have been created again since.
+    pub(super) may_return: bool,
 }
 
 /// The answer to `LIST`.
@@ -72,6 +74,7 @@ impl Application for Directory {
                 entry: it.entries.get(&key).cloned(),
                 is_deleted: it.deleted.contains_key(&key),
                 is_whole: it.check_whole().is_ok(),
+                may_return: it.deleted.get(&key) == Some(&true),
             })?;
             Ok(reply.put(&found)?)
         } else if method == number(LIST) {

@@ -1,6 +1,10 @@
 //! The operations on keys, without the program's types.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use futures::{FutureExt, future::BoxFuture};
 
@@ -8,7 +12,7 @@ use super::{
     access::{Access, Answer, SILENCE},
     error::KeyError,
     proto::{
-        directory::{Change, Entry, KeyPhase, Step},
+        directory::{Change, Entry, Generation, KeyPhase, Step},
         duty::Stage,
     },
 };
@@ -124,14 +128,16 @@ impl Operator {
     /// Moves a key from one host to the host `to`, or else to the best other host. Returns once `from` is no member.
     ///
     /// # Errors
-    /// If no host can take the key, or `to` fails during the move. After [`KeyError::Unconfirmed`], the move continues.
+    /// If no host can take the key, or `to` fails during the move. A deletion of the key or a restore of the directory also
+    /// fails the move. After [`KeyError::Unconfirmed`], the move continues.
     pub async fn move_key(
         &self,
         key: &str,
         from: PeerId,
         to: Option<PeerId>,
     ) -> Result<(), KeyError> {
-        let entry = self.entry(key).await?;
+        let found = self.0.find(key).await?;
+        let (epoch, entry) = (found.epoch, found.entry.ok_or(KeyError::Unknown)?);
         let has_target = to.is_some_and(|it| entry.hosts.contains(&it));
         if entry.phase != KeyPhase::Founded {
             return Err(KeyError::Invalid("only a founded key can move".into()));
@@ -148,25 +154,10 @@ impl Operator {
             )));
         }
         self.repeat(&|| {
-            async {
-                wait_if(
-                    self.entry(key).await?.lists(from),
-                    "the new host has not caught up",
-                )
-            }
-            .boxed()
+            self.check_moved(key, (epoch, entry.generation), from, to)
+                .boxed()
         })
-        .await?;
-        match to {
-            Some(to) if !self.entry(key).await?.hosts.contains(&to) => {
-                Err(KeyError::Invalid(format!(
-                    "the key has left {}, but another host has replaced the target {}",
-                    from.short(),
-                    to.short()
-                )))
-            }
-            _ => Ok(()),
-        }
+        .await
     }
 
     /// Takes over the keys that hosts hold under other directories, and returns the number of those directories.
@@ -206,6 +197,34 @@ impl Operator {
 
     async fn entry(&self, key: &str) -> Result<Entry, KeyError> {
         self.0.find(key).await?.entry.ok_or(KeyError::Unknown)
+    }
+
+    /// `seen` is the directory's epoch and the key's generation before the move.
+    async fn check_moved(
+        &self,
+        key: &str,
+        seen: (u64, Generation),
+        from: PeerId,
+        to: Option<PeerId>,
+    ) -> Result<(), KeyError> {
+        let found = self.0.find(key).await?;
+        // A deletion and a restore also take `from` off the list.
+        let is_same =
+            |it: &Entry| it.phase == KeyPhase::Founded && (found.epoch, it.generation) == seen;
+        let entry = found.entry.filter(is_same).ok_or_else(|| {
+            KeyError::Invalid(
+                "the key has been deleted, or its directory restored, during the move".into(),
+            )
+        })?;
+        wait_if(entry.lists(from), "the new host has not caught up")?;
+        match to.filter(|it| !entry.hosts.contains(it)) {
+            Some(to) => Err(KeyError::Invalid(format!(
+                "the key has left {}, but another host has replaced the target {}",
+                from.short(),
+                to.short()
+            ))),
+            None => Ok(()),
+        }
     }
 
     fn found<'a>(
@@ -258,14 +277,25 @@ impl Operator {
         keeps_messages: bool,
     ) -> BoxFuture<'a, Result<(), KeyError>> {
         Box::pin(async move {
-            self.repeat(&|| self.try_remove(key, keeps_messages).boxed())
+            let target = OnceLock::new();
+            self.repeat(&|| self.try_remove(key, keeps_messages, &target).boxed())
                 .await
         })
     }
 
-    async fn try_remove(&self, key: &str, keeps_messages: bool) -> Result<(), KeyError> {
+    /// `target` keeps the attempts of one call to one generation. It holds `None` if the key was gone before the call.
+    async fn try_remove(
+        &self,
+        key: &str,
+        keeps_messages: bool,
+        target: &OnceLock<Option<Generation>>,
+    ) -> Result<(), KeyError> {
         let found = self.0.find(key).await?;
         let Some(entry) = found.entry else {
+            let is_deleted = found.is_deleted && !found.may_return;
+            if is_deleted {
+                target.get_or_init(|| None);
+            }
             let answers = self.0.survey(key, false).await;
             wait_if(
                 answers
@@ -274,8 +304,19 @@ impl Operator {
                     .any(|it| it.stage == Stage::Founded),
                 "a host still holds the key",
             )?;
-            return found.is_deleted.then_some(()).ok_or(KeyError::Unknown);
+            return is_deleted.then_some(()).ok_or(KeyError::Unknown);
         };
+        let generation = Some(entry.generation);
+        if target.get().is_some_and(|it| *it != generation) {
+            return Err(KeyError::Invalid(
+                "the key has been restored or created again meanwhile, and is not deleted again"
+                    .into(),
+            ));
+        }
+        // The directory may plan an unfounded key again, and that is still the same key.
+        if entry.phase != KeyPhase::Planned {
+            target.get_or_init(|| generation);
+        }
         let step = |step| self.0.step(key, entry.generation, step);
         if keeps_messages && matches!(entry.phase, KeyPhase::Founded | KeyPhase::Restored) {
             // A frozen key cannot drop the messages that it has delivered, so it must be empty before.
@@ -294,7 +335,9 @@ impl Operator {
                 return step(Step::Thaw(id)).await.and(Err(error));
             }
         } else if entry.phase != KeyPhase::Deleting {
-            step(Step::Delete(None)).await?;
+            // A planned key may be founded, and send messages, before this step arrives.
+            step(Step::Delete(keeps_messages.then(rt::random_u64))).await?;
+            target.get_or_init(|| generation);
         }
         wait_if(true, ERASING)
     }
@@ -383,7 +426,7 @@ fn check_empty(answers: &[Answer]) -> Result<bool, KeyError> {
             has_outboxes,
         }) => Ok(has_outboxes),
         Some(Undelivered { count, .. }) => Err(KeyError::Undelivered(format!(
-            "{count} message(s) wait in its outboxes"
+            "{count} message(s) wait in its outboxes; if callers keep adding messages, stop those callers first"
         ))),
         None => Err(KeyError::Undelivered(
             "it has no leader that could check its outboxes".into(),

@@ -134,15 +134,16 @@ async fn follow(host: &Arc<Host>) {
     }
 }
 
-/// Only the directory knows whether a frozen key is deleted, so such a key is offline without the directory.
+/// Only its own directory knows whether a frozen key is deleted, so such a key is offline without that directory.
 fn mark_doubts(host: &Host, has_directory: bool) {
-    for member in lock(&host.keys)
+    let directory = has_directory.then(|| host.directory.look(|it| it.id));
+    for (member, record) in lock(&host.keys)
         .values()
-        .filter_map(|it| it.member.as_ref())
+        .filter_map(|it| it.member.as_ref().zip(it.record))
     {
         let shared = &member.joined().shared;
         let seat = shared.seat().unwrap_or_default();
-        let is_in_doubt = seat.is_frozen && !has_directory;
+        let is_in_doubt = seat.is_frozen && directory != Some(record.directory);
         if is_in_doubt != seat.is_in_doubt {
             shared.wish(|it| it.seat.is_in_doubt = is_in_doubt);
         }

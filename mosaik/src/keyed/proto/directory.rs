@@ -109,7 +109,7 @@ pub(crate) enum Step {
     Left(PeerId),
     Freeze(u64),
     Thaw(u64),
-    /// With an id, takes effect only during that freeze.
+    /// With an id, takes effect only while the key takes no commands: before its founding, or during that freeze.
     Delete(Option<u64>),
 }
 
@@ -269,7 +269,9 @@ impl Directory {
                 entry.freeze = Some(id)
             }
             (Step::Thaw(id), _) => _ = entry.freeze.take_if(|it| *it == id),
-            (Step::Delete(id), _) if id.is_none() || id == entry.freeze => {
+            (Step::Delete(id), phase)
+                if id.is_none() || id == entry.freeze || phase == KeyPhase::Planned =>
+            {
                 entry.phase = KeyPhase::Deleting;
                 entry.leaving.append(&mut entry.hosts);
                 self.deleted.insert(key.clone(), false);

@@ -341,3 +341,18 @@ fn hold_stops_new_keys_until_it_lapses() {
     );
     assert_eq!(create(&mut directory, 1, 1, 1), Ok(0));
 }
+
+#[test]
+fn deletion_of_planned_key_spares_key_that_is_founded_meanwhile() {
+    for (is_founded, expected) in [(false, Ok(0)), (true, Err(Denial::Stale))] {
+        let mut directory = Directory::default();
+        create(&mut directory, 7, 1, 1).unwrap();
+        let generation = directory.entries[KEY].generation;
+        let mut step = |step| directory.apply(Change::Step(KEY.into(), generation, step), 10, 1);
+        if is_founded {
+            step(Step::Founded).unwrap();
+        }
+        assert_eq!(step(Step::Delete(Some(1))), expected);
+        assert_eq!(directory.tombstones.contains(&generation), !is_founded);
+    }
+}

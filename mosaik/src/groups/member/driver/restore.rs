@@ -25,7 +25,7 @@ pub(super) fn is_frozen(host: &Host) -> bool {
     host.shared().seat().is_some_and(|it| it.is_frozen)
 }
 
-/// Whether this member of a key, or its leader, is frozen while the directory is offline.
+/// Whether this member of a key, or its leader, is frozen while the key's directory is offline or lost.
 fn is_in_doubt(host: &Host) -> bool {
     let Some(seat) = host.shared().seat() else {
         return false;
@@ -54,8 +54,7 @@ pub(super) fn update(host: &Host, catch_up: &mut CatchUp) {
 pub(super) fn describe(host: &Host, status: &mut GroupStatus) {
     if status.online && is_in_doubt(host) {
         status.awaits_directory = true;
-        let why =
-            "a deletion has stopped this key's commands, and the directory of the keys is offline";
+        let why = "a deletion has stopped this key's commands, and the key's directory is offline or lost";
         (status.online, status.unavailable) = (false, Some(Unavailable::NoProgress(why.into())));
     }
     // A waiting source names no leader, which keeps the observers of all versions offline.

@@ -5,7 +5,7 @@ use std::{io::ErrorKind, time::Duration};
 use mosaik::{GroupError, keyed::KeyError, sim::Host};
 
 use super::engines::{DIRECTORY, ENGINE, Engines, builder, exports, markets, member};
-use crate::outboxes::site::{export, import, require, simulate};
+use crate::outboxes::site::{check_words, export, import, require, simulate};
 
 #[test]
 #[ignore = "long"]
@@ -67,8 +67,52 @@ fn older_directory_adopts_keys_and_erases_nothing() {
     });
 }
 
-async fn charter(node: &mosaik::Network) -> [u8; 16] {
-    let report = node.groups().report(DIRECTORY).await.unwrap();
+#[test]
+#[ignore = "long"]
+fn deletion_from_backup_confirms_no_deletion_of_newer_key() {
+    simulate(async |world| {
+        let engines = Engines::found(world, 3, &[7]).await;
+        let desk = &engines.markets;
+        desk.delete(7).await.unwrap();
+        // The first deletion is known for sure.
+        desk.delete(7).await.unwrap();
+        let older = export(&engines.desk, DIRECTORY).await.unwrap();
+        import(&engines.desk, &older, true).await.unwrap();
+        let deleted = desk.delete(7).await;
+        assert!(matches!(deleted, Err(KeyError::Unknown)), "{deleted:?}");
+        engines
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn move_fails_if_directory_is_restored_meanwhile() {
+    simulate(async |world| {
+        let engines = Engines::found(world, 5, &[7]).await;
+        let from = engines.check(7, &[7]).await[0].peer();
+        let older = export(&engines.desk, DIRECTORY).await.unwrap();
+        let to = engines.split(7).1.remove(0);
+        let moving = engines
+            .markets
+            .operator()
+            .move_key("7", from, Some(to.peer()));
+        let (moved, ()) = futures::join!(moving, async {
+            engines
+                .until("the target's member", async || {
+                    require(engines.split(7).0.len() == 4, "none")
+                })
+                .await;
+            engines.crash(&[to]).await;
+            import(&engines.desk, &older, true).await.unwrap();
+        });
+        check_words(moved.unwrap_err(), "during the move");
+        engines.check(7, &[7]).await;
+        engines
+    });
+}
+
+async fn charter(node: &mosaik::Network, group: &str) -> [u8; 16] {
+    let report = node.groups().report(group).await.unwrap();
     report.answers().find_map(|it| it.charter).unwrap()
 }
 
@@ -94,7 +138,7 @@ fn lost_directory_founds_nothing_until_adoption() {
     simulate(async |world| {
         let engines = Engines::found(world, 5, &[7]).await;
         let lost = [&engines.check(7, &[7]).await[..1], &engines.split(7).1].concat();
-        let charter = charter(&engines.desk).await;
+        let charter = charter(&engines.desk, DIRECTORY).await;
         engines.crash(&lost).await;
         lost.iter().for_each(|it| it.disk().wipe());
         engines.start(&lost).await;
@@ -105,6 +149,34 @@ fn lost_directory_founds_nothing_until_adoption() {
         engines.open(9).await;
         engines.check(7, &[7, 1]).await;
         engines.until_healthy().await;
+        engines
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn new_directory_never_lists_no_key_beside_old_hosts() {
+    simulate(async |world| {
+        let engines = Engines::found(world, 5, &[7]).await;
+        let lost = [&engines.check(7, &[7]).await[..1], &engines.split(7).1].concat();
+        let charter = charter(&engines.desk, DIRECTORY).await;
+        engines.crash(&lost).await;
+        let groups = engines.desk.groups();
+        engines
+            .until("the charter's end", async || {
+                groups.end_charter(DIRECTORY, charter, None).await
+            })
+            .await;
+        lost.iter().for_each(|it| it.disk().wipe());
+        engines.start(&lost).await;
+        let markets = markets(&engines.node(&lost[0]));
+        engines
+            .until("a refusal", async || {
+                let keys = markets.keys().await;
+                assert!(keys.is_err(), "{keys:?}");
+                require(matches!(keys, Err(KeyError::OtherDirectory)), keys)
+            })
+            .await;
         engines
     });
 }
@@ -151,7 +223,7 @@ fn history_under_second_directory_is_set_aside() {
                 .await;
             rivals.get(key).submit(100).await.unwrap();
         }
-        let charter = charter(&node).await;
+        let charter = charter(&node, DIRECTORY).await;
         world.heal_all();
         engines.until_fault("`market/7` has a second history").await;
         end(&engines, charter).await;
@@ -219,6 +291,35 @@ fn frozen_key_is_offline_until_directory_returns() {
 
 #[test]
 #[ignore = "long"]
+fn frozen_key_is_offline_until_new_directory_adopts_it() {
+    simulate(async |world| {
+        let engines = Engines::found(world, 5, &[7]).await;
+        let hosts = engines.check(7, &[7]).await;
+        let lost = [&hosts[2..], &engines.split(7).1].concat();
+        let charter = charter(&engines.desk, DIRECTORY).await;
+        freeze(&engines, &hosts).await;
+        engines.crash(&lost).await;
+        lost.iter().for_each(|it| it.disk().wipe());
+        engines.start(&lost).await;
+        end(&engines, charter).await;
+        engines.until_directory().await;
+        // Each host looks at the directory once a second.
+        world.sleep(Duration::from_secs(2)).await;
+        for host in &hosts[..2] {
+            let it = member(&engines.node(host), "market/7").unwrap();
+            assert!(!it.is_online, "{it:?}");
+        }
+        engines.markets.operator().adopt().await.unwrap();
+        engines
+            .until("a thaw", async || engines.markets.get(7).submit(1).await)
+            .await;
+        engines.check(7, &[7, 1]).await;
+        engines
+    });
+}
+
+#[test]
+#[ignore = "long"]
 fn follower_that_missed_the_freeze_is_offline_too() {
     simulate(async |world| {
         let engines = Engines::found(world, 5, &[7]).await;
@@ -252,17 +353,25 @@ fn end_erases_the_copy_of_a_key_only_after_an_export() {
         simulate(async |world| {
             let engines = Engines::found(world, 3, &[7]).await;
             let (hosts, groups) = (engines.check(7, &[7]).await, engines.desk.groups());
-            let report = groups.report("market/7").await.unwrap();
-            let charter = report.answers().find_map(|it| it.charter).unwrap();
+            let charter = charter(&engines.desk, "market/7").await;
             // The restart empties the cache of the log.
             engines.crash(&hosts).await;
             engines.start(&hosts[..1]).await;
-            world.sleep(Duration::from_secs(30)).await;
-            hosts[0]
-                .disk()
-                .fail_reads((!is_readable).then_some(ErrorKind::Other));
-            let ended = groups.end_charter("market/7", charter, None).await;
-            hosts[0].disk().repair();
+            // Without a quorum, a charter ends only after the time for an election.
+            let ended = engines.until("the lone host's verdict", async || {
+                let disk = hosts[0].disk();
+                let report = groups
+                    .report("market/7")
+                    .await
+                    .map_err(|it| it.to_string())?;
+                let has_charter = report.answers().any(|it| it.charter.is_some());
+                require(has_charter, &report)?;
+                disk.fail_reads((!is_readable).then_some(ErrorKind::Other));
+                let ended = groups.end_charter("market/7", charter, None).await;
+                disk.repair();
+                require(!format!("{ended:?}").contains("JustLost"), &ended).map(|()| ended)
+            });
+            let ended = ended.await;
             assert_eq!(ended.is_ok(), is_readable, "{ended:?}");
             if is_readable {
                 assert_eq!(exports(&hosts[0]), [[7]]);

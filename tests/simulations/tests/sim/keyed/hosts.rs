@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use futures::future::join_all;
 
-use super::engines::{ENGINE, EVICT_AFTER, Engines, Market, builder, is_among};
+use super::engines::{ENGINE, EVICT_AFTER, Engines, Market, builder, is_among, member};
 use crate::outboxes::site::{check_words, require, simulate};
 
 #[test]
@@ -176,6 +176,15 @@ fn check_partitioned_change(is_drain: bool, sides: &[&[usize]]) {
                     .operator()
                     .move_key("7", old[0].peer(), None)
                     .await?),
+            };
+            let change = async || {
+                change().await?;
+                let has_removed = |host| {
+                    let voters = member(&engines.node(host), "market/7").unwrap().voters;
+                    voters.iter().all(|it| it.peer != old[0].peer())
+                };
+                assert!(old[1..].iter().any(has_removed), "the old host still votes");
+                anyhow::Ok(())
             };
             let (changed, ()) = futures::join!(change(), async {
                 let new = engines

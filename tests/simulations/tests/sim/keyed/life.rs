@@ -9,7 +9,7 @@ use mosaik::{
 };
 
 use super::engines::{EVICT_AFTER, Engines, Program, builder, exports, has_record, markets};
-use crate::outboxes::site::{require, simulate};
+use crate::outboxes::site::{check_words, require, simulate};
 
 #[track_caller]
 fn check_unknown(answer: Result<impl std::fmt::Debug, GroupError>, name: &str) {
@@ -101,6 +101,32 @@ fn host_that_misses_deletion_exports_and_erases_later() {
         engines.until_erased(&hosts[0]).await;
         engines.markets.operator().forget("7").await.unwrap();
         engines.open(7).await;
+        engines
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn waiting_deletion_spares_next_history_of_key() {
+    simulate(async |world| {
+        let engines = Engines::found(world, 5, &[7]).await;
+        let (hosts, operator) = (engines.check(7, &[7]).await, engines.markets.operator());
+        // The deletion waits for these hosts.
+        engines.crash(&hosts[..2]).await;
+        let mut deleting = Box::pin(operator.discard("7"));
+        tokio::select! {
+            biased;
+            () = engines.until_erased(&hosts[2]) => {}
+            deleted = &mut deleting => panic!("no wait before {deleted:?}"),
+        }
+        // The deletion's caller is paused meanwhile.
+        operator.forget("7").await.unwrap();
+        engines
+            .until("a new history", async || engines.markets.create(7).await)
+            .await;
+        engines.markets.get(7).submit(1).await.unwrap();
+        check_words(deleting.await.unwrap_err(), "created again");
+        engines.check(7, &[1]).await;
         engines
     });
 }
