@@ -27,6 +27,8 @@ const HOSTS: usize = 6;
 /// The number of keys in a full run, which is also the limit of one node.
 const KEYS: u32 = 256;
 const QUICK_KEYS: u32 = 16;
+/// The number of the plain group that stands for the directory.
+const LIST: u32 = u32::MAX;
 /// The number of concurrent foundings, where their time is not measured.
 const IN_FLIGHT: usize = 8;
 /// Longer than the default of `quiesce_after`.
@@ -145,7 +147,14 @@ async fn create_all(network: &Network, keys: u32) -> Result<()> {
 
 async fn many_groups(plan: &Plan, places: &[Vec<usize>]) -> Result<Costs> {
     let (mut hosts, mut clients) = (Hosts::start().await?, Vec::new());
+    // The keys have their directory, so the plain groups get a list too: one more group on all hosts.
+    let list = connect(&hosts.caller, LIST);
+    for child in &mut hosts.children {
+        child.tell(&LIST.to_string());
+    }
+    within(list.when().online()).await;
     for (key, place) in (0..).zip(places) {
+        list.add().await?;
         for at in place {
             hosts.children[*at].tell(&key.to_string());
         }
