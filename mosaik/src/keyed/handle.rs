@@ -123,7 +123,8 @@ impl<M: KeyedGroup> Keyed<M> {
     }
 
     /// Deletes a key for good, once its outboxes are empty. Each host first saves the state as an export in its data
-    /// directory. Does nothing if the key has been deleted.
+    /// directory. Does nothing if the key has been deleted. A deletion that the directory knows only from a backup gives
+    /// [`KeyError::Unknown`].
     ///
     /// Stop the key's writers first, or its outboxes may never be empty. Commands wait during the last check.
     ///

@@ -152,6 +152,9 @@ impl Operator {
                 "{} does not host the key",
                 from.short()
             )));
+        } else if !entry.lists(from) {
+            // A restored directory lists only the first hosts that have claimed the key.
+            self.repeat(&|| self.check_left(key, from).boxed()).await?;
         }
         self.repeat(&|| {
             self.check_moved(key, (epoch, entry.generation), from, to)
@@ -197,6 +200,19 @@ impl Operator {
 
     async fn entry(&self, key: &str) -> Result<Entry, KeyError> {
         self.0.find(key).await?.entry.ok_or(KeyError::Unknown)
+    }
+
+    /// Fails until the key's own leader confirms that `from` is no member.
+    async fn check_left(&self, key: &str, from: PeerId) -> Result<(), KeyError> {
+        let report = self.0.groups.report(self.0.name(key)).await;
+        let report = report.map_err(|error| KeyError::Unconfirmed(error.to_string()))?;
+        let leader = report
+            .best()
+            .filter(|it| it.leads() && report.has_leader_with_quorum());
+        wait_if(
+            leader.is_none_or(|it| it.members.iter().any(|it| it.peer == from)),
+            "the key's leader has not removed the old host",
+        )
     }
 
     /// `seen` is the directory's epoch and the key's generation before the move.

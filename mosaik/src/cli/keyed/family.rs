@@ -116,8 +116,9 @@ impl<'a> Family<'a> {
         });
         let mut results: Vec<_> = runs.buffer_unordered(CONCURRENT_KEYS).collect().await;
         results.retain(|(_, result)| result.is_err());
+        // An empty list can take one `POLL` longer, because it waits for silent hosts.
         if !results.is_empty()
-            && let Ok(Ok(left)) = rt::timeout(POLL, self.groups()).await
+            && let Ok(Ok(left)) = rt::timeout(2 * POLL, self.groups()).await
         {
             results.retain(|(group, _)| left.contains(*group) || split(group).is_none());
         }

@@ -111,6 +111,38 @@ fn move_fails_if_directory_is_restored_meanwhile() {
     });
 }
 
+#[test]
+#[ignore = "long"]
+fn repeated_move_waits_for_member_that_restored_directory_omits() {
+    simulate(async |world| {
+        let engines = Engines::found(world, 5, &[7]).await;
+        let hosts = engines.check(7, &[7]).await;
+        let (from, to) = (hosts[0].peer(), engines.split(7).1[0].peer());
+        let older = export(&engines.desk, DIRECTORY).await.unwrap();
+        engines.crash(&hosts[..1]).await;
+        let moving = async || {
+            let operator = engines.markets.operator();
+            operator.move_key("7", from, Some(to)).await
+        };
+        let target = engines.until("the target's member", async || {
+            require(engines.split(7).0.len() == 3, "none")
+        });
+        tokio::select! {
+            biased;
+            () = target => {}
+            moved = moving() => panic!("no member before {moved:?}"),
+        }
+        import(&engines.desk, &older, true).await.unwrap();
+        engines.until("the move", moving).await;
+        let has_removed = |host| {
+            let voters = member(&engines.node(host), "market/7").unwrap().voters;
+            voters.iter().all(|it| it.peer != from)
+        };
+        assert!(hosts[1..].iter().any(has_removed), "the old host votes");
+        engines
+    });
+}
+
 async fn charter(node: &mosaik::Network, group: &str) -> [u8; 16] {
     let report = node.groups().report(group).await.unwrap();
     report.answers().find_map(|it| it.charter).unwrap()
