@@ -152,9 +152,6 @@ impl Operator {
                 "{} does not host the key",
                 from.short()
             )));
-        } else if !entry.lists(from) {
-            // A restored directory lists only the first hosts that have claimed the key.
-            self.repeat(&|| self.check_left(key, from).boxed()).await?;
         }
         self.repeat(&|| {
             self.check_moved(key, (epoch, entry.generation), from, to)
@@ -202,19 +199,6 @@ impl Operator {
         self.0.find(key).await?.entry.ok_or(KeyError::Unknown)
     }
 
-    /// Fails until the key's own leader confirms that `from` is no member.
-    async fn check_left(&self, key: &str, from: PeerId) -> Result<(), KeyError> {
-        let report = self.0.groups.report(self.0.name(key)).await;
-        let report = report.map_err(|error| KeyError::Unconfirmed(error.to_string()))?;
-        let leader = report
-            .best()
-            .filter(|it| it.leads() && report.has_leader_with_quorum());
-        wait_if(
-            leader.is_none_or(|it| it.members.iter().any(|it| it.peer == from)),
-            "the key's leader has not removed the old host",
-        )
-    }
-
     /// `seen` is the directory's epoch and the key's generation before the move.
     async fn check_moved(
         &self,
@@ -233,6 +217,13 @@ impl Operator {
             )
         })?;
         wait_if(entry.lists(from), "the new host has not caught up")?;
+        // The list omits a member whose disk was wiped, or that has yet to claim the key in a restored directory.
+        let report = self.0.groups.report(self.0.name(key)).await;
+        let report = report.map_err(|error| KeyError::Unconfirmed(error.to_string()))?;
+        wait_if(
+            !report.confirms_removal(from),
+            "the key's leader has not removed the old host",
+        )?;
         match to.filter(|it| !entry.hosts.contains(it)) {
             Some(to) => Err(KeyError::Invalid(format!(
                 "the key has left {}, but another host has replaced the target {}",

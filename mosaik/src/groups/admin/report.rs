@@ -223,17 +223,31 @@ impl GroupReport {
     ///
     /// The leader's word is not enough, because it notices the loss of its quorum only after a while.
     pub(crate) fn has_leader_with_quorum(&self) -> bool {
+        self.has_quorum_of(&|_| true)
+    }
+
+    /// Whether the only charter's leader and a majority of its voters know that `peer` is no member.
+    ///
+    /// The leader's word is not enough, because its membership may be uncommitted.
+    pub(crate) fn confirms_removal(&self, peer: PeerId) -> bool {
+        let omits = |view: &MemberReport| {
+            !view.members.is_empty() && view.members.iter().all(|it| it.peer != peer)
+        };
+        self.charters().len() <= 1 && self.has_quorum_of(&omits)
+    }
+
+    /// Whether the answers that `counts` accepts include an online leader and a majority of its voters.
+    fn has_quorum_of(&self, counts: &dyn Fn(&MemberReport) -> bool) -> bool {
+        let views = || self.answers().filter(|it| counts(it));
         let has_quorum = |leader: &MemberReport| {
             let voters = || leader.members.iter().filter(|place| place.voter);
             let present = voters().filter(|voter| {
                 let expected = (voter.peer, voter.boot, leader.charter);
-                let mut views = self.answers();
-                views.any(|view| (view.peer, view.boot, view.charter) == expected)
+                views().any(|view| (view.peer, view.boot, view.charter) == expected)
             });
             present.count() > voters().count() / 2
         };
-        let mut views = self.answers();
-        views.any(|view| view.leads() && view.works() && has_quorum(view))
+        views().any(|view| view.leads() && view.works() && has_quorum(view))
     }
 
     /// Whether no member is online, and too few voters for a quorum are known to exist. A durable voter
@@ -461,7 +475,7 @@ mod tests {
         }
     }
 
-    fn agreed(view: Vec<MemberReport>, silent: &[u8]) -> Vec<PeerId> {
+    fn group_report(view: Vec<MemberReport>, silent: &[u8]) -> GroupReport {
         let answers = view.into_iter().map(|view| (view.peer, Ok(view)));
         let silent = silent.iter();
         let silent = silent.map(|n| (peer(*n), Err(Unanswered::TimedOut)));
@@ -470,12 +484,36 @@ mod tests {
             writer: true,
             answer,
         });
-        let report = GroupReport {
+        GroupReport {
             name: "g".into(),
             id: GroupId::from_name("g"),
             parts: parts.collect(),
-        };
+        }
+    }
+
+    fn agreed(view: Vec<MemberReport>, silent: &[u8]) -> Vec<PeerId> {
+        let report = group_report(view, silent);
         report.agreed().map(|view| view.peer).collect()
+    }
+
+    #[test]
+    fn removal_needs_leader_and_majority_of_one_charter() {
+        let voter = |n, voters: &[u8]| MemberReport {
+            leader: Some(peer(1)),
+            ..report_of(n, MemberRole::Voter, C, voters)
+        };
+        let (old, new) = (|n| voter(n, &[1, 2, 3, 4]), |n| voter(n, &[1, 2, 4]));
+        let rival = report_of(3, MemberRole::Voter, D, &[3]);
+        for (views, is_confirmed) in [
+            (vec![new(1), new(2), old(3), old(4)], true),
+            (vec![new(1), old(2), old(4)], false),
+            (vec![old(1), new(2), new(4)], false),
+            (vec![new(1), voter(2, &[])], false),
+            (vec![new(1), new(2), rival], false),
+        ] {
+            let report = group_report(views, &[]);
+            assert_eq!(report.confirms_removal(peer(3)), is_confirmed, "{report:?}");
+        }
     }
 
     #[test]

@@ -142,7 +142,7 @@ pub(super) fn is_evicted(member: &Group<()>) -> bool {
         .is_some_and(|it| it.is_evicted)
 }
 
-/// Returns whether the key's leader lists `old` as a member. If `old` votes, fails unless `founders` other members have caught up.
+/// Returns whether `old` may still be a member. If `old` votes, fails unless `founders` other members have caught up.
 ///
 /// Hosts leave in the order of their ids, so that two of them cannot count on each other.
 async fn check_successors(
@@ -169,11 +169,11 @@ async fn check_successors(
             && (it.online || it.awaits_restore())
             && (entry.hosts.contains(&it.peer) || it.peer > old)
     });
-    let places = || leader.members.iter().filter(|it| it.peer == old);
+    let mut places = leader.members.iter().filter(|it| it.peer == old);
     ensure!(
-        places().all(|it| !it.voter) || successors.count() >= entry.terms.founders,
+        places.all(|it| !it.voter) || successors.count() >= entry.terms.founders,
         "{} stays until a new host has caught up",
         old.short()
     );
-    Ok(places().next().is_some())
+    Ok(!report.confirms_removal(old))
 }

@@ -69,7 +69,7 @@ fn older_directory_adopts_keys_and_erases_nothing() {
 
 #[test]
 #[ignore = "long"]
-fn deletion_from_backup_confirms_no_deletion_of_newer_key() {
+fn deletion_known_from_backup_is_not_confirmed() {
     simulate(async |world| {
         let engines = Engines::found(world, 3, &[7]).await;
         let desk = &engines.markets;
@@ -113,7 +113,7 @@ fn move_fails_if_directory_is_restored_meanwhile() {
 
 #[test]
 #[ignore = "long"]
-fn repeated_move_waits_for_member_that_restored_directory_omits() {
+fn repeated_move_waits_for_unlisted_member() {
     simulate(async |world| {
         let engines = Engines::found(world, 5, &[7]).await;
         let hosts = engines.check(7, &[7]).await;
@@ -134,11 +134,7 @@ fn repeated_move_waits_for_member_that_restored_directory_omits() {
         }
         import(&engines.desk, &older, true).await.unwrap();
         engines.until("the move", moving).await;
-        let has_removed = |host| {
-            let voters = member(&engines.node(host), "market/7").unwrap().voters;
-            voters.iter().all(|it| it.peer != from)
-        };
-        assert!(hosts[1..].iter().any(has_removed), "the old host votes");
+        engines.check_removed(7, from, &hosts[1..]);
         engines
     });
 }

@@ -216,6 +216,16 @@ impl Engines {
         self.split(key).0
     }
 
+    /// Checks that one of `hosts` knows that `old` no longer votes for the key.
+    #[track_caller]
+    pub(super) fn check_removed(&self, key: u32, old: PeerId, hosts: &[Host]) {
+        let has_removed = |host| {
+            let member = member(&self.node(host), &format!("market/{key}")).unwrap();
+            member.voters.iter().all(|it| it.peer != old)
+        };
+        assert!(hosts.iter().any(has_removed), "the old host still votes");
+    }
+
     pub(super) async fn info(&self, key: u32) -> Result<KeyInfo, String> {
         let all = self
             .markets

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use futures::future::join_all;
 
-use super::engines::{ENGINE, EVICT_AFTER, Engines, Market, builder, is_among, member};
+use super::engines::{ENGINE, EVICT_AFTER, Engines, Market, builder, is_among};
 use crate::outboxes::site::{check_words, require, simulate};
 
 #[test]
@@ -158,6 +158,40 @@ fn drain_moves_all_keys_or_is_refused() {
     });
 }
 
+#[test]
+#[ignore = "long"]
+fn move_waits_for_removal_of_wiped_host() {
+    simulate(async |world| {
+        let engines = Engines::found(world, 5, &[7]).await;
+        let (old, to) = (engines.check(7, &[7]).await, engines.split(7).1.remove(0));
+        let (from, operator) = (old[0].peer(), engines.markets.operator());
+        // The target cannot catch up, so the old host keeps its vote.
+        old.iter().for_each(|it| world.cut(it, &to));
+        let moving = engines.until("the move", async || {
+            operator.move_key("7", from, Some(to.peer())).await?;
+            engines.check_removed(7, from, &old[1..]);
+            anyhow::Ok(())
+        });
+        let until_leaving = async |count| {
+            let step = async || {
+                let info = engines.info(7).await?;
+                require(info.leaving.len() == count, info)
+            };
+            engines.until("other leaving hosts", step).await;
+        };
+        futures::join!(moving, async {
+            until_leaving(1).await;
+            engines.crash(&old[..1]).await;
+            old[0].disk().wipe();
+            engines.start(&old[..1]).await;
+            until_leaving(0).await;
+            world.heal_all();
+        });
+        assert!(is_among(&to, &engines.check(7, &[7]).await));
+        engines
+    });
+}
+
 /// Cuts off the old host (0), the new host (1), or both, as soon as the new host has the key.
 fn check_partitioned_change(is_drain: bool, sides: &[&[usize]]) {
     for side in sides {
@@ -179,11 +213,7 @@ fn check_partitioned_change(is_drain: bool, sides: &[&[usize]]) {
             };
             let change = async || {
                 change().await?;
-                let has_removed = |host| {
-                    let voters = member(&engines.node(host), "market/7").unwrap().voters;
-                    voters.iter().all(|it| it.peer != old[0].peer())
-                };
-                assert!(old[1..].iter().any(has_removed), "the old host still votes");
+                engines.check_removed(7, old[0].peer(), &old[1..]);
                 anyhow::Ok(())
             };
             let (changed, ()) = futures::join!(change(), async {
