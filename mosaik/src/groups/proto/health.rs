@@ -173,14 +173,43 @@ enum Pace {
 
 impl Monitor {
     /// Ends a quiescence, in which node heartbeats have replaced Raft's messages. `contact` returns the
-    /// time of the last message from a member's node.
+    /// time of the last message from a member's node, or `None` if the member was left out.
     pub(crate) fn resume(&mut self, contact: impl Fn(&MemberId) -> Option<Duration>) {
         for (member, track) in &mut self.tracks {
-            track.contact = track.contact.max(contact(member).unwrap_or_default());
+            let Some(contact) = contact(member) else {
+                continue;
+            };
+            track.contact = track.contact.max(contact);
             track.waits_since = None;
             track.goals = VecDeque::new();
             track.pace = Pace::Good;
         }
+    }
+
+    /// Judges the members that a quiesced leader has left out. Node heartbeats vouch for all other members.
+    pub(crate) fn judge_absent(
+        &mut self,
+        now: Duration,
+        timing: Timing,
+        absent: &BTreeSet<MemberId>,
+    ) -> Judgement {
+        let (mut judged, lease) = (Judgement::default(), lease(timing));
+        for member in absent {
+            let Some(track) = self.tracks.get_mut(member) else {
+                continue;
+            };
+            let mut has_passed = |time: Duration| {
+                if time > now {
+                    judged.deadline = Some(judged.deadline.map_or(time, |known| known.min(time)));
+                }
+                time <= now
+            };
+            let is_silent = has_passed(track.contact + lease * SILENT_AFTER);
+            let slowness = track.judge_pace(now, lease, has_passed);
+            let fault = is_silent.then_some(Fault::Silent).or(slowness);
+            judged.verdict.failing.extend(fault.map(|it| (*member, it)));
+        }
+        judged
     }
 
     /// Judges the members. Must not be called while the group is quiesced.
@@ -191,11 +220,7 @@ impl Monitor {
         if std::mem::replace(&mut self.led, led) != led {
             self.tracks.clear();
         }
-        // A shorter declared timing makes elections faster, but a short stall must not make a group flap.
-        let lease = facts
-            .timing
-            .election_max
-            .max(Timing::default().election_max);
+        let lease = lease(facts.timing);
         let watched = match leads {
             true => facts.membership.members(),
             false => BTreeSet::from([me, facts.leader]),
@@ -234,6 +259,11 @@ impl Monitor {
         judged.is_doubtful = !facts.membership.is_quorum(|it| !late.contains(it));
         judged
     }
+}
+
+/// A shorter declared timing makes elections faster, but a short stall must not make a group flap.
+fn lease(timing: Timing) -> Duration {
+    timing.election_max.max(Timing::default().election_max)
 }
 
 impl Track {
@@ -349,6 +379,22 @@ mod tests {
                 .filter(|at| me == 1 && !at.is_zero()),
             contact: &|member| Some(Duration::from_millis(members[member].0)),
         })
+    }
+
+    #[test]
+    fn absent_member_keeps_its_fault_through_a_rest() {
+        let mut monitor = Monitor::default();
+        let fault = |judged: Judgement| judged.verdict.failing.get(&n(3)).copied();
+        judge(&mut monitor, 1, 0, [(0, 9), (0, 9), (0, 5)]);
+        judge(&mut monitor, 1, 1300, [(0, 9), (1300, 9), (1000, 5)]);
+        for (now, expected) in [(1400, Stalled), (2000, Silent)] {
+            let now = Duration::from_millis(now);
+            let judged = monitor.judge_absent(now, Timing::default(), &[n(3)].into());
+            assert_eq!(fault(judged), Some(expected));
+        }
+        monitor.resume(|it| (*it != n(3)).then_some(Duration::from_secs(3)));
+        let judged = judge(&mut monitor, 1, 3000, [(0, 9), (1300, 9), (3000, 5)]);
+        assert_eq!(fault(judged), Some(Stalled));
     }
 
     #[test]

@@ -42,6 +42,7 @@ mod outboxes;
 mod peers_of_topics;
 mod placement;
 mod quiesce;
+mod quiesce_absent;
 mod reasons;
 mod recover;
 mod restore;

@@ -9,7 +9,7 @@ use mosaik_tests::{groups::rests, machines::Counter, simulated};
 use crate::three_voters::Trio;
 
 /// The number of idle single-site groups that may keep sending heartbeats on one node.
-const AWAKE: usize = 12;
+pub(crate) const AWAKE: usize = 12;
 
 async fn until_quiesced(trio: &Trio<Counter>) {
     trio.until("quiesced", |trio| trio.all(rests)).await;
@@ -100,7 +100,7 @@ fn quiesced_follower_crash_is_detected() {
         let group = trio.group(&trio.hosts[leader]).unwrap();
         group.execute(1).await.unwrap();
         assert_eq!(trio.leader(), leader);
-        // A missing member keeps the group awake.
+        // On nodes with few groups, a missing member keeps the group awake.
         trio.world.sleep(Duration::from_secs(10)).await;
         assert!(trio.all(|group| !rests(group)));
     });

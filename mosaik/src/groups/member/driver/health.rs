@@ -155,9 +155,17 @@ impl Checkup {
         quiescence: Option<&mut Quiescence>,
         has_new_peers: bool,
     ) {
-        // A quiesced group wakes if a node heartbeat is missing.
-        let awake = quiescence.filter(|it| !it.is_quiesced());
-        let judged = awake.and_then(|it| self.judge(host, measured, it.take_rest()));
+        let judged = quiescence.and_then(|it| {
+            if !it.is_quiesced() {
+                return self.judge(host, measured, it.take_rest());
+            }
+            // A quiesced group wakes if a node heartbeat is missing.
+            let (absent, timing) = (it.left_out()?, host.node()?.timing());
+            Some(
+                self.monitor
+                    .judge_absent(self.began.elapsed(), timing, absent),
+            )
+        });
         self.judged = judged.unwrap_or_default();
         self.moves_at = self.plan_move(host, repair);
         self.send_health(host, measured, has_new_peers);
@@ -168,16 +176,23 @@ impl Checkup {
         }
     }
 
-    /// Returns `None` if there is nothing to judge.
-    fn judge(&mut self, host: &Host, measured: &Measured, has_rested: bool) -> Option<Judgement> {
+    /// Returns `None` if there is nothing to judge. After a quiescence, `rested_without` has the members
+    /// that were left out.
+    fn judge(
+        &mut self,
+        host: &Host,
+        measured: &Measured,
+        rested_without: Option<BTreeSet<MemberId>>,
+    ) -> Option<Judgement> {
         let began = self.began;
         let time = |at: Instant| at.saturating_duration_since(began);
-        if has_rested {
+        if let Some(absent) = rested_without {
             // A connection that has closed has woken the group just now.
             let session = |member: &MemberId| host.member().peer_session(member);
             let contact =
                 |member: &MemberId| session(member).map_or(rt::now(), |it| it.conn.last_contact());
-            self.monitor.resume(|member| Some(time(contact(member))));
+            self.monitor
+                .resume(|member| (!absent.contains(member)).then(|| time(contact(member))));
         }
         let running = host.running()?;
         let (node, me) = (running.replica().node()?, running.replica().me());

@@ -91,6 +91,14 @@ impl MembershipChanges {
         self.placement.take_due()
     }
 
+    /// Adds the time of a quiescence to the silence of the members that this leader has left out.
+    pub(super) fn count_rest(&mut self, absent: &BTreeSet<MemberId>) {
+        let now = self.millis(rt::now());
+        if let Some(silence) = &mut self.silence {
+            silence.count_rest(now, absent);
+        }
+    }
+
     /// Updates the term and the failure detector from `status`. Returns whether this member leads.
     fn lead(&mut self, status: &Status, me: MemberId, gap: Duration) -> bool {
         let Some(membership) = &status.membership else {
@@ -145,13 +153,15 @@ impl MembershipChanges {
         u64::try_from(since).unwrap_or(u64::MAX)
     }
 
-    /// If this member leads, plans and starts the next membership change.
+    /// If this member leads, plans and starts the next membership change. A quiesced leader starts nothing,
+    /// and only finds out whether it is still [content](Self::is_content).
     pub(super) fn plan(
         &mut self,
         host: &Host,
         health: &Checkup,
         repair: &Repair,
         versions: &mut Versions,
+        is_quiesced: bool,
     ) {
         self.content = false;
         let Some((running, status)) = host.running().and_then(|it| Some((it, it.raft()?))) else {
@@ -180,6 +190,13 @@ impl MembershipChanges {
             view.replace_soon(lease, |it| {
                 answered(it).map_or(Duration::MAX, |at| at.elapsed())
             });
+        }
+        if is_quiesced {
+            // A majority must confirm the leader before the change starts, but not for this forecast.
+            view.confirmed = true;
+            let (change, reasons) = membership::decide(&view);
+            (self.content, self.reasons) = (change.is_none(), reasons);
+            return;
         }
         let based_on = view.membership.log_id;
         let ordered = self.goals.next_step(host, &mut view);

@@ -35,8 +35,12 @@ pub(super) struct Quiescence {
     began: Instant,
     /// The watch that was last registered with the peer table.
     watch: Watch,
-    /// Whether the group has quiesced since the last call of `take_rest`.
-    has_rested: bool,
+    /// The members that this leader leaves out.
+    absent: BTreeSet<MemberId>,
+    /// The time since which no message has come from the members in `absent`.
+    absent_since: Instant,
+    /// The next result of `take_rest`.
+    rested_without: Option<BTreeSet<MemberId>>,
 }
 
 impl Quiescence {
@@ -52,7 +56,9 @@ impl Quiescence {
             awake: None,
             began: rt::now(),
             watch: Watch::default(),
-            has_rested: false,
+            absent: BTreeSet::new(),
+            absent_since: rt::now(),
+            rested_without: None,
         }
     }
 
@@ -60,9 +66,14 @@ impl Quiescence {
         self.quiesce.is_quiesced()
     }
 
-    /// Returns whether the group has quiesced since the last call.
-    pub(super) fn take_rest(&mut self) -> bool {
-        std::mem::take(&mut self.has_rested)
+    /// The members without which this leader has quiesced. The set is never empty.
+    pub(super) fn left_out(&self) -> Option<&BTreeSet<MemberId>> {
+        Some(&self.absent).filter(|it| self.is_quiesced() && !it.is_empty())
+    }
+
+    /// If the group has quiesced since the last call, returns the members that were left out.
+    pub(super) fn take_rest(&mut self) -> Option<BTreeSet<MemberId>> {
+        self.rested_without.take()
     }
 
     /// The time by which the protocol must be polled again.
@@ -108,19 +119,20 @@ impl Quiescence {
         let Some((status, node)) = host.running().and_then(|it| it.raft()).zip(host.node()) else {
             return;
         };
-        let facts = facts(host, &status, node, content);
+        self.update_absent(host, &status, node);
+        let facts = facts(host, &status, node, content, &self.absent);
         let raft = node.timing();
         self.heartbeat = raft.heartbeat;
         self.quiesce
             .set_patience(raft.election_min + raft.election_max);
         let outputs = self.quiesce.handle(self.now(), &facts, event);
-        self.has_rested |= outputs.contains(&Output::Pause);
         self.count(host.peer_table());
         for output in outputs {
             match output {
                 Output::Send(member, message) => send(host, member, message),
                 Output::Pause => {
-                    debug!("quiescing");
+                    debug!(absent = self.absent.len(), "quiescing");
+                    self.rested_without = Some(self.absent.clone());
                     node.quiesce();
                 }
                 Output::Wake => {
@@ -131,6 +143,38 @@ impl Quiescence {
             }
         }
         self.update_node_heartbeats(host, timing);
+    }
+
+    /// Chooses the members to leave out. Once the group begins to quiesce, only a member's return changes the
+    /// choice, and the protocol then wakes the group.
+    fn update_absent(&mut self, host: &Host, status: &Status, node: &Node) {
+        let last_contact = |member: &MemberId| {
+            let of_node = host.member().peer_session(member)?.conn.last_contact();
+            node.last_answer(member).max(Some(of_node))
+        };
+        if self.quiesce.has_begun() {
+            let since = Some(self.absent_since);
+            return self.absent.retain(|it| last_contact(it) < since);
+        }
+        self.absent.clear();
+        let (me, is_crowded) = (
+            host.me(),
+            self.awake.as_ref().is_some_and(Awake::is_one_of_many),
+        );
+        let membership = status
+            .membership
+            .as_ref()
+            .filter(|_| is_crowded && status.leader == Some(me));
+        let Some((membership, running)) = membership.zip(host.running()) else {
+            return;
+        };
+        // The load of the awake groups may have stretched the current lease.
+        let lease = running.charter().timing.min(node.timing()).election_max;
+        let mut absent = membership.members();
+        absent.retain(|it| *it != me && last_contact(it).is_none_or(|at| at.elapsed() >= lease));
+        if membership.is_quorum(|it| !absent.contains(it)) {
+            (self.absent, self.absent_since) = (absent, rt::now());
+        }
     }
 
     /// Updates the node heartbeats that replace Raft heartbeats while the group is quiesced.
@@ -160,11 +204,17 @@ impl Quiescence {
     }
 }
 
-fn facts(host: &Host, status: &Status, node: &Node, content: bool) -> Facts {
+fn facts(
+    host: &Host,
+    status: &Status,
+    node: &Node,
+    content: bool,
+    absent: &BTreeSet<MemberId>,
+) -> Facts {
     let me = host.me();
     let membership = status.membership.as_ref();
     let mut others = membership.map(|known| known.members()).unwrap_or_default();
-    others.remove(&me);
+    others.retain(|it| *it != me && !absent.contains(it));
     Facts {
         me,
         leader: status.leader,
@@ -177,7 +227,7 @@ fn facts(host: &Host, status: &Status, node: &Node, content: bool) -> Facts {
     }
 }
 
-/// Whether the membership is final, and all members hold the whole log.
+/// Whether the membership is final, and the `others` hold the whole log.
 fn is_settled(host: &Host, status: &Status, others: &BTreeSet<MemberId>) -> bool {
     let last = status.last.map(|last| last.index);
     let holds = |member: &MemberId| {

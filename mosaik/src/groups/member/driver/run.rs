@@ -30,8 +30,8 @@
 //! | 12 | Recover from a lost quorum, and adapt the timing. | These are the last steps that wait or restart the replica, so all later steps see one replica. |
 //! | 13 | Judge the clock, end the charter in favour of a rival, or raise its fencing tokens. | After steps 9 to 11. |
 //! | 14 | Call the roll, and share this member's standing. | Steps 15 and 17 read which voters are not reached. A successor that lacked the standing would return the lead. |
-//! | 15 | Plan a membership change or serve an operator's goal, unless the group is quiesced. | The group may quiesce only if the plan has found nothing to do. The plan reads the health of the last turn. |
-//! | 16 | Quiesce or wake. | Step 17 skips a quiesced group, and must not count its rest as silence. |
+//! | 15 | Plan a membership change or serve an operator's goal. A quiesced group wakes first. | The group may quiesce only if the plan has found nothing to do. The plan reads the health of the last turn. |
+//! | 16 | Quiesce or wake. | In a quiesced group, step 17 judges only the absent members, and must not count the rest as silence. |
 //! | 17 | Judge the health. | The judgement decides whether step 18 reports the member as online. |
 //! | 18 | Ask for assent or give it, and publish the stance and the status. | They describe all earlier steps. A proposal needs a timer, which fires before the next turn changes anything. |
 //! | 19 | Leave, if a stop is requested. | Step 15 begins the hand-over, a turn later if the group was quiesced, and step 18 has named the missing voters. |
@@ -91,7 +91,7 @@ use crate::{
 
 /// The interval at which the loop runs when there are no events.
 const TICK: Duration = Duration::from_secs(1);
-/// The tick interval while the group is quiesced.
+/// The tick interval while the group is quiesced, unless this leader has left out a member.
 const QUIET_TICK: Duration = Duration::from_secs(10);
 /// The tick interval while the member is stopping or waits for peer discovery.
 const FAST_TICK: Duration = Duration::from_millis(20);
@@ -248,11 +248,7 @@ impl Driver {
         {
             self.quiesce(Event::Activity);
         }
-        // The membership needed no change when the group quiesced, and nothing has happened since.
-        if !self.is_quiesced() {
-            self.changes
-                .plan(&self.host, &self.health, &self.repair, &mut self.versions);
-        }
+        self.plan();
         if let Some(quiescence) = &self.quiescence {
             self.quiesce(quiescence.next_event(&self.host));
         }
@@ -277,6 +273,7 @@ impl Driver {
         let tick = if self.leaving.is_some() || self.founding.awaits_peers() || is_due {
             FAST_TICK
         } else if self.is_quiesced()
+            && !self.has_left_out()
             && !self.recovery.is_lost()
             && !self.measured.stretch().is_active()
         {
@@ -689,15 +686,40 @@ impl Driver {
         Ok(())
     }
 
+    /// Plans the next membership change. In a quiesced group, only an absence can make a change due.
+    fn plan(&mut self) {
+        if self.has_left_out() {
+            self.quiesce(Event::Poll);
+        }
+        let is_quiesced = self.is_quiesced();
+        if is_quiesced && !self.has_left_out() {
+            return;
+        }
+        let (host, versions) = (&self.host, &mut self.versions);
+        self.changes
+            .plan(host, &self.health, &self.repair, versions, is_quiesced);
+        if is_quiesced && !self.changes.is_content() {
+            self.quiesce(Event::Activity);
+        }
+    }
+
     /// Passes an event to the quiesce protocol, if a replica runs.
     fn quiesce(&mut self, event: Event) {
         if let Some(quiescence) = &mut self.quiescence {
+            if let Some(absent) = quiescence.left_out() {
+                self.changes.count_rest(absent);
+            }
             quiescence.handle(&self.host, &self.measured, self.changes.is_content(), event);
         }
     }
 
     fn is_quiesced(&self) -> bool {
         (self.quiescence.as_ref()).is_some_and(Quiescence::is_quiesced)
+    }
+
+    /// Whether this leader has quiesced without an absent member.
+    fn has_left_out(&self) -> bool {
+        (self.quiescence.as_ref()).is_some_and(|it| it.left_out().is_some())
     }
 
     /// Sends this writer's stance to its peers if it has changed.

@@ -8,10 +8,18 @@
 //! The time between two confirmations counts when the second arrives, and only if they are close
 //! ([`FailureDetector::new`]). Time after the last confirmation never counts. Silence may be
 //! underestimated by at most one such gap, and is never overestimated.
+//!
+//! A quiesced leader gets node heartbeats instead of confirmations. That time counts only against the
+//! members that the leader has left out ([`FailureDetector::count_rest`]). The leader notices a member's
+//! return at its next report, so that time may be too long by one interval.
 
 use std::{collections::BTreeSet, time::Duration};
 
 use crate::{compact::VecMap, id::MemberId};
+
+/// Longest interval between two reports of a quiesced leader that still counts, in milliseconds. The
+/// leader reports each second, unless its process is paused.
+const REST_GAP: u64 = 2000;
 
 /// An event for the failure detector. Times are milliseconds on one monotonic clock.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -36,6 +44,8 @@ pub(crate) struct FailureDetector {
     /// Longest interval between two confirmations that still counts, in milliseconds.
     gap: u64,
     confirmed_at: u64,
+    /// The end of the last interval that `count_rest` has handled.
+    rested_at: u64,
     /// Milliseconds counted so far.
     counted: u64,
     members: VecMap<MemberId, LastAck>,
@@ -56,6 +66,7 @@ impl FailureDetector {
         let mut detector = Self {
             gap: u64::try_from(gap.as_millis()).unwrap_or(u64::MAX),
             confirmed_at: at,
+            rested_at: at,
             counted: 0,
             members: VecMap::new(),
         };
@@ -89,11 +100,26 @@ impl FailureDetector {
                 }
             }
             Input::Confirmed { at } => {
-                let passed = at.saturating_sub(self.confirmed_at);
-                if passed <= self.gap {
+                if self.confirmed(at) {
+                    let passed = at.saturating_sub(self.confirmed_at.max(self.rested_at));
                     self.counted = self.counted.saturating_add(passed);
                 }
                 self.confirmed_at = self.confirmed_at.max(at);
+            }
+        }
+    }
+
+    /// Counts the time until `now`, in which a majority was quiesced, as silence of the `absent` members.
+    pub(crate) fn count_rest(&mut self, now: u64, absent: &BTreeSet<MemberId>) {
+        let passed = now.saturating_sub(self.confirmed_at.max(self.rested_at));
+        self.rested_at = now;
+        if passed > REST_GAP {
+            return;
+        }
+        self.counted = self.counted.saturating_add(passed);
+        for (member, last_ack) in &mut self.members {
+            if !absent.contains(member) {
+                last_ack.counted = last_ack.counted.saturating_add(passed);
             }
         }
     }

@@ -41,8 +41,9 @@ pub(crate) struct Facts {
     pub(crate) last: Option<LogId>,
     /// The last committed entry.
     pub(crate) committed: Option<LogId>,
+    /// The other members, except the absent members that a leader leaves out.
     pub(crate) others: BTreeSet<MemberId>,
-    /// On the leader: whether all other members are connected and caught up, and no membership
+    /// On the leader: whether all of `others` are connected and caught up, and no membership
     /// change is due.
     pub(crate) settled: bool,
     /// Number of requests to this member that append no log entry.
@@ -157,6 +158,11 @@ impl Quiesce {
     /// Whether this member is quiesced.
     pub(crate) fn is_quiesced(&self) -> bool {
         matches!(self.state, State::Quiesced { .. })
+    }
+
+    /// Whether this member is quiesced, or has asked the other members to quiesce.
+    pub(crate) fn has_begun(&self) -> bool {
+        matches!(self.state, State::Asking { .. } | State::Quiesced { .. })
     }
 
     /// The node heartbeats that the current state requires.

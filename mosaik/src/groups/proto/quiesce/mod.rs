@@ -11,11 +11,15 @@
 //!
 //! - A follower quiesces only with the leader of its term, and only at the same last entry.
 //! - A follower stays quiesced only while it receives heartbeats from the leader's node.
-//! - A leader stays quiesced only while it receives node heartbeats from all members.
+//! - A leader stays quiesced only while it receives node heartbeats from all quiesced members.
 //! - Quiescence ends after `LONGEST` in any case.
 //!
 //! A woken follower resumes its timers only after the leader has had time to send a heartbeat.
 //! Otherwise the follower would campaign against a healthy leader.
+//!
+//! On a node with many awake groups, a leader leaves out an absent minority. The heartbeats of all groups
+//! of a dead node would otherwise delay the elections. The leader keeps counting the absence, and wakes
+//! the group if the member returns or its eviction is due.
 //!
 //! The design follows CockroachDB's range quiescence.
 //!

@@ -104,3 +104,21 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn rest_counts_once_against_absent_members() {
+    let after = |rests: &[u64], confirmed_at| {
+        let mut detector = detector_after(&[confirmed(1400), acked(2, 1400)]);
+        for now in rests {
+            detector.count_rest(*now, &set(&[3]));
+            assert_eq!(detector.confirmed(*now), *now <= 1400 + GAP);
+        }
+        detector.handle(confirmed(confirmed_at));
+        [2, 3].map(|peer| detector.silent_for(&n(peer)).as_millis())
+    };
+    assert_eq!(after(&[2400, 3400], 3400), [0, 2400]);
+    // The rest is shorter than the gap between two confirmations.
+    assert_eq!(after(&[1600], 1700), [100, 700]);
+    // The leader's process is paused.
+    assert_eq!(after(&[2400, 90_000, 91_000], 91_000), [0, 2400]);
+}
