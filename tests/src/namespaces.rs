@@ -2,7 +2,7 @@
 //! namespaces.
 
 use std::{
-    env,
+    env, io,
     process::{Child, Command, Stdio},
 };
 
@@ -16,6 +16,8 @@ const NOWHERE: &str = "02:00:00:00:ff:ff";
 /// Runs this program once per argument list, in parallel, each in its own temporary namespaces. The
 /// environment variable `mark` is set in the new processes.
 ///
+/// With several runs, their standard errors appear at the end, so that no other output buries a failure.
+///
 /// # Errors
 /// Fails if any run fails.
 pub fn enter(mark: &str, runs: &[&[&str]]) -> anyhow::Result<()> {
@@ -25,15 +27,25 @@ pub fn enter(mark: &str, runs: &[&[&str]]) -> anyhow::Result<()> {
         command.args(["--map-root-user", "--net", "--mount", "--pid", "--fork"]);
         command.args(["--mount-proc", "--kill-child"]);
         command.arg(env::current_exe()?).args(*args);
+        let errors = tempfile::NamedTempFile::new()?;
+        if runs.len() > 1 {
+            command.stderr(errors.reopen()?);
+        }
         let child = command.env(mark, "1").spawn();
-        started.push(child.context("cannot run `unshare`: install util-linux")?);
+        let child = child.context("cannot run `unshare`: install util-linux")?;
+        started.push((child, errors));
     }
-    let mut ended = Vec::new();
-    for child in &mut started {
-        ended.push(child.wait()?);
+    let mut failed = Vec::new();
+    for ((child, _), args) in started.iter_mut().zip(runs) {
+        let status = child.wait()?;
+        if !status.success() {
+            failed.push(format!("`{}` ({status})", args.join(" ")));
+        }
     }
-    let all = ended.iter().all(|status| status.success());
-    ensure!(all, "it did not go well: {ended:?}");
+    for (_, errors) in &mut started {
+        io::copy(errors, &mut io::stderr())?;
+    }
+    ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
     Ok(())
 }
 
