@@ -6,11 +6,17 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use tracing::{info, warn};
 
-use super::{host::Host, quiesce::Quiescence, repair::Repair, timing::Measured};
+use super::{
+    host::Host,
+    quiesce::Quiescence,
+    repair::Repair,
+    timing::{Measured, to_majority},
+};
 use crate::{
     compact::VecMap,
     groups::{
         common::{error::Unavailable, status::GroupStatus},
+        member::peers::PeerConnection,
         message::peer::Control,
         proto::{
             absence::{Absences, Attendance, Line},
@@ -32,6 +38,9 @@ const BROKEN_FOR: Duration = Duration::from_secs(2);
 /// The same time if the leader has not just lost the link. A voter that returns connects to the members one
 /// after another, and a dial to its old address must time out first.
 const RETURNS_WITHIN: Duration = Duration::from_secs(7);
+/// How long a member that was handed the lead keeps it despite long round trips. On busy machines the work of
+/// leading lengthens the round trips, so each leader would pass the lead on.
+const KEEPS_LEAD_FOR: Duration = Duration::from_secs(60);
 /// How long a replica must run after a failure of its storage before it counts as recovered, unless it is
 /// online earlier.
 const RECOVERED_AFTER: Duration = Duration::from_secs(10);
@@ -43,6 +52,10 @@ pub(super) struct Checkup {
     judged: Judgement,
     /// On a leader, the time from which the lead may move to a voter with better links.
     moves_at: Option<Instant>,
+    /// The term in which this member leads, and since when.
+    lead: Option<(u64, Instant)>,
+    /// On a leader, the round trip to a majority that counts in favour of a nearer voter.
+    handicap: Duration,
     /// The health as the other members know it.
     sent: Arc<Health>,
     /// Whether the health was ever sent. A peer that had no session then may have missed it.
@@ -71,6 +84,8 @@ impl Checkup {
             monitor: Monitor::default(),
             judged: Judgement::default(),
             moves_at: None,
+            lead: None,
+            handicap: Duration::ZERO,
             sent: Arc::default(),
             has_sent: false,
             sickness,
@@ -167,6 +182,7 @@ impl Checkup {
             )
         });
         self.judged = judged.unwrap_or_default();
+        self.handicap = self.measure_handicap(host).unwrap_or_default();
         self.moves_at = self.plan_move(host, repair);
         self.send_health(host, measured, has_new_peers);
         let is_recovered = || host.is_online() || self.began.elapsed() >= RECOVERED_AFTER;
@@ -299,16 +315,37 @@ impl Checkup {
         });
         let own = host.member().stance().distance;
         match (by_links, host.member().stance_of(voter)) {
-            (Reach::Equal, Some(theirs)) if is_much_longer(own, theirs.distance) => Reach::Better,
+            (Reach::Equal, Some(theirs)) if is_much_longer(self.handicap, theirs.distance) => {
+                Reach::Better
+            }
             (Reach::Equal, Some(theirs)) if is_much_longer(theirs.distance, own) => Reach::Worse,
             _ => by_links,
         }
     }
 
+    /// Returns `None` if the round trips of this member are no reason to move the lead.
+    fn measure_handicap(&mut self, host: &Host) -> Option<Duration> {
+        let known = self.lead.take();
+        let node = host.node().filter(|_| host.leads())?;
+        let term = node.term();
+        let since = known
+            .filter(|(of, _)| *of == term)
+            .map_or_else(rt::now, |(_, since)| since);
+        self.lead = Some((term, since));
+        let is_just_handed = node.campaigned_in() != term && since.elapsed() < KEEPS_LEAD_FOR;
+        let distance = host.member().stance().distance;
+        if is_just_handed || distance.is_zero() {
+            return None;
+        }
+        // The distance holds a peak for seconds.
+        let fastest = to_majority(host, PeerConnection::fastest_probe);
+        Some(fastest.map_or(distance, |it| it.min(distance)))
+    }
+
     /// Returns the time at which the lead may move, if this member leads and a voter has better links.
     fn plan_move(&self, host: &Host, repair: &Repair) -> Option<Instant> {
         let (running, unreached) = (host.running()?, &self.roll_call.unreached);
-        let is_well_linked = unreached.is_empty() && host.member().stance().distance.is_zero();
+        let is_well_linked = unreached.is_empty() && self.handicap.is_zero();
         if is_well_linked || running.leader() != Some(running.replica().me()) {
             return None;
         }
@@ -324,7 +361,7 @@ impl Checkup {
             true => BROKEN_FOR,
             false => RETURNS_WITHIN,
         };
-        self.moves_at.or(Some(rt::now() + delay))
+        self.moves_at.into_iter().chain([rt::now() + delay]).min()
     }
 
     /// The other voters that are not connected or do not work, each with the reason.

@@ -14,6 +14,7 @@ use super::{host::Host, parts::DriverExit, running::Request};
 use crate::{
     compact::VecMap,
     groups::{
+        member::peers::PeerConnection,
         proto::{
             founding::charter::{Charter, CharterId},
             stretch::{self, Stretch},
@@ -108,7 +109,7 @@ impl Measured {
         // A quiesced group sends no pings, unless its timeouts have yet to shrink.
         if (node.is_awake() || self.stretch.is_active()) && self.stretch_due <= rt::now() {
             self.stretch_due = rt::now() + PACE;
-            if let Some(round_trip) = probe_majority(host) {
+            if let Some(round_trip) = to_majority(host, PeerConnection::probe) {
                 let base = self.base(running.charter());
                 self.stretch
                     .update(self.began.elapsed(), base, round_trip, node.campaigned_in());
@@ -207,11 +208,14 @@ impl Measured {
     }
 }
 
-/// Pings the voters, and returns the time within which a majority answers.
-fn probe_majority(host: &Host) -> Option<Duration> {
+/// The time within which a majority of the voters answers.
+pub(super) fn to_majority(
+    host: &Host,
+    round_trip: fn(&PeerConnection) -> Option<Duration>,
+) -> Option<Duration> {
     let me = host.me();
     stretch::to_majority(&host.membership()?, |voter| match *voter == me {
         true => Some(Duration::ZERO),
-        false => host.member().peer_session(voter)?.conn.probe(),
+        false => round_trip(&host.member().peer_session(voter)?.conn),
     })
 }

@@ -123,6 +123,11 @@ impl PeerConnection {
         round_trips.current()
     }
 
+    /// The shortest of the last [probes](Self::probe), if the peer answers.
+    pub(crate) fn fastest_probe(&self) -> Option<Duration> {
+        lock(&self.round_trips).fastest()
+    }
+
     pub(super) fn on_echo(&self, question: u64) {
         self.pings.acknowledge(question);
         let mut round_trips = lock(&self.round_trips);

@@ -31,6 +31,11 @@ impl RoundTrips {
         (self.question.is_none() || sent.elapsed() <= OVERDUE + median * 2).then_some(median)
     }
 
+    /// The shortest of the last pings. A slow link delays each ping, but a busy machine answers some in time.
+    pub(super) fn fastest(&self) -> Option<Duration> {
+        self.current().and(self.samples.into_iter().flatten().min())
+    }
+
     pub(super) fn is_due(&self) -> bool {
         self.question.is_none() && self.sent.is_none_or(|at| at.elapsed() >= PACE)
     }

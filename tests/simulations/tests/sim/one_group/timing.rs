@@ -91,6 +91,40 @@ fn leader_behind_slow_link_hands_over() {
 
 #[test]
 #[ignore = "long"]
+fn slowness_that_follows_the_lead_moves_it_once_a_minute() {
+    simulate(0, 3, async |it: &mut Writers| {
+        let mut slow = it.found(3).await;
+        for expected in [secs(7)..secs(20), secs(60)..secs(80)] {
+            (0..3).for_each(|other| it.delay(slow, other, 100));
+            let has_moved = || it.leader().is_some_and(|leader| leader != slow);
+            let began = it.world.elapsed();
+            while !has_moved() && it.world.elapsed() - began < expected.end {
+                longest_call(it, 1).await;
+            }
+            let took = it.world.elapsed() - began;
+            assert!(expected.contains(&took), "{took:?}");
+            (0..3).for_each(|other| it.delay(slow, other, 1));
+            slow = it.leader().unwrap();
+        }
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn leader_with_slow_spells_keeps_the_lead() {
+    simulate(0, 3, async |it: &mut Writers| {
+        let leader = it.found(3).await;
+        for millis in [100, 1].repeat(6) {
+            (0..3).for_each(|other| it.delay(leader, other, millis));
+            it.group(leader).execute(1).await.unwrap();
+            it.world.sleep(secs(2)).await;
+            assert_eq!(it.leader(), Some(leader));
+        }
+    });
+}
+
+#[test]
+#[ignore = "long"]
 fn paused_follower_changes_no_timing() {
     simulate(0, 3, async |it: &mut Writers| {
         let leader = it.found(3).await;
