@@ -127,6 +127,8 @@ impl Operator {
 
     /// Moves a key from one host to the host `to`, or else to the best other host. Returns once `from` is no member.
     ///
+    /// A majority of the key's voters confirms that. A silent member can delay the confirmation by 5 s.
+    ///
     /// # Errors
     /// If no host can take the key, or `to` fails during the move. A deletion of the key or a restore of the directory also
     /// fails the move. After [`KeyError::Unconfirmed`], the move continues.
@@ -147,7 +149,9 @@ impl Operator {
             self.0
                 .replace(key, entry.generation, Some(from), to)
                 .await?;
-        } else if !has_target && (to.is_some() || !entry.lists(from)) {
+        } else if !has_target
+            && (to.is_some() || !(entry.lists(from) || self.may_be_member(key, from).await?))
+        {
             return Err(KeyError::Invalid(format!(
                 "{} does not host the key",
                 from.short()
@@ -199,6 +203,14 @@ impl Operator {
         self.0.find(key).await?.entry.ok_or(KeyError::Unknown)
     }
 
+    /// Asks the key's own members. The directory omits a member whose disk was wiped, or that has yet to claim the key
+    /// after a restore.
+    async fn may_be_member(&self, key: &str, peer: PeerId) -> Result<bool, KeyError> {
+        let report = self.0.groups.report(self.0.name(key)).await;
+        let report = report.map_err(|error| KeyError::Unconfirmed(error.to_string()))?;
+        Ok(!report.confirms_removal(peer))
+    }
+
     /// `seen` is the directory's epoch and the key's generation before the move.
     async fn check_moved(
         &self,
@@ -217,11 +229,8 @@ impl Operator {
             )
         })?;
         wait_if(entry.lists(from), "the new host has not caught up")?;
-        // The list omits a member whose disk was wiped, or that has yet to claim the key in a restored directory.
-        let report = self.0.groups.report(self.0.name(key)).await;
-        let report = report.map_err(|error| KeyError::Unconfirmed(error.to_string()))?;
         wait_if(
-            !report.confirms_removal(from),
+            self.may_be_member(key, from).await?,
             "the key's leader has not removed the old host",
         )?;
         match to.filter(|it| !entry.hosts.contains(it)) {

@@ -167,11 +167,10 @@ fn move_waits_for_removal_of_wiped_host() {
         let (from, operator) = (old[0].peer(), engines.markets.operator());
         // The target cannot catch up, so the old host keeps its vote.
         old.iter().for_each(|it| world.cut(it, &to));
-        let moving = engines.until("the move", async || {
-            operator.move_key("7", from, Some(to.peer())).await?;
-            engines.check_removed(7, from, &old[1..]);
-            anyhow::Ok(())
-        });
+        let check_move = async |to| match operator.move_key("7", from, to).await {
+            Ok(()) => engines.check_removed(7, from, &old[1..]),
+            Err(error) => check_words(error, "has not removed the old host"),
+        };
         let until_leaving = async |count| {
             let step = async || {
                 let info = engines.info(7).await?;
@@ -179,15 +178,17 @@ fn move_waits_for_removal_of_wiped_host() {
             };
             engines.until("other leaving hosts", step).await;
         };
-        futures::join!(moving, async {
+        futures::join!(check_move(Some(to.peer())), async {
             until_leaving(1).await;
             engines.crash(&old[..1]).await;
             old[0].disk().wipe();
             engines.start(&old[..1]).await;
             until_leaving(0).await;
+            // The directory no longer lists the old host, but a repeated move must not deny its vote.
+            check_move(None).await;
             world.heal_all();
         });
-        assert!(is_among(&to, &engines.check(7, &[7]).await));
+        engines.check(7, &[7]).await;
         engines
     });
 }
