@@ -361,7 +361,7 @@ impl Checkup {
             true => BROKEN_FOR,
             false => RETURNS_WITHIN,
         };
-        self.moves_at.into_iter().chain([rt::now() + delay]).min()
+        self.moves_at.or(Some(rt::now() + delay))
     }
 
     /// The other voters that are not connected or do not work, each with the reason.
