@@ -18,13 +18,14 @@
 //! Otherwise the follower would campaign against a healthy leader.
 //!
 //! On a node with many awake groups, a leader leaves out an absent minority. The heartbeats of all groups
-//! of a dead node would otherwise delay the elections. The leader keeps counting the absence, and wakes
+//! of a dead node would otherwise load the survivors. The leader keeps counting the absence, and wakes
 //! the group if the member returns or its eviction is due.
 //!
 //! The design follows CockroachDB's range quiescence.
 //!
 //! Gain in `bench groups`, row "100 groups, a command a second each": 0.47 cores with quiescing,
-//! 0.92 cores without.
+//! 0.92 cores without. Gain in `bench keyed`, row "the next 10 s, all five nodes": 0.62 cores if absent
+//! members are left out, 1.5 cores if not.
 
 mod machine;
 #[cfg(test)]

@@ -23,6 +23,8 @@ const CALL_COST: f64 = 1.05;
 const IDLE_COST: f64 = 1.1;
 /// Target time from a kill until each key has applied a command.
 const RECOVERY: Duration = Duration::from_secs(3);
+/// Shorter than the default of `evict_after`, so no host is replaced yet.
+const AFTER_KILL: Duration = Duration::from_secs(10);
 const HOSTS: usize = 6;
 /// The number of keys in a full run, which is also the limit of one node.
 const KEYS: u32 = 256;
@@ -31,8 +33,8 @@ const QUICK_KEYS: u32 = 16;
 const LIST: u32 = u32::MAX;
 /// The number of concurrent foundings, where their time is not measured.
 const IN_FLIGHT: usize = 8;
-/// Longer than the default of `quiesce_after`.
-const SETTLING: Duration = Duration::from_secs(8);
+/// After a command to each group, the processor time takes about 15 s to reach its idle level.
+const SETTLING: Duration = Duration::from_secs(20);
 
 pub(super) async fn run(plan: &Plan) -> Result<()> {
     create_and_call(plan).await?;
@@ -44,6 +46,13 @@ pub(super) async fn run(plan: &Plan) -> Result<()> {
         reference: Some(("plain", Figure::Time(plain.recovery))),
         ours: Figure::Time(ours.recovery),
         target: Some(Target::AtMost(Figure::Time(RECOVERY))),
+    }
+    .print();
+    Row {
+        case: "  the next 10 s, all five nodes",
+        reference: Some(("plain", Figure::Cores(plain.cores_after_kill))),
+        ours: Figure::Cores(ours.cores_after_kill),
+        target: None,
     }
     .print();
     let (cores, bytes) = ([plain.cores, ours.cores], [plain.bytes, ours.bytes]);
@@ -201,6 +210,7 @@ async fn refusal() -> Result<()> {
 
 struct Costs {
     recovery: Duration,
+    cores_after_kill: f64,
     cores: f64,
     bytes: f64,
 }
@@ -242,6 +252,13 @@ impl Hosts {
         self.children.iter_mut().map(ask).sum()
     }
 
+    /// Measures the processor time of all hosts for `span`.
+    async fn cores(&mut self, span: Duration) -> Result<f64> {
+        let (before, started) = (self.ask_all("cpu")?, Instant::now());
+        tokio::time::sleep(span).await;
+        Ok((self.ask_all("cpu")? - before) / started.elapsed().as_secs_f64())
+    }
+
     /// Lets the groups quiesce, and then kills the host with the most leads.
     ///
     /// `add` calls each group, and returns its count and its leader.
@@ -251,21 +268,21 @@ impl Hosts {
     {
         let groups = add().await?;
         tokio::time::sleep(SETTLING).await;
-        let (before, started) = (self.ask_all("cpu")?, Instant::now());
-        tokio::time::sleep(15 * plan.span()).await;
-        let cores = (self.ask_all("cpu")? - before) / started.elapsed().as_secs_f64();
+        let cores = self.cores(20 * plan.span()).await?;
         let bytes = self.ask_all("memory")?;
 
         let leads = |id| groups.iter().filter(|it| it.1 == Some(id)).count();
         let busiest = (0..HOSTS).max_by_key(|at| leads(self.ids[*at]));
         let started = Instant::now();
-        self.children[busiest.context("no hosts")?].kill();
+        self.children.remove(busiest.context("no hosts")?).kill();
         let groups = add().await?;
         let recovery = started.elapsed();
         ensure!(groups.iter().all(|it| it.0 == 2), "counted {groups:?}");
+        let cores_after_kill = self.cores(AFTER_KILL).await?;
         self.caller.shutdown().await;
         Ok(Costs {
             recovery,
+            cores_after_kill,
             cores,
             bytes,
         })
