@@ -149,9 +149,10 @@ impl Operator {
             self.0
                 .replace(key, entry.generation, Some(from), to)
                 .await?;
-        } else if !has_target
-            && (to.is_some() || !(entry.lists(from) || self.may_be_member(key, from).await?))
-        {
+        } else if !has_target && (to.is_some() || !entry.lists(from)) {
+            if to.is_none() {
+                self.check_left(key, from).await?;
+            }
             return Err(KeyError::Invalid(format!(
                 "{} does not host the key",
                 from.short()
@@ -205,10 +206,13 @@ impl Operator {
 
     /// Asks the key's own members. The directory omits a member whose disk was wiped, or that has yet to claim the key
     /// after a restore.
-    async fn may_be_member(&self, key: &str, peer: PeerId) -> Result<bool, KeyError> {
+    async fn check_left(&self, key: &str, peer: PeerId) -> Result<(), KeyError> {
         let report = self.0.groups.report(self.0.name(key)).await;
         let report = report.map_err(|error| KeyError::Unconfirmed(error.to_string()))?;
-        Ok(!report.confirms_removal(peer))
+        wait_if(
+            !report.confirms_removal(peer),
+            "the key's leader has not removed the old host",
+        )
     }
 
     /// `seen` is the directory's epoch and the key's generation before the move.
@@ -229,10 +233,7 @@ impl Operator {
             )
         })?;
         wait_if(entry.lists(from), "the new host has not caught up")?;
-        wait_if(
-            self.may_be_member(key, from).await?,
-            "the key's leader has not removed the old host",
-        )?;
+        self.check_left(key, from).await?;
         match to.filter(|it| !entry.hosts.contains(it)) {
             Some(to) => Err(KeyError::Invalid(format!(
                 "the key has left {}, but another host has replaced the target {}",
