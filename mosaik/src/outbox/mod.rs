@@ -57,7 +57,10 @@ pub mod declare;
 mod fields;
 mod hooks;
 mod message;
-#[cfg(feature = "cli")]
+#[cfg_attr(
+    not(feature = "cli"),
+    expect(dead_code, reason = "only the command uses some parts")
+)]
 pub mod operator;
 mod presence;
 pub(crate) mod solo;

@@ -45,7 +45,10 @@ mod leader;
 mod machine;
 mod member;
 mod message;
-#[cfg(feature = "cli")]
+#[cfg_attr(
+    not(feature = "cli"),
+    expect(dead_code, reason = "only the command uses some parts")
+)]
 pub mod operator;
 mod segment;
 mod state;

@@ -2,10 +2,12 @@
 
 use std::{collections::BTreeSet, fmt, ops::RangeInclusive, sync::Arc, time::Duration};
 
+#[cfg(feature = "cli")]
+use super::producer::JsonProducer;
 use super::{
     connection::Connection,
     files,
-    json::{JsonProducer, Schemas},
+    json::Schemas,
     view::{
         DeadLetter, FileCheck, MemberFiles, MemberView, OperatorError, Place, TopicLimits,
         TopicView, offsets,
@@ -260,6 +262,7 @@ impl Operator {
         Ok(offsets(&lost))
     }
 
+    #[cfg(feature = "cli")]
     pub(crate) async fn producer(&self, topic: &str) -> Result<JsonProducer, OperatorError> {
         JsonProducer::open(self.open(topic)).await
     }
