@@ -1,4 +1,4 @@
-//! A map, a set and a sort that compile to little machine code.
+//! A map, a set, a sort and an owner that compile to little machine code.
 //!
 //! The compiler copies about 150 functions of `BTreeMap` for each pair of key and value type, and 30 functions of
 //! `slice::sort` for each comparison. The library has some 200 kinds of maps, and most of them hold a few entries.
@@ -12,11 +12,13 @@
 
 mod iter;
 mod map;
+mod opaque;
 mod order;
 mod set;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use map::VecMap;
+pub(crate) use opaque::Opaque;
 pub(crate) use order::Order;
 pub(crate) use set::VecSet;

@@ -28,16 +28,25 @@ static PRINTS: AtomicBool = AtomicBool::new(false);
 
 /// Calls `run` and returns the payload if it panics.
 pub(crate) fn caught<T>(run: impl FnOnce() -> T) -> Result<T, Box<dyn Any + Send>> {
+    let before = begin_catching();
+    let outcome = panic::catch_unwind(AssertUnwindSafe(run));
+    end_catching(before);
+    outcome
+}
+
+/// Returns whether the thread's panics were caught before.
+fn begin_catching() -> bool {
     static INSTALLED: Once = Once::new();
     INSTALLED.call_once(|| {
         if env::var_os("RUST_BACKTRACE").is_some_and(|value| value != "0") {
             install();
         }
     });
-    let before = CATCHES.replace(true);
-    let outcome = panic::catch_unwind(AssertUnwindSafe(run));
+    CATCHES.replace(true)
+}
+
+fn end_catching(before: bool) {
     CATCHES.set(before);
-    outcome
 }
 
 /// The message of a panic, unless its payload is not a string.

@@ -127,7 +127,12 @@ impl Tasks {
         &self,
         future: impl Future<Output = ()> + Send + 'static,
     ) -> JoinHandle<()> {
-        self.start(future.boxed())
+        self.start_boxed(future.boxed())
+    }
+
+    /// This function is not generic, so a user's crate compiles no task.
+    fn start_boxed(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+        self.start(task)
     }
 
     fn start(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {

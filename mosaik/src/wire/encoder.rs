@@ -1,7 +1,7 @@
 //! A postcard serializer that applies [`Rules`]. Either readers decode the original value, or the
 //! writer gets a descriptive error.
 
-use std::io;
+use std::{any::type_name, io};
 
 use postcard::ser_flavors::{Flavor, io::WriteFlavor};
 use serde::{
@@ -27,24 +27,47 @@ pub(crate) fn write<T: Serialize + ?Sized>(
 
 /// Like `write`, but also returns whether plain postcard would have written different bytes.
 #[inline]
-pub(crate) fn write_compared<T: Serialize + ?Sized>(
-    value: &T,
+pub(crate) fn write_compared(
+    value: &dyn Encodable,
     rules: &Rules,
     bytes: &mut Vec<u8>,
 ) -> Result<bool, Unwritable> {
     let mut encoder = Encoder::new(Tail(bytes), rules);
-    value.serialize(&mut encoder)?;
+    value.write_with(&mut encoder)?;
     Ok(encoder.checks.differs)
+}
+
+/// A value whose type is erased.
+pub(crate) trait Encodable {
+    fn type_name(&self) -> &'static str;
+
+    fn write_with(&self, encoder: &mut Encoder<'_, Tail<'_>>) -> Result<(), Unwritable>;
+}
+
+impl<T: Serialize> Encodable for T {
+    fn type_name(&self) -> &'static str {
+        type_name::<T>()
+    }
+
+    fn write_with(&self, encoder: &mut Encoder<'_, Tail<'_>>) -> Result<(), Unwritable> {
+        self.serialize(encoder)
+    }
+}
+
+/// Like [`write()`], for a value whose type is erased.
+pub(crate) fn write_erased(
+    value: &dyn Encodable,
+    rules: &Rules,
+    bytes: &mut Vec<u8>,
+) -> Result<(), Unwritable> {
+    value.write_with(&mut Encoder::new(Tail(bytes), rules))
 }
 
 /// Appends a value as plain postcard, for comparison with bytes from the released version. Never
 /// decode these bytes: they may decode to a different value.
-pub(crate) fn write_released<T: Serialize + ?Sized>(
-    value: &T,
-    bytes: &mut Vec<u8>,
-) -> Result<(), Unwritable> {
+pub(crate) fn write_released(value: &dyn Encodable, bytes: &mut Vec<u8>) -> Result<(), Unwritable> {
     static NONE: Rules = Rules::none();
-    write(value, &NONE, bytes)
+    write_erased(value, &NONE, bytes)
 }
 
 /// Writes a value as postcard to `writer`, applying the rules for its type. The messages of I/O
@@ -94,19 +117,19 @@ impl SampleParts {
 }
 
 impl Written {
-    pub(crate) fn new<T: Serialize + ?Sized>(sample: &T) -> Result<Self, Unwritable> {
+    pub(crate) fn new(sample: &dyn Encodable) -> Result<Self, Unwritable> {
         static STRICT: Rules = Rules::strict();
         let mut written = Self::default();
         let mut encoder = Encoder::new(Tail(&mut written.bytes), &STRICT);
         encoder.checks.parts = Some(&mut written.parts);
-        sample.serialize(&mut encoder)?;
+        sample.write_with(&mut encoder)?;
         Ok(written)
     }
 }
 
 /// Appends to a vector. postcard's own flavors append through `Extend`, byte by byte, which costs more than the
 /// encoding.
-struct Tail<'a>(&'a mut Vec<u8>);
+pub(crate) struct Tail<'a>(&'a mut Vec<u8>);
 
 impl Flavor for Tail<'_> {
     type Output = ();
@@ -129,7 +152,7 @@ impl Flavor for Tail<'_> {
 }
 
 /// Delegates all encoding to postcard, and checks variants, tuples and omitted fields.
-struct Encoder<'a, F: Flavor> {
+pub(crate) struct Encoder<'a, F: Flavor> {
     postcard: postcard::Serializer<F>,
     checks: Checks<'a>,
 }
@@ -215,7 +238,7 @@ impl Checks<'_> {
 
     /// Records a field of a sample.
     #[cold]
-    fn field<T: Serialize + ?Sized>(&mut self, field: Field, value: &T) -> Result<(), Unwritable> {
+    fn field(&mut self, field: Field, value: &dyn Encodable) -> Result<(), Unwritable> {
         let Some(parts) = &mut self.parts else {
             return Ok(());
         };
@@ -425,7 +448,7 @@ items! {
 }
 
 /// A struct, or a variant with named fields, that is being written.
-struct Fields<'b, 'a, F: Flavor> {
+pub(crate) struct Fields<'b, 'a, F: Flavor> {
     encoder: &'b mut Encoder<'a, F>,
     /// The name of the type.
     name: &'static str,
@@ -447,7 +470,7 @@ macro_rules! fields {
             ) -> Result<(), Unwritable> {
                 if self.encoder.checks.parts.is_some() {
                     let field = (self.name, self.variant, field);
-                    self.encoder.checks.field(field, value)?;
+                    self.encoder.checks.field(field, &value)?;
                 }
                 value.serialize(&mut *self.encoder)
             }

@@ -19,7 +19,9 @@ pub(crate) mod trace_context;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use digest::{digest, mix};
-pub(crate) use encoder::{SampleParts, Written, write, write_compared, write_released, write_to};
+pub(crate) use encoder::{
+    Encodable, SampleParts, Written, write, write_compared, write_erased, write_released, write_to,
+};
 pub(crate) use read_back::{ReadBack, read_back};
 pub(crate) use rules::{Field, Numbering, Rules, Tuple, Unwritable};
 

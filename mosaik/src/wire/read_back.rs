@@ -3,8 +3,8 @@
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    decode,
-    encoder::{Written, write},
+    DecodeError, decode,
+    encoder::{Encodable, Written, write_erased},
     rules::{Field, Rules, Unwritable},
 };
 
@@ -22,18 +22,33 @@ pub(crate) fn read_back<T: Serialize + DeserializeOwned>(
     written: &[u8],
     rules: &Rules,
 ) -> Result<(), Unwritable> {
-    let write_again = |read: &T| {
+    check(decode_boxed::<T>, written, rules)
+}
+
+type Decode<'t> = fn(&[u8]) -> Result<Box<dyn Encodable + 't>, DecodeError>;
+
+fn decode_boxed<'t, T: Serialize + DeserializeOwned + 't>(
+    bytes: &[u8],
+) -> Result<Box<dyn Encodable + 't>, DecodeError> {
+    match decode::<T>(bytes) {
+        Ok(value) => Ok(Box::new(value)),
+        Err(error) => Err(error),
+    }
+}
+
+fn check(decode: Decode<'_>, written: &[u8], rules: &Rules) -> Result<(), Unwritable> {
+    let write_again = |read: &dyn Encodable| {
         let mut again = Vec::new();
-        write(read, rules, &mut again).map(|()| again)
+        write_erased(read, rules, &mut again).map(|()| again)
     };
-    let read: T = decode(written)
+    let read = decode(written)
         .map_err(|error| Unwritable::new(format!("readers cannot decode the value: {error}")))?;
-    let again = write_again(&read)?;
-    if written == again || is_reordered(written, &read, &again) {
+    let again = write_again(&*read)?;
+    if written == again || is_reordered(decode, written, &*read, &again) {
         return Ok(());
     }
     // A value that encodes differently each time, such as an elapsed time, cannot be checked.
-    if (0..TIMES).any(|_| write_again(&read).as_ref() != Ok(&again)) {
+    if (0..TIMES).any(|_| write_again(&*read).as_ref() != Ok(&again)) {
         return Ok(());
     }
     Err(Unwritable::new(
@@ -44,13 +59,13 @@ pub(crate) fn read_back<T: Serialize + DeserializeOwned>(
 }
 
 /// Whether two encodings differ only in the order of entries, as two equal `HashMap`s do.
-fn is_reordered<T: Serialize + DeserializeOwned>(written: &[u8], read: &T, again: &[u8]) -> bool {
+fn is_reordered(decode: Decode<'_>, written: &[u8], read: &dyn Encodable, again: &[u8]) -> bool {
     if sorted(written) != sorted(again) {
         return false;
     }
     // Swapped fields also only reorder bytes, but they swap again on every round trip.
-    let reread = decode::<T>(again).ok();
-    let reread = reread.and_then(|reread| fields(&reread));
+    let reread = decode(again).ok();
+    let reread = reread.and_then(|reread| fields(&*reread));
     reread.is_some() && reread == fields(read)
 }
 
@@ -61,7 +76,7 @@ fn sorted(bytes: &[u8]) -> Vec<u8> {
 }
 
 /// All fields of a value with their contents, sorted so that comparisons ignore order.
-fn fields<T: Serialize>(value: &T) -> Option<Vec<(Field, Vec<u8>)>> {
+fn fields(value: &dyn Encodable) -> Option<Vec<(Field, Vec<u8>)>> {
     let parts = Written::new(value).ok()?.parts;
     let values = parts.values.iter().map(|value| sorted(value));
     let mut fields: Vec<_> = parts.fields.iter().copied().zip(values).collect();
@@ -76,6 +91,7 @@ mod tests {
     use serde::Deserialize;
 
     use super::*;
+    use crate::wire::write;
 
     /// Deserializes its fields in a different order than it serializes them.
     #[derive(Clone, Serialize, Deserialize)]
