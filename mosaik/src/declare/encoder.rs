@@ -13,7 +13,7 @@ use super::{
     rules::KeyOf,
 };
 use crate::{
-    schema::{Schema, SchemaError},
+    schema::{Effort, Schema, SchemaError, Writable},
     wire::{self, EncodeError, ReadBack, Rules, Unwritable},
 };
 
@@ -36,16 +36,24 @@ impl DatumEncoder {
     where
         T: Serialize + DeserializeOwned + 'static,
     {
+        Self::of_writable(TypeId::of::<T>(), Writable::of::<T>(), is_stated)
+    }
+
+    fn of_writable(
+        id: TypeId,
+        ty: Writable<'_>,
+        is_stated: bool,
+    ) -> Result<Arc<Self>, SchemaError> {
         static FOUND: LazyLock<TypeCache<Result<Arc<DatumEncoder>, SchemaError>>> =
             LazyLock::new(TypeCache::default);
-        once(&FOUND, TypeId::of::<T>(), || {
-            let (schema, rules) = Schema::trace_written::<T>(is_stated);
+        once(&FOUND, id, || {
+            let (schema, rules) = Schema::of_writable(ty, Effort::new(is_stated));
             if let Err(error) = schema
                 && error.forbids_carrying()
             {
                 return Err(error);
             }
-            let read_back: Option<ReadBack> = rules.is_partial().then_some(wire::read_back::<T>);
+            let read_back = rules.is_partial().then_some(ty.read_back);
             Ok(Arc::new(Self {
                 rules,
                 read_back,
@@ -148,6 +156,7 @@ mod tests {
     use serde::Deserialize;
 
     use super::*;
+    use crate::schema::Readable;
 
     /// Rejects every sample value, so its schema cannot be traced.
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -230,7 +239,7 @@ mod tests {
         }
 
         fn check<T: Serialize + DeserializeOwned + PartialEq + fmt::Debug + 'static>(datum: T) {
-            Schema::check_stated::<T>().unwrap();
+            Schema::check_stated(Readable::of::<T>()).unwrap();
             let mut out = Vec::new();
             let writing = DatumEncoder::of::<T>(true).unwrap();
             writing.write(&datum, &mut out).unwrap();

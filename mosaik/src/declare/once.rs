@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use crate::{
     rt::lock,
-    schema::{Schema, SchemaError},
+    schema::{Effort, Readable, Schema, SchemaError},
 };
 
 pub(crate) type TypeCache<V> = Mutex<HashMap<TypeId, V>>;
@@ -26,14 +26,22 @@ pub(crate) fn once<V: Clone>(known: &TypeCache<V>, ty: TypeId, find: impl FnOnce
 
 /// Traces each type once.
 pub(crate) fn traced<T: DeserializeOwned + 'static>() -> Result<Schema, SchemaError> {
+    trace_once(TypeId::of::<T>(), Readable::of::<T>())
+}
+
+fn trace_once(id: TypeId, ty: Readable) -> Result<Schema, SchemaError> {
     static TRACED: LazyLock<TypeCache<Result<Schema, SchemaError>>> =
         LazyLock::new(TypeCache::default);
-    once(&TRACED, TypeId::of::<T>(), Schema::trace::<T>)
+    once(&TRACED, id, || Schema::of_readable(ty, Effort::Search))
 }
 
 /// Checks, once per type, that the wire format supports a type with a stated schema.
 pub(crate) fn checked<T: DeserializeOwned + 'static>() -> Result<(), SchemaError> {
+    check_once(TypeId::of::<T>(), Readable::of::<T>())
+}
+
+fn check_once(id: TypeId, ty: Readable) -> Result<(), SchemaError> {
     static CHECKED: LazyLock<TypeCache<Result<(), SchemaError>>> =
         LazyLock::new(TypeCache::default);
-    once(&CHECKED, TypeId::of::<T>(), Schema::check_stated::<T>)
+    once(&CHECKED, id, || Schema::check_stated(ty))
 }

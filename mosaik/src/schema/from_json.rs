@@ -399,5 +399,4 @@ fn misfit(wanted: impl fmt::Display, path: &str, json: &str) -> String {
 }
 
 #[cfg(test)]
-#[cfg(feature = "apart")]
 mod tests;

@@ -15,11 +15,9 @@ use super::{
 const MAX_JSON: usize = 64 * 1024 * 1024;
 
 /// The further memory that a large datum may take for each of its bytes.
-#[cfg(feature = "cli")]
 const JSON_PER_BYTE: usize = 256;
 
 /// Memory that a large datum may take as JSON, in bytes, roughly: 2 GiB.
-#[cfg(feature = "cli")]
 const MAX_LARGE_JSON: usize = 2 * 1024 * 1024 * 1024;
 
 /// How deep values may nest.
@@ -29,13 +27,13 @@ const MAX_DEPTH: usize = 128;
 const VALUE_COST: usize = 32;
 
 /// Decodes the datum that fills `bytes`.
+#[cfg(any(feature = "cli", fuzzing))]
 pub(super) fn to_json(table: &Table, bytes: &[u8]) -> Result<Value, SchemaError> {
     decode(table, bytes, MAX_JSON, false)
 }
 
-/// Like [`to_json`], with a budget that grows with the datum. A float that JSON lacks becomes `"NaN"`, `"inf"` or `"-inf"`.
+/// Like `to_json`, with a budget that grows with the datum. A float that JSON lacks becomes `"NaN"`, `"inf"` or `"-inf"`.
 /// A field or variant with aliases gets one of its names.
-#[cfg(feature = "cli")]
 pub(super) fn to_large_json(table: &Table, bytes: &[u8]) -> Result<Value, SchemaError> {
     let limit = MAX_JSON.saturating_add(bytes.len().saturating_mul(JSON_PER_BYTE));
     decode(table, bytes, limit.min(MAX_LARGE_JSON), true)

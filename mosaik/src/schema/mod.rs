@@ -8,16 +8,15 @@
 mod difference;
 #[cfg(feature = "cli")]
 mod from_json;
-#[cfg(any(feature = "cli", fuzzing))]
 mod json;
 mod lengths;
 mod model;
 #[cfg(feature = "cli")]
 mod parts;
+mod reader;
 mod render;
 mod resolve;
 #[cfg(test)]
-#[cfg(feature = "apart")]
 mod tests;
 mod trace;
 
@@ -31,10 +30,12 @@ use difference::Purpose;
 pub(crate) use lengths::Lengths;
 use model::Table;
 use model::Type;
+use reader::TraceError;
+pub(crate) use reader::{Readable, Writable};
 pub use resolve::Resolver;
 pub(crate) use resolve::{Dropped, FullSchema, Losses, Plan, Transcoder};
-pub(crate) use trace::{Effort, find_unordered};
-use trace::{TraceError, Traced};
+pub(crate) use trace::Effort;
+use trace::Traced;
 
 /// Largest encoded schema, in bytes: 64 KiB.
 pub const MAX_SCHEMA: usize = 64 * 1024;
@@ -85,8 +86,11 @@ impl Schema {
     /// `serde_json::Value`). Such a type cannot be sent. Also fails if `T` rejects all samples; in
     /// that case, put `schema = "v1"` on the declaration.
     pub fn trace<T: DeserializeOwned>() -> Result<Self, SchemaError> {
-        let traced = trace::trace::<T>(Effort::Search);
-        Self::traced(traced, std::any::type_name::<T>())
+        Self::of_readable(Readable::of::<T>(), Effort::Search)
+    }
+
+    pub(crate) fn of_readable(ty: Readable, effort: Effort) -> Result<Self, SchemaError> {
+        Self::traced(trace::trace(ty, effort), ty.rust_name)
     }
 
     /// Checks that a type with a stated schema can be sent. A type that is too large to trace or
@@ -94,9 +98,8 @@ impl Schema {
     ///
     /// # Errors
     /// Fails if postcard does not support the type.
-    pub(crate) fn check_stated<T: DeserializeOwned>() -> Result<(), SchemaError> {
-        let traced = trace::trace::<T>(Effort::Stated);
-        match Self::traced(traced, std::any::type_name::<T>()) {
+    pub(crate) fn check_stated(ty: Readable) -> Result<(), SchemaError> {
+        match Self::of_readable(ty, Effort::Stated) {
             Err(error) if error.forbids_carrying() => Err(error),
             _ => Ok(()),
         }
@@ -107,17 +110,21 @@ impl Schema {
     pub(crate) fn trace_written<T: Serialize + DeserializeOwned>(
         is_stated: bool,
     ) -> (Result<Self, SchemaError>, Rules) {
-        Self::trace_written_with::<T>(match is_stated {
-            true => Effort::Stated,
-            false => Effort::Search,
-        })
+        Self::trace_written_with::<T>(Effort::new(is_stated))
     }
 
     pub(crate) fn trace_written_with<T: Serialize + DeserializeOwned>(
         effort: Effort,
     ) -> (Result<Self, SchemaError>, Rules) {
-        let (traced, rules) = trace::trace_written::<T>(effort);
-        (Self::traced(traced, std::any::type_name::<T>()), rules)
+        Self::of_writable(Writable::of::<T>(), effort)
+    }
+
+    pub(crate) fn of_writable(
+        ty: Writable<'_>,
+        effort: Effort,
+    ) -> (Result<Self, SchemaError>, Rules) {
+        let (traced, rules) = trace::trace_written(ty, effort);
+        (Self::traced(traced, ty.readable.rust_name), rules)
     }
 
     fn traced(
@@ -326,13 +333,16 @@ impl Schema {
     }
 
     /// Like [`Self::to_json`], with a size limit that grows with the datum.
-    #[cfg(feature = "cli")]
     pub(crate) fn to_large_json(&self, bytes: &[u8]) -> Result<serde_json::Value, SchemaError> {
         match &self.kind {
             Kind::Traced(table) => json::to_large_json(table, bytes),
             Kind::Stated { .. } => Err(SchemaError::Opaque),
         }
     }
+}
+
+pub(crate) fn find_unordered<T: DeserializeOwned>() -> Option<String> {
+    trace::find_unordered(Readable::of::<T>())
 }
 
 impl fmt::Display for Schema {

@@ -15,7 +15,7 @@ use serde::{
 };
 
 use super::{
-    MAX_SCHEMA, Schema, SchemaError, Type,
+    MAX_SCHEMA, Readable, Schema, SchemaError, Type,
     model::{Body, Field},
 };
 use crate::wire;
@@ -224,7 +224,8 @@ fn map_only_type_is_rejected() {
         }
     }
     fn check<T: DeserializeOwned>() {
-        let error = Schema::check_stated::<T>().expect_err("postcard has no such map");
+        let error =
+            Schema::check_stated(Readable::of::<T>()).expect_err("postcard has no such map");
         assert!(error.to_string().contains("`String` of JSON"), "{error}");
         assert_eq!(Schema::trace::<T>(), Err(error));
     }

@@ -123,6 +123,15 @@ impl<'de> Input<'de> {
         &mut self,
         read: impl FnOnce(&mut Self) -> Result<T, Error>,
     ) -> Result<T, Error> {
+        self.enter()?;
+        let value = read(self);
+        self.leave();
+        value
+    }
+
+    /// Begins a value inside another value, within the limits.
+    #[inline]
+    pub(super) fn enter(&mut self) -> Result<(), Error> {
         if self.depth_left == 0 || self.values_left == 0 {
             return Err(Error::custom(
                 "the value nests too deeply, or has too many empty items",
@@ -130,9 +139,12 @@ impl<'de> Input<'de> {
         }
         self.values_left -= 1;
         self.depth_left -= 1;
-        let value = read(self);
+        Ok(())
+    }
+
+    #[inline]
+    pub(super) fn leave(&mut self) {
         self.depth_left += 1;
-        value
     }
 
     /// Skips one value of each of `types`.

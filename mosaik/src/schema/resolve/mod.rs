@@ -2,20 +2,19 @@
 //!
 //! [`pairing`] matches the reader's types with the writer's types, and [`plan`] turns the pairs into
 //! steps, once per schema. A schema does not show which fields have defaults, so the tracer then
-//! tries each changed struct with the writer's fields. [`deserializer`] follows the plan for each
+//! tries each changed struct with the writer's fields. [`decoder`] follows the plan for each
 //! value.
 //!
 //! Groups also write the older version. [`probe`] adds a type's defaults to its schema, and a
 //! [`Transcoder`] converts bytes between two such schemas without either type.
 
-mod deserializer;
+mod decoder;
 mod full;
 mod input;
 mod pairing;
 mod plan;
 mod probe;
 #[cfg(test)]
-#[cfg(feature = "apart")]
 mod tests;
 mod transcode;
 mod unknown;
@@ -29,7 +28,7 @@ pub(crate) use self::{
     plan::Plan,
     transcode::{Dropped, Losses, Transcoder},
 };
-use super::{Kind, Schema, SchemaError, trace};
+use super::{Kind, Readable, Schema, SchemaError, trace};
 use crate::compact::VecSet;
 
 /// Reads a `T` from the bytes of another version of `T`, as a consumer does.
@@ -76,7 +75,7 @@ impl<T: DeserializeOwned> Resolver<T> {
     /// Returns [`SchemaError::Datum`] if the bytes are malformed, hold a variant that `T` lacks, or
     /// nest deeper than 128 levels.
     pub fn decode(&self, bytes: &[u8]) -> Result<T, SchemaError> {
-        self.plan.decode(bytes).map_err(SchemaError::Datum)
+        self.plan.decode_datum(bytes).map_err(SchemaError::Datum)
     }
 }
 
@@ -89,8 +88,12 @@ impl<T> fmt::Debug for Resolver<T> {
 impl Schema {
     /// Plans how `T`, whose schema this is, reads values of `written`. An error gives the reason.
     pub(crate) fn resolve<T: DeserializeOwned>(&self, written: &Self) -> Result<Plan, String> {
+        self.resolve_readable(Readable::of::<T>(), written)
+    }
+
+    pub(crate) fn resolve_readable(&self, ty: Readable, written: &Self) -> Result<Plan, String> {
         let (plan, trials) = self.plan_with_trials(written)?;
-        trace::run_trials::<T>(trials)?;
+        trace::run_trials(ty, trials)?;
         Ok(plan)
     }
 

@@ -12,7 +12,7 @@ use crate::{
     compact::VecMap,
     rt,
     schema::{
-        Schema,
+        Schema, Writable,
         model::{Body, Field, OR, Ref, Table, Type},
         trace,
     },
@@ -28,14 +28,18 @@ type Rewrite<'a> = &'a dyn Fn(&Plan, &[u8]) -> Option<Vec<u8>>;
 impl FullSchema {
     /// Probes `T`, which has the given schema and is written with `rules`.
     pub(crate) fn of<T: Serialize + DeserializeOwned>(schema: &Schema, rules: &Rules) -> Self {
+        Self::of_writable(Writable::of::<T>(), schema, rules)
+    }
+
+    pub(crate) fn of_writable(ty: Writable<'_>, schema: &Schema, rules: &Rules) -> Self {
         let mut full = Self::bare(schema);
         if full.table().is_none_or(|table| owners(table).is_empty()) {
             return full;
         }
         let mut samples = Vec::new();
-        trace::for_each_sample::<T>(schema.is_searched, &mut |sample| {
+        trace::for_each_sample(ty, schema.is_searched, &mut |sample| {
             let (mut bytes, mut released) = (Vec::new(), Vec::new());
-            if wire::write(sample, rules, &mut bytes).is_ok()
+            if wire::write_erased(sample, rules, &mut bytes).is_ok()
                 && wire::write_released(sample, &mut released).is_ok()
             {
                 samples.push((bytes, released));
@@ -43,7 +47,8 @@ impl FullSchema {
         });
         full.probe(rules, &samples, &|plan, bytes| {
             let mut again = Vec::new();
-            wire::write(&plan.decode::<T>(bytes).ok()?, rules, &mut again).ok()?;
+            let value = plan.decode_with(bytes, ty.read).ok()?;
+            wire::write_erased(&*value, rules, &mut again).ok()?;
             Some(again)
         });
         full

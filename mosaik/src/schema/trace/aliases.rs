@@ -4,21 +4,16 @@
 //! belongs to. So the tracer passes each name to the type, as a map key or variant name, and
 //! compares the resulting members.
 
-use std::{
-    hash::{DefaultHasher, Hash, Hasher},
-    mem,
-};
+use std::mem;
 
-use serde::de::{DeserializeSeed, IntoDeserializer, MapAccess, Visitor};
-
-use super::{TraceError, Tracer};
+use super::Tracer;
 use crate::{
     compact::{VecMap, VecSet},
-    schema::model::OR,
+    schema::{
+        model::OR,
+        reader::{Mark, Names, TraceError},
+    },
 };
-
-/// All names that a type announces for its members, in the order of the members.
-pub(super) type Names = &'static [&'static str];
 
 /// The name lists seen during a trace.
 #[derive(Default)]
@@ -26,7 +21,7 @@ pub(super) struct Aliases {
     /// Lists that contain aliases, because they have more names than the type has members.
     found: VecSet<Names>,
     /// For each list being probed, the member mark of each name probed so far.
-    marks: VecMap<Names, Vec<u64>>,
+    marks: VecMap<Names, Vec<Mark>>,
 }
 
 impl Aliases {
@@ -63,78 +58,33 @@ impl Aliases {
 }
 
 /// Finds out which member of a type a name refers to.
-pub(super) struct AliasProbe<'a> {
-    tracer: &'a mut Tracer,
+pub(super) struct AliasProbe {
+    pub(super) name: &'static str,
     names: Names,
-    marks: Vec<u64>,
+    marks: Vec<Mark>,
 }
 
-impl<'a> AliasProbe<'a> {
+impl AliasProbe {
     /// Returns the probe for the next name in the list, if any.
-    pub(super) fn next(tracer: &'a mut Tracer, names: Names) -> Option<Self> {
-        let asked = tracer.aliases.marks.get(names)?.len();
-        if asked == names.len() {
-            return None;
-        }
+    pub(super) fn next(tracer: &mut Tracer, names: Names) -> Option<Self> {
+        let name = names.get(tracer.aliases.marks.get(names)?.len())?;
         // Only a successful probe reinserts the list, so a failed probe is not repeated.
         let marks = tracer.aliases.marks.remove(names)?;
-        Some(Self {
-            tracer,
-            names,
-            marks,
-        })
+        Some(Self { name, names, marks })
     }
 
-    /// Probes a struct. The trace continues in the next round.
-    pub(super) fn ask<'de, V: Visitor<'de>>(mut self, visitor: V) -> TraceError {
-        drop(visitor.visit_map(&mut self));
-        self.end()
-    }
-
-    /// Probes the seed that identifies a member. The trace continues in the next round.
-    pub(super) fn ask_for<'de, S: DeserializeSeed<'de>>(mut self, seed: S) -> TraceError {
-        self.answer(seed);
-        self.end()
-    }
-
-    fn answer<'de, S: DeserializeSeed<'de>>(&mut self, seed: S) {
-        let Some(name) = self.names.get(self.marks.len()) else {
-            return;
-        };
-        let name = IntoDeserializer::<TraceError>::into_deserializer(*name);
-        if let Ok(member) = seed.deserialize(name) {
-            self.marks.push(mark(&member));
+    /// Records the member that the name refers to, unless the type has refused the name.
+    pub(super) fn answer(&mut self, tracer: &mut Tracer, member: Option<Mark>) {
+        if let Some(member) = member {
+            self.marks.push(member);
             let marks = mem::take(&mut self.marks);
-            self.tracer.aliases.marks.insert(self.names, marks);
+            tracer.aliases.marks.insert(self.names, marks);
         }
     }
 
-    fn end(self) -> TraceError {
-        self.tracer.retry = true;
+    /// Returns the error that ends the round. The trace continues in the next round.
+    pub(super) fn end(tracer: &mut Tracer) -> TraceError {
+        tracer.retry = true;
         TraceError::Refused("only its names were asked for".into())
     }
-}
-
-impl<'de> MapAccess<'de> for &mut AliasProbe<'_> {
-    type Error = TraceError;
-
-    fn next_key_seed<S: DeserializeSeed<'de>>(
-        &mut self,
-        seed: S,
-    ) -> Result<Option<S::Value>, TraceError> {
-        self.answer(seed);
-        Err(TraceError::unseen())
-    }
-
-    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, _: S) -> Result<S::Value, TraceError> {
-        Err(TraceError::unseen())
-    }
-}
-
-/// Identifies a member by its discriminant in the enum that serde derives. If `M` is not an enum,
-/// all members get the same mark.
-fn mark<M>(member: &M) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    mem::discriminant(member).hash(&mut hasher);
-    hasher.finish()
 }

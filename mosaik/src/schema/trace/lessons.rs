@@ -8,22 +8,23 @@
 //! fails to round-trip, the rules are partial, and every value must be read back.
 
 #[cfg(test)]
-#[cfg(feature = "apart")]
 mod tests;
 
 use std::{collections::HashMap, ops::Range};
 
-use serde::{Serialize, de::DeserializeOwned};
+use serde::Serialize;
 
 use super::{
-    Effort, Key, MAX_DEPTH, MemberNames, Named, TraceError, Traced, Tracer,
-    aliases::Names,
+    Effort, Key, MAX_DEPTH, MemberNames, Named, Traced, Tracer,
     samples::{Choice, ODD, PLACE_BITS},
 };
 use crate::{
     compact::{Order as _, VecMap, VecSet},
     rt,
-    schema::model::{Body, Type},
+    schema::{
+        model::{Body, Type},
+        reader::{Names, TraceError, Writable},
+    },
     wire::{self, Field, Numbering, Rules, SampleParts, Tuple, Unwritable, Written},
 };
 
@@ -33,15 +34,16 @@ pub(super) type FieldId = (Names, usize);
 /// Pairs of an enum and a variant index.
 type Variants = Vec<(Key, u32)>;
 
-/// Traces `T`, and infers the rules for writing it.
-pub(in crate::schema) fn trace_written<T: Serialize + DeserializeOwned>(
+/// Traces `ty`, and infers the rules for writing it.
+pub(in crate::schema) fn trace_written(
+    ty: Writable<'_>,
     effort: Effort,
 ) -> (Result<Traced, TraceError>, Rules) {
-    let (traced, tracer) = super::trace_with_tracer::<T>(effort);
+    let (traced, tracer) = super::trace_with_tracer(ty.readable, effort);
     let mut lessons = Lessons::default();
     if traced.is_ok() {
         // The comparison uses separate traces, so it cannot affect the schema.
-        lessons.are_complete = lessons.compare::<T>(&tracer);
+        lessons.are_complete = lessons.compare(ty, &tracer);
     }
     let differs = lessons.differs;
     let (traced, rules) = lessons.conclude(&tracer, traced);
@@ -49,24 +51,24 @@ pub(in crate::schema) fn trace_written<T: Serialize + DeserializeOwned>(
         return (traced, rules);
     }
     // A search gives some members only one value, which cannot reveal swapped fields.
-    if tracer.search.is_none() && samples_round_trip::<T>(&rules) {
+    if tracer.search.is_none() && samples_round_trip(ty, &rules) {
         return (traced, rules);
     }
     (traced, rules.partial())
 }
 
-/// Whether all samples of `T` round-trip under `rules`. Any two positions in a value hold different
+/// Whether all samples of `ty` round-trip under `rules`. Any two positions in a value hold different
 /// samples in at least one trace, which detects swapped fields.
-fn samples_round_trip<T: Serialize + DeserializeOwned>(rules: &Rules) -> bool {
+fn samples_round_trip(ty: Writable<'_>, rules: &Rules) -> bool {
     (0..PLACE_BITS).all(|bit| {
         let mut tracer = Tracer::comparing(Choice::Bit(bit), usize::MAX);
         let mut arrive = true;
         let traced = rt::caught(|| {
-            let run = tracer.run::<T>(&mut |sample: &T, _: &Read| {
+            let run = tracer.run(ty.read, &mut |sample, _: &Read| {
                 let mut bytes = Vec::new();
                 // A producer that sends a sample which cannot be written gets the same error.
-                let is_written = wire::write(sample, rules, &mut bytes).is_ok();
-                arrive &= !is_written || wire::read_back::<T>(&bytes, rules).is_ok();
+                let is_written = wire::write_erased(&**sample, rules, &mut bytes).is_ok();
+                arrive &= !is_written || (ty.read_back)(&bytes, rules).is_ok();
             });
             run.is_ok()
         });
@@ -203,13 +205,13 @@ struct Lessons {
 }
 
 impl Lessons {
-    /// Compares samples of `T` with their serialized form. Returns whether every variant was
+    /// Compares samples of `ty` with their serialized form. Returns whether every variant was
     /// sampled.
-    fn compare<T: Serialize + DeserializeOwned>(&mut self, schema: &Tracer) -> bool {
+    fn compare(&mut self, ty: Writable<'_>, schema: &Tracer) -> bool {
         let mut tracers = Vec::new();
         let mut learn = |choice, most_nested| {
             let tracer = Tracer::comparing(choice, most_nested).searching(schema.search.clone());
-            let (tracer, is_cut) = compare::<T>(tracer, |read, written| self.learn(read, written));
+            let (tracer, is_cut) = compare(ty, tracer, |read, written| self.learn(read, written));
             tracers.push(tracer);
             is_cut
         };
@@ -222,7 +224,7 @@ impl Lessons {
             }
         }
         if !self.left_out.is_empty() {
-            self.try_odd_values::<T>(schema);
+            self.try_odd_values(ty, schema);
         }
         let is_sampled = |key: &Key, index: u32| {
             let mut tracers = tracers.iter();
@@ -237,13 +239,13 @@ impl Lessons {
 
     /// Checks whether fields that are omitted when empty are also omitted for other values. If so,
     /// the value of an omitted field is unknown.
-    fn try_odd_values<T: Serialize + DeserializeOwned>(&mut self, schema: &Tracer) {
+    fn try_odd_values(&mut self, ty: Writable<'_>, schema: &Tracer) {
         for place in 0..ODD {
             let mut tracer =
                 Tracer::comparing(Choice::Odd(place), usize::MAX).searching(schema.search.clone());
             tracer.omissible.clone_from(&self.left_out);
             tracer.most_values /= ODD;
-            compare::<T>(tracer, |read, written| {
+            compare(ty, tracer, |read, written| {
                 if let Ok(Written { parts, .. }) = written {
                     let matched = read.matched(&parts);
                     let fields = matched.map(|(fields, _)| fields);
@@ -423,14 +425,15 @@ impl Lessons {
 
 /// Calls `learn` with each sample as read and as written. Returns the tracer, and whether the
 /// nesting limit truncated any sample.
-fn compare<T: Serialize + DeserializeOwned>(
+fn compare(
+    ty: Writable<'_>,
     mut tracer: Tracer,
     mut learn: impl FnMut(&Read, Result<Written, Unwritable>),
 ) -> (Tracer, bool) {
     // A type may reject a later sample or panic. The results of earlier samples remain valid.
     let compared = rt::caught(|| {
-        drop(tracer.run::<T>(&mut |sample: &T, read: &Read| {
-            learn(read, Written::new(sample));
+        drop(tracer.run(ty.read, &mut |sample, read: &Read| {
+            learn(read, Written::new(&**sample));
         }));
     });
     let is_cut = compared.is_ok() && tracer.is_cut;

@@ -26,31 +26,30 @@
 
 mod aliases;
 mod lessons;
+mod round;
 mod samples;
 mod search;
-mod site;
 mod trial;
 
-use std::{collections::HashMap, fmt};
+use std::collections::HashMap;
 
-use serde::{
-    Serialize,
-    de::{DeserializeOwned, Expected, Unexpected},
-};
+use serde::Serialize;
 
 use super::{
     Lengths, SchemaError,
     model::{Body, Field, Ref, Table, Type, Variant},
+    reader::{Names, ReadError, Readable, Source, TraceError, Writable},
 };
 use crate::{
     compact::{VecMap, VecSet},
     rt,
+    wire::Encodable,
 };
-use aliases::{Aliases, Names};
+use aliases::Aliases;
 use lessons::{FieldId, Read};
+use round::Round;
 use samples::{Choice, Pick};
 use search::{Position, Search};
-use site::Site;
 
 pub(super) use lessons::trace_written;
 pub(super) use trial::{StructId, Trial, run_trials};
@@ -105,6 +104,13 @@ pub(crate) enum Effort {
 }
 
 impl Effort {
+    pub(crate) fn new(is_stated: bool) -> Self {
+        match is_stated {
+            true => Self::Stated,
+            false => Self::Search,
+        }
+    }
+
     fn most_values(self) -> usize {
         match self {
             Self::Stated => MAX_STATED_VALUES,
@@ -113,18 +119,18 @@ impl Effort {
     }
 }
 
-/// Traces `T` completely.
-pub(super) fn trace<T: DeserializeOwned>(effort: Effort) -> Result<Traced, TraceError> {
-    trace_with_tracer::<T>(effort).0
+/// Traces `ty` completely.
+pub(super) fn trace(ty: Readable, effort: Effort) -> Result<Traced, TraceError> {
+    trace_with_tracer(ty, effort).0
 }
 
 /// Also returns the tracer that has found the schema. After a failure, returns the plain tracer.
-fn trace_with_tracer<T: DeserializeOwned>(effort: Effort) -> (Result<Traced, TraceError>, Tracer) {
+fn trace_with_tracer(ty: Readable, effort: Effort) -> (Result<Traced, TraceError>, Tracer) {
     let mut tracer = Tracer::new(effort.most_values());
-    let mut traced = tracer.schema::<T>();
+    let mut traced = tracer.schema(ty);
     if effort == Effort::Search && matches!(traced, Err(TraceError::Refused(_))) {
         let mut searcher = Tracer::new(MAX_SEARCHED_VALUES).searching(Some(Search::default()));
-        match searcher.schema::<T>() {
+        match searcher.schema(ty) {
             Ok(found) => (traced, tracer) = (Ok(found), searcher),
             // Such a type runs without a schema as long as its values avoid that part.
             Err(TraceError::Uncarried(why)) => traced = Err(TraceError::Refused(why)),
@@ -138,48 +144,38 @@ fn trace_with_tracer<T: DeserializeOwned>(effort: Effort) -> (Result<Traced, Tra
         }
     }
     if let (Ok(traced), false) = (&mut traced, effort == Effort::Stated) {
-        traced.lengths = tracer.measure::<T>(&traced.announced);
+        traced.lengths = tracer.measure(ty, &traced.announced);
     }
     (traced, tracer)
 }
 
-/// Describes the first unordered collection in `T`, as far as `T` can be traced. The text ends with a comma.
-pub(crate) fn find_unordered<T: DeserializeOwned>() -> Option<String> {
-    Some(match trace_with_tracer::<T>(Effort::Search).1.unordered? {
+/// Describes the first unordered collection in `ty`, as far as `ty` can be traced. The text ends with a comma.
+pub(super) fn find_unordered(ty: Readable) -> Option<String> {
+    Some(match trace_with_tracer(ty, Effort::Search).1.unordered? {
         (name, Some(field)) => format!("a `{name}` in {}", field.label()),
         (name, None) => format!("a `{name}`,"),
     })
 }
 
-/// Returns a new search if a plain trace of `T` fails.
-fn needed_search<T: DeserializeOwned>() -> Option<Search> {
-    let plain = Tracer::new(MAX_TOTAL_VALUES).table::<T>();
+/// Returns a new search if a plain trace of `ty` fails.
+fn needed_search(ty: Readable) -> Option<Search> {
+    let plain = Tracer::new(MAX_TOTAL_VALUES).table(ty);
     plain.is_err().then(Search::default)
 }
 
-/// Calls `each` with samples of `T` that together hold every struct and variant, as far as `T`
+/// Calls `each` with samples of `ty` that together hold every struct and variant, as far as `ty`
 /// accepts them.
-pub(super) fn for_each_sample<T: DeserializeOwned>(is_searched: bool, each: &mut dyn FnMut(&T)) {
+pub(super) fn for_each_sample(
+    ty: Writable<'_>,
+    is_searched: bool,
+    each: &mut dyn FnMut(&dyn Encodable),
+) {
     let search = is_searched.then(Search::default);
     let mut tracer = Tracer::comparing(Choice::First, usize::MAX).searching(search);
-    // If `T` rejects a later sample or panics, the earlier samples remain valid.
+    // If `ty` rejects a later sample or panics, the earlier samples remain valid.
     drop(rt::caught(|| {
-        tracer.run::<T>(&mut |sample, _| each(sample))
+        tracer.run(ty.read, &mut |sample, _| each(&**sample))
     }));
-}
-
-#[derive(Debug)]
-pub(super) enum TraceError {
-    /// The type needs a self-describing format, for example because it calls `deserialize_any`.
-    SelfDescribing,
-    /// Like `SelfDescribing`, with the field and the remedy in words.
-    Uncarried(String),
-    /// The type returned an error.
-    Refused(String),
-    /// The type exceeds a limit of the tracer.
-    Limit(String),
-    /// The type writes different fields than it reads.
-    Mismatched(String),
 }
 
 impl TraceError {
@@ -197,40 +193,6 @@ impl TraceError {
 
     fn unseen() -> Self {
         Self::Refused("a part of it deserializes nothing".into())
-    }
-}
-
-impl fmt::Display for TraceError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::SelfDescribing => f.write_str("it needs a self-describing format"),
-            Self::Refused(reason)
-            | Self::Limit(reason)
-            | Self::Mismatched(reason)
-            | Self::Uncarried(reason) => f.write_str(reason),
-        }
-    }
-}
-
-impl std::error::Error for TraceError {}
-
-impl serde::de::Error for TraceError {
-    fn custom<T: fmt::Display>(message: T) -> Self {
-        Self::Refused(message.to_string())
-    }
-
-    fn invalid_type(unexpected: Unexpected<'_>, expected: &dyn Expected) -> Self {
-        match unexpected {
-            // The type rejects this kind of value regardless of content, and postcard cannot offer
-            // another kind. For example, `serde_json::value::RawValue` asks for a newtype but
-            // accepts only a map.
-            Unexpected::NewtypeStruct | Unexpected::Seq | Unexpected::Map | Unexpected::Enum => {
-                Self::SelfDescribing
-            }
-            _ => Self::custom(format_args!(
-                "invalid type: {unexpected}, expected {expected}"
-            )),
-        }
     }
 }
 
@@ -353,8 +315,8 @@ impl Tracer {
         Self { search, ..self }
     }
 
-    /// Finds the fixed lengths of `T`, after this tracer has found `table`.
-    fn measure<T: DeserializeOwned>(&self, table: &Table) -> Option<Lengths> {
+    /// Finds the fixed lengths of `ty`, after this tracer has found `table`.
+    fn measure(&self, ty: Readable, table: &Table) -> Option<Lengths> {
         // A type with a fixed length refuses the first sample, which is empty.
         let has_refused = self.search.is_some() || !self.refused.is_empty();
         if !has_refused || !table.iter().any(|ty| matches!(ty, Type::Bytes | Type::Str)) {
@@ -362,20 +324,20 @@ impl Tracer {
         }
         let mut searcher = Self::new(MAX_SEARCHED_VALUES);
         searcher.search = Some(self.search.clone().unwrap_or_default());
-        searcher.table::<T>().ok()?;
+        searcher.table(ty).ok()?;
         let search = searcher.search.map(Search::measuring);
         let mut tracer = Self::new(MAX_SEARCHED_VALUES).searching(search);
         tracer.aliases = self.aliases.asking().unwrap_or_default();
-        Lengths::new(tracer.table::<T>().ok()?)
+        Lengths::new(tracer.table(ty).ok()?)
     }
 
-    /// Traces the schema of `T`, and once more if it has aliases.
-    fn schema<T: DeserializeOwned>(&mut self) -> Result<Traced, TraceError> {
-        let announced = self.table::<T>()?;
+    /// Traces the schema of `ty`, and once more if it has aliases.
+    fn schema(&mut self, ty: Readable) -> Result<Traced, TraceError> {
+        let announced = self.table(ty)?;
         let named = self.aliases.asking().and_then(|aliases| {
             let mut tracer = Self::new(self.most_values).searching(self.search.clone());
             tracer.aliases = aliases;
-            tracer.table::<T>().ok()
+            tracer.table(ty).ok()
         });
         Ok(Traced {
             announced,
@@ -385,19 +347,20 @@ impl Tracer {
         })
     }
 
-    /// Traces the types of `T`. Fails if `T` panics on a sample.
-    fn table<T: DeserializeOwned>(&mut self) -> Result<Table, TraceError> {
-        let traced = rt::caught(|| self.run::<T>(&mut |_, _| ()));
+    /// Traces the types of `ty`. Fails if `ty` panics on a sample.
+    fn table(&mut self, ty: Readable) -> Result<Table, TraceError> {
+        let traced = rt::caught(|| self.run(ty.read, &mut |(), _| ()));
         traced.unwrap_or_else(|_| {
             let reason = "it panics when it deserializes a sample value";
             Err(TraceError::Refused(reason.into()))
         })
     }
 
-    /// Traces `T` completely. If samples are compared, calls `on_sample` with each sample and its
+    /// Traces the type that `read` reads. If samples are compared, calls `on_sample` with each sample and its
     /// input.
-    fn run<T: DeserializeOwned>(
+    fn run<T>(
         &mut self,
+        read: fn(&mut dyn Source<'_>) -> Result<T, ReadError>,
         on_sample: &mut dyn FnMut(&T, &Read),
     ) -> Result<Table, TraceError> {
         let rounds = match self.search {
@@ -406,10 +369,9 @@ impl Tracer {
         };
         for _ in 0..rounds {
             self.start_round()?;
-            let mut root = None;
-            let sample = self.member(Position::default(), |tracer| {
-                T::deserialize(Site::explored(tracer, &mut root))
-            });
+            let mut round = Round::new(self);
+            let sample = read(&mut round);
+            let root = round.root();
             if let (Ok(sample), Some(read)) = (&sample, &self.read) {
                 on_sample(sample, read);
                 for (key, index) in std::mem::take(&mut self.explored) {
@@ -418,7 +380,7 @@ impl Tracer {
                     }
                 }
             }
-            if self.end_round(sample.err())? {
+            if self.end_round(sample.err().map(ReadError::into_cause))? {
                 let root = root.ok_or_else(TraceError::unseen)?;
                 return Ok(Table::canonical(&self.types, root));
             }

@@ -5,14 +5,17 @@
 //! that member other samples. A search runs only after a plain trace, so that every type which a plain
 //! trace accepts keeps its fingerprint.
 
-use std::{any::type_name, collections::HashMap};
+use std::collections::HashMap;
 
 use super::{
-    TraceError, Tracer,
-    aliases::Names,
+    Tracer,
     samples::{Sample, Samples},
 };
-use crate::schema::{lengths, model::Type};
+use crate::schema::{
+    lengths,
+    model::Type,
+    reader::{Names, TraceError},
+};
 
 /// After all values of a member have changed together, this number of its values change alone.
 const MAX_SINGLES: usize = 8;
@@ -74,22 +77,14 @@ struct Scope {
 }
 
 impl Tracer {
-    /// Deserializes a member of type `T` with `read`.
-    pub(super) fn member<T>(
-        &mut self,
-        position: Position,
-        read: impl FnOnce(&mut Self) -> Result<T, TraceError>,
-    ) -> Result<T, TraceError> {
+    pub(super) fn begin_member(&mut self, position: Position, rust_name: &'static str) {
         if let Some(search) = &mut self.search {
-            search.begin(type_name::<T>(), position);
+            search.begin(rust_name, position);
         }
-        let value = read(self);
-        self.end_member(position, value.as_ref().err())?;
-        value
     }
 
     /// Fails if the member was only probed.
-    fn end_member(
+    pub(super) fn end_member(
         &mut self,
         position: Position,
         error: Option<&TraceError>,

@@ -4,15 +4,14 @@
 //! a trace reaches a changed struct, the struct gets a map of the writer's fields with sample
 //! values. The trace then continues in the next round.
 
-use std::slice;
-
-use serde::de::{
-    DeserializeOwned, DeserializeSeed, MapAccess, Visitor,
-    value::{StrDeserializer, UnitDeserializer},
+use super::{MAX_TOTAL_VALUES, Tracer};
+use crate::{
+    compact::VecSet,
+    schema::{
+        model::OR,
+        reader::{Names, Readable, TraceError},
+    },
 };
-
-use super::{MAX_TOTAL_VALUES, TraceError, Tracer, aliases::Names, search::Position, site::Site};
-use crate::{compact::VecSet, schema::model::OR};
 
 /// The name of a struct, or the name of an enum and the index of a struct variant.
 pub(crate) type StructId = (String, Option<u32>);
@@ -29,15 +28,15 @@ pub(crate) struct Trial {
     pub(crate) keys: Vec<(String, bool)>,
 }
 
-/// Runs all trials on `T`. An error gives the reason for the first failure.
-pub(crate) fn run_trials<T: DeserializeOwned>(trials: VecSet<Trial>) -> Result<(), String> {
+/// Runs all trials on `ty`. An error gives the reason for the first failure.
+pub(crate) fn run_trials(ty: Readable, trials: VecSet<Trial>) -> Result<(), String> {
     if trials.is_empty() {
         return Ok(());
     }
     let mut tracer = Tracer::new(MAX_TOTAL_VALUES);
     tracer.trials = trials;
-    tracer.search = super::needed_search::<T>();
-    let traced = tracer.table::<T>();
+    tracer.search = super::needed_search(ty);
+    let traced = tracer.table(ty);
     if let Some(reason) = tracer.failed_trial {
         return Err(reason);
     }
@@ -49,13 +48,13 @@ pub(crate) fn run_trials<T: DeserializeOwned>(trials: VecSet<Trial>) -> Result<(
 }
 
 impl Trial {
-    /// Removes and returns the next trial of a struct.
+    /// Removes and starts the next trial of a struct.
     pub(super) fn next(
         tracer: &mut Tracer,
         name: &str,
         variant: Option<u32>,
         names: Names,
-    ) -> Option<Self> {
+    ) -> Option<RunningTrial> {
         let is_due = |trial: &&Self| {
             (&*trial.id.0, trial.id.1) == (name, variant)
                 && trial
@@ -65,26 +64,52 @@ impl Trial {
         };
         let trial = tracer.trials.iter().find(is_due)?.clone();
         tracer.trials.remove(&trial);
-        Some(trial)
-    }
-
-    /// Runs the trial, and returns the error that ends the round.
-    pub(super) fn run<'de, V: Visitor<'de>>(self, tracer: &mut Tracer, visitor: V) -> TraceError {
-        let mut fields = WrittenFields {
-            tracer,
-            keys: self.keys.iter(),
+        Some(RunningTrial {
+            trial,
+            offered: 0,
             is_known: false,
             has_failed_sample: false,
-        };
-        match visitor.visit_map(&mut fields) {
-            Ok(_) => {}
+        })
+    }
+}
+
+/// A trial whose struct is reading the writer's fields.
+pub(super) struct RunningTrial {
+    trial: Trial,
+    /// The number of fields that the struct was offered.
+    offered: usize,
+    /// Whether the reader has the last field that was offered.
+    pub(super) is_known: bool,
+    pub(super) has_failed_sample: bool,
+}
+
+impl RunningTrial {
+    pub(super) fn next_field(&mut self) -> Option<&str> {
+        let (name, is_known) = self.trial.keys.get(self.offered)?;
+        self.offered += 1;
+        self.is_known = *is_known;
+        Some(name)
+    }
+
+    pub(super) fn fields_left(&self) -> usize {
+        self.trial.keys.len() - self.offered
+    }
+
+    /// Returns the error that ends the round, unless the struct's own `error` ends the round.
+    pub(super) fn end(
+        self,
+        tracer: &mut Tracer,
+        error: Option<&TraceError>,
+    ) -> Result<(), TraceError> {
+        match error {
+            None => {}
             // The next round repeats the trial with another sample.
-            Err(error) if fields.has_failed_sample => {
-                tracer.trials.insert(self);
-                return error;
+            Some(_) if self.has_failed_sample => {
+                tracer.trials.insert(self.trial);
+                return Ok(());
             }
-            Err(error) => {
-                let label = self.label;
+            Some(error) => {
+                let label = self.trial.label;
                 tracer.failed_trial.get_or_insert(match error {
                     TraceError::SelfDescribing => format!("`{label}` does not read fields by name"),
                     error => format!("`{label}` does not accept the written fields: {error}"),
@@ -92,48 +117,6 @@ impl Trial {
             }
         }
         tracer.retry = true;
-        TraceError::Refused("only its fields were tried".into())
-    }
-}
-
-struct WrittenFields<'a> {
-    tracer: &'a mut Tracer,
-    keys: slice::Iter<'a, (String, bool)>,
-    /// Whether the reader has the field of the last key.
-    is_known: bool,
-    has_failed_sample: bool,
-}
-
-impl<'de> MapAccess<'de> for WrittenFields<'_> {
-    type Error = TraceError;
-
-    fn next_key_seed<S: DeserializeSeed<'de>>(
-        &mut self,
-        seed: S,
-    ) -> Result<Option<S::Value>, TraceError> {
-        let Some((name, is_known)) = self.keys.next() else {
-            return Ok(None);
-        };
-        self.is_known = *is_known;
-        seed.deserialize(StrDeserializer::new(name)).map(Some)
-    }
-
-    fn next_value_seed<S: DeserializeSeed<'de>>(
-        &mut self,
-        seed: S,
-    ) -> Result<S::Value, TraceError> {
-        if !self.is_known {
-            return seed.deserialize(UnitDeserializer::new());
-        }
-        // An explored position gets the samples of the first trace, which the type has accepted.
-        let position = Position {
-            index: self.keys.len(),
-            ..Position::default()
-        };
-        let value = self.tracer.member(position, |tracer| {
-            seed.deserialize(Site::explored(tracer, &mut None))
-        });
-        self.has_failed_sample |= value.is_err();
-        value
+        Err(TraceError::Refused("only its fields were tried".into()))
     }
 }

@@ -86,7 +86,7 @@ impl Current {
                 .map_err(|error| self.log_undecodable(&error))
                 .ok(),
             Some(plan) => plan
-                .decode(bytes)
+                .decode_datum(bytes)
                 .map_err(|error| self.log_undecodable(&error))
                 .ok(),
         }

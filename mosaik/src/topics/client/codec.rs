@@ -107,7 +107,7 @@ impl Codec {
             .ok_or("its schema is not known")?
             .as_ref()?;
         let decoded = rt::caught(|| match plan {
-            Some(plan) => plan.decode(payload),
+            Some(plan) => plan.decode_datum(payload),
             None => wire::decode(payload).map_err(|error| error.to_string()),
         });
         decoded.map_err(|_| "the type's `Deserialize` has panicked")?

@@ -3,7 +3,6 @@
 mod losses;
 mod plan;
 #[cfg(test)]
-#[cfg(feature = "apart")]
 mod tests;
 
 use std::sync::Arc;

@@ -7,10 +7,10 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
 };
 
-use serde::Deserialize;
+use serde::{Deserialize, de::DeserializeOwned};
 
 use super::*;
-use crate::schema::{Schema, SchemaError};
+use crate::schema::{Readable, Schema, SchemaError};
 
 fn rules<T: Serialize + DeserializeOwned>() -> Rules {
     let (schema, rules) = Schema::trace_written::<T>(false);
@@ -397,9 +397,9 @@ fn variant_next_to_refused_samples_is_compared() {
 
 #[test]
 fn trace_stops_at_sample_limit() {
-    let traced = Tracer::new(3).schema::<Side>();
+    let traced = Tracer::new(3).schema(Readable::of::<Side>());
     assert!(matches!(traced, Err(TraceError::Limit(_))));
-    assert!(Tracer::new(1000).schema::<Side>().is_ok());
+    assert!(Tracer::new(1000).schema(Readable::of::<Side>()).is_ok());
 }
 
 #[test]

@@ -1,0 +1,61 @@
+//! A user's type as a value, so that the code which examines the type is not generic.
+
+use std::any::type_name;
+
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{deserializer::Reader, error::ReadError, source::Source};
+use crate::wire::{self, Encodable, ReadBack};
+
+/// A type that implements `Deserialize`.
+#[derive(Clone, Copy)]
+pub(crate) struct Readable {
+    pub(in crate::schema) rust_name: &'static str,
+    /// Reads a value, and drops it.
+    pub(in crate::schema) read: Read<()>,
+}
+
+/// A type that also implements `Serialize`.
+#[derive(Clone, Copy)]
+pub(crate) struct Writable<'t> {
+    pub(in crate::schema) readable: Readable,
+    pub(in crate::schema) read: Read<Box<dyn Encodable + 't>>,
+    pub(crate) read_back: ReadBack,
+}
+
+type Read<T> = fn(&mut dyn Source<'_>) -> Result<T, ReadError>;
+
+impl Readable {
+    pub(crate) fn of<T: DeserializeOwned>() -> Self {
+        Self {
+            rust_name: type_name::<T>(),
+            read: read_and_drop::<T>,
+        }
+    }
+}
+
+impl<'t> Writable<'t> {
+    pub(crate) fn of<T: Serialize + DeserializeOwned + 't>() -> Self {
+        Self {
+            readable: Readable::of::<T>(),
+            read: read_boxed::<T>,
+            read_back: wire::read_back::<T>,
+        }
+    }
+}
+
+fn read_and_drop<T: DeserializeOwned>(source: &mut dyn Source<'_>) -> Result<(), ReadError> {
+    match Reader::read::<T>(source) {
+        Ok(_) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+fn read_boxed<'t, T: Serialize + DeserializeOwned + 't>(
+    source: &mut dyn Source<'_>,
+) -> Result<Box<dyn Encodable + 't>, ReadError> {
+    match Reader::read::<T>(source) {
+        Ok(value) => Ok(Box::new(value)),
+        Err(error) => Err(error),
+    }
+}

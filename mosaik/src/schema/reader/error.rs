@@ -1,0 +1,101 @@
+//! The errors of a trace, and their form for `Deserialize`.
+
+use std::fmt;
+
+use serde::de::{self, Expected, Unexpected};
+
+/// The error of a reader. Generic code moves and drops it often, so it is one pointer.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", .0.cause)]
+pub(crate) struct ReadError(Box<Failure>);
+
+#[derive(Debug)]
+struct Failure {
+    cause: TraceError,
+    /// The type's own message, if `cause` lacks it.
+    message: Option<String>,
+}
+
+impl ReadError {
+    pub(crate) fn cause(&self) -> &TraceError {
+        &self.0.cause
+    }
+
+    pub(crate) fn into_cause(self) -> TraceError {
+        self.0.cause
+    }
+
+    pub(crate) fn into_text(self) -> String {
+        let Failure { cause, message } = *self.0;
+        message.unwrap_or_else(|| cause.to_string())
+    }
+
+    fn refused(message: &dyn fmt::Display) -> Self {
+        TraceError::Refused(message.to_string()).into()
+    }
+}
+
+impl From<TraceError> for ReadError {
+    fn from(cause: TraceError) -> Self {
+        Self(Box::new(Failure {
+            cause,
+            message: None,
+        }))
+    }
+}
+
+impl From<de::value::Error> for ReadError {
+    #[cold]
+    fn from(error: de::value::Error) -> Self {
+        Self::refused(&error)
+    }
+}
+
+impl de::Error for ReadError {
+    fn custom<T: fmt::Display>(message: T) -> Self {
+        Self::refused(&message)
+    }
+
+    fn invalid_type(unexpected: Unexpected<'_>, expected: &dyn Expected) -> Self {
+        let message = format!("invalid type: {unexpected}, expected {expected}");
+        match unexpected {
+            // The type rejects this kind of value regardless of content, and postcard cannot offer
+            // another kind. For example, `serde_json::value::RawValue` asks for a newtype but
+            // accepts only a map.
+            Unexpected::NewtypeStruct | Unexpected::Seq | Unexpected::Map | Unexpected::Enum => {
+                Self(Box::new(Failure {
+                    cause: TraceError::SelfDescribing,
+                    message: Some(message),
+                }))
+            }
+            _ => TraceError::Refused(message).into(),
+        }
+    }
+}
+
+/// The reason why a type cannot be read.
+#[derive(Debug)]
+pub(crate) enum TraceError {
+    /// The type needs a self-describing format, for example because it calls `deserialize_any`.
+    SelfDescribing,
+    /// Like `SelfDescribing`, with the field and the remedy in words.
+    Uncarried(String),
+    /// The type returned an error.
+    Refused(String),
+    /// The type exceeds a limit of the tracer.
+    Limit(String),
+    /// The type writes different fields than it reads.
+    Mismatched(String),
+}
+
+impl fmt::Display for TraceError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::SelfDescribing => f.write_str("it needs a self-describing format"),
+            Self::Refused(reason)
+            | Self::Limit(reason)
+            | Self::Mismatched(reason)
+            | Self::Uncarried(reason) => f.write_str(reason),
+        }
+    }
+}

@@ -1,0 +1,17 @@
+//! The one deserializer through which this module reads the types of users.
+//!
+//! A user's crate compiles `Deserialize` again for each deserializer that a type meets. So traces,
+//! trials and plans share one [`Reader`], whose generic methods hold no logic. A [`Source`] makes
+//! the decisions, and does not depend on the type.
+
+mod deserializer;
+mod erased;
+mod error;
+mod source;
+
+pub(super) use deserializer::Reader;
+pub(crate) use erased::{Readable, Writable};
+pub(super) use error::{ReadError, TraceError};
+pub(super) use source::{
+    Container, Empty, Identifier, Layout, Mark, Member, Names, RustType, Source,
+};
