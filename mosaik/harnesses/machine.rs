@@ -6,7 +6,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
-    Applier, Ctx, ENTRY_FORMAT, Entry, Item, ItemReply, Outputs, Program, StateMachine, Step, host,
+    Applier, Ctx, ENTRY_FORMAT, Entry, Item, ItemReply, Outputs, Program, StateMachine, StateType,
+    Step, host,
 };
 use crate::{
     ProgramSchemas,
@@ -61,7 +62,7 @@ fn program<M: StateMachine>() -> Program {
 }
 
 fn replica() -> Applier {
-    let (_, machine) = host::<New>(&program::<New>());
+    let (_, machine) = host(StateType::of::<New>(), &program::<New>());
     Applier::new(machine(), CharterId::from_bytes([5; 16]), None).unwrap()
 }
 

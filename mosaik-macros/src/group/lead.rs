@@ -120,7 +120,7 @@ pub(super) fn declare(tasks: &[Task], private: &TokenStream) -> Option<TokenStre
     let (tasks, all) = (tasks.iter().map(|it| it.expand(private)), variable("tasks"));
     Some(quote! {
         fn declared_lead_tasks() -> ::std::boxed::Box<dyn ::core::any::Any> {
-            let #all: ::std::vec::Vec<#private::LeadTask<Self>> = ::std::vec::Vec::from([#(#tasks),*]);
+            let #all: ::std::vec::Vec<#private::LeadTask> = ::std::vec::Vec::from([#(#tasks),*]);
             ::std::boxed::Box::new(#all)
         }
     })
@@ -154,7 +154,7 @@ impl Task {
         };
         quote! {
             #(#conditions)*
-            #private::LeadTask::<Self>::new(#name, |#lead, #resources| #body) #(.needs::<#needs>())*
+            #private::LeadTask::new::<Self>(#name, |#lead, #resources| #body) #(.needs::<#needs>())*
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::{
-    declared::enter,
+    declared::{enter, only_reader},
     replica::{Alone, Replica},
     store_layout::Stored,
 };
@@ -35,8 +35,7 @@ impl<W, R> Builder<W, R> {
             writer: bool,
         ) -> C::Reader {
             let builder = groups.of::<Replica<Alone<C::State>>>(name);
-            let (_, (reader, ())) = enter::<(C, ()), _>(builder, options, writer);
-            reader
+            only_reader::<C>(enter(builder, options, writer))
         }
         Self::new(
             groups,

@@ -4,16 +4,17 @@ use std::{fmt, marker::PhantomData};
 
 use super::{
     builder::Builder,
+    handle::Handle,
     replica::{Layout, Replica, WRITE},
     store::Store,
     store_layout::{CollectionList, Stored, StoredList},
-    store_state::{Slot, States},
+    store_state::States,
     transaction::{Outcome, Proposal, transact},
     ttl_task,
 };
 use crate::{
     declare::{self, Declaration, GroupDecl, SchemaSource},
-    groups::{Group, GroupBuilder, GroupError, Groups, Options, Refusal, Version},
+    groups::{Group, GroupBuilder, GroupError, Groups, Options, Refusal, Version, number},
     schema::{Schema, SchemaError},
 };
 
@@ -65,37 +66,37 @@ pub(crate) fn layout_of<D: Replicated>() -> Result<Schema, SchemaError> {
 }
 
 /// Joins a store as a member if `writer` is set, or else as an observer.
-pub(super) fn enter<C: StoredList, L: Layout<States = C::States>>(
+pub(super) fn enter<L: Layout>(
     builder: GroupBuilder<Replica<L>>,
     options: Options,
     writer: bool,
-) -> (Store, C::Readers) {
+) -> Store {
     let builder = builder.options(options);
     let group = match writer {
         true => builder.join(),
         false => builder.observe(),
     };
-    let (store, readers) = handles::<C, L>(&group);
-    if writer && store.published().keep() {
-        ttl_task::start(store.clone());
+    let store = store_of(&group);
+    if writer {
+        ttl_task::start(&store);
     }
-    (store, readers)
+    store
 }
 
-pub(super) fn handles<C: StoredList, L: Layout<States = C::States>>(
-    group: &Group<Replica<L>>,
-) -> (Store, C::Readers) {
-    let published = group.beside(|replica| replica.published.clone());
-    let store = Store::new(group.without_state(), published);
-    let readers = group.beside(|replica| C::readers(&store, 0, L::WRITES, &replica.states));
-    (store, readers)
+pub(super) fn store_of<L: Layout>(group: &Group<Replica<L>>) -> Store {
+    group.beside(|replica| Store::new(group.without_state(), replica.published()))
+}
+
+/// Returns the read-only handle of a store with the single collection `C`.
+pub(super) fn only_reader<C: Stored>(store: Store) -> C::Reader {
+    C::reader(Handle::new(store, 0, number(WRITE)))
 }
 
 /// The layout of the store that a type declares with one collection, `C`.
 struct Single<D, C>(PhantomData<fn() -> (D, C)>);
 
 impl<D: DeclaredStore, C: Stored> Layout for Single<D, C> {
-    type States = (Slot<C::State>, ());
+    type States = (C::State, ());
 
     const WRITES: &'static [&'static str] = &[WRITE];
 
@@ -116,8 +117,7 @@ pub fn builder_of_one<D: DeclaredStore, C: Stored>(
         writer: bool,
     ) -> C::Reader {
         let builder = register::<D, Single<D, C>>(groups.of(name));
-        let (_, (reader, ())) = enter::<(C, ()), _>(builder, options, writer);
-        reader
+        only_reader::<C>(enter(builder, options, writer))
     }
     let name = D::declaration().name.to_owned();
     let builder = Builder::new(
@@ -134,24 +134,34 @@ pub fn builder_of_one<D: DeclaredStore, C: Stored>(
 fn register<D: DeclaredStore, L: Layout>(
     builder: GroupBuilder<Replica<L>>,
 ) -> GroupBuilder<Replica<L>> {
-    let declaration = Declaration::Store(D::declaration());
-    match declare::register_instance(declaration) {
-        Ok(()) => builder,
-        Err(conflict) => builder.refused(Refusal::BadOptions(conflict.to_string())),
+    match conflict(D::declaration()) {
+        None => builder,
+        Some(refusal) => builder.refused(refusal),
     }
+}
+
+fn conflict(declaration: GroupDecl) -> Option<Refusal> {
+    let conflict = declare::register_instance(Declaration::Store(declaration)).err()?;
+    Some(Refusal::BadOptions(conflict.to_string()))
 }
 
 /// The open store that `D` declares. `#[mosaik::replicated]` builds its handle types from this.
 pub struct Entered<D: DeclaredCollections> {
-    pub(super) store: Store,
-    pub(super) readers: <D::Collections as CollectionList>::Readers,
+    store: Store,
+    readers: PhantomData<<D::Collections as CollectionList>::Readers>,
 }
 
 impl<D: DeclaredStore> Entered<D> {
+    pub(super) fn new(store: Store) -> Self {
+        Self {
+            store,
+            readers: PhantomData,
+        }
+    }
+
     fn enter(groups: &Groups, name: String, options: Options, writer: bool) -> Self {
         let builder = register::<D, Several<D>>(groups.of(name));
-        let (store, readers) = enter::<D::Collections, _>(builder, options, writer);
-        Self { store, readers }
+        Self::new(enter(builder, options, writer))
     }
 
     /// Returns a builder that is preset with the declared options.
@@ -173,7 +183,7 @@ impl<D: DeclaredStore> Entered<D> {
 
     /// Returns a read-only handle for each collection.
     pub fn readers(&self) -> <D::Collections as CollectionList>::Readers {
-        self.readers.clone()
+        D::Collections::readers(&self.store, 0, D::WRITES)
     }
 
     /// Returns a read-write handle for each collection.
@@ -196,7 +206,7 @@ type Transactions<D> = <<D as DeclaredCollections>::Collections as CollectionLis
 pub fn views_of<D: Replicated>(
     store: &Store,
 ) -> (Version, <D::Collections as CollectionList>::Views) {
-    let snapshot = store.published().load();
+    let snapshot = store.snapshot();
     (
         Version(snapshot.version),
         D::Collections::views(&snapshot, 0),

@@ -12,11 +12,12 @@
 //! Wait-Free Population Oblivious Reads* (2015). Unlike in the paper, the writer never waits for
 //! readers.
 
-use std::{fmt, mem, sync::Arc};
+use std::{mem, sync::Arc};
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-use super::state::{FREED_ASIDE, State};
+use super::{
+    any_state::{AnyState, SharedState},
+    state::FREED_ASIDE,
+};
 use crate::rt;
 
 /// An old copy that still has readers is kept only if it lags by at most this many writes. Such a
@@ -25,30 +26,34 @@ use crate::rt;
 const MAX_RETAINED_LAG: usize = if cfg!(test) { 4 } else { 64 };
 
 /// The current state and the older copy that it was derived from.
-pub(super) struct DoubleBuffer<S> {
-    now: Arc<S>,
+pub(super) struct DoubleBuffer {
+    now: SharedState,
     /// The contents of `now` at the start of its journal.
-    before: Option<Arc<S>>,
+    before: Option<SharedState>,
 }
 
-impl<S: State> DoubleBuffer<S> {
-    pub(super) fn get(&self) -> &S {
-        &self.now
+impl DoubleBuffer {
+    pub(super) fn new(now: SharedState) -> Self {
+        Self { now, before: None }
+    }
+
+    pub(super) fn get(&self) -> &dyn AnyState {
+        &*self.now
     }
 
     /// Returns the current state for publication. Later writes do not affect the returned state.
-    pub(super) fn share(&self) -> Arc<S> {
+    pub(super) fn share(&self) -> SharedState {
         self.now.clone()
     }
 
     /// Returns the state for writing. If the state is shared, switches to another copy first.
-    pub(super) fn write(&mut self) -> &mut S {
-        if Arc::get_mut(&mut self.now).is_none() {
+    pub(super) fn write(&mut self) -> &mut dyn AnyState {
+        if Arc::strong_count(&self.now) > 1 {
             let next = self.caught_up();
-            let next = next.unwrap_or_else(|| Arc::new(S::clone(&self.now)));
+            let next = next.unwrap_or_else(|| self.now.copy());
             self.before = Some(mem::replace(&mut self.now, next));
         }
-        Arc::make_mut(&mut self.now)
+        Arc::get_mut(&mut self.now).expect("no weak reference to a state exists")
     }
 
     /// Updates the old copy as soon as it is no longer published, so that it releases removed
@@ -60,7 +65,7 @@ impl<S: State> DoubleBuffer<S> {
     }
 
     /// Takes the old copy and brings it up to date, unless it is still shared.
-    fn caught_up(&mut self) -> Option<Arc<S>> {
+    fn caught_up(&mut self) -> Option<SharedState> {
         let mut before = self.before.take()?;
         if before.item_count() >= self.now.item_count() + FREED_ASIDE {
             // The old copy is the last owner of the removed values.
@@ -70,7 +75,7 @@ impl<S: State> DoubleBuffer<S> {
         let steps = self.now.journal_len()?;
         match Arc::get_mut(&mut before) {
             Some(behind) => {
-                behind.catch_up(&self.now);
+                behind.catch_up(&*self.now);
                 return Some(before);
             }
             None if steps <= MAX_RETAINED_LAG => self.before = Some(before),
@@ -80,64 +85,23 @@ impl<S: State> DoubleBuffer<S> {
     }
 }
 
-impl<S: State> Default for DoubleBuffer<S> {
-    fn default() -> Self {
-        S::default().into()
-    }
-}
-
-impl<S> From<S> for DoubleBuffer<S> {
-    fn from(state: S) -> Self {
-        Self {
-            now: Arc::new(state),
-            before: None,
-        }
-    }
-}
-
-/// Shares the state.
-impl<S> Clone for DoubleBuffer<S> {
-    fn clone(&self) -> Self {
-        Self {
-            now: self.now.clone(),
-            before: None,
-        }
-    }
-}
-
-impl<S: fmt::Debug> fmt::Debug for DoubleBuffer<S> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.now.fmt(f)
-    }
-}
-
-impl<S: Serialize> Serialize for DoubleBuffer<S> {
-    fn serialize<T: Serializer>(&self, serializer: T) -> Result<T::Ok, T::Error> {
-        self.now.serialize(serializer)
-    }
-}
-
-impl<'de, S: Deserialize<'de>> Deserialize<'de> for DoubleBuffer<S> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        S::deserialize(deserializer).map(Self::from)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::{
         cell::Cell,
+        mem,
         ops::Bound,
-        sync::mpsc,
+        sync::{Arc, mpsc},
         thread::{self, ThreadId},
         time::Duration,
     };
 
-    use super::*;
+    use serde::{Deserialize, Serialize};
+
     use crate::collections::{
         map::state::{MapState, MapWrite, SortedMapState},
         queue::state::{QueueState, QueueWrite},
-        state::{changes::Changes, stamp::Stamps},
+        state::{State, changes::Changes, stamp::Stamps, testing::TypedBuffer},
         vec::state::{VecState, VecWrite},
     };
 
@@ -167,7 +131,7 @@ mod tests {
     /// A double buffer and its published state.
     #[derive(Default)]
     struct Fixture {
-        buffer: DoubleBuffer<Map>,
+        buffer: TypedBuffer<Map>,
         stamps: Stamps,
         published: Arc<Map>,
     }
@@ -250,7 +214,7 @@ mod tests {
     #[track_caller]
     fn check_freed_aside<S: State>(insert: impl Fn(u16, Traced) -> S::Write, remove: S::Write) {
         let (freed, threads) = mpsc::sync_channel(1000);
-        let (mut buffer, mut stamps) = (DoubleBuffer::<S>::default(), Stamps::default());
+        let (mut buffer, mut stamps) = (TypedBuffer::<S>::default(), Stamps::default());
         let mut published = buffer.share();
         let inserts = (0..1000).map(|key| {
             insert(

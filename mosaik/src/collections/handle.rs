@@ -1,10 +1,12 @@
 //! The implementation that all collection handles share.
 
-use std::{fmt, pin::pin, sync::Arc};
+use std::{
+    fmt,
+    marker::PhantomData,
+    sync::{Arc, Mutex},
+};
 
 use super::{
-    feed::Feed,
-    published::Published,
     state::{
         State,
         exchange::{ExchangeStep, Exchanged, reconcile},
@@ -19,23 +21,22 @@ pub struct Handle<S, C> {
     store: Store,
     /// The index of the collection in the store's layout.
     index: usize,
-    feed: Feed<S, C>,
     /// The number of the collection's write command.
     write: u64,
+    types: PhantomData<Shared<S, C>>,
 }
 
+/// A handle shares states and changes with other threads, so it has the auto traits of this type.
+type Shared<S, C> = Arc<Mutex<(Arc<S>, C)>>;
+
 impl<S: State> Handle<S, S::Change> {
-    pub(super) fn new(store: Store, index: usize, feed: Feed<S, S::Change>, write: u64) -> Self {
+    pub(super) fn new(store: Store, index: usize, write: u64) -> Self {
         Self {
             store,
             index,
-            feed,
             write,
+            types: PhantomData,
         }
-    }
-
-    pub(super) fn feed(&self) -> &Feed<S, S::Change> {
-        &self.feed
     }
 
     pub(super) fn index(&self) -> usize {
@@ -49,49 +50,18 @@ impl<S: State> Handle<S, S::Change> {
 
     /// Calls `look` on the published state of the collection, without waiting.
     pub(super) fn look<T>(&self, look: impl FnOnce(&S) -> T) -> T {
-        look(self.published().load().state(self.index))
+        look(self.store.snapshot().state(self.index))
     }
 
     /// Like `look`, but also passes the origin of the state's version stamps.
     pub(super) fn read_with_origin<T>(&self, look: impl FnOnce(&S, Origin) -> T) -> T {
-        let snapshot = self.published().load();
+        let snapshot = self.store.snapshot();
         look(snapshot.state(self.index), snapshot.origin)
     }
 
     /// Returns an owned reference to the published state.
     pub(super) fn view(&self) -> Arc<S> {
-        self.published().load().keep(self.index)
-    }
-
-    /// Calls `look` now and after each publication, until it returns `Some`.
-    ///
-    /// # Errors
-    /// If this node no longer takes part in the store, returns the reason.
-    pub(super) async fn until<T>(
-        &self,
-        mut look: impl FnMut() -> Option<T>,
-    ) -> Result<T, GroupError> {
-        // Fast path: usually there is no need to wait.
-        if let Some(found) = look() {
-            return Ok(found);
-        }
-        let mut updates = self.published().updates();
-        let mut closed = pin!(self.store.when().closed());
-        loop {
-            updates.mark_unchanged();
-            if let Some(found) = look() {
-                return Ok(found);
-            }
-            tokio::select! {
-                biased;
-                Ok(()) = updates.changed() => {}
-                _ = &mut closed => {
-                    // Any call on a closed store fails with the reason for closing.
-                    let refreshed = self.store.refresh().await;
-                    return Err(refreshed.err().unwrap_or(GroupError::Closed));
-                }
-            }
-        }
+        self.store.snapshot().keep(self.index)
     }
 
     /// Submits a write. The write is encoded before this function returns.
@@ -101,11 +71,7 @@ impl<S: State> Handle<S, S::Change> {
         answer: fn(S::Answer) -> Option<T>,
     ) -> impl Future<Output = Result<T, GroupError>> + Send + use<S, T> {
         let may = |len| check_item_size::<S>(write, len);
-        let finish = move |bytes: &[u8]| {
-            let answered = answer(decode_all(bytes)?);
-            answered
-                .ok_or_else(|| GroupError::Encoding("the result does not match the write".into()))
-        };
+        let finish = move |bytes: &[u8]| answer(decode_all(bytes)?).ok_or_else(mismatched_result);
         self.store.group().call_if(self.write, write, &may, finish)
     }
 }
@@ -176,10 +142,6 @@ impl<S, C> Handle<S, C> {
     pub(super) fn store(&self) -> &Store {
         &self.store
     }
-
-    fn published(&self) -> &Published {
-        self.store.published()
-    }
 }
 
 impl<S, C> Clone for Handle<S, C> {
@@ -187,8 +149,8 @@ impl<S, C> Clone for Handle<S, C> {
         Self {
             store: self.store.clone(),
             index: self.index,
-            feed: self.feed.clone(),
             write: self.write,
+            types: PhantomData,
         }
     }
 }
@@ -197,6 +159,10 @@ impl<S, C> fmt::Debug for Handle<S, C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.store.fmt(f)
     }
+}
+
+fn mismatched_result() -> GroupError {
+    GroupError::Encoding("the result does not match the write".into())
 }
 
 /// Maximum size of an item and its key, in bytes. A result can hold two items and must fit the size
@@ -235,7 +201,7 @@ macro_rules! collection {
 
         use crate::collections::{
             Changes, Collection, Store, Stored,
-            feed::{feed, feed_from},
+            changes::{feed, feed_from},
             state::State,
             store_layout::{DraftOf, HandleOf},
             transaction::{Outcome, transact_alone},
@@ -325,7 +291,7 @@ macro_rules! collection {
             /// The node keeps the last 4096 changes. A consumer that falls further behind receives
             /// another `Reset`.
             pub fn changes(&self) -> BoxStream<'static, (Version, $Change)> {
-                feed::<$Type<$($($T),+)?>>(self.0.clone(), None)
+                feed::<$Type<$($($T),+)?>>(&self.0, None)
             }
 
             /// Streams the changes after `version`. If this node does not hold them all, the stream
@@ -338,7 +304,7 @@ macro_rules! collection {
                 &self,
                 version: Version,
             ) -> BoxStream<'static, (Version, $Change)> {
-                feed::<$Type<$($($T),+)?>>(self.0.clone(), Some(version))
+                feed::<$Type<$($($T),+)?>>(&self.0, Some(version))
             }
 
             /// Streams the changes after `cursor`, each with the cursor to resume from.
@@ -350,7 +316,7 @@ macro_rules! collection {
                 &self,
                 cursor: Cursor,
             ) -> Changes<$Change> {
-                Changes::new(feed_from::<$Type<$($($T),+)?>>(self.0.clone(), cursor))
+                Changes::new(feed_from::<$Type<$($($T),+)?>>(&self.0, cursor))
             }
         }
 

@@ -25,6 +25,7 @@
 //! A node's reads go back in time only if its group does. That happens when the group is founded
 //! again after losing its quorum, or starts on this node without its log.
 
+mod any_state;
 mod builder;
 mod cell;
 mod changes;
@@ -44,6 +45,7 @@ mod queue;
 pub(crate) mod reading;
 mod replica;
 mod set;
+mod slots;
 pub(crate) mod solo;
 mod state;
 mod store;

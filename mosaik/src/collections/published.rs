@@ -13,22 +13,20 @@ use std::{
 use arc_swap::ArcSwap;
 
 use super::{
+    any_state::{SharedState, typed, typed_arc},
     contention::Contention,
+    feed::Feed,
     reading::Readings,
     state::{
         State,
-        stamp::{Moment, Origin, Stamps},
+        stamp::{Moment, Origin},
         ttl::Expiry,
     },
-    store_state::States,
 };
-use crate::{
-    groups::Cursor,
-    rt::{self, Instant, watch},
-};
+use crate::rt::{self, Instant, watch};
 
-/// The type-erased state of a collection.
-pub(super) type AnyState = Arc<dyn Any + Send + Sync>;
+/// The state of a collection, which a reader downcasts.
+pub(super) type PublishedState = Arc<dyn Any + Send + Sync>;
 
 /// All collections of a store as they were at one moment.
 #[derive(Debug)]
@@ -37,29 +35,20 @@ pub struct StoreSnapshot {
     pub(super) version: u64,
     /// The origin of the version stamps in `states`.
     pub(super) origin: Origin,
-    states: Box<[AnyState]>,
+    pub(super) states: Box<[PublishedState]>,
 }
 
 impl StoreSnapshot {
-    fn any(&self, index: usize) -> &AnyState {
-        &self.states[index]
-    }
-
     /// Borrows the state of the collection at `index` in the store's layout.
     pub(super) fn state<S: State>(&self, index: usize) -> &S {
-        let state = self.any(index).downcast_ref();
-        state.expect(LAYOUT_INVARIANT)
+        typed(&*self.states[index])
     }
 
     /// Like `state`, but returns an owned reference.
     pub(super) fn keep<S: State>(&self, index: usize) -> Arc<S> {
-        let state = self.any(index).clone().downcast();
-        state.expect(LAYOUT_INVARIANT)
+        typed_arc(self.states[index].clone())
     }
 }
-
-/// The invariant that makes the downcasts succeed.
-const LAYOUT_INVARIANT: &str = "a handle's type and index come from the store's layout";
 
 /// The next expiry in the published state.
 #[derive(Clone, Copy, Debug, Default)]
@@ -105,55 +94,51 @@ pub(crate) struct Published {
     expiry: watch::Sender<NextExpiry>,
     /// Whether the TTL task was started.
     has_ttl_task: AtomicBool,
+    /// The change feed of each collection.
+    pub(super) feeds: Box<[Feed]>,
     pub(super) readings: Readings,
     pub(super) contention: Contention,
 }
 
 impl Published {
-    /// Publishes the empty collections of the list `T`.
-    pub(super) fn empty<T: States>() -> Self {
-        let mut states = Vec::new();
-        T::default().gather(&[], &mut states);
+    /// Publishes empty collections.
+    pub(super) fn new(empty: Vec<SharedState>) -> Self {
         let snapshot = StoreSnapshot {
             version: 0,
             origin: Origin::default(),
-            states: states.into(),
+            states: empty
+                .iter()
+                .map(|state| state.clone() as PublishedState)
+                .collect(),
         };
         Self {
             snapshot: ArcSwap::from_pointee(snapshot),
             updates: watch::Sender::new(()),
             expiry: watch::Sender::default(),
             has_ttl_task: AtomicBool::new(false),
+            feeds: empty.into_iter().map(Feed::new).collect(),
             readings: Readings::default(),
             contention: Contention::default(),
         }
     }
 
-    /// Publishes the states at the cursor, then passes their changes to the feeds.
-    pub(super) fn publish(&self, states: &mut impl States, at: Cursor, stamps: &Stamps) {
-        let before = self.load_full();
-        let mut to_publish = Vec::with_capacity(before.states.len());
-        states.gather(&before.states, &mut to_publish);
-        self.snapshot.store(Arc::new(StoreSnapshot {
-            version: at.after,
-            origin: stamps.origin(),
-            states: to_publish.into(),
-        }));
-        // Feeds are updated second, so a consumer that receives a change also finds it in the
-        // state.
-        states.notify_feeds(at);
+    /// Shows a snapshot to readers.
+    pub(super) fn store(&self, snapshot: StoreSnapshot) {
+        self.snapshot.store(Arc::new(snapshot));
+    }
+
+    /// Wakes the tasks that wait for a snapshot or for another expiry.
+    pub(super) fn notify(&self, expiry: Expiry, now: Moment) {
         self.updates.send_replace(());
-        let due = NextExpiry::new(states.expiry(), stamps.now());
+        let due = NextExpiry::new(expiry, now);
         let is_other = |next: &mut NextExpiry| {
             let before = std::mem::replace(next, due);
             before.expiry != due.expiry || before.lacks_time() != due.lacks_time()
         };
         self.expiry.send_if_modified(is_other);
-        drop(before);
-        self.readings.expire();
-        states.reconcile();
     }
 
+    #[inline]
     pub(super) fn load(&self) -> arc_swap::Guard<Arc<StoreSnapshot>> {
         self.snapshot.load()
     }

@@ -5,7 +5,7 @@
 //! therefore show one moment, and writers never wait. A watching reading continues with the change feed.
 
 use std::{
-    fmt, iter,
+    iter,
     sync::{Arc, Mutex, Weak},
     time::Duration,
 };
@@ -14,9 +14,9 @@ use bytes::Bytes;
 use futures::{FutureExt as _, SinkExt as _, StreamExt as _, channel::mpsc};
 use serde::{Deserialize, Serialize};
 
-use super::state::{
-    State,
-    rows::{Found, Row, Rows, Verb, Written},
+use super::{
+    any_state::SharedState,
+    state::rows::{Row, Rows, Verb, Written},
 };
 use crate::{
     compact::VecMap,
@@ -73,39 +73,15 @@ pub(crate) enum Response {
     Failed(String),
 }
 
-/// A collection at one moment, without its type.
-pub trait Listing: Send + Sync {
-    /// See [`State::rows`].
-    fn list<'a>(&'a self, rules: &'a Rules) -> Rows<'a>;
-    /// See [`State::row`].
-    fn find(&self, key: &[u8], rules: &Rules) -> Found;
-}
-
-impl<S: State> Listing for S {
-    fn list<'a>(&'a self, rules: &'a Rules) -> Rows<'a> {
-        self.rows(rules)
-    }
-
-    fn find(&self, key: &[u8], rules: &Rules) -> Found {
-        self.row(key, rules)
-    }
-}
-
 /// Yields the steps of a change feed that have happened so far. The first step is a reset.
 pub(super) type Source = Box<dyn FnMut(&Rules) -> Option<Step> + Send>;
 
 /// One step of a change feed.
-pub enum Step {
+pub(super) enum Step {
     /// The whole collection.
-    Reset(Arc<dyn Listing>),
+    Reset(SharedState),
     /// A change, or `None` if the change has no row.
     Change(Option<Written>),
-}
-
-impl fmt::Debug for Step {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Step").finish_non_exhaustive()
-    }
 }
 
 /// The open readings of a replica.
@@ -257,22 +233,22 @@ impl Reading {
             || self.key.as_ref().is_none_or(|key| *key == row.key)
     }
 
-    fn rows_of(&mut self, state: Arc<dyn Listing>) -> Result<Rows<'static>, String> {
+    fn rows_of(&mut self, state: SharedState) -> Result<Rows<'static>, String> {
         let Some(key) = &mut self.key else {
             return Ok(owned_rows(state, self.rules.clone()));
         };
         let row;
-        (*key, row) = state.find(key, &self.rules)?;
+        (*key, row) = state.row(key, &self.rules)?;
         Ok(Box::new(row.into_iter().map(Ok)))
     }
 }
 
 /// Lists a state that the iterator owns. Only a future can hold a value beside a borrow of it, so a
 /// future produces one row for each poll.
-fn owned_rows(state: Arc<dyn Listing>, rules: Arc<Rules>) -> Rows<'static> {
+fn owned_rows(state: SharedState, rules: Arc<Rules>) -> Rows<'static> {
     let (mut sender, mut receiver) = mpsc::channel(0);
     let producer = async move {
-        for row in state.list(&rules) {
+        for row in state.rows(&rules) {
             if sender.send(row).await.is_err() {
                 break;
             }

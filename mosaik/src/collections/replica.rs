@@ -1,7 +1,7 @@
 //! The state machine that a store's group replicates: the collections and their version stamps.
 //!
-//! Readers take no lock and never wait. After log entries are applied, the states are published to
-//! the handles. The next writes go to a second copy of each state.
+//! This file decodes commands and snapshots, which needs the types of the collections. [`Slots`]
+//! does the rest.
 
 use std::{fmt, marker::PhantomData, sync::Arc};
 
@@ -10,13 +10,15 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use super::{
     published::Published,
     reading::{READ, Request, Response},
+    slots::{Contents, Slots, Transaction},
     state::{
         State,
-        stamp::{Moment, Origin, Stamps},
+        stamp::{Origin, Stamps},
     },
-    store_state::{Slot, States},
+    store_state::{DecodedPart, States},
 };
 use crate::{
+    compact::Opaque,
     declare::SchemaSource,
     groups::{
         Application, AskError, ConversionCursor, Ctx, Cursor, Here, Interface, Program, Rebase,
@@ -42,16 +44,15 @@ pub(super) const EXPIRE: &str = "expire";
 /// The name of the command that writes to the only collection of a store.
 pub(super) const WRITE: &str = "write";
 
-/// The time that the first lease to end has left, in milliseconds, in an export of mosaik 0.1.1 or
-/// older. Such an export does not say at which uptime it was made.
-const ASSUMED_LEASE: u64 = 60_000;
+const TRANSACTION_NUMBER: u64 = number(TRANSACTION);
+const EXPIRE_NUMBER: u64 = number(EXPIRE);
 
 /// A store of one collection.
 #[derive(Debug)]
 pub(crate) struct Alone<S>(PhantomData<fn() -> S>);
 
 impl<S: State> Layout for Alone<S> {
-    type States = (Slot<S>, ());
+    type States = (S, ());
 
     const WRITES: &'static [&'static str] = &[WRITE];
 
@@ -62,120 +63,123 @@ impl<S: State> Layout for Alone<S> {
 
 /// The replicated state of a store.
 pub(crate) struct Replica<L: Layout> {
-    pub(super) states: L::States,
-    stamps: Stamps,
-    pub(super) published: Arc<Published>,
-    /// Whether the state may have changed since it was last published.
-    is_dirty: bool,
+    slots: Opaque<Slots>,
+    layout: PhantomData<L>,
+}
+
+impl<L: Layout> Replica<L> {
+    pub(super) fn published(&self) -> &Arc<Published> {
+        &self.slots.published
+    }
 }
 
 /// A decoded command of a store.
 pub(crate) enum Operation<T: States> {
     /// A write to one collection.
     Write(T::Write),
-    /// Writes to several collections, applied only if the reads are still valid.
-    Transaction {
-        /// The origin of the version stamps that were read.
-        origin: Origin,
-        /// The read set and the writes for each collection.
-        parts: Vec<T::Part>,
-    },
+    Store(StoreOperation),
+}
+
+/// A command for the store as a whole.
+pub(crate) enum StoreOperation {
+    Transaction(Transaction),
     /// Only advances time, to trigger expiry.
     Expire,
 }
 
-impl<L: Layout> Replica<L> {
-    fn new(states: L::States, stamps: Stamps) -> Self {
-        Self {
-            states,
-            stamps,
-            published: Arc::new(Published::empty::<L::States>()),
-            is_dirty: true,
+impl StoreOperation {
+    fn run(self, expired: usize, slots: &mut Slots, reply: &mut Reply) -> Result<(), Unencodable> {
+        match self {
+            Self::Transaction(transaction) => reply.put(&slots.transact(transaction)),
+            Self::Expire => {
+                // The task that sent the command waits for the group's time to be published.
+                slots.is_dirty = true;
+                reply.put(&(expired as u64))
+            }
         }
     }
 
-    /// Returns the index of the collection that the command with this number writes to.
-    fn written_by(number: u64) -> Result<usize, Unknown> {
-        let mut names = L::WRITES.iter().map(|name| self::number(name));
-        let index = names.position(|known| known == number);
-        index.ok_or_else(|| Unknown::method(number))
-    }
-
-    /// Decodes a transaction from the start of `bytes`. Also returns the remaining bytes.
-    fn decode_transaction(bytes: &[u8]) -> Result<(Operation<L::States>, &[u8]), Unknown> {
+    /// Decodes the arguments of the command with this number. Also returns the remaining bytes.
+    fn decode<'a>(
+        number: u64,
+        bytes: &'a [u8],
+        writes: &[&str],
+        decode_part: fn(usize, &[u8]) -> DecodedPart<'_>,
+    ) -> Result<(Self, &'a [u8]), Unknown> {
+        if number == EXPIRE_NUMBER {
+            return Ok((Self::Expire, bytes));
+        }
         let ((origin, count), mut rest) = Unknown::arguments::<(Origin, u32)>(bytes)?;
         let mut parts = Vec::new();
         for _ in 0..count {
             let (number, part) = Unknown::number(rest)?;
-            let (part, behind) = L::States::decode_part(Self::written_by(number)?, part)?;
-            parts.push(part);
+            let index = written_by(number, writes)?;
+            let (part, behind) = decode_part(index, part)?;
+            parts.push((index, part));
             rest = behind;
         }
-        Ok((Operation::Transaction { origin, parts }, rest))
-    }
-
-    /// Applies the writes of a transaction if its reads are still valid.
-    fn transact(&mut self, origin: Origin, parts: Vec<Part<L>>) -> bool {
-        let another_origin = origin != self.stamps.origin();
-        let is_valid = |part| self.states.reads_still_valid(part, another_origin);
-        if !parts.iter().all(is_valid) {
-            return false;
-        }
-        self.is_dirty = true;
-        for part in parts {
-            self.states.write_part(part, &mut self.stamps);
-        }
-        true
-    }
-
-    /// Starts a command at time `now` and removes expired values and leases. Returns the number
-    /// removed.
-    fn elapse(&mut self, now: Moment) -> usize {
-        self.stamps.begin(now);
-        if !self.states.expiry().is_due(now) {
-            return 0;
-        }
-        self.is_dirty = true;
-        self.states.expire(&mut self.stamps)
-    }
-
-    /// Answers a client that lacks the store's types.
-    fn read(here: &Here<'_, Self>, request: Request) -> Result<Response, AskError> {
-        let published = here.look(|replica| replica.published.clone())?;
-        let opening = match request {
-            Request::Next { reading, page } => return Ok(published.readings.next(reading, page)),
-            Request::Open(opening) => Some(opening),
-            Request::Describe => None,
-        };
-        let program = match Program::of::<Self>() {
-            Ok((program, _)) => program,
-            Err(error) => return Ok(Response::Failed(error.to_string())),
-        };
-        let schema = program.schemas().current().schema.clone();
-        let Some(opening) = opening else {
-            return Ok(Response::Described(schema));
-        };
-        if opening.schema != schema.id() {
-            return Ok(Response::Lost);
-        }
-        let source = here.look(|replica| replica.states.source(opening.index, opening.watches))?;
-        Ok(match source {
-            Some(source) => published
-                .readings
-                .open(opening, source, program.rules().clone()),
-            None => Response::Lost,
-        })
-    }
-
-    /// The new origin must be published even if nothing is written. Otherwise transactions would
-    /// keep retrying with the old origin.
-    fn set_origin(&mut self, origin: Origin) {
-        self.stamps.set_origin(origin);
-        self.is_dirty = true;
+        Ok((Self::Transaction(Transaction { origin, parts }), rest))
     }
 }
 
-type Part<L> = <<L as Layout>::States as States>::Part;
+/// Returns the index of the collection that the command with this number writes to.
+#[inline]
+fn written_by(number: u64, writes: &[&str]) -> Result<usize, Unknown> {
+    let index = writes.iter().position(|name| self::number(name) == number);
+    index.ok_or_else(|| Unknown::method(number))
+}
+
+/// Calls its argument with the replica, unless the replica is being restored.
+type Look<'a> = &'a dyn Fn(&mut dyn FnMut(&Slots)) -> Result<(), AskError>;
+type ProgramOf = fn() -> Result<(Program, [u8; 32]), String>;
+
+fn ask(
+    look: Look<'_>,
+    program: ProgramOf,
+    query: &[u8],
+    reply: &mut Reply,
+) -> Result<(), AskError> {
+    match Unknown::number(query)? {
+        (READ, request) => {
+            Ok(reply.put(&read(look, program, Unknown::all_arguments(request)?)?)?)
+        }
+        (number, _) => Err(Unknown::method(number).into()),
+    }
+}
+
+/// Answers a client that lacks the store's types.
+fn read(look: Look<'_>, program: ProgramOf, request: Request) -> Result<Response, AskError> {
+    let mut published = None;
+    look(&mut |slots| published = Some(slots.published.clone()))?;
+    let published = published.ok_or(AskError::Restoring)?;
+    let opening = match request {
+        Request::Next { reading, page } => return Ok(published.readings.next(reading, page)),
+        Request::Open(opening) => Some(opening),
+        Request::Describe => None,
+    };
+    let program = match program() {
+        Ok((program, _)) => program,
+        Err(error) => return Ok(Response::Failed(error)),
+    };
+    let schema = program.schemas().current().schema.clone();
+    let Some(opening) = opening else {
+        return Ok(Response::Described(schema));
+    };
+    if opening.schema != schema.id() {
+        return Ok(Response::Lost);
+    }
+    let mut source = None;
+    look(&mut |slots| {
+        let feed = slots.published.feeds.get(opening.index);
+        source = feed.map(|feed| feed.source(opening.watches));
+    })?;
+    Ok(match source {
+        Some(source) => published
+            .readings
+            .open(opening, source, program.rules().clone()),
+        None => Response::Lost,
+    })
+}
 
 /// The type that represents the transaction command in the schema. The command holds the origin of
 /// the reads and a part for each collection involved. A part has the command number, the read set,
@@ -187,6 +191,12 @@ type AnyTransaction<L> = (
     <<L as Layout>::States as States>::Reads,
     u64,
 );
+
+/// Adds the part of the interface that all stores share.
+fn describe_store(interface: &mut Interface) {
+    interface.compound(TRANSACTION, convert_transaction);
+    interface.command::<(), u64>(EXPIRE);
+}
 
 /// Converts a transaction to another schema, part by part.
 fn convert_transaction(cursor: &mut dyn ConversionCursor) -> Result<(), String> {
@@ -203,15 +213,13 @@ fn convert_transaction(cursor: &mut dyn ConversionCursor) -> Result<(), String> 
 
 impl<L: Layout> Default for Replica<L> {
     fn default() -> Self {
-        Self::new(L::States::default(), Stamps::default())
+        Self::from_image(Image::new(Stamps::default(), L::States::default()))
     }
 }
 
 impl<L: Layout> fmt::Debug for Replica<L> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Replica")
-            .field("stamps", &self.stamps)
-            .finish_non_exhaustive()
+        self.slots.fmt(f)
     }
 }
 
@@ -231,21 +239,18 @@ impl<L: Layout> Application for Replica<L> {
         interface.collections(L::WRITES);
         L::States::describe(L::WRITES, &mut interface);
         interface.command::<AnyTransaction<L>, bool>(TRANSACTION);
-        interface.compound(TRANSACTION, convert_transaction);
-        interface.command::<(), u64>(EXPIRE);
+        describe_store(&mut interface);
         interface
     }
 
     fn decode(bytes: &[u8]) -> Result<(Self::Operation, &[u8]), Unknown> {
-        const TRANSACTION_NUMBER: u64 = number(TRANSACTION);
-        const EXPIRE_NUMBER: u64 = number(EXPIRE);
         let (number, arguments) = Unknown::number(bytes)?;
-        match number {
-            TRANSACTION_NUMBER => return Self::decode_transaction(arguments),
-            EXPIRE_NUMBER => return Ok((Operation::Expire, arguments)),
-            _ => {}
+        if matches!(number, TRANSACTION_NUMBER | EXPIRE_NUMBER) {
+            let (operation, rest) =
+                StoreOperation::decode(number, arguments, L::WRITES, L::States::decode_part)?;
+            return Ok((Operation::Store(operation), rest));
         }
-        let index = Self::written_by(number)?;
+        let index = written_by(number, L::WRITES)?;
         let (write, rest) = L::States::decode_write(index, arguments)?;
         Ok((Operation::Write(write), rest))
     }
@@ -256,121 +261,89 @@ impl<L: Layout> Application for Replica<L> {
         operation: Self::Operation,
         reply: &mut Reply,
     ) -> Result<(), Unencodable> {
-        if self.stamps.origin().epoch() != ctx.charter_id() {
-            self.set_origin(Origin::of(ctx.charter_id()));
-        }
-        let expired = self.elapse(Moment {
-            clock: ctx.now_millis(),
-            uptime: ctx.uptime_millis(),
-        });
+        let slots = &mut *self.slots;
+        let expired = slots.begin(ctx);
         match operation {
-            Operation::Expire => {
-                // The task that sent the command waits for the group's time to be published.
-                self.is_dirty = true;
-                reply.put(&(expired as u64))
-            }
-            Operation::Write(write) => {
-                self.is_dirty = true;
-                self.states.write(write, &mut self.stamps, reply)
-            }
-            Operation::Transaction { origin, parts } => reply.put(&self.transact(origin, parts)),
+            Operation::Write(write) => L::States::write(write, 0, slots, reply),
+            Operation::Store(operation) => operation.run(expired, slots, reply),
         }
     }
 
     fn ask(here: &Here<'_, Self>, query: &[u8], reply: &mut Reply) -> Result<(), AskError> {
-        match Unknown::number(query)? {
-            (READ, request) => Ok(reply.put(&Self::read(here, Unknown::all_arguments(request)?)?)?),
-            (number, _) => Err(Unknown::method(number).into()),
-        }
+        let look: Look<'_> = &|look| here.look(|replica| look(&replica.slots));
+        let program = || Program::of::<Self>().map_err(|error| error.to_string());
+        ask(look, program, query, reply)
     }
 
     fn image(&self) -> Self::Image {
-        Image {
-            stamps: self.stamps.clone(),
-            states: self.states.clone(),
-        }
+        Image(self.slots.contents(), PhantomData)
     }
 
     fn from_image(image: Self::Image) -> Self {
-        Self::new(image.states, image.stamps)
-    }
-
-    fn exported(image: &mut Self::Image, uptime: u64) {
-        if image.states.expiry().uptime.is_some() {
-            image.states.move_leases(&|end| end.saturating_sub(uptime));
-            image.stamps.set_origin(Origin::EXPORTED);
+        Self {
+            slots: Slots::holding(image.0),
+            layout: PhantomData,
         }
     }
 
+    fn exported(image: &mut Self::Image, uptime: u64) {
+        image.0.export(uptime);
+    }
+
     fn rebase(&self) -> Option<Rebase<Self::Image>> {
-        let current = self.states.clone();
-        Some(Box::new(
-            move |Image { stamps, states }, (clock, uptime)| {
-                let exported = match states.expiry().uptime {
-                    Some(first) if stamps.origin() != Origin::EXPORTED => {
-                        tracing::warn!(
-                            "an older version made the export, so leases of more than a minute may end early"
-                        );
-                        first.saturating_sub(ASSUMED_LEASE)
-                    }
-                    _ => 0,
-                };
-                states.move_leases(&|end| end.saturating_sub(exported).saturating_add(uptime));
-                states.replace(&current, clock);
-                if !states.fit(stamps) {
-                    // A lock that was never taken has received the first stamp.
-                    stamps.take();
-                }
-            },
-        ))
+        let current = self.slots.contents();
+        Some(Box::new(move |image, now| image.0.rebase(&current, now)))
     }
 
     fn mark(&self) -> Option<u64> {
         // Results cannot be compared: a `HashMap` in a value has a different order on each replica.
-        Some(self.stamps.issued())
+        Some(self.slots.stamps.issued())
     }
 
     fn succeed(&mut self, before: &mut Self) {
-        self.published = before.published.clone();
-        self.states.take_feeds(&before.states);
+        self.slots.succeed(&before.slots);
     }
 
     fn imported(&mut self, epoch: [u8; 16], index: u64) {
-        self.set_origin(Origin::imported(epoch, index));
+        self.slots.set_origin(Origin::imported(epoch, index));
     }
 
     fn has_news(&self) -> bool {
-        self.is_dirty
+        self.slots.is_dirty
     }
 
     fn publish(&mut self, applied: Cursor) {
-        self.is_dirty = false;
-        self.published
-            .publish(&mut self.states, applied, &self.stamps);
+        self.slots.publish(applied);
     }
 }
 
-/// The contents of a store's snapshot.
-pub(crate) struct Image<T> {
-    stamps: Stamps,
-    states: T,
+/// The contents of a store's snapshot, whose states have the types `T`.
+pub(crate) struct Image<T>(Contents, PhantomData<T>);
+
+impl<T: States> Image<T> {
+    fn new(stamps: Stamps, typed: T) -> Self {
+        let mut states = Vec::new();
+        typed.erase(&mut states);
+        Self(Contents { stamps, states }, PhantomData)
+    }
 }
 
-impl<T: Serialize> Serialize for Image<T> {
+impl<T: States> Serialize for Image<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        (&self.stamps, &self.states).serialize(serializer)
+        (&self.0.stamps, T::borrowed(&self.0.states)).serialize(serializer)
     }
 }
 
 impl<'de, T: States> Deserialize<'de> for Image<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let (stamps, states) = <(Stamps, T)>::deserialize(deserializer)?;
-        if !states.fit(&stamps) {
+        let image = Self::new(stamps, states);
+        if !image.0.fit() {
             return Err(de::Error::custom(
                 "the snapshot holds stamps that were never issued",
             ));
         }
-        Ok(Self { stamps, states })
+        Ok(image)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Opens a store on a solo group, which has no node.
 
 use super::{
-    declared::{DeclaredStore, Entered, Several, handles},
+    declared::{DeclaredStore, Entered, Several, only_reader, store_of},
     replica::{Alone, EXPIRE},
     state::ttl::Expiry,
     store::Store,
@@ -10,14 +10,14 @@ use super::{
 use crate::groups::{GroupError, number, solo::SoloGroups};
 
 pub(crate) fn declared<D: DeclaredStore>(groups: &SoloGroups) -> Entered<D> {
-    let (store, readers) =
-        handles::<D::Collections, Several<D>>(&groups.open(D::declaration().name, false));
-    Entered { store, readers }
+    Entered::new(store_of::<Several<D>>(
+        &groups.open(D::declaration().name, false),
+    ))
 }
 
 pub(crate) fn collection<C: Stored>(groups: &SoloGroups, name: &str) -> (Store, C::Writer) {
-    let (store, (reader, ())) = handles::<(C, ()), Alone<C::State>>(&groups.open(name, false));
-    (store, C::writer(reader))
+    let store = store_of::<Alone<C::State>>(&groups.open(name, false));
+    (store.clone(), C::writer(only_reader::<C>(store)))
 }
 
 /// Removes the values and leases that have expired.

@@ -1,9 +1,10 @@
 //! The operations that all handles of a store share.
 
-use std::{fmt, sync::Arc};
+use std::{fmt, pin::pin, sync::Arc};
 
-use super::published::Published;
+use super::published::{Published, StoreSnapshot};
 use crate::{
+    compact::Opaque,
     groups::{
         Events, Group, GroupError, GroupExplanation, Member, Preference, RecoverError,
         TransferError, Version, When,
@@ -14,15 +15,17 @@ use crate::{
 
 /// A handle to a store as a whole. Every handle of a collection, or of a struct of collections,
 /// dereferences to this type. Clones refer to the same store.
-#[derive(Clone)]
 pub struct Store {
-    group: Group<()>,
-    published: Arc<Published>,
+    group: Opaque<Group<()>>,
+    published: Opaque<Arc<Published>>,
 }
 
 impl Store {
-    pub(super) fn new(group: Group<()>, published: Arc<Published>) -> Self {
-        Self { group, published }
+    pub(super) fn new(group: Group<()>, published: &Arc<Published>) -> Self {
+        Self {
+            group: Opaque::new(group),
+            published: Opaque::new(published.clone()),
+        }
     }
 
     /// The id of the store's group.
@@ -132,6 +135,42 @@ impl Store {
         async move { group.leave().await }
     }
 
+    /// Calls `look` now and after each publication, until it returns `Some`.
+    ///
+    /// # Errors
+    /// If this node no longer takes part in the store, returns the reason.
+    pub(super) async fn until<T>(
+        &self,
+        mut look: impl FnMut() -> Option<T>,
+    ) -> Result<T, GroupError> {
+        // Fast path: usually there is no need to wait.
+        if let Some(found) = look() {
+            return Ok(found);
+        }
+        let mut updates = self.published().updates();
+        let mut closed = pin!(self.when().closed());
+        loop {
+            updates.mark_unchanged();
+            if let Some(found) = look() {
+                return Ok(found);
+            }
+            tokio::select! {
+                biased;
+                Ok(()) = updates.changed() => {}
+                _ = &mut closed => {
+                    // Any call on a closed store fails with the reason for closing.
+                    let refreshed = self.refresh().await;
+                    return Err(refreshed.err().unwrap_or(GroupError::Closed));
+                }
+            }
+        }
+    }
+
+    /// Borrows the published snapshot, without waiting.
+    pub(super) fn snapshot(&self) -> arc_swap::Guard<Arc<StoreSnapshot>> {
+        self.published.load()
+    }
+
     pub(super) fn group(&self) -> &Group<()> {
         &self.group
     }
@@ -143,6 +182,12 @@ impl Store {
     /// The encoding rules for the store's types.
     pub(super) fn rules(&self) -> &Arc<Rules> {
         self.group.rules()
+    }
+}
+
+impl Clone for Store {
+    fn clone(&self) -> Self {
+        Self::new(Group::clone(&self.group), &self.published)
     }
 }
 

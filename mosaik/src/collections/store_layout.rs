@@ -7,7 +7,7 @@ use super::{
     published::StoreSnapshot,
     state::State,
     store::Store,
-    store_state::{Slot, States},
+    store_state::States,
     transaction::{Draft, Proposal},
 };
 use crate::groups::number;
@@ -112,8 +112,7 @@ pub trait StoredList: CollectionList + 'static {
 
     /// Creates read-only handles for the collections from `index` on. `names` lists the store's
     /// write commands.
-    fn readers(store: &Store, index: usize, names: &[&str], states: &Self::States)
-    -> Self::Readers;
+    fn readers(store: &Store, index: usize, names: &[&str]) -> Self::Readers;
 
     /// Turns read-only handles into read-write handles.
     fn writers(readers: Self::Readers) -> Self::Writers;
@@ -136,7 +135,7 @@ pub trait StoredList: CollectionList + 'static {
 impl StoredList for () {
     type States = ();
 
-    fn readers(_: &Store, _: usize, _: &[&str], (): &()) {}
+    fn readers(_: &Store, _: usize, _: &[&str]) {}
 
     fn writers((): ()) {}
 
@@ -148,21 +147,11 @@ impl StoredList for () {
 }
 
 impl<C: Stored, R: StoredList> StoredList for (C, R) {
-    type States = (Slot<C::State>, R::States);
+    type States = (C::State, R::States);
 
-    fn readers(
-        store: &Store,
-        index: usize,
-        names: &[&str],
-        (slot, rest): &Self::States,
-    ) -> Self::Readers {
-        let handle = Handle::new(
-            store.clone(),
-            index,
-            slot.feed.clone(),
-            number(names[index]),
-        );
-        let rest = R::readers(store, index + 1, names, rest);
+    fn readers(store: &Store, index: usize, names: &[&str]) -> Self::Readers {
+        let handle = Handle::new(store.clone(), index, number(names[index]));
+        let rest = R::readers(store, index + 1, names);
         (C::reader(handle), rest)
     }
 

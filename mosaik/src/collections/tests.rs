@@ -15,7 +15,6 @@ use super::{
         stamp::{Origin, Stamps},
         ttl::MAX_EXPIRED,
     },
-    store_state::Slot,
     transaction::{Draft, Proposal},
     vec::state::{VecState, VecWrite},
 };
@@ -33,7 +32,7 @@ type PriceStore = Replica<Alone<Prices>>;
 struct Market;
 
 impl Layout for Market {
-    type States = (Slot<Prices>, (Slot<VecState<u64>>, ()));
+    type States = (Prices, (VecState<u64>, ()));
 
     const WRITES: &'static [&'static str] = &["prices.write", "trades.write"];
 
@@ -46,7 +45,7 @@ impl Layout for Market {
 struct Pair<const ORDER: usize>;
 
 impl<const ORDER: usize> Layout for Pair<ORDER> {
-    type States = (Slot<Prices>, (Slot<Prices>, ()));
+    type States = (Prices, (Prices, ()));
 
     const WRITES: &'static [&'static str] =
         [&["a.write", "b.write"], &["b.write", "a.write"]][ORDER];
@@ -81,7 +80,7 @@ fn price(published: &Published, key: &str) -> Option<u64> {
 fn applied_and_restored_states_are_published() {
     let ctx = Ctx::example();
     let mut store = PriceStore::default();
-    let published = &store.published.clone();
+    let published = &store.published().clone();
     insert(&mut store, &ctx, "a", 1);
     assert_eq!(price(published, "a"), None, "the entry is not applied yet");
     store.publish(Cursor::bare(1));
@@ -113,7 +112,7 @@ fn applied_and_restored_states_are_published() {
 fn unchanged_collection_reuses_published_state() {
     let ctx = Ctx::example();
     let mut store = Replica::<Market>::default();
-    let published = store.published.clone();
+    let published = store.published().clone();
     let trade = wire::encode(&VecWrite::PushBack(7_u64)).unwrap();
     apply(&mut store, &ctx, "trades.write", &trade);
     insert(&mut store, &ctx, "a", 1);
@@ -169,7 +168,7 @@ fn snapshot_preserves_keys_and_values() {
     wire::write(&store.image(), &rules, &mut snapshot).unwrap();
     let mut restored = SideStore::from_image(wire::decode(&snapshot).unwrap());
     restored.publish(Cursor::bare(1));
-    let snapshot = restored.published.load_full();
+    let snapshot = restored.published().load_full();
     let value = |key| {
         snapshot
             .state::<Sides>(0)
@@ -227,7 +226,7 @@ fn propose(published: &Published, reads: &str) -> Vec<u8> {
 fn transaction_with_valid_reads_applies_atomically() {
     let ctx = Ctx::example();
     let mut store = Replica::<Market>::default();
-    let published = store.published.clone();
+    let published = store.published().clone();
     insert(&mut store, &ctx, "a", 1);
     store.publish(Cursor::bare(1));
     let first = propose(&published, "a");
@@ -256,7 +255,7 @@ fn price_after(store: &mut Replica<Market>, published: &Published, key: &str) ->
 fn transaction_from_other_charter_must_retry() {
     let (ctx, other) = (Ctx::example(), Ctx::example_of([8; 16]));
     let mut store = Replica::<Market>::default();
-    let published = store.published.clone();
+    let published = store.published().clone();
     insert(&mut store, &ctx, "a", 1);
     store.publish(Cursor::bare(1));
     let first = propose(&published, "a");
@@ -288,7 +287,7 @@ fn transaction_from_before_import_is_rejected() {
     let (mut store, mut other) = (Replica::<Market>::default(), Replica::<Market>::default());
     insert(&mut store, &ctx, "a", 1);
     insert(&mut other, &ctx, "a", 2);
-    let published = store.published.clone();
+    let published = store.published().clone();
     store.publish(Cursor::bare(1));
     let before = propose(&published, "a");
     // The imported state has the same stamps, whichever charter it comes from.
@@ -314,7 +313,7 @@ fn transaction_from_before_import_is_rejected() {
 #[test]
 fn expired_keys_are_removed_before_command() {
     let mut store = Replica::<Market>::default();
-    let published = store.published.clone();
+    let published = store.published().clone();
     let expiry = published.expiry();
     let at = Ctx::example_at;
     let insert_for = |key: &str, millis| {
@@ -383,7 +382,7 @@ fn expiry_per_command_is_limited() {
     for left in [10, 0] {
         apply(&mut store, &ctx, EXPIRE, &[]);
         store.publish(Cursor::bare(1));
-        let snapshot = store.published.load_full();
+        let snapshot = store.published().load_full();
         assert_eq!(snapshot.state::<Prices>(0).len(), left);
     }
 }
@@ -391,7 +390,7 @@ fn expiry_per_command_is_limited() {
 #[test]
 fn malformed_transaction_fails_to_decode() {
     let store = Replica::<Market>::default();
-    let published = store.published.clone();
+    let published = store.published().clone();
     let arguments = propose(&published, "a");
     let command = [&number(TRANSACTION).to_le_bytes(), arguments.as_slice()].concat();
     assert!(Replica::<Market>::decode(&command).is_ok());

@@ -20,9 +20,11 @@ const LEADER_POLL: [Duration; 2] = [Duration::from_millis(250), Duration::from_s
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Spawns the task, which runs while this node takes part in the store.
-pub(super) fn start(store: Store) {
-    let tasks = store.group().tasks().clone();
-    tasks.spawn(run(store));
+/// Does nothing if the task was spawned before.
+pub(super) fn start(store: &Store) {
+    if store.published().keep() {
+        store.group().tasks().spawn(run(store.clone()));
+    }
 }
 
 async fn run(store: Store) {

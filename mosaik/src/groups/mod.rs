@@ -95,12 +95,13 @@ pub(crate) use member::peers::{OperatorSecret, RestoreConfig, RestoreRecord, Sec
 pub(crate) use message::peer::MAX_ZONE;
 pub(crate) use supervisor::{facts::NodeFacts, node::Config};
 
+pub(crate) use api::group_client::dynamic::DynamicClient;
 #[cfg(feature = "cli")]
 pub(crate) use member::comparison::OTHER_STATE;
 pub(crate) use proto::cursor::TermStarts;
-pub(crate) use schema::{Cursor as ConversionCursor, GroupTypes, Role};
 #[cfg(feature = "cli")]
-pub(crate) use {api::group_client::dynamic::DynamicClient, schema::methods::Method};
+pub(crate) use schema::methods::Method;
+pub(crate) use schema::{Cursor as ConversionCursor, GroupTypes, Role};
 pub(crate) use {machine::Program, schema::GroupSchema};
 
 /// Groups without a node, for tests.

@@ -8,7 +8,7 @@ use crate::{
         changes::{Changes, Edit},
         codec::Newest,
         exchange::{self, Exchanged},
-        rows::{Row, Rows, Verb, Written},
+        rows::{self, Row, Rows, Verb, Written},
         shared::Stamped,
         stamp::{Mark, Stamp},
     },
@@ -141,7 +141,7 @@ impl<T: Value> State for CellState<T> {
     }
 
     fn rows<'a>(&'a self, rules: &'a Rules) -> Rows<'a> {
-        Box::new(
+        rows::boxed(
             self.value
                 .iter()
                 .map(|value| Row::new(Verb::Set, &(), value, rules)),

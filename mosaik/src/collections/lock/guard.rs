@@ -224,7 +224,7 @@ impl LeaseTask {
             (self.handle.look(held) != Some(self.token)).then_some(())
         };
         // Also completes if the store closes, because this node then cannot know the holder.
-        let mut taken = pin!(self.handle.until(is_other));
+        let mut taken = pin!(self.handle.store().until(is_other));
         loop {
             let end = *lock(&self.end);
             let ended = async {

@@ -179,7 +179,13 @@ impl LockWriter {
             loop {
                 match this.attempt(lease).await? {
                     Ok(guard) => return Ok(guard),
-                    Err(other) => this.0.0.until(|| this.is_free_of(other.token)).await?,
+                    Err(other) => {
+                        this.0
+                            .0
+                            .store()
+                            .until(|| this.is_free_of(other.token))
+                            .await?
+                    }
                 }
             }
         };

@@ -352,7 +352,7 @@ impl<K: Key, V: Value, B: Table<K, Stamped<V>>> State for MapState<K, V, B> {
     }
 
     fn rows<'a>(&'a self, rules: &'a Rules) -> Rows<'a> {
-        Box::new(
+        rows::boxed(
             self.entries
                 .iter()
                 .map(|(key, value)| Row::new(Verb::Set, key, value, rules)),
@@ -409,8 +409,7 @@ impl<K: Key, V: Value, B: Table<K, Stamped<V>>> Serialize for MapState<K, V, B> 
             let entries = self.entries.ascending();
             entries.map(|(key, value)| (key, value.stamp(), value))
         };
-        let deadlines = Each(|| self.deadlines.ascending());
-        (self.changed, Each(entries), deadlines).serialize(serializer)
+        (self.changed, Each(entries), &self.deadlines).serialize(serializer)
     }
 }
 
@@ -421,7 +420,8 @@ impl<'de, K: Key, V: Value, B: Table<K, Stamped<V>>> Deserialize<'de> for MapSta
         read.newest
             .check_changed(changed)
             .map_err(de::Error::custom)?;
-        let deadlines = read.deadlines(ends).map_err(de::Error::custom)?;
+        let stamp_of = |key: &K| read.entries.get(key).map(Stamped::stamp);
+        let deadlines = Deadlines::decoded(ends, &stamp_of).map_err(de::Error::custom)?;
         Ok(Self {
             entries: read.entries,
             deadlines,
@@ -437,25 +437,6 @@ struct Entries<K, V, B> {
     order: Ascending<K>,
     newest: Newest,
     types: PhantomData<V>,
-}
-
-impl<K: Key, V: Value, B: Table<K, Stamped<V>>> Entries<K, V, B> {
-    /// Validates the decoded deadlines, which must be in order of expiry.
-    fn deadlines(&self, ends: Vec<(u64, K)>) -> Result<Deadlines<K>, InvalidSnapshot> {
-        let mut deadlines = Deadlines::default();
-        let mut last = None;
-        for (until, key) in ends {
-            let stamp = self.entries.get(&key).map(Stamped::stamp);
-            let stamp = stamp.ok_or(InvalidSnapshot::Deadlines)?;
-            let is_next = last < Some((until, stamp));
-            if !is_next || deadlines.of(stamp).is_some() {
-                return Err(InvalidSnapshot::Deadlines);
-            }
-            last = Some((until, stamp));
-            deadlines.set(stamp, until, key);
-        }
-        Ok(deadlines)
-    }
 }
 
 impl<K: Key, V: Value, B: Table<K, Stamped<V>>> Gather for Entries<K, V, B> {

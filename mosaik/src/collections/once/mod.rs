@@ -85,7 +85,7 @@ impl<T: Value> OnceReader<T> {
     /// If this node no longer takes part in the store, returns the reason as a [`GroupError`].
     pub fn wait(&self) -> impl Future<Output = Result<T, GroupError>> + Send + use<T> {
         let handle = self.0.clone();
-        async move { handle.until(|| handle.look(Self::get_in)).await }
+        async move { handle.store().until(|| handle.look(Self::get_in)).await }
     }
 
     fn get_in(once: &OnceState<T>) -> Option<T> {

@@ -429,7 +429,7 @@ impl<P: Key, K: Key, V: Value> State for QueueState<P, K, V> {
     }
 
     fn rows<'a>(&'a self, rules: &'a Rules) -> Rows<'a> {
-        Box::new(self.ascending().map(|item| item.row(rules)))
+        rows::boxed(self.ascending().map(|item| item.row(rules)))
     }
 
     fn row(&self, key: &[u8], rules: &Rules) -> Found {

@@ -205,7 +205,7 @@ impl<T: Key> State for SetState<T> {
     }
 
     fn rows<'a>(&'a self, rules: &'a Rules) -> Rows<'a> {
-        Box::new(self.iter().map(|key| Row::new(Verb::Set, key, &(), rules)))
+        rows::boxed(self.iter().map(|key| Row::new(Verb::Set, key, &(), rules)))
     }
 
     fn row(&self, key: &[u8], rules: &Rules) -> Found {
@@ -248,7 +248,8 @@ impl<T> Default for SetState<T> {
 /// Encodes the stamp of the last change, then the elements in ascending order.
 impl<T: Key> Serialize for SetState<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        (self.changed, Each(|| self.ascending())).serialize(serializer)
+        let elements = || self.elements.ascending().map(|(element, ())| element);
+        (self.changed, Each(elements)).serialize(serializer)
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::{fmt, marker::PhantomData};
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser::SerializeSeq as _};
 
 use super::stamp::Stamp;
 use crate::wire;
@@ -13,8 +13,16 @@ use crate::wire;
 /// Returns the encoded size of the largest item, in bytes. An item that cannot be encoded counts as
 /// too large.
 pub(crate) fn largest<T: Serialize>(items: &[T]) -> usize {
-    let len = |item: &T| wire::encode(item).map_or(usize::MAX, |encoded| encoded.len());
-    items.iter().map(len).max().unwrap_or(0)
+    let mut largest = 0;
+    let mut encoded = Vec::new();
+    for item in items {
+        encoded.clear();
+        if wire::write_released(item, &mut encoded).is_err() {
+            return usize::MAX;
+        }
+        largest = largest.max(encoded.len());
+    }
+    largest
 }
 
 /// Encodes as the sequence of the items that the function's iterators yield.
@@ -27,7 +35,12 @@ where
     I::Item: Serialize,
 {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq((self.0)())
+        let items = (self.0)();
+        let mut sequence = serializer.serialize_seq(Some(items.len()))?;
+        for item in items {
+            sequence.serialize_element(&item)?;
+        }
+        sequence.end()
     }
 }
 

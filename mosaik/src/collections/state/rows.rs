@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::wire::{self, Rules};
+use crate::wire::{self, DecodeError, Encodable, Rules};
 
 /// An item of a collection, or a change. A part that the row does not have is empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,8 +51,8 @@ impl Row {
 
     pub(crate) fn new(
         verb: Verb,
-        key: &impl Serialize,
-        value: &impl Serialize,
+        key: &dyn Encodable,
+        value: &dyn Encodable,
         rules: &Rules,
     ) -> Written {
         Ok(Self {
@@ -62,7 +62,7 @@ impl Row {
         })
     }
 
-    pub(crate) fn with_priority(self, priority: &impl Serialize, rules: &Rules) -> Written {
+    pub(crate) fn with_priority(self, priority: &dyn Encodable, rules: &Rules) -> Written {
         let priority = encode(priority, rules)?;
         Ok(Self { priority, ..self })
     }
@@ -77,16 +77,34 @@ impl Row {
 pub(crate) fn look_up<K: Serialize + DeserializeOwned>(
     key: &[u8],
     rules: &Rules,
-    find: impl FnOnce(&K) -> Option<Written>,
+    find: impl Fn(&K) -> Option<Written>,
 ) -> Found {
-    let key = wire::decode(key).map_err(|error| format!("the key is invalid: {error}"))?;
-    Ok((encode(&key, rules)?, find(&key).transpose()?))
+    match wire::decode::<K>(key) {
+        Ok(key) => found(&key, rules, &|| find(&key)),
+        Err(error) => invalid_key(error),
+    }
+}
+
+fn found(key: &dyn Encodable, rules: &Rules, find: &dyn Fn() -> Option<Written>) -> Found {
+    Ok((encode(key, rules)?, find().transpose()?))
+}
+
+fn invalid_key(error: DecodeError) -> Found {
+    Err(format!("the key is invalid: {error}"))
+}
+
+/// Boxes rows through a closure, whose table of methods is smaller than that of an iterator.
+pub(crate) fn boxed<'a>(mut rows: impl Iterator<Item = Written> + Send + 'a) -> Rows<'a> {
+    fn from_fn<'a>(next: Box<dyn FnMut() -> Option<Written> + Send + 'a>) -> Rows<'a> {
+        Box::new(std::iter::from_fn(next))
+    }
+    from_fn(Box::new(move || rows.next()))
 }
 
 pub(crate) type Found = Result<(Bytes, Option<Row>), String>;
 
-fn encode(value: &impl Serialize, rules: &Rules) -> Result<Bytes, String> {
+fn encode(value: &dyn Encodable, rules: &Rules) -> Result<Bytes, String> {
     let mut bytes = Vec::new();
-    wire::write(value, rules, &mut bytes).map_err(|error| error.to_string())?;
+    wire::write_erased(value, rules, &mut bytes).map_err(|error| error.to_string())?;
     Ok(bytes.into())
 }

@@ -1,6 +1,8 @@
 //! Version stamps, which identify every write to a store.
 
-use serde::{Deserialize, Serialize};
+use std::fmt;
+
+use serde::{Deserialize, Deserializer, Serialize, de};
 
 /// The version stamp of one written value or one change to a collection. Stamps are never reused,
 /// so an equal stamp means an unchanged value.
@@ -26,6 +28,7 @@ impl Stamp {
 #[derive(Copy, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
     /// The charter id of the group that issues the stamps.
+    #[serde(deserialize_with = "deserialize_epoch")]
     epoch: [u8; 16],
     /// The log index at which the state was imported, or 0 if it was not imported.
     imported: u64,
@@ -52,6 +55,31 @@ impl Origin {
     pub(crate) fn epoch(&self) -> [u8; 16] {
         self.epoch
     }
+}
+
+/// Decodes an array in a loop. serde unrolls the loop, for each deserializer in each user's crate.
+fn deserialize_epoch<'de, D: Deserializer<'de>>(deserializer: D) -> Result<[u8; 16], D::Error> {
+    struct Epoch;
+
+    impl<'de> de::Visitor<'de> for Epoch {
+        type Value = [u8; 16];
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("an array of length 16")
+        }
+
+        fn visit_seq<A: de::SeqAccess<'de>>(self, mut bytes: A) -> Result<[u8; 16], A::Error> {
+            let mut epoch = [0; 16];
+            for (at, byte) in epoch.iter_mut().enumerate() {
+                match bytes.next_element()? {
+                    Some(read) => *byte = read,
+                    None => return Err(de::Error::invalid_length(at, &self)),
+                }
+            }
+            Ok(epoch)
+        }
+    }
+    deserializer.deserialize_tuple(16, Epoch)
 }
 
 /// A version stamp together with its origin.

@@ -94,17 +94,22 @@ where
         K: 'a,
         T: 'a,
     {
-        let mut items: Vec<_> = HashTrie::iter(self).collect();
-        items.sort_unstable_by_key(|(key, _)| *key);
-        items.into_iter()
+        let mut keys = Vec::with_capacity(self.len());
+        let mut items = Vec::with_capacity(self.len());
+        for (key, item) in HashTrie::iter(self) {
+            keys.push((key, items.len()));
+            items.push(item);
+        }
+        sort(&mut keys);
+        keys.into_iter().map(move |(key, at)| (key, items[at]))
     }
 
     fn keys_in(&self, span: &Span<K>) -> Vec<K> {
-        sorted(HashTrie::keys(self).filter(|key| span.contains(*key)))
+        sorted_keys(self, &|key| span.contains(key))
     }
 
     fn keys_outside(&self, span: &Span<K>) -> Vec<K> {
-        sorted(HashTrie::keys(self).filter(|key| !span.contains(*key)))
+        sorted_keys(self, &|key| !span.contains(key))
     }
 }
 
@@ -187,8 +192,26 @@ fn is_empty<K: Ord>(span: &Span<K>) -> bool {
     }
 }
 
-fn sorted<'a, K: Ord + Clone + 'a>(keys: impl Iterator<Item = &'a K>) -> Vec<K> {
-    let mut keys: Vec<K> = keys.cloned().collect();
-    keys.sort_unstable();
+/// Copies of the wanted keys, ascending.
+fn sorted_keys<K: Ord + Clone, T>(
+    table: &HashTrie<K, T>,
+    is_wanted: &dyn Fn(&K) -> bool,
+) -> Vec<K> {
+    let mut wanted = Vec::new();
+    for (key, _) in table.iter() {
+        if is_wanted(key) {
+            wanted.push((key, wanted.len()));
+        }
+    }
+    sort(&mut wanted);
+    let mut keys = Vec::with_capacity(wanted.len());
+    for (key, _) in wanted {
+        keys.push(key.clone());
+    }
     keys
+}
+
+/// Sorts keys with their positions. Tables with one type of key share the code, whatever their items are.
+fn sort<K: Ord>(keys: &mut [(&K, usize)]) {
+    keys.sort_unstable_by_key(|(key, _)| *key);
 }

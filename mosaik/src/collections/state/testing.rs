@@ -3,6 +3,7 @@
 use std::{
     fmt::Debug,
     hash::{Hash, Hasher},
+    marker::PhantomData,
     ops::Bound,
     sync::Arc,
 };
@@ -16,7 +17,10 @@ use super::{
     stamp::{Mark, Moment, Origin, Stamps},
     table::Span,
 };
-use crate::collections::double_buffer::DoubleBuffer;
+use crate::collections::{
+    any_state::{typed, typed_arc, typed_mut},
+    double_buffer::DoubleBuffer,
+};
 
 /// Encodes a value in the format of snapshots and results.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
@@ -196,11 +200,38 @@ where
     check_double_buffer::<S>(writes, split.index(usize::MAX), &encode(&other.state));
 }
 
+/// A double buffer whose state has the type `S`.
+pub(crate) struct TypedBuffer<S>(DoubleBuffer, PhantomData<S>);
+
+impl<S: State> TypedBuffer<S> {
+    fn get(&self) -> &S {
+        typed(self.0.get())
+    }
+
+    pub(crate) fn share(&self) -> Arc<S> {
+        typed_arc(self.0.share())
+    }
+
+    pub(crate) fn write(&mut self) -> &mut S {
+        typed_mut(self.0.write())
+    }
+
+    pub(crate) fn reconcile(&mut self) {
+        self.0.reconcile();
+    }
+}
+
+impl<S: State> Default for TypedBuffer<S> {
+    fn default() -> Self {
+        Self(DoubleBuffer::new(Arc::new(S::default())), PhantomData)
+    }
+}
+
 /// Checks that a double buffer reaches the `expected` state while readers hold published copies.
 ///
 /// The bits of `choices` decide when the state is published and how long readers hold it.
 fn check_double_buffer<S: State>(writes: &[S::Write], choices: usize, expected: &[u8]) {
-    let (mut buffer, mut stamps) = (DoubleBuffer::<S>::default(), Stamps::default());
+    let (mut buffer, mut stamps) = (TypedBuffer::<S>::default(), Stamps::default());
     let mut shown = buffer.share();
     let mut read: Vec<(Arc<S>, Vec<u8>)> = Vec::new();
     let check_read = |(state, bytes): (Arc<S>, Vec<u8>)| assert_eq!(encode(&*state), bytes);
@@ -224,8 +255,8 @@ fn check_double_buffer<S: State>(writes: &[S::Write], choices: usize, expected: 
             read.drain(..).for_each(check_read);
         }
     }
-    assert_eq!(encode(&buffer), expected);
-    assert_eq!(encode(&buffer.clone()), expected);
+    assert_eq!(encode(buffer.get()), expected);
+    assert_eq!(encode(&*buffer.share()), expected);
     drop(shown);
     read.into_iter().for_each(check_read);
 }

@@ -1,9 +1,15 @@
 //! Deadlines of the values that have a time to live.
 
+use std::{any::Any, marker::PhantomData, panic::AssertUnwindSafe, sync::Arc};
+
+use serde::{Serialize, Serializer};
+
 use super::{
+    codec::{Each, InvalidSnapshot},
     stamp::{Moment, Stamp},
-    table::{Sorted, Table as _},
+    table::Sorted,
 };
+use crate::compact::Opaque;
 
 /// Maximum number of expired values that one command removes. Expiry runs as part of other commands
 /// and must not delay them for long. Later commands remove the remaining values.
@@ -41,56 +47,144 @@ impl Expiry {
 /// Times are Unix milliseconds on the group's clock.
 #[derive(Clone, Debug)]
 pub(crate) struct Deadlines<K> {
-    by_time: Sorted<(u64, Stamp), K>,
-    by_stamp: Sorted<Stamp, u64>,
+    tables: Tables,
+    keys: PhantomData<K>,
 }
 
 impl<K: Clone + Send + Sync + 'static> Deadlines<K> {
+    /// Validates decoded deadlines, which must be in order of expiry.
+    pub(crate) fn decoded(
+        ends: Vec<(u64, K)>,
+        stamp_of: &dyn Fn(&K) -> Option<Stamp>,
+    ) -> Result<Self, InvalidSnapshot> {
+        let mut deadlines = Self::default();
+        let mut last = None;
+        for (until, key) in ends {
+            let stamp = stamp_of(&key).ok_or(InvalidSnapshot::Deadlines)?;
+            let is_next = last < Some((until, stamp));
+            if !is_next || deadlines.of(stamp).is_some() {
+                return Err(InvalidSnapshot::Deadlines);
+            }
+            last = Some((until, stamp));
+            deadlines.set(stamp, until, key);
+        }
+        Ok(deadlines)
+    }
+
     pub(crate) fn set(&mut self, stamp: Stamp, until: u64, key: K) {
-        self.forget(stamp);
-        self.by_time.insert((until, stamp), key);
-        self.by_stamp.insert(stamp, until);
+        self.tables.set(stamp, until, Arc::new(key));
     }
 
     pub(crate) fn forget(&mut self, stamp: Stamp) {
-        if let Some(until) = self.by_stamp.remove(&stamp) {
-            self.by_time.remove(&(until, stamp));
-        }
+        self.tables.forget(stamp);
     }
 
     /// Returns the deadline of the value with this stamp, if any.
     pub(crate) fn of(&self, stamp: Stamp) -> Option<u64> {
-        self.by_stamp.get(&stamp).copied()
+        self.tables.of(stamp)
     }
 
     /// Returns the earliest deadline.
     pub(crate) fn next(&self) -> Option<u64> {
-        let ((until, _), _) = self.by_time.get_min()?;
-        Some(*until)
+        self.tables.next()
     }
 
     /// Returns up to `MAX_EXPIRED` keys that have expired by `now`, earliest first.
     pub(crate) fn due(&self, now: u64) -> Vec<K> {
-        let due = self
-            .by_time
-            .iter()
-            .take_while(|((until, _), _)| *until <= now);
-        due.take(MAX_EXPIRED).map(|(_, key)| key.clone()).collect()
+        let mut due = Vec::new();
+        for (until, key) in self.ascending() {
+            if until > now || due.len() == MAX_EXPIRED {
+                break;
+            }
+            due.push(key.clone());
+        }
+        due
     }
 
     /// All deadlines, earliest first.
     pub(crate) fn ascending(&self) -> impl ExactSizeIterator<Item = (u64, &K)> {
-        let all = self.by_time.ascending();
-        all.map(|((until, _), key)| (*until, key))
+        let all = self.tables.ascending();
+        all.map(|(until, key)| {
+            (
+                until,
+                key.downcast_ref().expect("`set` stores only this type"),
+            )
+        })
+    }
+}
+
+/// Encodes `(time, key)` in order of expiry.
+impl<K: Clone + Serialize + Send + Sync + 'static> Serialize for Deadlines<K> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Each(|| self.ascending()).serialize(serializer)
     }
 }
 
 impl<K> Default for Deadlines<K> {
     fn default() -> Self {
         Self {
-            by_time: Sorted::default(),
-            by_stamp: Sorted::default(),
+            tables: Tables::default(),
+            keys: PhantomData,
         }
+    }
+}
+
+type AnyKey = Arc<dyn Any + Send + Sync>;
+type ByTime = Sorted<(u64, Stamp), AnyKey>;
+
+/// The deadlines without the type of their keys, so that the trees are compiled once.
+#[derive(Debug)]
+struct Tables {
+    /// The type parameter of [`Deadlines`] decides on unwind safety.
+    by_time: AssertUnwindSafe<Opaque<ByTime>>,
+    by_stamp: Opaque<Sorted<Stamp, u64>>,
+}
+
+impl Tables {
+    #[inline(never)]
+    fn new(by_time: &ByTime, by_stamp: &Sorted<Stamp, u64>) -> Self {
+        Self {
+            by_time: AssertUnwindSafe(Opaque::new(by_time.clone())),
+            by_stamp: Opaque::new(by_stamp.clone()),
+        }
+    }
+
+    fn set(&mut self, stamp: Stamp, until: u64, key: AnyKey) {
+        self.forget(stamp);
+        self.by_time.insert((until, stamp), key);
+        self.by_stamp.insert(stamp, until);
+    }
+
+    fn forget(&mut self, stamp: Stamp) {
+        if let Some(until) = self.by_stamp.remove(&stamp) {
+            self.by_time.remove(&(until, stamp));
+        }
+    }
+
+    fn of(&self, stamp: Stamp) -> Option<u64> {
+        self.by_stamp.get(&stamp).copied()
+    }
+
+    fn next(&self) -> Option<u64> {
+        let ((until, _), _) = self.by_time.get_min()?;
+        Some(*until)
+    }
+
+    fn ascending(&self) -> Box<dyn ExactSizeIterator<Item = (u64, &AnyKey)> + '_> {
+        Box::new(self.by_time.iter().map(|((until, _), key)| (*until, key)))
+    }
+}
+
+impl Default for Tables {
+    fn default() -> Self {
+        Self::new(&Sorted::default(), &Sorted::default())
+    }
+}
+
+/// A derived implementation would be inlined into the user's crate.
+impl Clone for Tables {
+    fn clone(&self) -> Self {
+        Self::new(&self.by_time, &self.by_stamp)
     }
 }
 

@@ -80,6 +80,8 @@ pub use super::vec::transaction::VecTransaction;
 #[doc(hidden)]
 pub use draft::{Draft, Proposal};
 
+use futures::future::BoxFuture;
+
 use super::{
     contention::Place,
     published::StoreSnapshot,
@@ -128,10 +130,35 @@ impl<T: Send, E> Outcome for Result<T, E> {
 ///
 /// # Errors
 /// Same as [`MapWriter::transaction`](super::MapWriter::transaction).
-pub(super) async fn transact<T>(
+pub(super) async fn transact<T: Send>(
     store: &Store,
-    mut attempt: impl FnMut(&StoreSnapshot) -> (Option<T>, Proposal),
+    mut attempt: impl FnMut(&StoreSnapshot) -> (Option<T>, Proposal) + Send,
 ) -> Result<Option<T>, GroupError> {
+    let mut outcome = None;
+    let mut erased = |snapshot: &StoreSnapshot| {
+        // The value of the last attempt may hold a resource that this attempt needs.
+        outcome = None;
+        let (value, proposal) = attempt(snapshot);
+        outcome = value;
+        (outcome.is_some(), proposal)
+    };
+    boxed_attempts(store, &mut erased).await?;
+    Ok(outcome)
+}
+
+/// Runs a transaction's closure. Returns whether the closure commits, and the proposal.
+type Attempt<'a> = &'a mut (dyn FnMut(&StoreSnapshot) -> (bool, Proposal) + Send);
+
+/// The box keeps the future out of the user's crate.
+fn boxed_attempts<'a>(
+    store: &'a Store,
+    attempt: Attempt<'a>,
+) -> BoxFuture<'a, Result<(), GroupError>> {
+    Box::pin(attempts(store, attempt))
+}
+
+/// Repeats `attempt` until its result is valid.
+async fn attempts(store: &Store, attempt: Attempt<'_>) -> Result<(), GroupError> {
     let began = rt::now();
     let deadline = || store.group().deadline(began);
     // Whether the published snapshot includes every write acknowledged before this call.
@@ -139,9 +166,9 @@ pub(super) async fn transact<T>(
     let (mut has_lost, mut has_waited, mut place) = (false, false, None::<Place<'_>>);
     loop {
         let snapshot = store.published().load_full();
-        let (outcome, proposal) = attempt(&snapshot);
+        let (commits, proposal) = attempt(&snapshot);
         drop(snapshot);
-        if outcome.is_some() && proposal.has_writes() {
+        if commits && proposal.has_writes() {
             // After a wait, one attempt is sent in any case.
             if !std::mem::take(&mut has_waited) {
                 let (contention, footprint) = (&store.published().contention, proposal.footprint());
@@ -159,7 +186,7 @@ pub(super) async fn transact<T>(
             let group = store.group();
             let applied = group.call_encoded(number(TRANSACTION), &arguments);
             if applied.await? {
-                return Ok(outcome);
+                return Ok(());
             }
             has_lost = true;
         } else {
@@ -168,7 +195,7 @@ pub(super) async fn transact<T>(
                 store.refresh().await?;
             }
             if is_fresh || proposal.reads_still_valid(&store.published().load()) {
-                return Ok(outcome);
+                return Ok(());
             }
         }
         // A result arrives only after this node has applied the entries that the result depends on.
@@ -183,7 +210,7 @@ pub(super) async fn transact<T>(
 ///
 /// # Errors
 /// Same as [`MapWriter::transaction`](super::MapWriter::transaction).
-pub(super) async fn transact_alone<C: Stored, T>(
+pub(super) async fn transact_alone<C: Stored, T: Send>(
     handle: HandleOf<C>,
     mut body: impl FnMut(&mut C::Transaction) -> Option<T> + Send,
 ) -> Result<Option<T>, GroupError> {

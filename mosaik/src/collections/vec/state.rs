@@ -349,7 +349,7 @@ impl<T: Value> State for VecState<T> {
     }
 
     fn rows<'a>(&'a self, rules: &'a Rules) -> Rows<'a> {
-        Box::new(
+        rows::boxed(
             (0..self.len())
                 .filter_map(|index| Some(Row::new(Verb::Set, &index, self.get(index)?, rules))),
         )

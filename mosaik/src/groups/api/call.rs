@@ -7,13 +7,13 @@ use futures::{FutureExt as _, future::BoxFuture};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    caller::{Caller, append_arguments, decode_all, too_many},
+    caller::{Call, Caller, append_arguments, decode_all, too_many},
     group::Group,
     group_client::GroupClient,
 };
 use crate::{
     groups::{GroupError, machine::MAX_COMMANDS},
-    wire::Rules,
+    wire::{Encodable, Rules},
 };
 
 /// Commands to apply together. Each is encoded as its number, followed by its arguments.
@@ -24,11 +24,11 @@ struct Calls {
 }
 
 impl Calls {
-    fn push<A: Serialize>(
+    fn push(
         &mut self,
         rules: &Rules,
         number: u64,
-        arguments: &A,
+        arguments: &dyn Encodable,
     ) -> Result<(), GroupError> {
         if self.count >= MAX_COMMANDS {
             return Err(too_many(self.count as usize + 1));
@@ -40,43 +40,55 @@ impl Calls {
     }
 }
 
-fn append_call<A: Serialize>(
+fn append_call(
     rules: &Rules,
     mut bytes: Vec<u8>,
     number: u64,
-    arguments: &A,
+    arguments: &dyn Encodable,
 ) -> Result<Vec<u8>, GroupError> {
     bytes.extend_from_slice(&number.to_le_bytes());
     append_arguments(rules, bytes, number, arguments)
 }
 
 impl Caller {
-    fn call<A: Serialize, T: DeserializeOwned + Send + 'static>(
-        self,
-        number: u64,
-        arguments: &A,
-    ) -> impl Future<Output = Result<T, GroupError>> + Send + use<A, T> {
-        self.call_if(number, arguments, &|_| Ok(()), decode_all)
+    /// Encodes one command.
+    fn call(self, number: u64, arguments: &dyn Encodable) -> Call {
+        self.call_if(number, arguments, &|_| Ok(()))
     }
 
-    /// Like `call`, but `may` can reject the encoded size of the arguments, and `finish` decodes
-    /// the output.
-    fn call_if<A: Serialize, T: Send + 'static, F>(
+    /// Like `call`, but `may` can reject the encoded size of the arguments.
+    fn call_if(
         self,
         number: u64,
-        arguments: &A,
+        arguments: &dyn Encodable,
         may: &dyn Fn(usize) -> Result<(), GroupError>,
-        finish: F,
-    ) -> impl Future<Output = Result<T, GroupError>> + Send + use<A, T, F>
-    where
-        F: FnOnce(&[u8]) -> Result<T, GroupError> + Send + 'static,
-    {
+    ) -> Call {
         let command = append_call(self.rules(), Vec::new(), number, arguments).map(Bytes::from);
-        let command = command.and_then(|command| {
+        let commands = command.and_then(|command| {
             may(command.len() - size_of_val(&number))?;
             Ok(command)
         });
-        async move { self.run(1, command?, finish).await }
+        Call {
+            caller: self,
+            count: 1,
+            commands,
+        }
+    }
+
+    /// Makes one command of arguments that are encoded already.
+    fn call_encoded(self, number: u64, arguments: &[u8]) -> Call {
+        let command = [&number.to_le_bytes(), arguments].concat();
+        Call {
+            caller: self,
+            count: 1,
+            commands: Ok(command.into()),
+        }
+    }
+
+    /// Encodes a query at once. The future returns the encoded answer.
+    fn ask(self, number: u64, arguments: &dyn Encodable) -> Answer {
+        let query = append_call(self.rules(), Vec::new(), number, arguments).map(Bytes::from);
+        Box::pin(async move { self.answer(&query?).await })
     }
 
     fn call_many<A: Serialize, T: DeserializeOwned + Send + 'static>(
@@ -116,7 +128,7 @@ macro_rules! calls {
                 number: u64,
                 arguments: &A,
             ) -> impl Future<Output = Result<T, GroupError>> + Send + use<M, A, T> {
-                self.caller().call(number, arguments)
+                self.caller().call(number, arguments).run(decode_all)
             }
 
             /// Applies one command for each set of arguments, all in one entry. The commands are
@@ -153,7 +165,7 @@ impl Group<()> {
     where
         F: FnOnce(&[u8]) -> Result<T, GroupError> + Send + 'static,
     {
-        self.caller().call_if(number, arguments, may, finish)
+        self.caller().call_if(number, arguments, may).run(finish)
     }
 
     /// Applies one command, whose arguments are encoded already.
@@ -162,8 +174,9 @@ impl Group<()> {
         number: u64,
         arguments: &[u8],
     ) -> impl Future<Output = Result<T, GroupError>> + Send + use<T> {
-        let command = [&number.to_le_bytes(), arguments].concat();
-        self.caller().run(1, command.into(), decode_all)
+        self.caller()
+            .call_encoded(number, arguments)
+            .run(decode_all)
     }
 }
 
@@ -178,10 +191,14 @@ impl<M: Send + Sync> GroupClient<M> {
         number: u64,
         arguments: &A,
     ) -> impl Future<Output = Result<T, GroupError>> + Send + use<M, A, T> {
-        let caller = self.caller();
-        let query = append_call(caller.rules(), Vec::new(), number, arguments).map(Bytes::from);
-        async move { caller.query(query?).await }
+        decode_answer(self.caller().ask(number, arguments))
     }
+}
+
+type Answer = BoxFuture<'static, Result<Bytes, GroupError>>;
+
+async fn decode_answer<T: DeserializeOwned>(answer: Answer) -> Result<T, GroupError> {
+    decode_all(&answer.await?)
 }
 
 /// Commands collected for one log entry. `Outputs` is the tuple of their return types.

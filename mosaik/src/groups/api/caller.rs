@@ -5,7 +5,7 @@ use std::{
     fmt,
     pin::{Pin, pin},
     sync::Arc,
-    task::Poll,
+    task::{Context, Poll},
     time::Duration,
 };
 
@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
 use serde::de::DeserializeOwned;
 
+use super::finish::{Finish, Finisher};
 use crate::{
     groups::{
         client::{
@@ -29,14 +30,14 @@ use crate::{
         leader::permit::Permit,
         machine::{MAX_COMMANDS, StateMachine, lost_event, number},
         message::client::Unanswered,
-        proto::{blob::Blob, founding::charter::CharterId},
+        proto::founding::charter::CharterId,
         remote::Connected,
     },
     metrics,
     rt::{self, Instant, PATIENCE},
     status::{Tally, Timing, Verdict},
     trace::{RpcSpan, TraceContext},
-    wire::{self, Rules, Unwritable},
+    wire::{self, DecodeError, Encodable, Rules, Unwritable},
 };
 
 /// Sends the commands or the query of one call.
@@ -130,27 +131,35 @@ impl Caller {
     }
 
     /// Applies `count` encoded commands as one entry. `finish` decodes their outputs.
-    pub(crate) async fn run<T: Send + 'static>(
+    pub(crate) fn run<T: Send + 'static>(
         self,
         count: u32,
         commands: Bytes,
         finish: impl FnOnce(&[u8]) -> Result<T, GroupError> + Send + 'static,
-    ) -> Result<T, GroupError> {
+    ) -> impl Future<Output = Result<T, GroupError>> + Send {
+        let call = Call {
+            caller: self,
+            count,
+            commands: Ok(commands),
+        };
+        call.run(finish)
+    }
+
+    async fn submit(
+        self,
+        count: u32,
+        commands: Bytes,
+        finish: &mut dyn Finish,
+    ) -> Result<(), GroupError> {
         let Self {
             shared,
             timeout,
             connected,
             permit,
         } = self;
-        let finish = move |outputs: &[u8]| match lost_event::find(outputs) {
-            Some(why) => Err(GroupError::Encoding(format!(
-                "the command was applied, but {why}"
-            ))),
-            None => finish(outputs),
-        };
         if let Some(solo) = shared.solo.get() {
             check_len(&commands)?;
-            return finish(&solo.submit(count, commands)?);
+            return finish.finish(check_events(&solo.submit(count, commands)?)?);
         }
         let began = rt::now();
         let span = command_span(&shared);
@@ -167,20 +176,23 @@ impl Caller {
             // queue.
             let mut outcome = pin!(pending_command.outcome());
             match wait_for(&shared, outcome.as_mut(), timeout).await {
-                Err(GaveUp::Late) => keep_waiting(&shared, outcome, began, timeout)
+                // A long wait is rare. The box keeps the future of each call small.
+                Err(GaveUp::Late) => wait_longer(&shared, outcome, began, timeout)
+                    .boxed()
                     .await
                     .ok_or(GaveUp::Late),
                 executed => executed,
             }
         };
         let result = match executed {
-            Ok(outputs) => outputs.and_then(|outputs| finish(&outputs)),
+            Ok(outputs) => outputs.and_then(|outputs| finish.finish(check_events(&outputs)?)),
             Err(_) if pending_command.is_sent() => {
+                let finish = finish.defer();
                 let executing = async move {
                     let _connected = connected;
-                    finish(&pending_command.outcome().await?)
+                    finish(check_events(&pending_command.outcome().await?)?)
                 };
-                let pending = Pending::new(executing, timeout, shared.tasks());
+                let pending = Pending::new(executing.boxed(), timeout, shared.tasks());
                 let cause = shared.obstacle().map(|obstacle| obstacle.to_string());
                 Err(GroupError::Timeout(pending.because(cause)))
             }
@@ -234,10 +246,15 @@ impl Caller {
 
     /// Asks a member for the answer to an encoded query.
     pub(crate) async fn query<T: DeserializeOwned>(&self, query: Bytes) -> Result<T, GroupError> {
-        decode_all(&self.answer(&query).await?)
+        decode_all(&self.boxed_answer(query).await?)
     }
 
-    async fn answer(&self, query: &Bytes) -> Result<Bytes, GroupError> {
+    /// Boxes `answer`, so that a user's crate does not compile it.
+    fn boxed_answer(&self, query: Bytes) -> BoxFuture<'_, Result<Bytes, GroupError>> {
+        Box::pin(async move { self.answer(&query).await })
+    }
+
+    pub(super) async fn answer(&self, query: &Bytes) -> Result<Bytes, GroupError> {
         if let Some(solo) = self.shared.solo.get() {
             let (answer, cursor) = solo.query(query)?;
             if let Some(cursor) = cursor.filter(|_| with_cursor::is_wanted(self.shared.id())) {
@@ -273,6 +290,71 @@ impl fmt::Debug for Caller {
         f.debug_struct("Caller")
             .field("group", &self.shared.name())
             .finish_non_exhaustive()
+    }
+}
+
+/// Commands that are sent as one entry once the call is awaited.
+pub(super) struct Call {
+    pub(super) caller: Caller,
+    pub(super) count: u32,
+    /// The encoded commands, or the reason why the call fails without being sent.
+    pub(super) commands: Result<Bytes, GroupError>,
+}
+
+impl Call {
+    /// Applies the commands. `decode` decodes their outputs.
+    pub(super) async fn run<T: Send + 'static>(
+        self,
+        decode: impl FnOnce(&[u8]) -> Result<T, GroupError> + Send + 'static,
+    ) -> Result<T, GroupError> {
+        let mut finisher = Finisher {
+            decode: Some(decode),
+            value: None,
+        };
+        match self.run_erased(&mut finisher).await {
+            Ok(()) => Ok(finisher
+                .value
+                .expect("a call that succeeds has decoded its outputs")),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn run_erased(self, finish: &mut dyn Finish) -> Result<(), GroupError> {
+        let Precompiled { future, poll } =
+            precompiled(self.caller, self.count, self.commands?, finish);
+        let mut future = pin!(future);
+        std::future::poll_fn(|cx| poll(future.as_mut(), cx)).await
+    }
+}
+
+/// A future with a pointer to its `poll`. A crate that polls through the pointer does not compile the
+/// future's body. A box has the same effect, but costs an allocation for each command.
+struct Precompiled<F: Future> {
+    future: F,
+    poll: fn(Pin<&mut F>, &mut Context<'_>) -> Poll<F::Output>,
+}
+
+// If this function were inlined, the caller's crate would compile `poll`.
+#[inline(never)]
+fn precompiled(
+    caller: Caller,
+    count: u32,
+    commands: Bytes,
+    finish: &mut dyn Finish,
+) -> Precompiled<impl Future<Output = Result<(), GroupError>> + Send> {
+    Precompiled {
+        future: caller.submit(count, commands, finish),
+        poll: Future::poll,
+    }
+}
+
+/// Returns the outputs, unless they report a lost event.
+fn check_events(outputs: &[u8]) -> Result<&[u8], GroupError> {
+    match lost_event::find(outputs) {
+        Some(why) => Err(GroupError::Encoding(format!(
+            "the command was applied, but {why}"
+        ))),
+        None => Ok(outputs),
     }
 }
 
@@ -376,16 +458,6 @@ async fn wait_longer<F: Future + Unpin>(
     None
 }
 
-/// Boxes [`wait_longer`], so that crates that send commands do not compile it.
-fn keep_waiting<'a>(
-    shared: &'a GroupInner,
-    outcome: Pin<&'a mut (dyn Future<Output = Result<Blob, GroupError>> + Send + 'a)>,
-    began: Instant,
-    timeout: Duration,
-) -> BoxFuture<'a, Option<Result<Blob, GroupError>>> {
-    Box::pin(wait_longer(shared, outcome, began, timeout))
-}
-
 /// The error for a command that timed out before it was sent.
 fn unsent(shared: &GroupInner, began: Instant, waits_for_room: bool) -> GroupError {
     match shared.why_unavailable(began) {
@@ -404,34 +476,34 @@ fn unanswered(shared: &GroupInner, began: Instant) -> GroupError {
 }
 
 /// Appends the encoded `value` to `bytes`.
-pub(crate) fn append<T: serde::Serialize>(
+pub(crate) fn append(
     rules: &Rules,
     mut bytes: Vec<u8>,
-    value: &T,
+    value: &dyn Encodable,
 ) -> Result<Vec<u8>, GroupError> {
     let start = bytes.len();
-    let mut written = wire::write(value, rules, &mut bytes);
+    let mut written = wire::write_erased(value, rules, &mut bytes);
     if rules.reads_back() {
-        let number = number(type_name::<T>());
+        let number = number(value.type_name());
         written = written.and_then(|()| rules.check_written(number, &bytes[start..]));
     }
     match written {
         Ok(()) => Ok(bytes),
-        Err(error) => Err(unencodable(type_name::<T>(), &error)),
+        Err(error) => Err(unencodable(value.type_name(), &error)),
     }
 }
 
 /// Appends the encoded arguments of the command or query `number` to `bytes`.
-pub(crate) fn append_arguments<A: serde::Serialize>(
+pub(crate) fn append_arguments(
     rules: &Rules,
     bytes: Vec<u8>,
     number: u64,
-    arguments: &A,
+    arguments: &dyn Encodable,
 ) -> Result<Vec<u8>, GroupError> {
     let start = bytes.len();
     let bytes = append(rules, bytes, arguments)?;
     let checked = rules.check_written(number, &bytes[start..]);
-    checked.map_err(|error| unencodable(type_name::<A>(), &error))?;
+    checked.map_err(|error| unencodable(arguments.type_name(), &error))?;
     Ok(bytes)
 }
 
@@ -450,21 +522,24 @@ pub(crate) fn too_many(len: usize) -> GroupError {
 
 /// Decodes a value and rejects trailing bytes.
 pub(crate) fn decode_all<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, GroupError> {
-    let (value, rest) = decode(bytes)?;
-    finished(rest)?;
-    Ok(value)
+    match wire::decode(bytes) {
+        Ok(value) => Ok(value),
+        Err(error) => Err(undecodable(type_name::<T>(), bytes, error)),
+    }
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), GroupError> {
-    postcard::take_from_bytes(bytes).map_err(|error| {
-        GroupError::Encoding(match bytes.is_empty() {
-            true => format!(
-                "the command was applied, but its result cannot be sent: look for serde attributes in `{}` that skip a \
-                 field or a variant",
-                type_name::<T>()
-            ),
-            false => error.to_string(),
-        })
+    wire::decode_first(bytes).map_err(|error| undecodable(type_name::<T>(), bytes, error))
+}
+
+fn undecodable(type_name: &str, bytes: &[u8], error: DecodeError) -> GroupError {
+    GroupError::Encoding(match error {
+        _ if bytes.is_empty() => format!(
+            "the command was applied, but its result cannot be sent: look for serde attributes in `{type_name}` that \
+             skip a field or a variant"
+        ),
+        DecodeError::Malformed(cause) => cause.to_string(),
+        error => error.to_string(),
     })
 }
 
@@ -472,7 +547,7 @@ fn finished(rest: &[u8]) -> Result<(), GroupError> {
     if rest.is_empty() {
         return Ok(());
     }
-    let extra = wire::DecodeError::Trailing { extra: rest.len() };
+    let extra = DecodeError::Trailing { extra: rest.len() };
     Err(GroupError::Encoding(extra.to_string()))
 }
 

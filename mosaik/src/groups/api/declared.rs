@@ -61,12 +61,21 @@ pub trait DeclaredGroup: Sized + 'static {
 impl Groups {
     /// Returns a builder for the group that `M` declares, initialized with the declared options.
     pub fn declared<M: Application + DeclaredGroup>(&self) -> GroupBuilder<M> {
-        let declaration = M::declaration();
+        self.register(M::declaration(), M::options, M::IS_KEYED)
+            .cast()
+    }
+
+    fn register(
+        &self,
+        declaration: GroupDecl,
+        options: fn() -> Options,
+        is_keyed: bool,
+    ) -> GroupBuilder<()> {
         let name = declaration.name.to_owned();
         let registered = declare::register_instance(Declaration::Group(declaration));
         let refused = registered.err();
-        let mut options = M::options();
-        options.is_keyed.0 = M::IS_KEYED;
+        let mut options = options();
+        options.is_keyed.0 = is_keyed;
         GroupBuilder {
             groups: self.clone(),
             name,

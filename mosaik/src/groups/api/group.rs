@@ -4,21 +4,20 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::{caller::Caller, condition::When, transfer};
+use super::{caller::Caller, condition::When, read::ReadPoint, transfer};
 use crate::{
     groups::{
-        client::{group_inner::GroupInner, route::LeaderRoute, with_cursor},
+        client::{group_inner::GroupInner, route::LeaderRoute},
         common::{
-            error::{GroupError, RecoverError, TransferError, Unavailable},
+            error::{GroupError, RecoverError, TransferError},
             event::Events,
             options::Preference,
             status::GroupExplanation,
         },
         leader::permit::Permit,
-        machine::{Local, StateMachine, layer::Look},
+        machine::{Application, Local, StateMachine},
         member::driver::Stop,
         remote::Dialer,
-        schema::Runs,
         supervisor::{explanation, node::JoinedGroup},
     },
     id::{GroupId, PeerId},
@@ -154,11 +153,26 @@ impl<M: Default> Group<M> {
     }
 }
 
-impl<M> Group<M> {
-    pub(crate) fn new(joined: JoinedGroup, local: Local<M>) -> Self {
+impl Group<()> {
+    /// Creates a handle without access to the state.
+    pub(super) fn stateless(joined: JoinedGroup) -> Self {
         Self {
             joined,
-            local,
+            local: Local::nothing(),
+            permit: None,
+        }
+    }
+}
+
+impl<M> Group<M> {
+    /// Creates a handle of a member whose state is an `M`.
+    pub(super) fn typed(joined: JoinedGroup) -> Self
+    where
+        M: Application,
+    {
+        Self {
+            local: joined.local.typed(),
+            joined,
             permit: None,
         }
     }
@@ -172,13 +186,6 @@ impl<M> Group<M> {
         }
     }
 
-    pub(super) fn erased_state(&self, of: Runs) -> Arc<Look>
-    where
-        M: Send + Sync + 'static,
-    {
-        self.local.erased(of)
-    }
-
     pub(crate) fn joined(&self) -> &JoinedGroup {
         &self.joined
     }
@@ -189,18 +196,10 @@ impl<M> Group<M> {
     /// # Errors
     /// See [`GroupError`].
     pub async fn read<R>(&self, look: impl FnOnce(&M) -> R) -> Result<R, GroupError> {
-        let entries = self.caller().read().await?;
-        self.wait_until_restored(entries).await?;
-        let restoring = || GroupError::Unavailable(Unavailable::Restoring);
-        let journal = self.joined.shared.program().events();
-        let Some((journal, _)) = journal.filter(|_| with_cursor::is_wanted(self.id())) else {
-            return self.local_with(entries, look).ok_or_else(restoring);
-        };
-        let read = with_cursor::read_settled(journal, || self.local_with(entries, look));
-        let read = rt::timeout(self.command_timeout(), read).await;
-        let (read, cursor) = read.map_err(|_| restoring())?;
-        read.inspect(|_| with_cursor::record(cursor))
-            .ok_or_else(restoring)
+        match ReadPoint::reach(self.caller(), &self.joined, self.local.has_state).await {
+            Ok(point) => point.read(&self.local, look),
+            Err(error) => Err(error),
+        }
     }
 
     /// Reads the local state immediately; the state may be stale. Commands wait while the closure
@@ -210,27 +209,6 @@ impl<M> Group<M> {
     /// command panics.
     pub fn local<R>(&self, look: impl FnOnce(&M) -> R) -> Option<R> {
         self.local.read(look)
-    }
-
-    /// Reads the local state if it holds the first `entries` entries. A repair may put an older snapshot
-    /// in place at any time, so the check happens under the state's lock.
-    fn local_with<R>(&self, entries: u64, look: impl FnOnce(&M) -> R) -> Option<R> {
-        let progress = self.joined.shared.progress();
-        self.local(|state| progress.covers(entries).then(|| look(state)))?
-    }
-
-    /// Waits until the state is not being restored, and holds the first `entries` entries.
-    async fn wait_until_restored(&self, entries: u64) -> Result<(), GroupError> {
-        if self.local_with(entries, |_| ()).is_some() {
-            return Ok(());
-        }
-        let restored = async {
-            while self.local_with(entries, |_| ()).is_none() {
-                rt::sleep(RESTORING).await;
-            }
-        };
-        let restored = rt::timeout(self.joined.options.command_timeout, restored).await;
-        restored.map_err(|_| GroupError::Unavailable(Unavailable::Restoring))
     }
 
     /// The group's id.
@@ -374,17 +352,18 @@ impl<M> Group<M> {
     }
 
     pub(crate) fn caller(&self) -> Caller {
-        Caller {
-            shared: self.joined.shared.clone(),
-            timeout: self.joined.options.command_timeout,
-            connected: None,
-            permit: self.permit.clone(),
-        }
+        member_caller(&self.joined, &self.permit)
     }
 }
 
-/// Polling interval while the state is being restored.
-const RESTORING: Duration = Duration::from_millis(2);
+fn member_caller(joined: &JoinedGroup, permit: &Option<Arc<Permit>>) -> Caller {
+    Caller {
+        shared: joined.shared.clone(),
+        timeout: joined.options.command_timeout,
+        connected: None,
+        permit: permit.clone(),
+    }
+}
 
 /// A member of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

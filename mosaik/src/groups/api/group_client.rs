@@ -1,6 +1,9 @@
 //! A handle of a group for nodes without a replica.
 
-#[cfg(feature = "cli")]
+#[cfg_attr(
+    not(feature = "cli"),
+    expect(dead_code, reason = "only the command uses some parts")
+)]
 pub(crate) mod dynamic;
 
 use std::{fmt, marker::PhantomData};

@@ -23,7 +23,7 @@ use crate::{
             error::Refusal,
             options::{Durability, Options, ResolvedOptions, setters},
         },
-        machine::{Application, ErasedMachine, Local, Program, StateMachine, host},
+        machine::{Application, Program, ProgramType, StateMachine, StateType, host},
         member::{driver::Stop, peers::PeerTable},
         schema::GroupTypes,
         storage::aside,
@@ -136,7 +136,7 @@ impl Groups {
             .get(&GroupId::from_name(name))?
             .clone();
         let is_usable = *joined.options == *options && joined.shared.routes().borrow().is_ok();
-        is_usable.then(|| Group::new(joined, Local::nothing()).caller())
+        is_usable.then(|| Group::stateless(joined).caller())
     }
 
     pub(crate) fn data_dir(&self) -> Option<&std::path::Path> {
@@ -221,33 +221,39 @@ impl Groups {
         self.inner.stop().await;
     }
 
-    fn enter<M: Application>(&self, name: String, options: Options, writer: bool) -> Group<M> {
+    fn enter(
+        &self,
+        of: &'static StateType,
+        name: String,
+        options: Options,
+        writer: bool,
+    ) -> JoinedGroup {
         let id = GroupId::from_name(&name);
         let mut state = lock(&self.inner.state);
         if let Some(joined) = state.joined.get(&id) {
             // A running observer cannot be upgraded to a writer.
             let same = *joined.options == options && (joined.writer || !writer);
-            let local = joined.local.clone().downcast::<Local<M>>();
-            return match local {
-                Ok(local) if same => Group::new(joined.clone(), (*local).clone()),
-                _ => self.refused(&name, options, Refusal::Declared),
+            return match same && joined.local.state_type == of.program.id {
+                true => joined.clone(),
+                false => self.refused(of, &name, options, Refusal::Declared),
             };
         }
         let has_dir = self.inner.config.dir.is_some();
-        let (mut program, resolved) = match self.resolve::<M>(&name, options.clone(), has_dir) {
-            Ok(_) if cfg!(panic = "abort") => {
-                return self.refused(&name, options, Refusal::PanicAbort);
-            }
-            Ok(resolved) => resolved,
-            Err(why) => return self.refused(&name, options, why),
-        };
+        let (mut program, resolved) =
+            match self.resolve(of.program, &name, options.clone(), has_dir) {
+                Ok(_) if cfg!(panic = "abort") => {
+                    return self.refused(of, &name, options, Refusal::PanicAbort);
+                }
+                Ok(resolved) => resolved,
+                Err(why) => return self.refused(of, &name, options, why),
+            };
         let resources = &self.inner.config.resources;
-        let tasks = match writer.then(|| LeadTask::<M>::all(resources)).transpose() {
+        let tasks = match writer.then(|| LeadTask::all(of, resources)).transpose() {
             Ok(tasks) => tasks.unwrap_or_default(),
-            Err(why) => return self.refused(&name, options, why),
+            Err(why) => return self.refused(of, &name, options, why),
         };
         program.keyed_name = options.generation.map(|_| name.as_str().into());
-        let (local, hosted) = host::<M>(&program);
+        let (local, hosted) = host(of, &program);
         let dialer = Some(self.inner.dialer(&program, &resolved));
         let shared = self.inner.host(&name, program, &resolved);
         let stop = watch::Sender::new(Stop::No);
@@ -258,7 +264,7 @@ impl Groups {
             stop: stop.clone(),
             dialer,
             node: Arc::downgrade(&self.inner),
-            local: Arc::new(local.clone()),
+            local: Arc::new(local),
         };
         state.joined.insert(id, joined.clone());
         if resolved.durable {
@@ -273,16 +279,15 @@ impl Groups {
             shared,
             resolved,
             hosted: Arc::new(hosted),
-            separate: Arc::new(move || host::<M>(hosting.program()).1()),
+            separate: Arc::new(move || host(of, hosting.program()).1()),
             stop,
         };
-        let group = Group::new(joined, local);
         for task in tasks {
-            task.start(&group, resources);
+            task.start(&joined, resources);
         }
         // Timers wait only for the tasks that are known by now.
         driving.start(&name);
-        group
+        joined
     }
 
     /// Fails if this node would refuse each writer of this type.
@@ -291,8 +296,13 @@ impl Groups {
         name: &str,
         options: &Options,
     ) -> Result<(), Refusal> {
+        self.check_writer(StateType::of::<M>(), name, options)
+    }
+
+    fn check_writer(&self, of: &StateType, name: &str, options: &Options) -> Result<(), Refusal> {
         let voters = options.founders.unwrap_or(self.inner.config.founders) | 1;
-        self.resolve::<M>(
+        self.resolve(
+            of.program,
             name,
             Options {
                 voters,
@@ -300,18 +310,19 @@ impl Groups {
             },
             true,
         )?;
-        LeadTask::<M>::all(&self.inner.config.resources).map(drop)
+        LeadTask::all(of, &self.inner.config.resources).map(drop)
     }
 
     /// Validates a group's name, program and options.
-    fn resolve<M: Application>(
+    fn resolve(
         &self,
+        of: &ProgramType,
         name: &str,
         options: Options,
         has_dir: bool,
     ) -> Result<(Program, ResolvedOptions), Refusal> {
         let (program, fingerprint) =
-            Program::of::<M>().map_err(|why| Refusal::BadOptions(why.to_string()))?;
+            Program::of_type(of).map_err(|why| Refusal::BadOptions(why.to_string()))?;
         let resolved = options.resolve(self.inner.config.founders, has_dir, fingerprint)?;
         // The disk may hold a group of any name. The member's task checks that.
         if self.inner.config.dir.is_none() {
@@ -321,14 +332,14 @@ impl Groups {
     }
 
     /// Connects a client to a group.
-    fn client<M: Application>(&self, name: &str, options: &Options) -> Caller {
+    fn client(&self, of: &ProgramType, name: &str, options: &Options) -> Caller {
         let timeout = options.command_timeout;
         // Durability concerns only the members.
         let options = Options {
             durable: Durability::IfPossible,
             ..options.clone()
         };
-        let (program, resolved) = match self.resolve::<M>(name, options, false) {
+        let (program, resolved) = match self.resolve(of, name, options, false) {
             Ok(resolved) => resolved,
             Err(why) => return self.refused_client(name, timeout, why),
         };
@@ -342,7 +353,6 @@ impl Groups {
     }
 
     /// Connects a client whose program is made at run time.
-    #[cfg(feature = "cli")]
     pub(super) fn client_of(
         &self,
         name: &str,
@@ -381,7 +391,7 @@ impl Groups {
     }
 
     /// Creates a handle on which every call fails with the refusal.
-    fn refused<M: Application>(&self, name: &str, options: Options, why: Refusal) -> Group<M> {
+    fn refused(&self, of: &StateType, name: &str, options: Options, why: Refusal) -> JoinedGroup {
         warn!(group = name, %why, "the group is refused");
         let shared = GroupInner::new(name, self.inner.peer, Vec::new(), &self.inner.tasks);
         // With `Declared`, the node has a member of this group already.
@@ -390,17 +400,15 @@ impl Groups {
         }
         shared.refuse(why);
         self.inner.has_failed.send_replace(());
-        let local = ErasedMachine::<M>::new().local();
-        let joined = JoinedGroup {
+        JoinedGroup {
             shared,
             options: Arc::new(options),
             writer: false,
             stop: watch::Sender::new(Stop::Shutdown),
             dialer: None,
             node: Weak::new(),
-            local: Arc::new(local.clone()),
-        };
-        Group::new(joined, local)
+            local: Arc::new((of.share)()),
+        }
     }
 }
 
@@ -434,12 +442,12 @@ impl<M: Application> GroupBuilder<M> {
 
     /// Joins the group as a writer, which may be chosen as a voter.
     pub fn join(self) -> Group<M> {
-        self.enter(true)
+        Group::typed(self.cast().enter(const { StateType::of::<M>() }, true))
     }
 
     /// Follows the group as an observer, which never votes.
     pub fn observe(self) -> Group<M> {
-        self.enter(false)
+        Group::typed(self.cast().enter(const { StateType::of::<M>() }, false))
     }
 
     /// Connects to the group as a client, which holds no replica and is not a member.
@@ -447,25 +455,46 @@ impl<M: Application> GroupBuilder<M> {
     /// The relevant options are `command_timeout`, `fail_fast`, `key`, `ticket` and `member_ticket`. The key and the tickets must
     /// match the members' settings.
     pub fn connect(self) -> GroupClient<M> {
-        let Options {
-            command_timeout, ..
-        } = self.options;
-        GroupClient::new(match self.refused {
-            Some(why) => self.groups.refused_client(&self.name, command_timeout, why),
-            None => self.groups.client::<M>(&self.name, &self.options),
-        })
+        GroupClient::new(self.cast().caller(const { ProgramType::of::<M>() }))
+    }
+}
+
+impl<M> GroupBuilder<M> {
+    /// Changes the type of the state. A user's crate does not compile the methods of `GroupBuilder<()>`.
+    pub(super) fn cast<N>(self) -> GroupBuilder<N> {
+        GroupBuilder {
+            groups: self.groups,
+            name: self.name,
+            options: self.options,
+            refused: self.refused,
+            machine: PhantomData,
+        }
+    }
+}
+
+impl GroupBuilder<()> {
+    fn caller(self, of: &ProgramType) -> Caller {
+        let timeout = self.options.command_timeout;
+        match self.refused {
+            Some(why) => self.groups.refused_client(&self.name, timeout, why),
+            None => self.groups.client(of, &self.name, &self.options),
+        }
     }
 
-    fn enter(self, writer: bool) -> Group<M> {
+    fn enter(self, of: &'static StateType, writer: bool) -> JoinedGroup {
         match self.refused {
-            Some(why) => self.groups.refused(&self.name, self.options, why),
+            Some(why) => self.groups.refused(of, &self.name, self.options, why),
             None if self.options.is_keyed.0 && self.options.generation.is_none() => {
                 let why =
                     "the directory opens the members of a keyed group; call `host_keys` or `keyed`";
-                self.groups
-                    .refused(&self.name, self.options, Refusal::BadOptions(why.into()))
+                self.groups.refused(
+                    of,
+                    &self.name,
+                    self.options,
+                    Refusal::BadOptions(why.into()),
+                )
             }
-            None => self.groups.enter(self.name, self.options, writer),
+            None => self.groups.enter(of, self.name, self.options, writer),
         }
     }
 }

@@ -12,7 +12,7 @@ use tokio::sync::RwLock;
 
 use super::group::Group;
 use crate::groups::{
-    machine::{Application, layer::Look},
+    machine::{StateType, layer::Look},
     schema::Runs,
     supervisor::{resources::Resources, turn::Hold},
 };
@@ -35,9 +35,9 @@ pub(super) struct Scheduled {
 }
 
 impl Scheduled {
-    pub(super) fn all<M: Application>() -> Vec<Self> {
-        let previous = M::previous_type().and_then(|it| (it.layer)());
-        Self::of([previous, M::layer_of_state()].map(|layer| Some(layer?.tasks())))
+    pub(super) fn all(of: &StateType) -> Vec<Self> {
+        let previous = (of.program.previous)().and_then(|it| (it.state.layer)());
+        Self::of([previous, (of.layer)()].map(|layer| Some(layer?.tasks())))
     }
 
     fn of(lists: [Option<Box<dyn Any>>; 2]) -> Vec<Self> {

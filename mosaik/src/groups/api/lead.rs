@@ -18,7 +18,7 @@ use super::{
 };
 use crate::groups::{
     common::error::Refusal,
-    machine::{Application, StateMachine},
+    machine::{Application, StateMachine, StateType},
     supervisor::{
         control::TaskControl,
         node::JoinedGroup,
@@ -177,22 +177,24 @@ fn supervise(joined: &JoinedGroup, name: &str, body: Arc<Body>) -> Supervised {
 }
 
 type Running = BoxFuture<'static, anyhow::Result<()>>;
-type DeclaredBody<M> = dyn Fn(&Group<M>, Hold, Resources) -> Running + Send + Sync;
+type DeclaredBody = dyn Fn(&JoinedGroup, Hold, Resources) -> Running + Send + Sync;
 
 /// A function with `#[lead]`.
-pub struct LeadTask<M> {
+pub struct LeadTask {
     name: &'static str,
     needs: Vec<(TypeId, &'static str)>,
-    body: Box<DeclaredBody<M>>,
+    body: Box<DeclaredBody>,
 }
 
-impl<M: Leadable> LeadTask<M> {
+impl LeadTask {
     /// Declares a task without resources.
-    pub fn new(name: &'static str, body: fn(Lead<M>, Resources) -> Running) -> Self {
+    pub fn new<M: Leadable>(name: &'static str, body: fn(Lead<M>, Resources) -> Running) -> Self {
         Self {
             name,
             needs: Vec::new(),
-            body: Box::new(move |group, hold, resources| body(Lead::new(group, hold), resources)),
+            body: Box::new(move |joined, hold, resources| {
+                body(Lead::new(&Group::typed(joined.clone()), hold), resources)
+            }),
         }
     }
 
@@ -201,29 +203,27 @@ impl<M: Leadable> LeadTask<M> {
         self.needs.push((TypeId::of::<T>(), type_name::<T>()));
         self
     }
-}
 
-impl<M: Application> LeadTask<M> {
     fn of_layer(scheduled: Scheduled) -> Self {
         Self {
             name: scheduled.task.name,
             needs: scheduled.task.needs.clone(),
-            body: Box::new(move |group, hold, resources| {
+            body: Box::new(move |joined, hold, resources| {
                 scheduled.run(
-                    &group.without_state(),
+                    &Group::stateless(joined.clone()),
                     hold,
                     resources,
-                    group.erased_state(scheduled.runs),
+                    joined.local.unconverted(scheduled.runs),
                 )
             }),
         }
     }
 
-    /// Returns the tasks that `M` declares. Fails if one of them lacks a resource.
-    pub(super) fn all(resources: &Resources) -> Result<Vec<Self>, Refusal> {
-        let tasks = M::declared_lead_tasks().downcast::<Vec<Self>>();
+    /// Returns the tasks that a state declares. Fails if one of them lacks a resource.
+    pub(super) fn all(of: &StateType, resources: &Resources) -> Result<Vec<Self>, Refusal> {
+        let tasks = (of.lead_tasks)().downcast::<Vec<Self>>();
         let mut tasks = tasks.map_or_else(|_| Vec::new(), |tasks| *tasks);
-        tasks.extend(Scheduled::all::<M>().into_iter().map(Self::of_layer));
+        tasks.extend(Scheduled::all(of).into_iter().map(Self::of_layer));
         for Self { name, needs, .. } in &tasks {
             if let Some((_, missing)) = needs.iter().find(|(id, _)| !resources.has(*id)) {
                 return Err(Refusal::BadOptions(format!(
@@ -234,14 +234,14 @@ impl<M: Application> LeadTask<M> {
         Ok(tasks)
     }
 
-    pub(super) fn start(self, group: &Group<M>, resources: &Resources) {
-        let (own, resources) = (group.clone(), resources.clone());
+    pub(super) fn start(self, joined: &JoinedGroup, resources: &Resources) {
+        let (own, resources) = (joined.clone(), resources.clone());
         let body = move |hold| (self.body)(&own, hold, resources.clone());
-        supervise(group.joined(), &format!("`{}`", self.name), Arc::new(body)).detach();
+        supervise(joined, &format!("`{}`", self.name), Arc::new(body)).detach();
     }
 }
 
-impl<M> fmt::Debug for LeadTask<M> {
+impl fmt::Debug for LeadTask {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("LeadTask").field(&self.name).finish()
     }

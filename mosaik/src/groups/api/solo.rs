@@ -12,7 +12,7 @@ use crate::{
         client::group_inner::GroupInner,
         common::status::Phase,
         machine::{
-            Application, Local, Program, host,
+            AnyLocal, Application, Program, StateType, host,
             layer::{Layer, Look},
             solo::{Inputs, LEADER, Machines, Solo, TERM},
         },
@@ -46,19 +46,27 @@ impl SoloGroups {
     /// Founds a group, unless it exists. Panics if the type is invalid, or is not the group's type.
     #[track_caller]
     pub(crate) fn open<M: Application>(&self, name: &str, is_key: bool) -> Group<M> {
+        Group::typed(self.open_erased(StateType::of::<M>(), type_name::<M>(), name, is_key))
+    }
+
+    #[track_caller]
+    fn open_erased(
+        &self,
+        of: &'static StateType,
+        type_name: &str,
+        name: &str,
+        is_key: bool,
+    ) -> JoinedGroup {
         let mut groups = lock(&self.groups);
         if !groups.contains_key(name) {
-            match SoloGroup::found::<M>(name, is_key, self.inputs.clone()) {
+            match SoloGroup::found(of, name, is_key, self.inputs.clone()) {
                 Ok(group) => groups.insert(name.into(), Arc::new(group)),
                 Err(why) => panic!("the group `{name}` is refused: {why}"),
             };
         }
-        match groups.get(name).and_then(|it| it.typed()) {
-            Some(group) => group,
-            None => panic!(
-                "`{name}` is open with another type than `{}`",
-                type_name::<M>()
-            ),
+        match groups.get(name).map(|it| it.group.joined()) {
+            Some(joined) if joined.local.state_type == of.program.id => joined.clone(),
+            _ => panic!("`{name}` is open with another type than `{type_name}`"),
         }
     }
 
@@ -82,16 +90,17 @@ pub(crate) struct SoloGroup {
 }
 
 impl SoloGroup {
-    fn found<M: Application>(
+    fn found(
+        of: &'static StateType,
         name: &str,
         is_key: bool,
         inputs: Arc<Mutex<Inputs>>,
     ) -> Result<Self, String> {
         let keyed_name = is_key.then(|| Arc::<str>::from(name));
-        let (program, local, machines) = empty::<M>(keyed_name.clone())?;
+        let (program, local, machines) = empty(of, keyed_name.clone())?;
         let shared =
             GroupInner::hosting(name, LEADER, program, Vec::new(), &Tasks::without_runtime());
-        let separate = Box::new(move || empty::<M>(keyed_name.clone()).map(|it| it.2));
+        let separate = Box::new(move || empty(of, keyed_name.clone()).map(|it| it.2));
         let solo = Solo::found(name, inputs, shared.progress().clone(), machines, separate)?;
         shared.status().send_modify(|status| {
             let me = Some(MemberId {
@@ -112,22 +121,15 @@ impl SoloGroup {
             local: Arc::new(local.clone()),
         };
         Ok(Self {
-            group: Group::new(joined, Local::nothing()),
-            layer: M::layer_of_state(),
+            group: Group::stateless(joined),
+            layer: (of.layer)(),
             solo,
-            look: local.erased(Runs::Current),
+            look: local.unconverted(Runs::Current),
             taken: Mutex::new(Bookmark {
                 charter: None,
                 after: 0,
             }),
         })
-    }
-
-    /// Returns `None` if the state has another type.
-    fn typed<M: Application>(&self) -> Option<Group<M>> {
-        let joined = self.group.joined();
-        let local = joined.local.downcast_ref::<Local<M>>()?;
-        Some(Group::new(joined.clone(), local.clone()))
     }
 
     pub(crate) fn is<M>(&self, group: &Group<M>) -> bool {
@@ -165,11 +167,12 @@ impl SoloGroup {
     }
 }
 
-fn empty<M: Application>(
+fn empty(
+    of: &'static StateType,
     keyed_name: Option<Arc<str>>,
-) -> Result<(Program, Local<M>, Machines), String> {
-    let (mut program, _) = Program::of::<M>().map_err(|why| why.to_string())?;
+) -> Result<(Program, AnyLocal, Machines), String> {
+    let (mut program, _) = Program::of_type(of.program).map_err(|why| why.to_string())?;
     program.keyed_name = keyed_name;
-    let (local, machine) = host::<M>(&program);
+    let (local, machine) = host(of, &program);
     Ok((program, local, [machine(), machine()]))
 }

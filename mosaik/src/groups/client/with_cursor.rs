@@ -3,7 +3,11 @@
 //! The generated query methods return only their answer. So `with_cursor` runs such a method in a
 //! scope, and the code that reads the state leaves the cursor there.
 
-use std::{cell::Cell, sync::Mutex, time::Duration};
+use std::{
+    cell::Cell,
+    sync::{Mutex, MutexGuard},
+    time::Duration,
+};
 
 use crate::{
     groups::{
@@ -55,11 +59,17 @@ pub(crate) async fn read_settled<T>(
     journal: &Mutex<Journal>,
     read: impl FnOnce() -> T,
 ) -> (T, Cursor) {
+    let (_journal, cursor) = settled(journal).await;
+    (read(), cursor)
+}
+
+/// Waits until the state is between two log entries. No entry is applied while the guard is held.
+pub(crate) async fn settled(journal: &Mutex<Journal>) -> (MutexGuard<'_, Journal>, Cursor) {
     loop {
         {
             let journal = lock(journal);
             if let Some(cursor) = journal.settled {
-                return (read(), cursor);
+                return (journal, cursor);
             }
         }
         rt::sleep(POLL).await;

@@ -1,7 +1,12 @@
 //! Commands that timed out but are still in flight.
 
-use std::{any::Any, fmt, time::Duration};
+use std::{
+    any::{Any, type_name},
+    fmt,
+    time::Duration,
+};
 
+use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 
 use super::error::GroupError;
@@ -17,13 +22,13 @@ pub struct Pending {
     outcome: oneshot::Receiver<ErasedResult>,
 }
 
-type ErasedResult = Result<Box<dyn Any + Send>, GroupError>;
+pub(crate) type ErasedResult = Result<Box<dyn Any + Send>, GroupError>;
 
 impl Pending {
     /// Runs `executing` in a task that keeps its outcome. Dropping the `Pending` cancels the task.
     /// `after` is the time that the caller has already waited.
-    pub(crate) fn new<T: Send + 'static>(
-        executing: impl Future<Output = Result<T, GroupError>> + Send + 'static,
+    pub(crate) fn new(
+        executing: BoxFuture<'static, ErasedResult>,
         after: Duration,
         tasks: &Tasks,
     ) -> Self {
@@ -35,7 +40,7 @@ impl Pending {
                 result = executing => result,
             };
             // The receiver may have just been dropped.
-            drop(sender.send(result.map(|answer| Box::new(answer) as Box<dyn Any + Send>)));
+            drop(sender.send(result));
         });
         Self {
             after,
@@ -65,12 +70,9 @@ impl Pending {
     /// The errors of the original call, except the timeout. [`GroupError::Encoding`] if `T` is the
     /// wrong type; the outcome is then lost, which [`try_outcome`](Self::try_outcome) avoids.
     pub async fn outcome<T: 'static>(self) -> Result<T, GroupError> {
-        self.try_outcome().await.unwrap_or_else(|_| {
-            let wanted = std::any::type_name::<T>();
-            Err(GroupError::Encoding(format!(
-                "the answer is not of type {wanted}"
-            )))
-        })
+        self.try_outcome()
+            .await
+            .unwrap_or_else(|_| Err(wrong_type(type_name::<T>())))
     }
 
     /// Waits like [`outcome`](Self::outcome), but keeps an answer that is not of type `T`.
@@ -104,13 +106,39 @@ impl GroupError {
         tasks: &Tasks,
         make: impl FnOnce(T) -> Result<U, Self> + Send + 'static,
     ) -> Self {
+        self.then_erased(
+            tasks,
+            Box::new(|answer| match answer.downcast() {
+                Ok(answer) => erase(make(*answer)),
+                Err(_) => Err(wrong_type(type_name::<T>())),
+            }),
+        )
+    }
+
+    fn then_erased(
+        self,
+        tasks: &Tasks,
+        make: Box<dyn FnOnce(Box<dyn Any + Send>) -> ErasedResult + Send>,
+    ) -> Self {
         let Self::Timeout(pending) = self else {
             return self;
         };
         let (after, cause) = (pending.after(), pending.cause.clone());
-        let outcome = async move { make(pending.outcome::<T>().await?) };
+        let outcome =
+            Box::pin(async move { make(pending.outcome.await.unwrap_or(Err(Self::Closed))?) });
         Self::Timeout(Pending::new(outcome, after, tasks).because(cause))
     }
+}
+
+pub(crate) fn erase<T: Send + 'static>(result: Result<T, GroupError>) -> ErasedResult {
+    match result {
+        Ok(answer) => Ok(Box::new(answer)),
+        Err(error) => Err(error),
+    }
+}
+
+fn wrong_type(wanted: &str) -> GroupError {
+    GroupError::Encoding(format!("the answer is not of type {wanted}"))
 }
 
 impl fmt::Debug for Pending {
@@ -134,16 +162,13 @@ mod tests {
     }
 
     /// A future that holds a clone of `place` until `go` is notified.
-    fn executing(
-        go: &Arc<Notify>,
-        place: &Arc<()>,
-    ) -> impl Future<Output = Result<u64, GroupError>> + use<> {
+    fn executing(go: &Arc<Notify>, place: &Arc<()>) -> BoxFuture<'static, ErasedResult> {
         let (go, place) = (go.clone(), place.clone());
-        async move {
+        Box::pin(async move {
             go.notified().await;
             drop(place);
-            Ok(7)
-        }
+            erase(Ok(7_u64))
+        })
     }
 
     async fn released(place: &Arc<()>) {

@@ -528,7 +528,7 @@ mod tests {
     const PEER: PeerId = PeerId::from_bytes([1; 32]);
 
     fn supported() -> SupportedCommands {
-        SupportedCommands::new(PEER, Arc::new(ErasedMachine::<Sum<2>>::new()))
+        SupportedCommands::new(PEER, Arc::new(ErasedMachine::new::<Sum<2>>()))
     }
 
     /// The gaps for one other voter that knows none of these commands.

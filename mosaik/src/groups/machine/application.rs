@@ -1,6 +1,6 @@
 //! The common interface of hand-written state machines and `#[mosaik::group]` types.
 
-use std::{any::type_name, sync::Arc};
+use std::sync::Arc;
 
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -10,7 +10,7 @@ use super::{
 use crate::{
     groups::proto::{cursor::Cursor, timers::AnyKey},
     schema::{Dropped, Transcoder},
-    wire::{self, DecodeError, Rules, Unwritable},
+    wire::{self, DecodeError, Encodable, Rules, Unwritable},
 };
 
 /// Maximum size of the outputs of one batch: 8 MiB, so that they fit in a frame. Larger outputs
@@ -37,7 +37,7 @@ pub trait Application: Default + Send + Sync + 'static {
     #[doc(hidden)]
     type Image: Serialize + DeserializeOwned + Send + 'static;
 
-    /// The functions with `#[lead]`, if any, as a `Vec<LeadTask<Self>>`. That type belongs to a higher layer.
+    /// The functions with `#[lead]`, if any, as a `Vec<LeadTask>`. That type belongs to a higher layer.
     #[doc(hidden)]
     fn declared_lead_tasks() -> Box<dyn std::any::Any> {
         Box::new(())
@@ -261,12 +261,15 @@ impl Reply {
     ///
     /// # Errors
     /// Fails if postcard cannot encode the type, or if the outputs exceed 8 MiB.
-    #[inline]
     pub fn put<T: Serialize>(&mut self, value: &T) -> Result<(), Unencodable> {
+        self.put_erased(value)
+    }
+
+    fn put_erased(&mut self, value: &dyn Encodable) -> Result<(), Unencodable> {
         let start = self.bytes.len();
         let mut written = self.write(value);
         if self.is_answer {
-            written.map_err(|error| Unencodable::output(type_name::<T>(), &error))?;
+            written.map_err(|error| Unencodable::output(value.type_name(), &error))?;
             return check_len(self.bytes.len());
         }
         if let Some(transcoder) = self.transcoder.take() {
@@ -278,11 +281,11 @@ impl Reply {
                 ends: Vec::new(),
             });
             let written = wire::write_released(value, &mut released.bytes);
-            written.map_err(|error| Unencodable::output(type_name::<T>(), &error))?;
+            written.map_err(|error| Unencodable::output(value.type_name(), &error))?;
         }
         check_len(self.released_len() - self.released_from)?;
         if let Err(error) = written {
-            let type_name = type_name::<T>();
+            let type_name = value.type_name();
             tracing::warn!(%error, type_name, "the output of a command cannot be sent");
             self.is_lost = true;
         }
@@ -295,11 +298,11 @@ impl Reply {
 
     /// Writes a value. Returns whether the released version would have encoded it differently.
     #[inline]
-    fn write<T: Serialize>(&mut self, value: &T) -> Result<bool, Unwritable> {
+    fn write(&mut self, value: &dyn Encodable) -> Result<bool, Unwritable> {
         let start = self.bytes.len();
         let differs = wire::write_compared(value, &self.rules, &mut self.bytes)?;
         if self.rules.reads_back() {
-            let number = number(type_name::<T>());
+            let number = number(value.type_name());
             self.rules.check_written(number, &self.bytes[start..])?;
         }
         Ok(differs)
@@ -441,7 +444,10 @@ impl Unknown {
 
     /// Converts a decoding error into this type.
     pub(super) fn unless<T>(decoded: Result<T, DecodeError>) -> Result<T, Self> {
-        decoded.map_err(|error| Self(Reason::Arguments(error)))
+        match decoded {
+            Ok(value) => Ok(value),
+            Err(error) => Err(Self(Reason::Arguments(error))),
+        }
     }
 }
 

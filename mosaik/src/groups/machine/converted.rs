@@ -1,6 +1,9 @@
 //! Shows the state of a `previous` type to readers of the current type.
 
-use std::sync::{Arc, Mutex};
+use std::{
+    any::Any,
+    sync::{Arc, Mutex},
+};
 
 use super::layer::Look;
 use crate::{
@@ -9,20 +12,20 @@ use crate::{
 };
 
 /// Converts the previous state. Returns `None` if that state cannot be read now.
-type Convert<M> = Box<dyn Fn() -> Option<M> + Send>;
+type Convert = Box<dyn Fn() -> Option<Box<dyn Any + Send + Sync>> + Send>;
 
 /// A converted copy of the previous state. The first read after each change makes a new copy.
-pub(super) struct Converted<M>(Mutex<Cache<M>>);
+pub(super) struct Converted(Mutex<Cache>);
 
-struct Cache<M> {
+struct Cache {
     schemas: Arc<Selector>,
     source: Arc<Look>,
-    convert: Convert<M>,
-    copy: Option<Arc<M>>,
+    convert: Convert,
+    copy: Option<Arc<dyn Any + Send + Sync>>,
 }
 
-impl<M> Converted<M> {
-    pub(super) fn new(schemas: Arc<Selector>, source: Arc<Look>, convert: Convert<M>) -> Self {
+impl Converted {
+    pub(super) fn new(schemas: Arc<Selector>, source: Arc<Look>, convert: Convert) -> Self {
         Self(Mutex::new(Cache {
             schemas,
             source,
@@ -37,13 +40,13 @@ impl<M> Converted<M> {
     }
 
     /// Returns `None` if the current type runs, and `Some(None)` if the state cannot be read now.
-    pub(super) fn get(&self) -> Option<Option<Arc<M>>> {
+    pub(super) fn get(&self) -> Option<Option<Arc<dyn Any + Send + Sync>>> {
         let mut cache = lock(&self.0);
         if cache.schemas.get().runs != Ok(Runs::Previous) {
             return None;
         }
         if cache.copy.is_none() {
-            cache.copy = (cache.convert)().map(Arc::new);
+            cache.copy = (cache.convert)().map(Arc::from);
         }
         Some(cache.copy.clone())
     }

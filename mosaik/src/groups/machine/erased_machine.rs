@@ -1,19 +1,19 @@
 //! A type-erased state machine whose commands, queries and snapshots are bytes.
 
-use std::{
-    any::{Any, type_name},
-    fmt, io,
-    sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
-};
+use std::{fmt, io, sync::Arc};
 
+#[cfg(test)]
+use super::{Application, Local};
 use super::{
-    Application, Ctx,
+    Ctx,
     application::{AskError, Released, Reply, Unencodable, Unknown},
-    converted::Converted,
+    decoded::{DecodedBatch, Queue},
     emitter::Emitter,
     entry::{MAX_CALLS_OUTPUT, MAX_COMMANDS},
     interface::number,
-    layer::{AnyState, Layer, LayerCommand, Look},
+    layer::{AnyState, Layer},
+    local::{AnyLocal, SharedState},
+    state_type::{DynImage, DynState, Sink, StateType},
     timers::{Fired, Firing, TimerStatus},
 };
 use crate::{
@@ -25,7 +25,7 @@ use crate::{
             group_time::Source,
             timers::{AnyKey, Timers},
         },
-        schema::{Runs, SchemaState, SchemaTag, Selection, Switch},
+        schema::{SchemaState, SchemaTag, Selection, Switch},
     },
     rt,
     schema::{Losses, Transcoder},
@@ -140,7 +140,7 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     /// The kind of clock behind the time that commands see.
     fn time_source(&self) -> Source;
 
-    /// See [`Application::IS_REBUILT`].
+    /// See [`Application::IS_REBUILT`](super::Application::IS_REBUILT).
     fn is_rebuilt(&self) -> bool;
 
     /// Captures a snapshot. Commands are blocked during the capture, but not during encoding.
@@ -345,51 +345,38 @@ pub(crate) enum RestoreError {
     Panicked { message: String },
 }
 
-/// Adapts an [`Application`] to [`Machine`]. Clones share the state.
-pub(crate) struct ErasedMachine<M> {
-    shared: Arc<SharedState<M>>,
+/// Adapts an [`Application`](super::Application) to [`Machine`]. Clones share the state.
+pub(crate) struct ErasedMachine {
+    of: &'static StateType,
+    pub(super) local: AnyLocal,
     rules: Arc<Rules>,
     released: Option<Released>,
     transcoders: Vec<Option<Arc<Transcoder>>>,
     wants_snapshot: bool,
 }
 
-/// Typed read access to the local state. Clones share the state.
-pub(crate) struct Local<M> {
-    shared: Arc<SharedState<M>>,
-    /// Replaces `shared` while the `previous` type runs.
-    pub(super) converted: Option<Arc<Converted<M>>>,
-}
-
-/// Gives a query read access to the local state.
-pub struct Here<'a, M>(&'a SharedState<M>);
-
-struct SharedState<M> {
-    slot: RwLock<StateSlot<M>>,
-}
-
-struct StateSlot<M> {
-    state: M,
-    torn: bool,
-    /// The checkpoint image. The mutex is needed only because the image may not be `Sync`. The type
-    /// is erased so that a state's handles can be declared before its commands.
-    kept: Mutex<Option<Box<dyn Any + Send>>>,
-}
-
-impl<M: Application> ErasedMachine<M> {
+#[cfg(test)]
+impl ErasedMachine {
     /// Creates the default state, with plain postcard encoding.
-    pub(crate) fn new() -> Self {
-        Self::with(Arc::default())
+    pub(crate) fn new<M: Application>() -> Self {
+        Self::with::<M>(Arc::default())
     }
 
+    pub(crate) fn with<M: Application>(rules: Arc<Rules>) -> Self {
+        Self::of(StateType::of::<M>(), rules)
+    }
+
+    pub(crate) fn local<M: Application>(&self) -> Local<M> {
+        self.local.typed()
+    }
+}
+
+impl ErasedMachine {
     /// Creates the default state, with the given encoding rules.
-    pub(crate) fn with(rules: Arc<Rules>) -> Self {
-        Self::holding(M::default(), rules)
-    }
-
-    pub(super) fn holding(state: M, rules: Arc<Rules>) -> Self {
+    pub(super) fn of(of: &'static StateType, rules: Arc<Rules>) -> Self {
         Self {
-            shared: SharedState::holding(state),
+            of,
+            local: (of.share)(),
             rules,
             released: None,
             transcoders: Vec::new(),
@@ -397,154 +384,24 @@ impl<M: Application> ErasedMachine<M> {
         }
     }
 
-    pub(crate) fn local(&self) -> Local<M> {
-        Local {
-            shared: self.shared.clone(),
-            converted: None,
-        }
-    }
-}
-
-impl Local<()> {
-    pub(crate) fn nothing() -> Self {
-        Self {
-            shared: SharedState::holding(()),
-            converted: None,
-        }
-    }
-}
-
-impl<M> Local<M> {
-    /// Calls `read` on the current state, blocking commands meanwhile. Returns `None` while a
-    /// panicked command is being undone.
-    pub(crate) fn read<T>(&self, read: impl FnOnce(&M) -> T) -> Option<T> {
-        if let Some(converted) = self.converted() {
-            return converted.map(|state| read(&state));
-        }
-        let slot = self.shared.read();
-        (!slot.torn).then(|| read(&slot.state))
-    }
-
-    /// Read access to the state of the current or the previous type, which never converts.
-    pub(crate) fn erased(&self, of: Runs) -> Arc<Look>
-    where
-        M: Send + Sync + 'static,
-    {
-        match (&self.converted, self.shared.clone()) {
-            (Some(converted), _) if of == Runs::Previous => converted.source(),
-            (_, shared) => Arc::new(move |look| shared.look(look)),
-        }
-    }
-
-    fn converted(&self) -> Option<Option<Arc<M>>> {
-        self.converted.as_ref()?.get()
-    }
-
-    /// Gives access to data that is not replicated, even while the state is torn. The closure must
-    /// not expose replicated data.
-    pub(crate) fn beside<T>(&self, look: impl FnOnce(&M) -> T) -> T {
-        look(&self.shared.read().state)
-    }
-
-    /// Calls `look` on the current state. While a panicked command is being undone, uses the
-    /// default state instead.
-    pub(crate) fn look<T>(&self, look: impl FnOnce(&M) -> T) -> T
-    where
-        M: Default,
-    {
-        if let Some(converted) = self.converted() {
-            return look(&converted.unwrap_or_default());
-        }
-        let slot = self.shared.read();
-        if slot.torn {
-            drop(slot);
-            return look(&M::default());
-        }
-        look(&slot.state)
-    }
-}
-
-impl<M> Here<'_, M> {
-    /// Calls `look` on the current state. No command is applied until `look` returns.
-    ///
-    /// # Errors
-    /// Fails while a panicked command is being undone.
-    pub fn look<T>(&self, look: impl FnOnce(&M) -> T) -> Result<T, AskError> {
-        let slot = self.0.read();
-        if slot.torn {
-            return Err(AskError::Restoring);
-        }
-        Ok(look(&slot.state))
-    }
-}
-
-impl<M> SharedState<M> {
-    fn holding(state: M) -> Arc<Self> {
-        let slot = StateSlot {
-            state,
-            torn: false,
-            kept: Mutex::new(None),
-        };
-        Arc::new(Self {
-            slot: RwLock::new(slot),
-        })
-    }
-
-    /// Ignores poisoning. Panics under the lock are caught, so a partial change never poisons it.
-    fn read(&self) -> RwLockReadGuard<'_, StateSlot<M>> {
-        self.slot.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, StateSlot<M>> {
-        self.slot.write().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn replace(&self, mut state: M)
-    where
-        M: Application,
-    {
-        let old = {
-            let mut slot = self.write();
-            state.succeed(&mut slot.state);
-            std::mem::replace(&mut slot.state, state)
-        };
-        if let Err(message) = guarded(|| drop(old)) {
-            tracing::warn!(%message, "a state panicked when it was dropped");
-        }
-    }
-}
-
-impl<M: 'static> AnyState for SharedState<M> {
-    fn look(&self, look: &mut dyn FnMut(&dyn Any)) {
-        let slot = self.read();
-        if !slot.torn {
-            look(&slot.state);
-        }
-    }
-
-    fn change(&self, change: &mut dyn FnMut(&mut dyn Any)) {
-        change(&mut self.write().state);
-    }
-}
-
-impl<M: Application> Machine for ErasedMachine<M> {
-    fn apply(
+    /// Applies a decoded batch. See [`Machine::apply`].
+    fn run(
         &mut self,
         ctx: &Ctx,
-        count: u32,
-        commands: &[u8],
+        batch: DecodedBatch<'_>,
+        mut transcoders: impl Iterator<Item = Option<Arc<Transcoder>>>,
         out: &mut Vec<u8>,
-        numbers: Numbers<'_>,
         mut independent: Option<&mut IndependentCalls>,
     ) -> Result<(), CommandError> {
-        let mut transcoders = std::mem::take(&mut self.transcoders).into_iter();
-        let commands = decode::<M>(count, commands, numbers)?;
-        let mut slot = self.shared.write();
+        let layer = (self.of.layer)();
+        let mut slot = self.local.shared.write();
         let mut command = 0;
         let mut reply = Reply::of_commands(self.rules.clone(), std::mem::take(out));
         let applied = guarded(|| {
             let mut ctx = ctx.of_first_command();
-            for next in commands {
+            // The closure owns the batch, so a panic in the drop of a command is caught too.
+            let mut batch = batch;
+            while command < batch.len() {
                 if let Some(independent) = &independent {
                     reply.begin();
                     if command == independent.most || reply.released_len() >= MAX_CALLS_OUTPUT {
@@ -553,9 +410,8 @@ impl<M: Application> Machine for ErasedMachine<M> {
                 }
                 reply.transcoder = transcoders.next().flatten();
                 ctx.begin_command(command);
-                within_layer(&mut slot.state, &ctx, |state| match next {
-                    Command::Own(own) => state.run(&ctx, own, &mut reply),
-                    Command::Layer(added) => added(state, &ctx, &mut reply),
+                within_layer(layer, &mut slot.state, &ctx, |state| {
+                    batch.run(command, state, &ctx, &mut reply)
                 })?;
                 command += 1;
                 if let Some(independent) = &mut independent {
@@ -577,17 +433,53 @@ impl<M: Application> Machine for ErasedMachine<M> {
         })
     }
 
+    /// Lets the layer answer a query, or else the state.
+    fn ask(&self, query: &[u8], reply: &mut Reply) -> Result<(), AskError> {
+        if let Some(layer) = (self.of.layer)() {
+            let slot = self.local.shared.read_whole().ok_or(AskError::Restoring)?;
+            if let Some(answered) = layer.ask(&slot.state, query, reply) {
+                return answered;
+            }
+        }
+        (self.of.ask)(&self.local.shared, query, reply)
+    }
+}
+
+impl Machine for ErasedMachine {
+    fn apply(
+        &mut self,
+        ctx: &Ctx,
+        count: u32,
+        commands: &[u8],
+        out: &mut Vec<u8>,
+        numbers: Numbers<'_>,
+        mut independent: Option<&mut IndependentCalls>,
+    ) -> Result<(), CommandError> {
+        let mut transcoders = std::mem::take(&mut self.transcoders).into_iter();
+        let mut applied = Ok(());
+        (self.of.with_queue)(&mut |queue| {
+            applied = match decode(self.of, queue, count, commands, numbers) {
+                Ok(batch) => self.run(ctx, batch, &mut transcoders, out, independent.take()),
+                Err(error) => Err(error.into()),
+            };
+        });
+        applied
+    }
+
     fn run_timer(&mut self, ctx: &Ctx, method: &str, key: &AnyKey) -> Result<(), String> {
-        let mut slot = self.shared.write();
-        let ran =
-            guarded(|| within_layer(&mut slot.state, ctx, |it| it.run_timer(ctx, method, key)));
+        let mut slot = self.local.shared.write();
+        let ran = guarded(|| {
+            within_layer((self.of.layer)(), &mut slot.state, ctx, |it| {
+                it.run_timer(ctx, method, key)
+            })
+        });
         let ran = ran.and_then(|ran| ran.ok_or_else(|| "its key has another type".to_owned()));
         slot.torn |= ran.is_err();
         ran
     }
 
     fn layer(&self) -> Option<(&'static dyn Layer, &dyn AnyState)> {
-        Some((M::layer_of_state()?, &*self.shared))
+        Some(((self.of.layer)()?, &self.local.shared))
     }
 
     fn take_snapshot_wish(&mut self) -> bool {
@@ -599,29 +491,28 @@ impl<M: Application> Machine for ErasedMachine<M> {
     }
 
     fn is_rebuilt(&self) -> bool {
-        M::IS_REBUILT
+        self.of.is_rebuilt
     }
 
     fn time_source(&self) -> Source {
-        match M::STEADY_TIME {
+        match self.of.has_steady_time {
             true => Source::Steady,
             false => Source::Wall,
         }
     }
 
     fn check(&self, count: u32, commands: &[u8], numbers: Numbers<'_>) -> Result<(), CheckError> {
-        decode::<M>(count, commands, numbers).map(drop)
+        let mut checked = Ok(());
+        (self.of.with_queue)(&mut |queue| {
+            checked = decode(self.of, queue, count, commands, numbers).map(drop);
+        });
+        checked
     }
 
     fn query(&self, query: &[u8]) -> Result<Vec<u8>, QueryError> {
         let answered = guarded(|| {
             let mut reply = Reply::of_query(self.rules.clone());
-            let here = Here(&self.shared);
-            let added = M::layer_of_state().and_then(|layer| {
-                here.look(|state| layer.ask(state, query, &mut reply))
-                    .transpose()
-            });
-            match added.map_or_else(|| M::ask(&here, query, &mut reply), Result::flatten) {
+            match self.ask(query, &mut reply) {
                 Ok(()) => Ok(reply.bytes),
                 Err(AskError::Unknown(why)) => Err(QueryError::Unknown(why)),
                 Err(AskError::Restoring) => Err(QueryError::Restoring),
@@ -632,42 +523,46 @@ impl<M: Application> Machine for ErasedMachine<M> {
     }
 
     fn snapshot(&self) -> Encode {
-        let taken = guarded(|| self.shared.read().state.image());
-        self.encoder(taken)
+        let taken = guarded(|| self.local.shared.read().state.image());
+        encoder(self.rules.clone(), taken)
     }
 
     fn export(&self, uptime: u64) -> Encode {
-        self.encoder(guarded(|| {
-            let mut image = self.shared.read().state.image();
-            M::exported(&mut image, uptime);
+        let taken = guarded(|| {
+            let mut image = self.local.shared.read().state.image();
+            image.exported(uptime);
             image
-        }))
+        });
+        encoder(self.rules.clone(), taken)
     }
 
     fn rebase(&self, bytes: &[u8], now: (u64, u64)) -> Result<Option<Encode>, RestoreError> {
-        let Some(rebase) = self.shared.read().state.rebase() else {
+        let Some(rebase) = self.local.shared.read().state.rebase() else {
             return Ok(None);
         };
-        let image = guarded(|| wire::decode::<M::Image>(bytes));
+        let image = guarded(|| (self.of.decode_image)(bytes));
         let mut image = image.map_err(|message| RestoreError::Panicked { message })??;
-        rebase(&mut image, now);
-        Ok(Some(self.encoder(Ok(image))))
+        rebase(&mut *image, now);
+        Ok(Some(encoder(self.rules.clone(), Ok(image))))
     }
 
     fn freeze(&self) -> FrozenState {
-        let taken = guarded(|| self.shared.read().state.image());
+        let taken = guarded(|| self.local.shared.read().state.image());
         let rules = self.rules.clone();
+        let of = self.of;
         let digest = move |ignored: &[String], is_copied: bool| {
             let mut image = taken.as_ref().map_err(String::clone)?;
             let copy;
             if is_copied {
                 let mut bytes = Vec::new();
-                wire::write(image, &rules, &mut bytes).map_err(|error| error.to_string())?;
-                let state = state_of::<M>(&bytes).map_err(|error| error.to_string())?;
+                image
+                    .write(&rules, &mut bytes)
+                    .map_err(|error| error.to_string())?;
+                let state = state_of(of, &bytes).map_err(|error| error.to_string())?;
                 copy = state.image();
                 image = &copy;
             }
-            wire::digest(image, ignored).map_err(|error| error.to_string())
+            image.digest(ignored).map_err(|error| error.to_string())
         };
         FrozenState {
             schema: 0,
@@ -678,39 +573,41 @@ impl<M: Application> Machine for ErasedMachine<M> {
     }
 
     fn restore(&mut self) -> Restore {
-        let shared = self.shared.clone();
+        let shared = self.local.shared.clone();
+        let of = self.of;
         Box::new(move |bytes| {
-            shared.replace(state_of::<M>(bytes)?);
+            replace(&shared, state_of(of, bytes)?);
             Ok(())
         })
     }
 
     fn check_state(&self, bytes: &[u8]) -> Result<(), RestoreError> {
-        let state = state_of::<M>(bytes)?;
+        let state = state_of(self.of, bytes)?;
         guarded(|| drop(state)).map_err(|message| RestoreError::Panicked { message })
     }
 
     fn imported(&mut self, charter_id: [u8; 16], index: u64) {
-        self.shared.write().state.imported(charter_id, index);
+        self.local.shared.write().state.imported(charter_id, index);
     }
 
     fn reset(&mut self) -> Result<(), RestoreError> {
-        let state = guarded(M::default).map_err(|message| RestoreError::Panicked { message })?;
-        self.shared.write().torn = true;
-        self.shared.replace(state);
+        let state =
+            guarded(self.of.default).map_err(|message| RestoreError::Panicked { message })?;
+        self.local.shared.write().torn = true;
+        replace(&self.local.shared, state);
         Ok(())
     }
 
     fn hide(&mut self) {
-        self.shared.write().torn = true;
+        self.local.shared.write().torn = true;
     }
 
     fn copy_timers(&self) -> Option<Timers> {
-        (!self.shared.read().torn).then(Timers::default)
+        (!self.local.shared.read().torn).then(Timers::default)
     }
 
     fn mark_readable(&mut self) {
-        self.shared.write().torn = false;
+        self.local.shared.write().torn = false;
     }
 
     fn released(&mut self) -> Option<Released> {
@@ -718,15 +615,15 @@ impl<M: Application> Machine for ErasedMachine<M> {
     }
 
     fn mark(&self) -> Option<u64> {
-        self.shared.read().state.mark()
+        self.local.shared.read().state.mark()
     }
 
     fn publish(&mut self, applied: Cursor) {
         // Take the write lock, which waits for readers, only if there is something to publish.
-        if !self.shared.read().state.has_news() {
+        if !self.local.shared.read().state.has_news() {
             return;
         }
-        let mut slot = self.shared.write();
+        let mut slot = self.local.shared.write();
         if slot.torn {
             return;
         }
@@ -736,69 +633,33 @@ impl<M: Application> Machine for ErasedMachine<M> {
     }
 
     fn keep(&mut self) -> bool {
-        let kept = guarded(|| self.shared.read().state.image()).ok();
+        let kept = guarded(|| self.local.shared.read().state.image()).ok();
         let is_kept = kept.is_some();
-        self.set_kept(kept.map(|kept| Box::new(kept) as Box<dyn Any + Send>));
+        self.local.shared.set_kept(kept);
         is_kept
     }
 
     fn roll_back(&mut self) -> bool {
-        let kept = self.set_kept(None).map(|kept| kept.downcast::<M::Image>());
-        let Some(Ok(kept)) = kept else {
+        let Some(kept) = self.local.shared.set_kept(None) else {
             return false;
         };
-        let Ok(state) = guarded(|| M::from_image(*kept)) else {
+        let Ok(state) = guarded(|| kept.into_state()) else {
             return false;
         };
-        self.shared.replace(state);
+        replace(&self.local.shared, state);
         self.keep()
     }
 
     fn forget(&mut self) {
-        drop(self.set_kept(None));
+        drop(self.local.shared.set_kept(None));
     }
 }
 
-impl<M: Application> ErasedMachine<M> {
-    /// `taken` is an image, or the message of a panic during its capture.
-    fn encoder(&self, taken: Result<M::Image, String>) -> Encode {
-        let rules = self.rules.clone();
-        Box::new(move |write| {
-            let panicked = |message: &String| {
-                io::Error::other(format!("taking a snapshot panicked: {message}"))
-            };
-            let snapshot = taken.as_ref().map_err(panicked)?;
-            let number = number(type_name::<M::Image>());
-            let mut sink = Sink {
-                write,
-                error: None,
-                copy: rules.reads_back_type(number).then(Vec::new),
-            };
-            let encoded = guarded(|| {
-                wire::write_to(snapshot, &rules, &mut sink)?;
-                rules.check_written(number, sink.copy.as_deref().unwrap_or_default())
-            });
-            match encoded.map_err(|message| panicked(&message))? {
-                Ok(()) => Ok(()),
-                Err(error) => Err(sink.error.unwrap_or_else(|| {
-                    let text = format!("the state cannot be encoded: {error}");
-                    io::Error::new(io::ErrorKind::InvalidData, Unencodable(text))
-                })),
-            }
-        })
-    }
-
-    fn set_kept(&self, kept: Option<Box<dyn Any + Send>>) -> Option<Box<dyn Any + Send>> {
-        let mut slot = self.shared.write();
-        let slot = slot.kept.get_mut().unwrap_or_else(PoisonError::into_inner);
-        std::mem::replace(slot, kept)
-    }
-}
-
-impl<M> Clone for ErasedMachine<M> {
+impl Clone for ErasedMachine {
     fn clone(&self) -> Self {
         Self {
-            shared: self.shared.clone(),
+            of: self.of,
+            local: self.local.clone(),
             rules: self.rules.clone(),
             released: None,
             transcoders: Vec::new(),
@@ -807,49 +668,61 @@ impl<M> Clone for ErasedMachine<M> {
     }
 }
 
-impl<M> Clone for Local<M> {
-    fn clone(&self) -> Self {
-        Self {
-            shared: self.shared.clone(),
-            converted: self.converted.clone(),
-        }
-    }
-}
-
-impl<M> fmt::Debug for ErasedMachine<M> {
+impl fmt::Debug for ErasedMachine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ErasedMachine").finish_non_exhaustive()
     }
 }
 
-impl<M> fmt::Debug for Here<'_, M> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Here").finish_non_exhaustive()
+/// `taken` is an image, or the message of a panic during its capture.
+pub(super) fn encoder(rules: Arc<Rules>, taken: Result<Box<dyn DynImage>, String>) -> Encode {
+    Box::new(move |write| {
+        let panicked =
+            |message: &String| io::Error::other(format!("taking a snapshot panicked: {message}"));
+        let snapshot = taken.as_ref().map_err(panicked)?;
+        let number = number(snapshot.type_name());
+        let mut sink = Sink {
+            write,
+            error: None,
+            copy: rules.reads_back_type(number).then(Vec::new),
+        };
+        let encoded = guarded(|| {
+            snapshot.write_to(&rules, &mut sink)?;
+            rules.check_written(number, sink.copy.as_deref().unwrap_or_default())
+        });
+        match encoded.map_err(|message| panicked(&message))? {
+            Ok(()) => Ok(()),
+            Err(error) => Err(sink.error.unwrap_or_else(|| {
+                let text = format!("the state cannot be encoded: {error}");
+                io::Error::new(io::ErrorKind::InvalidData, Unencodable(text))
+            })),
+        }
+    })
+}
+
+fn replace(shared: &SharedState, mut state: Box<dyn DynState>) {
+    shared.write().state.hand_over(&mut *state);
+    // The box now holds the old state.
+    if let Err(message) = guarded(|| drop(state)) {
+        tracing::warn!(%message, "a state panicked when it was dropped");
     }
 }
 
-impl<M> fmt::Debug for Local<M> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Local").finish_non_exhaustive()
-    }
-}
-
-pub(super) fn state_of<M: Application>(bytes: &[u8]) -> Result<M, RestoreError> {
-    let restored = guarded(|| wire::decode::<M::Image>(bytes).map(M::from_image));
+pub(super) fn state_of(of: &StateType, bytes: &[u8]) -> Result<Box<dyn DynState>, RestoreError> {
+    let restored = guarded(|| (of.decode_image)(bytes).map(DynImage::into_state));
     let state = restored.map_err(|message| RestoreError::Panicked { message })??;
     Ok(state)
 }
 
-/// A decoded command.
-enum Command<Own> {
-    Own(Own),
-    Layer(LayerCommand),
-}
-
 /// Runs a command or a timer between the hooks of the state's layer.
 #[inline]
-fn within_layer<M: Application, T>(state: &mut M, ctx: &Ctx, run: impl FnOnce(&mut M) -> T) -> T {
-    let Some(layer) = M::layer_of_state() else {
+fn within_layer<T>(
+    layer: Option<&dyn Layer>,
+    state: &mut dyn DynState,
+    ctx: &Ctx,
+    run: impl FnOnce(&mut dyn DynState) -> T,
+) -> T {
+    let Some(layer) = layer else {
         return run(state);
     };
     layer.begin(state, ctx);
@@ -859,39 +732,34 @@ fn within_layer<M: Application, T>(state: &mut M, ctx: &Ctx, run: impl FnOnce(&m
 }
 
 /// Decodes a whole batch. Does not allocate for a single command, which is the common case.
-fn decode<M: Application>(
+fn decode<'a>(
+    of: &StateType,
+    queue: &'a mut dyn Queue,
     count: u32,
     bytes: &[u8],
     numbers: Numbers<'_>,
-) -> Result<impl Iterator<Item = Command<M::Operation>> + use<M>, CheckError> {
+) -> Result<DecodedBatch<'a>, CheckError> {
     if count > MAX_COMMANDS {
         return Err(CheckError::TooMany { count });
     }
     let decoded = guarded(|| {
-        // `count` is untrusted, so do not preallocate from it alone.
-        let (mut first, mut others) = (None, Vec::new());
+        let layer = (of.layer)();
+        let mut batch = DecodedBatch::new(queue);
         let mut rest = bytes;
-        for _ in 0..count {
-            let (command, left) = match M::layer_of_state().and_then(|it| it.decode(rest)) {
-                Some(added) => added.map(|(it, left)| (Command::Layer(it), left))?,
-                None => M::decode(rest).map(|(it, left)| (Command::Own(it), left))?,
-            };
-            if M::NAMED {
+        for position in 0..count {
+            let left = batch.push(layer, rest)?;
+            if of.is_named {
                 numbers(Unknown::number(rest)?.0);
             }
-            match &first {
-                None => {
-                    first = Some(command);
-                    // Estimate the number of remaining commands from the size of the first.
-                    let estimate = left.len() / (rest.len() - left.len()).max(1);
-                    others.reserve((count as usize - 1).min(estimate).min(MAX_PREALLOCATED));
-                }
-                Some(_) => others.push(command),
+            if position == 0 && count > 1 {
+                // `count` is untrusted, so estimate the remaining commands from the size of the first.
+                let estimate = left.len() / (rest.len() - left.len()).max(1);
+                batch.reserve((count as usize - 1).min(estimate).min(MAX_PREALLOCATED));
             }
             rest = left;
         }
         match rest.len() {
-            0 => Ok(first.into_iter().chain(others)),
+            0 => Ok(batch),
             extra => Err(CheckError::Trailing { extra }),
         }
     });
@@ -904,34 +772,4 @@ pub(super) fn guarded<T>(run: impl FnOnce() -> T) -> Result<T, String> {
         let text = rt::panic_text(&*panic).unwrap_or("no message");
         text[..text.floor_char_boundary(MAX_MESSAGE)].into()
     })
-}
-
-/// A writer that keeps the I/O error, which the encoder would discard.
-struct Sink<'a> {
-    write: &'a mut dyn io::Write,
-    error: Option<io::Error>,
-    /// A copy of the written bytes, if they must be verified by decoding.
-    copy: Option<Vec<u8>>,
-}
-
-impl io::Write for Sink<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        match self.write.write(bytes) {
-            Ok(written) => {
-                if let Some(copy) = &mut self.copy {
-                    copy.extend_from_slice(&bytes[..written]);
-                }
-                Ok(written)
-            }
-            Err(error) => {
-                let kind = error.kind();
-                self.error = Some(error);
-                Err(kind.into())
-            }
-        }
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.write.flush()
-    }
 }

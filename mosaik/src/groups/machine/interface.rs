@@ -18,7 +18,7 @@ use crate::{
             timers::TimerMethod,
             versions::{Announced, MAX_METHODS, Methods, Signature},
         },
-        schema::{self, Compound, ProgramSchema, Role, Setting},
+        schema::{self, Compound, ProgramSchema, Role, Setting, Skip, skip},
     },
     schema::{Effort, FullSchema, Schema, SchemaError, find_unordered},
     wire::{self, Rules},
@@ -67,6 +67,43 @@ struct Method {
     signature: Signature,
 }
 
+/// The functions that trace a type which members write.
+struct WrittenType {
+    name: fn() -> &'static str,
+    trace: fn(Effort) -> (Result<Schema, SchemaError>, Rules),
+    read_back: wire::ReadBack,
+}
+
+impl WrittenType {
+    const fn of<T: Serialize + DeserializeOwned>() -> Self {
+        Self {
+            name: type_name::<T>,
+            trace: Schema::trace_written_with::<T>,
+            read_back: wire::read_back::<T>,
+        }
+    }
+}
+
+/// The functions that describe the arguments or the result of a method.
+struct ValueType {
+    written: WrittenType,
+    full: Describe,
+    skip: Skip,
+}
+
+impl ValueType {
+    const fn of<T: Serialize + DeserializeOwned>() -> Self {
+        Self {
+            written: WrittenType::of::<T>(),
+            full: FullSchema::of::<T>,
+            skip: skip::<T>,
+        }
+    }
+}
+
+type Trace = fn() -> Result<Schema, SchemaError>;
+type Describe = fn(&Schema, &Rules) -> FullSchema;
+
 /// Why programs cannot be compared by their interfaces.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum InterfaceError {
@@ -99,8 +136,16 @@ impl Interface {
     /// Creates the interface of a program with named commands. `schema` says whether the state's
     /// schema is traced or stated.
     pub fn of<State: Serialize + DeserializeOwned>(schema: SchemaSource) -> Self {
-        let (mut interface, state) = Self::with_layout::<State>(schema);
-        let full = FullSchema::of::<State>(&state, &interface.rules);
+        Self::of_state(
+            schema,
+            &const { WrittenType::of::<State>() },
+            FullSchema::of::<State>,
+        )
+    }
+
+    fn of_state(schema: SchemaSource, state: &WrittenType, describe: Describe) -> Self {
+        let (mut interface, state) = Self::with_layout(schema, state);
+        let full = describe(&state, &interface.rules);
         interface.program.add(schema::STATE, STATE.into(), full);
         interface
     }
@@ -128,11 +173,26 @@ impl Interface {
         Snapshot: Serialize + DeserializeOwned,
         Keys: DeserializeOwned,
     {
-        let (mut interface, _) = Self::with_layout::<Layout>(schema);
-        let snapshot = interface.derived(Schema::trace::<Snapshot>);
-        let snapshot = FullSchema::of::<Snapshot>(&snapshot, &interface.rules);
+        Self::of_erased_store(
+            schema,
+            &const { WrittenType::of::<Layout>() },
+            Schema::trace::<Snapshot>,
+            FullSchema::of::<Snapshot>,
+            Schema::trace::<Keys>,
+        )
+    }
+
+    fn of_erased_store(
+        schema: SchemaSource,
+        layout: &WrittenType,
+        snapshot: Trace,
+        describe_snapshot: Describe,
+        keys: Trace,
+    ) -> Self {
+        let (mut interface, _) = Self::with_layout(schema, layout);
+        let snapshot = describe_snapshot(&interface.derived(snapshot), &interface.rules);
         interface.program.add(schema::STATE, STATE.into(), snapshot);
-        let keys = FullSchema::bare(&interface.derived(Schema::trace::<Keys>));
+        let keys = FullSchema::bare(&interface.derived(keys));
         interface.program.add(
             (Role::Keys, 0),
             "the kinds and keys of the collections".into(),
@@ -143,7 +203,7 @@ impl Interface {
 
     /// Traces a type that consists of the layout's types. If that is impossible, the layout's digest
     /// stands for the type.
-    fn derived(&self, trace: fn() -> Result<Schema, SchemaError>) -> Schema {
+    fn derived(&self, trace: Trace) -> Schema {
         let traced = self.stated.is_none().then(trace).and_then(Result::ok);
         // If older versions can run this program, the stand-in that they have stored must stay.
         traced
@@ -153,11 +213,16 @@ impl Interface {
 
     /// Adds the read set of the collection with this write command.
     pub(crate) fn reads<T: DeserializeOwned>(&mut self, name: &str) {
-        let full = FullSchema::bare(&self.derived(Schema::trace::<T>));
-        self.program.add_value::<T>(
+        self.add_reads(name, Schema::trace::<T>, skip::<T>);
+    }
+
+    fn add_reads(&mut self, name: &str, trace: Trace, skip: Skip) {
+        let full = FullSchema::bare(&self.derived(trace));
+        self.program.add_value(
             (Role::Reads, number(name)),
             format!("the reads before `{name}`"),
             full,
+            skip,
         );
     }
 
@@ -166,14 +231,14 @@ impl Interface {
         self.program.compound = Some((number(name), walk));
     }
 
-    fn with_layout<State: Serialize + DeserializeOwned>(schema: SchemaSource) -> (Self, Schema) {
+    fn with_layout(schema: SchemaSource, state: &WrittenType) -> (Self, Schema) {
         let mut interface = Self::empty();
         interface.program.schema_mut().is_named = true;
         if let SchemaSource::Stated(version) = schema {
             interface.stated = Some(version);
         }
         let is_stated = interface.stated.is_some();
-        let traced = interface.schema::<State>(type_name::<State>(), is_stated, || STATE.into());
+        let traced = interface.schema(state, (state.name)(), is_stated, || STATE.into());
         let state = match schema {
             SchemaSource::Stated(version) => Schema::stated(STATE, version),
             SchemaSource::Traced(_) => traced,
@@ -186,12 +251,28 @@ impl Interface {
     /// Creates the interface of a hand-written state machine. Its commands have no names, so all
     /// its types must match exactly.
     pub(super) fn of_types<M: StateMachine>() -> Self {
+        Self::of_parts(
+            &const {
+                [
+                    (
+                        ValueType::of::<M::Command>(),
+                        "the commands",
+                        Role::Arguments,
+                    ),
+                    (ValueType::of::<M::Output>(), "the outputs", Role::Output),
+                    (ValueType::of::<M::Query>(), "the queries", Role::Query),
+                    (ValueType::of::<M::Answer>(), "the answers", Role::Answer),
+                    (ValueType::of::<M::Snapshot>(), "the snapshot", Role::State),
+                ]
+            },
+        )
+    }
+
+    fn of_parts(parts: &[(ValueType, &str, Role)]) -> Self {
         let mut interface = Self::empty();
-        interface.part::<M::Command>("the commands", Role::Arguments);
-        interface.part::<M::Output>("the outputs", Role::Output);
-        interface.part::<M::Query>("the queries", Role::Query);
-        interface.part::<M::Answer>("the answers", Role::Answer);
-        interface.part::<M::Snapshot>("the snapshot", Role::State);
+        for (of, what, role) in parts {
+            interface.part(of, what, *role);
+        }
         interface
     }
 
@@ -213,20 +294,15 @@ impl Interface {
     }
 
     /// Adds a type of a hand-written state machine.
-    fn part<T: Serialize + DeserializeOwned>(&mut self, what: &str, role: Role) {
-        let schema = self.schema::<T>(type_name::<T>(), false, || what.into());
+    fn part(&mut self, of: &ValueType, what: &str, role: Role) {
+        let schema = self.schema(&of.written, (of.written.name)(), false, || what.into());
         self.layout.push(digest(&schema));
-        self.describe::<T>((role, 0), what.into(), &schema);
+        self.describe(of, (role, 0), what.into(), &schema);
     }
 
-    fn describe<T: Serialize + DeserializeOwned>(
-        &mut self,
-        key: (Role, u64),
-        what: String,
-        schema: &Schema,
-    ) {
-        let full = FullSchema::of::<T>(schema, &self.rules);
-        self.program.add_value::<T>(key, what, full);
+    fn describe(&mut self, of: &ValueType, key: (Role, u64), what: String, schema: &Schema) {
+        let full = (of.full)(schema, &self.rules);
+        self.program.add_value(key, what, full, of.skip);
     }
 
     /// Declares the collections of the state, in order. The library defines their commands, which
@@ -278,7 +354,12 @@ impl Interface {
         Arguments: Serialize + DeserializeOwned,
         Output: Serialize + DeserializeOwned,
     {
-        let method = self.method::<Arguments, Output>(name, [Role::Arguments, Role::Output]);
+        let types = &const { [ValueType::of::<Arguments>(), ValueType::of::<Output>()] };
+        self.add_command(name, types);
+    }
+
+    fn add_command(&mut self, name: &'static str, types: &[ValueType; 2]) {
+        let method = self.method(name, types, [Role::Arguments, Role::Output]);
         self.program
             .schema_mut()
             .signatures
@@ -306,20 +387,24 @@ impl Interface {
         Arguments: Serialize + DeserializeOwned,
         Answer: Serialize + DeserializeOwned,
     {
-        let method = self.method::<Arguments, Answer>(name, [Role::Query, Role::Answer]);
+        let types = &const { [ValueType::of::<Arguments>(), ValueType::of::<Answer>()] };
+        self.add_query(name, types);
+    }
+
+    fn add_query(&mut self, name: &'static str, types: &[ValueType; 2]) {
+        let method = self.method(name, types, [Role::Query, Role::Answer]);
         let other = self.queries.insert(number(name), method);
         self.same_number(other, name);
     }
 
     /// Traces a command or query.
-    fn method<Arguments, Output>(&mut self, name: &'static str, roles: [Role; 2]) -> Method
-    where
-        Arguments: Serialize + DeserializeOwned,
-        Output: Serialize + DeserializeOwned,
-    {
+    fn method(&mut self, name: &'static str, types: &[ValueType; 2], roles: [Role; 2]) -> Method {
+        let [arguments, output] = types;
         let schemas = [
-            self.schema::<Arguments>(name, false, || format!("an argument of `{name}`")),
-            self.schema::<Output>(type_name::<Output>(), false, || {
+            self.schema(&arguments.written, name, false, || {
+                format!("an argument of `{name}`")
+            }),
+            self.schema(&output.written, (output.written.name)(), false, || {
                 format!("what `{name}` returns")
             }),
         ];
@@ -330,22 +415,33 @@ impl Interface {
         let mut signature = Signature::default();
         hasher.finalize_xof().fill(&mut signature);
         let [takes, returns] = roles.map(|role| (role, number(name)));
-        self.describe::<Arguments>(takes, format!("what `{name}` takes"), &schemas[0]);
-        self.describe::<Output>(returns, format!("what `{name}` returns"), &schemas[1]);
+        self.describe(
+            arguments,
+            takes,
+            format!("what `{name}` takes"),
+            &schemas[0],
+        );
+        self.describe(
+            output,
+            returns,
+            format!("what `{name}` returns"),
+            &schemas[1],
+        );
         Method { name, signature }
     }
 
     /// Traces the schema of a type. If the trace is incomplete, registers a check under `name` that
     /// decodes each written value. If `is_stated`, only a few samples are tried.
-    fn schema<T: Serialize + DeserializeOwned>(
+    fn schema(
         &mut self,
+        of: &WrittenType,
         name: &str,
         is_stated: bool,
         what: impl FnOnce() -> String,
     ) -> Schema {
-        let (schema, mut rules) = Schema::trace_written_with::<T>(self.effort(is_stated));
+        let (schema, mut rules) = (of.trace)(self.effort(is_stated));
         if rules.is_partial() {
-            rules.add_read_back(number(name), wire::read_back::<T>);
+            rules.add_read_back(number(name), of.read_back);
         }
         Arc::make_mut(&mut self.rules).add(rules);
         schema.unwrap_or_else(|error| self.stated(what(), error))

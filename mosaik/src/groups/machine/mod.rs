@@ -1,7 +1,8 @@
 //! The replicated state machine, to which a group's log entries are applied.
 //!
 //! A user's state implements [`StateMachine`] or has `#[mosaik::group]`. Either makes it an
-//! [`Application`]. [`ErasedMachine`] wraps the state as a [`Machine`], whose commands are bytes.
+//! [`Application`]. A [`StateType`] erases its type, and [`erased_machine`] wraps the state as a
+//! [`Machine`], whose commands are bytes.
 //!
 //! An [`Applier`] applies log entries to the machine. It also maintains the sessions that
 //! deduplicate batches, the group time, and the digests that detect divergence. [`replay`] undoes
@@ -17,6 +18,7 @@ pub(crate) mod applied_index;
 pub(crate) mod applier;
 mod converted;
 mod ctx;
+mod decoded;
 mod emitter;
 mod entry;
 pub(crate) mod erased_machine;
@@ -28,6 +30,7 @@ mod fuzz;
 mod import;
 mod interface;
 pub(crate) mod layer;
+mod local;
 pub(crate) mod local_results;
 pub(crate) mod lost_event;
 mod previous;
@@ -37,6 +40,7 @@ pub(crate) mod replay;
 pub(crate) mod solo;
 pub(crate) mod state;
 mod state_machine;
+mod state_type;
 
 #[cfg(test)]
 pub(super) mod tests;
@@ -52,20 +56,22 @@ pub use ctx::Ctx;
 pub(crate) use entry::{
     Batch, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_CALLS_OUTPUT, MAX_COMMANDS, Outputs,
 };
-#[doc(hidden)]
-pub use erased_machine::Here;
-pub(crate) use erased_machine::{
-    CheckError, ErasedMachine, Local, Machine, QueryError, RestoreError,
-};
+#[cfg(test)]
+pub(crate) use erased_machine::ErasedMachine;
+pub(crate) use erased_machine::{CheckError, Machine, QueryError, RestoreError};
 pub(crate) use fatal_error::FatalError;
 pub(crate) use import::{ImportId, ImportReply, MAX_IMPORT, Step};
 #[doc(hidden)]
 pub use interface::{Interface, number};
 #[doc(hidden)]
+pub use local::Here;
+pub(crate) use local::{AnyLocal, Local};
+#[doc(hidden)]
 pub use previous::Previous;
 pub(crate) use program::Program;
 pub(crate) use state::Superseded;
 pub use state_machine::StateMachine;
+pub(crate) use state_type::{ProgramType, StateType};
 pub(crate) use translating::host;
 pub(crate) use used_commands::UsedCommands;
 #[cfg(test)]

@@ -1,12 +1,13 @@
 //! The older type of a group, which applies the commands until `From` converts its state.
 
-use std::{any::TypeId, sync::Arc};
+use std::{any::Any, marker::PhantomData, sync::Arc};
 
 use super::{
-    Application, Interface,
+    Application,
     converted::Converted,
-    erased_machine::{Encode, ErasedMachine, Machine, guarded, state_of},
-    layer::{Content, Layer, Worth},
+    erased_machine::{Encode, ErasedMachine, Machine, encoder, guarded, state_of},
+    layer::{Content, Worth},
+    state_type::{DynState, StateType, typed, wrong_type},
 };
 use crate::{
     groups::schema::{Runs, Selector},
@@ -15,100 +16,111 @@ use crate::{
 
 /// The type that `#[mosaik::group(previous = …)]` names.
 #[derive(Debug)]
-pub struct Previous<M> {
-    pub(super) type_id: TypeId,
-    pub(super) interface: fn() -> Interface,
-    pub(crate) layer: fn() -> Option<&'static dyn Layer>,
-    pub(super) start: Start<M>,
-}
-
-/// Creates the previous state. Takes the rules of the previous type and of the current type.
-type Start<M> = fn([Arc<Rules>; 2], Arc<Selector>) -> (Arc<dyn PreviousState>, Arc<Converted<M>>);
+pub struct Previous<M>(PreviousType, PhantomData<fn() -> M>);
 
 impl<M: Application> Previous<M> {
     /// Declares `Old` as the previous type.
     pub fn of<Old: Application + Clone + Into<M>>() -> Self {
-        Self {
-            type_id: TypeId::of::<Old>(),
-            interface: Old::interface,
-            layer: Old::layer_of_state,
-            start: |[old_rules, rules], schemas| {
-                let old = ErasedMachine::<Old>::with(old_rules);
-                let local = old.local();
-                let source = local.erased(Runs::Current);
-                let convert = move || {
-                    guarded(|| local.read(Old::clone).map(Old::into)).unwrap_or_else(|why| {
-                        tracing::error!(why, "converting the previous state panicked");
-                        None
-                    })
-                };
-                let converted = Arc::new(Converted::new(schemas, source, Box::new(convert)));
-                (
-                    Arc::new(Pair {
-                        old,
-                        rules,
-                        converted: converted.clone(),
-                    }),
-                    converted,
-                )
+        let previous = PreviousType {
+            state: StateType::of::<Old>(),
+            copy: |old| Box::new(typed::<Old>(old).clone()),
+            convert: |old| match old.downcast::<Old>() {
+                Ok(old) => Box::<M>::new(Old::into(*old)),
+                Err(_) => wrong_type(),
             },
+        };
+        Self(previous, PhantomData)
+    }
+}
+
+/// A [`Previous`] without either type.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PreviousType {
+    pub(crate) state: &'static StateType,
+    copy: fn(&dyn Any) -> Box<dyn DynState>,
+    convert: fn(Box<dyn Any>) -> Box<dyn DynState>,
+}
+
+impl PreviousType {
+    pub(super) fn of<M: Application>() -> Option<Self> {
+        Some(M::previous_type()?.0)
+    }
+}
+
+/// The state of the previous type.
+pub(super) struct PreviousState {
+    of: PreviousType,
+    old: ErasedMachine,
+    current: &'static StateType,
+    /// The encoding rules of the current type.
+    rules: Arc<Rules>,
+    pub(super) converted: Arc<Converted>,
+}
+
+impl PreviousState {
+    /// Creates the default state of the previous type.
+    pub(super) fn new(
+        of: PreviousType,
+        old_rules: Arc<Rules>,
+        current: &'static StateType,
+        rules: Arc<Rules>,
+        schemas: Arc<Selector>,
+    ) -> Self {
+        let old = ErasedMachine::of(of.state, old_rules);
+        let source = old.local.unconverted(Runs::Current);
+        let shared = old.local.shared.clone();
+        let convert = move || {
+            let converted = guarded(|| {
+                let copy = (of.copy)(&shared.read_whole()?.state);
+                Some((of.convert)(copy) as Box<dyn Any + Send + Sync>)
+            });
+            converted.unwrap_or_else(|why| {
+                tracing::error!(why, "converting the previous state panicked");
+                None
+            })
+        };
+        Self {
+            of,
+            old,
+            current,
+            rules,
+            converted: Arc::new(Converted::new(schemas, source, Box::new(convert))),
         }
     }
-}
 
-/// The state of the previous type, without either type.
-pub(super) trait PreviousState: Send + Sync {
     /// Returns a machine that shares the state.
-    fn machine(&self) -> Box<dyn Machine>;
-
-    /// Converts a copy of the state to the current type. An error says why the switch fails.
-    fn convert(&self) -> Result<Encode, String>;
-
-    /// Like `convert`, for an encoded state of the previous type.
-    fn convert_encoded(&self, bytes: &[u8]) -> Result<Encode, String>;
-
-    /// Notifies readers of the current type that the state has changed.
-    fn changed(&self);
-}
-
-struct Pair<Old, New> {
-    old: ErasedMachine<Old>,
-    rules: Arc<Rules>,
-    converted: Arc<Converted<New>>,
-}
-
-impl<Old: Application + Into<New>, New: Application> Pair<Old, New> {
-    fn convert_state(&self, old: Old) -> Result<Encode, String> {
-        let before = contents(&old);
-        let new: New =
-            guarded(|| old.into()).map_err(|message| format!("`From` panicked: {message}"))?;
-        check_kept(&before, contents(&new))?;
-        Ok(ErasedMachine::holding(new, self.rules.clone()).snapshot())
-    }
-}
-
-impl<Old: Application + Clone + Into<New>, New: Application> PreviousState for Pair<Old, New> {
-    fn machine(&self) -> Box<dyn Machine> {
+    pub(super) fn machine(&self) -> Box<dyn Machine> {
         Box::new(self.old.clone())
     }
 
-    fn convert(&self) -> Result<Encode, String> {
+    /// Converts a copy of the state to the current type. An error says why the switch fails.
+    pub(super) fn convert(&self) -> Result<Encode, String> {
         // During a replay the state is hidden from readers, but complete.
-        let old = guarded(|| self.old.local().beside(Old::clone));
+        let old = guarded(|| (self.of.copy)(&self.old.local.shared.read().state));
         self.convert_state(old.map_err(|message| format!("`Clone` panicked: {message}"))?)
     }
 
-    fn convert_encoded(&self, bytes: &[u8]) -> Result<Encode, String> {
-        self.convert_state(state_of(bytes).map_err(|error| error.to_string())?)
+    /// Like `convert`, for an encoded state of the previous type.
+    pub(super) fn convert_encoded(&self, bytes: &[u8]) -> Result<Encode, String> {
+        self.convert_state(state_of(self.of.state, bytes).map_err(|error| error.to_string())?)
     }
 
-    fn changed(&self) {
+    /// Notifies readers of the current type that the state has changed.
+    pub(super) fn changed(&self) {
         self.converted.invalidate();
+    }
+
+    fn convert_state(&self, old: Box<dyn DynState>) -> Result<Encode, String> {
+        let before = contents(self.of.state, &*old);
+        let new = guarded(|| (self.of.convert)(old));
+        let new = new.map_err(|message| format!("`From` panicked: {message}"))?;
+        check_kept(&before, contents(self.current, &*new))?;
+        Ok(encoder(self.rules.clone(), guarded(|| new.image())))
     }
 }
 
-fn contents<M: Application>(state: &M) -> Vec<Content> {
-    M::layer_of_state().map_or_else(Vec::new, |layer| layer.contents(state))
+fn contents(of: &StateType, state: &dyn DynState) -> Vec<Content> {
+    (of.layer)().map_or_else(Vec::new, |layer| layer.contents(state))
 }
 
 fn check_kept(old: &[Content], mut new: Vec<Content>) -> Result<(), String> {

@@ -1,7 +1,6 @@
 //! Runtime information about the local program of a group.
 
 use std::{
-    any::TypeId,
     borrow::Cow,
     sync::{Arc, LazyLock, Mutex},
 };
@@ -9,7 +8,7 @@ use std::{
 use bytes::Bytes;
 
 use super::{
-    Application,
+    Application, ProgramType,
     emitter::Emitter,
     interface::{Interface, InterfaceError},
 };
@@ -61,9 +60,13 @@ impl Program {
     /// # Errors
     /// Fails if the application's interface is invalid.
     pub(crate) fn of<M: Application>() -> Result<(Self, [u8; 32]), InterfaceError> {
-        let previous =
-            M::previous_type().map(|previous| traced(previous.type_id, previous.interface));
-        Self::new(&traced(TypeId::of::<M>(), M::interface), previous.as_ref())
+        Self::of_type(ProgramType::of::<M>())
+    }
+
+    /// Like `of`, for an application whose type is erased.
+    pub(crate) fn of_type(of: &ProgramType) -> Result<(Self, [u8; 32]), InterfaceError> {
+        let previous = (of.previous)().map(|previous| traced(previous.state.program));
+        Self::new(&traced(of), previous.as_ref())
     }
 
     fn new(
@@ -114,7 +117,6 @@ impl Program {
     }
 
     /// Returns the program of a client that has fetched its types. The schema may be empty.
-    #[cfg(feature = "cli")]
     pub(crate) fn dynamic(schema: Arc<GroupSchema>) -> Self {
         // An event follower needs a journal, although it reads each event by the writer's schema.
         let mut interface = Interface::empty();
@@ -147,7 +149,6 @@ impl Program {
         }
     }
 
-    #[cfg(feature = "cli")]
     pub(crate) fn served(&self) -> Option<Arc<GroupSchema>> {
         lock(self.served.as_ref()?).clone()
     }
@@ -219,10 +220,10 @@ impl Program {
     }
 }
 
-fn traced(id: TypeId, interface: fn() -> Interface) -> Traced {
+fn traced(of: &ProgramType) -> Traced {
     static TRACED: LazyLock<TypeCache<Traced>> = LazyLock::new(TypeCache::default);
-    once(&TRACED, id, || {
-        let interface = interface();
+    once(&TRACED, of.id, || {
+        let interface = (of.interface)();
         let schema = interface.program().map(Arc::new);
         Arc::new((interface, schema))
     })

@@ -3,12 +3,12 @@
 use std::{borrow::Cow, fmt, io, sync::Arc};
 
 use super::{
-    Application, Ctx, MAX_COMMANDS, Program,
+    AnyLocal, Ctx, MAX_COMMANDS, Program, StateType,
     application::{Released, Unencodable},
     emitter::Emitter,
     erased_machine::{
         CheckError, CommandError, Encode, ErasedMachine, FireError, FrozenState, IndependentCalls,
-        Local, Machine, Numbers, QueryError, Restore, RestoreError, RestoreIn, SwitchError,
+        Machine, Numbers, QueryError, Restore, RestoreError, RestoreIn, SwitchError,
     },
     layer::{AnyState, Layer},
     previous::PreviousState,
@@ -34,20 +34,23 @@ const UNFIT_STATE: &str = "the state does not fit the group's schema";
 
 /// Creates the state of a replica. Returns read access, and a function that makes machines which
 /// share the state.
-pub(crate) fn host<M: Application>(
+pub(crate) fn host(
+    of: &'static StateType,
     program: &Program,
 ) -> (
-    Local<M>,
-    impl Fn() -> Box<dyn Machine> + Send + Sync + use<M>,
+    AnyLocal,
+    impl Fn() -> Box<dyn Machine> + Send + Sync + use<>,
 ) {
-    let current = ErasedMachine::<M>::with(program.rules().clone());
-    let (mut local, schemas) = (current.local(), program.schemas().clone());
+    let current = ErasedMachine::of(of, program.rules().clone());
+    let mut local = current.local.clone();
+    let schemas = program.schemas().clone();
     let (emitters, keyed_name) = (program.emitters.clone(), program.keyed_name.clone());
-    let previous = M::previous_type().map(|previous| {
-        let rules = [program.previous_rules().clone(), program.rules().clone()];
-        let (state, converted) = (previous.start)(rules, schemas.clone());
-        local.converted = Some(converted);
-        state
+    let previous = (of.program.previous)().map(|previous| {
+        let old_rules = program.previous_rules().clone();
+        let rules = program.rules().clone();
+        let state = PreviousState::new(previous, old_rules, of, rules, schemas.clone());
+        local.converted = Some(state.converted.clone());
+        Arc::new(state)
     });
     let timers = schemas.has_timers().then(Arc::default);
     (local, move || {
@@ -67,7 +70,7 @@ struct Translating {
     emitters: [Option<Arc<Emitter>>; 2],
     schemas: Arc<Selector>,
     current: Box<dyn Machine>,
-    previous: Option<(Box<dyn Machine>, Arc<dyn PreviousState>)>,
+    previous: Option<(Box<dyn Machine>, Arc<PreviousState>)>,
     /// `None` if neither type has timer methods.
     timers: Option<Arc<SharedTimers>>,
     keyed_name: Option<Arc<str>>,
@@ -81,7 +84,7 @@ impl Translating {
         schemas: &Arc<Selector>,
         emitters: [Option<Arc<Emitter>>; 2],
         current: Box<dyn Machine>,
-        previous: Option<Arc<dyn PreviousState>>,
+        previous: Option<Arc<PreviousState>>,
         timers: Option<Arc<SharedTimers>>,
         keyed_name: Option<Arc<str>>,
     ) -> Box<dyn Machine> {

@@ -663,7 +663,7 @@ pub(crate) mod tests {
         let storage = Storage::volatile(&Tasks::new(tracing::Span::none()));
         let log = storage.open_group(group).await.unwrap();
         let store = SnapshotStore::memory(group, charter_id);
-        let machine = Box::new(ErasedMachine::<Nothing>::new());
+        let machine = Box::new(ErasedMachine::new::<Nothing>());
         let machine = RaftMachine::new(machine, store.clone(), log.clone(), Arc::default());
         let (mut machine, _) = machine.unwrap();
         let mut snapshots = 0;

@@ -339,7 +339,6 @@ impl Track {
 }
 
 #[cfg(test)]
-#[cfg(feature = "apart")]
 mod tests {
     use super::{Fault::*, *};
     use crate::groups::proto::membership::tests::n;

@@ -54,7 +54,6 @@ pub(crate) fn describe(
 }
 
 #[cfg(test)]
-#[cfg(feature = "apart")]
 mod tests {
     use super::*;
     use crate::groups::proto::{log_id::LogId, membership::tests::n};

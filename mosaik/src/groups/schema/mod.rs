@@ -14,7 +14,10 @@
 mod deployment;
 mod early;
 mod fit;
-#[cfg(feature = "cli")]
+#[cfg_attr(
+    not(feature = "cli"),
+    expect(dead_code, reason = "only the command uses some parts")
+)]
 pub(crate) mod methods;
 mod model;
 mod program;
@@ -28,7 +31,7 @@ pub use early::EarlyValues;
 pub(crate) use early::{ADVICE, Count, EarlyCounts};
 pub(crate) use fit::{Runs, runs};
 pub(crate) use model::{GroupSchema, Role, STATE, SchemaId};
-pub(crate) use program::{Compound, Cursor, Members, ProgramSchema};
+pub(crate) use program::{Compound, Cursor, Members, ProgramSchema, Skip, skip};
 pub(crate) use selector::{Selection, Selector, TimerMethods};
 pub(crate) use settings::{EarlySends, Setting, SettingId, Settings};
 pub(crate) use switch::{SchemaState, SchemaTag, Switch};

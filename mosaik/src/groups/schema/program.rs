@@ -16,7 +16,15 @@ use crate::{
 pub(crate) type Members = VecMap<String, bool>;
 
 /// Returns the bytes after the first value.
-pub(super) type Skip = fn(&[u8]) -> Result<&[u8], DecodeError>;
+pub(crate) type Skip = fn(&[u8]) -> Result<&[u8], DecodeError>;
+
+/// The [`Skip`] of a type.
+pub(crate) fn skip<T: DeserializeOwned>(bytes: &[u8]) -> Result<&[u8], DecodeError> {
+    match wire::decode_first::<T>(bytes) {
+        Ok((_, rest)) => Ok(rest),
+        Err(error) => Err(error),
+    }
+}
 
 /// Walks the arguments of a command that consists of several types, one after another.
 pub(crate) type Compound = fn(&mut dyn Cursor) -> Result<(), String>;
@@ -68,14 +76,8 @@ impl ProgramSchema {
     }
 
     /// Adds a type whose values may be followed by other values.
-    pub(crate) fn add_value<T: DeserializeOwned>(
-        &mut self,
-        key: Key,
-        what: String,
-        full: FullSchema,
-    ) {
-        self.skips
-            .insert(key, |bytes| Ok(wire::decode_first::<T>(bytes)?.1));
+    pub(crate) fn add_value(&mut self, key: Key, what: String, full: FullSchema, skip: Skip) {
+        self.skips.insert(key, skip);
         self.add(key, what, full);
     }
 

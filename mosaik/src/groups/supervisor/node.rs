@@ -26,7 +26,7 @@ use crate::{
             options::{Names, Options, ResolvedOptions},
             status::{GroupStatus, Phase},
         },
-        machine::Program,
+        machine::{AnyLocal, Program},
         member::{
             comparison::Turns,
             driver::Stop,
@@ -148,8 +148,8 @@ pub(crate) struct JoinedGroup {
     pub(crate) dialer: Option<Arc<Dialer>>,
     /// Dangles if the group is refused.
     pub(crate) node: Weak<Node>,
-    /// The typed state, for further handles.
-    pub(crate) local: Arc<dyn std::any::Any + Send + Sync>,
+    /// The state, for further handles.
+    pub(crate) local: Arc<AnyLocal>,
 }
 
 impl State {

@@ -224,7 +224,7 @@ impl<const SKEW: u64> Replica<SKEW> {
     }
 
     fn on(store: SnapshotStore) -> Self {
-        let erased = ErasedMachine::<Tally<SKEW>>::new();
+        let erased = ErasedMachine::new::<Tally<SKEW>>();
         Self {
             local: erased.local(),
             applier: Applier::new(Box::new(erased), CHARTER_ID, None).unwrap(),

@@ -69,7 +69,7 @@ fn outputs_snapshots_and_answers_hold_sent_values() {
         wire::write(side, rules, &mut bytes).map(|()| bytes)
     };
     let sides = [Side::Buy, Side::Sell, Side::Cancel];
-    let mut erased = ErasedMachine::<Sides>::with(rules.clone());
+    let mut erased = ErasedMachine::with::<Sides>(rules.clone());
     for side in &sides {
         let (command, mut output) = (encode(side).unwrap(), Vec::new());
         let applied = erased.apply(&Ctx::example(), 1, &command, &mut output, &mut |_| (), None);
@@ -78,7 +78,7 @@ fn outputs_snapshots_and_answers_hold_sent_values() {
     }
     let mut snapshot = Vec::new();
     erased.snapshot()(&mut snapshot).unwrap();
-    let mut restored = ErasedMachine::<Sides>::with(rules.clone());
+    let mut restored = ErasedMachine::with::<Sides>(rules.clone());
     restored.restore()(&snapshot).unwrap();
     let answer = restored.query(&encode(&Side::Cancel).unwrap()).unwrap();
     let expected = [&sides[..], &[Side::Cancel]].concat();
@@ -88,7 +88,7 @@ fn outputs_snapshots_and_answers_hold_sent_values() {
 
 /// Applies `sides` and returns the metadata, which includes the reply digests.
 fn digests(rules: &Arc<Rules>, sides: &[u8]) -> State {
-    let erased = ErasedMachine::<Sides>::with(rules.clone());
+    let erased = ErasedMachine::with::<Sides>(rules.clone());
     let mut applier = Applier::new(Box::new(erased), CHARTER_ID, None).unwrap();
     let journal = Journal::default();
     let request = |sequence| request(session(0, 0), sequence, sequence);
@@ -128,7 +128,7 @@ fn answers_are_compared_in_released_encoding() {
 
 /// Applies the same batch twice and returns the replies and the metadata.
 fn repeated(rules: &Arc<Rules>) -> (Vec<ItemReply>, State) {
-    let erased = ErasedMachine::<Sides>::with(rules.clone());
+    let erased = ErasedMachine::with::<Sides>(rules.clone());
     let mut applier = Applier::new(Box::new(erased), CHARTER_ID, None).unwrap();
     let journal = Journal::default();
     let item = Item::Commands {
@@ -189,7 +189,7 @@ impl StateMachine for Timer {
 #[test]
 fn command_with_unsendable_answer_is_applied() {
     let (program, _) = Program::of::<Timer>().unwrap();
-    let mut erased = ErasedMachine::<Timer>::with(program.rules().clone());
+    let mut erased = ErasedMachine::with::<Timer>(program.rules().clone());
     let mut apply = |commands: &[u8], independent: Option<&mut IndependentCalls>| {
         let (count, mut output) = (commands.len() as u32, Vec::new());
         let ctx = Ctx::example();
@@ -220,7 +220,7 @@ fn unencodable_state_reports_cause() {
     rules.add_read_back(number(type_name::<Vec<Side>>()), |_, _| {
         Err(Unwritable::new("a field is left out".into()))
     });
-    let erased = ErasedMachine::<Sides>::with(Arc::new(rules));
+    let erased = ErasedMachine::with::<Sides>(Arc::new(rules));
     let error = erased.snapshot()(&mut Vec::new()).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     assert!(error.get_ref().unwrap().is::<Unencodable>());

@@ -61,7 +61,6 @@ pub(crate) mod status;
 pub(crate) mod verdict;
 
 #[cfg(test)]
-#[cfg(feature = "apart")]
 mod tests;
 
 pub(crate) use machine::Founding;

@@ -37,7 +37,6 @@ pub(crate) use recover::{Loss, RecoveryBlocked, Replica, refound};
 pub(crate) use steer::{Course, Goal, Objection, steer};
 pub(crate) use view::{Facts, Membership, Options, Preference, Program, Reach, Role, Site, View};
 #[cfg(test)]
-#[cfg(feature = "apart")]
 use {
     plan::{explain, plan},
     quorum::{Quorum, majority, provably_dead},
@@ -46,5 +45,4 @@ use {
 };
 
 #[cfg(test)]
-#[cfg(feature = "apart")]
 pub(super) mod tests;

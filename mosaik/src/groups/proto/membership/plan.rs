@@ -77,14 +77,12 @@ pub(crate) enum Step {
 
 /// The next change, if one is due.
 #[cfg(test)]
-#[cfg(feature = "apart")]
 pub(crate) fn plan(view: &View) -> Option<Change> {
     decide(view).0
 }
 
 /// The reasons why no change, or no further change, is planned.
 #[cfg(test)]
-#[cfg(feature = "apart")]
 pub(crate) fn explain(view: &View) -> Vec<Reason> {
     decide(view).1
 }

@@ -138,7 +138,7 @@ fn me() -> MemberId {
 }
 
 impl Member {
-    async fn start(storage: &Storage, store: &SnapshotStore, hosted: &ErasedMachine<Sums>) -> Self {
+    async fn start(storage: &Storage, store: &SnapshotStore, hosted: &ErasedMachine) -> Self {
         let log = storage.open_group(store.group()).await.unwrap();
         let machine = Box::new(hosted.clone());
         let (machine, applied) =
@@ -302,7 +302,7 @@ async fn second_run(member: &Member, session: SessionId) {
 async fn restart_in_memory_restores_state() {
     let storage = Storage::volatile(&tasks());
     let store = SnapshotStore::memory(GroupId::from_name("g"), CHARTER_ID);
-    let hosted = ErasedMachine::new();
+    let hosted = ErasedMachine::new::<Sums>();
     let member = Member::start(&storage, &store, &hosted).await;
     let session = first_run(&member).await;
     member.raft.shutdown().await.unwrap();
@@ -327,14 +327,14 @@ async fn storage_in(dir: &Path) -> (Storage, SnapshotStore) {
 async fn restart_on_disk_restores_state() {
     let dir = tempfile::tempdir().unwrap();
     let (storage, store) = storage_in(dir.path()).await;
-    let member = Member::start(&storage, &store, &ErasedMachine::new()).await;
+    let member = Member::start(&storage, &store, &ErasedMachine::new::<Sums>()).await;
     let session = first_run(&member).await;
     member.raft.shutdown().await.unwrap();
     storage.close().await;
     drop((member, store));
     for life in 0..2 {
         let (storage, store) = storage_in(dir.path()).await;
-        let member = Member::start(&storage, &store, &ErasedMachine::new()).await;
+        let member = Member::start(&storage, &store, &ErasedMachine::new::<Sums>()).await;
         if life == 0 {
             second_run(&member, session).await;
         } else {
@@ -349,7 +349,7 @@ async fn restart_on_disk_restores_state() {
 async fn unknown_entry_format_is_fatal() {
     let storage = Storage::volatile(&tasks());
     let store = SnapshotStore::memory(GroupId::from_name("g"), CHARTER_ID);
-    let member = Member::start(&storage, &store, &ErasedMachine::new()).await;
+    let member = Member::start(&storage, &store, &ErasedMachine::new::<Sums>()).await;
     let newer = Proposal {
         format: ENTRY_FORMAT + 1,
         bytes: Default::default(),
@@ -369,7 +369,7 @@ fn full_disk_delays_snapshot() {
     simulated(1, async |disk| {
         let dir = Path::new("d");
         let (storage, store) = storage_in(dir).await;
-        let member = Member::start(&storage, &store, &ErasedMachine::new()).await;
+        let member = Member::start(&storage, &store, &ErasedMachine::new::<Sums>()).await;
         let session = first_run(&member).await;
         let before = store.current().unwrap().header().last;
         let (at, _) = member.write(vec![batch(session, 200, &[])]).await;
@@ -400,7 +400,12 @@ async fn unencodable_state_keeps_the_log_and_says_why() {
     rules.add_read_back(number(type_name::<Sums>()), |_, _| {
         Err(Unwritable::new("a field is left out".into()))
     });
-    let member = Member::start(&storage, &store, &ErasedMachine::with(Arc::new(rules))).await;
+    let member = Member::start(
+        &storage,
+        &store,
+        &ErasedMachine::with::<Sums>(Arc::new(rules)),
+    )
+    .await;
     member.raft.trigger().snapshot().await.unwrap();
     let full = seen(member.applied.watch(), |progress| progress.full.is_some()).await;
     assert!(full.full.unwrap().contains("a field is left out"));
@@ -417,7 +422,7 @@ async fn unencodable_state_keeps_the_log_and_says_why() {
 fn snapshot_write_error_is_fatal() {
     simulated(1, async |disk| {
         let (storage, store) = storage_in("d".as_ref()).await;
-        let member = Member::start(&storage, &store, &ErasedMachine::new()).await;
+        let member = Member::start(&storage, &store, &ErasedMachine::new::<Sums>()).await;
         let fault = Some(io::ErrorKind::Other);
         disk.disk().set_faults(|faults| faults.write_error = fault);
         member.raft.trigger().snapshot().await.unwrap();
@@ -449,8 +454,8 @@ impl BareReplica {
         let storage = Storage::volatile(&tasks());
         let store = SnapshotStore::memory(GroupId::from_name("g"), CHARTER_ID);
         let log = storage.open_group(store.group()).await.unwrap();
-        let hosted = Box::new(ErasedMachine::<Sums>::new());
-        let local = hosted.local();
+        let hosted = Box::new(ErasedMachine::new::<Sums>());
+        let local = hosted.local::<Sums>();
         let progress = Arc::<AppliedIndex>::default();
         let opened = RaftMachine::new(hosted, store.clone(), log.clone(), progress.clone());
         let (machine, applied) = opened.unwrap();

@@ -1,0 +1,252 @@
+//! The lock around the state of a replica, and read access to that state.
+
+use std::{
+    any::{Any, TypeId},
+    fmt,
+    marker::PhantomData,
+    sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
+};
+
+use super::{
+    Application, AskError,
+    converted::Converted,
+    layer::{AnyState, Look},
+    state_type::{DynImage, DynState, typed, wrong_type},
+};
+use crate::groups::schema::Runs;
+
+/// Typed read access to the local state. Clones share the state.
+pub(crate) struct Local<M> {
+    shared: Arc<SharedState<M>>,
+    /// Replaces `shared` while the `previous` type runs.
+    converted: Option<Arc<Converted>>,
+    /// Restores the type of a converted state. The methods of a handle lack the bound `M: 'static`.
+    typed: fn(&dyn Any) -> &M,
+    /// False for [`Local::nothing`].
+    pub(crate) has_state: bool,
+}
+
+impl Local<()> {
+    pub(crate) fn nothing() -> Self {
+        Self {
+            shared: SharedState::holding(()),
+            converted: None,
+            typed,
+            has_state: false,
+        }
+    }
+}
+
+impl<M> Local<M> {
+    /// Calls `read` on the current state, blocking commands meanwhile. Returns `None` while a
+    /// panicked command is being undone.
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&M) -> T) -> Option<T> {
+        if let Some(converted) = &self.converted
+            && let Some(state) = converted.get()
+        {
+            return Some(read((self.typed)(&*state?)));
+        }
+        let slot = self.shared.read();
+        if slot.torn {
+            return None;
+        }
+        Some(read(&slot.state))
+    }
+
+    /// Gives access to data that is not replicated, even while the state is torn. The closure must
+    /// not expose replicated data.
+    pub(crate) fn beside<T>(&self, look: impl FnOnce(&M) -> T) -> T {
+        look(&self.shared.read().state)
+    }
+
+    /// Calls `look` on the current state. While a panicked command is being undone, uses the
+    /// default state instead.
+    pub(crate) fn look<T>(&self, look: impl FnOnce(&M) -> T) -> T
+    where
+        M: Default,
+    {
+        if let Some(converted) = &self.converted
+            && let Some(state) = converted.get()
+        {
+            if let Some(state) = state {
+                return look((self.typed)(&*state));
+            }
+        } else {
+            let slot = self.shared.read();
+            if !slot.torn {
+                return look(&slot.state);
+            }
+        }
+        look(&M::default())
+    }
+}
+
+impl<M> Clone for Local<M> {
+    fn clone(&self) -> Self {
+        Self {
+            shared: self.shared.clone(),
+            converted: self.converted.clone(),
+            ..*self
+        }
+    }
+}
+
+impl<M> fmt::Debug for Local<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Local").finish_non_exhaustive()
+    }
+}
+
+/// A [`Local`] without its type.
+#[derive(Clone)]
+pub(crate) struct AnyLocal {
+    pub(crate) state_type: TypeId,
+    pub(super) shared: Arc<SharedState>,
+    /// The same value as `shared`, in a form that can be downcast.
+    any: Arc<dyn Any + Send + Sync>,
+    /// Replaces `shared` while the `previous` type runs.
+    pub(super) converted: Option<Arc<Converted>>,
+}
+
+impl AnyLocal {
+    /// Creates the default state.
+    pub(super) fn new<M: Application>() -> Self {
+        let shared = SharedState::holding(M::default());
+        Self {
+            state_type: TypeId::of::<M>(),
+            any: shared.clone(),
+            shared,
+            converted: None,
+        }
+    }
+
+    /// Restores the type. Panics unless the state is an `M`.
+    pub(crate) fn typed<M: Application>(&self) -> Local<M> {
+        let Ok(shared) = self.any.clone().downcast() else {
+            wrong_type()
+        };
+        Local {
+            shared,
+            converted: self.converted.clone(),
+            typed,
+            has_state: true,
+        }
+    }
+
+    /// Whether [`Local::read`] finds a state now, and `check` holds during that read.
+    pub(crate) fn is_readable_and(&self, check: impl FnOnce() -> bool) -> bool {
+        if let Some(converted) = &self.converted
+            && let Some(state) = converted.get()
+        {
+            return state.is_some() && check();
+        }
+        let slot = self.shared.read();
+        !slot.torn && check()
+    }
+
+    /// Read access to the state of the current or the previous type, which never converts.
+    pub(crate) fn unconverted(&self, of: Runs) -> Arc<Look> {
+        match (&self.converted, self.shared.clone()) {
+            (Some(converted), _) if of == Runs::Previous => converted.source(),
+            (_, shared) => Arc::new(move |look| shared.look(look)),
+        }
+    }
+}
+
+impl fmt::Debug for AnyLocal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AnyLocal").finish_non_exhaustive()
+    }
+}
+
+/// Gives a query read access to the local state.
+pub struct Here<'a, M>(&'a SharedState, PhantomData<&'a SharedState<M>>);
+
+impl<'a, M: 'static> Here<'a, M> {
+    pub(super) fn new(shared: &'a SharedState) -> Self {
+        Self(shared, PhantomData)
+    }
+
+    /// Calls `look` on the current state. No command is applied until `look` returns.
+    ///
+    /// # Errors
+    /// Fails while a panicked command is being undone.
+    pub fn look<T>(&self, look: impl FnOnce(&M) -> T) -> Result<T, AskError> {
+        match self.0.read_whole() {
+            Some(slot) => Ok(look(typed(&slot.state))),
+            None => Err(AskError::Restoring),
+        }
+    }
+}
+
+impl<M> fmt::Debug for Here<'_, M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Here").finish_non_exhaustive()
+    }
+}
+
+/// A locked state. Handles know its type, so that a local read needs no dynamic call.
+pub(super) struct SharedState<M: ?Sized = dyn DynState> {
+    slot: RwLock<StateSlot<M>>,
+}
+
+pub(super) struct StateSlot<M: ?Sized = dyn DynState> {
+    pub(super) torn: bool,
+    /// The checkpoint image. The mutex is needed only because the image may not be `Sync`.
+    kept: Mutex<Option<Box<dyn DynImage>>>,
+    pub(super) state: M,
+}
+
+impl<M> SharedState<M> {
+    fn holding(state: M) -> Arc<Self> {
+        let slot = StateSlot {
+            torn: false,
+            kept: const { Mutex::new(None) },
+            state,
+        };
+        Arc::new(Self {
+            slot: RwLock::new(slot),
+        })
+    }
+}
+
+impl<M: ?Sized> SharedState<M> {
+    /// Ignores poisoning. Panics under the lock are caught, so a partial change never poisons it.
+    pub(super) fn read(&self) -> RwLockReadGuard<'_, StateSlot<M>> {
+        match self.slot.read() {
+            Ok(slot) => slot,
+            Err(poisoned) => poisoned.into_inner(),
+        }
+    }
+}
+
+impl SharedState {
+    /// Returns `None` while the state is torn.
+    pub(super) fn read_whole(&self) -> Option<RwLockReadGuard<'_, StateSlot>> {
+        let slot = self.read();
+        (!slot.torn).then_some(slot)
+    }
+
+    pub(super) fn write(&self) -> RwLockWriteGuard<'_, StateSlot> {
+        self.slot.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Replaces the checkpoint, and returns the old checkpoint.
+    pub(super) fn set_kept(&self, kept: Option<Box<dyn DynImage>>) -> Option<Box<dyn DynImage>> {
+        let mut slot = self.write();
+        let slot = slot.kept.get_mut().unwrap_or_else(PoisonError::into_inner);
+        std::mem::replace(slot, kept)
+    }
+}
+
+impl AnyState for Arc<SharedState> {
+    fn look(&self, look: &mut dyn FnMut(&dyn Any)) {
+        if let Some(slot) = self.read_whole() {
+            look(&slot.state);
+        }
+    }
+
+    fn change(&self, change: &mut dyn FnMut(&mut dyn Any)) {
+        change(&mut self.write().state);
+    }
+}

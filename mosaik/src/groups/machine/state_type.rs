@@ -1,0 +1,261 @@
+//! Erases the type of an [`Application`].
+//!
+//! A user's crate compiles the generic code here once for each state. That code therefore only calls
+//! the application. Locks, panics and errors are handled in [`super::erased_machine`].
+
+use std::{
+    any::{Any, TypeId, type_name},
+    io, mem,
+};
+
+use super::{
+    Application, AskError, Ctx, Interface, Reply,
+    decoded::{WithQueue, with_queue},
+    layer::Layer,
+    local::{AnyLocal, Here, SharedState},
+    previous::PreviousType,
+};
+use crate::{
+    groups::proto::{cursor::Cursor, timers::AnyKey},
+    wire::{self, DecodeError, Rules, Unwritable},
+};
+
+/// The functions of an application that a client needs.
+#[derive(Debug)]
+pub(crate) struct ProgramType {
+    pub(crate) id: TypeId,
+    pub(super) interface: fn() -> Interface,
+    pub(crate) previous: fn() -> Option<PreviousType>,
+}
+
+impl ProgramType {
+    pub(crate) const fn of<M: Application>() -> &'static Self {
+        &const {
+            Self {
+                id: TypeId::of::<M>(),
+                interface: M::interface,
+                previous: PreviousType::of::<M>,
+            }
+        }
+    }
+}
+
+/// The constants and functions of an application that a replica needs.
+#[derive(Debug)]
+pub(crate) struct StateType {
+    pub(crate) program: &'static ProgramType,
+    pub(crate) layer: fn() -> Option<&'static dyn Layer>,
+    pub(crate) lead_tasks: fn() -> Box<dyn Any>,
+    /// Creates the default state behind its lock.
+    pub(crate) share: fn() -> AnyLocal,
+    pub(super) default: fn() -> Box<dyn DynState>,
+    pub(super) decode_image: DecodeImage,
+    pub(super) with_queue: WithQueue,
+    pub(super) ask: Ask,
+    pub(super) is_named: bool,
+    pub(super) has_steady_time: bool,
+    pub(super) is_rebuilt: bool,
+}
+
+type DecodeImage = fn(&[u8]) -> Result<Box<dyn DynImage>, DecodeError>;
+type Ask = fn(&SharedState, &[u8], &mut Reply) -> Result<(), AskError>;
+
+impl StateType {
+    pub(crate) const fn of<M: Application>() -> &'static Self {
+        &const {
+            Self {
+                program: ProgramType::of::<M>(),
+                layer: M::layer_of_state,
+                lead_tasks: M::declared_lead_tasks,
+                share: AnyLocal::new::<M>,
+                default: default::<M>,
+                decode_image: decode_image::<M>,
+                with_queue: with_queue::<M>,
+                ask: ask::<M>,
+                is_named: M::NAMED,
+                has_steady_time: M::STEADY_TIME,
+                is_rebuilt: M::IS_REBUILT,
+            }
+        }
+    }
+}
+
+fn default<M: Application>() -> Box<dyn DynState> {
+    Box::new(M::default())
+}
+
+fn decode_image<M: Application>(bytes: &[u8]) -> Result<Box<dyn DynImage>, DecodeError> {
+    match wire::decode(bytes) {
+        Ok(image) => Ok(Box::new(ImageOf::<M>(image))),
+        Err(error) => Err(error),
+    }
+}
+
+fn ask<M: Application>(
+    shared: &SharedState,
+    query: &[u8],
+    reply: &mut Reply,
+) -> Result<(), AskError> {
+    M::ask(&Here::new(shared), query, reply)
+}
+
+/// A state without its type. [`Application`] documents the methods.
+pub(super) trait DynState: Any + Send + Sync {
+    fn run_timer(&mut self, ctx: &Ctx, method: &str, key: &AnyKey) -> Option<()>;
+
+    fn image(&self) -> Box<dyn DynImage>;
+
+    fn rebase(&self) -> Option<DynRebase>;
+
+    fn mark(&self) -> Option<u64>;
+
+    /// Lets `next` succeed this state, and then swaps the two states.
+    fn hand_over(&mut self, next: &mut dyn Any);
+
+    fn imported(&mut self, charter_id: [u8; 16], index: u64);
+
+    fn has_news(&self) -> bool;
+
+    fn publish(&mut self, applied: Cursor);
+}
+
+type DynRebase = Box<dyn FnOnce(&mut dyn DynImage, (u64, u64))>;
+
+impl<M: Application> DynState for M {
+    fn run_timer(&mut self, ctx: &Ctx, method: &str, key: &AnyKey) -> Option<()> {
+        Application::run_timer(self, ctx, method, key)
+    }
+
+    fn image(&self) -> Box<dyn DynImage> {
+        Box::new(ImageOf::<M>(Application::image(self)))
+    }
+
+    fn rebase(&self) -> Option<DynRebase> {
+        let rebase = Application::rebase(self)?;
+        Some(Box::new(move |image, now| {
+            rebase(typed_mut(image.as_any()), now);
+        }))
+    }
+
+    fn mark(&self) -> Option<u64> {
+        Application::mark(self)
+    }
+
+    fn hand_over(&mut self, next: &mut dyn Any) {
+        let next = typed_mut::<M>(next);
+        next.succeed(self);
+        mem::swap(self, next);
+    }
+
+    fn imported(&mut self, charter_id: [u8; 16], index: u64) {
+        Application::imported(self, charter_id, index);
+    }
+
+    fn has_news(&self) -> bool {
+        Application::has_news(self)
+    }
+
+    fn publish(&mut self, applied: Cursor) {
+        Application::publish(self, applied);
+    }
+}
+
+/// An [`Application::Image`] without its type.
+pub(super) trait DynImage: Send {
+    fn as_any(&mut self) -> &mut dyn Any;
+
+    fn type_name(&self) -> &'static str;
+
+    fn write(&self, rules: &Rules, bytes: &mut Vec<u8>) -> Result<(), Unwritable>;
+
+    fn write_to(&self, rules: &Rules, sink: &mut Sink<'_>) -> Result<(), Unwritable>;
+
+    fn digest(&self, ignored: &[String]) -> Result<u64, Unwritable>;
+
+    /// See [`Application::exported`].
+    fn exported(&mut self, uptime: u64);
+
+    fn into_state(self: Box<Self>) -> Box<dyn DynState>;
+}
+
+struct ImageOf<M: Application>(M::Image);
+
+impl<M: Application> DynImage for ImageOf<M> {
+    fn as_any(&mut self) -> &mut dyn Any {
+        &mut self.0
+    }
+
+    fn type_name(&self) -> &'static str {
+        type_name::<M::Image>()
+    }
+
+    fn write(&self, rules: &Rules, bytes: &mut Vec<u8>) -> Result<(), Unwritable> {
+        wire::write(&self.0, rules, bytes)
+    }
+
+    fn write_to(&self, rules: &Rules, sink: &mut Sink<'_>) -> Result<(), Unwritable> {
+        wire::write_to(&self.0, rules, sink)
+    }
+
+    fn digest(&self, ignored: &[String]) -> Result<u64, Unwritable> {
+        wire::digest(&self.0, ignored)
+    }
+
+    fn exported(&mut self, uptime: u64) {
+        M::exported(&mut self.0, uptime);
+    }
+
+    fn into_state(self: Box<Self>) -> Box<dyn DynState> {
+        Box::new(M::from_image(self.0))
+    }
+}
+
+/// Restores the type of a state or an image.
+pub(super) fn typed<T: 'static>(value: &dyn Any) -> &T {
+    match value.downcast_ref() {
+        Some(value) => value,
+        None => wrong_type(),
+    }
+}
+
+pub(super) fn typed_mut<T: 'static>(value: &mut dyn Any) -> &mut T {
+    match value.downcast_mut() {
+        Some(value) => value,
+        None => wrong_type(),
+    }
+}
+
+#[cold]
+pub(super) fn wrong_type() -> ! {
+    unreachable!("a state meets only the functions of its own type")
+}
+
+/// A writer that keeps the I/O error, which the encoder would discard.
+pub(super) struct Sink<'a> {
+    pub(super) write: &'a mut dyn io::Write,
+    pub(super) error: Option<io::Error>,
+    /// A copy of the written bytes, if they must be verified by decoding.
+    pub(super) copy: Option<Vec<u8>>,
+}
+
+impl io::Write for Sink<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match self.write.write(bytes) {
+            Ok(written) => {
+                if let Some(copy) = &mut self.copy {
+                    copy.extend_from_slice(&bytes[..written]);
+                }
+                Ok(written)
+            }
+            Err(error) => {
+                let kind = error.kind();
+                self.error = Some(error);
+                Err(kind.into())
+            }
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.write.flush()
+    }
+}
