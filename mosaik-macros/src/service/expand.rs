@@ -1,6 +1,7 @@
 //! Generates the server and the client of a service.
 //!
 //! Each call gets a struct of its arguments and a constant `Method`. Both are hidden in a `const _` block.
+//! The methods of a client are `#[inline]`, so that a library compiles only the methods that it uses.
 
 use proc_macro2::{Span, TokenStream, TokenTree};
 use quote::{format_ident, quote};
@@ -97,10 +98,12 @@ fn with_metadata(client: &Ident, root: &TokenStream) -> TokenStream {
     let [metadata, caller] = ["mosaik_metadata", "mosaik_caller"].map(local);
     quote! {
         impl #root::services::WithMetadata for #client {
+            #[inline]
             fn __metadata(&self) -> &#root::services::Metadata {
                 self.0.__metadata()
             }
 
+            #[inline]
             fn __carrying(&self, #metadata: &#root::services::Metadata, #caller: ::core::option::Option<&#root::services::Caller>) -> Self {
                 Self(self.0.__carrying(#metadata, #caller))
             }
@@ -410,6 +413,7 @@ fn client_method(at: usize, call: &Call, kind: &str, options: &Options) -> Token
         (!is_documented).then(|| quote!(#[doc = "Calls the service's method with this name."]));
     quote! {
         #(#attrs)* #doc
+        #[inline]
         #vis fn #ident(&self, #(#fields: #types),*) -> #result {
             self.0.#function(#method, #arguments { #(#fields),* })
         }
@@ -471,7 +475,7 @@ fn helpers(service: &Service, root: &TokenStream) -> TokenStream {
         .filter(|(name, ..)| service.calls.iter().all(|it| it.ident.unraw() != name));
     free.map(|(name, doc, rest)| {
         let name = Ident::new(name, Span::call_site());
-        quote!(#[doc = #doc] #vis fn #name #rest)
+        quote!(#[doc = #doc] #[inline] #vis fn #name #rest)
     })
     .collect()
 }

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::{FutureExt as _, Stream};
+use futures::{FutureExt as _, Stream, future::BoxFuture};
 use tokio::sync::mpsc;
 
 use super::{
@@ -11,20 +11,23 @@ use super::{
     error::CallRefusal,
     explanation::{Explained as _, ServiceExplanation},
     hook::Hook,
-    method::{self, Message, Method},
+    method::{self, Method, MethodOptions},
     node::Node,
     problems,
     proto::{gate::Limits, message::MAX_MESSAGE},
     requirements::{Requirements, requirement_setters},
     server::{
         Caller, Items,
+        function::Function,
         handler::Handler,
         rules::Rules,
         state::{Config, Server},
     },
     status::{client_statuses, server_statuses},
+    value::{Message, Types},
 };
 use crate::{
+    compact::Opaque,
     mesh::Mesh,
     rt::{self, Instant, lock, watch},
     status,
@@ -80,20 +83,12 @@ impl Services {
 
     /// Returns a builder for a server with several methods, answer streams or options.
     pub fn server_builder(&self, name: impl Into<String>) -> ServerBuilder {
-        ServerBuilder {
-            node: self.0.clone(),
-            name: name.into(),
-            handlers: Vec::new(),
-            limits: Limits::default(),
-            rules: Rules::default(),
-            grace: DEFAULT_GRACE,
-            requirements: Requirements::NONE,
-        }
+        ServerBuilder::new(&self.0, name.into())
     }
 
     /// Returns a builder for a client with several methods, answer streams or options.
     pub fn client_builder(&self, name: impl Into<String>) -> ClientBuilder {
-        ClientBuilder::new(self.0.clone(), name.into())
+        ClientBuilder::new(&self.0, name.into())
     }
 
     #[cfg(test)]
@@ -180,6 +175,11 @@ impl Services {
 #[derive(Debug)]
 #[must_use = "nothing is served before `serve`"]
 pub struct ServerBuilder {
+    settings: Opaque<Settings>,
+}
+
+#[derive(Debug)]
+struct Settings {
     node: Arc<Node>,
     name: String,
     handlers: Vec<Result<Handler, String>>,
@@ -190,15 +190,29 @@ pub struct ServerBuilder {
 }
 
 impl ServerBuilder {
+    fn new(node: &Arc<Node>, name: String) -> Self {
+        let settings = Settings {
+            node: node.clone(),
+            name,
+            handlers: Vec::new(),
+            limits: Limits::default(),
+            rules: Rules::default(),
+            grace: DEFAULT_GRACE,
+            requirements: Requirements::NONE,
+        };
+        Self {
+            settings: Opaque::new(settings),
+        }
+    }
+
     /// Adds a method with one answer. Each call runs in its own task.
     pub fn call<Req: Message, Res: Message, F: Future<Output = Res> + Send + 'static>(
         self,
         method: Method<Req, Res>,
         handler: impl Fn(Caller, Req) -> F + Send + Sync + 'static,
     ) -> Self {
-        self.refusable_call(method, move |caller, request| {
-            handler(caller, request).map(Ok)
-        })
+        let types = &const { Types::of::<Res, Req>() };
+        self.with_handler(method.options, types, Function::of_call(handler))
     }
 
     /// Like [`call`](Self::call), but the handler may refuse a call, or send it to another server.
@@ -207,12 +221,12 @@ impl ServerBuilder {
         Res: Message,
         F: Future<Output = Result<Res, CallRefusal>> + Send + 'static,
     >(
-        mut self,
+        self,
         method: Method<Req, Res>,
         handler: impl Fn(Caller, Req) -> F + Send + Sync + 'static,
     ) -> Self {
-        self.handlers.push(Handler::of_call(method, handler));
-        self
+        let types = &const { Types::of::<Res, Req>() };
+        self.with_handler(method.options, types, Function::of_refusable_call(handler))
     }
 
     /// Adds a method with an answer stream. The stream is polled as fast as the caller reads.
@@ -270,35 +284,41 @@ impl ServerBuilder {
         Item: Message,
         F: Future<Output = Items<Item>> + Send + 'static,
     >(
-        mut self,
+        self,
         method: Method<Req, Item>,
         handler: impl Fn(Caller, Req, Items<Item>) -> F + Send + Sync + 'static,
     ) -> Self {
-        self.handlers.push(Handler::of_stream(method, handler));
+        let types = &const { Types::of::<Item, Req>() };
+        self.with_handler(method.options, types, Function::of_stream(handler))
+    }
+
+    fn with_handler(mut self, options: MethodOptions, types: &Types, function: Function) -> Self {
+        let handler = Handler::new(options, types, function);
+        self.settings.handlers.push(handler);
         self
     }
 
     /// Sets the number of handlers that run at once, without streams. Default 1,024, at least 1.
     pub fn max_concurrent(mut self, calls: usize) -> Self {
-        self.limits.concurrent = calls.max(1);
+        self.settings.limits.concurrent = calls.max(1);
         self
     }
 
     /// Sets the number of calls that wait for a handler. Default 4,096.
     pub fn max_queued(mut self, calls: usize) -> Self {
-        self.limits.queued = calls;
+        self.settings.limits.queued = calls;
         self
     }
 
     /// Sets the number of open answer streams. Default 4,096.
     pub fn max_streams(mut self, streams: usize) -> Self {
-        self.limits.streams = streams;
+        self.settings.limits.streams = streams;
         self
     }
 
     /// Sets the encoded size of all requests that run or wait, in bytes. Default 512 MiB.
     pub fn max_bytes(mut self, bytes: usize) -> Self {
-        self.limits.bytes = bytes;
+        self.settings.limits.bytes = bytes;
         self
     }
 
@@ -306,7 +326,7 @@ impl ServerBuilder {
     ///
     /// A larger request fails as [`TooLarge`](super::Cause::TooLarge). The server neither awaits nor keeps its rest.
     pub fn max_request(mut self, bytes: usize) -> Self {
-        self.rules.max_request = bytes.min(MAX_MESSAGE);
+        self.settings.rules.max_request = bytes.min(MAX_MESSAGE);
         self
     }
 
@@ -314,7 +334,7 @@ impl ServerBuilder {
     ///
     /// A call with more [hops](Caller::hops) is [refused](super::Cause::Refused), which ends a cycle of calls.
     pub fn max_hops(mut self, hops: u32) -> Self {
-        self.rules.max_hops = hops.max(1);
+        self.settings.rules.max_hops = hops.max(1);
         self
     }
 
@@ -323,13 +343,13 @@ impl ServerBuilder {
     /// The call fails as "may have run". The limit ends when a handler returns its answer stream. The hooks
     /// before a handler have the same limit once more.
     pub fn handler_timeout(mut self, limit: Duration) -> Self {
-        self.rules.handler_timeout = Some(limit);
+        self.settings.rules.handler_timeout = Some(limit);
         self
     }
 
     /// Adds a hook around each handler, inside the earlier hooks. Calls from this node pass it too.
     pub fn hook(mut self, hook: impl Hook) -> Self {
-        self.rules.hooks.add(hook);
+        self.settings.rules.hooks.add(hook);
         self
     }
 
@@ -337,7 +357,7 @@ impl ServerBuilder {
     ///
     /// An endless stream takes all of that time, unless it ends at [`Caller::closing`].
     pub fn grace(mut self, grace: Duration) -> Self {
-        self.grace = grace;
+        self.settings.grace = grace;
         self
     }
 
@@ -348,33 +368,34 @@ impl ServerBuilder {
     /// If a type cannot be sent, or the node serves this name already, the server is refused. It then logs a
     /// warning and stays offline, and [`Serving::explain`] has the reason.
     pub fn serve(self) -> Serving {
+        let settings = self.settings.into_inner();
         let counted = |mut handler: Handler| {
             let method = &handler.declaration.signature.name;
-            handler.tally = lock(&self.node.served).get(&self.name, method);
+            handler.tally = lock(&settings.node.served).get(&settings.name, method);
             Arc::new(handler)
         };
-        let handlers = self.handlers.into_iter().map(|it| it.map(counted));
+        let handlers = settings.handlers.into_iter().map(|it| it.map(counted));
         let handlers: Result<Vec<_>, _> = handlers.collect();
-        let checked = method::check_name(&self.name).and_then(|()| match &handlers {
+        let checked = method::check_name(&settings.name).and_then(|()| match &handlers {
             Ok(handlers) => {
                 method::check_methods(handlers.iter().map(|it| it.declaration.options.name))
             }
             Err(reason) => Err(reason.clone()),
         });
         let config = Config {
-            peer: self.node.mesh.me,
-            name: self.name,
+            peer: settings.node.mesh.me,
+            name: settings.name,
             handlers: handlers.unwrap_or_default(),
-            limits: self.limits,
-            rules: self.rules,
-            grace: self.grace,
-            requirements: self.requirements,
+            limits: settings.limits,
+            rules: settings.rules,
+            grace: settings.grace,
+            requirements: settings.requirements,
         };
-        let server = Arc::new(Server::new(config, &self.node.mesh.tasks));
-        self.node.add_server(&server, checked);
+        let server = Arc::new(Server::new(config, &settings.node.mesh.tasks));
+        settings.node.add_server(&server, checked);
         Serving {
-            node: self.node,
-            server,
+            node: Opaque::new(settings.node),
+            server: Opaque::new(server),
             began: rt::now(),
             is_detached: false,
         }
@@ -385,8 +406,8 @@ impl ServerBuilder {
 #[derive(Debug)]
 #[must_use = "dropping it closes the server, and so does `let _ =`: write `let _serving =`, or call `.detach()`"]
 pub struct Serving {
-    node: Arc<Node>,
-    server: Arc<Server>,
+    node: Opaque<Arc<Node>>,
+    server: Opaque<Arc<Server>>,
     began: Instant,
     is_detached: bool,
 }
@@ -409,11 +430,11 @@ impl Serving {
     }
 
     /// Refuses calls at once. The future waits for the calls in flight.
-    fn begin_closing(&self) -> impl Future<Output = ()> + use<> {
+    fn begin_closing(&self) -> BoxFuture<'static, ()> {
         self.node.withdraw(&self.server);
         self.server.refuse_calls("the server was closed");
         let server = self.server.clone();
-        async move { server.drain(server.config.grace).await }
+        Box::pin(async move { server.drain(server.config.grace).await })
     }
 
     /// Withdraws the offer until [`resume`](Self::resume). To clients, the server has left.
@@ -439,7 +460,7 @@ impl Serving {
 
     /// Returns conditions to wait for.
     pub fn when(&self) -> When {
-        let of = Arc::downgrade(&self.server);
+        let of = Arc::downgrade(&*self.server);
         When::new(
             self.server.status.subscribe(),
             of,

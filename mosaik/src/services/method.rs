@@ -2,21 +2,17 @@
 //!
 //! Large values are encoded and decoded on the blocking pool, because a long poll can keep tokio from reading any socket.
 
-use std::{
-    any::{TypeId, type_name},
-    fmt,
-    marker::PhantomData,
-    sync::Arc,
-    time::Duration,
-};
+use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures::FutureExt as _;
-use serde::{Serialize, de::DeserializeOwned};
+use futures::{FutureExt as _, future::BoxFuture};
 
-use super::proto::{
-    frame::LARGE,
-    message::{Cause, Failure, MAX_MESSAGE, Outcome, Signature},
+use super::{
+    proto::{
+        frame::LARGE,
+        message::{Cause, Failure, MAX_MESSAGE, Outcome, Signature},
+    },
+    value::{Incoming, Message, Outgoing, Tracer, Types},
 };
 use crate::{
     compact::Order as _,
@@ -24,18 +20,12 @@ use crate::{
     rt,
     schema::{FullSchema, Lengths, Plan, Schema, SchemaError},
     status::Verdict,
-    wire,
 };
 
 /// The longest name of a service or a method, in bytes.
 const MAX_NAME: usize = 200;
 /// The most methods of a service.
 const MAX_METHODS: usize = 1024;
-
-/// A request, an answer or an item of a stream: any owned serde type that [topics](crate::streams) can carry.
-pub trait Message: Serialize + DeserializeOwned + Send + 'static {}
-
-impl<T: Serialize + DeserializeOwned + Send + 'static> Message for T {}
 
 /// The declaration of a method with requests `Req` and answers `Res`. For an answer stream, `Res` is the item.
 ///
@@ -172,8 +162,7 @@ impl<Req, Res> fmt::Debug for Method<Req, Res> {
 pub(super) struct Declaration {
     pub(super) options: MethodOptions,
     pub(super) signature: Signature,
-    /// The written and the read type.
-    pub(super) types: TypeId,
+    pub(super) types: Types,
     /// Whether the read type is a `Result`.
     pub(super) reads_result: bool,
     /// Set if the method denies unknown arguments.
@@ -181,7 +170,6 @@ pub(super) struct Declaration {
     encoder: Arc<DatumEncoder>,
     /// The schema of the type that this side reads.
     reads: Schema,
-    resolve: fn(&Schema, &Schema) -> Result<Plan, String>,
 }
 
 /// The way in which one side reads the other side's values: by name with a plan, or else by position.
@@ -192,12 +180,13 @@ pub(super) struct Reading {
 }
 
 impl Declaration {
-    /// Declares the side that writes `W` and reads `R`.
+    /// Declares one side of a method.
     ///
     /// # Errors
     /// Returns the reason why the method cannot be used.
-    pub(super) fn new<W: Message, R: Message>(
+    pub(super) fn new(
         options: MethodOptions,
+        types: &Types,
         is_stream: bool,
     ) -> Result<Self, String> {
         let name = options.name;
@@ -208,8 +197,9 @@ impl Declaration {
             ));
         }
         let refused = |error: SchemaError| format!("a type of `{name}` cannot be used: {error}");
-        let writes = schema::<W>(&options).map_err(refused)?.with_aliases();
-        let reads = schema::<R>(&options).map_err(refused)?;
+        let schema = |tracer: Tracer| tracer.schema(name, options.stated).map_err(refused);
+        let writes = schema(types.written)?.with_aliases();
+        let reads = schema(types.read)?;
         let defaults = options.request_defaults.filter(|_| !writes.is_stated());
         Ok(Self {
             options,
@@ -220,17 +210,16 @@ impl Declaration {
                 schema: writes.encode(),
                 lengths: writes.lengths().map(Lengths::encode),
             },
-            types: TypeId::of::<(W, R)>(),
-            encoder: DatumEncoder::of::<W>(writes.is_stated()).map_err(refused)?,
+            types: *types,
+            encoder: (types.encoder)(writes.is_stated()).map_err(refused)?,
             // A stated schema has no types.
             reads_result: reads.is_result()
-                || type_name::<R>().starts_with("core::result::Result<"),
+                || (types.read_name)().starts_with("core::result::Result<"),
             request_defaults: defaults
                 .map(|find| find().map(Arc::new))
                 .transpose()
                 .map_err(refused)?,
             reads,
-            resolve: Schema::resolve::<R>,
         })
     }
 
@@ -239,11 +228,14 @@ impl Declaration {
     pub(super) fn fetched(signature: Signature, reads: Schema) -> Result<Self, String> {
         // The command declares one method in its life.
         let method = Method::<(), ()>::new(signature.name.clone().leak());
-        let unit = Self::new::<(), ()>(method.options, signature.is_stream)?;
+        let types = Types {
+            resolve: |_, _| Err("its type differs from the type that was fetched".into()),
+            ..Types::of::<(), ()>()
+        };
+        let unit = Self::new(method.options, &types, signature.is_stream)?;
         Ok(Self {
             signature,
             reads,
-            resolve: |_, _| Err("its type differs from the type that was fetched".into()),
             ..unit
         })
     }
@@ -282,7 +274,7 @@ impl Declaration {
         match self.reads.with_aliases().difference(&written) {
             None => Ok(Reading::default()),
             Some(difference) if self.reads.is_stated() || written.is_stated() => Err(difference),
-            Some(_) => (self.resolve)(&self.reads, &written).map(|it| Reading {
+            Some(_) => (self.types.resolve)(&self.reads, &written).map(|it| Reading {
                 plan: Some(it.into()),
                 denies_unknown: false,
             }),
@@ -290,24 +282,40 @@ impl Declaration {
     }
 
     /// Encodes a value of the written type. A failure has the given `outcome`.
-    pub(super) async fn encode<W: Message>(
+    pub(super) async fn encode(
         &self,
-        value: W,
+        value: Box<dyn Outgoing>,
         outcome: Outcome,
     ) -> Result<Bytes, Failure> {
-        if let Some(bytes) = self.encoder.write_short(&value, LARGE) {
-            return Ok(bytes.into());
+        match self.encode_short(&*value) {
+            Some(bytes) => Ok(bytes),
+            None => self.encode_large(value, outcome).await,
         }
+    }
+
+    /// Returns `None` if the value needs [`encode_large`](Self::encode_large).
+    pub(super) fn encode_short(&self, value: &dyn Outgoing) -> Option<Bytes> {
+        value.write_short(&self.encoder).map(Bytes::from)
+    }
+
+    /// Encodes a value on the blocking pool. A failure has the given `outcome`.
+    pub(super) fn encode_large(
+        &self,
+        value: Box<dyn Outgoing>,
+        outcome: Outcome,
+    ) -> BoxFuture<'static, Result<Bytes, Failure>> {
         let encoder = self.encoder.clone();
-        let written = rt::compute(move || {
+        let write = move || {
             let mut bytes = Vec::new();
-            encoder.write(&value, &mut bytes).map(|()| bytes)
-        });
-        match written.boxed().await {
-            Ok(bytes) if bytes.len() <= MAX_MESSAGE => Ok(bytes.into()),
-            Ok(bytes) => Err(too_large(bytes.len(), outcome)),
-            Err(error) => Err(Failure::new(outcome, Cause::Unencodable, error)),
-        }
+            value.write(&encoder, &mut bytes).map(|()| bytes)
+        };
+        Box::pin(async move {
+            match rt::compute(write).await {
+                Ok(bytes) if bytes.len() <= MAX_MESSAGE => Ok(bytes.into()),
+                Ok(bytes) => Err(too_large(bytes.len(), outcome)),
+                Err(error) => Err(Failure::new(outcome, Cause::Unencodable, error)),
+            }
+        })
     }
 }
 
@@ -326,18 +334,21 @@ impl Reading {
     }
 
     /// Decodes a value of the read type. A failure has the given `outcome`.
-    pub(super) async fn decode<R: Message>(
+    pub(super) async fn decode(
         &self,
+        types: &Types,
         bytes: Bytes,
         outcome: Outcome,
-    ) -> Result<R, Failure> {
+    ) -> Result<Incoming, Failure> {
+        let by_name = types.decode_by_name;
+        let by_position = types.decode_by_position;
         let (is_large, reading) = (bytes.len() > LARGE, self.clone());
         let decode = move || match reading.plan {
             Some(plan) if reading.denies_unknown => plan
                 .check_unknown(&bytes, None)
-                .and_then(|()| plan.decode(&bytes)),
-            Some(plan) => plan.decode(&bytes),
-            None => wire::decode(&bytes).map_err(|error| error.to_string()),
+                .and_then(|()| by_name(&plan, &bytes)),
+            Some(plan) => by_name(&plan, &bytes),
+            None => by_position(&bytes).map_err(|error| error.to_string()),
         };
         let decoded = if is_large {
             rt::compute(decode).boxed().await
@@ -369,13 +380,6 @@ fn subject(outcome: Outcome) -> &'static str {
         "request"
     } else {
         "answer"
-    }
-}
-
-fn schema<T: Message>(options: &MethodOptions) -> Result<Schema, SchemaError> {
-    match options.stated {
-        Some(version) => declare::checked::<T>().map(|()| Schema::stated(options.name, version)),
-        None => declare::traced::<T>(),
     }
 }
 

@@ -37,6 +37,7 @@
 // A client keeps one *session* with each server: two byte streams, which `pipe` drives. `proto` has the
 // messages and the decisions. `node` lists the servers of this node, and accepts sessions for them.
 // `explanation`, `status` and `problems` render the `facts` of servers and clients, which include their `history`.
+// `value` keeps all this code out of the application's crate.
 mod client;
 mod condition;
 mod error;
@@ -61,6 +62,7 @@ mod status;
 mod tallies;
 mod tests;
 mod unknown;
+mod value;
 
 #[cfg(feature = "cli")]
 pub(crate) use client::DynamicMethod;
@@ -70,7 +72,7 @@ pub use error::{CallError, CallRefusal};
 pub use explanation::ServiceExplanation;
 pub use handle::{ServerBuilder, Services, Serving};
 pub use hook::{CallEnd, CallInfo, Hook};
-pub use method::{Message, Method};
+pub use method::Method;
 pub use proto::{
     message::{Cause, MAX_MESSAGE, Outcome},
     metadata::{MAX_METADATA, Metadata},
@@ -78,3 +80,4 @@ pub use proto::{
 pub use server::Caller;
 #[doc(hidden)]
 pub use server::Items;
+pub use value::Message;

@@ -30,7 +30,7 @@ impl Requirements {
     }
 }
 
-/// Generates the setters for a builder with a field `requirements`.
+/// Generates the setters for a builder with a field `settings.requirements`.
 macro_rules! requirement_setters {
     () => {
         /// Adds a predicate that the other side must meet, unless it is on this node.
@@ -38,7 +38,8 @@ macro_rules! requirement_setters {
             mut self,
             predicate: impl Fn(&$crate::discovery::Entry) -> bool + Send + Sync + 'static,
         ) -> Self {
-            self.requirements
+            self.settings
+                .requirements
                 .predicates
                 .add(::std::sync::Arc::new(predicate));
             self
@@ -46,7 +47,7 @@ macro_rules! requirement_setters {
 
         /// Adds a [ticket](crate::tickets) that the other side must hold, unless it is on this node.
         pub fn ticket(mut self, validator: impl $crate::tickets::TicketValidator) -> Self {
-            self.requirements.tickets.require(validator);
+            self.settings.requirements.tickets.require(validator);
             self
         }
     };

@@ -11,6 +11,7 @@ use super::{
     method::Declaration,
     pipe::{Pipe, Recipient},
     proto::message::{Failure, Hello, Malformed, ToClient, ToServer},
+    value::Types,
 };
 use crate::{
     Network,
@@ -68,7 +69,7 @@ fn garbage_from_client_ends_only_its_session() {
         let mut numbers = client.stream(COUNT, 0);
         for (attack, expected) in attacks.into_iter().zip(0..) {
             let methods = vec![
-                Declaration::new::<u64, u64>(ECHO.options, false)
+                Declaration::new(ECHO.options, &Types::of::<u64, u64>(), false)
                     .unwrap()
                     .signature,
             ];

@@ -19,12 +19,12 @@ use crate::{
     rt::{self, Instant},
     services::{
         error::CallError,
-        method::Message,
         proto::{
             message::{Cause, Extras, Failure, Outcome},
             repeat::{self, MAX_ATTEMPTS, Next},
         },
         tallies::{self, verdict},
+        value::Incoming,
     },
     status::Verdict,
     trace::{RpcSpan, TraceContext},
@@ -102,8 +102,10 @@ impl Answered {
     }
 
     /// Decodes the answer, or an item.
-    pub(super) async fn decode<T: Message>(&self, bytes: Bytes) -> Result<T, CallError> {
-        let decoded = self.attempt.agreed.reading.decode(bytes, Outcome::Ran);
+    pub(super) async fn decode(&self, bytes: Bytes) -> Result<Incoming, CallError> {
+        let types = &self.lease.0.methods()[self.method].types;
+        let reading = &self.attempt.agreed.reading;
+        let decoded = reading.decode(types, bytes, Outcome::Ran);
         decoded.await.map_err(|failure| {
             self.attempt.session.histories[self.method].record_undecodable();
             self.error(failure)

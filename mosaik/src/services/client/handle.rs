@@ -7,10 +7,11 @@ use tracing::warn;
 use super::{
     attempts::{Deadline, Lease, Request},
     connect,
-    results::{Answers, Call, Replies},
+    results::{self, Answers, Call, ErasedAnswers, ErasedCall, ErasedReplies, Replies},
     routes::{Config, Route, Routes, Target},
 };
 use crate::{
+    compact::Opaque,
     id::PeerId,
     rt,
     services::{
@@ -19,11 +20,12 @@ use crate::{
         explanation::{Explained as _, ServiceExplanation},
         hook::{Hook, Hooks},
         hops::Chain,
-        method::{self, Declaration, Message, Method},
+        method::{self, Declaration, Method, MethodOptions},
         node::Node,
         proto::message::{Cause, Extras, Failure, Outcome},
         requirements::{Requirements, requirement_setters},
         tallies::verdict,
+        value::{Incoming, Message, Outgoing, Types},
     },
     trace::TraceContext,
 };
@@ -34,6 +36,12 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 #[must_use = "no client exists before `build`"]
 pub struct ClientBuilder<C = Client> {
+    settings: Opaque<Settings>,
+    wrap: fn(Client) -> C,
+}
+
+#[derive(Debug)]
+struct Settings {
     node: Arc<Node>,
     name: String,
     methods: Vec<Result<Declaration, String>>,
@@ -41,47 +49,45 @@ pub struct ClientBuilder<C = Client> {
     fail_fast: bool,
     requirements: Requirements,
     hooks: Hooks,
-    wrap: fn(Client) -> C,
 }
 
 impl ClientBuilder {
-    pub(in crate::services) fn new(node: Arc<Node>, name: String) -> Self {
-        Self {
-            node,
+    pub(in crate::services) fn new(node: &Arc<Node>, name: String) -> Self {
+        let settings = Settings {
+            node: node.clone(),
             name,
             methods: Vec::new(),
             timeout: DEFAULT_TIMEOUT,
             fail_fast: false,
             requirements: Requirements::NONE,
             hooks: Hooks::default(),
+        };
+        Self {
+            settings: Opaque::new(settings),
             wrap: |client| client,
         }
     }
 
     /// Adds a method with one answer.
-    pub fn call<Req: Message, Res: Message>(mut self, method: Method<Req, Res>) -> Self {
-        self.methods
-            .push(Declaration::new::<Req, Res>(method.options, false));
-        self
+    pub fn call<Req: Message, Res: Message>(self, method: Method<Req, Res>) -> Self {
+        self.with_method(method.options, &const { Types::of::<Req, Res>() }, false)
     }
 
     /// Adds a method with an answer stream.
-    pub fn stream<Req: Message, Item: Message>(mut self, method: Method<Req, Item>) -> Self {
-        self.methods
-            .push(Declaration::new::<Req, Item>(method.options, true));
+    pub fn stream<Req: Message, Item: Message>(self, method: Method<Req, Item>) -> Self {
+        self.with_method(method.options, &const { Types::of::<Req, Item>() }, true)
+    }
+
+    fn with_method(mut self, options: MethodOptions, types: &Types, is_stream: bool) -> Self {
+        let declaration = Declaration::new(options, types, is_stream);
+        self.settings.methods.push(declaration);
         self
     }
 
     #[doc(hidden)]
     pub fn wrapped<C>(self, wrap: fn(Client) -> C) -> ClientBuilder<C> {
         ClientBuilder {
-            node: self.node,
-            name: self.name,
-            methods: self.methods,
-            timeout: self.timeout,
-            fail_fast: self.fail_fast,
-            requirements: self.requirements,
-            hooks: self.hooks,
+            settings: self.settings,
             wrap,
         }
     }
@@ -90,19 +96,19 @@ impl ClientBuilder {
 impl<C> ClientBuilder<C> {
     /// Sets the time for a call with all its attempts, or for the first item of a stream. Default 10 s.
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout;
+        self.settings.timeout = timeout;
         self
     }
 
     /// Fails a call at once if no server is ready or connecting. By default, the call waits until its deadline.
     pub fn fail_fast(mut self, fail_fast: bool) -> Self {
-        self.fail_fast = fail_fast;
+        self.settings.fail_fast = fail_fast;
         self
     }
 
     /// Adds a hook around each call with all its attempts, inside the earlier hooks.
     pub fn hook(mut self, hook: impl Hook) -> Self {
-        self.hooks.add(hook);
+        self.settings.hooks.add(hook);
         self
     }
 
@@ -112,23 +118,7 @@ impl<C> ClientBuilder<C> {
     ///
     /// If a type cannot be sent, the client is refused. It then logs a warning, and each call fails with the reason.
     pub fn build(self) -> C {
-        let methods = self
-            .methods
-            .into_iter()
-            .collect::<Result<Vec<_>, _>>()
-            .and_then(|methods| {
-                method::check_name(&self.name)?;
-                method::check_methods(methods.iter().map(|it| it.options.name)).map(|()| methods)
-            });
-        let config = Config {
-            name: self.name,
-            methods,
-            timeout: self.timeout,
-            fail_fast: self.fail_fast,
-            requirements: self.requirements,
-            hooks: self.hooks,
-        };
-        (self.wrap)(Client::start(config, self.node))
+        (self.wrap)(Client::start(self.settings))
     }
 }
 
@@ -136,7 +126,7 @@ impl<C> ClientBuilder<C> {
 ///
 /// A `Client<Method<Req, Res>>` has a single method. See [`Services::client`](crate::services::Services::client).
 pub struct Client<M = ()> {
-    lease: Arc<Lease>,
+    lease: Opaque<Arc<Lease>>,
     target: Target,
     timeout: Option<Duration>,
     pub(super) extras: Extras,
@@ -145,15 +135,32 @@ pub struct Client<M = ()> {
 }
 
 impl Client {
-    fn start(config: Config, node: Arc<Node>) -> Self {
-        let routes = Arc::new(Routes::new(config, node));
+    fn start(settings: Opaque<Settings>) -> Self {
+        let settings = settings.into_inner();
+        let methods = settings
+            .methods
+            .into_iter()
+            .collect::<Result<Vec<_>, _>>()
+            .and_then(|methods| {
+                method::check_name(&settings.name)?;
+                method::check_methods(methods.iter().map(|it| it.options.name)).map(|()| methods)
+            });
+        let config = Config {
+            name: settings.name,
+            methods,
+            timeout: settings.timeout,
+            fail_fast: settings.fail_fast,
+            requirements: settings.requirements,
+            hooks: settings.hooks,
+        };
+        let routes = Arc::new(Routes::new(config, settings.node));
         routes.node.add_client(Arc::<Routes>::downgrade(&routes));
         match &routes.config.methods {
             Ok(_) => connect::start(&routes),
             Err(reason) => warn!(service = routes.config.name, reason, "client refused"),
         }
         Self {
-            lease: Arc::new(Lease(routes)),
+            lease: Opaque::new(Arc::new(Lease(routes))),
             target: Target::Any,
             timeout: None,
             extras: Extras::default(),
@@ -168,7 +175,7 @@ impl Client {
         method: Method<Req, Res>,
         request: Req,
     ) -> Call<Res> {
-        Call::new(self.clone().encode(method, request, false))
+        Call::new(self.erased_call(Unencoded::new(method, request)))
     }
 
     /// Calls a method with an answer stream.
@@ -177,7 +184,10 @@ impl Client {
         method: Method<Req, Item>,
         request: Req,
     ) -> Answers<Item> {
-        Answers::new(self.clone().encode(method, request, true))
+        Answers::new(
+            self.erased_stream(Unencoded::new(method, request)),
+            Incoming::take,
+        )
     }
 
     /// Calls a method that answers with a stream, or else with the service's own error. The builder declares it with
@@ -187,7 +197,8 @@ impl Client {
         method: Method<Req, Result<Item, E>>,
         request: Req,
     ) -> Call<Result<Answers<Item>, E>> {
-        Call::of_fallible_stream(self.clone().encode(method, request, true))
+        let call = Unencoded::new(method, request);
+        Call::of_fallible_stream(self.erased_fallible_stream(call, Incoming::is_err::<Item, E>))
     }
 
     /// Calls a method on each server that is known now. A server that cannot take the call yields an error.
@@ -196,21 +207,35 @@ impl Client {
         method: Method<Req, Res>,
         request: Req,
     ) -> Replies<Res> {
-        Replies::new(
-            self.clone().encode(method, request, false),
-            self.known_servers(),
-        )
+        Replies::new(self.erased_all(Unencoded::new(method, request)))
     }
 
-    async fn encode<Req: Message, Res: Message>(
-        self,
-        method: Method<Req, Res>,
-        request: Req,
-        is_stream: bool,
-    ) -> Result<Request, CallError> {
-        let (config, name) = (&self.lease.0.config, method.options.name);
+    // These four functions are not generic, so this crate compiles their futures.
+    fn erased_call(&self, call: Unencoded) -> ErasedCall {
+        results::call(self.clone().encode(call, false))
+    }
+
+    fn erased_stream(&self, call: Unencoded) -> ErasedAnswers {
+        results::answers(self.clone().encode(call, true))
+    }
+
+    fn erased_fallible_stream(&self, call: Unencoded, is_err: fn(&Incoming) -> bool) -> ErasedCall {
+        results::fallible_stream(self.clone().encode(call, true), is_err)
+    }
+
+    fn erased_all(&self, call: Unencoded) -> ErasedReplies {
+        results::replies(self.clone().encode(call, false), self.known_servers())
+    }
+
+    async fn encode(self, call: Unencoded, is_stream: bool) -> Result<Request, CallError> {
+        let Unencoded {
+            name,
+            types,
+            request,
+        } = call;
+        let config = &self.lease.0.config;
         let failed = |failure| CallError::new(&format!("{}.{name}", config.name), None, failure);
-        let found = self.find(name, TypeId::of::<(Req, Res)>(), is_stream);
+        let found = self.find(name, types, is_stream);
         let (method, declaration) =
             found.map_err(|why| failed(Failure::not_run(Cause::Misdeclared, why)))?;
         let timeout = self.timeout.or(declaration.options.timeout);
@@ -237,7 +262,7 @@ impl Client {
                 hops: chain.hops,
                 ..self.extras
             },
-            lease: self.lease,
+            lease: self.lease.into_inner(),
         })
     }
 
@@ -256,7 +281,7 @@ impl Client {
             .map_err(String::as_str)?;
         let mut methods = methods.iter().enumerate();
         let found = methods.find(|(_, it)| {
-            it.options.name == name && it.types == types && it.signature.is_stream == is_stream
+            it.options.name == name && it.types.id == types && it.signature.is_stream == is_stream
         });
         found.ok_or("the client's builder has no method with this name, these types and this kind")
     }
@@ -265,10 +290,7 @@ impl Client {
 impl<Req: Message, Res: Message> Client<Method<Req, Res>> {
     /// Calls the method.
     pub fn call(&self, request: Req) -> Call<Res> {
-        Call::new(
-            self.cast()
-                .encode(Method::<Req, Res>::DEFAULT, request, false),
-        )
+        self.cast::<()>().call(Method::DEFAULT, request)
     }
 
     /// Calls the method on each server that is known now. A server that cannot take the call yields an error.
@@ -387,5 +409,23 @@ impl<M> fmt::Debug for Client<M> {
             .field("service", &self.lease.0.config.name)
             .field("target", &self.target)
             .finish_non_exhaustive()
+    }
+}
+
+/// A call before its first poll, without its types.
+struct Unencoded {
+    name: &'static str,
+    /// Identifies the types of the request and of the answer.
+    types: TypeId,
+    request: Box<dyn Outgoing>,
+}
+
+impl Unencoded {
+    fn new<Req: Message, Res: Message>(method: Method<Req, Res>, request: Req) -> Self {
+        Self {
+            name: method.options.name,
+            types: const { TypeId::of::<(Req, Res)>() },
+            request: Box::new(request),
+        }
     }
 }

@@ -23,8 +23,8 @@ use crate::{
     rt::{next_method, wrapped_stream},
     services::{
         error::CallError,
-        method::Message,
         proto::message::{Cause, Failure, Outcome},
+        value::{Incoming, Message},
     },
 };
 
@@ -36,7 +36,85 @@ pub(super) trait Encoding:
 
 impl<F: Future<Output = Result<Request, CallError>> + Send + 'static> Encoding for F {}
 
-async fn answer<T: Message>(request: &mut Request) -> Result<T, CallError> {
+pub(super) type ErasedCall = BoxFuture<'static, Result<Incoming, CallError>>;
+pub(super) type ErasedAnswers = BoxStream<'static, Result<Incoming, CallError>>;
+pub(super) type ErasedReplies = BoxStream<'static, Reply<Incoming>>;
+
+/// The answer of a fallible stream: its `Ok` items, or its only `Err` item.
+type Opened = Result<ErasedAnswers, Incoming>;
+
+pub(super) fn call(request: impl Encoding) -> ErasedCall {
+    // With `and_then`, the two steps use the same memory.
+    Box::pin(request.and_then(|mut it| async move { answer(&mut it).await }))
+}
+
+pub(super) fn answers(request: impl Encoding) -> ErasedAnswers {
+    let opened = async move {
+        let call = Started::open(request.await?).await?;
+        Ok(stream::try_unfold(call, |mut call| async move {
+            Ok(call.next().await?.map(|item| (item, call)))
+        }))
+    };
+    opened.try_flatten_stream().boxed()
+}
+
+/// Answers with [`Opened`]. The server may also declare a stream of `Result`s. Its first item then decides.
+pub(super) fn fallible_stream(request: impl Encoding, is_err: fn(&Incoming) -> bool) -> ErasedCall {
+    const LATE: &str =
+        "an `Err` has followed the first item: declare a stream of `Result`s, as the server does";
+    Box::pin(async move {
+        let mut request = request.await?;
+        request.extras.awaits_opening = true;
+        let mut call = Started::open(request).await?;
+        let mut first = match call.answered.first.take_if(|it| it.is_empty()) {
+            Some(_) => None,
+            None => call.next().await?,
+        };
+        if let Some(error) = first.take_if(|item| is_err(item)) {
+            call.complete();
+            return Ok(Incoming::new(Opened::Err(error)));
+        }
+        let rest = stream::try_unfold(call, move |mut call| async move {
+            match call.next().await? {
+                Some(item) if is_err(&item) => {
+                    Err(call.fail(Failure::new(Outcome::Ran, Cause::Undecodable, LATE)))
+                }
+                item => Ok(item.map(|item| (item, call))),
+            }
+        });
+        let items = stream::iter(first.map(Ok)).chain(rest).boxed();
+        Ok(Incoming::new(Opened::Ok(items)))
+    })
+}
+
+pub(super) fn replies(request: impl Encoding, peers: Vec<PeerId>) -> ErasedReplies {
+    let calls = request.map(|request| {
+        let ask = |peer| ask_one(request.clone(), peer);
+        peers.into_iter().map(ask).collect::<FuturesUnordered<_>>()
+    });
+    calls.flatten_stream().filter_map(ready).boxed()
+}
+
+/// Returns `None` if the peer turns out not to meet the client's requirements.
+async fn ask_one(request: Result<Request, CallError>, peer: PeerId) -> Option<Reply<Incoming>> {
+    let mut request = match request {
+        Ok(request) => Request {
+            target: Target::Peer(peer),
+            fail_fast: true,
+            ..request
+        },
+        Err(error) => return Some((peer, Err(error))),
+    };
+    let result = answer(&mut request).await;
+    let is_excluded = matches!(
+        request.lease.0.by_peer.borrow().get(&peer),
+        Some(Route::Excluded(_))
+    );
+    let was_asked = result.as_ref().err().is_none_or(|it| it.peer().is_some());
+    (was_asked || !is_excluded).then_some((peer, result))
+}
+
+async fn answer(request: &mut Request) -> Result<Incoming, CallError> {
     let around = Around::enter(request).await?;
     let mut call = Started::new(request.run().await, around)?;
     // The session accepts the end of a stream only for a stream, so the answer is there.
@@ -65,7 +143,7 @@ impl Started {
         Self::new(request.run().await, around)
     }
 
-    async fn next<T: Message>(&mut self) -> Result<Option<T>, CallError> {
+    async fn next(&mut self) -> Result<Option<Incoming>, CallError> {
         let bytes = match self.answered.first.take() {
             None => poll_fn(|cx| self.answered.attempt.poll_next(cx)).await,
             first => Ok(first),
@@ -90,49 +168,43 @@ impl Started {
 
 /// The answer to a call. The call starts at the first poll, and dropping the future cancels it.
 #[must_use = "a call is not sent unless awaited"]
-pub struct Call<T>(BoxFuture<'static, Result<T, CallError>>);
+pub struct Call<T> {
+    erased: ErasedCall,
+    take: fn(Incoming) -> T,
+}
 
 impl<T: Message> Call<T> {
-    pub(super) fn new(request: impl Encoding) -> Self {
-        // With `and_then`, the two steps use the same memory.
-        Self(Box::pin(
-            request.and_then(|mut it| async move { answer(&mut it).await }),
-        ))
+    pub(super) fn new(erased: ErasedCall) -> Self {
+        Self {
+            erased,
+            take: Incoming::take,
+        }
     }
 }
 
 impl<T: Message, E: Message> Call<Result<Answers<T>, E>> {
-    /// The server may also declare a stream of `Result`s. Its first item then decides.
-    pub(super) fn of_fallible_stream(request: impl Encoding) -> Self {
-        const LATE: &str = "an `Err` has followed the first item: declare a stream of `Result`s, as the server does";
-        Self(Box::pin(async move {
-            let mut request = request.await?;
-            request.extras.awaits_opening = true;
-            let mut call = Started::open(request).await?;
-            let first = match call.answered.first.take_if(|it| it.is_empty()) {
-                Some(_) => Ok(None),
-                None => call.next::<Result<T, E>>().await?.transpose(),
-            };
-            Ok(first.inspect_err(|_| call.complete()).map(|first| {
-                let rest = stream::try_unfold(call, |mut call| async move {
-                    match call.next::<Result<T, E>>().await?.transpose() {
-                        Ok(item) => Ok(item.map(|item| (item, call))),
-                        Err(_) => {
-                            Err(call.fail(Failure::new(Outcome::Ran, Cause::Undecodable, LATE)))
-                        }
-                    }
-                });
-                Answers(stream::iter(first.map(Ok)).chain(rest).boxed().fuse())
-            }))
-        }))
+    pub(super) fn of_fallible_stream(erased: ErasedCall) -> Self {
+        const SORTED: &str = "`fallible_stream` separates the items from the error";
+        let take = |opened: Incoming| match opened.take::<Opened>() {
+            Ok(items) => Ok(Answers::new(items, |item| {
+                item.take::<Result<T, E>>().ok().expect(SORTED)
+            })),
+            Err(error) => Err(error.take::<Result<T, E>>().err().expect(SORTED)),
+        };
+        Self { erased, take }
     }
 }
 
 impl<T> Future for Call<T> {
     type Output = Result<T, CallError>;
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.0.poll_unpin(cx)
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let call = self.get_mut();
+        match call.erased.poll_unpin(cx) {
+            Poll::Ready(Ok(answer)) => Poll::Ready(Ok((call.take)(answer))),
+            Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
+            Poll::Pending => Poll::Pending,
+        }
     }
 }
 
@@ -140,21 +212,19 @@ impl<T> Future for Call<T> {
 ///
 /// A stream that breaks yields one error and then ends. So a stream without an error is complete.
 #[must_use = "a call is not sent unless its stream is read"]
-pub struct Answers<T>(Fuse<BoxStream<'static, Result<T, CallError>>>);
-
-impl<T: Message> Answers<T> {
-    pub(super) fn new(request: impl Encoding) -> Self {
-        let opened = async move {
-            let call = Started::open(request.await?).await?;
-            Ok(stream::try_unfold(call, |mut call| async move {
-                Ok(call.next().await?.map(|item| (item, call)))
-            }))
-        };
-        Self(opened.try_flatten_stream().boxed().fuse())
-    }
+pub struct Answers<T> {
+    erased: Fuse<ErasedAnswers>,
+    take: fn(Incoming) -> T,
 }
 
 impl<T> Answers<T> {
+    pub(super) fn new(erased: ErasedAnswers, take: fn(Incoming) -> T) -> Self {
+        Self {
+            erased: erased.fuse(),
+            take,
+        }
+    }
+
     next_method! {
         /// The next item, or `None` once the stream has ended. Cancel-safe.
     }
@@ -172,13 +242,13 @@ impl<T> Stream for Answers<T> {
     type Item = Result<T, CallError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.0.poll_next_unpin(cx)
+        self.erased.poll_next_unpin(cx).map_ok(self.take)
     }
 }
 
 impl<T> FusedStream for Answers<T> {
     fn is_terminated(&self) -> bool {
-        self.0.is_done()
+        self.erased.is_done()
     }
 }
 
@@ -193,40 +263,15 @@ pub struct Replies<T> {
 }
 
 impl<T: Message> Replies<T> {
-    pub(super) fn new(request: impl Encoding, peers: Vec<PeerId>) -> Self {
-        let calls = request.map(|request| {
-            let ask = |peer| ask_one(request.clone(), peer);
-            peers.into_iter().map(ask).collect::<FuturesUnordered<_>>()
-        });
+    pub(super) fn new(erased: ErasedReplies) -> Self {
+        let typed = erased.map(|(peer, result)| (peer, result.map(Incoming::take)));
         Self {
-            inner: calls.flatten_stream().filter_map(ready).boxed().fuse(),
+            inner: typed.boxed().fuse(),
         }
     }
 }
 
 wrapped_stream!(Replies<T>, (PeerId, Result<T, CallError>));
-
-/// Returns `None` if the peer turns out not to meet the client's requirements.
-async fn ask_one<T: Message>(
-    request: Result<Request, CallError>,
-    peer: PeerId,
-) -> Option<Reply<T>> {
-    let mut request = match request {
-        Ok(request) => Request {
-            target: Target::Peer(peer),
-            fail_fast: true,
-            ..request
-        },
-        Err(error) => return Some((peer, Err(error))),
-    };
-    let result = answer(&mut request).await;
-    let is_excluded = matches!(
-        request.lease.0.by_peer.borrow().get(&peer),
-        Some(Route::Excluded(_))
-    );
-    let was_asked = result.as_ref().err().is_none_or(|it| it.peer().is_some());
-    (was_asked || !is_excluded).then_some((peer, result))
-}
 
 macro_rules! opaque_debug {
     ($($Type:ident),*) => {$(

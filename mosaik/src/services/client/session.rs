@@ -529,11 +529,13 @@ mod tests {
     use crate::services::{
         method::{Declaration, Method},
         proto::revision::Revision,
+        value::Types,
     };
 
     #[test]
     fn first_revision_gets_no_metadata_and_no_new_header() {
-        let own = Declaration::new::<(), ()>(Method::<(), ()>::DEFAULT.options, false).unwrap();
+        let types = Types::of::<(), ()>();
+        let own = Declaration::new(Method::<(), ()>::DEFAULT.options, &types, false).unwrap();
         let agreed = Agreed {
             reading: own.reading(&own.signature).unwrap(),
             is_stream: false,

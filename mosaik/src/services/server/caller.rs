@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
+    compact::Opaque,
     id::PeerId,
     rt::{self, Instant},
     services::{
@@ -32,7 +33,7 @@ const JITTER: Duration = Duration::from_millis(20);
 
 /// The node that waits for the answer to a call. Clones share the call.
 #[derive(Clone, Debug)]
-pub struct Caller(Arc<State>);
+pub struct Caller(Opaque<Arc<State>>);
 
 // The state changes only atomically, so a panic cannot leave it broken.
 impl UnwindSafe for Caller {}
@@ -98,7 +99,7 @@ impl Caller {
         is_stream: bool,
         extras: Extras,
     ) -> Self {
-        Self(Arc::new(State {
+        let state = State {
             origin,
             deadline: (!is_stream).then_some(due),
             due,
@@ -113,7 +114,8 @@ impl Caller {
             is_streaming: false.into(),
             is_cut: false.into(),
             items: 0.into(),
-        }))
+        };
+        Self(Opaque::new(Arc::new(state)))
     }
 
     /// The id of the calling node, which the connection has authenticated.

@@ -12,22 +12,25 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{FutureExt as _, future::BoxFuture};
+use futures::FutureExt as _;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use tracing::warn;
 
 use super::{
     caller::{Caller, Stage},
-    items::{Items, broken_stream},
+    function::{Function, Kind},
+    items::{Sender, broken_stream},
 };
 use crate::{
+    compact::Opaque,
     metrics, rt,
     services::{
         error::CallRefusal,
         history::History,
-        method::{Declaration, Message, Method, Reading},
+        method::{Declaration, MethodOptions, Reading},
         pipe::Outbox,
         proto::message::{Cause, Failure, Outcome},
+        value::{Incoming, Types},
     },
     status::{Tally, Verdict},
     trace::RpcSpan,
@@ -42,15 +45,13 @@ const SUSPECT_POLLS: u32 = 64;
 /// The answer of a call, or `None` at the end of a stream.
 pub(super) type Ending = Result<Option<Bytes>, Failure>;
 
-type Start = dyn Fn(Request) -> BoxFuture<'static, Ending> + Send + Sync;
-
 /// The handler of one method, without its types.
 pub(crate) struct Handler {
     pub(crate) declaration: Arc<Declaration>,
     /// The server replaces this tally with the tally that its node keeps for the method.
     pub(crate) tally: Arc<Tally>,
     pub(super) history: Arc<History>,
-    start: Box<Start>,
+    function: Kind,
     /// The number of coming polls that are expected to block.
     suspect_polls: AtomicU32,
 }
@@ -74,76 +75,25 @@ pub(super) struct Payload {
 }
 
 impl Payload {
-    async fn decode<Req: Message>(self) -> Result<Req, Failure> {
-        self.reading.decode(self.bytes, Outcome::DidNotRun).await
+    async fn decode(self, types: &Types) -> Result<Incoming, Failure> {
+        self.reading
+            .decode(types, self.bytes, Outcome::DidNotRun)
+            .await
     }
 }
 
 impl Handler {
-    pub(crate) fn of_call<
-        Req: Message,
-        Res: Message,
-        F: Future<Output = Result<Res, CallRefusal>> + Send + 'static,
-    >(
-        method: Method<Req, Res>,
-        handler: impl Fn(Caller, Req) -> F + Send + Sync + 'static,
+    pub(in crate::services) fn new(
+        options: MethodOptions,
+        types: &Types,
+        Function(function): Function,
     ) -> Result<Self, String> {
-        Self::new(method, false, handler, async |shared, request| {
-            let (declaration, _, handler) = &*shared;
-            let answer = handler(request.caller, request.payload.decode().await?).await;
-            let answer = answer.map_err(CallRefusal::into_failure)?;
-            declaration.encode(answer, Outcome::Ran).await.map(Some)
-        })
-    }
-
-    pub(crate) fn of_stream<
-        Req: Message,
-        Item: Message,
-        F: Future<Output = Items<Item>> + Send + 'static,
-    >(
-        method: Method<Req, Item>,
-        handler: impl Fn(Caller, Req, Items<Item>) -> F + Send + Sync + 'static,
-    ) -> Result<Self, String> {
-        Self::new(method, true, handler, async |shared, request| {
-            let (declaration, history, handler) = &*shared;
-            let began = rt::now();
-            let arguments = request.payload.decode().await?;
-            let items = Items::new(
-                request.id,
-                request.caller.clone(),
-                request.outbox,
-                declaration.clone(),
-                history.clone(),
-                began,
-                request.as_call,
-            );
-            handler(request.caller, arguments, items)
-                .await
-                .ending
-                .map(|()| None)
-        })
-    }
-
-    /// Erases the types. `run` gets the declaration, the history and the application's `handler` for each call.
-    fn new<
-        Req: Message,
-        Res: Message,
-        H: Send + Sync + 'static,
-        F: Future<Output = Ending> + Send + 'static,
-    >(
-        method: Method<Req, Res>,
-        is_stream: bool,
-        handler: H,
-        run: impl Fn(Arc<(Arc<Declaration>, Arc<History>, H)>, Request) -> F + Send + Sync + 'static,
-    ) -> Result<Self, String> {
-        let declaration = Arc::new(Declaration::new::<Res, Req>(method.options, is_stream)?);
-        let history = History::new(method.options);
-        let shared = Arc::new((declaration.clone(), history.clone(), handler));
+        let is_stream = matches!(function, Kind::Stream(_));
         Ok(Self {
-            declaration,
-            history,
+            declaration: Arc::new(Declaration::new(options, types, is_stream)?),
+            history: History::new(options),
             tally: Arc::default(),
-            start: Box::new(move |request| run(shared.clone(), request).boxed()),
+            function,
             suspect_polls: 0.into(),
         })
     }
@@ -151,7 +101,7 @@ impl Handler {
     /// Runs a call to its end. An idempotent handler is dropped when its caller goes away.
     pub(super) async fn run(&self, request: Request, caller: &Caller, span: &RpcSpan) -> Ending {
         let signature = &self.declaration.signature;
-        let mut running = self.caught(|| (self.start)(request))?;
+        let mut running = self.answer(request).boxed();
         let polled = poll_fn(|cx| {
             let polled = self.scoped(caller, span, || running.poll_unpin(cx));
             polled.unwrap_or_else(|failure| Poll::Ready(Err(failure)))
@@ -170,6 +120,38 @@ impl Handler {
             },
         };
         self.caught(|| drop(running)).and(ending)
+    }
+
+    /// Decodes the arguments, runs the application's function, and encodes its answer.
+    async fn answer(&self, request: Request) -> Ending {
+        let arguments = request.payload.decode(&self.declaration.types);
+        let answer = match &self.function {
+            Kind::Call(function) => function(request.caller, arguments.await?).answer().await,
+            Kind::Refusable(function) => {
+                let answer = function(request.caller, arguments.await?).await;
+                answer.map_err(CallRefusal::into_failure)?
+            }
+            Kind::Stream(function) => {
+                let began = rt::now();
+                let arguments = arguments.await?;
+                let sender = Opaque::new(Sender {
+                    id: request.id,
+                    caller: request.caller.clone(),
+                    outbox: request.outbox,
+                    declaration: self.declaration.clone(),
+                    history: self.history.clone(),
+                    began,
+                    as_call: request.as_call,
+                    ending: Ok(()),
+                });
+                let sender = function(request.caller, arguments, sender).await;
+                return sender.into_inner().ending.map(|()| None);
+            }
+        };
+        self.declaration
+            .encode(answer, Outcome::Ran)
+            .await
+            .map(Some)
     }
 
     /// Runs a step of the application's code for a call.

@@ -8,17 +8,19 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::caller::Caller;
 use crate::{
+    compact::Opaque,
     rt::{self, Instant},
     services::{
         error::CallRefusal,
         history::History,
-        method::{Declaration, Message},
+        method::Declaration,
         pipe::Outbox,
         proto::{
             express::Pace,
             frame::LARGE,
             message::{Cause, Failure, Outcome, Part, STREAM_WINDOW, ToClient, item_cost},
         },
+        value::Message,
     },
     status::Verdict,
 };
@@ -26,43 +28,21 @@ use crate::{
 /// Sends the items of an answer stream. Generated code uses it for streams that borrow from the service.
 #[derive(Debug)]
 pub struct Items<T> {
-    id: u64,
-    caller: Caller,
-    outbox: Arc<Outbox>,
-    declaration: Arc<Declaration>,
-    history: Arc<History>,
-    began: Instant,
-    as_call: Option<TaskTrackerToken>,
-    pub(super) ending: Result<(), Failure>,
+    pub(super) sender: Opaque<Sender>,
     item: PhantomData<fn(T)>,
 }
 
 impl<T: Message> Items<T> {
-    pub(super) fn new(
-        id: u64,
-        caller: Caller,
-        outbox: Arc<Outbox>,
-        declaration: Arc<Declaration>,
-        history: Arc<History>,
-        began: Instant,
-        as_call: Option<TaskTrackerToken>,
-    ) -> Self {
+    pub(super) fn new(sender: Opaque<Sender>) -> Self {
         Self {
-            id,
-            caller,
-            outbox,
-            declaration,
-            history,
-            began,
-            as_call,
-            ending: Ok(()),
+            sender,
             item: PhantomData,
         }
     }
 
     #[cfg(test)]
     pub(in crate::services) fn outbox(&self) -> Arc<Outbox> {
-        self.outbox.clone()
+        self.sender.outbox.clone()
     }
 
     /// Sends all items of `stream`, as fast as the caller reads them. Drops `stream` if the caller goes away.
@@ -73,22 +53,49 @@ impl<T: Message> Items<T> {
     /// Ends the call without a stream.
     #[must_use]
     pub fn refuse(mut self, refusal: CallRefusal) -> Self {
-        self.ending = Err(refusal.into_failure());
+        self.sender.ending = Err(refusal.into_failure());
         self
     }
 
     async fn send_after(mut self, opening: Option<Bytes>, stream: impl Stream<Item = T>) -> Self {
-        self.caller.begin_streaming();
-        drop(self.as_call.take());
-        self.ending = tokio::select! {
+        let sender = &mut *self.sender;
+        sender.caller.begin_streaming();
+        drop(sender.as_call.take());
+        sender.ending = tokio::select! {
             biased;
-            () = self.caller.cancelled() => Err(broken_stream()),
-            sent = self.forward(opening, stream) => sent,
+            () = sender.caller.cancelled() => Err(broken_stream()),
+            sent = sender.forward(opening, stream) => sent,
         };
         self
     }
+}
 
-    async fn forward(
+impl<T: Message, E: Message> Items<Result<T, E>> {
+    /// Sends the items of a stream as `Ok`, or else the error as the only item.
+    pub async fn send_fallible(self, opened: Result<impl Stream<Item = T>, E>) -> Self {
+        let opening = self.sender.caller.awaits_opening().then(Bytes::new);
+        match opened {
+            Ok(stream) => self.send_after(opening, stream.map(Ok)).await,
+            Err(error) => self.send_all(stream::iter([Err(error)])).await,
+        }
+    }
+}
+
+/// The state of an answer stream, without the type of its items.
+#[derive(Debug)]
+pub(super) struct Sender {
+    pub(super) id: u64,
+    pub(super) caller: Caller,
+    pub(super) outbox: Arc<Outbox>,
+    pub(super) declaration: Arc<Declaration>,
+    pub(super) history: Arc<History>,
+    pub(super) began: Instant,
+    pub(super) as_call: Option<TaskTrackerToken>,
+    pub(super) ending: Result<(), Failure>,
+}
+
+impl Sender {
+    async fn forward<T: Message>(
         &self,
         opening: Option<Bytes>,
         stream: impl Stream<Item = T>,
@@ -141,22 +148,16 @@ impl<T: Message> Items<T> {
         lane.push(id, &header, payload, true);
     }
 
-    async fn encode(&self, item: Option<T>) -> Result<Option<Bytes>, Failure> {
-        match item {
-            Some(item) => self.declaration.encode(item, Outcome::Ran).await.map(Some),
-            None => Ok(None),
+    async fn encode<T: Message>(&self, item: Option<T>) -> Result<Option<Bytes>, Failure> {
+        let Some(item) = item else {
+            return Ok(None);
+        };
+        // A short item needs no box.
+        if let Some(bytes) = self.declaration.encode_short(&item) {
+            return Ok(Some(bytes));
         }
-    }
-}
-
-impl<T: Message, E: Message> Items<Result<T, E>> {
-    /// Sends the items of a stream as `Ok`, or else the error as the only item.
-    pub async fn send_fallible(self, opened: Result<impl Stream<Item = T>, E>) -> Self {
-        let opening = self.caller.awaits_opening().then(Bytes::new);
-        match opened {
-            Ok(stream) => self.send_after(opening, stream.map(Ok)).await,
-            Err(error) => self.send_all(stream::iter([Err(error)])).await,
-        }
+        let encoded = self.declaration.encode_large(Box::new(item), Outcome::Ran);
+        encoded.await.map(Some)
     }
 }
 

@@ -4,8 +4,10 @@
 //! - `session` takes the calls of one client.
 //! - `rules` has the hooks and limits around one call, and `items` sends an answer stream.
 //! - `handler` runs one call, and `caller` is the state that the handler sees.
+//! - `function` is the application's code for a method, without its types.
 
 mod caller;
+pub(super) mod function;
 pub(super) mod handler;
 mod items;
 pub(super) mod pause;
