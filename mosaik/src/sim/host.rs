@@ -116,15 +116,18 @@ impl Host {
     {
         let (sender, receiver) = oneshot::channel();
         self.spawn(async move {
-            if sender.send(future.await).is_err() {
-                tracing::trace!("task output discarded: the caller was cancelled");
-            }
+            // If the caller was cancelled, the output is discarded.
+            drop(sender.send(future.await));
         });
         receiver.await.map_err(|_| Crashed)
     }
 
     /// Runs `future` on the host until it is done or the host crashes.
     pub fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_boxed(Box::pin(future));
+    }
+
+    fn spawn_boxed(&self, future: BoxFuture<'static, ()>) {
         let process = {
             let mut process = lock(&self.inner.process);
             let boot = || self.inner.machine.boot();
@@ -140,7 +143,7 @@ impl Host {
     {
         let program: Program = Arc::new(move |host| Box::pin(program(host)));
         *lock(&self.inner.program) = Some(program.clone());
-        self.spawn(program(self.clone()));
+        self.spawn_boxed(program(self.clone()));
     }
 
     /// Like [`start`](Self::start), for a program that returns a `Result`, as `main` does. An error fails the run,
@@ -205,7 +208,7 @@ impl Host {
         self.crash().await;
         let program = lock(&self.inner.program).clone();
         if let Some(program) = program {
-            self.spawn(program(self.clone()));
+            self.spawn_boxed(program(self.clone()));
         }
     }
 

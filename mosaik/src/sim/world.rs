@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use futures::future::join_all;
+use futures::future::{LocalBoxFuture, join_all};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::{runtime::Runtime, sync::mpsc};
 
@@ -112,14 +112,20 @@ impl World {
     /// [limit](Self::set_limit) in virtual time, or when the world has ended. After
     /// [`require_equal_replicas`](Self::require_equal_replicas), also when replicas have differed.
     pub fn run<F: Future>(&self, scenario: F) -> F::Output {
-        let output = self.drive(scenario);
-        if self.inner.compares_replicas.load(Ordering::Relaxed) {
-            self.drive(self.assert_equal_replicas());
-        }
-        output
+        let scenario = Box::pin(scenario);
+        let mut output = None;
+        self.run_boxed(Box::pin(async { output = Some(scenario.await) }));
+        output.expect("a scenario that has ended has an output")
     }
 
-    fn drive<F: Future>(&self, scenario: F) -> F::Output {
+    fn run_boxed(&self, scenario: LocalBoxFuture<'_, ()>) {
+        self.drive(scenario);
+        if self.inner.compares_replicas.load(Ordering::Relaxed) {
+            self.drive(Box::pin(self.assert_equal_replicas()));
+        }
+    }
+
+    fn drive(&self, scenario: LocalBoxFuture<'_, ()>) {
         let runtime = self.inner.runtime().expect("the world has ended");
         let _ambient = self.inner.enter();
         let limit = *lock(&self.inner.limit);
@@ -133,11 +139,11 @@ impl World {
             if let Ok(panic) = panics.try_recv() {
                 resume_unwind(panic);
             }
-            match output {
-                Ok(output) => output,
-                Err(_) => panic!("the scenario had not ended after {limit:?} of virtual time"),
-            }
-        })
+            assert!(
+                output.is_ok(),
+                "the scenario had not ended after {limit:?} of virtual time"
+            );
+        });
     }
 
     /// Compares the members of all groups at the end of each [`run`](Self::run), and fails the run if any
