@@ -1,13 +1,15 @@
-//! Helpers shared by the test suites: isolated nodes, deadlines and child processes.
+//! Helpers shared by the test suites: isolated nodes, simulated worlds, deadlines and child processes.
 
 pub mod bank;
 mod child;
+mod fleet;
 pub mod groups;
 pub mod machines;
-pub mod namespaces;
+mod simulation;
 pub mod transfers;
 pub mod upgrade;
 pub mod values;
+mod wait;
 
 /// The pages of the book whose examples need the features `sim`, `otel` and `tdx`.
 #[cfg(doctest)]
@@ -32,10 +34,13 @@ use std::{
 };
 
 pub use child::{Child, program};
+pub use fleet::{Fleet, build_on, simulate};
 use mosaik::{
     Builder, Network,
     sim::{Host, World},
 };
+pub use simulation::{Simulation, campaign_seeds};
+pub use wait::{Observed, Wait, until};
 
 /// The time after which a step counts as hung. Far above the time needed even on a busy machine.
 pub const DEADLINE: Duration = Duration::from_secs(30);
@@ -84,9 +89,7 @@ pub async fn node(network: &str, peers: &[&Network]) -> Network {
 /// # Panics
 /// Panics if the node cannot be built.
 pub async fn simulated(world: &World, host: &Host) -> Network {
-    let built = host.run(host.builder("simulated", &world.hosts()).build());
-    let built = built.await.expect("a host that does not crash");
-    built.expect("a node on a simulated host")
+    build_on(host, host.builder("simulated", &world.hosts())).await
 }
 
 /// Awaits `future` with a timeout of [`DEADLINE`].
@@ -102,4 +105,18 @@ pub fn within<F: Future>(future: F) -> impl Future<Output = F::Output> {
             Err(_) => panic!("{caller}: took longer than {DEADLINE:?}"),
         }
     }
+}
+
+/// Gives a suite's own setup the fields and methods of the fixture in one of its fields.
+#[macro_export]
+macro_rules! extends {
+    ($setup:ty, $field:ident: $fixture:ty) => {
+        impl ::std::ops::Deref for $setup {
+            type Target = $fixture;
+
+            fn deref(&self) -> &$fixture {
+                &self.$field
+            }
+        }
+    };
 }

@@ -25,7 +25,7 @@ mod peers;
 mod plan;
 mod process;
 mod round;
-#[path = "../../src/bin/bench/sampling.rs"]
+#[path = "../../bench/src/sampling.rs"]
 mod sampling;
 mod seat;
 mod table;

@@ -1,42 +1,36 @@
 //! `mosaik restore` into a network that awaits it, and the safeguards of `--replace`.
 
 use mosaik::*;
-use mosaik_tests::{loopback, machines::Counter, within};
+use mosaik_tests::{extends, machines::Counter, within};
 
-use crate::terminal::World;
+use crate::{site::Site, terminal::World};
 
 /// A network of one node.
-struct Site {
-    world: World,
-    node: Network,
+struct Counters {
+    site: Site,
 }
 
-impl Site {
+extends!(Counters, site: Site);
+
+impl Counters {
     async fn new(name: &str, options: fn(Builder) -> Builder) -> Self {
-        let world = World::new(name);
-        let node = options(loopback(&world.network)).build().await.unwrap();
-        Self { world, node }
+        let mut site = Site::new(World::new(name));
+        site.add_node(options(site.builder())).await;
+        Self { site }
     }
 
     fn group(&self, name: &str) -> Group<Counter> {
-        self.node.groups().join(name)
+        self.nodes[0].groups().join(name)
     }
 
     async fn add(&self, name: &str, amount: u64) -> u64 {
         within(self.group(name).execute(amount)).await.unwrap()
     }
 
-    fn path(&self, name: &str) -> String {
-        self.world.runtime.path().join(name).display().to_string()
-    }
-
     /// Runs the command, and returns its notes.
     #[track_caller]
     fn check(&self, args: &[&str], code: i32, text: &str) -> String {
-        let ticket = self.node.local().ticket().to_string();
-        let mut command = self
-            .world
-            .start(&[args, &["--bootstrap", &ticket]].concat());
+        let mut command = self.command(args);
         let (notes, found) =
             tokio::task::block_in_place(|| (command.err.rest().join("\n"), command.code()));
         assert!(found == code && notes.contains(text), "{found}: {notes}");
@@ -46,7 +40,7 @@ impl Site {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn restore_follows_late_groups_and_lifts_only_at_its_end() {
-    let old = Site::new("lost", |it| it).await;
+    let old = Counters::new("lost", |it| it).await;
     let dir = &old.path("backup");
     tokio::join!(
         old.add("child", 1),
@@ -55,7 +49,7 @@ async fn restore_follows_late_groups_and_lifts_only_at_its_end() {
     );
     old.check(&["backup", dir], 0, "3 group(s)");
 
-    let new = Site::new("awaiting", Builder::await_restore).await;
+    let new = Counters::new("awaiting", Builder::await_restore).await;
     let [_, unsaved] = ["first", "unsaved"].map(|name| new.group(name));
     new.check(&["restore", dir, "first"], 0, "still await a restore");
     assert_eq!(new.add("first", 10).await, 12);
@@ -66,7 +60,7 @@ async fn restore_follows_late_groups_and_lifts_only_at_its_end() {
     );
     assert!(!unsaved.is_online());
 
-    let (node, parent) = (new.node.clone(), new.group("parent"));
+    let (node, parent) = (new.nodes[0].clone(), new.group("parent"));
     tokio::spawn(async move {
         parent.when().online().await;
         node.groups().join::<Counter>("child");
@@ -79,7 +73,7 @@ async fn restore_follows_late_groups_and_lifts_only_at_its_end() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_network_is_lifted_without_a_backup() {
-    let site = Site::new("first start", Builder::await_restore).await;
+    let site = Counters::new("first start", Builder::await_restore).await;
     within(site.group("counts").when().voters(1)).await;
     site.check(
         &["backup", &site.path("backup"), "--timeout", "1s"],
@@ -104,7 +98,7 @@ async fn waiting_network_is_lifted_without_a_backup() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn replace_names_the_network_and_can_be_undone() {
-    let site = Site::new("production", |it| it).await;
+    let site = Counters::new("production", |it| it).await;
     let (dir, file) = (&site.path("backup"), &site.path("export"));
     site.add("counts", 7).await;
     site.check(&["backup", dir], 0, "saved");
@@ -141,7 +135,7 @@ async fn replace_names_the_network_and_can_be_undone() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn restore_without_the_mode_follows_late_groups() {
-    let old = Site::new("lost", |it| it).await;
+    let old = Counters::new("lost", |it| it).await;
     let dir = &old.path("backup");
     // These plain groups only look like a directory and its key.
     tokio::join!(
@@ -151,8 +145,8 @@ async fn restore_without_the_mode_follows_late_groups() {
     );
     old.check(&["backup", dir], 0, "3 group(s)");
 
-    let new = Site::new("empty", |it| it).await;
-    let (node, parent) = (new.node.clone(), new.group("keys:api"));
+    let new = Counters::new("empty", |it| it).await;
+    let (node, parent) = (new.nodes[0].clone(), new.group("keys:api"));
     tokio::spawn(async move {
         while parent.read(Counter::value).await.unwrap() == 0 {
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;

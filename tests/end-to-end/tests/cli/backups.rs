@@ -11,10 +11,11 @@ use mosaik::{
     streams::SendError,
     *,
 };
-use mosaik_tests::{loopback, machines::Counter, within};
+use mosaik_tests::{extends, loopback, machines::Counter, within};
 use serde_json::{Value, json};
 
 use crate::{
+    site::Site,
     terminal::{Mosaik, World},
     value,
 };
@@ -34,10 +35,12 @@ struct Node {
 }
 
 /// A network of durable nodes.
-struct Site {
-    world: World,
-    nodes: Vec<Node>,
+struct Groups {
+    members: Vec<Node>,
+    site: Site,
 }
+
+extends!(Groups, site: Site);
 
 /// The output of a command that has ended.
 #[derive(Debug)]
@@ -47,16 +50,14 @@ struct Ended {
     code: i32,
 }
 
-impl Site {
+impl Groups {
     async fn new(name: &str, founders: usize) -> Self {
-        let (world, mut nodes) = (World::new(name), Vec::<Node>::new());
-        for n in 0..founders {
-            let peers = nodes.iter().map(|node| node.network.local().addr());
-            let builder = loopback(&world.network).bootstrap(peers);
-            let builder = builder.data_dir(world.runtime.path().join(format!("node {n}")));
-            let network = builder.build().await.expect("a node on loopback");
+        let mut site = Site::new(World::new(name));
+        let mut members = Vec::new();
+        for _ in 0..founders {
+            let network = site.add_node(site.durable()).await;
             let counts = network.groups().builder(COUNTS).key("sesame");
-            nodes.push(Node {
+            members.push(Node {
                 counts: counts.founders(founders).join(),
                 prices: Map::builder(&network, PRICES).founders(founders).writer(),
                 lock: Lock::builder(&network, LOCK)
@@ -66,27 +67,26 @@ impl Site {
                 network,
             });
         }
-        for node in &nodes {
+        for node in &members {
             within(node.counts.when().online()).await;
             within(node.prices.when().online()).await;
             within(node.lock.when().online()).await;
         }
         let keys = json!({ PRICES: null, LOCK: "latch" });
-        let site = Self { world, nodes };
+        let site = Self { members, site };
         fs::write(site.path("keys"), format!("\u{feff}{keys}\r\n")).unwrap();
         site
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.world.runtime.path().join(name)
+        self.site.path(name).into()
     }
 
     fn start(&self, verb: &str, dir: &Path, args: &[&str]) -> Mosaik {
-        let ticket = self.nodes[0].network.local().ticket().to_string();
         let keys = self.path("keys");
         let keys = ["--key", "sesame", "--keys", keys.to_str().unwrap()];
-        let order = [verb, dir.to_str().unwrap(), "--bootstrap", &ticket];
-        self.world.start(&[&order, &keys, args].concat())
+        let order = [verb, dir.to_str().unwrap()];
+        self.command(&[&order[..], &keys, args].concat())
     }
 
     async fn run(&self, verb: &str, dir: &Path, args: &[&str]) -> Ended {
@@ -102,15 +102,17 @@ impl Site {
     }
 
     async fn add(&self, amount: u64) -> u64 {
-        within(self.nodes[0].counts.execute(amount)).await.unwrap()
+        within(self.members[0].counts.execute(amount))
+            .await
+            .unwrap()
     }
 
     async fn count(&self) -> u64 {
-        within(self.nodes[0].counts.query(())).await.unwrap()
+        within(self.members[0].counts.query(())).await.unwrap()
     }
 
     async fn leader_token(&self) -> u64 {
-        let tokens = self.nodes.iter().map(|node| {
+        let tokens = self.members.iter().map(|node| {
             Box::pin(async {
                 loop {
                     node.counts
@@ -169,9 +171,9 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// Checks that a producer with the `new` token takes a topic over from a producer with the `old` token.
-async fn check_fencing(site: &Site, topic: &str, old: u64, new: u64) {
+async fn check_fencing(site: &Groups, topic: &str, old: u64, new: u64) {
     assert!(new > old, "{topic}: {new} is not above {old}");
-    let topic = |n: usize| site.nodes[n].network.streams().topic::<u64>(topic);
+    let topic = |n: usize| site.members[n].network.streams().topic::<u64>(topic);
     let mut consumer = topic(0).consume();
     let zombie = topic(1).producer_builder().fence(old).build();
     within(zombie.send(1)).await.unwrap();
@@ -194,13 +196,13 @@ async fn check_fencing(site: &Site, topic: &str, old: u64, new: u64) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn restore_keeps_states_locks_and_fences() {
-    let old = Site::new("old network", 3).await;
+    let old = Groups::new("old network", 3).await;
     let dir = old.path("backups/monday");
     assert_eq!(old.add(7).await, 7);
-    within(old.nodes[1].prices.insert("ETH".into(), 3000))
+    within(old.members[1].prices.insert("ETH".into(), 3000))
         .await
         .unwrap();
-    let guard = within(old.nodes[2].lock.acquire(LEASE)).await.unwrap();
+    let guard = within(old.members[2].lock.acquire(LEASE)).await.unwrap();
     let saved_token = guard.token();
     let backup = old.run("backup", &dir, &["--json"]).await;
     assert_eq!(backup.column("group"), json!([LOCK, PRICES, COUNTS]));
@@ -208,26 +210,26 @@ async fn restore_keeps_states_locks_and_fences() {
     assert_eq!(files(&dir).len(), 4);
     // The old network issues further tokens, which the backup does not hold.
     within(guard.release()).await.unwrap();
-    let lock_token = within(old.nodes[0].lock.acquire(LEASE))
+    let lock_token = within(old.members[0].lock.acquire(LEASE))
         .await
         .unwrap()
         .token();
     let leader_token = old.leader_token().await;
-    stop(&old.nodes).await;
+    stop(&old.members).await;
     assert_eq!(old.verify(&dir).await.out, backup.out);
 
-    let new = Site::new("new network", 3).await;
+    let new = Groups::new("new network", 3).await;
     let restore = new.run("restore", &dir, &["--json"]).await;
     assert_eq!(
         restore.column("already_restored"),
         json!([false, false, false])
     );
     assert_eq!(new.add(1).await, 8);
-    for node in &new.nodes {
+    for node in &new.members {
         within(node.prices.refresh()).await.unwrap();
         assert_eq!(node.prices.get(&"ETH".into()), Some(3000));
     }
-    let lock = &new.nodes[0].lock;
+    let lock = &new.members[0].lock;
     let refused = within(lock.try_acquire(LEASE)).await.unwrap();
     assert_eq!(refused.err().map(|holder| holder.token), Some(saved_token));
     assert!(within(lock.revoke(saved_token)).await.unwrap());
@@ -240,8 +242,8 @@ async fn restore_keeps_states_locks_and_fences() {
 #[ignore = "long"]
 async fn damaged_backup_is_refused_before_anything_is_restored() {
     let (old, new) = (
-        Site::new("damage", 1).await,
-        Site::new("untouched", 1).await,
+        Groups::new("damage", 1).await,
+        Groups::new("untouched", 1).await,
     );
     let (dir, other) = (old.path("backup"), old.path("other"));
     old.add(1).await;
@@ -310,15 +312,18 @@ async fn damaged_backup_is_refused_before_anything_is_restored() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn restore_checks_all_groups_first_and_can_be_repeated() {
-    let (old, new) = (Site::new("source", 1).await, Site::new("target", 1).await);
+    let (old, new) = (
+        Groups::new("source", 1).await,
+        Groups::new("target", 1).await,
+    );
     let dir = old.path("backup");
     old.add(7).await;
-    let extra = old.nodes[0].network.groups().builder::<Counter>("extra");
+    let extra = old.members[0].network.groups().builder::<Counter>("extra");
     let extra = extra.key("sesame").founders(1).join();
     within(extra.execute(1)).await.unwrap();
     old.run("backup", &dir, &["--json"]).await.column("group");
 
-    within(new.nodes[0].prices.insert("BTC".into(), 1))
+    within(new.members[0].prices.insert("BTC".into(), 1))
         .await
         .unwrap();
     let refused = new.run("restore", &dir, &["--timeout", "1s"]).await;
@@ -354,7 +359,7 @@ async fn restore_checks_all_groups_first_and_can_be_repeated() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_finished_backup_is_kept() {
-    let site = Site::new("interrupted", 1).await;
+    let site = Groups::new("interrupted", 1).await;
     let dir = site.path("backup");
     site.add(7).await;
     let stuck = || {
@@ -394,13 +399,13 @@ async fn only_finished_backup_is_kept() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn member_without_quorum_gives_only_stale_backup() {
-    let site = Site::new("cut off", 3).await;
+    let site = Groups::new("cut off", 3).await;
     let dir = site.path("backup");
     site.add(7).await;
     assert_eq!(site.count().await, 7);
-    stop(&site.nodes[1..]).await;
+    stop(&site.members[1..]).await;
     // The survivor may still consider itself online.
-    let survivor = &site.nodes[0].network;
+    let survivor = &site.members[0].network;
     let export = survivor
         .groups()
         .export(COUNTS, Some(survivor.local().id()), Some("sesame"));

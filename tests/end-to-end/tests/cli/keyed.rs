@@ -4,13 +4,14 @@ use std::{cell::Cell, time::Duration};
 
 use futures::{StreamExt as _, future::join_all, stream};
 use mosaik::{
-    Builder, Ctx, Network,
+    Builder, Ctx,
     keyed::Keyed,
     outbox::{Inbox, KeyedOutbox},
 };
-use mosaik_tests::{loopback, within};
+use mosaik_tests::{extends, loopback, within};
 
 use crate::{
+    site::Site,
     terminal::{Mosaik, World},
     value,
 };
@@ -59,23 +60,23 @@ impl Tenant {
     }
 }
 
-struct Site {
-    node: Network,
-    world: World,
+struct KeyHost {
+    site: Site,
 }
 
-impl Site {
+extends!(KeyHost, site: Site);
+
+impl KeyHost {
     async fn new(options: fn(Builder) -> Builder) -> Self {
-        let world = World::new("keyed");
-        let builder = loopback(&world.network).data_dir(world.runtime.path().join("data"));
-        Self {
-            node: options(builder).build().await.unwrap(),
-            world,
-        }
+        let mut site = Site::new(World::new("keyed"));
+        site.add_node(options(site.durable())).await;
+        Self { site }
     }
 
     fn tenants(&self) -> Keyed<Tenant> {
-        Tenant::group_builder(&self.node).key("sesame").host_keys()
+        Tenant::group_builder(&self.nodes[0])
+            .key("sesame")
+            .host_keys()
     }
 
     async fn add(&self, key: &str, amount: u64) -> u64 {
@@ -84,13 +85,8 @@ impl Site {
             .unwrap()
     }
 
-    fn path(&self, name: &str) -> String {
-        self.world.runtime.path().join(name).display().to_string()
-    }
-
     fn start(&self, line: &str) -> Mosaik {
-        let line = format!("{line} --bootstrap {}", self.node.local().ticket());
-        self.world.start(&Vec::from_iter(line.split(' ')))
+        self.command(&Vec::from_iter(line.split(' ')))
     }
 
     /// Runs the command, and returns its output, followed by its notes.
@@ -110,7 +106,7 @@ impl Site {
 
     /// The balances of the first purses, once all their messages have arrived.
     async fn balances(&self, count: u32) -> Vec<i64> {
-        let purses = Purse::keyed(&self.node);
+        let purses = Purse::keyed(&self.nodes[0]);
         let books = || join_all((0..count).map(async |key| purses.get(key).books().await.unwrap()));
         within(async {
             while books().await.iter().any(|it| it.1 > 0) {
@@ -126,8 +122,8 @@ impl Site {
 #[ignore = "long"]
 async fn interrupted_restore_of_64_linked_keys_continues() {
     const KEYS: u32 = 64;
-    let old = Site::new(|it| it.tags(["purses"])).await;
-    let (dir, purses) = (old.path("backup"), &Purse::keyed(&old.node));
+    let old = KeyHost::new(|it| it.tags(["purses"])).await;
+    let (dir, purses) = (old.path("backup"), &Purse::keyed(&old.nodes[0]));
     stream::iter(0..KEYS)
         .for_each_concurrent(8, async |key| purses.create(key).await.unwrap())
         .await;
@@ -154,11 +150,11 @@ async fn interrupted_restore_of_64_linked_keys_continues() {
         old.check(&format!("backup {dir}"), 0, "65 group(s)").await;
         is_saved.set(true);
     });
-    old.node.shutdown().await;
+    old.nodes[0].shutdown().await;
     assert_eq!(Mosaik::start(&old.world, &["verify", &dir]).code(), 0);
 
-    let new = Site::new(|it| it.tags(["purses"]).await_restore()).await;
-    let (restore, purses) = (format!("restore {dir}"), &Purse::keyed(&new.node));
+    let new = KeyHost::new(|it| it.tags(["purses"]).await_restore()).await;
+    let (restore, purses) = (format!("restore {dir}"), &Purse::keyed(&new.nodes[0]));
     for last in ["`keys:purse` is restored", "group 30 of 65"] {
         let mut killed = new.start(&restore);
         tokio::task::block_in_place(|| killed.err.expect(last));
@@ -179,8 +175,8 @@ async fn interrupted_restore_of_64_linked_keys_continues() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn replace_sets_keys_back_and_revives_deleted_keys() {
-    let site = Site::new(|it| it.tags(["purses"])).await;
-    let (dir, purses) = (site.path("backup"), Purse::keyed(&site.node));
+    let site = KeyHost::new(|it| it.tags(["purses"])).await;
+    let (dir, purses) = (site.path("backup"), Purse::keyed(&site.nodes[0]));
     for key in 0..4 {
         purses.create(key).await.unwrap();
     }
@@ -210,7 +206,7 @@ async fn replace_sets_keys_back_and_revives_deleted_keys() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn text_keys_are_saved_by_name_and_with_their_secret() {
-    let (old, new) = (Site::new(|it| it).await, Site::new(|it| it).await);
+    let (old, new) = (KeyHost::new(|it| it).await, KeyHost::new(|it| it).await);
     let (dir, keys, names) = (
         old.path("backup"),
         old.path("keys"),
@@ -261,8 +257,8 @@ async fn text_keys_are_saved_by_name_and_with_their_secret() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn moved_key_is_lost_with_its_host_and_restored() {
-    let site = Site::new(|it| it.tags(["purses"])).await;
-    let (dir, purses) = (site.path("backup"), Purse::keyed(&site.node));
+    let site = KeyHost::new(|it| it.tags(["purses"])).await;
+    let (dir, purses) = (site.path("backup"), Purse::keyed(&site.nodes[0]));
     for key in 0..2 {
         purses.create(key).await.unwrap();
     }
@@ -270,12 +266,12 @@ async fn moved_key_is_lost_with_its_host_and_restored() {
     let host = async |name| {
         let builder = loopback(&site.world.network)
             .tags(["purses"])
-            .bootstrap([site.node.local().addr()]);
+            .bootstrap([site.nodes[0].local().addr()]);
         builder.data_dir(site.path(name)).build().await.unwrap()
     };
     // The third host keeps the directory's quorum.
     let (other, _third) = (host("other").await, host("third").await);
-    let [from, to] = [&site.node, &other].map(|it| it.local().id());
+    let [from, to] = [&site.nodes[0], &other].map(|it| it.local().id());
     site.check(
         &format!("keyed move purse/1 --from {from} --to {to}"),
         0,
@@ -317,7 +313,7 @@ async fn moved_key_is_lost_with_its_host_and_restored() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn commands_take_one_key_or_all() {
-    let site = Site::new(|it| it).await;
+    let site = KeyHost::new(|it| it).await;
     site.tenants().create("a".into()).await.unwrap();
     let check = async |line: &str, code, text: &str| {
         site.check(&format!("{line} --key sesame"), code, text)
@@ -346,7 +342,7 @@ async fn commands_take_one_key_or_all() {
     );
     assert_eq!(
         value(&listed)["hosts"][0],
-        site.node.local().id().to_string()
+        site.nodes[0].local().id().to_string()
     );
     check("keyed forget tenant/b", 0, "forgotten").await;
     site.tenants().create("b".into()).await.unwrap();

@@ -18,6 +18,7 @@ mod outboxes;
 mod page;
 mod peer_names;
 mod schemas;
+mod site;
 mod stalls;
 mod status;
 mod steering;

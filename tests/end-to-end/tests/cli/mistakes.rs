@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use mosaik::{Network, collections::Map};
-use mosaik_tests::{loopback, node, unique, within};
+use mosaik_tests::{loopback, node, unique, until, within};
 
 use crate::terminal::{Mosaik, World};
 
@@ -145,15 +145,6 @@ impl Kept {
     fn add(&mut self) {
         self.count += 1;
     }
-}
-
-async fn until(holds: impl Fn() -> bool) {
-    within(async {
-        while !holds() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    })
-    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,9 +1,9 @@
 //! The names of dead and live nodes in problems, explanations and commands.
 
-use std::{fs, time::Duration};
+use std::fs;
 
 use mosaik::{Group, Network};
-use mosaik_tests::{loopback, machines::Counter, within};
+use mosaik_tests::{loopback, machines::Counter, until, within};
 
 use crate::{operating::run, terminal::World};
 
@@ -33,15 +33,6 @@ async fn check(world: &World, via: &Network, args: &[&str], expected: i32, words
         code == expected && text.contains(words),
         "{args:?}: {code}\n{text}"
     );
-}
-
-async fn until(holds: impl Fn() -> bool) {
-    within(async {
-        while !holds() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    })
-    .await;
 }
 
 fn stored(world: &World, path: &str) -> String {

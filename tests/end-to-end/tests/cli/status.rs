@@ -4,7 +4,6 @@ use std::{
     io::Write as _,
     net::SocketAddr,
     process::{Command, Stdio},
-    time::{Duration, Instant},
 };
 
 use mosaik::{
@@ -12,7 +11,7 @@ use mosaik::{
     *,
 };
 use mosaik_tests::{
-    DEADLINE, loopback,
+    DEADLINE, Wait, loopback,
     machines::{Counter, Ledger},
     within,
 };
@@ -63,16 +62,16 @@ pub(crate) async fn get(node: &Network, path: &str) -> (u16, String) {
 }
 
 /// Polls the node's status until it meets a condition.
-async fn until(node: &Network, holds: impl Fn(&Status) -> bool) -> Status {
-    let began = Instant::now();
-    loop {
+async fn until_status(node: &Network, holds: impl Fn(&Status) -> bool) -> Status {
+    let check = || {
         let status = node.status();
         if holds(&status) {
-            return status;
+            Ok(status)
+        } else {
+            Err(format!("{status:#?}"))
         }
-        assert!(began.elapsed() < DEADLINE, "{status:#?}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    };
+    Wait::DEFAULT.every_millis(20).find("a status", check).await
 }
 
 fn says(status: &Status, text: &str) -> bool {
@@ -102,7 +101,7 @@ async fn readiness_follows_the_quorum_and_liveness_does_not() {
     assert!(code == 503 && text.contains("group `counts`"), "{text}");
     let _others = [join(&second), join(&third)];
     within(group.execute(1)).await.unwrap();
-    let status = until(&first, |it| it.health.problems.is_empty()).await;
+    let status = until_status(&first, |it| it.health.problems.is_empty()).await;
     assert_eq!(
         (
             status.groups[0].spare,
@@ -118,12 +117,12 @@ async fn readiness_follows_the_quorum_and_liveness_does_not() {
 
     third.shutdown().await;
     assert!(!third.health().is_ready);
-    until(&first, |it| {
+    until_status(&first, |it| {
         it.health.is_ready && says(it, "no voter is left to spare")
     })
     .await;
     second.shutdown().await;
-    until(&first, |it| !it.health.is_ready && says(it, "quorum")).await;
+    until_status(&first, |it| !it.health.is_ready && says(it, "quorum")).await;
     assert_eq!(
         (get(&first, "/ready").await.0, get(&first, "/live").await.0),
         (503, 200)
@@ -172,13 +171,13 @@ async fn refused_group_keeps_its_node_unready() {
 
     let node = start().await;
     drop(node.groups().join::<Ledger>("counts"));
-    let status = until(&node, |it| {
+    let status = until_status(&node, |it| {
         it.groups.iter().any(|group| group.role == Role::Ended)
     })
     .await;
     assert!(!status.health.is_ready, "{status:#?}");
     let _group = node.groups().join::<Counter>("counts");
-    until(&node, |it| it.health.problems.is_empty()).await;
+    until_status(&node, |it| it.health.problems.is_empty()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -190,7 +189,7 @@ async fn slow_workers_hold_the_producer_back() {
         topic().consumer_builder().share("work").build(),
     );
     tokio::spawn(async move { while producer.send(1).await.is_ok() {} });
-    until(&node, |it| says(it, "share `work` lag")).await;
+    until_status(&node, |it| says(it, "share `work` lag")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -232,7 +231,7 @@ async fn stream_problems_name_their_cause() {
             Box::new(second.streams().topic::<String>("prices").consume()),
         ),
     ] {
-        until(&second, |it| {
+        until_status(&second, |it| {
             it.consumers
                 .iter()
                 .flat_map(|it| &it.waits)
@@ -242,20 +241,20 @@ async fn stream_problems_name_their_cause() {
     }
     let topic = || second.streams().topic::<u64>("prices");
     let (mut slow, mut other) = (topic().consume(), topic().consume());
-    until(&first, |it| it.producers[0].channels.len() == 2).await;
+    until_status(&first, |it| it.producers[0].channels.len() == 2).await;
     within(producer.send(7)).await.unwrap();
     assert_eq!(within(other.next()).await, Some(7));
     drop(other);
-    until(&second, |it| says(it, "the consumer lags")).await;
+    until_status(&second, |it| says(it, "the consumer lags")).await;
     assert_eq!(within(slow.next()).await, Some(7));
-    let status = until(&second, |it| it.health.problems.is_empty()).await;
+    let status = until_status(&second, |it| it.health.problems.is_empty()).await;
     assert_eq!(
         status.consumers[0].datums, 2,
         "a dropped consumer still counts"
     );
 
     tokio::spawn(async move { while producer.send(u64::MAX).await.is_ok() {} });
-    until(&first, |it| says(it, "holds the producer back")).await;
+    until_status(&first, |it| says(it, "holds the producer back")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -270,7 +269,7 @@ async fn status_lists_problems_and_silent_nodes() {
         second.streams().topic::<u64>("prices").consume(),
     );
     for node in [&first, &second] {
-        until(node, |it| it.health.problems.is_empty()).await;
+        until_status(node, |it| it.health.problems.is_empty()).await;
     }
     let (lines, code, notes) = run(command(&["status", "--timeout", "20s"])).await;
     assert_eq!(
@@ -310,7 +309,7 @@ async fn status_lists_problems_and_silent_nodes() {
     );
 
     let frozen = command(&["beacon"]);
-    until(&first, |_| {
+    until_status(&first, |_| {
         first
             .discovery()
             .catalog()
@@ -370,7 +369,7 @@ async fn promtool_accepts_metrics_and_alerts() {
     let (_server, client) = (Clock.serve(&node), Clock::client(&node));
     within(client.tick()).await.unwrap();
     let _alerting = node.streams().topic::<u64>("unproduced").consume();
-    until(&node, |it| it.disk.is_some()).await;
+    until_status(&node, |it| it.disk.is_some()).await;
 
     let (_, metrics) = get(&node, "/metrics").await;
     let promtool = |args: &[&str], input: &str| {
@@ -439,7 +438,7 @@ async fn stored_group_without_member_is_a_fault() {
     within(futures::future::join(first.shutdown(), second.shutdown())).await;
 
     let first = start("first", &[]).await;
-    let status = until(&first, has_fault).await;
+    let status = until_status(&first, has_fault).await;
     assert!(!status.health.to_string().contains("`left`"), "{status:#?}");
     assert!(status.health.is_ready, "{status:#?}");
     let ticket = first.local().ticket().to_string();
@@ -452,9 +451,9 @@ async fn stored_group_without_member_is_a_fault() {
     // A running member reports the group itself.
     let second = start("second", &[&first]).await;
     let _member = join(&second, "stored", 2);
-    until(&first, |status| !has_fault(status)).await;
+    until_status(&first, |status| !has_fault(status)).await;
     within(second.shutdown()).await;
-    until(&first, has_fault).await;
+    until_status(&first, has_fault).await;
 }
 
 /// With one thread, the `leave` comes before the member's task first runs.
@@ -485,14 +484,14 @@ async fn immediate_leave_gives_stored_group_up() {
     within(node.shutdown()).await;
 
     let node = start().await;
-    let status = until(&node, |status| says(status, "no member runs")).await;
+    let status = until_status(&node, |status| says(status, "no member runs")).await;
     let health = status.health.to_string();
     assert!(
         health.contains("`kept`") && !health.contains("`given up`"),
         "{health}"
     );
     assert_eq!(within(join(&node, "kept").query(())).await.unwrap(), 7);
-    until(&node, |status| !says(status, "no member runs")).await;
+    until_status(&node, |status| !says(status, "no member runs")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -520,19 +519,19 @@ async fn unused_or_damaged_log_is_never_hidden() {
     assert!(says(&node.status(), "in the data directory"));
     // The new group has the name of the stored one, but not its state.
     write(&node, groups::Durability::Volatile).await;
-    until(&node, |status| {
+    until_status(&node, |status| {
         says(status, "its log is in the data directory")
     })
     .await;
     let other = mosaik_tests::node(&world.network, &[&node]).await;
     write(&other, groups::Durability::Volatile).await;
-    until(&node, |status| says(status, "with another charter")).await;
+    until_status(&node, |status| says(status, "with another charter")).await;
     within(node.shutdown()).await;
 
     let database = dir.join("groups/groups.redb");
     std::fs::write(&database, "damaged").unwrap();
     let node = start().await;
-    until(&node, |status| says(status, "cannot be listed")).await;
+    until_status(&node, |status| says(status, "cannot be listed")).await;
     within(node.shutdown()).await;
     assert_eq!(std::fs::read(database).unwrap(), b"damaged");
 }

@@ -15,7 +15,7 @@ use mosaik::{
     groups::{Durability, GroupBuilder, Preference, SteerError, Steered},
     sim::{self, Conditions, Host},
 };
-use mosaik_tests::{groups::rests, loopback, machines::Counter, within};
+use mosaik_tests::{Simulation, groups::rests, loopback, machines::Counter, until, within};
 use tokio::task::JoinHandle;
 
 use crate::{operating::run, terminal::World, value};
@@ -69,15 +69,6 @@ async fn check(world: &World, via: &Member, args: &[&str], expected: i32) -> (Ve
     let (out, code, notes) = run(world.start(&[args, &["--bootstrap", &ticket]].concat())).await;
     assert_eq!(code, expected, "{args:?}: {out:#?} {notes:#?}");
     (out, notes.join("\n"))
-}
-
-async fn until(holds: impl Fn() -> bool) {
-    within(async {
-        while !holds() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    })
-    .await;
 }
 
 /// Sends commands and queries through one handle. A failed call or a stale answer is a panic.
@@ -302,18 +293,14 @@ impl Simulated {
     }
 }
 
-/// Runs a scenario with one seed, or with as many as `STEERING_SEEDS` says.
-fn simulate(scenario: impl AsyncFn(&sim::World)) {
-    let seeds = std::env::var("STEERING_SEEDS").map_or(1, |it| it.parse().unwrap());
-    for seed in 0..seeds {
-        let world = sim::World::new(seed);
-        world.run(scenario(&world));
-    }
+/// One seed, or as many as `STEERING_SEEDS` says.
+fn seeds() -> std::ops::Range<u64> {
+    0..std::env::var("STEERING_SEEDS").map_or(1, |it| it.parse().unwrap())
 }
 
 #[test]
 fn drains_of_all_nodes_at_once_leave_one_voter() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run_each(seeds(), async |world| {
         let group = Simulated::start(world, 5, 5, |_, it| it).await;
         let drained = join_all((0..5).map(|at| group.drain(at))).await;
         let refused: Vec<_> = (0..5).filter(|at| drained[*at].is_err()).collect();
@@ -326,7 +313,7 @@ fn drains_of_all_nodes_at_once_leave_one_voter() {
 
 #[test]
 fn drains_under_load_delay_no_call_for_long() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run_each(seeds(), async |world| {
         let quick: Options = |_, it| it.command_timeout(Duration::from_secs(2));
         let group = Simulated::start(world, 5, 5, quick).await;
         let loads = group
@@ -351,7 +338,7 @@ fn drains_under_load_delay_no_call_for_long() {
 
 #[test]
 fn drain_just_after_crash_is_refused_and_changes_nothing() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run_each(seeds(), async |world| {
         let group = Simulated::start(world, 3, 3, |_, it| it).await;
         group.hosts[2].crash().await;
         for at in [1, 0] {
@@ -367,7 +354,7 @@ fn drain_just_after_crash_is_refused_and_changes_nothing() {
 
 #[test]
 fn drain_outlasts_crash_of_leader() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run_each(seeds(), async |world| {
         let group = Simulated::start(world, 5, 5, |_, it| it).await;
         let crash = async {
             world
@@ -382,7 +369,7 @@ fn drain_outlasts_crash_of_leader() {
 
 #[test]
 fn drained_node_observes_until_it_restarts() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run_each(seeds(), async |world| {
         let prefers: Options = |at, it| match at {
             0 => it.preference(Preference::Prefer),
             _ => it,
@@ -431,7 +418,7 @@ fn drained_node_observes_until_it_restarts() {
 
 #[test]
 fn drained_nodes_found_no_group_while_the_voters_are_away() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run_each(seeds(), async |world| {
         let mut group = Simulated::start(world, 5, 5, |_, it| it).await;
         assert_eq!(group.members[0].group.execute(7).await.unwrap(), 7);
         for at in 2..5 {
@@ -470,7 +457,7 @@ fn drained_nodes_found_no_group_while_the_voters_are_away() {
 
 #[test]
 fn sole_voter_passes_its_vote_to_learner() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run_each(seeds(), async |world| {
         let group = Simulated::start(world, 2, 1, |_, it| it.founders(1).voters(1)).await;
         group.drain(0).await.unwrap();
         group.check_voters(&[1]).await;
@@ -479,7 +466,7 @@ fn sole_voter_passes_its_vote_to_learner() {
 
 #[test]
 fn node_without_groups_is_drained_only_once_it_has_no_vote() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run_each(seeds(), async |world| {
         let group = Simulated::start(world, 3, 3, |_, it| it).await;
         group.hosts[2].crash().await;
         group.hosts[2].restart().await;
@@ -502,7 +489,7 @@ fn node_without_groups_is_drained_only_once_it_has_no_vote() {
 #[test]
 #[ignore = "long"]
 fn stored_vote_in_silent_group_fails_the_drain() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run_each(seeds(), async |world| {
         // Two of the five voters are no founders.
         let group = Simulated::start(world, 5, 5, |_, it| it).await;
         for host in &group.hosts {
@@ -533,7 +520,7 @@ fn stored_vote_in_silent_group_fails_the_drain() {
 
 #[test]
 fn leader_of_another_charter_denies_no_vote() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run_each(seeds(), async |world| {
         let group = Simulated::start(world, 2, 2, |_, it| it.founders(2)).await;
         join(group.hosts[0].crash(), group.hosts[1].crash()).await;
         group.hosts[1].disk().wipe();
@@ -548,12 +535,12 @@ fn leader_of_another_charter_denies_no_vote() {
 
 #[test]
 fn left_group_fails_the_drain_only_with_a_kept_vote() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run_each(seeds(), async |world| {
         let group = Simulated::start(world, 1, 1, |_, it| it.founders(1)).await;
         group.members[0].group.leave().await;
         assert_eq!(group.drain(0).await.unwrap(), []);
     });
-    simulate(async |world| {
+    Simulation::DEFAULT.run_each(seeds(), async |world| {
         let group = Simulated::start(world, 3, 3, |_, it| it).await;
         join(group.hosts[0].crash(), group.hosts[1].crash()).await;
         group.members[2].group.leave().await;
@@ -564,7 +551,7 @@ fn left_group_fails_the_drain_only_with_a_kept_vote() {
 
 #[test]
 fn drain_after_shutdown_fails() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run_each(seeds(), async |world| {
         let group = Simulated::start(world, 3, 3, |_, it| it).await;
         let network = group.members[2].network.clone();
         let stopped = group.hosts[2].run(async move { network.shutdown().await });
@@ -576,7 +563,7 @@ fn drain_after_shutdown_fails() {
 
 #[test]
 fn node_is_draining_before_it_loses_its_vote() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run_each(seeds(), async |world| {
         let group = Simulated::start(world, 3, 3, |_, it| it).await;
         let (leader, leaving) = (&group.members[0], &group.members[2]);
         let watch = async {

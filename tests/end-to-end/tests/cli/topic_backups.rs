@@ -10,14 +10,15 @@ use std::{
 };
 
 use mosaik::{
-    Builder, Ctx, Network,
+    Builder, Ctx,
     outbox::Outbox,
     topics::{ReadError, TopicMember, TopicPosition},
 };
-use mosaik_tests::{loopback, within};
+use mosaik_tests::{extends, within};
 
 use crate::{
     operating::run,
+    site::Site,
     terminal::{Mosaik, World},
 };
 
@@ -56,13 +57,14 @@ impl Till {
     }
 }
 
-struct Site {
+struct Receipts {
     members: Vec<TopicMember>,
-    nodes: Vec<Network>,
-    world: World,
+    site: Site,
 }
 
-impl Site {
+extends!(Receipts, site: Site);
+
+impl Receipts {
     async fn new(count: usize, awaits_restore: bool) -> Self {
         Self::with(count, |it| {
             if awaits_restore {
@@ -75,22 +77,13 @@ impl Site {
     }
 
     async fn with(count: usize, options: impl Fn(Builder) -> Builder) -> Self {
-        let (world, mut nodes) = (World::new("topic backups"), Vec::<Network>::new());
-        for at in 0..count {
-            let builder = loopback(&world.network)
-                .bootstrap(nodes.iter().map(|it| it.local().addr()))
-                .data_dir(world.runtime.path().join(format!("data{at}")));
-            nodes.push(options(builder).build().await.unwrap());
+        let mut site = Site::new(World::new("topic backups"));
+        for _ in 0..count {
+            site.add_node(options(site.durable())).await;
         }
-        let members = nodes
-            .iter()
-            .map(|it| Receipt::topic_builder(it).founders(count).join())
-            .collect();
-        Self {
-            members,
-            nodes,
-            world,
-        }
+        let join = |node| Receipt::topic_builder(node).founders(count).join();
+        let members = site.nodes.iter().map(join).collect();
+        Self { members, site }
     }
 
     fn till(&self) -> TillGroup {
@@ -100,17 +93,10 @@ impl Site {
             .into()
     }
 
-    fn path(&self, name: &str) -> String {
-        self.world.runtime.path().join(name).display().to_string()
-    }
-
     fn start(&self, args: &[&str]) -> Mosaik {
-        let ticket = self.nodes[0].local().ticket().to_string();
         match args[0] {
             "verify" => Mosaik::start(&self.world, args),
-            _ => self
-                .world
-                .start(&[args, &["--bootstrap", &ticket, "--key", "sesame"]].concat()),
+            _ => self.command(&[args, &["--key", "sesame"]].concat()),
         }
     }
 
@@ -164,8 +150,8 @@ fn files(dir: impl AsRef<Path>, extension: &str) -> Vec<PathBuf> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn backup_under_load_has_each_message_once() {
-    let (old, new) = (Site::new(3, false).await, Site::new(3, true).await);
-    let readers = |site: &Site| {
+    let (old, new) = (Receipts::new(3, false).await, Receipts::new(3, true).await);
+    let readers = |site: &Receipts| {
         let builder = || Receipt::consumer_builder(&site.nodes[0]);
         (
             builder().name("audit").build(),
@@ -222,7 +208,7 @@ async fn backup_under_load_has_each_message_once() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn replace_brings_dropped_segments_back() {
-    let site = Site::new(1, false).await;
+    let site = Receipts::new(1, false).await;
     let (dir, copies) = (site.path("backup"), site.path("copies"));
     let saved = site.send(0..18).await;
     site.check(&["backup", &dir], 0, "fetched").await;
@@ -253,7 +239,7 @@ async fn replace_brings_dropped_segments_back() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn second_backup_fetches_only_new_segments() {
-    let site = Site::new(1, false).await;
+    let site = Receipts::new(1, false).await;
     let [first, second, third] = ["first", "second", "third"].map(|it| site.path(it));
     site.send(0..16).await;
     site.check(&["backup", &first], 0, "0 reused").await;
@@ -291,7 +277,7 @@ async fn second_backup_fetches_only_new_segments() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn pin_keeps_dropped_segments_until_the_copy_ends() {
-    let site = Site::new(1, false).await;
+    let site = Receipts::new(1, false).await;
     let (first, second) = (site.path("first"), site.path("second"));
     site.send(0..18).await;
     site.check(&["backup", &first], 0, "fetched").await;
@@ -326,7 +312,7 @@ async fn pin_keeps_dropped_segments_until_the_copy_ends() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn restore_refuses_a_state_without_its_segments() {
-    let (old, new) = (Site::new(1, false).await, Site::new(1, false).await);
+    let (old, new) = (Receipts::new(1, false).await, Receipts::new(1, false).await);
     let dir = old.path("backup");
     old.send(0..18).await;
     old.check(&["backup", &dir], 0, "fetched").await;
@@ -373,7 +359,7 @@ async fn restore_refuses_a_state_without_its_segments() {
 /// `group export` sends the same request as the `backup` of earlier versions.
 #[tokio::test(flavor = "multi_thread")]
 async fn export_of_a_topic_is_refused() {
-    let site = Site::new(1, false).await;
+    let site = Receipts::new(1, false).await;
     within(site.members[0].when().online()).await;
     site.check(
         &["group", "export", GROUP, &site.path("file")],
@@ -388,8 +374,8 @@ async fn export_of_a_topic_is_refused() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn backup_restore_and_undo_need_the_operator() {
-    let old = Site::with(1, |it| it.operator_secret("words")).await;
-    let new = Site::with(1, |it| it.operator_secret("words").await_restore()).await;
+    let old = Receipts::with(1, |it| it.operator_secret("words")).await;
+    let new = Receipts::with(1, |it| it.operator_secret("words").await_restore()).await;
     let (dir, file, id) = (
         old.path("backup"),
         old.path("secret"),

@@ -1,13 +1,14 @@
 //! `mosaik topic`, and `mosaik pub` and `sub` on a durable topic.
 
-use std::{fs, ops::RangeInclusive, path::PathBuf, time::Duration};
+use std::{fs, ops::RangeInclusive, path::PathBuf};
 
-use mosaik::{Network, streams::Job};
-use mosaik_tests::{loopback, within};
+use mosaik::streams::Job;
+use mosaik_tests::{extends, until, within};
 use serde_json::{Value, json};
 use tokio::task::block_in_place;
 
 use crate::{
+    site::Site,
     terminal::{Mosaik, World},
     value,
 };
@@ -34,7 +35,7 @@ const KEY: &str = "sesame";
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn pub_stores_lines_that_sub_replays() {
-    let site = Site::new(1).await;
+    let site = Trades::new(1).await;
     let publish = "pub trades --key-field account";
     site.fails(publish, "has no schema yet");
     site.send("a1", 1).await;
@@ -89,7 +90,7 @@ async fn pub_stores_lines_that_sub_replays() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn named_sub_continues_and_holds_retention() {
-    let site = Site::new(1).await;
+    let site = Trades::new(1).await;
     site.send("a1", 1).await;
     site.run("pub trades --key a", &lines(2..=5), 0, "");
     assert_eq!(site.ok("sub trades --name audit --count 2"), trades(1..=2));
@@ -130,7 +131,7 @@ async fn named_sub_continues_and_holds_retention() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn dead_letters_are_requeued_or_discarded() {
-    let site = Site::new(1).await;
+    let site = Trades::new(1).await;
     let topic = Trade::topic_builder(&site.nodes[0]).key(KEY);
     let mut worker = topic.consumer_builder().share("settlers").build();
     for cents in 1..=3 {
@@ -166,7 +167,7 @@ async fn dead_letters_are_requeued_or_discarded() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn loss_is_accepted_only_without_any_copy() {
-    let site = Site::new(3).await;
+    let site = Trades::new(3).await;
     for cents in 1..=2 {
         site.send(&"a".repeat(70_000), cents).await;
     }
@@ -206,30 +207,24 @@ async fn loss_is_accepted_only_without_any_copy() {
 }
 
 /// The members of the topic.
-struct Site {
-    nodes: Vec<Network>,
-    world: World,
+struct Trades {
+    site: Site,
 }
 
-impl Site {
+extends!(Trades, site: Site);
+
+impl Trades {
     async fn new(count: usize) -> Self {
-        let (world, mut nodes, mut members) =
-            (World::new("topics"), Vec::<Network>::new(), Vec::new());
-        for node in 0..count {
-            let builder =
-                loopback(&world.network).data_dir(world.runtime.path().join(node.to_string()));
-            let network = builder
-                .bootstrap(nodes.iter().map(|it| it.local().addr()))
-                .build()
-                .await
-                .unwrap();
+        let mut site = Site::new(World::new("topics"));
+        let mut members = Vec::new();
+        for _ in 0..count {
+            let network = site.add_node(site.durable()).await;
             members.push(
                 Trade::topic_builder(&network)
                     .key(KEY)
                     .founders(count)
                     .join(),
             );
-            nodes.push(network);
         }
         until(|| {
             members
@@ -237,7 +232,7 @@ impl Site {
                 .all(|it| it.is_online() && it.members().len() == count)
         })
         .await;
-        Self { nodes, world }
+        Self { site }
     }
 
     async fn send(&self, account: &str, cents: u64) {
@@ -258,9 +253,7 @@ impl Site {
                 .min()
                 .unwrap()
         };
-        first(first(
-            self.world.runtime.path().join(format!("{node}/topics")),
-        ))
+        first(first(self.path(&format!("data{node}/topics")).into()))
     }
 
     fn start(&self, command: &str) -> Mosaik {
@@ -324,13 +317,4 @@ fn lines(cents: RangeInclusive<u64>) -> String {
         .iter()
         .map(|it| it.to_string() + "\n")
         .collect()
-}
-
-async fn until(holds: impl Fn() -> bool) {
-    within(async {
-        while !holds() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    })
-    .await;
 }

@@ -2,20 +2,12 @@
 //!
 //! These tests share one executable, so they are linked once and wait at the same time.
 
-mod clients;
-mod cluster;
 mod collections;
-mod dht;
+mod discovery;
 mod groups;
-mod handover;
-mod killed_server;
-mod lab;
 mod network;
-mod processes;
 mod services;
-#[cfg(unix)]
-mod signals;
 mod streams;
+mod testing;
 mod tickets;
 mod topics;
-mod upgrade;

@@ -16,10 +16,10 @@ use mosaik::{
 use mosaik_tests::within;
 use serde::{Deserialize, Serialize, Serializer, ser::Error as _};
 
-use super::{Said, Site, until};
+use super::{Banks, Said, WAIT};
 use crate::operating::run;
 
-impl Site {
+impl Banks {
     /// Runs a command while all banks pay.
     async fn under_load(&self, args: &[&str]) -> Said {
         join_all((0..self.banks.len()).map(|at| self.pay(at, 1))).await;
@@ -66,7 +66,7 @@ async fn backup_of_twenty_groups_conserves_the_sum() {
 }
 
 async fn check_backup_under_load(banks: usize) {
-    let (old, new) = (Site::new(banks).await, Site::with(banks, true).await);
+    let (old, new) = (Banks::new(banks).await, Banks::with(banks, true).await);
     let dir = old.path("backup");
     let said = old.under_load(&["backup", &dir]).await;
     println!("{}", said.has("were held for").all);
@@ -86,7 +86,7 @@ async fn check_backup_under_load(banks: usize) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn replace_under_load_and_its_copy_conserve_the_sum() {
-    let site = Site::new(3).await;
+    let site = Banks::new(3).await;
     let (dir, copies) = (site.path("backup"), site.path("copies"));
     site.under_load(&["backup", &dir]).await;
     site.under_load(&["restore", &dir, "--replace", "--save-to", &copies])
@@ -108,7 +108,7 @@ async fn replace_under_load_and_its_copy_conserve_the_sum() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn partial_restore_holds_until_the_receivers_run() {
-    let (old, new) = (Site::new(3).await, Site::new(3).await);
+    let (old, new) = (Banks::new(3).await, Banks::new(3).await);
     let dir = old.path("backup");
     old.pay(2, 1).await;
     // The first message of `b0` is in the backup, so an empty `b1` would take it.
@@ -129,7 +129,7 @@ async fn partial_restore_holds_until_the_receivers_run() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn replace_in_two_runs_loses_no_message() {
-    let site = Site::new(2).await;
+    let site = Banks::new(2).await;
     let dir = site.path("backup");
     let holds = site.operator().hold(&["b0"]).await.unwrap();
     site.pay(0, 10).await;
@@ -152,7 +152,7 @@ async fn replace_in_two_runs_loses_no_message() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn message_between_two_replacements_arrives() {
-    let site = Site::new(2).await;
+    let site = Banks::new(2).await;
     let dir = site.path("backup");
     site.pay(0, 1).await;
     site.settled().await;
@@ -173,7 +173,7 @@ async fn message_between_two_replacements_arrives() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_receiver_keeps_a_hold_and_a_lift_ends_it() {
-    let (old, new) = (Site::new(3).await, Site::with(3, true).await);
+    let (old, new) = (Banks::new(3).await, Banks::with(3, true).await);
     let dir = old.path("backup");
     old.run(0, &["backup", &dir]).await;
     new.run(0, &["restore", &dir, "b0", "b1"]).await;
@@ -219,9 +219,9 @@ impl Vault {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failed_or_interrupted_backup_releases_its_holds() {
-    let site = Site::new(1).await;
+    let site = Banks::new(1).await;
     let vault = VaultGroup::from(
-        Vault::group_builder(&site.node)
+        Vault::group_builder(&site.nodes[0])
             .key("sesame")
             .founders(1)
             .join(),
@@ -231,7 +231,7 @@ async fn failed_or_interrupted_backup_releases_its_holds() {
     let (dir, gate) = (site.path("backup"), GATE.lock());
     let backup = site.start(&["backup", &dir]);
     site.until_flow("b0", OutboxFlow::Held).await;
-    until(async || IS_AT_GATE.load(Relaxed)).await;
+    WAIT.until_async(async || IS_AT_GATE.load(Relaxed)).await;
     backup.signal("-INT");
     assert_eq!(run(backup).await.1, 130);
     assert_eq!(site.condition("b0").await, Condition::Open);
@@ -245,10 +245,11 @@ async fn failed_or_interrupted_backup_releases_its_holds() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn stale_group_is_saved_without_a_hold() {
-    let site = Site::new(1).await;
-    let other = mosaik_tests::loopback(&site.world.network).bootstrap([site.node.local().addr()]);
+    let site = Banks::new(1).await;
+    let other =
+        mosaik_tests::loopback(&site.world.network).bootstrap([site.nodes[0].local().addr()]);
     let other = other.data_dir(site.path("other")).build().await.unwrap();
-    let vaults = [&site.node, &other]
+    let vaults = [&site.nodes[0], &other]
         .map(|it| VaultGroup::from(Vault::group_builder(it).key("sesame").founders(2).join()));
     within(vaults[0].set(1)).await.unwrap();
     site.pay(0, 1).await;

@@ -10,7 +10,7 @@ use mosaik::{
 use mosaik_tests::within;
 use serde_json::json;
 
-use super::{IS_FIXED, POISON, Site};
+use super::{Banks, IS_FIXED, POISON};
 use crate::status::get;
 
 #[mosaik::group(name = "mailer")]
@@ -35,7 +35,7 @@ async fn refuse(_: EffectKey, _: u128) -> Result<(), String> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn blocked_link_is_shown_skipped_and_retried() {
-    let site = Site::new(2).await;
+    let site = Banks::new(2).await;
     for amount in [1, POISON, POISON, 4] {
         site.pay(0, amount).await;
     }
@@ -70,13 +70,13 @@ async fn blocked_link_is_shown_skipped_and_retried() {
     );
     store.has("is a group, and no store");
     assert!(
-        site.node
+        site.nodes[0]
             .explain()
             .to_string()
             .contains("outbox `wires` to `b1` is blocked")
     );
 
-    let (_, metrics) = get(&site.node, "/metrics").await;
+    let (_, metrics) = get(&site.nodes[0], "/metrics").await;
     assert!(metrics.contains(r#"alert="OutboxStuck""#), "{metrics}");
     for (name, value) in [
         ("is_flowing", 0),
@@ -111,9 +111,9 @@ async fn blocked_link_is_shown_skipped_and_retried() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failing_effect_is_down_and_is_no_link() {
-    let site = Site::new(0).await;
+    let site = Banks::new(0).await;
     let mailer = MailerGroup::from(
-        Mailer::group_builder(&site.node)
+        Mailer::group_builder(&site.nodes[0])
             .key("other")
             .founders(1)
             .join(),
@@ -143,7 +143,7 @@ async fn failing_effect_is_down_and_is_no_link() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sender_restored_alone_resumes_at_the_proposal() {
-    let site = Site::new(2).await;
+    let site = Banks::new(2).await;
     let (dir, broken) = (site.path("backup"), site.path("broken"));
     let operator = site.operator();
     site.pay(0, 1).await;

@@ -5,21 +5,19 @@ mod mending;
 mod stuck;
 mod switches;
 
-use std::{
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
-    time::Duration,
-};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use mosaik::{
-    Ctx, Network,
+    Ctx,
     insight::{OutboxFlow, OutboxStatus},
     outbox::{Destination, Inbox, Outbox, operator::Operator},
 };
-use mosaik_tests::{loopback, within};
+use mosaik_tests::{Wait, extends, within};
 use serde_json::Value;
 
 use crate::{
     operating::run,
+    site::Site,
     terminal::{Mosaik, World},
     value,
 };
@@ -59,12 +57,15 @@ impl Bank {
     }
 }
 
+const WAIT: Wait = Wait::DEFAULT;
+
 /// One durable node.
-struct Site {
+struct Banks {
     banks: Vec<BankGroup>,
-    node: Network,
-    world: World,
+    site: Site,
 }
+
+extends!(Banks, site: Site);
 
 /// The output of a command that has ended.
 #[derive(Debug)]
@@ -92,7 +93,7 @@ impl Said {
     }
 }
 
-impl Site {
+impl Banks {
     async fn new(count: usize) -> Self {
         Self::with(count, false).await
     }
@@ -109,14 +110,15 @@ impl Site {
                 .named(format!("b{}", (at + 1) % count))
                 .key("sesame")
         });
-        let mut builder = loopback(&world.network)
+        let mut site = Site::new(world);
+        let mut builder = site
+            .durable()
             .resource(next)
-            .data_dir(world.runtime.path().join("data"))
             .http(([127, 0, 0, 1], 0).into());
         if awaits_restore {
             builder = builder.await_restore();
         }
-        let node = builder.build().await.unwrap();
+        let node = site.add_node(builder).await;
         let join = |at| {
             BankGroup::from(
                 Bank::group_builder(&node)
@@ -128,29 +130,19 @@ impl Site {
         };
         Self {
             banks: (0..count).map(join).collect(),
-            node,
-            world,
+            site,
         }
     }
 
     fn operator(&self) -> Operator {
-        Operator::new(self.node.groups()).keys(|_| Some("sesame".into()))
-    }
-
-    fn path(&self, name: &str) -> String {
-        self.world.runtime.path().join(name).display().to_string()
+        Operator::new(self.nodes[0].groups()).keys(|_| Some("sesame".into()))
     }
 
     fn start(&self, args: &[&str]) -> Mosaik {
-        let ticket = self.node.local().ticket().to_string();
         match args[0] {
             "verify" => Mosaik::start(&self.world, args),
-            "status" | "graph" | "schema" => self
-                .world
-                .start(&[args, &["--bootstrap", &ticket]].concat()),
-            _ => self
-                .world
-                .start(&[args, &["--bootstrap", &ticket, "--key", "sesame"]].concat()),
+            "status" | "graph" | "schema" => self.command(args),
+            _ => self.command(&[args, &["--key", "sesame"]].concat()),
         }
     }
 
@@ -166,7 +158,8 @@ impl Site {
     async fn settled(&self) -> Vec<i64> {
         let mut balances = Vec::new();
         for bank in &self.banks {
-            until(async || bank.books().await.unwrap().1 == 0).await;
+            WAIT.until_async(async || bank.books().await.unwrap().1 == 0)
+                .await;
         }
         for bank in &self.banks {
             balances.push(bank.books().await.unwrap().0);
@@ -175,8 +168,8 @@ impl Site {
     }
 
     async fn until_outbox(&self, group: &str, holds: impl Fn(&OutboxStatus) -> bool) {
-        until(async || {
-            let groups = self.node.status().groups;
+        WAIT.until_async(async || {
+            let groups = self.nodes[0].status().groups;
             groups
                 .iter()
                 .any(|it| it.name == group && it.outboxes.iter().any(&holds))
@@ -187,13 +180,4 @@ impl Site {
     async fn until_flow(&self, group: &str, flow: OutboxFlow) {
         self.until_outbox(group, |it| it.flow == flow).await;
     }
-}
-
-async fn until(holds: impl AsyncFn() -> bool) {
-    within(async {
-        while !holds().await {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    })
-    .await;
 }

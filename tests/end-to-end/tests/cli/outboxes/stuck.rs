@@ -8,7 +8,7 @@ use mosaik::{
 };
 use mosaik_tests::within;
 
-use super::{Site, until};
+use super::{Banks, WAIT};
 
 const HUGE: usize = 17 << 20;
 /// The effect blocks its thread on this lock.
@@ -60,11 +60,11 @@ async fn render(_: EffectKey, size: usize) -> Result<String, String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn huge_values_and_blocking_effects_are_named() {
-    let site = Site::new(0).await;
-    let (printer, tray) = (Printer::join(&site.node), TRAY.lock());
+    let site = Banks::new(0).await;
+    let (printer, tray) = (Printer::join(&site.nodes[0]), TRAY.lock());
     let until_problem = async |words: &str| {
-        until(async || {
-            site.node
+        WAIT.until_async(async || {
+            site.nodes[0]
                 .health()
                 .problems
                 .iter()
@@ -83,5 +83,6 @@ async fn huge_values_and_blocking_effects_are_named() {
     until_problem("blocks its thread").await;
     drop(tray);
     until_problem("the result of message 1: ").await;
-    until(async || printer.filed().await.unwrap() == 3).await;
+    WAIT.until_async(async || printer.filed().await.unwrap() == 3)
+        .await;
 }

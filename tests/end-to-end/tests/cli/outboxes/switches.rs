@@ -8,7 +8,7 @@ use mosaik::{
 };
 use mosaik_tests::within;
 
-use super::Site;
+use super::Banks;
 
 mod old {
     use super::*;
@@ -76,14 +76,14 @@ impl Loan {
     }
 }
 
-impl Site {
+impl Banks {
     fn join<M: Application + DeclaredGroup>(&self, name: &str) -> Group<M> {
-        let builder = self.node.groups().declared().named(name);
+        let builder = self.nodes[0].groups().declared().named(name);
         builder.key("sesame").founders(1).join()
     }
 
     async fn upgrade(&self, name: &str, order: Upgrade) {
-        within(self.node.groups().upgrade(name, order, Some("sesame")))
+        within(self.nodes[0].groups().upgrade(name, order, Some("sesame")))
             .await
             .unwrap();
     }
@@ -92,7 +92,7 @@ impl Site {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn newer_program_restores_a_backup_between_switches() {
-    let site = Site::new(0).await;
+    let site = Banks::new(0).await;
     let banks = ["b0", "b1"].map(|name| old::BankGroup::from(site.join(name)));
     let loan = old::LoanGroup::from(site.join("loan"));
     for bank in &banks {
@@ -102,9 +102,9 @@ async fn newer_program_restores_a_backup_between_switches() {
     for name in ["b1", "loan"] {
         site.upgrade(name, Upgrade::Hold).await;
     }
-    site.node.shutdown().await;
+    site.nodes[0].shutdown().await;
 
-    let site = Site::within(site.world, 2, false).await;
+    let site = Banks::within(site.site.world, 2, false).await;
     let _loan = site.join::<Loan>("loan");
     within(site.banks[0].when().online()).await;
     site.upgrade("b0", Upgrade::Now).await;
@@ -114,14 +114,14 @@ async fn newer_program_restores_a_backup_between_switches() {
     let has_types = [0, 1, 2].map(|at| manifest["groups"][at].get("types").is_some());
     assert_eq!(has_types, [false, true, true]);
 
-    let other = Site::new(0).await;
+    let other = Banks::new(0).await;
     let _unfit = other.join::<old::Bank>("loan");
     other
         .run(1, &["restore", &dir, "loan"])
         .await
         .has("other types");
 
-    let new = Site::with(2, true).await;
+    let new = Banks::with(2, true).await;
     let loan = LoanGroup::from(new.join("loan"));
     new.run(0, &["restore", &dir]).await;
     new.run(0, &["restore", &dir])

@@ -76,12 +76,23 @@ async fn map_replicates_and_behaves_like_std() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_updates_are_not_lost() {
+    check_concurrent_updates(60).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn concurrent_updates_are_not_lost_among_120() {
+    check_concurrent_updates(120).await;
+}
+
+/// Six tasks on three nodes share the updates of one key.
+async fn check_concurrent_updates(updates: u64) {
     let networks = three(&unique("updates")).await;
     let maps = maps(&networks, "counters").await;
     let add = |map: &MapWriter<String, u64>| {
         let map = map.clone();
         async move {
-            for _ in 0..10 {
+            for _ in 0..updates / 6 {
                 let add = |count: Option<&u64>| Some(count.copied().unwrap_or(0) + 1);
                 map.update("count".into(), add).await?;
             }
@@ -92,7 +103,7 @@ async fn concurrent_updates_are_not_lost() {
     within(try_join_all(adding)).await.unwrap();
     for map in &maps {
         within(map.refresh()).await.unwrap();
-        assert_eq!(map.get(&"count".into()), Some(60));
+        assert_eq!(map.get(&"count".into()), Some(updates));
     }
 }
 

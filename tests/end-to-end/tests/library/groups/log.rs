@@ -1,23 +1,15 @@
 //! The log of real processes, with the default subscriber of `tracing`.
 
-use std::{
-    fs, thread,
-    time::{Duration, Instant},
-};
+use std::fs;
 
-use crate::cluster::Cluster;
+use mosaik_tests::Wait;
+
+use crate::groups::cluster::Cluster;
 
 /// Each process takes part in two groups.
 const MAX_LINES: usize = 2 * 20;
 
-/// Waits for a condition on the files that other processes write.
-fn until(holds: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !holds() {
-        assert!(Instant::now() < deadline, "the lines were not logged");
-        thread::sleep(Duration::from_millis(50));
-    }
-}
+const WAIT: Wait = Wait::secs(60).every_millis(50);
 
 #[test]
 #[ignore = "long"]
@@ -42,9 +34,11 @@ fn restarts_log_no_warning_and_a_crash_logs_one() {
         let text = fs::read_to_string(log(n)).unwrap();
         text.lines().filter(|line| line.contains(words)).count()
     };
-    until(|| lines(0, "a voter is missing") >= 2 && lines(1, "a voter is missing") >= 2);
+    WAIT.block_until(&|| {
+        lines(0, "a voter is missing") >= 2 && lines(1, "a voter is missing") >= 2
+    });
     cluster.start(2, "member");
-    until(|| lines(0, "the voter is back") == 2 && lines(1, "the voter is back") == 2);
+    WAIT.block_until(&|| lines(0, "the voter is back") == 2 && lines(1, "the voter is back") == 2);
     for n in 0..2 {
         let text = fs::read_to_string(log(n)).unwrap();
         assert_eq!(lines(n, " INFO ") + 2, text.lines().count(), "{text}");

@@ -1,11 +1,14 @@
 //! Groups whose members are processes and nodes on loopback.
 
 mod blocking;
+mod clients;
+mod cluster;
 mod damaged_snapshot;
 mod log;
 mod stored;
 #[cfg(target_os = "linux")]
 mod tcp;
+mod upgrade;
 
 use std::time::Duration;
 
@@ -23,7 +26,7 @@ use mosaik_tests::{
     within,
 };
 
-use crate::cluster::{Cluster, Member};
+use self::cluster::{Cluster, Member};
 
 /// Starts three nodes that bootstrap from the first.
 async fn three(name: &str) -> [Network; 3] {

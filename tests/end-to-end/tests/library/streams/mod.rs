@@ -1,5 +1,7 @@
 //! Streams between nodes: order, backpressure, conditions, joining and leaving.
 
+mod handover;
+mod processes;
 mod tcp;
 
 use bytes::Bytes;

@@ -11,9 +11,10 @@ use mosaik::{
     Network, PeerId,
     sim::{Campaign, Host, Nemesis, Schedule, World},
 };
+use mosaik_tests::campaign_seeds;
 
 use super::engines::{ENGINE, EVICT_AFTER, Engines, builder, is_settled, markets};
-use crate::outboxes::site::faults;
+use crate::outbox::site::faults;
 
 const KEYS: u64 = 5;
 /// The time after which the callers use one more key.
@@ -22,13 +23,13 @@ const STAGE: Duration = Duration::from_secs(4);
 #[test]
 #[ignore = "long"]
 fn each_key_has_one_history_under_faults() {
-    campaign(1..2);
+    campaign(campaign_seeds(1..2));
 }
 
 #[test]
 #[ignore = "longest"]
 fn longest_each_key_has_one_history_under_faults() {
-    campaign(2..300);
+    campaign(campaign_seeds(2..300));
 }
 
 fn campaign(seeds: Range<u64>) {
@@ -86,7 +87,7 @@ async fn scenario(world: &World, schedule: &Schedule) {
         () = moving => {}
     }
     for key in 0..KEYS as u32 {
-        desk.until("a settled key", async || {
+        desk.until_ok("a settled key", async || {
             let nodes = Vec::from_iter(run.lock().unwrap().nodes.values().cloned());
             let settled = desk.info(key).await.and_then(|it| is_settled(&it, &nodes));
             settled.map_err(|it| (it, Vec::from_iter(nodes.iter().map(faults))))

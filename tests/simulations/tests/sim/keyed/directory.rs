@@ -5,12 +5,12 @@ use std::{io::ErrorKind, time::Duration};
 use mosaik::{GroupError, keyed::KeyError, sim::Host};
 
 use super::engines::{DIRECTORY, ENGINE, Engines, builder, exports, markets, member};
-use crate::outboxes::site::{check_words, export, import, require, simulate};
+use crate::outbox::site::{SIMULATION, check_words, export, import, require};
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn hosts_restart_and_serve_while_directory_is_down() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let engines = Engines::found(world, 5, &[7]).await;
         engines.check(7, &[7]).await;
         let (hosts, others) = engines.split(7);
@@ -35,9 +35,9 @@ fn hosts_restart_and_serve_while_directory_is_down() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn older_directory_adopts_keys_and_erases_nothing() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let engines = Engines::found(world, 4, &[6, 7]).await;
         let (desk, older) = (
             &engines.markets,
@@ -70,7 +70,7 @@ fn older_directory_adopts_keys_and_erases_nothing() {
 #[test]
 #[ignore = "long"]
 fn deletion_known_from_backup_is_not_confirmed() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let engines = Engines::found(world, 3, &[7]).await;
         let desk = &engines.markets;
         desk.delete(7).await.unwrap();
@@ -85,9 +85,9 @@ fn deletion_known_from_backup_is_not_confirmed() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn move_fails_if_directory_is_restored_meanwhile() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let engines = Engines::found(world, 5, &[7]).await;
         let from = engines.check(7, &[7]).await[0].peer();
         let older = export(&engines.desk, DIRECTORY).await.unwrap();
@@ -98,7 +98,7 @@ fn move_fails_if_directory_is_restored_meanwhile() {
             .move_key("7", from, Some(to.peer()));
         let (moved, ()) = futures::join!(moving, async {
             engines
-                .until("the target's member", async || {
+                .until_ok("the target's member", async || {
                     require(engines.split(7).0.len() == 4, "none")
                 })
                 .await;
@@ -112,9 +112,9 @@ fn move_fails_if_directory_is_restored_meanwhile() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn repeated_move_waits_for_unlisted_member() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let engines = Engines::found(world, 5, &[7]).await;
         let hosts = engines.check(7, &[7]).await;
         let (from, to) = (hosts[0].peer(), engines.split(7).1[0].peer());
@@ -124,7 +124,7 @@ fn repeated_move_waits_for_unlisted_member() {
             let operator = engines.markets.operator();
             operator.move_key("7", from, Some(to)).await
         };
-        let target = engines.until("the target's member", async || {
+        let target = engines.until_ok("the target's member", async || {
             require(engines.split(7).0.len() == 3, "none")
         });
         tokio::select! {
@@ -133,7 +133,7 @@ fn repeated_move_waits_for_unlisted_member() {
             moved = moving() => panic!("no member before {moved:?}"),
         }
         import(&engines.desk, &older, true).await.unwrap();
-        engines.until("the move", moving).await;
+        engines.until_ok("the move", moving).await;
         engines.check_removed(7, from, &hosts[1..]);
         engines
     });
@@ -148,7 +148,7 @@ async fn charter(node: &mosaik::Network, group: &str) -> [u8; 16] {
 async fn end(engines: &Engines, charter: [u8; 16]) {
     let groups = engines.desk.groups();
     engines
-        .until("the charter's end", async || {
+        .until_ok("the charter's end", async || {
             groups.end_charter(DIRECTORY, charter, None).await
         })
         .await;
@@ -161,9 +161,9 @@ async fn end(engines: &Engines, charter: [u8; 16]) {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn lost_directory_founds_nothing_until_adoption() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let engines = Engines::found(world, 5, &[7]).await;
         let lost = [&engines.check(7, &[7]).await[..1], &engines.split(7).1].concat();
         let charter = charter(&engines.desk, DIRECTORY).await;
@@ -182,16 +182,16 @@ fn lost_directory_founds_nothing_until_adoption() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn new_directory_never_lists_no_key_beside_old_hosts() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let engines = Engines::found(world, 5, &[7]).await;
         let lost = [&engines.check(7, &[7]).await[..1], &engines.split(7).1].concat();
         let charter = charter(&engines.desk, DIRECTORY).await;
         engines.crash(&lost).await;
         let groups = engines.desk.groups();
         engines
-            .until("the charter's end", async || {
+            .until_ok("the charter's end", async || {
                 groups.end_charter(DIRECTORY, charter, None).await
             })
             .await;
@@ -199,7 +199,7 @@ fn new_directory_never_lists_no_key_beside_old_hosts() {
         engines.start(&lost).await;
         let markets = markets(&engines.node(&lost[0]));
         engines
-            .until("a refusal", async || {
+            .until_ok("a refusal", async || {
                 let keys = markets.keys().await;
                 assert!(keys.is_err(), "{keys:?}");
                 require(matches!(keys, Err(KeyError::OtherDirectory)), keys)
@@ -210,9 +210,9 @@ fn new_directory_never_lists_no_key_beside_old_hosts() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn new_nodes_that_are_cut_off_found_no_key() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let (engines, hosts) = (Engines::none(world).await, world.make_hosts(6));
         engines.isolate(&hosts[3..]);
         for host in &hosts {
@@ -236,9 +236,9 @@ fn new_nodes_that_are_cut_off_found_no_key() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn history_under_second_directory_is_set_aside() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let engines = Engines::found(world, 3, &[7]).await;
         let new = &world.make_hosts(6)[3..];
         engines.isolate(new);
@@ -247,7 +247,7 @@ fn history_under_second_directory_is_set_aside() {
         let rivals = markets(&node);
         for key in [7, 8] {
             engines
-                .until("a key", async || rivals.create(key).await)
+                .until_ok("a key", async || rivals.create(key).await)
                 .await;
             rivals.get(key).submit(100).await.unwrap();
         }
@@ -263,7 +263,7 @@ fn history_under_second_directory_is_set_aside() {
         engines.markets.operator().forget("7").await.unwrap();
         for host in new {
             engines
-                .until("an export", async || {
+                .until_ok("an export", async || {
                     require(exports(host).contains(&vec![100]), exports(host))
                 })
                 .await;
@@ -294,9 +294,9 @@ async fn freeze(engines: &Engines, hosts: &[Host]) {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn frozen_key_is_offline_until_directory_returns() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let engines = Engines::found(world, 5, &[7]).await;
         let (hosts, client) = (engines.check(7, &[7]).await, engines.markets.get(7));
         let lost = [&hosts[2..], &engines.split(7).1].concat();
@@ -304,13 +304,13 @@ fn frozen_key_is_offline_until_directory_returns() {
         engines.crash(&lost).await;
         engines.until_fault("a deletion has stopped").await;
         engines
-            .until("an offline client", async || {
+            .until_ok("an offline client", async || {
                 require(!client.is_online(), "online")
             })
             .await;
         engines.start(&lost).await;
         engines
-            .until("a thaw", async || client.submit(1).await)
+            .until_ok("a thaw", async || client.submit(1).await)
             .await;
         engines.check(7, &[7, 1]).await;
         engines
@@ -318,9 +318,9 @@ fn frozen_key_is_offline_until_directory_returns() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn frozen_key_is_offline_until_new_directory_adopts_it() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let engines = Engines::found(world, 5, &[7]).await;
         let hosts = engines.check(7, &[7]).await;
         let lost = [&hosts[2..], &engines.split(7).1].concat();
@@ -339,7 +339,7 @@ fn frozen_key_is_offline_until_new_directory_adopts_it() {
         }
         engines.markets.operator().adopt().await.unwrap();
         engines
-            .until("a thaw", async || engines.markets.get(7).submit(1).await)
+            .until_ok("a thaw", async || engines.markets.get(7).submit(1).await)
             .await;
         engines.check(7, &[7, 1]).await;
         engines
@@ -347,9 +347,9 @@ fn frozen_key_is_offline_until_new_directory_adopts_it() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn follower_that_missed_the_freeze_is_offline_too() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let engines = Engines::found(world, 5, &[7]).await;
         let hosts = engines.check(7, &[7]).await;
         engines.crash(&hosts[..1]).await;
@@ -361,7 +361,7 @@ fn follower_that_missed_the_freeze_is_offline_too() {
             .await;
         engines.start(&hosts[..1]).await;
         engines
-            .until("an offline follower", async || {
+            .until_ok("an offline follower", async || {
                 let it = member(&engines.node(&hosts[0]), "market/7").unwrap_or_default();
                 let waits = format!("{:?}", it.waits);
                 require(
@@ -375,10 +375,10 @@ fn follower_that_missed_the_freeze_is_offline_too() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn end_erases_the_copy_of_a_key_only_after_an_export() {
     for is_readable in [true, false] {
-        simulate(async |world| {
+        SIMULATION.run_and_compare(async |world| {
             let engines = Engines::found(world, 3, &[7]).await;
             let (hosts, groups) = (engines.check(7, &[7]).await, engines.desk.groups());
             let charter = charter(&engines.desk, "market/7").await;
@@ -386,7 +386,7 @@ fn end_erases_the_copy_of_a_key_only_after_an_export() {
             engines.crash(&hosts).await;
             engines.start(&hosts[..1]).await;
             // Without a quorum, a charter ends only after the time for an election.
-            let ended = engines.until("the lone host's verdict", async || {
+            let ended = engines.until_ok("the lone host's verdict", async || {
                 let disk = hosts[0].disk();
                 let report = groups
                     .report("market/7")
@@ -408,7 +408,7 @@ fn end_erases_the_copy_of_a_key_only_after_an_export() {
                 engines.crash(&hosts[..1]).await;
                 engines.start(&hosts[..2]).await;
                 let orders =
-                    engines.until("a quorum", async || engines.markets.get(7).orders().await);
+                    engines.until_ok("a quorum", async || engines.markets.get(7).orders().await);
                 assert_eq!(orders.await, [7]);
             }
             engines

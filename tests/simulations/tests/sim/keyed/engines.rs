@@ -10,8 +10,9 @@ use mosaik::{
     keyed::{KeyInfo, KeyPhase, Keyed},
     sim::{Host, World},
 };
+use mosaik_tests::Wait;
 
-use crate::outboxes::site::{faults, require};
+use crate::outbox::site::{faults, require};
 
 pub(super) const DIRECTORY: &str = "keys:market";
 pub(super) const EVICT_AFTER: Duration = Duration::from_secs(10);
@@ -57,24 +58,6 @@ pub(super) const ENGINE: Program = |node| {
 
 pub(super) fn builder(world: &World, host: &Host) -> Builder {
     host.builder("keyed", &world.hosts()).data_dir("/data")
-}
-
-/// Repeats a step until it succeeds.
-pub(super) async fn persist<T, E: Debug>(
-    world: &World,
-    what: &str,
-    step: impl AsyncFn() -> Result<T, E>,
-) -> T {
-    let began = world.elapsed();
-    loop {
-        let outcome = Box::pin(step()).await;
-        let waited = world.elapsed() - began;
-        match outcome {
-            Ok(done) => return done,
-            Err(state) => assert!(waited.as_secs() < 120, "expected {what}, found {state:?}"),
-        }
-        world.sleep(Duration::from_millis(1) + waited / 10).await;
-    }
 }
 
 /// The status of a node's member of a group.
@@ -208,7 +191,7 @@ impl Engines {
 
     /// Waits until the key has settled, checks its orders, and returns its hosts.
     pub(super) async fn check(&self, key: u32, orders: &[u64]) -> Vec<Host> {
-        self.until("a settled key", async || {
+        self.until_ok("a settled key", async || {
             is_settled(&self.info(key).await?, &self.nodes())
         })
         .await;
@@ -239,22 +222,23 @@ impl Engines {
             .ok_or("no such key")?)
     }
 
-    pub(super) async fn until<T, E: Debug>(
+    /// Repeats a step until it succeeds.
+    pub(super) async fn until_ok<T, E: Debug>(
         &self,
         what: &str,
         step: impl AsyncFn() -> Result<T, E>,
     ) -> T {
-        persist(&self.world, what, async || {
-            step().await.map_err(|it| (it, self.faults()))
-        })
-        .await
+        let describe = |error| format!("{error:?}, with the faults {:?}", self.faults());
+        let wait = Wait::secs(120).every_millis(1).backing_off();
+        wait.retry(what, async || step().await.map_err(describe))
+            .await
     }
 
     pub(super) async fn until_directory(&self) {
         let nodes = self.nodes();
         let voters = if nodes.len() < 5 { 3 } else { 5 };
         for node in &nodes {
-            self.until("the directory", async || {
+            self.until_ok("the directory", async || {
                 let it = member(node, DIRECTORY).unwrap_or_default();
                 require(
                     it.is_online && (it.voters.len() == voters || it.role == Role::Observer),
@@ -267,7 +251,7 @@ impl Engines {
 
     /// Waits until a host has no record of a key.
     pub(super) async fn until_erased(&self, host: &Host) {
-        self.until("no record", async || require(!has_record(host), host))
+        self.until_ok("no record", async || require(!has_record(host), host))
             .await;
     }
 
@@ -276,14 +260,14 @@ impl Engines {
     }
 
     pub(super) async fn until_fault(&self, words: &str) {
-        self.until(words, async || {
+        self.until_ok(words, async || {
             require(self.faults().iter().any(|it| it.contains(words)), "none")
         })
         .await;
     }
 
     pub(super) async fn until_healthy(&self) {
-        self.until("no fault", async || {
+        self.until_ok("no fault", async || {
             require(self.faults().is_empty(), "some")
         })
         .await;

@@ -6,12 +6,12 @@ use futures::future::join_all;
 use mosaik::{insight::Group, keyed::KeyPhase, sim::Host};
 
 use super::engines::{DIRECTORY, EVICT_AFTER, Engines, is_among, markets, member};
-use crate::outboxes::site::{export, import, simulate};
+use crate::outbox::site::{SIMULATION, export, import};
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn twelve_nodes_in_two_halves_create_one_key() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let engines = Engines::found(world, 12, &[]).await;
         engines.isolate(&world.make_hosts(6));
         let calls = engines
@@ -21,7 +21,7 @@ fn twelve_nodes_in_two_halves_create_one_key() {
             .map(async |(node, order)| {
                 let markets = markets(&node);
                 engines
-                    .until("the key", async || markets.create(7).await)
+                    .until_ok("the key", async || markets.create(7).await)
                     .await;
                 (
                     markets.get(7).submit(order).await.unwrap(),
@@ -55,7 +55,7 @@ const STEPS: [fn(&Group) -> bool; 5] = [
 /// Waits until a founder of the key 7 has reached a step. Returns the founders, with that founder first.
 async fn founders_at(engines: &Engines, step: fn(&Group) -> bool) -> Vec<Host> {
     let first = engines
-        .until("a founder", async || {
+        .until_ok("a founder", async || {
             engines.split(7).0.first().cloned().ok_or("none")
         })
         .await;
@@ -71,7 +71,7 @@ async fn founders_at(engines: &Engines, step: fn(&Group) -> bool) -> Vec<Host> {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn founders_lose_power_during_founding() {
     check_power_cuts(9);
 }
@@ -84,7 +84,7 @@ fn longest_founders_lose_power_at_each_step() {
 
 fn check_power_cuts(stride: usize) {
     for victims in [1, 3] {
-        simulate(async |world| {
+        SIMULATION.run_and_compare(async |world| {
             let engines = Engines::found(world, 3, &[]).await;
             let mut hosts = world.make_hosts(3);
             // The step of each key is the number of disk changes before the power fails.
@@ -97,7 +97,7 @@ fn check_power_cuts(stride: usize) {
                     .for_each(|it| it.disk().cut_power_after(key.into()));
                 let opening = async {
                     engines
-                        .until("the key", async || engines.markets.create(key).await)
+                        .until_ok("the key", async || engines.markets.create(key).await)
                         .await;
                     engines.markets.get(key).submit(1).await.unwrap();
                 };
@@ -124,10 +124,10 @@ fn check_power_cuts(stride: usize) {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn founder_that_dies_at_any_step_is_replaced() {
     for step in STEPS {
-        simulate(async |world| {
+        SIMULATION.run_and_compare(async |world| {
             let engines = Engines::found(world, 4, &[]).await;
             futures::join!(engines.open(7), async {
                 let founders = founders_at(&engines, step).await;
@@ -140,10 +140,10 @@ fn founder_that_dies_at_any_step_is_replaced() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn founders_paused_across_new_generation_never_serve() {
     for step in &STEPS[1..3] {
-        simulate(async |world| {
+        SIMULATION.run_and_compare(async |world| {
             let engines = Engines::found(world, 5, &[]).await;
             let ((), paused) = futures::join!(engines.open(7), async {
                 let mut paused = founders_at(&engines, *step).await;
@@ -170,9 +170,9 @@ fn founders_paused_across_new_generation_never_serve() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn key_with_wiped_hosts_is_never_founded_empty() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let engines = Engines::found(world, 6, &[7, 8]).await;
         // The directory must keep its quorum, so the victims include its learner.
         let voters = member(&engines.nodes()[0], DIRECTORY).unwrap().voters;

@@ -5,12 +5,12 @@ use std::{collections::BTreeSet, time::Duration};
 use futures::future::join_all;
 
 use super::engines::{ENGINE, EVICT_AFTER, Engines, Market, builder, is_among};
-use crate::outboxes::site::{check_words, require, simulate};
+use crate::outbox::site::{SIMULATION, check_words, require};
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn hosts_are_least_loaded_in_different_zones() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let (engines, hosts) = (Engines::none(world).await, world.make_hosts(6));
         let zones = ["a", "a", "a", "b", "b", "c"];
         for (host, zone) in hosts.iter().zip(zones) {
@@ -36,9 +36,9 @@ fn hosts_are_least_loaded_in_different_zones() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn dead_host_is_replaced_and_erases_copy_on_return() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let engines = Engines::found(world, 4, &[7]).await;
         let old = engines.check(7, &[7]).await;
         engines.crash(&old[..1]).await;
@@ -69,7 +69,7 @@ fn dead_host_is_replaced_and_erases_copy_on_return() {
 #[test]
 #[ignore = "long"]
 fn wiped_host_gets_its_key_again() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let engines = Engines::found(world, 3, &[7]).await;
         let hosts = engines.check(7, &[7]).await;
         engines.crash(&hosts[..1]).await;
@@ -81,9 +81,9 @@ fn wiped_host_gets_its_key_again() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn key_moves_away_and_back_while_it_serves() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let engines = Engines::found(world, 4, &[7]).await;
         let mut orders = vec![7];
         for round in 0..4 {
@@ -129,9 +129,9 @@ fn key_moves_away_and_back_while_it_serves() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn drain_moves_all_keys_or_is_refused() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let (engines, hosts) = (
             Engines::found(world, 5, &[1, 2, 3]).await,
             world.make_hosts(5),
@@ -159,9 +159,9 @@ fn drain_moves_all_keys_or_is_refused() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn move_waits_for_removal_of_wiped_host() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let engines = Engines::found(world, 5, &[7]).await;
         let (old, to) = (engines.check(7, &[7]).await, engines.split(7).1.remove(0));
         let (from, operator) = (old[0].peer(), engines.markets.operator());
@@ -176,7 +176,7 @@ fn move_waits_for_removal_of_wiped_host() {
                 let info = engines.info(7).await?;
                 require(info.leaving.len() == count, info)
             };
-            engines.until("other leaving hosts", step).await;
+            engines.until_ok("other leaving hosts", step).await;
         };
         futures::join!(check_move(Some(to.peer())), async {
             until_leaving(1).await;
@@ -196,7 +196,7 @@ fn move_waits_for_removal_of_wiped_host() {
 /// Cuts off the old host (0), the new host (1), or both, as soon as the new host has the key.
 fn check_partitioned_change(is_drain: bool, sides: &[&[usize]]) {
     for side in sides {
-        simulate(async |world| {
+        SIMULATION.run_and_compare(async |world| {
             let engines = Engines::found(world, 5, &[7]).await;
             let old = engines.check(7, &[7]).await;
             let change = async || match is_drain {
@@ -219,7 +219,7 @@ fn check_partitioned_change(is_drain: bool, sides: &[&[usize]]) {
             };
             let (changed, ()) = futures::join!(change(), async {
                 let new = engines
-                    .until("a new host", async || {
+                    .until_ok("a new host", async || {
                         engines
                             .split(7)
                             .0
@@ -236,7 +236,7 @@ fn check_partitioned_change(is_drain: bool, sides: &[&[usize]]) {
                 world.heal_all();
             });
             if is_drain && changed.is_err() {
-                engines.until("a drain", change).await;
+                engines.until_ok("a drain", change).await;
             }
             assert!(!is_among(&old[0], &engines.check(7, &[7, 1]).await));
             engines
@@ -245,13 +245,13 @@ fn check_partitioned_change(is_drain: bool, sides: &[&[usize]]) {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn move_ends_despite_partition() {
     check_partitioned_change(false, &[&[1]]);
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn drain_ends_despite_partition() {
     check_partitioned_change(true, &[&[0, 1]]);
 }
@@ -264,9 +264,9 @@ fn longest_changes_end_despite_other_partitions() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn move_fails_if_another_host_replaces_target() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let engines = Engines::found(world, 5, &[7]).await;
         let (from, to) = (
             engines.check(7, &[7]).await[0].peer(),
@@ -279,7 +279,7 @@ fn move_fails_if_another_host_replaces_target() {
         let moving = patient.operator().move_key("7", from, Some(to[0].peer()));
         let (moved, ()) = futures::join!(moving, async {
             engines
-                .until("the target's member", async || {
+                .until_ok("the target's member", async || {
                     require(engines.split(7).0.len() == 4, "none")
                 })
                 .await;

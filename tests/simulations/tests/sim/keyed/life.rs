@@ -9,7 +9,7 @@ use mosaik::{
 };
 
 use super::engines::{EVICT_AFTER, Engines, Program, builder, exports, has_record, markets};
-use crate::outboxes::site::{check_words, require, simulate};
+use crate::outbox::site::{SIMULATION, check_words, require};
 
 #[track_caller]
 fn check_unknown(answer: Result<impl std::fmt::Debug, GroupError>, name: &str) {
@@ -20,9 +20,9 @@ fn check_unknown(answer: Result<impl std::fmt::Debug, GroupError>, name: &str) {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn keys_have_own_states_and_unknown_key_fails_at_once() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let engines = Engines::found(world, 4, &[7, 8]).await;
         engines.markets.create(7).await.unwrap();
         let mut handles = Vec::from_iter(engines.nodes().iter().map(markets));
@@ -46,9 +46,9 @@ fn keys_have_own_states_and_unknown_key_fails_at_once() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn deleted_key_is_exported_and_refused_until_forgotten() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let engines = Engines::found(world, 3, &[7, 8]).await;
         let (hosts, desk) = (engines.check(7, &[7]).await, &engines.markets);
         let clients = [desk.get(7), markets(&engines.node(&hosts[0])).get(7)];
@@ -61,7 +61,7 @@ fn deleted_key_is_exported_and_refused_until_forgotten() {
         assert!(matches!(desk.create(7).await, Err(KeyError::Deleted)));
         for host in &hosts {
             engines
-                .until("an export", async || {
+                .until_ok("an export", async || {
                     require(exports(host) == [[7, 1]], exports(host))
                 })
                 .await;
@@ -83,7 +83,7 @@ fn deleted_key_is_exported_and_refused_until_forgotten() {
 #[test]
 #[ignore = "long"]
 fn host_that_misses_deletion_exports_and_erases_later() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let engines = Engines::found(world, 3, &[7]).await;
         let hosts = engines.check(7, &[7]).await;
         engines.crash(&hosts[..1]).await;
@@ -93,7 +93,7 @@ fn host_that_misses_deletion_exports_and_erases_later() {
         engines.start(&hosts[..1]).await;
         for host in &hosts {
             engines
-                .until("an export", async || {
+                .until_ok("an export", async || {
                     require(exports(host) == [[7]], exports(host))
                 })
                 .await;
@@ -106,9 +106,9 @@ fn host_that_misses_deletion_exports_and_erases_later() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn waiting_deletion_spares_next_history_of_key() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let engines = Engines::found(world, 5, &[7]).await;
         let (hosts, operator) = (engines.check(7, &[7]).await, engines.markets.operator());
         // The deletion waits for these hosts.
@@ -122,7 +122,7 @@ fn waiting_deletion_spares_next_history_of_key() {
         // The deletion's caller is paused meanwhile.
         operator.forget("7").await.unwrap();
         engines
-            .until("a new history", async || engines.markets.create(7).await)
+            .until_ok("a new history", async || engines.markets.create(7).await)
             .await;
         engines.markets.get(7).submit(1).await.unwrap();
         check_words(deleting.await.unwrap_err(), "created again");
@@ -134,7 +134,7 @@ fn waiting_deletion_spares_next_history_of_key() {
 #[test]
 #[ignore = "long"]
 fn write_that_races_deletion_is_exported_or_fails() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let engines = Engines::found(world, 3, &[7]).await;
         let (hosts, mut last) = (engines.check(7, &[7]).await, 7);
         let (deleted, ()) = futures::join!(engines.markets.delete(7), async {
@@ -199,9 +199,9 @@ impl Tenant {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn commands_timers_and_tasks_know_keys_of_any_type() {
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let engines = Engines::none(world).await;
         for host in world.make_hosts(3) {
             engines
@@ -215,7 +215,7 @@ fn commands_timers_and_tasks_know_keys_of_any_type() {
         for name in names {
             tenants.create(name.to_owned()).await.unwrap();
             engines
-                .until("the key three times", async || {
+                .until_ok("the key three times", async || {
                     let seen = tenants.get(name.to_owned()).seen().await.unwrap();
                     require(seen == [name; 3], seen)
                 })
@@ -262,7 +262,7 @@ mod newer {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn key_is_created_at_each_step_of_deployment() {
     const NEWER: Program = |node| {
         Box::new(
@@ -272,7 +272,7 @@ fn key_is_created_at_each_step_of_deployment() {
                 .host_keys(),
         )
     };
-    simulate(async |world| {
+    SIMULATION.run_and_compare(async |world| {
         let engines = Engines::found(world, 3, &[0]).await;
         for (key, host) in (1..).zip(world.make_hosts(3)) {
             let node = engines.node(&host);

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    choice::{nodes, until},
+    choice::{WAIT, nodes},
     *,
 };
 
@@ -58,7 +58,7 @@ fn legs(limit: Option<u64>) -> Vec<Leg> {
 
 #[test]
 fn unknown_argument_is_named_until_its_client_ends() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let nodes = nodes(world, 2).await;
         let (serving, desk) = (OldDesk.serve(&nodes[0]), Desk::client(&nodes[1]));
         assert_eq!(desk.buy(legs(Some(1)), true).await, Ok(()));
@@ -74,7 +74,7 @@ fn unknown_argument_is_named_until_its_client_ends() {
             );
         }
         drop(desk);
-        until(|| {
+        WAIT.until(|| {
             nodes
                 .iter()
                 .all(|it| !it.health().to_string().contains("dry_run"))
@@ -85,7 +85,7 @@ fn unknown_argument_is_named_until_its_client_ends() {
 
 #[test]
 fn option_refuses_unknown_argument_with_a_value() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let nodes = nodes(world, 2).await;
         let _serving = OldDesk.serve(&nodes[0]);
         for desk in nodes.iter().map(Desk::client) {
@@ -106,7 +106,7 @@ fn option_refuses_unknown_argument_with_a_value() {
 
 #[test]
 fn new_request_finds_the_one_server_that_reads_it() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let nodes = nodes(world, 7).await;
         let _old: Vec<_> = nodes[2..].iter().map(|it| OldDesk.serve(it)).collect();
         let (new, desk) = (Desk.serve(&nodes[1]), Desk::client(&nodes[0]));

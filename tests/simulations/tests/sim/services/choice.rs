@@ -1,6 +1,7 @@
 //! The choice among servers that err, wait, are not ready, or pause.
 
 use mosaik::services::{CallRefusal, Method};
+use mosaik_tests::Wait;
 
 use super::*;
 
@@ -15,13 +16,7 @@ pub(super) async fn nodes(world: &World, count: usize) -> Vec<Network> {
     .await
 }
 
-pub(super) async fn until(holds: impl Fn() -> bool) {
-    let began = Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < SECOND * 3, "the condition does not hold");
-        sleep(MS * 10).await;
-    }
-}
+pub(super) const WAIT: Wait = Wait::secs(3);
 
 #[test]
 #[ignore = "long"]
@@ -29,7 +24,7 @@ fn quick_errs_attract_no_calls() {
     const QUOTE: Method<u64, Result<usize, usize>> = Method::new("quote");
     for (method, in_flight, one_in) in [(QUOTE, 1, 1), (QUOTE.schema("v1"), 30, 1), (QUOTE, 30, 2)]
     {
-        simulate(async |world| {
+        Simulation::DEFAULT.run(async |world| {
             let nodes = nodes(world, 4).await;
             let _servers = [0, 1, 2].map(|number| {
                 let quote = move |_, id: u64| async move {
@@ -70,7 +65,7 @@ fn quick_errs_attract_no_calls() {
 #[test]
 fn unavailable_server_attracts_few_calls() {
     const QUOTE: Method<(), ()> = Method::new("quote");
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let (nodes, refused) = (nodes(world, 3).await, Arc::new(Mutex::new(0)));
         let [cold, warm] = [0, 1].map(|it| nodes[it].services().server_builder("prices"));
         let count = refused.clone();
@@ -98,7 +93,7 @@ fn unavailable_server_attracts_few_calls() {
 
 #[test]
 fn long_call_repels_no_call_of_another_method() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let venues = Venues::start(world, 2).await;
         let _poll = tokio::spawn(venues.at(0).buy(0, 15_000));
         sleep(SECOND).await;
@@ -111,19 +106,19 @@ fn long_call_repels_no_call_of_another_method() {
 
 #[test]
 fn unready_node_is_asked_only_without_ready_server() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let venues = Venues::start(world, 2).await;
         let [(first, _), (_, second)] = [0, 1].map(|it| venues.servers[it].as_ref().unwrap());
         let is_unready = || venues.client.explain().to_string().contains("not ready");
         first.readiness().set("warm", false);
-        until(is_unready).await;
+        WAIT.until(is_unready).await;
         // A new client on the unready node reaches its own server first.
         for client in [venues.client.clone(), Venue::client(first)] {
             let answers = join_all((0..20).map(|id| client.hedged(id, 100))).await;
             assert_eq!((answers, venues.log.runs_on(0)), (vec![Ok(1); 20], 0));
         }
         first.readiness().set("warm", true);
-        until(|| !is_unready()).await;
+        WAIT.until(|| !is_unready()).await;
         assert!(
             join_all((0..20).map(|id| venues.client.quote(id, 1)))
                 .await
@@ -135,7 +130,7 @@ fn unready_node_is_asked_only_without_ready_server() {
             .builder::<mosaik_tests::machines::Counter>("counter")
             .founders(3)
             .join();
-        until(is_unready).await;
+        WAIT.until(is_unready).await;
         second.close().await;
         assert_eq!(venues.client.buy(20, 0).await, Ok(0));
     });
@@ -143,7 +138,7 @@ fn unready_node_is_asked_only_without_ready_server() {
 
 #[test]
 fn pause_moves_keys_and_fails_no_call() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let mut venues = Venues::empty(world, 2).await;
         for number in 0..2 {
             venues
@@ -157,7 +152,8 @@ fn pause_moves_keys_and_fails_no_call() {
         let mut items = owned.depth(1, 100_000);
         items.recv().await.unwrap();
         let pause = async {
-            until(|| serving.explain().to_string().contains("1 queued")).await;
+            WAIT.until(|| serving.explain().to_string().contains("1 queued"))
+                .await;
             serving.pause();
             serving.pause();
             owned.buy(4, 0).await
@@ -192,7 +188,7 @@ fn pause_moves_keys_and_fails_no_call() {
 
 #[test]
 fn lost_server_moves_more_calls_than_the_budget() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let venues = Venues::start(world, 2).await;
         let owned = venues.client.by_key("key");
         let owner = owned.quote(0, 0).await.unwrap();

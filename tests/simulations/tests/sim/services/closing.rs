@@ -18,7 +18,7 @@ impl Ticker {
 #[test]
 fn subscription_can_end_when_its_server_leaves() {
     for end in ["pause", "close", "shutdown"] {
-        simulate(async |world| {
+        Simulation::DEFAULT.run(async |world| {
             let venues = Venues::start(world, 1).await;
             let network = &venues.servers[0].as_ref().unwrap().0;
             let serving = Ticker.serve(network);
@@ -42,9 +42,9 @@ fn subscription_can_end_when_its_server_leaves() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn shutdown_keeps_lead_for_handler_but_not_for_stream() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let mut venues = Venues::empty(world, 1).await;
         venues
             .serve_with(0, false, |it| it.grace(SECOND * 60))
@@ -73,7 +73,7 @@ fn shutdown_keeps_lead_for_handler_but_not_for_stream() {
 
 #[test]
 fn stream_of_frozen_client_gets_no_second_grace() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let mut venues = Venues::empty(world, 1).await;
         venues.serve_with(0, false, |it| it.grace(SECOND)).await;
         let mut items = venues.client.depth(1, 100_000);

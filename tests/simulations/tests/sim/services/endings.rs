@@ -7,7 +7,7 @@ use super::*;
 #[test]
 fn departed_caller_stops_only_idempotent_handler() {
     for is_killed in [false, true] {
-        simulate(async |world| {
+        Simulation::DEFAULT.run(async |world| {
             let venues = Venues::start(world, 1).await;
             let (buy, quote) = (venues.client.buy(1, 8000), venues.client.quote(2, 8000));
             let calls = tokio::spawn(async { tokio::join!(biased; buy, quote) });
@@ -31,7 +31,7 @@ fn only_idempotent_handler_passes_its_deadline_on() {
     const LEFT: Method<(), Option<Duration>> = Method::new("left");
     const ORDINARY: Method<(), Option<Duration>> = Method::new("ordinary");
     const IDEMPOTENT: Method<(), Option<Duration>> = Method::new("idempotent").idempotent();
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let node = simulated(world, &world.host("a")).await;
         let client = node
             .services()
@@ -62,7 +62,7 @@ fn only_idempotent_handler_passes_its_deadline_on() {
 
 #[test]
 fn shutdown_answers_calls_and_breaks_open_streams() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let mut venues = Venues::start(world, 1).await;
         let mut unread = venues.client.depth(1, 100_000);
         unread.recv().await.unwrap();
@@ -80,7 +80,7 @@ fn shutdown_answers_calls_and_breaks_open_streams() {
 
 #[test]
 fn close_ends_after_grace_and_handler_continues() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let venues = Venues::start(world, 1).await;
         let bought = tokio::spawn(venues.client.buy(1, 9000));
         venues.begun(1).await;
@@ -117,7 +117,7 @@ fn close_ends_after_grace_and_handler_continues() {
 
 #[test]
 fn no_call_outlives_its_own_network() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let venues = Venues::start(world, 1).await;
         let running = tokio::spawn(venues.client.buy(1, 15_000));
         let waiting = tokio::spawn(venues.at(1).buy(2, 0));
@@ -137,7 +137,7 @@ fn no_call_outlives_its_own_network() {
 
 #[test]
 fn unmet_requirement_excludes_peer() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let mut venues = Venues::empty(world, 2).await;
         venues
             .serve_with(0, false, |it| it.require(|peer| peer.has_tag("trader")))
@@ -182,7 +182,7 @@ fn unmet_requirement_excludes_peer() {
 fn close_during_opening_of_session_fails_no_call() {
     // The session opens within a few round trips of 2 to 4 ms.
     for delay in 0..16 {
-        simulate(async |world| {
+        Simulation::DEFAULT.run(async |world| {
             let venues = Venues::start(world, 2).await;
             let key = (0..).map(|key| venues.client.by_key(key).quote(0, 0));
             let key = stream::iter(key)
@@ -200,7 +200,7 @@ fn close_during_opening_of_session_fails_no_call() {
 
 #[test]
 fn ordinary_method_that_returns_stream_runs_to_its_end() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let venues = Venues::start(world, 1).await;
         let mut fills = venues.client.with_timeout(SECOND).buy_and_watch(1, 2000);
         check(fills.recv().await, Outcome::MayHaveRun, Cause::TimedOut);
@@ -211,7 +211,7 @@ fn ordinary_method_that_returns_stream_runs_to_its_end() {
 
 #[test]
 fn queued_calls_of_closing_server_move_to_another() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let mut venues = Venues::empty(world, 2).await;
         venues.serve_with(0, false, |it| it.max_concurrent(1)).await;
         let calls: Vec<_> = (0..8)
@@ -231,7 +231,7 @@ fn queued_calls_of_closing_server_move_to_another() {
 
 #[test]
 fn handler_in_shutdown_waits_only_for_own_node() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let mut venues = Venues::start(world, 1).await;
         let network = &venues.servers[0].as_ref().unwrap().0;
         let (venue, absent) = (
@@ -261,7 +261,7 @@ fn handler_in_shutdown_waits_only_for_own_node() {
 
 #[test]
 fn short_grace_starts_after_other_handlers() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let mut venues = Venues::empty(world, 1).await;
         venues
             .serve_with(0, false, |it| it.grace(SECOND * 60))

@@ -6,7 +6,7 @@ use super::*;
 
 #[test]
 fn rolling_restart_under_load_fails_no_call() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let mut venues = Venues::start(world, 3).await;
         let (client, log, ids, is_done) = (
             venues.client.clone(),
@@ -43,7 +43,7 @@ fn rolling_restart_under_load_fails_no_call() {
 #[test]
 fn lost_server_moves_only_idempotent_call() {
     for fault in ["killed", "paused", "deaf", "mute"] {
-        simulate(async |world| {
+        Simulation::DEFAULT.run(async |world| {
             let venues = Venues::start(world, 2).await;
             let (owned, caller) = (venues.client.by_key("key"), &venues.hosts[2]);
             let owner = owned.quote(0, 0).await.unwrap();
@@ -67,7 +67,7 @@ fn lost_server_moves_only_idempotent_call() {
 
 #[test]
 fn hedge_hides_paused_server() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let venues = Venues::start(world, 2).await;
         venues.hosts[0].pause();
         let began = Instant::now();
@@ -83,7 +83,7 @@ fn hedge_hides_paused_server() {
 
 #[test]
 fn server_that_fails_fast_attracts_few_calls() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let mut venues = Venues::empty(world, 3).await;
         for number in 0..3 {
             venues.serve_with(number, number == 0, |it| it).await;
@@ -111,7 +111,7 @@ fn server_that_fails_fast_attracts_few_calls() {
 
 #[test]
 fn late_server_gets_its_share_and_takes_keys_only_for_itself() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let mut venues = Venues::empty(world, 3).await;
         let early = tokio::spawn(venues.client.buy(0, 0));
         venues.serve(0).await;
@@ -143,7 +143,7 @@ fn late_server_gets_its_share_and_takes_keys_only_for_itself() {
 
 #[test]
 fn all_yields_one_result_for_each_server() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let venues = Venues::start(world, 3).await;
         venues.hosts[1].kill().await;
         let replies: Vec<_> = Venue::client(&venues.node).all().buy(1, 0).collect().await;
@@ -165,7 +165,7 @@ fn all_yields_one_result_for_each_server() {
 
 #[test]
 fn call_without_server_names_the_cause() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let mut venues = Venues::empty(world, 2).await;
         let _other = simulated(world, &venues.hosts[1]).await;
         let text = check(
@@ -210,7 +210,7 @@ fn call_without_server_names_the_cause() {
 #[test]
 fn clocks_an_hour_apart_change_no_deadline() {
     for ahead in [3_600_000, -3_600_000] {
-        simulate(async |world| {
+        Simulation::DEFAULT.run(async |world| {
             let venues = Venues::start(world, 1).await;
             venues.hosts[0].set_clock(ahead);
             let client = venues.client.with_timeout(SECOND);

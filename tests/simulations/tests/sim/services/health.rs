@@ -43,7 +43,7 @@ impl Venues<'_> {
 
 #[test]
 fn full_server_is_a_fault_until_its_handlers_end() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let mut venues = Venues::empty(world, 1).await;
         venues.serve_with(0, false, |it| it.max_concurrent(2)).await;
         venues.client.when().online().await;
@@ -69,7 +69,7 @@ fn full_server_is_a_fault_until_its_handlers_end() {
 
 #[test]
 fn single_hung_handler_is_a_risk_among_answers() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let venues = Venues::start(world, 1).await;
         timeout(SECOND, venues.client.buy(0, 40_000))
             .await
@@ -91,7 +91,7 @@ fn single_hung_handler_is_a_risk_among_answers() {
 
 #[test]
 fn panicking_server_is_named_until_it_is_replaced() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let mut venues = Venues::empty(world, 2).await;
         venues.serve_with(0, true, |it| it).await;
         venues.serve(1).await;
@@ -111,7 +111,7 @@ fn panicking_server_is_named_until_it_is_replaced() {
 #[test]
 #[ignore = "long"]
 fn fault_lasts_between_rare_calls_of_new_clients() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let venues = Venues::start(world, 1).await;
         let fault = ["fault: calls of `quote` time out at server 0"];
         for expected in [&NONE[..], &fault, &fault] {
@@ -132,7 +132,7 @@ fn fault_lasts_between_rare_calls_of_new_clients() {
 fn share_of_timeouts_decides_on_risk() {
     let risk = ["risk: some calls of `quote` time out at server 0"];
     for (one_in, expected) in [(5, &risk[..]), (50, &NONE)] {
-        simulate(async |world| {
+        Simulation::DEFAULT.run(async |world| {
             let venues = Venues::start(world, 1).await;
             let client = venues.client.with_timeout(MS * 200);
             for id in 0..200 {
@@ -159,7 +159,7 @@ fn hedges_hide_a_slow_server_but_no_hung_server() {
         .hedge(Duration::from_millis(20));
     let fault = ["fault: calls of `ask` time out at server 0"];
     for (millis, expected) in [(FOR_EVER, &fault[..]), (300, &NONE)] {
-        simulate(async |world| {
+        Simulation::DEFAULT.run(async |world| {
             let venues = Venues::start(world, 2).await;
             let _servers = [(0, millis), (1, 1)].map(|(number, millis)| {
                 let server = venues.server(number).services().server_builder("hedged");
@@ -202,7 +202,7 @@ impl Inbox {
 
 #[test]
 fn ordinary_use_is_no_problem() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let venues = Venues::start(world, 1).await;
         let (_serving, inbox) = (Inbox.serve(venues.server(0)), Inbox::client(&venues.node));
         inbox.when().online().await;
@@ -233,7 +233,7 @@ fn ordinary_use_is_no_problem() {
 
 #[test]
 fn restarts_and_a_kill_leave_no_problem() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let mut venues = Venues::start(world, 2).await;
         let (client, node) = (venues.client.with_timeout(SECOND), venues.node.clone());
         let calls = async {
@@ -256,7 +256,7 @@ fn restarts_and_a_kill_leave_no_problem() {
 
 #[test]
 fn busy_server_is_a_problem_only_if_it_lasts() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let mut venues = Venues::empty(world, 1).await;
         venues
             .serve_with(0, false, |it| it.max_concurrent(1).max_queued(0))
@@ -272,7 +272,7 @@ fn busy_server_is_a_problem_only_if_it_lasts() {
 
 #[test]
 fn stream_without_first_item_is_a_fault() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let venues = Venues::start(world, 1).await;
         for id in 0..3 {
             venues
@@ -295,7 +295,7 @@ fn stream_without_first_item_is_a_fault() {
 
 #[test]
 fn refused_server_is_a_fault() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let venues = Venues::start(world, 1).await;
         let [_first, _second] = [(); 2].map(|()| Inbox.serve(&venues.node));
         assert!(venues.problems(&venues.node)[0].starts_with("fault: a server was refused"));
@@ -304,7 +304,7 @@ fn refused_server_is_a_fault() {
 
 #[test]
 fn oversized_first_item_counts_once() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let venues = Venues::start(world, 1).await;
         let (_serving, inbox) = (Inbox.serve(venues.server(0)), Inbox::client(&venues.node));
         inbox.when().online().await;
@@ -318,7 +318,7 @@ fn oversized_first_item_counts_once() {
 
 #[test]
 fn client_judges_each_successor_on_a_running_node() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let venues = Venues::start(world, 1).await;
         let client = venues
             .node
@@ -349,7 +349,7 @@ fn undecodable_messages_are_a_risk_if_they_last() {
     const CALLED: Method<u8, bool> = Method::new("ask").schema("v1");
     // The server cannot decode the request 7, and the client cannot decode the answer to the request 1.
     for request in [7, 1] {
-        simulate(async |world| {
+        Simulation::DEFAULT.run(async |world| {
             let venues = Venues::start(world, 1).await;
             let server = venues.server(0).services().server_builder("odd");
             let _serving = server.call(SERVED, |_, _| async { 7 }).serve();
@@ -384,7 +384,7 @@ fn obey(call: &mut CallInfo) -> Result<(), CallRefusal> {
 
 #[test]
 fn unavailable_server_is_a_fault_unless_for_a_burst() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let mut venues = Venues::empty(world, 1).await;
         venues.serve_with(0, false, |it| it.hook(obey)).await;
         let cold = venues.client.with_metadata("order", "decline");
@@ -407,7 +407,7 @@ fn unavailable_server_is_a_fault_unless_for_a_burst() {
 
 #[test]
 fn refusals_do_not_make_rare_timeouts_a_risk() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let mut venues = Venues::empty(world, 1).await;
         venues.serve_with(0, false, |it| it.hook(obey)).await;
         let client = venues.client.with_timeout(SECOND * 3);
@@ -429,7 +429,7 @@ fn refusals_do_not_make_rare_timeouts_a_risk() {
 
 #[test]
 fn paused_server_is_a_risk_and_shows_its_problems() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let venues = Venues::start(world, 1).await;
         let (network, serving) = venues.servers[0].as_ref().unwrap();
         venues.client.buy(0, FOR_EVER).await.unwrap_err();

@@ -46,7 +46,7 @@ impl Desk {
 
 #[test]
 fn metadata_reaches_handler_and_chosen_nested_calls() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let venues = Venues::start(world, 1).await;
         let network = &venues.servers[0].as_ref().unwrap().0;
         let _serving = Desk(Desk::client(network).with_metadata("role", "desk")).serve(network);
@@ -105,7 +105,7 @@ impl Hook for Guard {
 
 #[test]
 fn hooks_see_each_end_once_and_free_their_permits() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let venues = Venues::empty(world, 1).await;
         let network = simulated(world, &venues.hosts[0]).await;
         let [(to_served, mut served), (to_called, mut called)] = [8; 2].map(mpsc::channel);
@@ -182,7 +182,7 @@ fn unavailable_moves_call_and_refusal_is_final() {
     const ONE: Method<usize, usize> = Method::new("one");
     const MANY: Method<usize, usize> = Method::new("many");
     const FORBIDDEN: usize = 99;
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let venues = Venues::start(world, 5).await;
         let servers = venues.servers.iter().flatten().enumerate();
         let serve = |(number, (network, _)): (usize, &(Network, Serving))| {
@@ -235,7 +235,7 @@ fn unavailable_moves_call_and_refusal_is_final() {
 
 #[test]
 fn handler_timeout_drops_hung_hook() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let mut venues = Venues::empty(world, 1).await;
         venues
             .serve_with(0, false, |it| {
@@ -252,7 +252,7 @@ fn handler_timeout_drops_hung_hook() {
 #[test]
 fn hook_sees_stream_that_outlasts_grace_as_failed() {
     const IDLE: Method<(), ()> = Method::new("idle");
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let node = simulated(world, &world.host("a")).await;
         let (sender, mut ends) = mpsc::channel(1);
         let server = node.services().server_builder("idle").hook(Audit(sender));

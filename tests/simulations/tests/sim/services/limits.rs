@@ -6,7 +6,7 @@ use super::*;
 
 #[test]
 fn handler_timeout_frees_server_and_spares_streams() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let mut venues = Venues::empty(world, 1).await;
         venues
             .serve_with(0, false, |it| it.max_concurrent(1).handler_timeout(SECOND))
@@ -48,7 +48,7 @@ impl Circle {
 
 #[test]
 fn cycle_of_calls_ends_at_max_hops() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let node = simulated(world, &world.host("a")).await;
         let circle = Circle::client(&node);
         let _serving = Circle(circle.clone()).serve(&node);
@@ -66,7 +66,7 @@ fn cycle_of_calls_ends_at_max_hops() {
 fn time_left_deducts_transfer() {
     const LEFT: Method<String, ()> = Method::new("left");
     for (calls, len) in [(1, 0), (1, 3_000_000), (30, 100_000), (20, 200_000)] {
-        simulate(async |world| {
+        Simulation::DEFAULT.run(async |world| {
             let venues = Venues::start(world, 1).await;
             let (sender, mut deadlines) = tokio::sync::mpsc::channel(calls);
             let server = venues.servers[0]
@@ -110,7 +110,7 @@ fn time_left_deducts_transfer() {
 
 #[test]
 fn request_above_max_request_fails_early_and_alone() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let mut venues = Venues::empty(world, 1).await;
         venues
             .serve_with(0, false, |it| it.max_request(200_000))
@@ -159,7 +159,7 @@ impl Fork {
 #[test]
 fn cycle_that_branches_ends() {
     for is_spawned in [false, true] {
-        simulate(async |world| {
+        Simulation::DEFAULT.run(async |world| {
             let node = simulated(world, &world.host("a")).await;
             let (fork, log) = (Fork::client(&node), Log::default());
             let serving = Fork(fork.clone(), log.clone()).serve(&node);

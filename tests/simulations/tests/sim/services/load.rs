@@ -6,7 +6,7 @@ use super::*;
 
 #[test]
 fn twice_the_capacity_keeps_answers_in_time() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         // Four handlers of 20 ms answer 200 calls a second, and 400 arrive.
         let mut venues = Venues::empty(world, 1).await;
         venues.serve_with(0, false, |it| it.max_concurrent(4)).await;
@@ -33,7 +33,7 @@ fn twice_the_capacity_keeps_answers_in_time() {
 
 #[test]
 fn call_that_expires_in_queue_never_starts() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let mut venues = Venues::empty(world, 1).await;
         venues.serve_with(0, false, |it| it.max_concurrent(1)).await;
         let first = tokio::spawn(venues.client.buy(1, 1000));
@@ -50,7 +50,7 @@ fn call_that_expires_in_queue_never_starts() {
 
 #[test]
 fn busy_server_passes_ordinary_call_on_but_keeps_its_keys() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let mut venues = Venues::empty(world, 2).await;
         for number in 0..2 {
             venues
@@ -80,7 +80,7 @@ fn busy_server_passes_ordinary_call_on_but_keeps_its_keys() {
 #[test]
 #[ignore = "long"]
 fn unread_streams_delay_neither_calls_nor_group() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let venues = Venues::start(world, 1).await;
         let nodes = [&venues.servers[0].as_ref().unwrap().0, &venues.node];
         let groups = nodes.map(|it| it.groups().builder::<Counter>("counter").founders(2).join());
@@ -105,7 +105,7 @@ fn unread_streams_delay_neither_calls_nor_group() {
 
 #[test]
 fn large_request_that_times_out_on_its_way_never_runs() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let venues = Venues::start(world, 1).await;
         world.set_conditions(Conditions {
             bandwidth: Some(2_000_000),

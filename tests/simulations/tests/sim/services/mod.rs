@@ -25,7 +25,7 @@ use mosaik::{
     services::{CallError, Caller, Cause, Outcome, ServerBuilder, Serving},
     sim::{Conditions, Host, World},
 };
-use mosaik_tests::simulated;
+use mosaik_tests::{Simulation, simulated};
 use tokio::time::{Instant, sleep, timeout};
 
 const MS: Duration = Duration::from_millis(1);
@@ -204,11 +204,6 @@ impl<'a> Venues<'a> {
             sleep(MS).await;
         }
     }
-}
-
-fn simulate(scenario: impl AsyncFnOnce(&World)) {
-    let world = World::new(1);
-    world.run(scenario(&world));
 }
 
 #[track_caller]

@@ -7,18 +7,6 @@ use super::*;
 
 const SERVERS: usize = 3;
 
-#[test]
-#[ignore = "long"]
-fn outcomes_are_true_under_faults() {
-    campaign(0..6);
-}
-
-#[test]
-#[ignore = "long"]
-fn outcomes_are_true_under_faults_with_many_seeds() {
-    campaign(6..60);
-}
-
 fn campaign(seeds: Range<u64>) {
     let mut seen = Vec::new();
     for seed in seeds {
@@ -121,4 +109,22 @@ async fn strike(venues: &mut Venues<'_>) {
         serve(venues, number).await;
     }
     world.sleep(world.random_duration(SECOND)).await;
+}
+
+mod campaign {
+    use mosaik_tests::campaign_seeds;
+
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn outcomes_are_true_under_faults() {
+        campaign(campaign_seeds(0..6));
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn outcomes_are_true_under_faults_with_many_seeds() {
+        campaign(campaign_seeds(6..60));
+    }
 }

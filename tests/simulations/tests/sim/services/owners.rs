@@ -14,18 +14,6 @@ const METHODS: [Method<u64, PeerId>; 3] = [
     Method::new("quote").idempotent().hedge(MS),
 ];
 
-#[test]
-#[ignore = "long"]
-fn key_has_one_owner_while_servers_stay() {
-    campaign(0..4);
-}
-
-#[test]
-#[ignore = "long"]
-fn key_has_one_owner_with_many_seeds() {
-    campaign(4..30);
-}
-
 fn campaign(seeds: Range<u64>) {
     let mut seen = Vec::new();
     for seed in seeds {
@@ -124,4 +112,22 @@ fn client(node: &Network) -> Client {
         .into_iter()
         .fold(builder, |it, method| it.call(method))
         .build()
+}
+
+mod campaign {
+    use mosaik_tests::campaign_seeds;
+
+    use super::*;
+
+    #[test]
+    #[ignore = "long"]
+    fn key_has_one_owner_while_servers_stay() {
+        campaign(campaign_seeds(0..4));
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn key_has_one_owner_with_many_seeds() {
+        campaign(campaign_seeds(4..30));
+    }
 }

@@ -48,7 +48,7 @@ async fn start(world: &World) -> (Venues<'_>, Serving, FeedClient) {
 
 #[test]
 fn fallible_stream_opens_before_its_first_item() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let (_venues, _serving, feed) = start(world).await;
         assert_eq!(feed.play(vec![]).await.unwrap().err(), Some(7));
         check(
@@ -75,7 +75,7 @@ fn fallible_stream_opens_before_its_first_item() {
 fn fallible_stream_meets_stream_of_results() {
     const FALLIBLE: Method<(), Result<u8, u8>> = Method::new("fallible");
     const RESULTS: Method<(), Result<u8, u8>> = Method::new("results");
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let node = simulated(world, &world.host("a")).await;
         let _serving = node
             .services()
@@ -101,7 +101,7 @@ fn fallible_stream_meets_stream_of_results() {
 
 #[test]
 fn light_stream_passes_large_answer() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let (_venues, _serving, feed) = start(world).await;
         // The large answer fills the window of its lane for many round trips.
         world.set_conditions(Conditions {
@@ -122,7 +122,7 @@ fn light_stream_passes_large_answer() {
 
 #[test]
 fn items_keep_their_order_across_lanes() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let (_venues, _serving, feed) = start(world).await;
         world.set_conditions(Conditions::bad());
         let step = |at: usize| match at % 50 {
@@ -143,7 +143,7 @@ fn items_keep_their_order_across_lanes() {
 #[test]
 fn closing_gives_streams_their_grace() {
     for (is_shutdown, items) in [(false, 3), (true, 3), (false, 9), (true, 9)] {
-        simulate(async |world| {
+        Simulation::DEFAULT.run(async |world| {
             let (mut venues, serving, feed) = start(world).await;
             let ticks = feed.play(vec![(1100, 1); items]).await.unwrap().unwrap();
             let began = Instant::now();

@@ -94,7 +94,7 @@ async fn nodes(world: &World) -> [Network; 2] {
 
 #[test]
 fn old_client_reads_new_server_by_name() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let [a, b] = nodes(world).await;
         let (_serving, client) = (new::Desk.serve(&a), old::Desk::client(&b));
         assert_eq!(
@@ -108,7 +108,7 @@ fn old_client_reads_new_server_by_name() {
 
 #[test]
 fn new_client_asks_old_server_only_what_fits() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let [a, b] = nodes(world).await;
         let (_old, client) = (old::Desk.serve(&a), new::Desk::client(&b));
         let trade = |side| client.trade(7, 5, side, "memo".into());
@@ -143,7 +143,7 @@ fn new_client_asks_old_server_only_what_fits() {
 
 #[test]
 fn call_is_not_repeated_unless_its_server_declares_it_idempotent() {
-    simulate(async |world| {
+    Simulation::DEFAULT.run(async |world| {
         let [a, b] = nodes(world).await;
         let caller = simulated(world, &world.host("caller")).await;
         let (_servers, client) = (

@@ -8,10 +8,9 @@ use mosaik::{
     outbox::{Inbox, Outbox},
     services::Method,
 };
-use mosaik_tests::machines::Counter;
+use mosaik_tests::{Fleet, machines::Counter, simulate};
 
 use super::{HOUR, SECOND, Trade, give, issuer, validator};
-use crate::fleet::{Fleet, simulate};
 
 const SEEDS: u64 = 2;
 /// Long enough for each back-off to reach its longest delay.
@@ -19,7 +18,7 @@ const REFUSED_FOR: Duration = Duration::from_secs(8);
 const ECHO: Method<u64, u64> = Method::new("echo");
 
 /// Checks that `served` waits for `grant`, and then completes in time.
-async fn check(fleet: &Fleet<'_>, grant: impl Future, served: impl Future) {
+async fn check(fleet: &Fleet, grant: impl Future, served: impl Future) {
     let mut served = Box::pin(served);
     let refused_for = REFUSED_FOR + fleet.world.random_duration(SECOND);
     assert!(
@@ -35,11 +34,11 @@ async fn check(fleet: &Fleet<'_>, grant: impl Future, served: impl Future) {
     assert!(took < SECOND / 2, "served after {took:?}");
 }
 
-async fn grant(fleet: &Fleet<'_>, at: usize) {
+async fn grant(fleet: &Fleet, at: usize) {
     give(fleet, at, issuer(), HOUR);
 }
 
-fn guarded(fleet: &Fleet<'_>, at: usize) -> GroupBuilder<Counter> {
+fn guarded(fleet: &Fleet, at: usize) -> GroupBuilder<Counter> {
     fleet.nodes[at]
         .groups()
         .builder("ticketed")
@@ -117,7 +116,7 @@ fn large_entry_that_has_just_changed_is_admitted() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn member_joins_and_returns() {
     simulate(SEEDS, 4, async |fleet| {
         for at in 0..3 {

@@ -1,6 +1,8 @@
 //! Tickets: their renewal, the time until they work, the tokens of identity providers, and secrets in `Debug`.
 
+mod access;
 mod admission;
+mod attestation;
 mod printing;
 mod providers;
 mod renewal;
@@ -8,8 +10,7 @@ mod renewal;
 use std::time::Duration;
 
 use mosaik::tickets::{AccessTicket, Algorithm, Jwt, JwtIssuer};
-
-use crate::fleet::Fleet;
+use mosaik_tests::Fleet;
 
 const SECRET: &str = "sesame-of-the-tickets-0123456789abcdef";
 const SECOND: Duration = Duration::from_secs(1);
@@ -23,7 +24,7 @@ fn issuer() -> JwtIssuer {
     JwtIssuer::secret(Algorithm::Hs256, SECRET).unwrap()
 }
 
-fn give(fleet: &Fleet<'_>, at: usize, issuer: JwtIssuer, valid_for: Duration) -> AccessTicket {
+fn give(fleet: &Fleet, at: usize, issuer: JwtIssuer, valid_for: Duration) -> AccessTicket {
     let ticket = issuer.issue(fleet.hosts[at].peer(), valid_for).unwrap();
     fleet.nodes[at]
         .discovery()

@@ -8,10 +8,9 @@ use mosaik::{
     services::{Method, WithMetadata as _},
     tickets::{Jwt, JwtKeySet},
 };
-use mosaik_tests::machines::Counter;
+use mosaik_tests::{build_on, machines::Counter, simulate};
 
 use super::{Trade, issuer, opaque, validator};
-use crate::fleet::simulate;
 
 /// The word `sesame` as text, in base64, in hexadecimal digits, and as decimal and hexadecimal bytes.
 const FORMS: [&str; 5] = [
@@ -86,7 +85,7 @@ fn builders_and_running_handles_print_no_secret() {
                     .clone()
                     .relay_proxy("http://user:sesame@proxy.example"),
             );
-            nodes.push(host.run(builder.build()).await.unwrap().unwrap());
+            nodes.push(build_on(host, builder).await);
         }
         let group = |at: usize| {
             nodes[at]
@@ -149,6 +148,6 @@ fn builders_and_running_handles_print_no_secret() {
                 discovery.catalog(),
             ));
         }
-        check(&(fleet.world, hosts));
+        check(&(&fleet.world, hosts));
     });
 }

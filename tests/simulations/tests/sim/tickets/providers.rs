@@ -2,19 +2,19 @@
 
 use futures::FutureExt as _;
 use mosaik::tickets::{AccessTicket, Algorithm, Jwt, JwtIssuer, JwtKeySet, TicketValidator as _};
+use mosaik_tests::{Fleet, simulate};
 use serde_json::json;
 
 use super::{HOUR, SECOND, give, issuer, opaque, validator};
-use crate::fleet::{Fleet, simulate};
 
-fn verdict(fleet: &Fleet<'_>, jwt: &Jwt, ticket: &AccessTicket) -> String {
+fn verdict(fleet: &Fleet, jwt: &Jwt, ticket: &AccessTicket) -> String {
     let holder = fleet.nodes[0].discovery().me();
     let checked = jwt.validate(ticket, &holder, holder.started());
     checked.map_or_else(|why| why.to_string(), |_| "admitted".into())
 }
 
 #[track_caller]
-fn check(fleet: &Fleet<'_>, jwt: &Jwt, issuer: JwtIssuer, expected: &str) {
+fn check(fleet: &Fleet, jwt: &Jwt, issuer: JwtIssuer, expected: &str) {
     let said = verdict(
         fleet,
         jwt,

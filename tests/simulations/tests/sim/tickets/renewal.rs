@@ -1,12 +1,11 @@
 //! Renewals never fill the entry, and interrupt nothing.
 
 use mosaik::tickets::AccessTicket;
-use mosaik_tests::machines::Counter;
+use mosaik_tests::{Fleet, machines::Counter, simulate};
 
 use super::{HOUR, SECOND, give, issuer, opaque, validator};
-use crate::fleet::{Fleet, simulate};
 
-fn carried(fleet: &Fleet<'_>) -> Vec<AccessTicket> {
+fn carried(fleet: &Fleet) -> Vec<AccessTicket> {
     fleet.nodes[0].discovery().me().tickets().to_vec()
 }
 

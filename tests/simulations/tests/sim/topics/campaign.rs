@@ -14,12 +14,13 @@ use mosaik::{
     streams::Job,
     topics::{AppendError, CommitError, DurableConsumer, ReadError, TopicPosition},
 };
+use mosaik_tests::campaign_seeds;
 
 use super::{
     queues::{SHARE, dead},
     store::{Item, segments},
 };
-use crate::outboxes::site::{desk, require, until};
+use crate::outbox::site::{WAIT, desk, require};
 
 const PRODUCERS: u64 = 10;
 /// The last host is no member.
@@ -30,13 +31,13 @@ const VICTIM: &str = "n1";
 #[test]
 #[ignore = "long"]
 fn guarantees_hold_under_all_faults() {
-    campaign(1..3);
+    campaign(campaign_seeds(1..3));
 }
 
 #[test]
 #[ignore = "longest"]
 fn longest_guarantees_hold_under_all_faults() {
-    campaign(3..300);
+    campaign(campaign_seeds(3..300));
 }
 
 fn campaign(seeds: Range<u64>) {
@@ -91,7 +92,7 @@ async fn scenario(world: &World, schedule: &Schedule) {
     let open = || Item::consumer_builder(&node).name("late").build();
     let mut late = open();
     late.when().online().await;
-    until(world, "a commit and a job", || {
+    WAIT.find("a commit and a job", || {
         let records = run.records();
         require(records.committed > 0 && !records.done.is_empty(), "none")
     })
@@ -114,7 +115,7 @@ async fn scenario(world: &World, schedule: &Schedule) {
     };
     let faults = async {
         futures::join!(schedule.carry_out(world), run.damage_segments());
-        until(world, "more datums than the topic holds", || {
+        WAIT.find("more datums than the topic holds", || {
             require(run.end() > 300, run.end())
         })
         .await;
@@ -136,7 +137,7 @@ async fn scenario(world: &World, schedule: &Schedule) {
     }
     run.check_order();
     run.check_jobs(&node).await;
-    until(world, "the last commit", || {
+    WAIT.find("the last commit", || {
         let committed = run.records().committed;
         require(committed == run.end(), committed)
     })

@@ -12,13 +12,13 @@ use super::{
     marks::TILL,
     store::{GROUP, Item, PLAIN, TOPIC, item, receive, segments, soon, with_store},
 };
-use crate::outboxes::site::{check_words, require};
+use crate::outbox::site::{check_words, require};
 
 /// Enough time to store a datum, and to write and release its segment.
 const STEP: Duration = Duration::from_millis(100);
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn power_cut_at_each_step_of_a_segment_loses_nothing() {
     for members in [1, 3] {
         with_store(members, PLAIN, async |store| {
@@ -56,7 +56,7 @@ fn power_cut_at_each_step_of_a_segment_loses_nothing() {
                     .await
                     .unwrap();
                 store
-                    .until("equal files", || {
+                    .until_ok("equal files", || {
                         let last = Vec::from_iter(
                             store
                                 .hosts
@@ -82,7 +82,7 @@ fn power_cut_at_each_step_of_a_segment_loses_nothing() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn damaged_files_of_a_minority_are_replaced() {
     // A reader meets the damage, or else the member finds it by rereading.
     for is_read in [true, false] {
@@ -114,7 +114,7 @@ fn damaged_files_of_a_minority_are_replaced() {
                 store.replace(&victim.host, PLAIN).await;
             }
             store
-                .until("sound files", || {
+                .until_ok("sound files", || {
                     require(segments(&victim.host) == sound, victim.host.disk().files())
                 })
                 .await;
@@ -123,7 +123,7 @@ fn damaged_files_of_a_minority_are_replaced() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn segment_lost_everywhere_waits_for_an_operator() {
     with_store(3, PLAIN, async |store| {
         store.send(1..=13).await;

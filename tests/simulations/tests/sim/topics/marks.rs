@@ -7,7 +7,7 @@ use mosaik::{
 };
 
 use super::store::{Item, PLAIN, item, receive, soon, with_store};
-use crate::outboxes::site::{Program, Seat};
+use crate::outbox::site::{Program, Seat};
 
 #[mosaik::group(name = "checkout")]
 #[derive(Default)]
@@ -98,7 +98,7 @@ fn backlog_beyond_the_topic_size_arrives_whole() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn outbox_publishes_once_across_power_cuts() {
     with_store(3, TILL, async |store| {
         for millis in [0, 2, 4, 6, 9, 15] {

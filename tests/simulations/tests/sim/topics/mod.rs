@@ -2,7 +2,9 @@
 
 mod campaign;
 mod disks;
+mod health;
 mod marks;
+mod members;
 mod queues;
 mod reading;
 mod retention;

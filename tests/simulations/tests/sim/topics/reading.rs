@@ -4,7 +4,7 @@ use futures::{future::join_all, stream};
 use mosaik::topics::{AppendError, ReadError, TopicMember};
 
 use super::store::{Item, PLAIN, TOPIC, item, member, receive, with_store};
-use crate::outboxes::site::{Program, check_words};
+use crate::outbox::site::{Program, check_words};
 
 #[mosaik::stream(retain = "1h", join = tag("items"))]
 struct Priced {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use mosaik::topics::{CommitError, ReadError, TopicMember};
 
 use super::store::{BRIEF, PLAIN, TOPIC, member, receive, soon, with_store};
-use crate::outboxes::site::{Program, check_words};
+use crate::outbox::site::{Program, check_words};
 
 #[mosaik::stream(retain = "1h", retain_bytes = "64KiB", lag = drop_oldest, join = tag("items"))]
 struct Perishable {
@@ -36,7 +36,7 @@ fn jump_of_all_clocks_by_a_year_erases_nothing() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn only_an_operator_shortens_retain() {
     with_store(3, PLAIN, async |store| {
         store.send(1..=9).await;

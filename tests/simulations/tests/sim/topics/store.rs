@@ -15,7 +15,7 @@ use mosaik::{
     },
 };
 
-use crate::outboxes::site::{Program, Seat, Site, desk, require, simulate};
+use crate::outbox::site::{Hosted, Program, SIMULATION, Seat, desk, require};
 
 pub(super) const TOPIC: &str = "items";
 pub(super) const GROUP: &str = "topic:items";
@@ -52,8 +52,8 @@ pub(super) fn with_store<H: Clone + Send + 'static>(
     program: Program<H>,
     scenario: impl AsyncFnOnce(&Store<H>),
 ) {
-    simulate(async |world: &World| {
-        let site = Site::found(world, GROUP, members, program, |it| it.data_dir("data")).await;
+    SIMULATION.run_and_compare(async |world: &World| {
+        let site = Hosted::found(world, GROUP, members, program, |it| it.data_dir("data")).await;
         let desk = desk(world).await;
         let store = Store {
             site,
@@ -68,15 +68,15 @@ pub(super) fn with_store<H: Clone + Send + 'static>(
 }
 
 pub(super) struct Store<H> {
-    site: Site<H>,
+    site: Hosted<H>,
     pub(super) desk: Network,
     pub(super) producer: DurableProducer<Item>,
 }
 
 impl<H> Deref for Store<H> {
-    type Target = Site<H>;
+    type Target = Hosted<H>;
 
-    fn deref(&self) -> &Site<H> {
+    fn deref(&self) -> &Hosted<H> {
         &self.site
     }
 }
@@ -115,7 +115,7 @@ impl<H: Clone + Send + 'static> Store<H> {
 
     /// Waits until each running member has this number of files, and leaves time for their release.
     pub(super) async fn until_segments(&self, count: usize) {
-        self.until(&format!("{count} segments"), || {
+        self.until_ok(&format!("{count} segments"), || {
             let counts = Vec::from_iter(self.running().iter().map(|it| segments(&it.host).len()));
             require(counts.iter().all(|it| *it == count), counts)
         })

@@ -1,0 +1,3 @@
+//! Nodes that find each other on loopback.
+
+mod dht;

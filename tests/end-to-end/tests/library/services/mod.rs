@@ -1,0 +1,296 @@
+//! Services over QUIC and TCP on loopback, and within one node.
+
+mod killed_server;
+
+use std::{
+    sync::{Arc, Condvar, Mutex},
+    thread::ThreadId,
+    time::Duration,
+};
+
+use futures::{Stream, StreamExt as _, future::join_all, stream};
+use mosaik::{
+    Network,
+    services::{CallError, Caller, Cause, MAX_MESSAGE, Method, Outcome},
+    tickets::{Algorithm, Jwt, JwtIssuer},
+};
+use mosaik_tests::{loopback, node, unique, within};
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct UnknownSymbol;
+
+impl std::fmt::Display for UnknownSymbol {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("unknown symbol")
+    }
+}
+
+impl std::error::Error for UnknownSymbol {}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Fill {
+    buyer: mosaik::PeerId,
+    cents: u64,
+}
+
+struct Venue {
+    book: Arc<Vec<u64>>,
+}
+
+#[mosaik::service(name = "pricing", timeout = "20s", max_concurrent = 256)]
+impl Venue {
+    #[call(idempotent)]
+    async fn quote(&self, symbol: String) -> Result<u64, UnknownSymbol> {
+        (symbol == "ETH").then(|| self.book[0]).ok_or(UnknownSymbol)
+    }
+
+    #[call]
+    async fn buy(&self, caller: &Caller, symbol: String, size: u64) -> Result<Fill, UnknownSymbol> {
+        let cents = self.quote(symbol).await? * size;
+        Ok(Fill {
+            buyer: caller.peer(),
+            cents,
+        })
+    }
+
+    #[call]
+    fn depth(&self, _symbol: String) -> impl Stream<Item = u64> + Send + use<> {
+        stream::iter(self.book.to_vec())
+    }
+
+    #[call]
+    fn repeat(&self, text: String, times: usize) -> String {
+        text.repeat(times)
+    }
+
+    #[call]
+    fn texts(&self, lengths: Vec<usize>) -> impl Stream<Item = String> {
+        stream::iter(lengths).map(|len| "x".repeat(len))
+    }
+}
+
+fn venue() -> Venue {
+    Venue {
+        book: Arc::new(vec![250, 251, 252]),
+    }
+}
+
+async fn pair(name: &str) -> [Network; 2] {
+    let name = unique(name);
+    let first = node(&name, &[]).await;
+    let second = node(&name, &[&first]).await;
+    [first, second]
+}
+
+fn failure<T>(result: Result<T, CallError>) -> (Outcome, Cause) {
+    let error = result.err().expect("an error");
+    (error.outcome(), error.cause())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn declared_service_answers_in_each_way() -> anyhow::Result<()> {
+    let [a, b] = pair("ways").await;
+    let (serving, _local) = (venue().serve(&a), venue().serve(&b));
+    let venue = Venue::client(&b);
+    within(venue.when().at_least(2)).await;
+    assert_eq!(venue.quote("ETH".into()).await??, 250);
+    assert_eq!(
+        venue.at(a.local().id()).quote("DOGE".into()).await?,
+        Err(UnknownSymbol)
+    );
+    let fill = venue.by_key("alice").buy("ETH".into(), 2).await??;
+    assert_eq!(
+        fill,
+        Fill {
+            buyer: b.local().id(),
+            cents: 500
+        }
+    );
+    assert_eq!(
+        venue.depth("ETH".into()).collect::<Vec<_>>().await,
+        [Ok(250), Ok(251), Ok(252)]
+    );
+    assert_eq!(venue.all().quote("ETH".into()).count().await, 2);
+    assert!(
+        a.discovery().me().services().eq(["pricing"]) && a.discovery().me().topics().count() == 0
+    );
+    within(serving.close()).await;
+    within(venue.when().at_least(2).not()).await;
+    assert_eq!(venue.quote("ETH".into()).await??, 250);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn messages_of_all_sizes_arrive_whole_on_each_carrier() {
+    for (tcp, is_local) in [(true, false), (false, false), (true, true)] {
+        let name = unique("sizes");
+        let a = loopback(&name).tcp(tcp).build().await.unwrap();
+        let b = node(&name, &[&a]).await;
+        let (_serving, venue) = (
+            venue().serve(&a),
+            Venue::client(if is_local { &a } else { &b }),
+        );
+        // These calls are enough writes to move the main lanes to TCP.
+        for round in 0..40 {
+            let texts = [1, 5000, 140_000 * usize::from(round % 8 == 0)]
+                .map(|len| format!("{round:03}").repeat(len));
+            let answers = join_all(texts.iter().map(|it| venue.repeat(it.clone(), 1))).await;
+            assert!(answers == texts.map(Ok), "round {round}");
+        }
+        let lengths = [0, 1, 3_000_000, 2, 200_000, 200_001, 3, 5000, 500_000];
+        let texts = venue.texts(lengths.into()).map(|it| it.unwrap().len());
+        assert_eq!(within(texts.collect::<Vec<_>>()).await, lengths);
+        assert_eq!(
+            within(venue.texts(vec![1; 40_000]).map(Result::unwrap).count()).await,
+            40_000
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn message_over_limit_fails_at_its_sender() {
+    let [a, b] = pair("limit").await;
+    let (_serving, venue) = (venue().serve(&a), Venue::client(&b));
+    let error = venue.repeat("x".repeat(MAX_MESSAGE), 1).await.unwrap_err();
+    assert!(
+        error
+            .to_string()
+            .starts_with("`pricing.repeat` failed, and did not run: the request has"),
+        "{error}"
+    );
+    assert_eq!(
+        failure(venue.repeat("x".into(), MAX_MESSAGE).await),
+        (Outcome::Ran, Cause::TooLarge)
+    );
+    let mut texts = venue.texts(vec![1, MAX_MESSAGE, 1]);
+    assert_eq!(texts.recv().await, Ok(Some("x".into())));
+    assert_eq!(failure(texts.recv().await), (Outcome::Ran, Cause::TooLarge));
+    assert_eq!(texts.recv().await, Ok(None));
+    // The length of the text takes four bytes.
+    assert_eq!(
+        venue
+            .repeat("x".into(), MAX_MESSAGE - 4)
+            .await
+            .unwrap()
+            .len(),
+        MAX_MESSAGE - 4
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn both_sides_need_the_ticket() {
+    const SECRET: &str = "a secret that is long enough for HS256";
+    struct Vault;
+
+    #[mosaik::service(ticket = Self::validator())]
+    impl Vault {
+        #[call]
+        fn open(&self) {}
+
+        fn validator() -> Jwt {
+            Jwt::secret(Algorithm::Hs256, SECRET).unwrap()
+        }
+    }
+
+    let nodes = pair("tickets").await;
+    let (_serving, vault) = (Vault.serve(&nodes[0]), Vault::client(&nodes[1]));
+    for (node, cause) in nodes.iter().zip(["ticket", "the server refuses this node"]) {
+        let is_named = || vault.explain().cause().is_some_and(|it| it.contains(cause));
+        within(async {
+            while !is_named() {
+                let call = vault.with_timeout(Duration::from_millis(20)).open();
+                assert_eq!(failure(call.await), (Outcome::DidNotRun, Cause::NoServer));
+            }
+        })
+        .await;
+        let issuer = JwtIssuer::secret(Algorithm::Hs256, SECRET).unwrap();
+        let ticket = issuer.issue(node.local().id(), Duration::from_secs(3600));
+        node.discovery().add_ticket(ticket.unwrap()).unwrap();
+    }
+    assert_eq!(vault.open().await, Ok(()));
+}
+
+#[tokio::test]
+async fn invalid_declarations_are_refused_with_their_reason() {
+    let node = node(&unique("invalid"), &[]).await;
+    let services = node.services();
+    let serving = services.serve("json", async |it: serde_json::Value| it);
+    assert!(
+        serving
+            .explain()
+            .cause()
+            .unwrap()
+            .contains("a type of `call` cannot be used")
+    );
+    let json = services.client::<serde_json::Value, ()>("json");
+    assert_eq!(
+        failure(json.call(1.into()).await),
+        (Outcome::DidNotRun, Cause::Misdeclared)
+    );
+    assert!(!services.serve("", async |()| ()).is_online());
+
+    const PING: Method<(), ()> = Method::new("ping");
+    let twice = services
+        .client_builder("twice")
+        .call(PING)
+        .stream(PING)
+        .build();
+    assert!(twice.explain().cause().unwrap().contains("declared twice"));
+    let client = services.client_builder("ping").call(PING).build();
+    assert_eq!(
+        failure(client.stream(PING, ()).recv().await),
+        (Outcome::DidNotRun, Cause::Misdeclared)
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn blocking_handlers_leave_the_runtime_its_workers() {
+    const CALLS: usize = 4;
+    let [a, b] = pair("blocking").await;
+    let arrived = Arc::new((Mutex::new(0), Condvar::new()));
+    // Each call blocks until all calls run, which two workers alone cannot achieve.
+    let _serving = a.services().serve("block", move |limit: Duration| {
+        let arrived = arrived.clone();
+        async move {
+            let mut count = arrived.0.lock().unwrap();
+            *count += 1;
+            arrived.1.notify_all();
+            *arrived
+                .1
+                .wait_timeout_while(count, limit, |it| *it <= CALLS)
+                .unwrap()
+                .0
+        }
+    });
+    let client = b.services().client::<Duration, usize>("block");
+    assert_eq!(client.call(Duration::from_millis(50)).await, Ok(1));
+    let counts = join_all([Duration::from_secs(5); CALLS].map(|it| client.call(it))).await;
+    assert!(counts.iter().all(|it| *it == Ok(CALLS + 1)), "{counts:?}");
+}
+
+#[tokio::test]
+async fn large_values_are_decoded_off_the_runtime() {
+    /// Remembers the thread that decoded it.
+    #[derive(Serialize, Deserialize)]
+    struct Text(
+        String,
+        #[serde(skip, default = "thread_id")] Option<ThreadId>,
+    );
+
+    fn thread_id() -> Option<ThreadId> {
+        Some(std::thread::current().id())
+    }
+
+    let node = node(&unique("aside"), &[]).await;
+    let _serving = node
+        .services()
+        .serve("text", async |text: Text| text.1 == thread_id());
+    let client = node.services().client::<Text, bool>("text");
+    for (len, is_inline) in [(100, true), (200_000, false)] {
+        assert_eq!(
+            client.call(Text("x".repeat(len), None)).await,
+            Ok(is_inline)
+        );
+    }
+}

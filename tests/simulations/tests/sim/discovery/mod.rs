@@ -1,0 +1,4 @@
+//! Catalogs under faults and short outages.
+
+mod breaks;
+mod catalogs;

@@ -1,0 +1,204 @@
+//! Commands that store a new field or variant before the switch.
+
+use futures::FutureExt as _;
+use mosaik::collections::Vec as Sequence;
+use mosaik_tests::Observed;
+
+use super::{
+    programs::{Orders, Reply},
+    *,
+};
+use crate::insight::reasons::capture;
+
+/// Declares a desk whose command stores `$stored` for the order `$id`, and a store of such orders.
+macro_rules! version {
+    ($module:ident, $name:literal, {$($field:tt)*}, {$($variant:ident),+}, |$id:ident| $stored:expr) => {
+        mod $module {
+            use super::*;
+
+            #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+            enum Status { $($variant),+ }
+
+            #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+            struct Order { id: u64, status: Status, $($field)* }
+
+            fn order($id: u64) -> Order {
+                $stored
+            }
+
+            #[mosaik::group(name = $name, founders = 3, voters = 3)]
+            #[derive(Debug, Default)]
+            struct State {
+                orders: Vec<Order>,
+            }
+
+            #[mosaik::group]
+            impl State {
+                #[command]
+                fn place(&mut self, id: u64) -> u64 {
+                    self.orders.push(order(id));
+                    id
+                }
+            }
+
+            impl Desk for StateGroup {
+                fn place(&self, id: u64, _: Option<&str>) -> Reply<u64> {
+                    let desk = self.clone();
+                    async move { desk.place(id).await }.boxed()
+                }
+
+                /// An order with a value in its new field counts as having a memo.
+                fn orders(&self) -> Reply<Orders> {
+                    let desk = self.clone();
+                    let parts = |one: &Order| (one.id, format!("{one:?}").contains("Some").then(String::new));
+                    async move { desk.read(|state| state.orders.iter().map(parts).collect()).await }.boxed()
+                }
+            }
+
+            impl Desk for mosaik::collections::VecWriter<Order> {
+                fn place(&self, id: u64, _: Option<&str>) -> Reply<u64> {
+                    let book = self.clone();
+                    async move { book.push_back(order(id)).await.map(|_| id) }.boxed()
+                }
+
+                fn orders(&self) -> Reply<Orders> {
+                    let orders = self.iter().map(|one| (one.id, None)).collect();
+                    async move { Ok(orders) }.boxed()
+                }
+            }
+
+            /// The program with the group, the program with the store, and the group without a delay.
+            pub(super) const PROGRAMS: [Program; 3] = [
+                |network| Arc::new(StateGroup::from(desk(network).join())),
+                |network| Arc::new(Sequence::<Order>::builder(network, "desk").founders(3).voters(3).writer()),
+                |network| Arc::new(StateGroup::from(desk(network).upgrade_after(Duration::ZERO).join())),
+            ];
+        }
+    };
+}
+
+version!(old, "early 1", {}, { Open, Closed }, |id| Order { id, status: Status::Open });
+version!(field, "early 2", { at: Option<u64> }, { Open, Closed }, |id| Order {
+    id,
+    status: Status::Open,
+    at: Some(id),
+});
+// The same types as `field`, from a program that leaves the field alone.
+version!(quiet, "early 3", { at: Option<u64> }, { Open, Closed }, |id| Order { id, status: Status::Open, at: None });
+// The same types again, from a program that fills the field from the second order on.
+version!(late, "early 6", { at: Option<u64> }, { Open, Closed }, |id| Order {
+    id,
+    status: Status::Open,
+    at: (id > 1).then_some(id),
+});
+version!(middle, "early 4", {}, { Open, Held, Closed }, |id| Order { id, status: Status::Held });
+version!(last, "early 5", {}, { Open, Closed, Held }, |id| Order { id, status: Status::Held });
+
+impl Deployment {
+    /// Checks that the switch does not come, and that each member explains the reason with `words`.
+    async fn check_held(&self, words: &str) {
+        self.world.sleep(Duration::from_secs(11 * 60)).await;
+        assert_eq!(self.schema(0).await.number, 0);
+        for at in 0..3 {
+            check_words(&self.node(at).0.explain().to_string(), words);
+        }
+    }
+}
+
+#[test]
+#[ignore = "heavy"]
+fn early_field_on_one_member_holds_switch_until_order() {
+    capture(|log| {
+        with_deployment(7, true, [old::PROGRAMS[0]; 3], async |deployment| {
+            deployment.deploy(quiet::PROGRAMS[0]).await;
+            // A member that has just restarted follows. Only this member fills the field.
+            deployment.start(2, field::PROGRAMS[0]).await;
+            deployment.place(2).await;
+            let peer = deployment.hosts[2].peer();
+            let values = format!("5 early values of `Order.at` on {}", peer.short());
+            deployment.check_held(&values).await;
+            assert_eq!(deployment.memos(2).await, 5);
+            check_words(&deployment.schema(0).await.to_string(), &values);
+            let warnings = log.warnings("`Order.at`");
+            assert_eq!(warnings.len(), 1, "{warnings:?}");
+            check_words(&warnings[0], "Ctx::schema_has");
+
+            assert_eq!(deployment.upgrade(0, Upgrade::Now).await, Ok(1));
+            assert_eq!(deployment.memos(2).await, 0);
+            assert_eq!(log.warnings(&format!("has reset {values}")).len(), 1);
+            assert_eq!(
+                log.warnings("has reset the early values of `Order.at`")
+                    .len(),
+                1
+            );
+        });
+    });
+}
+
+#[test]
+#[ignore = "heavy"]
+fn early_variant_holds_switch_until_program_is_corrected() {
+    for program in [middle::PROGRAMS[0], last::PROGRAMS[0]] {
+        with_deployment(8, true, [old::PROGRAMS[0]; 3], async |deployment| {
+            // After a restart of all members, an appended variant otherwise switches at once.
+            for at in 0..3 {
+                deployment.stop(at).await;
+            }
+            for at in 0..3 {
+                deployment.start(at, program).await;
+            }
+            deployment.place(0).await;
+            deployment
+                .check_held("2 early values of `Status::Held`")
+                .await;
+
+            deployment.deploy(quiet::PROGRAMS[0]).await;
+            deployment.world.sleep(Duration::from_secs(11 * 60)).await;
+            assert_eq!(deployment.schema(0).await.number, 1);
+            assert_eq!(deployment.memos(0).await, 0);
+        });
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn early_value_just_before_the_switch_is_kept() {
+    let numbers = [0, 30, 1000].map(|delay| {
+        let mut number = 0;
+        with_deployment(10, false, [old::PROGRAMS[0]; 3], async |deployment| {
+            deployment.upgrade(0, Upgrade::Hold).await.unwrap();
+            for at in 0..3 {
+                deployment.start(at, late::PROGRAMS[2]).await;
+                deployment.until_all_vote(at).await;
+            }
+            deployment.upgrade(0, Upgrade::Release).await.unwrap();
+            deployment.world.sleep(Duration::from_millis(delay)).await;
+            deployment.place(0).await;
+            let is_decided = async || {
+                let schema = deployment.schema(0).await;
+                schema.number == 1 || schema.to_string().contains("early value")
+            };
+            deployment.until_async("switched or held", is_decided).await;
+            assert_eq!(deployment.memos(0).await, 1, "after {delay} ms");
+            number = deployment.schema(0).await.number;
+        });
+        number
+    });
+    assert_eq!(numbers, [0, 0, 1]);
+}
+
+#[test]
+#[ignore = "long"]
+fn store_refuses_early_field_and_variant() {
+    with_deployment(9, true, [old::PROGRAMS[1]; 3], async |deployment| {
+        for (program, words) in [
+            (field::PROGRAMS[1], "`Order.at` has a value"),
+            (last::PROGRAMS[1], "lacks `Status::Held`"),
+        ] {
+            deployment.start(2, program).await;
+            deployment.until_all_vote(2).await;
+            let refused = deployment.on(2, |(_, desk)| desk.place(9, None)).await;
+            check_words(&refused.unwrap_err().to_string(), words);
+        }
+    });
+}

@@ -1,0 +1,4 @@
+//! The statuses, alerts and explanations that an operator reads.
+
+mod alerts;
+pub(crate) mod reasons;

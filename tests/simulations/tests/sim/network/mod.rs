@@ -1,0 +1,4 @@
+//! The handles of a node, and the members and tasks that a node starts.
+
+mod handles;
+mod wiring;

@@ -1,0 +1,5 @@
+//! Types that differ between nodes, or that serialize in unusual ways.
+
+mod changed_types;
+mod foreign_types;
+mod hidden_changes;

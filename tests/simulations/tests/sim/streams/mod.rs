@@ -1,0 +1,11 @@
+//! Producers, consumers and workers under faults.
+
+mod consumers;
+mod delivery;
+mod handover;
+mod history;
+mod lag;
+mod missed_datums;
+mod named_options;
+mod peers_of_topics;
+mod shares;

@@ -1,0 +1,3 @@
+//! Helpers shared by the trials.
+
+pub mod namespaces;
