@@ -155,6 +155,7 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | `per = Type` | none | makes one group for each key of this type, and the functions `keyed` and `key_of`; see `mosaik::keyed`; not for stores |
 /// | `event = Type` | none | the type that commands pass to `Ctx::emit`, and that `follow` returns; not for stores |
 /// | `previous = Type` | none | the deployed state, which runs until the switch converts it with `From`; not for stores |
+/// | `revision = 1..=2`, or `revision = 2` | `1` | the revisions of behaviour that the commands can run; see `Ctx::revision`; not for stores |
 /// | `strict` | | makes a clock or a random generator in a command a compile error; not for stores |
 /// | `strict = types` | | like `strict`, and also checks the type of each event, and nested types for a `HashMap` |
 /// | `preference = prefer`, or `leader = prefer` | neutral | this member's leadership preference: `prefer` or `avoid` |

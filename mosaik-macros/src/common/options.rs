@@ -2,7 +2,7 @@
 
 use proc_macro2::{Literal, Span, TokenStream};
 use quote::quote;
-use syn::{Expr, Ident, Path, Token, ext::IdentExt, meta::ParseNestedMeta};
+use syn::{Expr, Ident, LitInt, Path, Token, ext::IdentExt, meta::ParseNestedMeta};
 
 use crate::{
     common::{
@@ -14,7 +14,7 @@ use crate::{
     path::Runtime,
 };
 
-pub(crate) const VALID: [&str; 28] = [
+pub(crate) const VALID: [&str; 29] = [
     "name",
     "per",
     "join",
@@ -38,6 +38,7 @@ pub(crate) const VALID: [&str; 28] = [
     "schema",
     "event",
     "previous",
+    "revision",
     "upgrade_after",
     "ignore_stored_types",
     "strict",
@@ -69,6 +70,8 @@ pub(crate) struct Options {
     pub(crate) per: Option<syn::Type>,
     /// The older type of the state.
     pub(crate) previous: Option<syn::Type>,
+    /// The oldest and the newest revision.
+    pub(crate) revisions: Option<(u64, u64)>,
     /// Whether a clock or the like in a command is an error.
     pub(crate) is_strict: bool,
     /// Whether an event of another type, or a nested `HashMap`, is an error too.
@@ -156,6 +159,7 @@ impl Options {
             "per" => self.per = Some(value(meta)?.parse()?),
             "event" => self.event = Some(value(meta)?.parse()?),
             "previous" => self.previous = Some(value(meta)?.parse()?),
+            "revision" => self.revisions = Some(revisions(meta)?),
             "strict" => (self.is_strict, self.has_strict_types) = (true, strict_types(meta)?),
             "crate" => self.runtime = Runtime::at(Path::parse_mod_style(value(meta)?)?),
             "derive" => self.skip = derives::option(meta)?,
@@ -286,6 +290,29 @@ fn voters(meta: &ParseNestedMeta<'_>) -> syn::Result<u64> {
         ));
     }
     Ok(count)
+}
+
+/// Parses `2` or `1..=2`.
+fn revisions(meta: &ParseNestedMeta<'_>) -> syn::Result<(u64, u64)> {
+    const EXPECTED: &str =
+        "write one revision or an inclusive range, in digits: `revision = 2` or `revision = 1..=2`";
+    let input = value(meta)?;
+    let number = || {
+        input
+            .parse::<LitInt>()
+            .map_err(|error| syn::Error::new(error.span(), EXPECTED))
+    };
+    let first = number()?;
+    let last = match input.parse::<Option<Token![..=]>>()? {
+        Some(_) => number()?,
+        None => first.clone(),
+    };
+    // A name is the next option after a missing comma, which has its own error.
+    if !(input.is_empty() || input.peek(Token![,]) || input.peek(Ident)) {
+        return Err(input.error(EXPECTED));
+    }
+    let oldest = literal::count(&first, 1)?;
+    Ok((oldest, literal::count(&last, oldest)?))
 }
 
 fn duration(meta: &ParseNestedMeta<'_>) -> syn::Result<u64> {

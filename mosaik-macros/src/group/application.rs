@@ -141,6 +141,7 @@ impl Expansion<'_> {
         quote! {
             let declared = <Self as #private::DeclaredGroup>::declaration();
             let mut interface = #private::Interface::of::<Self>(declared.schema);
+            interface.revisions(<Self as #private::DeclaredGroup>::DECLARED_REVISIONS);
             #(#entries)*
             #timers
             #(#hazards)*

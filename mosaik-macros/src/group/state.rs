@@ -1,6 +1,6 @@
 //! `#[group]` on the state: the declaration, and the types of the handles.
 
-use proc_macro2::TokenStream;
+use proc_macro2::{Literal, TokenStream};
 use quote::quote;
 use syn::{Generics, Ident, Visibility, parse_quote};
 
@@ -125,10 +125,11 @@ impl<'a> Expansion<'a> {
         let (ident, options) = (&self.declared.ident, self.options);
         let name = declaration::name(self.declared, options.name.as_ref(), &options.runtime);
         let schema = declaration::schema(options.schema.as_ref(), &options.runtime);
-        let (settings, is_strict) = (options.statements(), options.is_strict);
+        let settings = options.statements();
         let (previous, replaced) = self.previous().unzip();
+        let constants = self.constants();
         let (layer, markers) = fields::expand(fields, ident, &options.runtime).unzip();
-        let (is_generic, is_keyed) = (self.declared.is_generic(), options.per.is_some());
+        let is_generic = self.declared.is_generic();
         let submission = (!is_generic).then(|| {
             let shared = checks::assume_shared(ident);
             quote! {
@@ -156,8 +157,7 @@ impl<'a> Expansion<'a> {
         quote! {
             #[automatically_derived]
             impl #parameters #private::DeclaredGroup for #ident #arguments #conditions {
-                const IS_STRICT: bool = #is_strict;
-                const IS_KEYED: bool = #is_keyed;
+                #constants
 
                 fn declaration() -> #private::GroupDecl {
                     #private::group_declaration::<Self>(
@@ -184,6 +184,23 @@ impl<'a> Expansion<'a> {
             #replaced
             #markers
             #submission
+        }
+    }
+
+    /// Generates the constants of `DeclaredGroup`.
+    fn constants(&self) -> TokenStream {
+        let is_strict = self.options.is_strict;
+        let is_keyed = self.options.per.is_some();
+        let revisions = self.options.revisions.map(|(oldest, newest)| {
+            let [oldest, newest] = [oldest, newest].map(Literal::u64_unsuffixed);
+            quote! {
+                const DECLARED_REVISIONS: ::core::ops::RangeInclusive<::core::primitive::u32> = #oldest..=#newest;
+            }
+        });
+        quote! {
+            const IS_STRICT: bool = #is_strict;
+            const IS_KEYED: bool = #is_keyed;
+            #revisions
         }
     }
 

@@ -29,8 +29,10 @@ pub(crate) fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
         Ok(declared) => declared,
         Err(error) => return error::unsupported(&error, &item),
     };
-    let (mut options, mut errors) =
-        options::parse(args, &["derive", "previous", "event", "strict", "per"]);
+    let (mut options, mut errors) = options::parse(
+        args,
+        &["derive", "previous", "revision", "event", "strict", "per"],
+    );
     errors.extend(options.joining.check(declared.is_generic()));
     let lifetimes = declared.lifetimes(BORROWS);
     let has_lifetimes = !lifetimes.is_empty();

@@ -253,6 +253,7 @@ fn names_as_json(report: &GroupReport) -> Value {
 fn schema_as_json(schema: &SchemaReport) -> Value {
     json!({
         "number": schema.number,
+        "revision": schema.revision,
         "id": schema.id,
         "held": schema.is_held,
         "next": schema.next,

@@ -226,11 +226,36 @@ impl ImportOffer {
     /// Returns the offered schema, if the member could switch from it to the schema that its group writes.
     fn convertible(&self, member: &LocalMember) -> Option<Arc<Selection>> {
         let (types, schemas) = (self.types.as_ref()?, member.shared().program().schemas());
-        let from = schemas.preview(types, &SchemaState::default());
+        let mut from = schemas.preview(types, &SchemaState::default());
+        // A conversion runs no command, so the program may have dropped the state's revision.
+        let newest = schemas.current().revisions.newest;
+        if from.runs.is_err() && types.revision() < newest {
+            from = schemas.preview(&types.at_revision(newest), &SchemaState::default());
+        }
         let fits = types.fingerprint() == self.header.layout
             && from.is_pending()
             && !schemas.get().is_pending();
         fits.then_some(from)
+    }
+
+    /// Checks that a group which writes this schema can take the state as it is.
+    ///
+    /// A switch of the revision keeps the state, so the state of an earlier revision fits too.
+    fn check_layout(&self, written: &GroupSchema) -> Result<(), ImportRefused> {
+        let layout = self.header.layout;
+        let revision = written.revision_with(layout).ok_or(ImportRefused::Layout)?;
+        let is_same_profile = written.at_revision(revision).fingerprint() == layout;
+        if !is_same_profile {
+            return Err(ImportRefused::Layout);
+        }
+        if revision > written.revision() {
+            return Err(ImportRefused::Unreadable(format!(
+                "it is from revision {revision}, and the group is at revision {}; first deploy a program with revision \
+                 {revision}, and run `mosaik group upgrade`",
+                written.revision()
+            )));
+        }
+        Ok(())
     }
 
     /// Bytes that are the same for each offer of one export.
@@ -619,12 +644,11 @@ impl ImportReplicator {
         if local_member.shared().program().keeps_files && !announced.brings_files {
             return Err(ImportRefused::Unreadable(KEEPS_FILES.into()));
         }
-        let (layout, older) = (
-            local_member.fingerprint().0,
-            announced.convertible(local_member),
-        );
-        if header.layout != layout && older.is_none() {
-            return Err(ImportRefused::Layout);
+        let selection = local_member.shared().program().schemas().get();
+        let layout = selection.written.fingerprint();
+        let older = announced.convertible(local_member);
+        if older.is_none() {
+            announced.check_layout(&selection.written)?;
         }
         let replica = local_member.serving().borrow().clone();
         let mut steps = Self {

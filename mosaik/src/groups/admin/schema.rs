@@ -17,7 +17,7 @@ use crate::{
         common::error::Refusal,
         member::{early_values, peers::PeerConnection, schema_status::SchemaStatus},
         proto::upgrade::Wait,
-        schema::{Count, EarlyValues},
+        schema::{Count, EarlyValues, FIRST_REVISION},
     },
     id::{GroupId, PeerId},
     rt::{self, join_all},
@@ -34,6 +34,8 @@ use crate::groups::{
 pub struct SchemaReport {
     /// The number of switches so far.
     pub number: u32,
+    /// The [revision](crate::Ctx::revision) in which commands run.
+    pub revision: u32,
     /// A short digest of the types.
     pub id: String,
     /// The types of the state and the commands, in the syntax of Rust.
@@ -51,6 +53,9 @@ pub struct SchemaReport {
 impl fmt::Display for SchemaReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "schema {} ({})", self.number, self.id)?;
+        if self.revision > FIRST_REVISION {
+            write!(f, ", revision {}", self.revision)?;
+        }
         if self.is_held {
             f.write_str(", held")?;
         }
@@ -128,6 +133,7 @@ impl Groups {
         Ok(SchemaReport {
             early,
             number: status.number,
+            revision: written.revision(),
             id: HEXLOWER.encode(&written.id()[..5]),
             types: written.to_string(),
             is_held: status.is_held,

@@ -1,6 +1,6 @@
 //! Builds a group from the type that declares it.
 
-use std::marker::PhantomData;
+use std::{marker::PhantomData, ops::RangeInclusive};
 
 use super::handle::{GroupBuilder, Groups};
 use crate::{
@@ -30,6 +30,10 @@ pub trait DeclaredGroup: Sized + 'static {
     /// Whether the attribute has the option `per`.
     #[doc(hidden)]
     const IS_KEYED: bool = false;
+
+    /// The value of the option `revision`.
+    #[doc(hidden)]
+    const DECLARED_REVISIONS: RangeInclusive<u32> = 1..=1;
 
     /// The declaration that the macro generated for this type.
     fn declaration() -> GroupDecl;

@@ -16,7 +16,7 @@ use super::{
 use crate::{
     groups::{
         proto::{founding::charter::CharterId, timers::AnyKey},
-        schema::{Members, Settings},
+        schema::{FIRST_REVISION, Members, Settings},
     },
     id::PeerId,
 };
@@ -119,6 +119,35 @@ impl Ctx {
                 tracing::error!("a command emits an event, and its group declares no `event = …`")
             }
         }
+    }
+
+    /// The group's revision at this place in the log. It is 1 unless the group declares `revision`.
+    ///
+    /// Older and restarted members apply the same log, so a command may change its behaviour only with the
+    /// revision. A running group rises to the newest declared revision by a switch, once all members have
+    /// run the new program for `upgrade_after`. A new group begins with the newest revision that all its founders have.
+    ///
+    /// ```
+    /// #[mosaik::group(name = "revised till", revision = 1..=2)]
+    /// #[derive(Default)]
+    /// struct Till {
+    ///     fees: u64,
+    /// }
+    ///
+    /// #[mosaik::group]
+    /// impl Till {
+    ///     #[command]
+    ///     fn sell(&mut self, ctx: &mosaik::Ctx, cents: u64) {
+    ///         self.fees += if ctx.revision() >= 2 { cents / 200 } else { cents / 100 };
+    ///     }
+    /// }
+    /// # fn main() {}
+    /// ```
+    ///
+    /// After the switch, a later program can drop the old branch and declare `revision = 2`.
+    pub fn revision(&self) -> u32 {
+        self.settings()
+            .map_or(FIRST_REVISION, |settings| settings.revision)
     }
 
     /// Whether the group's schema has a field or variant, such as `"Order.memo"` or `"Side::Short"`.

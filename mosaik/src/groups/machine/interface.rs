@@ -3,6 +3,7 @@
 use std::{
     any::{TypeId, type_name},
     borrow::Cow,
+    ops::RangeInclusive,
     sync::Arc,
 };
 
@@ -18,7 +19,10 @@ use crate::{
             timers::TimerMethod,
             versions::{Announced, MAX_METHODS, Methods, Signature},
         },
-        schema::{self, Compound, ProgramSchema, Role, Setting, Skip, skip},
+        schema::{
+            self, Compound, FIRST_REVISION, ProgramSchema, Revisions, Role, Setting, Skip,
+            revise_fingerprint, skip,
+        },
     },
     schema::{Effort, FullSchema, Schema, SchemaError, find_unordered},
     wire::{self, Rules},
@@ -120,6 +124,9 @@ pub(crate) enum InterfaceError {
          depends on the order, mark the state's field or the command's argument with `#[nondeterministic_ok]`"
     )]
     Unordered { what: &'static str, found: String },
+    /// A hand-written state machine has an invalid range. The macro checks its own option.
+    #[error("`REVISIONS` is {0:?}: begin with the oldest revision, which is at least 1")]
+    Revisions(RangeInclusive<u32>),
     /// Two method names hash to the same number.
     #[error("`{0}` and `{1}` hash to the same number: rename one of them")]
     Number(&'static str, &'static str),
@@ -252,6 +259,7 @@ impl Interface {
     /// its types must match exactly.
     pub(super) fn of_types<M: StateMachine>() -> Self {
         Self::of_parts(
+            M::REVISIONS,
             &const {
                 [
                     (
@@ -268,8 +276,9 @@ impl Interface {
         )
     }
 
-    fn of_parts(parts: &[(ValueType, &str, Role)]) -> Self {
+    fn of_parts(revisions: RangeInclusive<u32>, parts: &[(ValueType, &str, Role)]) -> Self {
         let mut interface = Self::empty();
+        interface.revisions(revisions);
         for (of, what, role) in parts {
             interface.part(of, what, *role);
         }
@@ -377,6 +386,15 @@ impl Interface {
         });
     }
 
+    /// Declares the revisions that the commands can run.
+    pub fn revisions(&mut self, range: RangeInclusive<u32>) {
+        if let Some(revisions) = Revisions::new(range.clone()) {
+            self.program.revisions = revisions;
+        } else {
+            self.fault.get_or_insert(InterfaceError::Revisions(range));
+        }
+    }
+
     pub(crate) fn setting(&mut self, setting: &Setting) {
         self.program.schema_mut().add_clause(setting);
     }
@@ -476,8 +494,8 @@ impl Interface {
         }
     }
 
-    /// Returns the digest of everything that must match on all members: the state layout, the timer
-    /// methods and the types of unnamed commands.
+    /// Returns the digest of everything that must match on all members: the state layout, the
+    /// clauses and the types of unnamed commands.
     ///
     /// The digest includes whether the build checks for overflow, as far as that is detectable.
     /// Members that differ in this would compute different results.
@@ -488,9 +506,15 @@ impl Interface {
         if let Some(fault) = &self.fault {
             return Err(fault.clone());
         }
-        Ok(self.fingerprint_if(cfg!(debug_assertions)))
+        let first = self.fingerprint_if(cfg!(debug_assertions));
+        Ok(revise_fingerprint(
+            first,
+            FIRST_REVISION,
+            self.program.revisions.newest,
+        ))
     }
 
+    /// The fingerprint in the first revision.
     fn fingerprint_if(&self, checks_overflow: bool) -> [u8; 32] {
         let mut hasher = blake3::Hasher::new_derive_key(CONTEXT);
         for digest in &self.layout {
@@ -506,6 +530,7 @@ impl Interface {
         let mut program = self.program.clone();
         program.queries = self.announced()?.queries;
         program.schema_mut().fingerprints = [false, true].map(|checks| self.fingerprint_if(checks));
+        program.schema = program.schema.at_revision(program.revisions.newest);
         Ok(program)
     }
 

@@ -1,5 +1,7 @@
 //! The trait for hand-written replicated state machines.
 
+use std::ops::RangeInclusive;
+
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::Ctx;
@@ -96,6 +98,10 @@ pub trait StateMachine: Default + Send + Sync + 'static {
     type Answer: Serialize + DeserializeOwned + Send + 'static;
     /// The whole state, as it is stored and sent to members that lack it.
     type Snapshot: Serialize + DeserializeOwned + Send + 'static;
+
+    /// The revisions that [`apply`](Self::apply) can run; see [`Ctx::revision`]. A group with an empty range,
+    /// or with revision 0, is refused.
+    const REVISIONS: RangeInclusive<u32> = 1..=1;
 
     /// Applies a command to the state. Must be deterministic.
     fn apply(&mut self, ctx: &Ctx, command: Self::Command) -> Self::Output;

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     fit::{Runs, runs},
     model::{GroupSchema, Role, STATE},
+    revision::Revisions,
     selector::Selector,
 };
 use crate::{
@@ -14,7 +15,7 @@ use crate::{
     wire,
 };
 
-/// The types that a program has for one group.
+/// The types that a program has for one group. The clause of each revision has the whole declared range.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct GroupTypes {
     current: Arc<GroupSchema>,
@@ -23,15 +24,17 @@ pub(crate) struct GroupTypes {
 
 impl GroupTypes {
     pub(crate) fn of(schemas: &Selector) -> Self {
-        let mut current = schemas.current().schema.clone();
+        let program = schemas.current();
+        let mut current = program.schema.with_revisions(program.revisions);
         if let Some(state) = Arc::make_mut(&mut current).parts.get_mut(&STATE) {
-            let events = wire::encode(&schemas.current().events);
+            let events = wire::encode(&program.events);
             Arc::make_mut(&mut state.full)
                 .attach(events.expect("postcard can encode every schema"));
         }
+        let previous = schemas.previous().zip(schemas.previous_revisions());
         Self {
             current,
-            previous: schemas.previous().cloned(),
+            previous: previous.map(|(schema, revisions)| schema.with_revisions(revisions)),
         }
     }
 
@@ -68,12 +71,27 @@ impl GroupTypes {
     /// Describes the deployment over `deployed`. An error says why the members would be refused.
     pub(crate) fn replacing(&self, deployed: &Self) -> Result<String, String> {
         let (old, new) = (&deployed.current, &self.current);
-        let runs = runs(new, self.previous.as_deref(), old)?;
+        let previous = self.previous.as_deref();
+        let runs = runs(new, previous, old)?;
+        runs.in_revision(revisions(new), previous.map(revisions), old.revision())?;
+        let rises = new.revision() > old.revision();
         let mut text = String::from(match runs {
             Runs::Previous => "`From` converts the state at the switch",
-            Runs::Current if new.differs_from(old) => "translated until the switch",
+            Runs::Current if new.differs_besides_revision(old) => "translated until the switch",
+            Runs::Current if rises => "keeps its behaviour until the switch",
             Runs::Current => "needs no switch",
         });
+        if rises {
+            text += &format!(", which begins revision {}", new.revision());
+        }
+        // The files do not say whether the deployed program has reached its newest revision.
+        let running = previous.filter(|_| runs == Runs::Previous).unwrap_or(new);
+        let oldest = revisions(running).oldest;
+        if oldest > revisions(old).oldest {
+            text += &format!(
+                "; each member must have reached revision {oldest} first, or it refuses to start"
+            );
+        }
         for ((role, _), a, b) in old.differences(new) {
             let is_call = !matches!(role, Role::Keys | Role::State | Role::Reads);
             if is_call
@@ -95,4 +113,8 @@ impl GroupTypes {
         }
         Ok(text + self.check_events(deployed)?)
     }
+}
+
+fn revisions(saved: &GroupSchema) -> Revisions {
+    saved.revision_clause().unwrap_or_default()
 }

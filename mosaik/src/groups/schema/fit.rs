@@ -3,7 +3,10 @@
 //! A replica must give the same answers as the older replicas, and must lose nothing that they
 //! wrote. So these rules are stricter than the rules for a client or a consumer.
 
-use super::model::{GroupSchema, Part, Role};
+use super::{
+    model::{GroupSchema, Part, Role},
+    revision::Revisions,
+};
 use crate::schema::Transcoder;
 
 /// The type that applies the commands.
@@ -14,7 +17,27 @@ pub(crate) enum Runs {
     Previous,
 }
 
+impl Runs {
+    /// Checks that this type can run the revision `written`, and that the switch would not lower the revision.
+    pub(super) fn in_revision(
+        self,
+        current: Revisions,
+        previous: Option<Revisions>,
+        written: u32,
+    ) -> Result<Self, String> {
+        match previous {
+            Some(previous) if self == Self::Previous && written <= current.newest => {
+                previous.check("the `previous` type", written)?;
+            }
+            _ => current.check("this program", written)?,
+        }
+        Ok(self)
+    }
+}
+
 /// Chooses the type for a group that writes `written`. An error says why neither type fits.
+///
+/// The choice ignores revisions, which [`Runs::in_revision`] checks.
 pub(crate) fn runs(
     current: &GroupSchema,
     previous: Option<&GroupSchema>,
@@ -31,9 +54,9 @@ pub(crate) fn runs(
     // Members tell two programs apart by digests, so a changed length alone cannot start a conversion.
     let mut changes = current.replicated_differences(written);
     let (timers, written_timers) = (current.timers(), written.timers());
-    let has_other_types = current.clauses() != written.clauses()
+    let has_other_types = current.clauses_besides_revision() != written.clauses_besides_revision()
         || changes.any(|(_, new, old)| new.full.schema != old.full.schema);
-    if has_other_types && previous.is_some_and(|old| !old.differs_from(written)) {
+    if has_other_types && previous.is_some_and(|old| !old.differs_besides_revision(written)) {
         return Ok(Runs::Previous);
     }
     if let Some(lost) = written_timers.iter().find(|it| !it.is_among(&timers)) {

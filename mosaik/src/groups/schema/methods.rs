@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{
     model::{GroupSchema, Role},
     program::{ProgramSchema, Skip},
+    revision::Revisions,
 };
 use crate::schema::Schema;
 
@@ -52,6 +53,7 @@ impl ProgramSchema {
         let to_the_end: Skip = |_| Ok(&[]);
         Self {
             skips: schema.parts.keys().map(|key| (*key, to_the_end)).collect(),
+            revisions: Revisions::only(schema.revision()),
             schema,
             ..Self::default()
         }

@@ -4,7 +4,10 @@ use std::{fmt, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::settings::Setting;
+use super::{
+    revision::{Revisions, find_revision, revise_fingerprint},
+    settings::Setting,
+};
 use crate::{
     compact::{Order as _, VecMap},
     groups::proto::{timers::TimerMethod, versions::Signature},
@@ -48,6 +51,7 @@ pub(crate) struct GroupSchema {
     /// The state's fingerprint without and with overflow checks.
     pub(crate) fingerprints: [[u8; 32]; 2],
     /// The write commands of a store's collections, in order, or the sorted [timer methods](Self::timers) and [settings](Self::settings).
+    /// A [revision](super::revision) precedes the timer methods.
     ///
     /// Version 0.1.1 holds no replica unless this list equals its own. So it never misses a group's timers.
     pub(crate) collections: Vec<String>,
@@ -92,11 +96,48 @@ impl GroupSchema {
     }
 
     pub(crate) fn settings(&self) -> Vec<Setting> {
-        let texts = self.collections.iter();
+        let texts = self.clauses_besides_revision().iter();
         texts.filter_map(|text| Setting::parse(text)).collect()
     }
 
-    /// The timer methods and the settings, which change only at a switch although they are no types.
+    pub(crate) fn revision(&self) -> u32 {
+        self.revision_clause().unwrap_or_default().newest
+    }
+
+    pub(super) fn revision_clause(&self) -> Option<Revisions> {
+        Revisions::parse(self.clauses().first()?)
+    }
+
+    /// The same types in another revision.
+    pub(crate) fn at_revision(&self, revision: u32) -> Arc<Self> {
+        self.with_revisions(Revisions::only(revision))
+    }
+
+    pub(super) fn with_revisions(&self, revisions: Revisions) -> Arc<Self> {
+        let mut schema = self.clone();
+        if self.revision_clause().is_some() {
+            schema.collections.remove(0);
+        }
+        if let Some(clause) = revisions.clause() {
+            schema.collections.insert(0, clause);
+        }
+        for fingerprint in &mut schema.fingerprints {
+            *fingerprint = revise_fingerprint(*fingerprint, self.revision(), revisions.newest);
+        }
+        Arc::new(schema)
+    }
+
+    /// The revision in which these types have `fingerprint`, in either build profile.
+    pub(crate) fn revision_with(&self, fingerprint: [u8; 32]) -> Option<u32> {
+        let mut known = self.fingerprints.iter();
+        known.find_map(|known| find_revision(*known, self.revision(), fingerprint))
+    }
+
+    pub(super) fn clauses_besides_revision(&self) -> &[String] {
+        &self.clauses()[usize::from(self.revision_clause().is_some())..]
+    }
+
+    /// The revision, the timer methods and the settings, which change only at a switch although they are no types.
     pub(super) fn clauses(&self) -> &[String] {
         &self.collections[self.store_commands().len()..]
     }
@@ -155,6 +196,12 @@ impl GroupSchema {
     /// Whether the two schemas have other clauses, or different versions of a replicated type.
     pub(crate) fn differs_from(&self, other: &Self) -> bool {
         self.replicated_differences(other).next().is_some() || self.clauses() != other.clauses()
+    }
+
+    /// Like `differs_from`, but ignores the revisions.
+    pub(crate) fn differs_besides_revision(&self, other: &Self) -> bool {
+        self.replicated_differences(other).next().is_some()
+            || self.clauses_besides_revision() != other.clauses_besides_revision()
     }
 
     /// Adds the wanted commands that only `other` has. Returns the same allocation if there are none.

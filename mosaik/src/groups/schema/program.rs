@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 
-use super::model::{GroupSchema, Key, Part, Role};
+use super::{
+    model::{GroupSchema, Key, Part, Role},
+    revision::Revisions,
+};
 use crate::{
     compact::VecMap,
     groups::proto::versions::Methods,
@@ -54,6 +57,7 @@ impl dyn Cursor + '_ {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ProgramSchema {
     pub(crate) schema: Arc<GroupSchema>,
+    pub(crate) revisions: Revisions,
     pub(crate) queries: Methods,
     /// The type of the events, which members do not compare.
     pub(crate) events: Option<Arc<FullSchema>>,

@@ -10,6 +10,7 @@ use super::{
     fit::{Runs, runs},
     model::{GroupSchema, SchemaId},
     program::{Members, ProgramSchema},
+    revision::Revisions,
     settings::{EarlySends, Settings},
     switch::{SchemaState, Switch},
     translation::Translation,
@@ -121,6 +122,10 @@ impl Selector {
             .map(|previous| &previous.schema)
     }
 
+    pub(super) fn previous_revisions(&self) -> Option<Revisions> {
+        Some(self.versions.previous.as_ref()?.revisions)
+    }
+
     /// The ids of the current types and of the previous types.
     pub(crate) fn ids(&self) -> (SchemaId, Option<SchemaId>) {
         (
@@ -187,6 +192,30 @@ impl Selector {
         })
     }
 
+    /// The current types in one of their declared revisions.
+    pub(crate) fn current_at(&self, revision: u32) -> Result<Arc<GroupSchema>, String> {
+        let ProgramSchema {
+            schema, revisions, ..
+        } = &**self.current();
+        match revisions.contains(revision) {
+            true => Ok(schema.at_revision(revision)),
+            false => Err(format!("revision {revision} is outside its `{revisions}`")),
+        }
+    }
+
+    /// The switch to a later revision, for a group that writes the current types.
+    pub(crate) fn switch_to(&self, revision: u32) -> Result<Switch, String> {
+        let now = self.get();
+        let written = now.written.revision();
+        if revision <= written {
+            return Err(format!(
+                "it is at revision {written}, and a revision only rises"
+            ));
+        }
+        let next = self.current_at(revision)?;
+        Ok(Switch::new(now.state.tag, &now.written, &next, false))
+    }
+
     pub(crate) fn early_sends(&self) -> EarlySends {
         lock(&self.versions.early_sends).clone()
     }
@@ -211,7 +240,10 @@ impl Versions {
     fn select(&self, base: Arc<GroupSchema>, state: SchemaState) -> Arc<Selection> {
         let (current, previous) = (&self.current, self.previous.as_ref());
         let written = state.over(&base);
-        let mut runs = runs(&current.schema, previous.map(|old| &*old.schema), &written);
+        let revision = written.revision();
+        let previous_revisions = previous.map(|old| old.revisions);
+        let mut runs = runs(&current.schema, previous.map(|old| &*old.schema), &written)
+            .and_then(|runs| runs.in_revision(current.revisions, previous_revisions, revision));
         if runs != Ok(Runs::Previous) && state.has_retired(&current.schema, &written) {
             runs = Err(format!(
                 "the group has switched to schema {}, and this program has older types",
@@ -243,6 +275,7 @@ impl Versions {
             settings: Settings::new(
                 &running.schema.settings(),
                 &written.settings(),
+                revision,
                 &self.early_sends,
             ),
             base,

@@ -5,6 +5,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use super::revision::FIRST_REVISION;
 use crate::{compact::VecMap, rt::lock};
 
 /// One declaration of a layer, as a group's schema records it. No word contains a space.
@@ -64,20 +65,25 @@ pub(crate) type EarlySends = VecMap<&'static str, (u64, u64)>;
 /// The settings of the running type that are in effect, with the values that the group's schema gives them.
 #[derive(Debug)]
 pub struct Settings {
+    pub(crate) revision: u32,
     written: VecMap<SettingId, Setting>,
     early_sends: Arc<Mutex<EarlySends>>,
 }
 
 impl Settings {
-    /// Returns `None` if the running type has no settings.
+    /// Returns `None` if the running type has no settings, and the group is in its first revision.
     pub(super) fn new(
         running: &[Setting],
         written: &[Setting],
+        revision: u32,
         early_sends: &Arc<Mutex<EarlySends>>,
     ) -> Option<Arc<Self>> {
-        running.first()?;
+        if running.is_empty() && revision == FIRST_REVISION {
+            return None;
+        }
         let in_effect = |own: &Setting| Some((own.id(), own.among(written)?.clone()));
         Some(Arc::new(Self {
+            revision,
             written: running.iter().filter_map(in_effect).collect(),
             early_sends: early_sends.clone(),
         }))
@@ -116,7 +122,7 @@ mod tests {
         let [written, renamed, added] = texts.map(|it| Setting::parse(it).unwrap());
         assert_eq!([&written, &renamed, &added].map(Setting::to_string), texts);
         let ids = [renamed.id(), added.id()];
-        let settings = Settings::new(&[renamed, added], &[written], &Arc::default()).unwrap();
+        let settings = Settings::new(&[renamed, added], &[written], 1, &Arc::default()).unwrap();
         assert_eq!(
             ids.map(|id| Some(settings.get(id)?.values[0])),
             [Some(5), None]

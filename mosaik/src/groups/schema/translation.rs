@@ -23,7 +23,7 @@ pub(crate) struct Translation {
     program: Arc<ProgramSchema>,
     inbound: Transcoders,
     outbound: Transcoders,
-    /// Whether the timer methods or the settings differ. Only a replica compares them.
+    /// Whether the revisions, the timer methods or the settings differ. Only a replica compares them.
     pub(super) has_other_clauses: bool,
 }
 

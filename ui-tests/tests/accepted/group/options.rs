@@ -31,6 +31,7 @@ fn checks(class: &str) -> Jwt {
     ticket = checks("a"),
     ticket = checks("b"),
     schema = "v1",
+    revision = 2..=3,
 )]
 #[derive(Default)]
 struct Bank;

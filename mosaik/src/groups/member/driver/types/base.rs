@@ -255,8 +255,11 @@ fn yields(
     if joined.runs == Ok(Runs::Previous) {
         return true;
     }
-    let is_newer = runs(base, None, &joined.base).is_ok();
-    let is_older = runs(&joined.base, None, base).is_ok();
+    let follows = |new: &GroupSchema, old: &GroupSchema| {
+        new.revision() >= old.revision() && runs(new, None, old).is_ok()
+    };
+    let is_newer = follows(base, &joined.base);
+    let is_older = follows(&joined.base, base);
     let loses_tie = (our_id, base.fingerprints) > (their_id, joined.base.fingerprints);
     theirs.program.1 != Some(our_id) && is_newer && (!is_older || loses_tie)
 }

@@ -18,7 +18,7 @@ use crate::{
         machine::{Entry, Item},
         member::schema_status::StoredSchemas,
         proto::founding::message::Record,
-        schema::{GroupSchema, SchemaState},
+        schema::{FIRST_REVISION, GroupSchema, SchemaState, Selector},
         storage::{GroupLog, Kind, log_metadata},
     },
     rt::{self, fs},
@@ -74,10 +74,6 @@ pub(crate) async fn open(
     record: Option<&Record>,
 ) -> Result<StoredSchemas, DriverExit> {
     let schemas = parts.shared.program().schemas();
-    let unswitched = |base| StoredSchemas {
-        base,
-        state: SchemaState::default(),
-    };
     let mut stored = unswitched(schemas.current().schema.clone());
     let has_values = holds_values(log).await?;
     if let Some(path) = path(parts) {
@@ -90,25 +86,16 @@ pub(crate) async fn open(
                 let warn = |_: &_| warn!(%path, ?lost, "restoring the types file from the log");
                 copy.inspect(warn).ok_or(lost)
             });
-            let has_switched = known.as_ref().is_ok_and(|known| known.state.tag.number > 0);
             let found = known.or_else(|lost| {
                 let base = by_fingerprint(parts, log, record);
                 base.map(unswitched).ok_or_else(|| lost.advice(&path))
             });
-            let fitting = found.and_then(|found| {
-                let runs = schemas.preview(&found.base, &found.state).runs.clone();
-                runs.map(|_| found)
-                    .map_err(|why| format!("{why}; {ADVICE}"))
-            });
-            match fitting {
-                Ok(found) => stored = found,
-                Err(_) if parts.resolved.options.ignore_stored_types && !has_switched => {}
-                Err(why) => {
-                    // The folder of the snapshots is beside the logs.
-                    let dir = path.ancestors().nth(2).unwrap_or(&path).to_path_buf();
-                    return Err(DriverExit::Refused(Refusal::StoredTypes { dir, why }));
-                }
-            }
+            let ignores_types = parts.resolved.options.ignore_stored_types;
+            stored = fitting(schemas, found, ignores_types).map_err(|why| {
+                // The folder of the snapshots is beside the logs.
+                let dir = path.ancestors().nth(2).unwrap_or(&path).to_path_buf();
+                DriverExit::Refused(Refusal::StoredTypes { dir, why })
+            })?;
         }
         stored.base = schemas
             .preview(&stored.base, &stored.state)
@@ -121,6 +108,44 @@ pub(crate) async fn open(
     schemas.set_state(&stored.state);
     schemas.upgrade().has_values = has_values;
     Ok(stored)
+}
+
+/// Returns the schemas in which this program reads the stored values, or the reason for a refusal.
+fn fitting(
+    schemas: &Selector,
+    found: Result<StoredSchemas, String>,
+    ignores_types: bool,
+) -> Result<StoredSchemas, String> {
+    let current = schemas.current();
+    let check = |stored: StoredSchemas| {
+        let selection = schemas.preview(&stored.base, &stored.state);
+        let has_revision = current.revisions.contains(selection.written.revision());
+        match &selection.runs {
+            Ok(_) => Ok(stored),
+            Err(why) if has_revision => Err(format!("{why}; {ADVICE}")),
+            Err(why) => Err(format!(
+                "{why}; the program that wrote the data still starts"
+            )),
+        }
+    };
+    let has_switched = found.as_ref().is_ok_and(|found| found.state.tag.number > 0);
+    let revision = found
+        .as_ref()
+        .map_or(FIRST_REVISION, |found| found.base.revision());
+    match found.and_then(check) {
+        // The option vouches only for the bytes. In another revision, a replay would change results.
+        Err(_) if ignores_types && !has_switched => {
+            check(unswitched(current.schema.at_revision(revision)))
+        }
+        checked => checked,
+    }
+}
+
+fn unswitched(base: Arc<GroupSchema>) -> StoredSchemas {
+    StoredSchemas {
+        base,
+        state: SchemaState::default(),
+    }
 }
 
 /// Whether this program can read a log that no founding record names. Version 0.1.0 has stored no schemas for it.
@@ -201,10 +226,13 @@ fn by_fingerprint(
         .previous()
         .into_iter()
         .chain([&schemas.current().schema]);
-    let found = candidates.find(|schema| {
-        charter.is_none_or(|charter| schema.fingerprints.contains(&charter.terms.fingerprint.0))
-    });
-    found.cloned()
+    candidates.find_map(|schema| {
+        let revision = match charter {
+            Some(charter) => schema.revision_with(charter.terms.fingerprint.0)?,
+            None => FIRST_REVISION,
+        };
+        Some(schema.at_revision(revision))
+    })
 }
 
 /// Whether the log, or a snapshot of it, holds a value of the program's types.

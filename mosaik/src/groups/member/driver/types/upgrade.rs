@@ -115,8 +115,10 @@ impl Upgrading {
         let participants = self.participants(host);
         let has_early_values = self.has_early_values(host, &participants);
         // The first release allows appended variants at once, after a restart of all members.
+        // A new revision always leaves the time for a rollback.
         let is_restart = !schemas.upgrade().is_rolling
             && now.runs == Ok(Runs::Current)
+            && now.written.revision() == now.running.revisions.newest
             && now.translation.keeps_bytes();
         let delay = host.resolved().options.upgrade_after;
         let is_ordered = !self.orders.is_empty();

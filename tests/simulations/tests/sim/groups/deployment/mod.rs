@@ -2,6 +2,7 @@
 
 mod early;
 pub(crate) mod programs;
+mod revisions;
 
 use std::{
     collections::BTreeMap,
@@ -79,14 +80,18 @@ impl Observed for Deployment {
 }
 
 impl Deployment {
-    async fn found(world: &World, is_durable: bool, first: [Program; 3]) -> Self {
-        let deployment = Self {
+    fn new(world: &World, is_durable: bool) -> Self {
+        Self {
             hosts: world.hosts(),
             world: world.clone(),
             is_durable,
             nodes: Mutex::default(),
             placed: AtomicU64::new(0),
-        };
+        }
+    }
+
+    async fn found(world: &World, is_durable: bool, first: [Program; 3]) -> Self {
+        let deployment = Self::new(world, is_durable);
         for (at, program) in first.into_iter().enumerate() {
             deployment.start(at, program).await;
         }
