@@ -432,7 +432,7 @@ impl Connector {
             || schemas.current().schema.differs_only_in_length(schema)
             || schemas
                 .previous()
-                .is_some_and(|old| !old.differs_from(schema));
+                .is_some_and(|old| !old.differs_besides_revision(schema));
         let why = translation
             .unusable_methods()
             .next()
