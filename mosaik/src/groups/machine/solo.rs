@@ -13,7 +13,7 @@ use futures::FutureExt as _;
 use tokio::task::coop::unconstrained;
 
 use super::{
-    Applier, ENTRY_FORMAT, Entry, FatalError, Item, ItemReply, Machine, Program, QueryError,
+    Applier, Batch, ENTRY_FORMAT, Entry, FatalError, Item, ItemReply, Machine, Program, QueryError,
     Unknown,
     applied_index::AppliedIndex,
     entry::MAX_ITEMS,
@@ -30,6 +30,7 @@ use crate::{
             log_id::LogId,
             session::{Request, SessionId},
         },
+        schema::Switch,
         snapshot::store::SnapshotStore,
         storage::{Kind, Record},
     },
@@ -129,11 +130,13 @@ impl Solo {
         };
         let items = vec![
             Item::Open { peer: caller },
-            Item::Commands {
+            Item::from(Batch {
                 request,
                 count,
                 commands,
-            },
+                schema: machine.schema(),
+                independent: false,
+            }),
             Item::Close { session },
         ];
         match self
@@ -157,6 +160,18 @@ impl Solo {
             Ok(answer) => Ok((answer.into(), cursor)),
             Err(QueryError::Panicked { message }) => Err(GroupError::QueryPanicked(message)),
             Err(error) => Err(GroupError::Encoding(error.to_string())),
+        }
+    }
+
+    /// Applies a switch as one entry.
+    pub(crate) fn switch(&self, switch: Switch) -> Result<(), String> {
+        let mut history = lock(&self.history);
+        let replies = self.append(&mut history, vec![Item::Switch(Box::new(switch))])?;
+        // The checkpoint stands for the snapshot that a node takes after a switch.
+        history.replica.applier.keep();
+        match replies[..] {
+            [ItemReply::Schema(true)] => Ok(()),
+            _ => Err("the switch cannot encode and decode the state".into()),
         }
     }
 
@@ -377,6 +392,7 @@ fn first_command(record: &Record, program: &Program) -> String {
     {
         Some(Ok((number, _))) if program.is_named() => format!("`{}`", program.name(number)),
         Some(_) => "a command".into(),
+        None if matches!(items[..], [Item::Switch(_)]) => "the switch".into(),
         None => "a timer".into(),
     }
 }
