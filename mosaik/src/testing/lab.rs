@@ -1,7 +1,7 @@
 //! The groups and stores of one test, and their clock.
 
 use std::{
-    any::type_name,
+    any::{TypeId, type_name},
     fmt,
     sync::{Arc, Mutex},
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -93,6 +93,27 @@ impl Lab {
     #[track_caller]
     pub fn named<M: Leadable>(&self, name: &str) -> M::Handle {
         self.groups.open::<M>(name, false).into()
+    }
+
+    /// Lets all groups and keys of the type `M` begin at this [revision](crate::Ctx::revision), instead of their newest.
+    ///
+    /// # Panics
+    /// Panics if such a group is open already. If `M` does not declare the revision, opening a group panics.
+    #[track_caller]
+    pub fn start_at_revision<M: Leadable>(&self, revision: u32) {
+        self.groups.start_at_revision(TypeId::of::<M>(), revision);
+    }
+
+    /// Switches one group to a later [revision](crate::Ctx::revision). Its timers and waiting messages stay.
+    ///
+    /// # Errors
+    /// Fails if the switch must copy the state, and the state cannot be encoded or decoded.
+    ///
+    /// # Panics
+    /// Panics unless the revision is declared, and is later than the group's.
+    #[track_caller]
+    pub fn switch_to_revision<M>(&self, group: &Group<M>, revision: u32) -> Result<(), LabError> {
+        switch(&self.own(group), revision)
     }
 
     /// Returns a client of a group, for code that takes the result of `M::connect`.
@@ -271,6 +292,18 @@ impl fmt::Debug for Lab {
         f.debug_struct("Lab")
             .field("time", &self.time())
             .finish_non_exhaustive()
+    }
+}
+
+#[track_caller]
+fn switch(own: &SoloGroup, revision: u32) -> Result<(), LabError> {
+    let group = own.group.name().to_owned();
+    match own.program().schemas().switch_to(revision) {
+        Ok(switch) => own
+            .solo()
+            .switch(switch)
+            .map_err(|why| LabError::Snapshot { group, why }),
+        Err(why) => panic!("`{group}` cannot switch: {why}"),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The handles of a [solo group](crate::groups::machine::solo).
 
 use std::{
-    any::{Any, type_name},
+    any::{Any, TypeId, type_name},
     sync::{Arc, Mutex, MutexGuard, Weak},
 };
 
@@ -29,6 +29,8 @@ use crate::{
 pub(crate) struct SoloGroups {
     inputs: Arc<Mutex<Inputs>>,
     groups: Mutex<VecMap<String, Arc<SoloGroup>>>,
+    /// The revision in which the groups of a type begin, if the test has chosen one.
+    revisions: Mutex<VecMap<TypeId, u32>>,
 }
 
 impl SoloGroups {
@@ -36,11 +38,25 @@ impl SoloGroups {
         Self {
             inputs: Arc::new(Mutex::new(inputs)),
             groups: Mutex::default(),
+            revisions: Mutex::default(),
         }
     }
 
     pub(crate) fn inputs(&self) -> MutexGuard<'_, Inputs> {
         lock(&self.inputs)
+    }
+
+    /// Chooses the revision in which the groups of a type begin. Panics if such a group is open.
+    #[track_caller]
+    pub(crate) fn start_at_revision(&self, state_type: TypeId, revision: u32) {
+        for open in self.all() {
+            assert!(
+                open.group.joined().local.state_type != state_type,
+                "`{}` is open already: choose its revision first",
+                open.group.name()
+            );
+        }
+        lock(&self.revisions).insert(state_type, revision);
     }
 
     /// Founds a group, unless it exists. Panics if the type is invalid, or is not the group's type.
@@ -59,7 +75,8 @@ impl SoloGroups {
     ) -> JoinedGroup {
         let mut groups = lock(&self.groups);
         if !groups.contains_key(name) {
-            match SoloGroup::found(of, name, is_key, self.inputs.clone()) {
+            let revision = lock(&self.revisions).get(&of.program.id).copied();
+            match SoloGroup::found(of, name, is_key, revision, self.inputs.clone()) {
                 Ok(group) => groups.insert(name.into(), Arc::new(group)),
                 Err(why) => panic!("the group `{name}` is refused: {why}"),
             };
@@ -94,13 +111,14 @@ impl SoloGroup {
         of: &'static StateType,
         name: &str,
         is_key: bool,
+        revision: Option<u32>,
         inputs: Arc<Mutex<Inputs>>,
     ) -> Result<Self, String> {
         let keyed_name = is_key.then(|| Arc::<str>::from(name));
-        let (program, local, machines) = empty(of, keyed_name.clone())?;
+        let (program, local, machines) = empty(of, keyed_name.clone(), revision)?;
         let shared =
             GroupInner::hosting(name, LEADER, program, Vec::new(), &Tasks::without_runtime());
-        let separate = Box::new(move || empty(of, keyed_name.clone()).map(|it| it.2));
+        let separate = Box::new(move || empty(of, keyed_name.clone(), revision).map(|it| it.2));
         let solo = Solo::found(name, inputs, shared.progress().clone(), machines, separate)?;
         shared.status().send_modify(|status| {
             let me = Some(MemberId {
@@ -170,9 +188,14 @@ impl SoloGroup {
 fn empty(
     of: &'static StateType,
     keyed_name: Option<Arc<str>>,
+    revision: Option<u32>,
 ) -> Result<(Program, AnyLocal, Machines), String> {
     let (mut program, _) = Program::of_type(of.program).map_err(|why| why.to_string())?;
     program.keyed_name = keyed_name;
+    if let Some(revision) = revision {
+        let schemas = program.schemas();
+        schemas.set_base(schemas.current_at(revision)?);
+    }
     let (local, machine) = host(of, &program);
     Ok((program, local, [machine(), machine()]))
 }

@@ -2,6 +2,7 @@
 
 mod groups;
 mod outboxes;
+mod revisions;
 mod stores;
 
 use std::{fmt::Debug, panic::AssertUnwindSafe, time::Duration};
