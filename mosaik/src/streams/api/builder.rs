@@ -130,7 +130,8 @@ pub struct ProducerBuilder<T> {
 }
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> ProducerBuilder<T> {
-    /// Marks the datums with a fencing token, such as a lock's token or a leader's term.
+    /// Marks the datums with a fencing token, such as a lock's token or a
+    /// [leader's token](crate::groups::Group::leader_token). Never use a leader's term, which starts again with each charter.
     ///
     /// A consumer that knows a greater token drops them, and reports
     /// [`Event::Fenced`](crate::streams::Event::Fenced). A producer without a token counts as token 0. A greater
