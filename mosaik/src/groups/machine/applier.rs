@@ -600,6 +600,10 @@ impl Applier {
         Duration::from_millis(self.state.sessions.uptime())
     }
 
+    pub(crate) fn open_sessions(&self) -> usize {
+        self.state.sessions.len()
+    }
+
     /// Whether a command was ever applied.
     pub(crate) fn has_commands(&self) -> bool {
         self.state.commands

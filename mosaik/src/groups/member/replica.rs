@@ -237,6 +237,10 @@ impl Replica {
         u64::try_from(uptime.as_millis()).unwrap_or(u64::MAX)
     }
 
+    pub(crate) fn open_sessions(&self) -> usize {
+        self.applied.watch().borrow().open_sessions
+    }
+
     pub(crate) fn pending_timers(&self) -> usize {
         self.applied.watch().borrow().timers.pending
     }

@@ -190,7 +190,6 @@ impl Sessions {
     }
 
     /// Number of open sessions.
-    #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         self.open.len()
     }

@@ -116,6 +116,7 @@ pub(crate) struct Progress {
     pub(crate) commands: bool,
     /// The total time during which the group had a leader.
     pub(crate) uptime: Duration,
+    pub(crate) open_sessions: usize,
     /// The least epoch of fencing tokens, which the last import has set.
     pub(crate) floor: u64,
     /// Which commands were ever applied.
@@ -664,6 +665,7 @@ impl Applied {
             }
             progress.floor = applier.floor();
             progress.uptime = applier.uptime();
+            progress.open_sessions = applier.open_sessions();
             let before = std::mem::replace(&mut progress.applied, applier.last());
             before != progress.applied
         });
