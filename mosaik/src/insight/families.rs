@@ -401,6 +401,7 @@ impl Families<'_> {
             "Size of the snapshot on disk.",
             Sum(it.snapshot_bytes),
         );
+        self.add("mosaik_group_sessions", "Open sessions.", Sum(it.sessions));
         self.add(
             "mosaik_group_pending_timers",
             "Timers that have not fired yet.",

@@ -124,6 +124,7 @@ impl Group {
             (self.committed.get_or_insert(0), key.committed.unwrap_or(0)),
             (&mut self.log_bytes, key.log_bytes),
             (&mut self.snapshot_bytes, key.snapshot_bytes),
+            (&mut self.sessions, key.sessions),
             (&mut self.timers, key.timers),
             (&mut self.running_tasks, key.running_tasks),
         ] {

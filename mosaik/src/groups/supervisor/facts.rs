@@ -269,6 +269,7 @@ pub(crate) struct ReplicaFacts {
     pub(crate) damaged_snapshots: u32,
     /// The number of pending timers.
     pub(crate) timers: u64,
+    pub(crate) sessions: u64,
 }
 
 impl ReplicaFacts {
@@ -284,6 +285,7 @@ impl ReplicaFacts {
             snapshot_bytes: replica.store().bytes_on_disk(),
             damaged_snapshots: replica.store().damages(),
             timers: replica.pending_timers() as u64,
+            sessions: replica.open_sessions() as u64,
         }
     }
 }

@@ -20,7 +20,7 @@ use crate::{
             },
         },
         leader::alarm::Looping,
-        proto::membership::Membership,
+        proto::{membership::Membership, session::MAX_SESSIONS},
     },
     id::{MemberId, PeerId, keyed},
     status::{Alert, Group, Kind, Missing, Obstacle, Problem, Role, Severity, Subject, Voter},
@@ -308,6 +308,7 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
         switches: replica.map_or(0, |it| it.switches),
         log_bytes: replica.map_or(0, |it| it.log_bytes),
         timers: replica.map_or(0, |it| it.timers),
+        sessions: replica.map_or(0, |it| it.sessions),
         timer_lateness: facts.timer_lateness.clone(),
         task_turns: facts.tasks.turns,
         task_failures: facts.tasks.failures,
@@ -498,6 +499,7 @@ fn risks(subject: &Subject, status: &GroupStatus, group: &Group) -> Vec<Problem>
         let risk = subject.risk(spare, "start further members, until three vote");
         found.push(risk.raising(Alert::NoVoterToSpare));
     }
+    found.extend(filling_sessions(subject, group.sessions));
     found.extend(
         status
             .clock
@@ -511,6 +513,20 @@ fn risks(subject: &Subject, status: &GroupStatus, group: &Group) -> Vec<Problem>
             .map(|other| subject.fault(other.to_string(), SHOW)),
     );
     found
+}
+
+/// The callers that have a session are still served, so a full table blocks no readiness.
+fn filling_sessions(subject: &Subject, open: u64) -> Option<Problem> {
+    const REMEDY: &str = "upgrade mosaik on the callers, let each clone one client, and end their nodes with `shutdown`; an unused session expires after an hour";
+    let limit = MAX_SESSIONS as u64;
+    if open >= limit {
+        let cause = format!("all {limit} sessions are open, so new callers get `Busy`");
+        return Some(subject.fault(cause, REMEDY));
+    }
+    (open >= limit / 4).then(|| {
+        let cause = format!("at least a quarter of its {limit} sessions are open");
+        subject.risk(cause, REMEDY)
+    })
 }
 
 fn timer_loop(subject: &Subject, Looping { method, starves }: Looping) -> Problem {
@@ -588,4 +604,27 @@ fn incidents(subject: &Subject, facts: &GroupFacts) -> Vec<Problem> {
         add(cause, "keep those nodes stopped");
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn filling_sessions_are_a_risk_and_then_a_fault() {
+        let subject = Subject::new(Kind::Group, "shop");
+        for (sessions, expected) in [
+            (16_383, None),
+            (16_384, Some(Severity::Risk)),
+            (65_535, Some(Severity::Risk)),
+            (65_536, Some(Severity::Fault)),
+        ] {
+            let group = Group {
+                sessions,
+                ..Group::default()
+            };
+            let found = risks(&subject, &GroupStatus::default(), &group).pop();
+            assert_eq!(found.map(|it| it.severity), expected, "{sessions}");
+        }
+    }
 }
