@@ -16,7 +16,6 @@ use crate::{
         },
         leader::permit::Permit,
         machine::{Application, Local, StateMachine},
-        member::driver::Stop,
         remote::Dialer,
         supervisor::{explanation, node::JoinedGroup},
     },
@@ -309,7 +308,7 @@ impl<M> Group<M> {
     /// waits at most ten seconds for that change. The node stops taking part even if the change
     /// does not complete.
     pub async fn leave(&self) {
-        self.joined.stop.send_modify(|stop| *stop = Stop::Leave);
+        self.joined.leave();
         self.when().ended().await;
     }
 

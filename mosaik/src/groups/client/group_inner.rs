@@ -73,6 +73,8 @@ pub(crate) struct GroupInner {
     pub(crate) outboxes: Mutex<(Vec<OutboxStatus>, Vec<Problem>)>,
     /// Whether this client delivers the messages of an outbox. The node's status and readiness leave such a client out.
     pub(crate) is_link: AtomicBool,
+    /// Whether this client has no handle, and so no part in any report of the node.
+    pub(crate) is_unused: AtomicBool,
     pub(crate) companion: OnceLock<Weak<dyn Companion>>,
     /// Set on the member of a key.
     pub(crate) generation: OnceLock<u128>,
@@ -211,6 +213,7 @@ impl GroupInner {
             alarm: Arc::default(),
             outboxes: Mutex::default(),
             is_link: AtomicBool::new(false),
+            is_unused: AtomicBool::new(false),
             companion: OnceLock::new(),
             generation: OnceLock::new(),
             key_since: OnceLock::new(),

@@ -349,6 +349,9 @@ impl PendingCommand {
                     return Err(GroupError::Panicked { command, message });
                 }
                 ItemReply::Superseded => return Err(GroupError::Superseded),
+                ItemReply::Expired if !first && self.shared.client().is_closed() => {
+                    return Err(GroupError::Closed);
+                }
                 ItemReply::Expired => {
                     if let Some(slot) = self.slot.take() {
                         slot.forget();

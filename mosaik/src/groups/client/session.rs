@@ -5,17 +5,25 @@
 //! command, unless the call is [batched](super::call_batcher). Whenever the route to the leader
 //! breaks, the call retries with the same session and sequence number until it gets an answer.
 //! Dropping the call stops the retries and marks its sequence number as answered.
+//!
+//! Only the answer to an `Open` names its session, and only a known session can be closed. So that
+//! answer is awaited even if the call is cancelled, or if the client moves to another member.
 
 use std::{
     collections::BTreeSet,
     future::pending,
-    sync::{Arc, Mutex},
+    pin::pin,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
 use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
-use tokio::sync::{Mutex as Turn, Semaphore, SemaphorePermit, oneshot};
+use tokio::sync::{Mutex as Turn, OwnedMutexGuard, Semaphore, SemaphorePermit, oneshot};
+use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 use tracing::debug;
 
 use super::{
@@ -30,7 +38,10 @@ use crate::{
         common::{error::GroupError, status::GroupStatus},
         leader::proposer::MAX_ITEM,
         machine::{Item, ItemReply},
-        message::client::{Answer, Answered, Unanswered},
+        message::{
+            client::{Answer, Answered, Unanswered},
+            result::{SubmitError, SubmitResult},
+        },
         proto::{
             founding::charter::CharterId,
             session::{Request, SessionId, WINDOW},
@@ -46,6 +57,8 @@ const MAX_IN_FLIGHT: usize = 2048;
 const MAX_KIB: u32 = 64 * 1024;
 /// How long to wait before a command is sent again to the same leader.
 const RETRY: Duration = Duration::from_millis(20);
+/// How long calls wait for the session that a former member is opening. They then open another session.
+const FORMER_MEMBER: Duration = Duration::from_millis(250);
 
 /// How long a replica waits for an entry before it asks for the read index again.
 const ASK_AGAIN: Duration = Duration::from_secs(2);
@@ -54,8 +67,11 @@ const ASK_AGAIN: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(crate) struct ClientSession {
     session: Mutex<Session>,
-    /// Held while a session is being opened.
+    /// Held while a session is being opened or closed.
     opening: Arc<Turn<()>>,
+    /// The background work that `close` waits for.
+    errands: TaskTracker,
+    is_closed: AtomicBool,
     in_flight: Semaphore,
     kib: Semaphore,
     batcher: CallBatcher,
@@ -75,6 +91,8 @@ impl Default for ClientSession {
         Self {
             session: Mutex::default(),
             opening: Arc::default(),
+            errands: TaskTracker::new(),
+            is_closed: AtomicBool::new(false),
             in_flight: Semaphore::new(MAX_IN_FLIGHT),
             kib: Semaphore::new(MAX_KIB as usize),
             batcher: CallBatcher::default(),
@@ -280,9 +298,32 @@ impl ClientSession {
         })
     }
 
-    /// The session, and the charter under which it was opened, if there is one.
-    pub(crate) fn session(&self) -> Option<(CharterId, SessionId)> {
-        lock(&self.session).id
+    /// Keeps the session open until the token is dropped.
+    pub(crate) fn errand(&self) -> TaskTrackerToken {
+        self.errands.token()
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Relaxed)
+    }
+
+    /// Closes the session for good. Later commands wait until the group ends on this node.
+    pub(crate) async fn close(shared: &GroupInner, limit: Duration) {
+        let client = shared.client();
+        let closed = async {
+            client.errands.close();
+            client.errands.wait().await;
+            client.is_closed.store(true, Ordering::Relaxed);
+            let _turn = client.opening.lock().await;
+            let session = lock(&client.session).id;
+            if let Some(session) = session {
+                submit_close(shared, session).await;
+                client.forget(session);
+            }
+        };
+        if rt::timeout(limit, closed).await.is_err() {
+            debug!(group = shared.name(), "a session is left to expire");
+        }
     }
 
     /// Forgets a session that the group does not know.
@@ -315,24 +356,19 @@ impl ClientSession {
         if let Some(slot) = shared.client().allocate(shared, route.charter_id()) {
             return Ok(Some(slot));
         }
-        // Open the session in a task. Otherwise, a cancelled call would leave an orphaned session
-        // in the group.
+        let via_member = match route {
+            LeaderRoute::ViaMember(remote) => Some(remote),
+            LeaderRoute::Local(_) | LeaderRoute::Peer(_) => None,
+        };
+        // The token precedes the check, so that the connector either sees the token or has failed the check.
+        let keeps_route = via_member.map(|it| it.openings.token());
+        if shared.client().is_closed() || via_member.is_some_and(|it| it.replaced.is_cancelled()) {
+            return Ok(None);
+        }
         let (sender, opened) = oneshot::channel();
-        let (opening, task_route) = (shared.clone(), route.clone());
-        shared.tasks().spawn(async move {
-            let _turn = turn;
-            let open = Item::Open {
-                peer: opening.peer(),
-            };
-            let opened = task_route.submit(open).await;
-            if let Ok((_, ItemReply::Opened(id))) = opened {
-                *lock(&opening.client().session) = Session {
-                    id: Some((task_route.charter_id(), id)),
-                    ..Session::default()
-                };
-            }
-            drop(sender.send(opened));
-        });
+        let tokens = (keeps_route, shared.client().errand());
+        let opening = submit_open(shared.clone(), route.clone(), turn, sender);
+        shared.tasks().spawn(opening.map(|()| drop(tokens)));
         match opened.await {
             Ok(Ok((_, ItemReply::Opened(_)))) => {
                 Ok(shared.client().allocate(shared, route.charter_id()))
@@ -364,7 +400,7 @@ impl ClientSession {
         // The group's window is wider than this node's in-flight limit, but gaps in the unanswered
         // numbers can still exhaust it.
         let lowest = session.unanswered.first().copied().unwrap_or(sequence);
-        if sequence - lowest >= WINDOW {
+        if sequence - lowest >= WINDOW || self.is_closed() {
             return None;
         }
         session.next += 1;
@@ -374,6 +410,55 @@ impl ClientSession {
             session: (known, id),
             sequence,
         })
+    }
+}
+
+/// Opens a session, and installs it. The call that waits for `sender` may be cancelled at any time.
+async fn submit_open(
+    shared: Arc<GroupInner>,
+    route: LeaderRoute,
+    turn: OwnedMutexGuard<()>,
+    sender: oneshot::Sender<SubmitResult>,
+) {
+    let peer = shared.peer();
+    let mut answer = pin!(route.submit(Item::Open { peer }));
+    let overdue = async {
+        match &route {
+            LeaderRoute::ViaMember(remote) => remote.replaced.cancelled().await,
+            LeaderRoute::Local(_) | LeaderRoute::Peer(_) => pending().await,
+        }
+        rt::sleep(FORMER_MEMBER).await;
+    };
+    tokio::select! {
+        biased;
+        opened = &mut answer => {
+            if let Ok((_, ItemReply::Opened(id))) = opened {
+                *lock(&shared.client().session) = Session {
+                    id: Some((route.charter_id(), id)),
+                    ..Session::default()
+                };
+            }
+            drop(sender.send(opened));
+        }
+        () = overdue => {
+            drop(turn);
+            drop(sender.send(Err(SubmitError::Unknown)));
+            if let Ok((_, ItemReply::Opened(surplus))) = answer.await {
+                submit_close(&shared, (route.charter_id(), surplus)).await;
+            }
+        }
+    }
+}
+
+/// Closes a session, with retries. Under another charter, its id could name the session of another node.
+async fn submit_close(shared: &GroupInner, (charter_id, session): (CharterId, SessionId)) {
+    let mut routes = shared.routes();
+    while let Ok(route) = wait_for_route(shared, &mut routes).await
+        && route.charter_id() == charter_id
+        && let Err(failed) = route.submit(Item::Close { session }).await
+    {
+        debug!(?failed, "retrying to close a session");
+        pause(&mut routes).await;
     }
 }
 

@@ -4,6 +4,7 @@ use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
     groups::{
@@ -25,6 +26,10 @@ pub(crate) struct ViaMember {
     pub(crate) progress: Arc<AppliedIndex>,
     /// The member closes the route when the schema changes.
     pub(crate) translation: Arc<Translation>,
+    /// The sessions that are being opened on this route.
+    pub(crate) openings: TaskTracker,
+    /// Cancelled when the client moves to another member.
+    pub(crate) replaced: CancellationToken,
 }
 
 pub(crate) enum MemberRoute {

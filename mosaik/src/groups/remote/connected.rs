@@ -1,34 +1,22 @@
 //! Keeps a client connected while any of its handles exists.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use super::connector::Dialer;
 use crate::{
-    groups::{
-        client::group_inner::{CloseReason, GroupInner},
-        machine::Item,
+    groups::client::{
+        group_inner::{CloseReason, GroupInner},
+        session::ClientSession,
     },
-    rt::{self, Tasks},
+    rt::Tasks,
 };
 
-/// Time limit for a dropped client to close its session.
-const GOODBYE: Duration = Duration::from_secs(1);
-
-/// Closes a client and tries to close its session within `limit`. A session that is not closed
-/// expires later.
-pub(crate) async fn close(shared: Arc<GroupInner>, limit: Duration) {
-    let route = shared.routes().borrow().clone().ok().flatten();
-    if let (Some(route), Some((charter_id, session))) = (route, shared.client().session())
-        && route.charter_id() == charter_id
-    {
-        let close = route.submit(Item::Close { session });
-        drop(rt::timeout(limit, close).await);
-    }
-    shared.end(CloseReason::Closed);
-    shared
-        .status()
-        .send_modify(|status| status.end("left".into()));
-}
+/// How long a dropped client tries to close its session. That time covers an election, or a restart of the members.
+const GOODBYE: Duration = Duration::from_secs(30);
 
 /// Guards a client's connection. Dropping the guard closes the session and the connection.
 pub(crate) struct Connected {
@@ -50,9 +38,12 @@ impl Connected {
 
 impl Drop for Connected {
     fn drop(&mut self) {
+        self.shared.is_unused.store(true, Ordering::Release);
         let (shared, tasks) = (self.shared.clone(), self.tasks.clone());
         self.shared.tasks().spawn(async move {
-            close(shared, GOODBYE).await;
+            shared.status().send_modify(|it| it.end("left".into()));
+            ClientSession::close(&shared, GOODBYE).await;
+            shared.end(CloseReason::Closed);
             tasks.cancel();
         });
     }

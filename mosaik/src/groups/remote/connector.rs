@@ -3,6 +3,7 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{debug, info};
 
 use super::{
@@ -52,6 +53,8 @@ const SILENCE: Duration = Duration::from_millis(500);
 /// How long an idle connection may be quiet before the client sends a ping. All clients of a node share
 /// the ping, which replaces the connection's keep-alive.
 const IDLE: Duration = Duration::from_millis(700);
+/// How long the stream to a former member stays open for the id of a session.
+const LINGER: Duration = Duration::from_secs(30);
 
 /// The credentials with which a node connects to the members of a group.
 pub(crate) struct Dialer {
@@ -94,6 +97,22 @@ impl Drop for Served {
 }
 
 impl Served {
+    /// Disconnects once the member has named the sessions that it is opening. Nobody could close them otherwise.
+    fn retire(self) {
+        self.remote.replaced.cancel();
+        let openings = self.remote.openings.clone();
+        openings.close();
+        if openings.is_empty() {
+            return;
+        }
+        self.tasks.clone().spawn(async move {
+            if rt::timeout(LINGER, openings.wait()).await.is_err() {
+                debug!("a former member has not opened a session in time");
+            }
+            drop(self);
+        });
+    }
+
     fn current(&self) -> Current {
         Current {
             peer: self.remote.member.peer,
@@ -245,7 +264,9 @@ impl ConnectorState {
                 info!(member = %served.remote.member, "a member serves this client");
                 self.selection.connected(rt::now(), peer);
                 self.refusals.clear();
-                self.served = Some(served);
+                if let Some(former) = self.served.replace(served) {
+                    former.retire();
+                }
             }
             Err(why) => {
                 debug!(peer = %peer.short(), %why, "a member does not serve this client");
@@ -608,6 +629,8 @@ impl Connector {
             route,
             translation,
             progress: self.progress.clone(),
+            openings: TaskTracker::new(),
+            replaced: CancellationToken::new(),
         };
         Served {
             remote: Arc::new(remote),

@@ -3,7 +3,7 @@
 use std::{
     fmt,
     path::PathBuf,
-    sync::{Arc, Mutex, OnceLock, Weak},
+    sync::{Arc, Mutex, OnceLock, Weak, atomic::Ordering},
     time::Duration,
 };
 
@@ -20,7 +20,10 @@ use super::{
 use crate::{
     compact::VecMap,
     groups::{
-        client::group_inner::{CloseReason, GroupInner},
+        client::{
+            group_inner::{CloseReason, GroupInner},
+            session::ClientSession,
+        },
         common::{
             error::Unavailable,
             options::{Names, Options, ResolvedOptions},
@@ -35,7 +38,7 @@ use crate::{
         message::client::Version,
         proto::founding::message::Awaited,
         raft::Slots,
-        remote::{Connected, Connector, Dialer, close},
+        remote::{Connected, Connector, Dialer},
         storage::Storage,
     },
     id::{GroupId, PeerId},
@@ -44,7 +47,7 @@ use crate::{
 
 /// How long a graceful stop waits for groups to hand over.
 const HAND_OVER: Duration = Duration::from_secs(2);
-/// How long a stopping node waits for its peers to receive its leave messages.
+/// How long a stopping node waits for its sessions to close, and for its peers to receive its leave messages.
 const GOODBYE: Duration = Duration::from_millis(250);
 /// While no group needs the disk, this number of pauses lies between two attempts to open it. Each attempt reads all logs.
 const UNNEEDED_PAUSES: usize = 30;
@@ -150,6 +153,23 @@ pub(crate) struct JoinedGroup {
     pub(crate) node: Weak<Node>,
     /// The state, for further handles.
     pub(crate) local: Arc<AnyLocal>,
+}
+
+impl JoinedGroup {
+    /// Closes the member's session, and then makes the member leave.
+    pub(crate) fn leave(&self) {
+        let (shared, stop) = (self.shared.clone(), self.stop.clone());
+        let mut leaving = Box::pin(async move {
+            if shared.status().borrow().online && shared.is_led() {
+                ClientSession::close(&shared, GOODBYE).await;
+            }
+            stop.send_replace(Stop::Leave);
+        });
+        // Without a session, nothing waits. The departure then precedes a shutdown that follows at once.
+        if leaving.as_mut().now_or_never().is_none() {
+            self.shared.tasks().spawn_boxed(leaving);
+        }
+    }
 }
 
 impl State {
@@ -296,7 +316,14 @@ impl Node {
         (shared.clone(), Connected::new(shared, dialer, tasks))
     }
 
+    /// The clients that have a handle.
     pub(crate) fn clients(&self) -> Vec<Arc<GroupInner>> {
+        let mut clients = self.all_clients();
+        clients.retain(|it| !it.is_unused.load(Ordering::Acquire));
+        clients
+    }
+
+    fn all_clients(&self) -> Vec<Arc<GroupInner>> {
         let state = lock(&self.state);
         state.clients.iter().filter_map(Weak::upgrade).collect()
     }
@@ -314,6 +341,11 @@ impl Node {
             state.stopping = true;
             state.joined.values().cloned().collect()
         };
+        // The session of a client may need a member on this node, so all sessions close first.
+        let clients = self.all_clients();
+        let callers = joined.iter().map(|it| &it.shared).chain(&clients);
+        let closing: Vec<_> = callers.map(|it| self.close_session(it)).collect();
+        join_all(closing).await;
         for group in &joined {
             group
                 .stop
@@ -330,8 +362,10 @@ impl Node {
         if rt::timeout(HAND_OVER, ended).await.is_err() {
             warn!("not every group was handed over in time");
         }
-        let clients = self.clients().into_iter();
-        join_all(clients.map(|client| close(client, GOODBYE))).await;
+        for client in clients {
+            client.end(CloseReason::Closed);
+            client.status().send_modify(|it| it.end("left".into()));
+        }
         let says_goodbye = !joined.is_empty();
         for group in joined {
             group.shared.end(CloseReason::Closed);
@@ -340,6 +374,17 @@ impl Node {
             self.peer_table.flush(GOODBYE).await;
         }
         self.close_disk().await;
+    }
+
+    /// Closes a session, unless no leader is in sight. A group that is down must not delay a shutdown.
+    async fn close_session(&self, shared: &GroupInner) {
+        let may_elect = matches!(
+            shared.status().borrow().unavailable,
+            None | Some(Unavailable::NoLeader)
+        );
+        if shared.is_led() || (may_elect && self.peer_table.catalog().has_holder(shared.id())) {
+            ClientSession::close(shared, GOODBYE).await;
+        }
     }
 
     /// Waits for a storage that is being opened, and closes it. Until then, the data directory must stay locked.
