@@ -7,12 +7,15 @@
 use std::{
     fmt,
     pin::pin,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
 
 use tokio::sync::oneshot;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::{
+    sync::{CancellationToken, DropGuard},
+    task::task_tracker::TaskTrackerToken,
+};
 use tracing::debug;
 
 use super::state::{LockChange, LockState, LockWrite, LockWrote};
@@ -44,7 +47,7 @@ type Released = Result<bool, GroupError>;
 /// Holds a [`Lock`](super::Lock) until it is dropped, or the lease has [ended](Self::lost).
 #[must_use = "the lock is released when the guard is dropped"]
 pub struct LockGuard {
-    handle: LockHandle,
+    releasing: Releasing,
     token: u64,
     lost: CancellationToken,
     /// When the lease ends, if ever.
@@ -52,6 +55,20 @@ pub struct LockGuard {
     /// Asks the lease task to release the lock and report the result. Dropping the sender also
     /// releases the lock.
     stop: oneshot::Sender<oneshot::Sender<Released>>,
+}
+
+/// From its drop until the lease task ends, keeps the session open. A shutdown thus waits for the release.
+struct Releasing {
+    handle: LockHandle,
+    /// Shared with the lease task.
+    errand: Arc<OnceLock<TaskTrackerToken>>,
+}
+
+impl Drop for Releasing {
+    fn drop(&mut self) {
+        let shared = &self.handle.store().group().joined().shared;
+        self.errand.get_or_init(|| shared.client().errand());
+    }
 }
 
 impl LockGuard {
@@ -69,9 +86,17 @@ impl LockGuard {
         // The drop guard also signals the loss if a network shutdown cancels the task.
         let notify = lost.clone().drop_guard();
         let tasks = handle.store().group().tasks().clone();
-        tasks.spawn(lease_task.run(since, stopped, notify));
-        Self {
+        let errand = Arc::new(OnceLock::new());
+        let releasing = Releasing {
             handle,
+            errand: errand.clone(),
+        };
+        tasks.spawn(async move {
+            lease_task.run(since, stopped, notify).await;
+            drop(errand);
+        });
+        Self {
+            releasing,
             token,
             lost,
             end,
@@ -141,7 +166,7 @@ fn end_of(since: Instant, lease: Duration) -> Option<Instant> {
 impl fmt::Debug for LockGuard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LockGuard")
-            .field("lock", &self.handle)
+            .field("lock", &self.releasing.handle)
             .field("token", &self.token)
             .field("is_held", &self.is_held())
             .finish_non_exhaustive()
