@@ -61,6 +61,13 @@ impl Tally {
         self.latency.record(took);
     }
 
+    pub(crate) fn reset(&self) {
+        for count in &self.counts {
+            count.store(0, Relaxed);
+        }
+        self.latency.reset();
+    }
+
     /// Times a call that its caller may drop.
     pub(crate) fn begin(&self, began: Instant) -> Timing<'_> {
         Timing {

@@ -62,6 +62,13 @@ impl Stopwatch {
         self.micros.fetch_add(micros, Relaxed);
     }
 
+    pub(super) fn reset(&self) {
+        for count in &self.counts {
+            count.store(0, Relaxed);
+        }
+        self.micros.store(0, Relaxed);
+    }
+
     pub(crate) fn read(&self) -> Latency {
         Latency {
             counts: self.counts.each_ref().map(|count| count.load(Relaxed)),

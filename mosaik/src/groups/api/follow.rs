@@ -131,7 +131,7 @@ impl<M: Emits> GroupClient<M> {
     /// another charter or import, the first step is a reset.
     pub fn follow_from(&self, cursor: Cursor) -> Follower<M::Event> {
         let caller = self.caller();
-        let dialer = caller.connected.as_ref().map(|it| it.dialer.clone());
+        let dialer = caller.connected.as_ref().map(|it| it.dialer());
         Follower::new(caller, dialer, cursor)
     }
 

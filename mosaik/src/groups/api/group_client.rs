@@ -27,7 +27,8 @@ use crate::{
 /// A client of a group, without a replica.
 ///
 /// Any member can answer the client's queries and forward its commands to the leader. Clones share
-/// the connection, which closes when the last clone is dropped.
+/// the connection. After the last clone is dropped, the node keeps the connection for ten seconds, so
+/// a `connect` for each request is cheap.
 ///
 /// A command is acknowledged once a majority of the voters has it, on disk if the group is durable.
 /// Each command is applied exactly once, whichever members forward it. A query sees every command
@@ -140,12 +141,18 @@ impl<M> GroupClient<M> {
         let Caller {
             shared, connected, ..
         } = self.caller();
+        if let Some(connected) = &connected {
+            connected.mark_seen();
+        }
         When::new(shared, connected)
     }
 
     /// Subscribes to the group's future events, as far as they are reported to this client.
     pub fn events(&self) -> Events {
-        Events::new(self.caller.shared.status().subscribe())
+        match &self.caller.connected {
+            Some(connected) => connected.events(),
+            None => Events::new(self.caller.shared.status().subscribe()),
+        }
     }
 
     /// Describes which member serves this client or, if none does, what the client is waiting for.

@@ -25,6 +25,7 @@ use crate::{
         },
         machine::{Application, Program, ProgramType, StateMachine, StateType, host},
         member::{driver::Stop, peers::PeerTable},
+        remote::{Connected, Purpose},
         schema::GroupTypes,
         storage::aside,
         supervisor::{
@@ -339,16 +340,25 @@ impl Groups {
             durable: Durability::IfPossible,
             ..options.clone()
         };
-        let (program, resolved) = match self.resolve(of, name, options, false) {
-            Ok(resolved) => resolved,
-            Err(why) => return self.refused_client(name, timeout, why),
-        };
-        let (shared, connected) = self.inner.connect(name, program, resolved);
-        Caller {
-            shared,
-            timeout,
-            connected: Some(connected),
-            permit: None,
+        // A keyed group keeps its clients itself.
+        let purpose = (!options.is_keyed.0).then(|| Purpose {
+            group: GroupId::from_name(name),
+            program: of.id,
+            // Each handle has its own timeout.
+            options: Options {
+                command_timeout: Duration::ZERO,
+                ..options.clone()
+            },
+        });
+        if let Some(kept) = purpose.as_ref().and_then(|it| self.inner.kept_client(it)) {
+            return caller_of(kept, timeout);
+        }
+        match self.resolve(of, name, options, false) {
+            Ok((program, resolved)) => caller_of(
+                self.inner.connect(name, program, resolved, purpose),
+                timeout,
+            ),
+            Err(why) => self.refused_client(name, timeout, why),
         }
     }
 
@@ -361,13 +371,8 @@ impl Groups {
     ) -> Result<Caller, Refusal> {
         let timeout = options.command_timeout;
         let resolved = options.resolve(self.inner.config.founders, false, [0; 32])?;
-        let (shared, connected) = self.inner.connect(name, program, resolved);
-        Ok(Caller {
-            shared,
-            timeout,
-            connected: Some(connected),
-            permit: None,
-        })
+        let connected = self.inner.connect(name, program, resolved, None);
+        Ok(caller_of(connected, timeout))
     }
 
     /// Creates a client on which every call fails with the refusal.
@@ -409,6 +414,15 @@ impl Groups {
             node: Weak::new(),
             local: Arc::new((of.share)()),
         }
+    }
+}
+
+fn caller_of(connected: Arc<Connected>, timeout: Duration) -> Caller {
+    Caller {
+        shared: connected.shared().clone(),
+        timeout,
+        connected: Some(connected),
+        permit: None,
     }
 }
 

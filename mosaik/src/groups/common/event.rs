@@ -83,7 +83,14 @@ pub struct Events {
 impl Events {
     pub(crate) fn new(status: watch::Receiver<GroupStatus>) -> Self {
         let seen = status.borrow().clone();
-        let state = (status, seen, VecDeque::new());
+        Self::since(&seen, status)
+    }
+
+    /// Begins with the events that lead from `before` to the present status.
+    pub(crate) fn since(before: &GroupStatus, status: watch::Receiver<GroupStatus>) -> Self {
+        let seen = status.borrow().clone();
+        let events = VecDeque::from(changes(before, &seen));
+        let state = (status, seen, events);
         let inner = futures::stream::unfold(state, |(mut status, mut seen, mut events)| async {
             loop {
                 if let Some(event) = events.pop_front() {

@@ -1,58 +1,250 @@
-//! Keeps a client connected while any of its handles exists.
+//! Keeps a client connected while any of its handles exists, and for a while afterwards.
+//!
+//! A client has the handles of one `connect` at a time. A later `connect` takes a kept client only if a new client
+//! would reach the same group, so it sees no difference but the speed.
+//!
+//! Gain in the simulation `handle_for_each_request_costs_one_entry`: FIGURES.
 
 use std::{
+    any::TypeId,
     fmt,
-    sync::{Arc, atomic::Ordering},
+    sync::{
+        Arc, Mutex, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
 use super::connector::Dialer;
 use crate::{
-    groups::client::{
-        group_inner::{CloseReason, GroupInner},
-        session::ClientSession,
+    groups::{
+        client::{
+            group_inner::{CloseReason, GroupInner},
+            session::ClientSession,
+        },
+        common::{event::Events, options::Options, status::GroupStatus},
+        member::peers::PeerTable,
     },
-    rt::Tasks,
+    id::GroupId,
+    rt::{self, Instant, Tasks, lock},
 };
 
+/// How long a node keeps a client after its last handle.
+const KEEP: Duration = Duration::from_secs(10);
+/// Maximum number of kept clients on a node. The oldest closes first.
+const MAX_KEPT: usize = 256;
 /// How long a dropped client tries to close its session. That time covers an election, or a restart of the members.
 const GOODBYE: Duration = Duration::from_secs(30);
 
-/// Guards a client's connection. Dropping the guard closes the session and the connection.
+/// Shared by the handles of one `connect`. Dropping it closes the client, unless the node keeps the client.
 pub(crate) struct Connected {
-    shared: Arc<GroupInner>,
-    pub(crate) dialer: Arc<Dialer>,
-    /// The tasks that run the connection.
-    tasks: Tasks,
+    client: Arc<Client>,
+    kept: Weak<KeptClients>,
+    /// Whether the client was online before these handles, and they have not asked about that yet.
+    is_news: AtomicBool,
+    /// An event stream ends only with its client.
+    has_events: AtomicBool,
+    /// While this value lives, the node accepts the client's key as an operator's proof.
+    _key: Arc<dyn Send + Sync>,
 }
 
 impl Connected {
-    pub(crate) fn new(shared: Arc<GroupInner>, dialer: Arc<Dialer>, tasks: Tasks) -> Arc<Self> {
-        Arc::new(Self {
-            shared,
-            dialer,
-            tasks,
-        })
+    pub(crate) fn shared(&self) -> &Arc<GroupInner> {
+        &self.client.shared
+    }
+
+    pub(crate) fn dialer(&self) -> Arc<Dialer> {
+        self.client.dialer.clone()
+    }
+
+    /// Records that the handles may know the client's present status.
+    pub(crate) fn mark_seen(&self) {
+        self.is_news.store(false, Ordering::Relaxed);
+    }
+
+    /// Subscribes to the events. A program may wait for `Online` right after `connect`, so a kept client repeats that event.
+    pub(crate) fn events(&self) -> Events {
+        self.has_events.store(true, Ordering::Relaxed);
+        let status = self.shared().status().subscribe();
+        match self.is_news.swap(false, Ordering::Relaxed)
+            && self.shared().progress().get().is_none()
+        {
+            true => Events::since(&GroupStatus::default(), status),
+            false => Events::new(status),
+        }
     }
 }
 
 impl Drop for Connected {
     fn drop(&mut self) {
-        self.shared.is_unused.store(true, Ordering::Release);
-        let (shared, tasks) = (self.shared.clone(), self.tasks.clone());
-        self.shared.tasks().spawn(async move {
-            shared.status().send_modify(|it| it.end("left".into()));
-            ClientSession::close(&shared, GOODBYE).await;
-            shared.end(CloseReason::Closed);
-            tasks.cancel();
-        });
+        let shared = self.shared();
+        shared.is_unused.store(true, Ordering::Release);
+        let is_reusable = self.client.purpose.is_some()
+            && !self.has_events.load(Ordering::Relaxed)
+            && !shared.is_link.load(Ordering::Acquire)
+            && shared.is_led();
+        if is_reusable && let Some(kept) = self.kept.upgrade() {
+            kept.keep(self.client.clone());
+        }
     }
 }
 
 impl fmt::Debug for Connected {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Connected")
-            .field("group", &self.shared.name())
+            .field("group", &self.shared().name())
             .finish_non_exhaustive()
+    }
+}
+
+/// The arguments of a `connect`.
+#[derive(PartialEq)]
+pub(crate) struct Purpose {
+    pub(crate) group: GroupId,
+    pub(crate) program: TypeId,
+    pub(crate) options: Options,
+}
+
+/// A running client. Dropping it closes the session, and then the connection.
+pub(crate) struct Client {
+    pub(crate) shared: Arc<GroupInner>,
+    pub(crate) dialer: Arc<Dialer>,
+    /// `None` if the client is never kept.
+    pub(crate) purpose: Option<Purpose>,
+}
+
+impl Client {
+    /// Prepares a kept client for new handles. Returns `None` if a new client might fare otherwise.
+    fn renew(&self, options: &Options, peer_table: &PeerTable) -> Option<()> {
+        let shared = &self.shared;
+        let route = shared.routes().borrow().clone().ok()??;
+        let leader = shared.status().borrow().leader?;
+        let own = peer_table
+            .local_member(&shared.id())
+            .and_then(|it| it.announced_charter());
+        let catalog = peer_table.catalog();
+        let others = catalog
+            .iter()
+            .filter_map(|it| it.group(shared.id())?.charter);
+        if others
+            .chain(own)
+            .any(|it| it != *route.charter_id().as_bytes())
+        {
+            return None;
+        }
+        // Equal options can have other validators. The client may be on its way to the leader.
+        let tickets = options.all_tickets();
+        for peer in [route.leader().peer, leader.peer] {
+            if !tickets.is_empty() && peer != shared.peer() {
+                peer_table.mesh().authorize(&peer, &tickets).ok()?;
+            }
+        }
+        *lock(&self.dialer.tickets) = tickets;
+        shared.progress().reset();
+        shared.commands.reset();
+        shared.queries.reset();
+        shared.is_unused.store(false, Ordering::Release);
+        Some(())
+    }
+}
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        let shared = self.shared.clone();
+        self.shared.tasks().spawn(async move {
+            shared.status().send_modify(|it| it.end("left".into()));
+            ClientSession::close(&shared, GOODBYE).await;
+            shared.end(CloseReason::Closed);
+            shared.tasks().cancel();
+        });
+    }
+}
+
+/// The clients of a node that wait for a new handle.
+pub(crate) struct KeptClients {
+    state: Mutex<State>,
+    tasks: Tasks,
+}
+
+#[derive(Default)]
+struct State {
+    /// Each client with the time at which it closes, the earliest first.
+    clients: Vec<(Instant, Arc<Client>)>,
+    has_sweeper: bool,
+}
+
+impl KeptClients {
+    pub(crate) fn new(tasks: &Tasks) -> Arc<Self> {
+        Arc::new(Self {
+            state: Mutex::default(),
+            tasks: tasks.clone(),
+        })
+    }
+
+    /// Returns the guard for the handles of a client.
+    pub(crate) fn lend(
+        self: &Arc<Self>,
+        client: Arc<Client>,
+        peer_table: &PeerTable,
+    ) -> Arc<Connected> {
+        Arc::new(Connected {
+            _key: peer_table.own_writers().note_client(client.dialer.key),
+            is_news: AtomicBool::new(client.shared.is_led()),
+            has_events: AtomicBool::new(false),
+            kept: Arc::downgrade(self),
+            client,
+        })
+    }
+
+    /// Takes the latest client of this purpose, so that surplus clients grow old.
+    pub(crate) fn take(
+        self: &Arc<Self>,
+        purpose: &Purpose,
+        peer_table: &PeerTable,
+    ) -> Option<Arc<Connected>> {
+        let (_, client) = {
+            let clients = &mut lock(&self.state).clients;
+            let at = clients
+                .iter()
+                .rposition(|(_, it)| it.purpose.as_ref() == Some(purpose))?;
+            clients.remove(at)
+        };
+        client.renew(&purpose.options, peer_table)?;
+        Some(self.lend(client, peer_table))
+    }
+
+    pub(crate) fn clear(&self) {
+        let clients = std::mem::take(&mut lock(&self.state).clients);
+        drop(clients);
+    }
+
+    fn keep(self: &Arc<Self>, client: Arc<Client>) {
+        let mut state = lock(&self.state);
+        let oldest = (state.clients.len() == MAX_KEPT).then(|| state.clients.remove(0));
+        state.clients.push((rt::now() + KEEP, client));
+        let has_sweeper = std::mem::replace(&mut state.has_sweeper, true);
+        // A client's validators may own handles, so no client is dropped under the lock.
+        drop(state);
+        drop(oldest);
+        if !has_sweeper {
+            let kept = self.clone();
+            self.tasks.spawn(async move {
+                while let Some(next) = kept.sweep() {
+                    rt::sleep_until(next).await;
+                }
+            });
+        }
+    }
+
+    /// Closes the clients that are due, and returns the time of the next client.
+    fn sweep(&self) -> Option<Instant> {
+        let mut state = lock(&self.state);
+        let count = state.clients.partition_point(|(at, _)| *at <= rt::now());
+        let due: Vec<_> = state.clients.drain(..count).collect();
+        let next = state.clients.first().map(|(at, _)| *at);
+        state.has_sweeper = next.is_some();
+        drop(state);
+        drop(due);
+        next
     }
 }

@@ -1,6 +1,10 @@
 //! Keeps a client connected to a member.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -60,7 +64,8 @@ const LINGER: Duration = Duration::from_secs(30);
 pub(crate) struct Dialer {
     pub(crate) peer_table: WeakPeerTable,
     pub(crate) key: [u8; 32],
-    pub(crate) tickets: RequiredTickets,
+    /// A kept client gets the validators of its next handle.
+    pub(crate) tickets: Mutex<RequiredTickets>,
     pub(crate) version: Version,
 }
 
@@ -562,9 +567,8 @@ impl Connector {
         let peer_connection = connected.map_err(|error| Unserved::away(&error))?;
         let halves = header.open(&peer_connection.connection).await;
         let halves = halves.map_err(|error| Unserved::away(&error))?;
-        let admitted = peer_connection
-            .admissions
-            .admit_soon(group, &self.dialer.tickets);
+        let tickets = rt::lock(&self.dialer.tickets).clone();
+        let admitted = peer_connection.admissions.admit_soon(group, &tickets);
         admitted.await.map_err(|why| match why {
             NotAdmitted::Unknown => Unserved::Away("it is not in the catalog any more".into()),
             NotAdmitted::Denied(denial) => Unserved::Away(format!("it has {denial}")),

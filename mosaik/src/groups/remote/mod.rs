@@ -20,6 +20,6 @@ mod detour;
 mod member_selection;
 mod pinned_charter;
 
-pub(crate) use connected::Connected;
+pub(crate) use connected::{Client, Connected, KeptClients, Purpose};
 pub(crate) use connector::{Connector, Dialer};
 pub(crate) use detour::Detour;

@@ -38,7 +38,7 @@ use crate::{
         message::client::Version,
         proto::founding::message::Awaited,
         raft::Slots,
-        remote::{Connected, Connector, Dialer},
+        remote::{Client, Connected, Connector, Dialer, KeptClients, Purpose},
         storage::Storage,
     },
     id::{GroupId, PeerId},
@@ -84,6 +84,7 @@ pub(crate) struct Node {
     pub(crate) tasks: Tasks,
     pub(crate) state: Mutex<State>,
     pub(super) keys: Arc<Mutex<KeyLedger>>,
+    kept: Arc<KeptClients>,
     /// The members and clients that were refused or have stopped for good, until the program makes another.
     pub(super) failed: Mutex<VecMap<(GroupId, Side), Arc<GroupInner>>>,
     /// Notified once the handle of a failed member shows the reason.
@@ -190,6 +191,7 @@ impl Node {
             has_failed: watch::Sender::new(()),
             network: OnceLock::new(),
             singletons: Mutex::default(),
+            kept: KeptClients::new(&tasks),
             turn_tasks: tasks.nested(),
             stop_turns: CancellationToken::new(),
             tasks,
@@ -274,18 +276,26 @@ impl Node {
         Arc::new(Dialer {
             peer_table: self.peer_table.downgrade(),
             key: resolved.key,
-            tickets: resolved.member_tickets.clone(),
+            tickets: resolved.member_tickets.clone().into(),
             version: Version::of(program, resolved.terms.fingerprint),
         })
     }
 
-    /// Starts a client, which runs until the returned guard is dropped.
+    /// Takes a client whose last handle was dropped a short time ago.
+    pub(crate) fn kept_client(&self, purpose: &Purpose) -> Option<Arc<Connected>> {
+        let connected = self.kept.take(purpose, &self.peer_table)?;
+        lock(&self.failed).remove(&(purpose.group, Side::Client));
+        Some(connected)
+    }
+
+    /// Starts a client, which runs until the returned guard is dropped. With a `purpose`, the node may keep it longer.
     pub(crate) fn connect(
         &self,
         name: &str,
         program: Program,
         resolved: ResolvedOptions,
-    ) -> (Arc<GroupInner>, Arc<Connected>) {
+        purpose: Option<Purpose>,
+    ) -> Arc<Connected> {
         let tasks = self.tasks.child();
         let dialer = self.dialer(&program, &resolved);
         let shared = GroupInner::hosting(name, self.peer, program, Vec::new(), &tasks);
@@ -311,9 +321,13 @@ impl Node {
             tasks: tasks.clone(),
         };
         let span = info_span!("client", name);
-        let key = self.peer_table.own_writers().note_client(resolved.key);
-        tasks.spawn(connector.run().instrument(span).map(|()| drop(key)));
-        (shared.clone(), Connected::new(shared, dialer, tasks))
+        tasks.spawn(connector.run().instrument(span));
+        let client = Client {
+            shared,
+            dialer,
+            purpose,
+        };
+        self.kept.lend(Arc::new(client), &self.peer_table)
     }
 
     /// The clients that have a handle.
@@ -362,10 +376,11 @@ impl Node {
         if rt::timeout(HAND_OVER, ended).await.is_err() {
             warn!("not every group was handed over in time");
         }
-        for client in clients {
+        for client in self.all_clients() {
             client.end(CloseReason::Closed);
             client.status().send_modify(|it| it.end("left".into()));
         }
+        self.kept.clear();
         let says_goodbye = !joined.is_empty();
         for group in joined {
             group.shared.end(CloseReason::Closed);

@@ -124,7 +124,7 @@ impl DynamicClient {
             charter: charter.map(CharterId::from_bytes),
             ..Cursor::bare(after)
         };
-        let dialer = self.caller.connected.as_ref().map(|it| it.dialer.clone());
+        let dialer = self.caller.connected.as_ref().map(|it| it.dialer());
         DynamicFollower {
             reading: Reading::new(self.caller.clone(), dialer, cursor, None),
             schema: None,

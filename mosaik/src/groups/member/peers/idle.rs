@@ -99,6 +99,8 @@ mod tests {
                 drop(client);
                 assert_eq!(count_after_sweeps(&world, &clients).await, 1);
                 drop(second);
+                // The node keeps the client for a while.
+                world.sleep(Duration::from_secs(10)).await;
                 assert_eq!(count_after_sweeps(&world, &clients).await, 0);
             }
             // An operator's connections are closed too.

@@ -269,6 +269,8 @@ async fn client_session_closes_with_last_handle() {
     drop(client);
     assert_eq!(within(clone.deposit("a".into(), 1)).await.unwrap(), 2);
     let before = bank.version();
+    // The node keeps no client that has an event stream.
+    let _events = clone.events();
     drop(clone);
     // Closing the session appends a log entry.
     within(async {
