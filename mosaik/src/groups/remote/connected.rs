@@ -3,7 +3,8 @@
 //! A client has the handles of one `connect` at a time. A later `connect` takes a kept client only if a new client
 //! would reach the same group, so it sees no difference but the speed.
 //!
-//! Gain in the simulation `handle_for_each_request_costs_one_entry`: FIGURES.
+//! Gain in the simulation `handle_for_each_request_costs_one_entry`: a request takes one log entry with a kept client,
+//! and four without.
 
 use std::{
     any::TypeId,
