@@ -17,6 +17,7 @@ pub(crate) mod disk;
 pub(crate) mod fs;
 mod join;
 mod kernel;
+mod lend;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod machine;
 mod panics;
@@ -46,6 +47,7 @@ pub(crate) use backoff::Backoff;
 pub(crate) use deadline::{inherited_deadline, with_deadline};
 pub(crate) use join::join_all;
 pub(crate) use kernel::{host_name, kernel_boot_id};
+pub(crate) use lend::lend;
 #[cfg(any(test, feature = "sim"))]
 use machine::Machine;
 pub(crate) use panics::{caught, panic_text};
