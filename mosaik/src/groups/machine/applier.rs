@@ -219,6 +219,15 @@ impl Applier {
         }
     }
 
+    pub(super) fn machine(&mut self) -> &mut dyn Machine {
+        &mut *self.machine
+    }
+
+    /// Returns an applier that only fills the place of this applier, while another thread has it.
+    pub(super) fn stand_in(&self) -> Self {
+        Self::unreset(self.machine.share(), self.charter_id, None)
+    }
+
     pub(crate) fn recorder(&self) -> &Arc<Recorder> {
         &self.recorder
     }
