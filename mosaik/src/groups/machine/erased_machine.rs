@@ -1,6 +1,6 @@
 //! A type-erased state machine whose commands, queries and snapshots are bytes.
 
-use std::{fmt, io, sync::Arc};
+use std::{any::Any, fmt, io, sync::Arc};
 
 #[cfg(test)]
 use super::{Application, Local};
@@ -12,7 +12,8 @@ use super::{
     entry::{MAX_CALLS_OUTPUT, MAX_COMMANDS},
     interface::number,
     layer::{AnyState, Layer},
-    local::{AnyLocal, SharedState},
+    local::{AnyLocal, SharedState, StateSlot},
+    outage::{Outage, StateCopy},
     state_type::{DynImage, DynState, Sink, StateType},
     timers::{Fired, Firing, TimerStatus},
 };
@@ -98,8 +99,14 @@ impl FrozenState {
 /// A type-erased state machine.
 ///
 /// If a command panics, the state is *torn*. A torn state is hidden from readers until it is
-/// restored and [marked readable](Self::mark_readable).
+/// restored and [marked readable](Self::mark_readable). Local readers block meanwhile, so only
+/// [`replay`](super::replay) may apply commands to a state that has readers.
 pub(crate) trait Machine: fmt::Debug + Send + Sync {
+    /// Returns another machine with the same state.
+    fn share(&self) -> Box<dyn Machine>;
+
+    fn outage(&self) -> &Arc<Outage>;
+
     /// Applies `count` commands in order and appends their outputs to `out`. If any command is
     /// unknown, none is applied.
     ///
@@ -174,6 +181,10 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
 
     /// Resets to the default state, which is hidden from readers until `mark_readable` is called.
     fn reset(&mut self) -> Result<(), RestoreError>;
+
+    /// Leaves a readable state to local readers until `mark_readable` is called, and puts a hidden
+    /// default state in its place.
+    fn set_aside(&mut self) -> Result<(), RestoreError>;
 
     /// Makes the state readable again.
     fn mark_readable(&mut self);
@@ -345,10 +356,15 @@ pub(crate) enum RestoreError {
     Panicked { message: String },
 }
 
+/// Converts a state of the `previous` type.
+pub(super) type IntoCurrent = fn(Box<dyn Any>) -> Box<dyn DynState>;
+
 /// Adapts an [`Application`](super::Application) to [`Machine`]. Clones share the state.
 pub(crate) struct ErasedMachine {
     of: &'static StateType,
     pub(super) local: AnyLocal,
+    /// Set for a `previous` type.
+    pub(super) into_current: Option<IntoCurrent>,
     rules: Arc<Rules>,
     released: Option<Released>,
     transcoders: Vec<Option<Arc<Transcoder>>>,
@@ -377,6 +393,7 @@ impl ErasedMachine {
         Self {
             of,
             local: (of.share)(),
+            into_current: None,
             rules,
             released: None,
             transcoders: Vec::new(),
@@ -428,9 +445,21 @@ impl ErasedMachine {
         let applied = applied.flatten();
         self.released = reply.released.filter(|_| applied.is_ok());
         applied.map_err(|message| {
-            slot.torn = true;
+            self.tear(&mut slot);
             CommandError::Panicked { command, message }
         })
+    }
+
+    #[cold]
+    fn tear(&self, slot: &mut StateSlot) {
+        // A state that was hidden before stays hidden after the undo, so its readers must not wait.
+        if !std::mem::replace(&mut slot.torn, true) {
+            self.local.outage.begin_undo();
+        }
+    }
+
+    fn default_state(&self) -> Result<Box<dyn DynState>, RestoreError> {
+        guarded(self.of.default).map_err(|message| RestoreError::Panicked { message })
     }
 
     /// Lets the layer answer a query, or else the state.
@@ -446,6 +475,14 @@ impl ErasedMachine {
 }
 
 impl Machine for ErasedMachine {
+    fn share(&self) -> Box<dyn Machine> {
+        Box::new(self.clone())
+    }
+
+    fn outage(&self) -> &Arc<Outage> {
+        &self.local.outage
+    }
+
     fn apply(
         &mut self,
         ctx: &Ctx,
@@ -474,7 +511,9 @@ impl Machine for ErasedMachine {
             })
         });
         let ran = ran.and_then(|ran| ran.ok_or_else(|| "its key has another type".to_owned()));
-        slot.torn |= ran.is_err();
+        if ran.is_err() {
+            self.tear(&mut slot);
+        }
         ran
     }
 
@@ -591,10 +630,32 @@ impl Machine for ErasedMachine {
     }
 
     fn reset(&mut self) -> Result<(), RestoreError> {
-        let state =
-            guarded(self.of.default).map_err(|message| RestoreError::Panicked { message })?;
+        let state = self.default_state()?;
         self.local.shared.write().torn = true;
         replace(&self.local.shared, state);
+        Ok(())
+    }
+
+    fn set_aside(&mut self) -> Result<(), RestoreError> {
+        if self.local.shared.read().torn {
+            return Ok(());
+        }
+        let mut state = self.default_state()?;
+        let into_current = self.into_current;
+        let mut slot = self.local.shared.write();
+        slot.torn = true;
+        slot.state.hand_over(&mut *state);
+        self.local.outage.begin_restore(Box::new(move || {
+            let former = match into_current {
+                Some(convert) => guarded(|| convert(state))
+                    .inspect_err(|why| {
+                        tracing::error!(why, "converting the previous state panicked")
+                    })
+                    .ok()?,
+                None => state,
+            };
+            Some(StateCopy::from(former as Box<dyn Any + Send + Sync>))
+        }));
         Ok(())
     }
 
@@ -608,6 +669,7 @@ impl Machine for ErasedMachine {
 
     fn mark_readable(&mut self) {
         self.local.shared.write().torn = false;
+        dropping(|| self.local.outage.end());
     }
 
     fn released(&mut self) -> Option<Released> {
@@ -635,7 +697,7 @@ impl Machine for ErasedMachine {
     fn keep(&mut self) -> bool {
         let kept = guarded(|| self.local.shared.read().state.image()).ok();
         let is_kept = kept.is_some();
-        self.local.shared.set_kept(kept);
+        dropping(|| drop(self.local.shared.set_kept(kept)));
         is_kept
     }
 
@@ -651,7 +713,7 @@ impl Machine for ErasedMachine {
     }
 
     fn forget(&mut self) {
-        drop(self.local.shared.set_kept(None));
+        dropping(|| drop(self.local.shared.set_kept(None)));
     }
 }
 
@@ -660,6 +722,7 @@ impl Clone for ErasedMachine {
         Self {
             of: self.of,
             local: self.local.clone(),
+            into_current: self.into_current,
             rules: self.rules.clone(),
             released: None,
             transcoders: Vec::new(),
@@ -703,7 +766,12 @@ pub(super) fn encoder(rules: Arc<Rules>, taken: Result<Box<dyn DynImage>, String
 fn replace(shared: &SharedState, mut state: Box<dyn DynState>) {
     shared.write().state.hand_over(&mut *state);
     // The box now holds the old state.
-    if let Err(message) = guarded(|| drop(state)) {
+    dropping(|| drop(state));
+}
+
+/// Runs code that drops a state or an image.
+pub(crate) fn dropping(run: impl FnOnce()) {
+    if let Err(message) = guarded(run) {
         tracing::warn!(%message, "a state panicked when it was dropped");
     }
 }

@@ -11,6 +11,7 @@ use super::{
     Application, AskError,
     converted::Converted,
     layer::{AnyState, Look},
+    outage::{Outage, StateCopy},
     state_type::{DynImage, DynState, typed, wrong_type},
 };
 use crate::groups::schema::Runs;
@@ -20,6 +21,7 @@ pub(crate) struct Local<M> {
     shared: Arc<SharedState<M>>,
     /// Replaces `shared` while the `previous` type runs.
     converted: Option<Arc<Converted>>,
+    outage: Arc<Outage>,
     /// Restores the type of a converted state. The methods of a handle lack the bound `M: 'static`.
     typed: fn(&dyn Any) -> &M,
     /// False for [`Local::nothing`].
@@ -31,6 +33,7 @@ impl Local<()> {
         Self {
             shared: SharedState::holding(()),
             converted: None,
+            outage: Arc::default(),
             typed,
             has_state: false,
         }
@@ -38,19 +41,11 @@ impl Local<()> {
 }
 
 impl<M> Local<M> {
-    /// Calls `read` on the current state, blocking commands meanwhile. Returns `None` while a
-    /// panicked command is being undone.
+    /// Calls `read` on the current state, blocking commands meanwhile. Waits while a panic is undone.
+    /// Returns `None` while the state is being restored.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&M) -> T) -> Option<T> {
-        if let Some(converted) = &self.converted
-            && let Some(state) = converted.get()
-        {
-            return Some(read((self.typed)(&*state?)));
-        }
-        let slot = self.shared.read();
-        if slot.torn {
-            return None;
-        }
-        Some(read(&slot.state))
+        let held = self.hold(false)?;
+        Some(read(self.state(&held)))
     }
 
     /// Gives access to data that is not replicated, even while the state is torn. The closure must
@@ -59,26 +54,60 @@ impl<M> Local<M> {
         look(&self.shared.read().state)
     }
 
-    /// Calls `look` on the current state. While a panicked command is being undone, uses the
-    /// default state instead.
+    /// Like `read`, but uses the former state while the state is being restored. Before the first
+    /// restore, that is the default state.
     pub(crate) fn look<T>(&self, look: impl FnOnce(&M) -> T) -> T
     where
         M: Default,
     {
-        if let Some(converted) = &self.converted
-            && let Some(state) = converted.get()
-        {
-            if let Some(state) = state {
-                return look((self.typed)(&*state));
+        match self.hold(true) {
+            Some(held) => look(self.state(&held)),
+            None => look(&M::default()),
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn is_torn(&self) -> bool {
+        self.shared.read().torn
+    }
+
+    #[inline]
+    fn hold(&self, accepts_former: bool) -> Option<Held<'_, M>> {
+        let mut seen = None;
+        loop {
+            if let Some(converted) = &self.converted
+                && let Some(copy) = converted.get()
+            {
+                if let Some(copy) = copy {
+                    return Some(Held::Copy(copy));
+                }
+            } else {
+                let slot = self.shared.read();
+                if !slot.torn {
+                    return Some(Held::Locked(slot));
+                }
             }
-        } else {
-            let slot = self.shared.read();
-            if !slot.torn {
-                return look(&slot.state);
+            if accepts_former && let Some(former) = self.outage.former() {
+                return Some(Held::Copy(former));
+            }
+            if !self.outage.has_changed(&mut seen) {
+                return None;
             }
         }
-        look(&M::default())
     }
+
+    fn state<'a>(&self, held: &'a Held<'_, M>) -> &'a M {
+        match held {
+            Held::Locked(slot) => &slot.state,
+            Held::Copy(copy) => (self.typed)(&**copy),
+        }
+    }
+}
+
+/// A whole state that does not change.
+enum Held<'a, M> {
+    Locked(RwLockReadGuard<'a, StateSlot<M>>),
+    Copy(StateCopy),
 }
 
 impl<M> Clone for Local<M> {
@@ -86,6 +115,7 @@ impl<M> Clone for Local<M> {
         Self {
             shared: self.shared.clone(),
             converted: self.converted.clone(),
+            outage: self.outage.clone(),
             ..*self
         }
     }
@@ -106,18 +136,33 @@ pub(crate) struct AnyLocal {
     any: Arc<dyn Any + Send + Sync>,
     /// Replaces `shared` while the `previous` type runs.
     pub(super) converted: Option<Arc<Converted>>,
+    pub(super) outage: Arc<Outage>,
 }
 
 impl AnyLocal {
     /// Creates the default state.
     pub(super) fn new<M: Application>() -> Self {
         let shared = SharedState::holding(M::default());
+        Self::sharing(TypeId::of::<M>(), shared.clone(), shared)
+    }
+
+    fn sharing(
+        state_type: TypeId,
+        shared: Arc<SharedState>,
+        any: Arc<dyn Any + Send + Sync>,
+    ) -> Self {
         Self {
-            state_type: TypeId::of::<M>(),
-            any: shared.clone(),
+            state_type,
             shared,
+            any,
             converted: None,
+            outage: Arc::default(),
         }
+    }
+
+    /// Whether a panic could not be undone, so that readers have no state.
+    pub(crate) fn is_lost(&self) -> bool {
+        self.outage.is_lost()
     }
 
     /// Restores the type. Panics unless the state is an `M`.
@@ -128,12 +173,13 @@ impl AnyLocal {
         Local {
             shared,
             converted: self.converted.clone(),
+            outage: self.outage.clone(),
             typed,
             has_state: true,
         }
     }
 
-    /// Whether [`Local::read`] finds a state now, and `check` holds during that read.
+    /// Whether [`Local::read`] finds a state without a wait, and `check` holds during that read.
     pub(crate) fn is_readable_and(&self, check: impl FnOnce() -> bool) -> bool {
         if let Some(converted) = &self.converted
             && let Some(state) = converted.get()

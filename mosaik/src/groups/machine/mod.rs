@@ -33,6 +33,7 @@ pub(crate) mod layer;
 mod local;
 pub(crate) mod local_results;
 pub(crate) mod lost_event;
+mod outage;
 mod previous;
 mod program;
 pub(crate) mod recorder;

@@ -5,8 +5,9 @@ use std::{any::Any, marker::PhantomData, sync::Arc};
 use super::{
     Application,
     converted::Converted,
-    erased_machine::{Encode, ErasedMachine, Machine, encoder, guarded, state_of},
+    erased_machine::{Encode, ErasedMachine, IntoCurrent, Machine, encoder, guarded, state_of},
     layer::{Content, Worth},
+    outage::Outage,
     state_type::{DynState, StateType, typed, wrong_type},
 };
 use crate::{
@@ -38,7 +39,7 @@ impl<M: Application> Previous<M> {
 pub(crate) struct PreviousType {
     pub(crate) state: &'static StateType,
     copy: fn(&dyn Any) -> Box<dyn DynState>,
-    convert: fn(Box<dyn Any>) -> Box<dyn DynState>,
+    convert: IntoCurrent,
 }
 
 impl PreviousType {
@@ -65,8 +66,11 @@ impl PreviousState {
         current: &'static StateType,
         rules: Arc<Rules>,
         schemas: Arc<Selector>,
+        outage: Arc<Outage>,
     ) -> Self {
-        let old = ErasedMachine::of(of.state, old_rules);
+        let mut old = ErasedMachine::of(of.state, old_rules);
+        old.local.outage = outage;
+        old.into_current = Some(of.convert);
         let source = old.local.unconverted(Runs::Current);
         let shared = old.local.shared.clone();
         let convert = move || {

@@ -7,16 +7,19 @@
 //!
 //! The process terminates, because each step either advances in the log or finds one more item that
 //! panics.
+//!
+//! Local readers block until the undo ends, possibly on the only thread of the runtime. So the undo
+//! never awaits, and runs on another thread.
 
-use std::{future::Future, ops::Range, sync::Arc};
-
-use tokio::task::coop::consume_budget;
+use std::{io, ops::Range, sync::Arc};
 
 use super::{
     FatalError,
     applier::{Applier, ApplyError},
     emitter::EventType,
     entry::ItemReply,
+    outage::Outage,
+    state::State,
 };
 use crate::{
     groups::{
@@ -28,28 +31,34 @@ use crate::{
 };
 
 /// Approximate size of one log read: 1 MiB.
-const READ_BYTES: usize = 1024 * 1024;
+pub(crate) const READ_BYTES: usize = 1024 * 1024;
 
 /// A source of log entries for replay.
 pub(crate) trait Records: Sync {
-    /// Reads a prefix of `range`. Returns at least one entry if any exists.
-    fn read(
-        &self,
-        range: Range<u64>,
-    ) -> impl Future<Output = Result<Vec<Record>, FatalError>> + Send;
+    /// Reads a prefix of `range`, and may block. Returns at least one entry if any exists.
+    fn read(&self, range: Range<u64>) -> Result<Vec<Record>, FatalError>;
+
+    /// Returns a handle for another thread. Without one, a panic is undone on the caller's thread.
+    fn share(&self) -> Option<GroupLog> {
+        None
+    }
 }
 
 impl Records for GroupLog {
-    async fn read(&self, range: Range<u64>) -> Result<Vec<Record>, FatalError> {
-        let read = self.read(range, READ_BYTES).await;
+    fn read(&self, range: Range<u64>) -> Result<Vec<Record>, FatalError> {
+        let read = self.blocking_read(&range, READ_BYTES);
         read.map_err(|error| FatalError::Log {
             reason: error.to_string(),
         })
     }
+
+    fn share(&self) -> Option<GroupLog> {
+        Some(self.clone())
+    }
 }
 
 /// Applies the next entry, undoes commands that panic, and returns the replies. The new state is
-/// not [published](Applier::settle) yet.
+/// [published](Applier::settle) only if a command has panicked.
 ///
 /// # Errors
 /// Fails if the entry cannot be applied. The replica must then stop.
@@ -59,13 +68,20 @@ pub(crate) async fn apply(
     store: &SnapshotStore,
     log: &impl Records,
 ) -> Result<Vec<ItemReply>, FatalError> {
-    loop {
-        match applier.apply(record) {
-            Ok(replies) => return Ok(replies),
-            Err(ApplyError::Fatal(fatal)) => return Err(fatal),
-            Err(ApplyError::Panicked { index }) => rewind(applier, index, store, log).await?,
-        }
+    match applier.apply(record) {
+        Ok(replies) => return Ok(replies),
+        Err(ApplyError::Fatal(fatal)) => return Err(fatal),
+        Err(ApplyError::Panicked { .. }) => {}
     }
+    let Some(log) = log.share() else {
+        return undo(applier, record, store, log);
+    };
+    let record = record.clone();
+    let store = store.clone();
+    let work = move |applier: &mut Applier| undo(applier, &record, &store, &log);
+    // The box keeps the future of each ordinary entry small.
+    let undone = Box::pin(rt::lend(applier, applier.stand_in(), work));
+    undone.await
 }
 
 /// Restores and publishes the state of a snapshot.
@@ -73,29 +89,37 @@ pub(crate) async fn apply(
 /// # Errors
 /// Fails if the snapshot cannot be restored. The replica must then stop.
 pub(crate) async fn restore(applier: &mut Applier, snapshot: &Snapshot) -> Result<(), FatalError> {
-    take(applier, snapshot).await?;
-    applier.settle();
-    Ok(())
-}
-
-async fn take(applier: &mut Applier, snapshot: &Snapshot) -> Result<(), FatalError> {
-    let content = snapshot.content().await;
-    let content = content.map_err(|error| FatalError::Damaged {
-        reason: error.to_string(),
-    })?;
+    let content = snapshot.content().await.map_err(|error| damaged(&error))?;
+    if applier.is_hidden() {
+        // The snapshot of a repair may be older than the state that readers still see.
+        let set_aside = applier.machine().set_aside();
+        set_aside.map_err(|error| FatalError::restore(&error))?;
+    }
     let restore = applier.restoring();
     let state = rt::blocking(move || restore(&content)).await?;
-    if !state.matches_header(snapshot.header()) {
-        return Err(FatalError::restore(
-            &"the snapshot does not match its header",
-        ));
-    }
+    check_header(&state, snapshot)?;
     let events = match applier.lacking_events(snapshot.header().last.index) {
         Some(event_type) => saved_events(snapshot, event_type).await,
         None => None,
     };
     applier.restored(state, events);
+    applier.settle();
     Ok(())
+}
+
+fn damaged(error: &io::Error) -> FatalError {
+    FatalError::Damaged {
+        reason: error.to_string(),
+    }
+}
+
+fn check_header(state: &State, snapshot: &Snapshot) -> Result<(), FatalError> {
+    match state.matches_header(snapshot.header()) {
+        true => Ok(()),
+        false => Err(FatalError::restore(
+            &"the snapshot does not match its header",
+        )),
+    }
 }
 
 /// The state is whole without its events, so an unreadable file does not stop the replica.
@@ -111,18 +135,49 @@ async fn saved_events(snapshot: &Snapshot, event_type: Arc<EventType>) -> Option
     .await
 }
 
+/// Applies an entry that has just panicked, without the commands that panic, and publishes the state.
+fn undo(
+    applier: &mut Applier,
+    record: &Record,
+    store: &SnapshotStore,
+    log: &dyn Records,
+) -> Result<Vec<ItemReply>, FatalError> {
+    let _readers = WaitingReaders(applier.machine().outage().clone());
+    loop {
+        rewind(applier, record.id.index, store, log)?;
+        // Readers may have seen the first items of this entry, so they wait for the whole entry.
+        match applier.apply(record) {
+            Ok(replies) => {
+                applier.settle();
+                return Ok(replies);
+            }
+            Err(ApplyError::Fatal(fatal)) => return Err(fatal),
+            Err(ApplyError::Panicked { .. }) => {}
+        }
+    }
+}
+
+/// Releases the readers, however the undo ends.
+struct WaitingReaders(Arc<Outage>);
+
+impl Drop for WaitingReaders {
+    fn drop(&mut self) {
+        self.0.abandon_undo();
+    }
+}
+
 /// Rewinds a broken applier to just before the entry at `end`. Handles further panics during the
 /// replay.
-async fn rewind(
+fn rewind(
     applier: &mut Applier,
     end: u64,
     store: &SnapshotStore,
-    log: &impl Records,
+    log: &dyn Records,
 ) -> Result<(), FatalError> {
     let mut goal = end;
-    go_back(applier, end, store).await?;
+    go_back(applier, end, store)?;
     loop {
-        match replay(applier, goal, store, log).await? {
+        match replay(applier, goal, store, log)? {
             None => {
                 applier.keep();
                 if goal == end {
@@ -131,7 +186,7 @@ async fn rewind(
                 goal = end;
             }
             Some(panicked) => {
-                go_back(applier, end, store).await?;
+                go_back(applier, end, store)?;
                 goal = panicked;
             }
         }
@@ -139,32 +194,43 @@ async fn rewind(
 }
 
 /// Restores the newest available state that precedes the entry at `end`.
-async fn go_back(applier: &mut Applier, end: u64, store: &SnapshotStore) -> Result<(), FatalError> {
+fn go_back(applier: &mut Applier, end: u64, store: &SnapshotStore) -> Result<(), FatalError> {
     let snapshot = store.current();
     let snapshot = snapshot.filter(|snapshot| snapshot.header().last.index < end);
     let newer = |snapshot: &&Snapshot| applier.kept() < Some(snapshot.header().last);
     if let Some(snapshot) = snapshot.as_ref().filter(newer) {
-        return take(applier, snapshot).await;
+        return take(applier, snapshot);
     }
     if applier.roll_back() {
         return Ok(());
     }
     match snapshot {
-        Some(snapshot) => take(applier, &snapshot).await,
+        Some(snapshot) => take(applier, &snapshot),
         None => applier.reset(),
     }
 }
 
+/// Goes back to a snapshot. The journal has passed that entry, and needs no saved events.
+fn take(applier: &mut Applier, snapshot: &Snapshot) -> Result<(), FatalError> {
+    let content = snapshot
+        .blocking_content()
+        .map_err(|error| damaged(&error))?;
+    let state = applier.restoring()(&content)?;
+    check_header(&state, snapshot)?;
+    applier.restored(state, None);
+    Ok(())
+}
+
 /// Applies the entries before `goal`. If an entry panics, returns its index.
-async fn replay(
+fn replay(
     applier: &mut Applier,
     goal: u64,
     store: &SnapshotStore,
-    log: &impl Records,
+    log: &dyn Records,
 ) -> Result<Option<u64>, FatalError> {
     while applier.next() < goal {
         let index = applier.next();
-        let records = log.read(index..goal).await?;
+        let records = log.read(index..goal)?;
         if records.first().is_none_or(|first| first.id.index != index) {
             // The entry was purged in the meantime, because a newer snapshot covers it.
             let newer = store.current().filter(|snapshot| {
@@ -172,12 +238,12 @@ async fn replay(
                 (index..goal).contains(&last)
             });
             let newer = newer.ok_or(FatalError::Missing { index })?;
-            take(applier, &newer).await?;
+            take(applier, &newer)?;
             continue;
         }
         for record in &records {
             match applier.apply(record) {
-                Ok(_) => consume_budget().await,
+                Ok(_) => {}
                 Err(ApplyError::Fatal(fatal)) => return Err(fatal),
                 Err(ApplyError::Panicked { index }) => return Ok(Some(index)),
             }

@@ -10,7 +10,6 @@ use std::{
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use tokio::task::coop::unconstrained;
 
 use super::{
     Applier, Batch, ENTRY_FORMAT, Entry, FatalError, Item, ItemReply, Machine, Program, QueryError,
@@ -303,7 +302,7 @@ impl fmt::Debug for Solo {
 struct Replica {
     applier: Applier,
     reader: Box<dyn Machine>,
-    /// Stays empty, because reading a stored snapshot needs a runtime. The applier's checkpoint serves instead.
+    /// Stays empty, because storing a snapshot needs a runtime. The applier's checkpoint serves instead.
     snapshots: SnapshotStore,
 }
 
@@ -325,13 +324,8 @@ impl Replica {
         record: &Record,
         log: &[Record],
     ) -> Result<(Vec<ItemReply>, Point), String> {
-        let applied = unconstrained(replay::apply(
-            &mut self.applier,
-            record,
-            &self.snapshots,
-            &log,
-        ))
-        .now_or_never();
+        let applied =
+            replay::apply(&mut self.applier, record, &self.snapshots, &log).now_or_never();
         let replies = applied
             .expect("a log in memory never waits")
             .map_err(text)?;
@@ -363,7 +357,7 @@ impl Replica {
 }
 
 impl Records for &[Record] {
-    async fn read(&self, range: Range<u64>) -> Result<Vec<Record>, FatalError> {
+    fn read(&self, range: Range<u64>) -> Result<Vec<Record>, FatalError> {
         Ok(self[range.start as usize..range.end as usize].to_vec())
     }
 }

@@ -11,6 +11,7 @@ use super::{
         Machine, Numbers, QueryError, Restore, RestoreError, RestoreIn, SwitchError,
     },
     layer::{AnyState, Layer},
+    outage::Outage,
     previous::PreviousState,
     timers::{Fired, Firing, Scope, SharedTimers, TimerStatus, key_text, trailer},
 };
@@ -31,6 +32,9 @@ use crate::{
 };
 
 const UNFIT_STATE: &str = "the state does not fit the group's schema";
+/// Maximum number of times that a panic makes a check of the whole state start again. Frequent panics
+/// must not starve a slow check.
+const CHECK_RETRIES: u32 = 3;
 
 /// Creates the state of a replica. Returns read access, and a function that makes machines which
 /// share the state.
@@ -48,7 +52,8 @@ pub(crate) fn host(
     let previous = (of.program.previous)().map(|previous| {
         let old_rules = program.previous_rules().clone();
         let rules = program.rules().clone();
-        let state = PreviousState::new(previous, old_rules, of, rules, schemas.clone());
+        let outage = local.outage.clone();
+        let state = PreviousState::new(previous, old_rules, of, rules, schemas.clone(), outage);
         local.converted = Some(state.converted.clone());
         Arc::new(state)
     });
@@ -357,6 +362,21 @@ fn encoded(state: &Encode) -> Result<Vec<u8>, SwitchError> {
 }
 
 impl Machine for Translating {
+    fn share(&self) -> Box<dyn Machine> {
+        Self::boxed(
+            &self.schemas,
+            self.emitters.clone(),
+            self.current.share(),
+            self.previous.as_ref().map(|(_, state)| state.clone()),
+            self.timers.clone(),
+            self.keyed_name.clone(),
+        )
+    }
+
+    fn outage(&self) -> &Arc<Outage> {
+        self.current.outage()
+    }
+
     fn apply(
         &mut self,
         ctx: &Ctx,
@@ -419,12 +439,14 @@ impl Machine for Translating {
     }
 
     fn copy_timers(&self) -> Option<Timers> {
-        let _in_step = self.timers.as_ref().map(|it| lock(&it.applying));
-        let selection = self.schemas.get();
-        let pending = self.pending_timers(&selection);
-        self.machine(&selection)
-            .copy_timers()
-            .map(|none| pending.unwrap_or(none))
+        self.outage().between_undos(CHECK_RETRIES, || {
+            let _in_step = self.timers.as_ref().map(|it| lock(&it.applying));
+            let selection = self.schemas.get();
+            let pending = self.pending_timers(&selection);
+            self.machine(&selection)
+                .copy_timers()
+                .map(|none| pending.unwrap_or(none))
+        })
     }
 
     fn check(&self, count: u32, commands: &[u8], numbers: Numbers<'_>) -> Result<(), CheckError> {
@@ -450,7 +472,8 @@ impl Machine for Translating {
     }
 
     fn export(&self, uptime: u64) -> Encode {
-        self.captured(|machine| machine.export(uptime))
+        self.outage()
+            .between_undos(u32::MAX, || self.captured(|machine| machine.export(uptime)))
     }
 
     fn convert_export(&self, from: &Selection, bytes: &[u8]) -> Result<Vec<u8>, String> {
@@ -472,11 +495,13 @@ impl Machine for Translating {
     }
 
     fn rebase(&self, bytes: &[u8], now: (u64, u64)) -> Result<Option<Encode>, RestoreError> {
-        let selection = self.schemas.get();
-        let (bytes, timers) = split_timers(&selection, bytes)?;
-        let bytes = read_state(&selection, bytes).map_err(RestoreError::Schema)?;
-        let rebased = self.machine(&selection).rebase(&bytes, now)?;
-        Ok(rebased.map(|encode| with_timers(write_state(selection, encode), timers)))
+        self.outage().between_undos(CHECK_RETRIES, || {
+            let selection = self.schemas.get();
+            let (bytes, timers) = split_timers(&selection, bytes)?;
+            let bytes = read_state(&selection, bytes).map_err(RestoreError::Schema)?;
+            let rebased = self.machine(&selection).rebase(&bytes, now)?;
+            Ok(rebased.map(|encode| with_timers(write_state(selection, encode), timers)))
+        })
     }
 
     fn freeze(&self) -> FrozenState {
@@ -558,6 +583,7 @@ impl Machine for Translating {
     }
 
     fn reset(&mut self) -> Result<(), RestoreError> {
+        self.set_aside()?;
         self.all().try_for_each(|machine| machine.reset())?;
         self.set_timers(Timers::default());
         self.change_journal(Journal::abort);
@@ -565,7 +591,15 @@ impl Machine for Translating {
         Ok(())
     }
 
+    fn set_aside(&mut self) -> Result<(), RestoreError> {
+        self.running().set_aside()?;
+        self.hide();
+        Ok(())
+    }
+
     fn mark_readable(&mut self) {
+        // The first call ends the outage, and the released readers need the running type.
+        self.running().mark_readable();
         self.all().for_each(|machine| machine.mark_readable());
     }
 
@@ -628,21 +662,25 @@ impl Machine for Translating {
     }
 
     fn early_values(&self) -> Result<Losses, String> {
-        let selection = self.schemas.get();
-        let Some(writer) = selection.early_value_finder() else {
-            return Ok(Losses::new());
-        };
-        writer.losses(&encoded(&self.current.snapshot()).map_err(|error| error.to_string())?)
+        self.outage().between_undos(CHECK_RETRIES, || {
+            let selection = self.schemas.get();
+            let Some(writer) = selection.early_value_finder() else {
+                return Ok(Losses::new());
+            };
+            writer.losses(&encoded(&self.current.snapshot()).map_err(|error| error.to_string())?)
+        })
     }
 
     fn check_switch(&self, switch: &Switch) -> Result<(), SwitchError> {
-        self.timers_after(switch)?;
-        let (_, Some(state)) = self.prepare(switch, &mut Losses::new())? else {
-            return Ok(());
-        };
-        self.current
-            .check_state(&state)
-            .map_err(|error| SwitchError::Failed(error.to_string()))
+        self.outage().between_undos(CHECK_RETRIES, || {
+            self.timers_after(switch)?;
+            let (_, Some(state)) = self.prepare(switch, &mut Losses::new())? else {
+                return Ok(());
+            };
+            self.current
+                .check_state(&state)
+                .map_err(|error| SwitchError::Failed(error.to_string()))
+        })
     }
 
     fn switch(&mut self, switch: &Switch) -> Result<(), SwitchError> {

@@ -12,7 +12,7 @@ use crate::{
         client::group_inner::GroupInner,
         machine::{
             Applier, FatalError, Machine,
-            replay::{self, Records},
+            replay::{self, READ_BYTES},
         },
         proto::{founding::charter::CharterId, log_id::LogId},
         snapshot::{image::Image, store::SnapshotStore},
@@ -90,8 +90,11 @@ impl Stopped {
     ) -> Result<(), (u64, FatalError)> {
         while applier.next() < end {
             let index = applier.next();
-            let records = Records::read(&self.log, index..end).await;
-            let records = records.map_err(|error| (index, error))?;
+            let records = self.log.read(index..end, READ_BYTES).await;
+            let records = records.map_err(|error| {
+                let reason = error.to_string();
+                (index, FatalError::Log { reason })
+            })?;
             if records.first().is_none_or(|first| first.id.index != index) {
                 return Err((index, FatalError::Missing { index }));
             }

@@ -155,21 +155,36 @@ impl GroupLog {
         range: Range<u64>,
         max_bytes: usize,
     ) -> Result<Vec<Record>, ReadError> {
+        if self.is_volatile() {
+            return self.blocking_read(&range, max_bytes);
+        }
         loop {
-            let (wanted, rewrites) = {
-                let view = self.view();
-                let start = range.start.max(view.state.first);
-                let wanted = start..range.end.min(view.state.next());
-                if wanted.is_empty() {
-                    return Ok(Vec::new());
-                }
-                let recent = view.recent.first();
-                if wanted.start >= recent {
-                    return Ok(view.recent.read(wanted, max_bytes));
-                }
-                (wanted.start..wanted.end.min(recent), view.rewrites)
+            let rewrites = match self.view().locate(&range, max_bytes) {
+                Located::Cached(records) => return Ok(records),
+                Located::Stored { rewrites, .. } => rewrites,
             };
-            let records = self.read_engine(wanted.clone(), max_bytes).await?;
+            let log = self.clone();
+            let range = range.clone();
+            let records = rt::blocking(move || log.blocking_read(&range, max_bytes)).await?;
+            // The log may also be rewritten between the read and this task's next turn.
+            if self.view().rewrites == rewrites {
+                return Ok(records);
+            }
+        }
+    }
+
+    /// Like `read`, on the calling thread.
+    pub(crate) fn blocking_read(
+        &self,
+        range: &Range<u64>,
+        max_bytes: usize,
+    ) -> Result<Vec<Record>, ReadError> {
+        loop {
+            let (wanted, rewrites) = match self.view().locate(range, max_bytes) {
+                Located::Cached(records) => return Ok(records),
+                Located::Stored { wanted, rewrites } => (wanted, rewrites),
+            };
+            let records = self.read_engine(wanted.clone(), max_bytes)?;
             // Retry if the log was truncated or purged during the read.
             if self.view().rewrites != rewrites {
                 continue;
@@ -198,19 +213,12 @@ impl GroupLog {
         }
     }
 
-    async fn read_engine(
-        &self,
-        range: Range<u64>,
-        max_bytes: usize,
-    ) -> Result<Vec<Record>, ReadError> {
-        let engine = self.shared.writer.engine().clone();
-        let group = self.group();
-        let read = move || engine.read(group, range, max_bytes);
-        let records = if self.shared.writer.engine().blocks() {
-            rt::blocking(read).await
-        } else {
-            read()
-        };
+    fn read_engine(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<Record>, ReadError> {
+        let records = self
+            .shared
+            .writer
+            .engine()
+            .read(self.group(), range, max_bytes);
         // An unreadable entry must not be mistaken for an absent entry.
         records.map_err(|failure| {
             self.shared.writer.fail(&failure);
@@ -266,7 +274,28 @@ impl GroupLog {
     }
 }
 
+/// The place of the first entries of a range.
+enum Located {
+    Cached(Vec<Record>),
+    Stored { wanted: Range<u64>, rewrites: u64 },
+}
+
 impl LogView {
+    fn locate(&self, range: &Range<u64>, max_bytes: usize) -> Located {
+        let wanted = range.start.max(self.state.first)..range.end.min(self.state.next());
+        if wanted.is_empty() {
+            return Located::Cached(Vec::new());
+        }
+        let recent = self.recent.first();
+        if wanted.start >= recent {
+            return Located::Cached(self.recent.read(wanted, max_bytes));
+        }
+        Located::Stored {
+            wanted: wanted.start..wanted.end.min(recent),
+            rewrites: self.rewrites,
+        }
+    }
+
     /// Applies `ops` atomically.
     fn apply(&mut self, ops: &[Op]) -> Result<(), WriteError> {
         self.state.apply(ops)?;

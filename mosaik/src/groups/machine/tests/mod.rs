@@ -200,7 +200,7 @@ impl Journal {
 
 impl Records for Journal {
     /// Returns only a few entries per call, like a real log.
-    async fn read(&self, range: Range<u64>) -> Result<Vec<Record>, FatalError> {
+    fn read(&self, range: Range<u64>) -> Result<Vec<Record>, FatalError> {
         let all = self.all();
         let wanted = all
             .into_iter()

@@ -315,14 +315,10 @@ impl<'a> Watched<'a> {
 }
 
 impl Records for Watched<'_> {
-    async fn read(&self, range: Range<u64>) -> Result<Vec<Record>, FatalError> {
-        assert_eq!(
-            self.local.read(Clone::clone),
-            None,
-            "a torn state is readable"
-        );
+    fn read(&self, range: Range<u64>) -> Result<Vec<Record>, FatalError> {
+        assert!(self.local.is_torn(), "a torn state is readable");
         let first = range.start.max(self.purged.load(Ordering::Relaxed));
-        let records = self.journal.read(first..range.end).await?;
+        let records = self.journal.read(first..range.end)?;
         self.read.fetch_add(records.len() as u64, Ordering::Relaxed);
         Ok(records)
     }
