@@ -144,8 +144,7 @@ impl<M: Default> Group<M> {
         }
     }
 
-    /// Reads the local state immediately. While the state is being restored, reads the group's
-    /// initial state instead.
+    /// Like [`local`](Self::local), but reads the former state while the state is being restored.
     #[doc(hidden)]
     pub fn look<R>(&self, look: impl FnOnce(&M) -> R) -> R {
         self.local.look(look)
@@ -201,11 +200,10 @@ impl<M> Group<M> {
         }
     }
 
-    /// Reads the local state immediately; the state may be stale. Commands wait while the closure
-    /// runs.
+    /// Reads the local state, which may be stale. Commands wait while the closure runs.
     ///
-    /// Returns `None` while the state is being restored, which happens after a start or after a
-    /// command panics.
+    /// Blocks while a command runs, and while a panic is undone. Returns `None` while the state is
+    /// being restored, which happens after a start or during a repair.
     pub fn local<R>(&self, look: impl FnOnce(&M) -> R) -> Option<R> {
         self.local.read(look)
     }
@@ -235,7 +233,8 @@ impl<M> Group<M> {
     /// node must also have applied everything that was committed when it joined. See
     /// [`When::online`].
     pub fn is_online(&self) -> bool {
-        self.joined.shared.status().borrow().online
+        // The status learns of a failed undo only after the readers that waited for it.
+        self.joined.shared.status().borrow().online && !self.joined.local.is_lost()
     }
 
     /// The voters and learners. Nodes that only follow the group are not included.
