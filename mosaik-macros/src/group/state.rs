@@ -382,8 +382,8 @@ impl<'a> Expansion<'a> {
         } = self;
         let doc = format!(
             "Runs the queries of [`{}`] on this node's state.\n\n\
-             While the state is being restored, after a start or a panicking command, queries see \
-             the initial state. Use `Group::local` to detect this case.",
+             Queries block while a panic is undone. While the state is being restored, they see the former \
+             state, which after a start is the initial state. Use `Group::local` to detect this case.",
             self.declared.ident
         );
         let generics = borrowing(&self.generics, false);
