@@ -96,6 +96,10 @@ fn open_machine(
     let charter_id = charter.charter_id;
     let progress = host.shared().progress().clone();
     let (machine, log) = ((host.parts().machine)(), host.log().clone());
+    if log.committed().map(|it| it.index) < progress.get() {
+        // Local readers are about to see an older state, and the turn publishes its status only later.
+        host.shared().set_blocked();
+    }
     let (machine, applied) = match is_replacing {
         true => RaftMachine::replacing(machine, store.clone(), log, progress.clone()),
         false => RaftMachine::new(machine, store.clone(), log, progress.clone())
