@@ -14,7 +14,8 @@ use super::{
     emitter::EventType,
     entry::{Batch, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_ITEMS, Outputs},
     erased_machine::{
-        CheckError, CommandError, Encode, FireError, IndependentCalls, Machine, SwitchError,
+        CheckError, CommandError, Encode, FireError, IndependentCalls, Machine, ReadBack,
+        SwitchError,
     },
     import::{ImportContext, ImportReply, Step},
     recorder::{Position, Recorded, Recorder},
@@ -103,6 +104,7 @@ pub(crate) struct StateImage {
     pub(crate) membership_at: Option<LogId>,
     /// Writes the replicated metadata, followed by the user's state.
     pub(crate) encode: Encode,
+    pub(crate) read_back: ReadBack,
     /// The events of the last entries, if the program declares events.
     pub(crate) events: Option<SavedEvents>,
 }
@@ -663,6 +665,7 @@ impl Applier {
                 write.write_all(&encoded)?;
                 encode(write)
             }),
+            read_back: State::read_back(self.machine.read_back()),
             events: self
                 .journal()
                 .and_then(|journal| journal.save(self.charter_id, last.index)),
@@ -674,6 +677,7 @@ impl Applier {
         let last = self.state.last.filter(|_| !self.broken)?;
         let mut image = Image::new(last, self.machine.export(self.state.sessions.uptime()));
         image.floor = self.floor();
+        image.read_back = Some(self.machine.read_back());
         Some(image)
     }
 

@@ -34,7 +34,7 @@ use crate::{
         snapshot::{
             format::{Header, Snapshot},
             image::Image,
-            store::{SnapshotStore, SnapshotWriteError},
+            store::SnapshotStore,
         },
         storage::{GroupLog, LogId, Op, Record, is_full},
     },
@@ -566,7 +566,7 @@ impl Builder {
         }
         let snapshot = match self.store.write(frozen).await {
             Ok(snapshot) => snapshot,
-            Err(SnapshotWriteError { frozen, error }) => {
+            Err(error) => {
                 if error
                     .get_ref()
                     .is_some_and(|error| error.is::<Unencodable>())
@@ -576,7 +576,6 @@ impl Builder {
                 if !is_full(error.kind()) {
                     return Err(SnapshotBuildError::Failed(error));
                 }
-                *lock(&self.frozen) = Some(*frozen);
                 return Err(SnapshotBuildError::Full(error));
             }
         };
