@@ -25,6 +25,7 @@ use crate::{
         Reply, Role, Unencodable, Unknown, number,
     },
     schema::Schema,
+    wire::Window,
 };
 
 /// Describes the collections of a store.
@@ -198,6 +199,22 @@ fn describe_store(interface: &mut Interface) {
     interface.command::<(), u64>(EXPIRE);
 }
 
+/// Reads an encoded [`Image`] item by item.
+fn read_back(
+    window: &mut Window<'_>,
+    names: &[&str],
+    collection: fn(usize, &mut Window<'_>) -> Result<(), String>,
+) -> Result<(), String> {
+    window.value::<Stamps>()?;
+    for (index, name) in names.iter().enumerate() {
+        collection(index, window).map_err(|why| match name.strip_suffix(".write") {
+            Some(field) => format!("`{field}`: {why}"),
+            None => why,
+        })?;
+    }
+    Ok(())
+}
+
 /// Converts a transaction to another schema, part by part.
 fn convert_transaction(cursor: &mut dyn ConversionCursor) -> Result<(), String> {
     let (_, parts) = cursor.pass::<(Origin, u32)>()?;
@@ -228,6 +245,8 @@ impl<L: Layout> Application for Replica<L> {
     type Image = Image<L::States>;
 
     const STEADY_TIME: bool = true;
+    const READ_IMAGE_BY_ITEM: Option<fn(&mut Window<'_>) -> Result<(), String>> =
+        Some(|window| read_back(window, L::WRITES, L::States::read_back));
 
     fn interface() -> Interface {
         let mut interface = Interface::of_store::<

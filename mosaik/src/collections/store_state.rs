@@ -13,7 +13,10 @@ use super::{
     slots::{AnyPart, Slots},
     state::{State, changes::Changes},
 };
-use crate::groups::{Interface, Reply, Unencodable, Unknown};
+use crate::{
+    groups::{Interface, Reply, Unencodable, Unknown},
+    wire::Window,
+};
 
 /// A type-level list of states: `(first, rest)`, terminated by `()`.
 pub trait States: Default + DeserializeOwned + Send + Sync + 'static {
@@ -56,6 +59,12 @@ pub trait States: Default + DeserializeOwned + Send + Sync + 'static {
         slots: &mut Slots,
         reply: &mut Reply,
     ) -> Result<(), Unencodable>;
+
+    /// Calls [`State::read_back`] for the state at `index`.
+    ///
+    /// # Errors
+    /// Says which item cannot be read.
+    fn read_back(index: usize, window: &mut Window<'_>) -> Result<(), String>;
 
     /// Appends the states to `erased`.
     fn erase(self, erased: &mut Vec<SharedState>);
@@ -156,6 +165,10 @@ impl States for () {
         match write {}
     }
 
+    fn read_back(_: usize, _: &mut Window<'_>) -> Result<(), String> {
+        Ok(())
+    }
+
     fn erase(self, _: &mut Vec<SharedState>) {}
 
     fn borrowed(_: &[SharedState]) {}
@@ -202,6 +215,13 @@ impl<S: State, R: States> States for (S, R) {
         match write {
             Either::First(write) => reply.put(&apply::<S>(write, index, slots)),
             Either::Rest(write) => R::write(write, index + 1, slots, reply),
+        }
+    }
+
+    fn read_back(index: usize, window: &mut Window<'_>) -> Result<(), String> {
+        match index.checked_sub(1) {
+            None => S::read_back(window),
+            Some(index) => R::read_back(index, window),
         }
     }
 

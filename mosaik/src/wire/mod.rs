@@ -15,6 +15,7 @@ mod encoder;
 mod read_back;
 mod rules;
 pub(crate) mod trace_context;
+mod window;
 
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +25,7 @@ pub(crate) use encoder::{
 };
 pub(crate) use read_back::{ReadBack, read_back};
 pub(crate) use rules::{Field, Numbering, Rules, Tuple, Unwritable};
+pub(crate) use window::{Window, undecodable};
 
 /// The protocol version, which a peer sends first. Peers with different versions refuse each other.
 pub(crate) const PROTOCOL_VERSION: u16 = 1;

@@ -18,7 +18,7 @@ use crate::{
         table::{self, HashTrie, Sorted, Span, Table},
         ttl::{Deadlines, Expiry},
     },
-    wire::Rules,
+    wire::{Rules, Window},
 };
 
 /// The replicated state of a map, in a hashed or sorted [table](Table).
@@ -383,6 +383,16 @@ impl<K: Key, V: Value, B: Table<K, Stamped<V>>> State for MapState<K, V, B> {
 
     fn hash_keys(read: &Self::Read, hasher: &mut impl Hasher) {
         read.hash_keys(hasher);
+    }
+
+    fn read_back(window: &mut Window<'_>) -> Result<(), String> {
+        window.value::<Stamp>()?;
+        let mut order = Ascending::default();
+        window.sequence(&mut |window| {
+            let (key, _, _): (K, Stamp, V) = window.value()?;
+            order.check(&key).map_err(codec::changed_key)
+        })?;
+        window.sequence(&mut |window| window.value::<(u64, K)>().map(drop))
     }
 
     fn last_stamp(&self) -> Stamp {

@@ -21,7 +21,7 @@ use crate::{
         stamp::Stamp,
         table::{self, Span},
     },
-    wire::Rules,
+    wire::{Rules, Window},
 };
 
 mod apply;
@@ -461,6 +461,10 @@ impl<P: Key, K: Key, V: Value> State for QueueState<P, K, V> {
     fn hash_keys(read: &Self::Read, hasher: &mut impl Hasher) {
         read.keys.hash_keys(hasher);
         (read.min.is_empty(), read.max.is_empty()).hash(hasher);
+    }
+
+    fn read_back(window: &mut Window<'_>) -> Result<(), String> {
+        snapshot::read_back::<P, K, V>(window)
     }
 
     fn last_stamp(&self) -> Stamp {

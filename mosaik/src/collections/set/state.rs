@@ -15,7 +15,7 @@ use crate::{
         stamp::Stamp,
         table::{Span, Table as _},
     },
-    wire::Rules,
+    wire::{Rules, Window},
 };
 
 /// The replicated state of a set. Elements have no version stamps, so an element that is removed
@@ -229,6 +229,12 @@ impl<T: Key> State for SetState<T> {
 
     fn hash_keys(read: &Self::Read, hasher: &mut impl Hasher) {
         read.hash_keys(hasher);
+    }
+
+    fn read_back(window: &mut Window<'_>) -> Result<(), String> {
+        window.value::<Stamp>()?;
+        let mut order = Ascending::<T>::default();
+        window.sequence(&mut |window| order.check(&window.value()?).map_err(codec::changed_key))
     }
 
     fn last_stamp(&self) -> Stamp {

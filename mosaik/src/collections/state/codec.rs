@@ -141,6 +141,11 @@ pub(crate) fn check_differ(mut stamps: Vec<Stamp>) -> Result<(), InvalidSnapshot
     }
 }
 
+/// The error of a read-back whose keys are out of order or repeated.
+pub(crate) fn changed_key(why: InvalidSnapshot) -> String {
+    format!("a key changes when it is encoded and decoded, so {why}")
+}
+
 /// The reason why a decoded state is invalid. The snapshot is corrupt and must be replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]

@@ -16,7 +16,7 @@ use std::hash::{Hash, Hasher};
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::wire::Rules;
+use crate::wire::{Rules, Window};
 use changes::Edit;
 use rows::{Found, Rows, Written};
 use stamp::{Stamp, Stamps};
@@ -123,6 +123,15 @@ pub trait State: Clone + Default + Send + Sync + Serialize + DeserializeOwned + 
 
     /// Hashes the keys in a read set, without their stamps. The default makes all read sets equal.
     fn hash_keys(_read: &Self::Read, _hasher: &mut impl Hasher) {}
+
+    /// Checks that the state which this program has just encoded can be decoded. A state with many
+    /// items keeps none of them, and checks only the invariants that a user's type can break.
+    ///
+    /// # Errors
+    /// Says which item cannot be read.
+    fn read_back(window: &mut Window<'_>) -> Result<(), String> {
+        window.value::<Self>().map(drop)
+    }
 
     /// The greatest stamp in the state, or [`Stamp::NEVER`] if there is none.
     fn last_stamp(&self) -> Stamp;

@@ -15,7 +15,7 @@ use crate::{
         shared::Stamped,
         stamp::{Stamp, Stamps},
     },
-    wire::Rules,
+    wire::{Rules, Window},
 };
 
 /// The replicated state of a vector, which can grow and shrink at both ends.
@@ -382,6 +382,11 @@ impl<T: Value> State for VecState<T> {
     fn hash_keys(read: &Self::Read, hasher: &mut impl Hasher) {
         read.indices.hash_keys(hasher);
         (read.back.is_some(), read.len.is_some()).hash(hasher);
+    }
+
+    fn read_back(window: &mut Window<'_>) -> Result<(), String> {
+        window.value::<Stamp>()?;
+        window.sequence(&mut |window| window.value::<(Stamp, T)>().map(drop))
     }
 
     fn last_stamp(&self) -> Stamp {

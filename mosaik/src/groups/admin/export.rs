@@ -547,7 +547,10 @@ impl Chunks {
             let image = node.image().await.map_err(|error| failed(&error))?;
             let image = image.ok_or(ExportRefused::NoState)?;
             let version = image.last().index;
-            let parts = image.read().await.map_err(|error| failed(&error))?;
+            let parts = image
+                .read_importable()
+                .await
+                .map_err(|error| failed(&error))?;
             Ok((version, parts))
         };
         let late = || failed(&format_args!("not within {} s", IMAGE_TIMEOUT.as_secs()));
@@ -577,7 +580,7 @@ impl Chunks {
         let image = image.map_err(ExportRefused::Image)?;
         let image = image.ok_or(ExportRefused::NoState)?;
         let (shared, version, floor) = (&stopped.shared, image.last().index, image.floor);
-        let parts = image.read().await;
+        let parts = image.read_importable().await;
         let parts = parts.map_err(|error| ExportRefused::Image(error.to_string()))?;
         let header = ExportHeader {
             group: shared.name().into(),

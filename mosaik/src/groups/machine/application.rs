@@ -1,6 +1,6 @@
 //! The common interface of hand-written state machines and `#[mosaik::group]` types.
 
-use std::sync::Arc;
+use std::{io, sync::Arc};
 
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -10,7 +10,7 @@ use super::{
 use crate::{
     groups::proto::{cursor::Cursor, timers::AnyKey},
     schema::{Dropped, Transcoder},
-    wire::{self, DecodeError, Encodable, Rules, Unwritable},
+    wire::{self, DecodeError, Encodable, Rules, Unwritable, Window},
 };
 
 /// Maximum size of the outputs of one batch: 8 MiB, so that they fit in a frame. Larger outputs
@@ -20,6 +20,9 @@ pub(super) const MAX_OUTPUT: usize = 8 * 1024 * 1024;
 /// Adapts an exported image to the importing group. The numbers are the group's time and uptime, in
 /// milliseconds.
 pub type Rebase<I> = Box<dyn FnOnce(&mut I, (u64, u64))>;
+
+/// Checks that an encoded image can be decoded, without building the image.
+pub(crate) type ReadItems = fn(&mut Window<'_>) -> Result<(), String>;
 
 /// A type that a group can replicate: any [`StateMachine`], or any type with `#[mosaik::group]`.
 ///
@@ -65,6 +68,10 @@ pub trait Application: Default + Send + Sync + 'static {
     /// Whether the members bring the state's content to any charter, so that they can leave a charter that has ended.
     #[doc(hidden)]
     const IS_REBUILT: bool = false;
+
+    /// Set if an image shares its items with the state. Decoding a whole image would then double the memory.
+    #[doc(hidden)]
+    const READ_IMAGE_BY_ITEM: Option<ReadItems> = None;
 
     /// Returns the schemas that members compare to check that they are compatible.
     #[doc(hidden)]
@@ -375,6 +382,11 @@ fn check_len(len: usize) -> Result<(), Unencodable> {
 pub struct Unencodable(pub(super) String);
 
 impl Unencodable {
+    /// The error of a snapshot or an export that fails because of the state, and not of the disk.
+    pub(super) fn state(text: String) -> io::Error {
+        io::Error::new(io::ErrorKind::InvalidData, Self(text))
+    }
+
     #[cold]
     fn too_large() -> Self {
         Self(format!("the outputs are over {MAX_OUTPUT} bytes"))

@@ -30,7 +30,7 @@ use crate::{
     },
     rt,
     schema::{Losses, Transcoder},
-    wire::{self, DecodeError, Rules},
+    wire::{self, DecodeError, Rules, Window},
 };
 
 /// Maximum number of commands to preallocate when decoding a batch.
@@ -40,6 +40,8 @@ pub(super) const MAX_MESSAGE: usize = 1024;
 
 /// Writes a captured snapshot. May be called repeatedly.
 pub(crate) type Encode = Box<dyn Fn(&mut dyn io::Write) -> io::Result<()> + Send>;
+/// Checks that this program can restore the bytes that an [`Encode`] wrote.
+pub(crate) type ReadBack = Box<dyn FnOnce(&mut Window<'_>) -> Result<(), String> + Send>;
 /// Replaces the current state with the state in an encoded snapshot.
 pub(crate) type Restore = Box<dyn FnOnce(&[u8]) -> Result<(), RestoreError> + Send>;
 
@@ -155,6 +157,9 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
 
     /// Like `snapshot`, for a state that leaves the group at this uptime.
     fn export(&self, uptime: u64) -> Encode;
+
+    /// Returns the check for a snapshot or an export that is captured now.
+    fn read_back(&self) -> ReadBack;
 
     /// Converts an exported state from an older schema to the current types, as a switch does.
     fn convert_export(&self, _from: &Selection, _bytes: &[u8]) -> Result<Vec<u8>, String> {
@@ -566,6 +571,25 @@ impl Machine for ErasedMachine {
         encoder(self.rules.clone(), taken)
     }
 
+    fn read_back(&self) -> ReadBack {
+        let of = self.of;
+        Box::new(move |window| {
+            if let Some(read_items) = of.read_items {
+                read_items(window)?;
+                return window.end();
+            }
+            let name = (of.image_name)();
+            match state_of(of, window.rest()?) {
+                Ok(state) => {
+                    dropping(|| drop(state));
+                    Ok(())
+                }
+                Err(RestoreError::Unknown(error)) => Err(wire::undecodable(name, &error)),
+                Err(error) => Err(format!("`{name}`: {error}")),
+            }
+        })
+    }
+
     fn export(&self, uptime: u64) -> Encode {
         let taken = guarded(|| {
             let mut image = self.local.shared.read().state.image();
@@ -741,7 +765,7 @@ impl fmt::Debug for ErasedMachine {
 pub(super) fn encoder(rules: Arc<Rules>, taken: Result<Box<dyn DynImage>, String>) -> Encode {
     Box::new(move |write| {
         let panicked =
-            |message: &String| io::Error::other(format!("taking a snapshot panicked: {message}"));
+            |message: &String| Unencodable::state(format!("taking a snapshot panicked: {message}"));
         let snapshot = taken.as_ref().map_err(panicked)?;
         let number = number(snapshot.type_name());
         let mut sink = Sink {
@@ -756,11 +780,21 @@ pub(super) fn encoder(rules: Arc<Rules>, taken: Result<Box<dyn DynImage>, String
         match encoded.map_err(|message| panicked(&message))? {
             Ok(()) => Ok(()),
             Err(error) => Err(sink.error.unwrap_or_else(|| {
-                let text = format!("the state cannot be encoded: {error}");
-                io::Error::new(io::ErrorKind::InvalidData, Unencodable(text))
+                Unencodable::state(format!("the state cannot be encoded: {error}"))
             })),
         }
     })
+}
+
+/// Runs a [`ReadBack`]. Unless the bytes cannot be fetched, an error holds an [`Unencodable`].
+pub(crate) fn check_readable(read_back: ReadBack, mut window: Window<'_>) -> io::Result<()> {
+    let why = match guarded(|| read_back(&mut window)) {
+        Ok(Ok(())) => return Ok(()),
+        Ok(Err(why)) => why,
+        Err(message) => format!("`Deserialize` panicked: {message}"),
+    };
+    let unreadable = || Unencodable::state(format!("the state cannot be read back: {why}"));
+    Err(window.into_failure().unwrap_or_else(unreadable))
 }
 
 fn replace(shared: &SharedState, mut state: Box<dyn DynState>) {

@@ -6,7 +6,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    entry::Check, erased_machine::RestoreIn, import::Imports, used_commands::UsedCommands,
+    entry::Check,
+    erased_machine::{ReadBack, RestoreIn},
+    import::Imports,
+    used_commands::UsedCommands,
 };
 use crate::{
     groups::{
@@ -17,7 +20,7 @@ use crate::{
         schema::SchemaState,
         snapshot::format::Header,
     },
-    wire::{self, EncodeError},
+    wire::{self, DecodeError, EncodeError},
 };
 
 /// Exclusive upper bound of entry indices. A session id combines an entry index with an item
@@ -31,6 +34,7 @@ const DIGESTS: usize = 4;
 /// The first byte of a snapshot that begins with a [`SchemaState`]. Other snapshots begin with 0 or
 /// 1, so the first release refuses this one.
 const HAS_SCHEMA: u8 = 2;
+const UNSOUND: &str = "the snapshot contradicts itself";
 
 /// The metadata that is replicated alongside the user's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,19 +107,37 @@ impl State {
 
     /// Decodes the content of a snapshot: first the metadata, then the user's state.
     pub(super) fn restore(content: &[u8], restore: RestoreIn) -> Result<Self, FatalError> {
-        let (schema, content) = match content {
-            [HAS_SCHEMA, rest @ ..] => {
-                wire::decode_first(rest).map_err(|error| FatalError::restore(&error))?
+        let (state, rest) = Self::decode(content).map_err(|error| FatalError::restore(&error))?;
+        if !state.is_sound() {
+            return Err(FatalError::restore(&UNSOUND));
+        }
+        restore(&state.schema, rest).map_err(|error| FatalError::restore(&error))?;
+        Ok(state)
+    }
+
+    /// Extends the check of the user's state to the whole content of a snapshot.
+    pub(super) fn read_back(user_state: ReadBack) -> ReadBack {
+        Box::new(move |window| {
+            let mut is_sound = false;
+            window.advance(std::any::type_name::<Self>(), &mut |bytes| {
+                let (state, rest) = Self::decode(bytes)?;
+                is_sound = state.is_sound();
+                Ok(rest)
+            })?;
+            if !is_sound {
+                return Err(UNSOUND.into());
             }
+            user_state(window)
+        })
+    }
+
+    fn decode(content: &[u8]) -> Result<(Self, &[u8]), DecodeError> {
+        let (schema, content) = match content {
+            [HAS_SCHEMA, rest @ ..] => wire::decode_first(rest)?,
             _ => (SchemaState::default(), content),
         };
-        let (state, rest): (Self, _) =
-            postcard::take_from_bytes(content).map_err(|error| FatalError::restore(&error))?;
-        if !state.is_sound() {
-            return Err(FatalError::restore(&"the snapshot contradicts itself"));
-        }
-        restore(&schema, rest).map_err(|error| FatalError::restore(&error))?;
-        Ok(Self { schema, ..state })
+        let (state, rest) = wire::decode_first(content)?;
+        Ok((Self { schema, ..state }, rest))
     }
 
     pub(super) fn matches_header(&self, header: &Header) -> bool {

@@ -10,6 +10,7 @@ use std::{
 
 use super::{
     Application, AskError, Ctx, Interface, Reply,
+    application::ReadItems,
     decoded::{WithQueue, with_queue},
     layer::Layer,
     local::{AnyLocal, Here, SharedState},
@@ -50,6 +51,8 @@ pub(crate) struct StateType {
     pub(crate) share: fn() -> AnyLocal,
     pub(super) default: fn() -> Box<dyn DynState>,
     pub(super) decode_image: DecodeImage,
+    pub(super) read_items: Option<ReadItems>,
+    pub(super) image_name: fn() -> &'static str,
     pub(super) with_queue: WithQueue,
     pub(super) ask: Ask,
     pub(super) is_named: bool,
@@ -70,6 +73,8 @@ impl StateType {
                 share: AnyLocal::new::<M>,
                 default: default::<M>,
                 decode_image: decode_image::<M>,
+                read_items: M::READ_IMAGE_BY_ITEM,
+                image_name: type_name::<M::Image>,
                 with_queue: with_queue::<M>,
                 ask: ask::<M>,
                 is_named: M::NAMED,

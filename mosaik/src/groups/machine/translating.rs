@@ -1,6 +1,6 @@
 //! A machine that reads and writes the group's schema, whichever types the program has.
 
-use std::{borrow::Cow, fmt, io, sync::Arc};
+use std::{borrow::Cow, fmt, sync::Arc};
 
 use super::{
     AnyLocal, Ctx, MAX_COMMANDS, Program, StateType,
@@ -8,7 +8,7 @@ use super::{
     emitter::Emitter,
     erased_machine::{
         CheckError, CommandError, Encode, ErasedMachine, FireError, FrozenState, IndependentCalls,
-        Machine, Numbers, QueryError, Restore, RestoreError, RestoreIn, SwitchError,
+        Machine, Numbers, QueryError, ReadBack, Restore, RestoreError, RestoreIn, SwitchError,
     },
     layer::{AnyState, Layer},
     outage::Outage,
@@ -28,7 +28,7 @@ use crate::{
     },
     rt::lock,
     schema::{Dropped, Losses, Transcoder},
-    wire,
+    wire::{self, Window},
 };
 
 const UNFIT_STATE: &str = "the state does not fit the group's schema";
@@ -314,10 +314,7 @@ fn read_state<'a>(selection: &Selection, bytes: &'a [u8]) -> Result<Cow<'a, [u8]
 /// Makes `encode` write the group's schema.
 fn write_state(selection: Arc<Selection>, encode: Encode) -> Encode {
     Box::new(move |write| {
-        let failed = |why| {
-            let text = format!("{UNFIT_STATE}: {why}");
-            io::Error::new(io::ErrorKind::InvalidData, Unencodable(text))
-        };
+        let failed = |why| Unencodable::state(format!("{UNFIT_STATE}: {why}"));
         let translation = translation(&selection).map_err(failed)?;
         let Some(writer) = translation
             .map_or(Ok(None), Translation::state_writer)
@@ -474,6 +471,20 @@ impl Machine for Translating {
     fn export(&self, uptime: u64) -> Encode {
         self.outage()
             .between_undos(u32::MAX, || self.captured(|machine| machine.export(uptime)))
+    }
+
+    fn read_back(&self) -> ReadBack {
+        let selection = self.schemas.get();
+        let read_back = self.machine(&selection).read_back();
+        Box::new(move |window| {
+            let reader = translation(&selection)?.map_or(Ok(None), Translation::state_reader)?;
+            if reader.is_none() && selection.timers.written.is_empty() {
+                return read_back(window);
+            }
+            let (state, _) =
+                split_timers(&selection, window.rest()?).map_err(|error| error.to_string())?;
+            read_back(&mut Window::of(&read_state(&selection, state)?))
+        })
     }
 
     fn convert_export(&self, from: &Selection, bytes: &[u8]) -> Result<Vec<u8>, String> {

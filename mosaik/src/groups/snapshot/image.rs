@@ -5,14 +5,20 @@ use std::{fmt, io};
 use bytes::Bytes;
 
 use crate::{
-    groups::{machine::erased_machine::Encode, proto::log_id::LogId},
+    groups::{
+        machine::erased_machine::{Encode, ReadBack, check_readable},
+        proto::log_id::LogId,
+    },
     rt,
+    wire::Window,
 };
 
 /// Minimum size of the parts in which an image is read: 8 MiB.
 const MIN_PART: u64 = 8 * 1024 * 1024;
 /// Maximum number of parts. The image is encoded once per part.
 const MAX_PARTS: u64 = 8;
+/// The same limit for reading a store back. These parts are larger, because no slow reader holds them.
+const CHECKED_PARTS: u64 = 4;
 
 /// A frozen copy of the user's state, without the other replicated data.
 ///
@@ -24,6 +30,8 @@ pub(crate) struct Image {
     encode: Encode,
     /// The floor for fencing tokens that the last import has set, or 0.
     pub(crate) floor: u64,
+    /// The check for [`read_importable`](Self::read_importable).
+    pub(crate) read_back: Option<ReadBack>,
 }
 
 /// Reads an image part by part.
@@ -42,6 +50,7 @@ impl Image {
             last,
             encode,
             floor: 0,
+            read_back: None,
         }
     }
 
@@ -50,14 +59,27 @@ impl Image {
         self.last
     }
 
-    /// Returns a reader. Encodes the state once to measure its length.
+    /// Returns a reader, even if this program cannot decode the state. That suits the last copy of a
+    /// state, which a corrected program can import.
     ///
     /// # Errors
     /// Fails if the state cannot be encoded.
-    pub(crate) async fn read(self) -> io::Result<ImageReader> {
+    pub(crate) async fn read(mut self) -> io::Result<ImageReader> {
+        self.read_back = None;
+        self.read_importable().await
+    }
+
+    /// Returns a reader. Encodes the state once to measure its length, and again to read it back.
+    ///
+    /// # Errors
+    /// Fails if the state cannot be encoded or read back.
+    pub(crate) async fn read_importable(mut self) -> io::Result<ImageReader> {
         rt::blocking(move || {
             let mut part = Part::at(0, 0);
             (self.encode)(&mut part)?;
+            if let Some(read_back) = self.read_back.take() {
+                self.check(read_back, part.seen)?;
+            }
             Ok(ImageReader {
                 len: part.seen,
                 image: Some(self),
@@ -67,7 +89,22 @@ impl Image {
         .await
     }
 
-    fn part(&self, from: u64, len: u64) -> io::Result<Bytes> {
+    fn check(&self, read_back: ReadBack, len: u64) -> io::Result<()> {
+        let mut next = 0;
+        let mut fetch = |wanted: u64, bytes: &mut Vec<u8>| {
+            let wanted = wanted.max(len.div_ceil(CHECKED_PARTS)).min(len - next);
+            bytes.shrink_to_fit();
+            let mut part = self.part(next, wanted)?;
+            next += wanted;
+            // The part is the larger buffer, so it is the one to keep.
+            part.splice(..0, bytes.iter().copied());
+            *bytes = part;
+            Ok(())
+        };
+        check_readable(read_back, Window::fetching(len, &mut fetch))
+    }
+
+    fn part(&self, from: u64, len: u64) -> io::Result<Vec<u8>> {
         let mut part = Part::at(from, len);
         let encoded = (self.encode)(&mut part);
         // A full `Part` aborts the encoder with an error, so errors only matter for a short part.
@@ -76,7 +113,7 @@ impl Image {
             let text = "a state is shorter than when it was encoded before";
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
-        Ok(part.bytes.into())
+        Ok(part.bytes)
     }
 }
 
@@ -108,7 +145,7 @@ impl ImageReader {
         let part = part?;
         self.image = Some(image);
         self.next += len;
-        Ok(Some(part))
+        Ok(Some(part.into()))
     }
 }
 

@@ -1,7 +1,7 @@
 //! The snapshot store of a group.
 
 use std::{
-    fmt, io,
+    io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard},
 };
@@ -11,17 +11,21 @@ use tokio::sync::{Notify, Semaphore};
 
 use super::{
     file::{Draft, Pointer, SnapshotFile, StaleFiles, remove_others},
-    format::{Chunker, Header, SNAPSHOT_FORMAT, Snapshot, SnapshotLocation},
+    format::{CHUNK, Chunker, Header, SNAPSHOT_FORMAT, Snapshot, SnapshotLocation},
     receive::{Incoming, Receiving},
 };
 use crate::{
     groups::{
-        machine::applier::StateImage,
+        machine::{
+            applier::StateImage,
+            erased_machine::{ReadBack, check_readable, dropping},
+        },
         proto::{founding::charter::CharterId, log_id::LogId},
         storage::{GroupLog, Op, OpenError, ReadError, WriteError, log_metadata::SNAPSHOT_KEY},
     },
     id::GroupId,
     rt::{self, lock},
+    wire::Window,
 };
 
 /// Maximum number of snapshots that are received concurrently. Further transfers are refused.
@@ -62,24 +66,6 @@ pub(crate) struct State {
     damages: u32,
     /// An interrupted transfer, kept so that it can be resumed.
     pub(crate) partial: Option<Incoming>,
-}
-
-pub(crate) struct SnapshotWriteError {
-    /// The state to be written, returned so that the caller can retry.
-    pub(crate) frozen: Box<StateImage>,
-    pub(crate) error: io::Error,
-}
-
-impl From<SnapshotWriteError> for io::Error {
-    fn from(unwritten: SnapshotWriteError) -> Self {
-        unwritten.error
-    }
-}
-
-impl fmt::Debug for SnapshotWriteError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Unwritten").field(&self.error).finish()
-    }
 }
 
 #[derive(Clone, Debug)]
@@ -211,20 +197,21 @@ impl SnapshotStore {
         current.map_or(0, |snapshot| snapshot.header().bytes)
     }
 
-    /// Writes a snapshot. The snapshot only becomes current once it is [published](Self::publish).
+    /// Writes a snapshot, and reads it back. The snapshot only becomes current once it is
+    /// [published](Self::publish).
     ///
     /// # Errors
-    /// Fails if the state cannot be encoded, or on a disk error. The partial file is removed, and
-    /// the error returns `frozen` for a retry.
-    pub(crate) async fn write(&self, frozen: StateImage) -> Result<Snapshot, SnapshotWriteError> {
+    /// Fails on a disk error. If the state cannot be encoded or read back, the inner error is an
+    /// [`Unencodable`](crate::groups::machine::Unencodable). No file remains.
+    pub(crate) async fn write(&self, frozen: StateImage) -> io::Result<Snapshot> {
         self.shared.sweep().await;
         let shared = self.shared.clone();
-        let written = rt::blocking(move || match shared.write(&frozen) {
-            Ok(snapshot) => Ok(snapshot),
-            Err(error) => Err(SnapshotWriteError {
-                frozen: Box::new(frozen),
-                error,
-            }),
+        let written = rt::blocking(move || {
+            let written = shared.write(&frozen);
+            // The decoded state takes the place of the clone in memory.
+            dropping(|| drop(frozen.encode));
+            let snapshot = written?;
+            read_back(&snapshot, frozen.read_back).map(|()| snapshot)
         })
         .await;
         if written.is_err() {
@@ -382,6 +369,17 @@ impl SnapshotStoreInner {
             rt::blocking(move || stale_files.sweep()).await;
         }
     }
+}
+
+/// Checks that a restart could restore the snapshot.
+fn read_back(snapshot: &Snapshot, check: ReadBack) -> io::Result<()> {
+    let mut next = 0;
+    let mut fetch = |wanted: u64, bytes: &mut Vec<u8>| {
+        let first = next;
+        next += wanted.div_ceil(CHUNK as u64);
+        snapshot.append_chunks(first..next, bytes)
+    };
+    check_readable(check, Window::fetching(snapshot.header().bytes, &mut fetch))
 }
 
 /// Returns the log operations that install a snapshot of the entries up to `last`.

@@ -5,11 +5,15 @@ use std::sync::Arc;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::{Limit, QueuePosition, QueueState, Queued};
-use crate::collections::state::{
-    Key, Value,
-    codec::{self, Ascending, Each, Gather, Gathered, InvalidSnapshot, Newest},
-    shared::Stamped,
-    stamp::Stamp,
+use crate::{
+    collections::state::{
+        Key, Value,
+        codec::{self, Ascending, Each, Gather, Gathered, InvalidSnapshot, Newest},
+        shared::Stamped,
+        stamp::Stamp,
+        table::HashTrie,
+    },
+    wire::Window,
 };
 
 /// Encodes the stamp of the last change, the limit, then the items in `pop_min` order. Each item is
@@ -32,6 +36,21 @@ impl<'de, P: Key, K: Key, V: Value> Deserialize<'de> for QueueState<P, K, V> {
         let (changed, limit, Gathered(items)) = EncodedQueue::<P, K, V>::deserialize(deserializer)?;
         items.finish(changed, limit).map_err(de::Error::custom)
     }
+}
+
+/// Decodes an encoded queue, and keeps only its keys, which are in no order.
+pub(super) fn read_back<P: Key, K: Key, V: Value>(window: &mut Window<'_>) -> Result<(), String> {
+    window.value::<(Stamp, Option<Limit>)>()?;
+    let mut places = Ascending::default();
+    let mut keys = HashTrie::default();
+    window.sequence(&mut |window| {
+        let (priority, (order, _), key, _): (P, (Stamp, Stamp), K, V) = window.value()?;
+        if keys.insert(key, ()).is_some() {
+            return Err(codec::changed_key(InvalidSnapshot::Repeated));
+        }
+        let place = QueuePosition { priority, order };
+        places.check(&place).map_err(codec::changed_key)
+    })
 }
 
 /// The items decoded so far.

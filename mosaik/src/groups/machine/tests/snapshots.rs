@@ -89,6 +89,7 @@ pub(super) fn frozen(index: u64, len: usize) -> StateImage {
                 .chunks(100_003)
                 .try_for_each(|piece| write.write_all(piece))
         }),
+        read_back: Box::new(|_| Ok(())),
         events: None,
     }
 }
@@ -481,7 +482,7 @@ async fn encoding_failure_is_reported() {
             ..frozen(5, 0)
         };
         let error = home.store.write(failing).await.unwrap_err();
-        assert_eq!(error.error.to_string(), "no more");
+        assert_eq!(error.to_string(), "no more");
         // An empty snapshot is an error too.
         assert!(home.store.write(frozen(5, 0)).await.is_err());
         let whole = home.write(6, 1).await;

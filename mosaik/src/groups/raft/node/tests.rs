@@ -399,6 +399,7 @@ impl RaftSnapshotBuilder<Types> for Recorder {
                 membership: types::encode_membership(membership).unwrap(),
                 membership_at: recorded.membership.log_id().as_ref().map(types::log_id),
                 encode: Box::new(move |write| write.write_all(&state)),
+                read_back: Box::new(|_| Ok(())),
                 events: None,
             };
             (meta, frozen)

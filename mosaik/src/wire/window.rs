@@ -1,0 +1,186 @@
+//! Decodes a large encoding value by value, with only a part of it in memory.
+
+use std::{any::type_name, borrow::Cow, fmt, io};
+
+use serde::de::DeserializeOwned;
+
+use super::{DecodeError, decode_first};
+
+/// The number of bytes that are in memory before a value is decoded: 4 MiB. An item of a collection is
+/// no larger, so a user's `Deserialize` never meets the end of the window.
+const LOOKAHEAD: usize = 4 * 1024 * 1024;
+
+/// Appends the next bytes of an encoding, at least the given number.
+type Fetch<'a> = &'a mut dyn FnMut(u64, &mut Vec<u8>) -> io::Result<()>;
+/// Decodes one value, and returns the remaining bytes.
+type Decode<'a> = &'a mut dyn FnMut(&[u8]) -> Result<&[u8], DecodeError>;
+
+/// A sliding window over an encoding. Each error says which value cannot be read.
+pub struct Window<'a> {
+    bytes: Cow<'a, [u8]>,
+    /// The start of the next value in `bytes`.
+    at: usize,
+    /// The number of bytes that follow `bytes`.
+    unfetched: u64,
+    fetch: Option<Fetch<'a>>,
+    failure: Option<io::Error>,
+}
+
+impl<'a> Window<'a> {
+    pub(crate) fn of(bytes: &'a [u8]) -> Self {
+        Self {
+            bytes: bytes.into(),
+            at: 0,
+            unfetched: 0,
+            fetch: None,
+            failure: None,
+        }
+    }
+
+    /// Creates a window over `len` bytes that `fetch` supplies.
+    pub(crate) fn fetching(len: u64, fetch: Fetch<'a>) -> Self {
+        Self {
+            unfetched: len,
+            fetch: Some(fetch),
+            ..Self::of(&[])
+        }
+    }
+
+    /// The error of a fetch. If there is one, a failed read says nothing about the encoding.
+    pub(crate) fn into_failure(self) -> Option<io::Error> {
+        self.failure
+    }
+
+    /// Decodes the next value.
+    pub(crate) fn value<T: DeserializeOwned>(&mut self) -> Result<T, String> {
+        let mut value = None;
+        self.advance(type_name::<T>(), &mut |bytes| {
+            let (decoded, rest) = decode_first(bytes)?;
+            value = Some(decoded);
+            Ok(rest)
+        })?;
+        Ok(value.expect("the window advances only over a value"))
+    }
+
+    /// Calls `item` for each item of the next sequence.
+    pub(crate) fn sequence(
+        &mut self,
+        item: &mut dyn FnMut(&mut Self) -> Result<(), String>,
+    ) -> Result<(), String> {
+        for index in 0..self.value::<u64>()? {
+            item(self).map_err(|why| format!("item {index}: {why}"))?;
+        }
+        Ok(())
+    }
+
+    /// Passes over the next value, whose type has this name.
+    pub(crate) fn advance(&mut self, name: &str, decode: Decode<'_>) -> Result<(), String> {
+        if self.bytes.len() - self.at < LOOKAHEAD {
+            self.fetch(2 * LOOKAHEAD as u64)?;
+        }
+        loop {
+            match decode(&self.bytes[self.at..]).map(<[u8]>::len) {
+                Ok(rest) => {
+                    self.at = self.bytes.len() - rest;
+                    return Ok(());
+                }
+                Err(DecodeError::Malformed(postcard::Error::DeserializeUnexpectedEnd))
+                    if self.unfetched > 0 =>
+                {
+                    self.fetch(self.bytes.len() as u64)?;
+                }
+                Err(error) => return Err(undecodable(name, &error)),
+            }
+        }
+    }
+
+    /// Brings all remaining bytes into memory.
+    pub(crate) fn rest(&mut self) -> Result<&[u8], String> {
+        self.fetch(self.unfetched)?;
+        Ok(&self.bytes[self.at..])
+    }
+
+    /// Fails if bytes remain.
+    pub(crate) fn end(&self) -> Result<(), String> {
+        match (self.bytes.len() - self.at) as u64 + self.unfetched {
+            0 => Ok(()),
+            extra => Err(format!("{extra} bytes are left over")),
+        }
+    }
+
+    fn fetch(&mut self, wanted: u64) -> Result<(), String> {
+        let Some(fetch) = self.fetch.as_mut().filter(|_| self.unfetched > 0) else {
+            return Ok(());
+        };
+        let bytes = self.bytes.to_mut();
+        bytes.drain(..std::mem::take(&mut self.at));
+        let before = bytes.len();
+        let wanted = wanted.min(self.unfetched);
+        bytes.reserve(usize::try_from(wanted).unwrap_or_default());
+        if let Err(error) = fetch(wanted, bytes) {
+            return Err(self.failure.insert(error).to_string());
+        }
+        self.unfetched -= (bytes.len() - before) as u64;
+        Ok(())
+    }
+}
+
+/// Says why a value does not decode as the type that wrote it.
+pub(crate) fn undecodable(type_name: &str, error: &DecodeError) -> String {
+    match error {
+        // postcard discards the message of such an error.
+        DecodeError::Malformed(postcard::Error::SerdeDeCustom) => format!(
+            "`{type_name}` holds a value that its `Deserialize` refuses, such as by `try_from`"
+        ),
+        _ => format!("`Serialize` and `Deserialize` of `{type_name}` disagree: {error}"),
+    }
+}
+
+impl fmt::Debug for Window<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Window").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read as _;
+
+    use super::*;
+    use crate::wire::encode;
+
+    /// Reads strings of these lengths, and returns the greatest size of the window.
+    fn peak(lens: &[usize]) -> usize {
+        let items = Vec::from_iter(lens.iter().map(|len| "x".repeat(*len)));
+        let encoded = encode(&items).unwrap();
+        let mut source = &encoded[..];
+        let mut peak = 0;
+        let mut fetch = |wanted, bytes: &mut Vec<u8>| {
+            (&mut source).take(wanted).read_to_end(bytes)?;
+            peak = peak.max(bytes.len());
+            Ok(())
+        };
+        let mut window = Window::fetching(encoded.len() as u64, &mut fetch);
+        assert!(window.end().is_err());
+        let mut read = Vec::new();
+        let all = window.sequence(&mut |it| it.value().map(|item: String| read.push(item.len())));
+        assert_eq!(all.and(window.end()), Ok(()));
+        assert_eq!(read, lens);
+        peak
+    }
+
+    #[test]
+    fn window_grows_only_for_a_large_value() {
+        assert!(peak(&[100_003; 300]) <= 3 * LOOKAHEAD);
+        assert!(peak(&[1, 5 * LOOKAHEAD, 1]) > 5 * LOOKAHEAD);
+    }
+
+    #[test]
+    fn failed_fetch_keeps_its_error() {
+        let mut fetch = |_, _: &mut Vec<u8>| Err(io::ErrorKind::TimedOut.into());
+        let mut window = Window::fetching(1, &mut fetch);
+        assert!(window.value::<u8>().is_err());
+        let failure = window.into_failure().unwrap();
+        assert_eq!(failure.kind(), io::ErrorKind::TimedOut);
+    }
+}
