@@ -8,6 +8,7 @@ mod log;
 mod stored;
 #[cfg(target_os = "linux")]
 mod tcp;
+mod undo;
 mod upgrade;
 
 use std::time::Duration;

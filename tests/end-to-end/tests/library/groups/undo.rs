@@ -1,0 +1,69 @@
+//! Local reads that occupy all threads of a runtime while a panic is undone.
+
+use std::{
+    sync::atomic::{AtomicBool, Ordering::SeqCst},
+    time::Duration,
+};
+
+use mosaik_tests::{Wait, loopback, unique, until, within};
+
+static HAS_PANICKED: AtomicBool = AtomicBool::new(false);
+static IS_REPLAYING: AtomicBool = AtomicBool::new(false);
+static IS_READING: AtomicBool = AtomicBool::new(false);
+
+#[mosaik::group(name = "slow purse", founders = 1)]
+#[derive(Default)]
+struct Purse {
+    cents: u64,
+}
+
+#[mosaik::group]
+impl Purse {
+    /// In a replay, waits for the runtime's only thread to begin a read.
+    #[command]
+    fn deposit(&mut self) {
+        if HAS_PANICKED.load(SeqCst) && !IS_REPLAYING.swap(true, SeqCst) {
+            Wait::secs(10).block_until(&|| IS_READING.load(SeqCst));
+        }
+        self.cents += 1;
+    }
+
+    #[command]
+    fn split(&mut self, parts: u64) {
+        HAS_PANICKED.store(true, SeqCst);
+        self.cents = std::mem::take(&mut self.cents) / parts;
+    }
+
+    #[query]
+    fn cents(&self) -> u64 {
+        self.cents
+    }
+}
+
+#[test]
+fn local_read_on_the_only_thread_waits_for_the_undo() {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_all().max_blocking_threads(1).build();
+    runtime.unwrap().block_on(async {
+        let network = loopback(&unique("undo")).build().await.unwrap();
+        let purse = Purse::join(&network);
+        for _ in 0..200 {
+            within(purse.deposit()).await.unwrap();
+        }
+        let (release, released) = std::sync::mpsc::channel();
+        let pool =
+            tokio::task::spawn_blocking(move || released.recv_timeout(Duration::from_secs(60)));
+        let reading = async {
+            until(|| IS_REPLAYING.load(SeqCst)).await;
+            IS_READING.store(true, SeqCst);
+            assert_eq!(purse.local().cents(), 200);
+            assert!(purse.is_online());
+            release.send(()).unwrap();
+            drop(release);
+        };
+        let (split, ()) = tokio::join!(within(purse.split(0)), reading);
+        split.unwrap_err();
+        pool.await.unwrap().unwrap();
+        assert_eq!(within(purse.cents()).await.unwrap(), 200);
+    });
+}

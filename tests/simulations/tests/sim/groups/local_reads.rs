@@ -1,0 +1,121 @@
+//! Local reads while a replica rebuilds its state.
+
+use std::{io, time::Duration};
+
+use mosaik::{Ctx, Network};
+use mosaik_tests::{Fleet, simulate, until, within};
+
+#[mosaik::group(name = "purse", founders = 3, durable = required)]
+#[derive(Default)]
+struct Purse {
+    cents: u64,
+}
+
+#[mosaik::group]
+impl Purse {
+    #[command]
+    fn deposit(&mut self) {
+        self.cents += 1;
+    }
+
+    /// A panic leaves the purse empty.
+    #[command]
+    fn split(&mut self, parts: u64) {
+        self.cents = std::mem::take(&mut self.cents) / parts;
+    }
+
+    #[command]
+    fn deposit_and_split_later(&mut self, ctx: &Ctx) {
+        self.deposit();
+        Self::timers(ctx).due(0).after(Duration::from_millis(1));
+    }
+
+    #[timer]
+    fn due(&mut self, parts: u64) {
+        self.split(parts);
+    }
+
+    #[query]
+    fn cents(&self) -> u64 {
+        self.cents
+    }
+}
+
+/// Checks that no online member's sum falls during `event`, and that no member answers from `Default`.
+fn check(event: impl AsyncFn(&Fleet, &[PurseGroup])) {
+    simulate(1, 3, async |fleet| {
+        let mut purses = Vec::new();
+        for (host, node) in fleet.hosts.iter().zip(fleet.nodes.clone()) {
+            purses.push(host.run(async move { Purse::join(&node) }).await.unwrap());
+        }
+        // The replay of this many entries exceeds the budget of one poll.
+        for _ in 0..150 {
+            within(purses[0].deposit()).await.unwrap();
+        }
+        until(|| purses.iter().all(|it| it.local().cents() == 150)).await;
+        let reading = async {
+            let mut seen = [150; 3];
+            loop {
+                for _ in 0..20 {
+                    for (purse, seen) in purses.iter().zip(&mut seen) {
+                        let cents = purse.local().cents();
+                        let least = if purse.is_online() { *seen } else { 1 };
+                        assert!(cents >= least, "{cents} after {seen}");
+                        *seen = cents.max(*seen);
+                    }
+                    tokio::task::yield_now().await;
+                }
+                fleet.world.sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = reading => {}
+            () = within(event(&fleet, &purses)) => {}
+        }
+    });
+}
+
+#[test]
+fn local_read_during_undo_misses_nothing() {
+    check(async |fleet, purses| {
+        purses[0].split(0).await.unwrap_err();
+        purses[0].deposit_and_split_later().await.unwrap();
+        let has_panicked = |it: &Network| format!("{:?}", it.health()).contains("`due`");
+        until(|| fleet.nodes.iter().all(has_panicked)).await;
+    });
+}
+
+#[test]
+fn local_read_during_repair_misses_nothing() {
+    check(async |fleet, purses| {
+        let groups = fleet.nodes[0].groups().clone();
+        let from = fleet.hosts[0].peer();
+        let repair = fleet.hosts[0].run(async move { groups.repair("purse", from, None).await });
+        let depositing = async {
+            loop {
+                purses[0].deposit().await.unwrap();
+            }
+        };
+        tokio::select! {
+            biased;
+            repaired = repair => assert_eq!(repaired.unwrap().unwrap().len(), 2),
+            () = depositing => {}
+        }
+        // This undo starts from the snapshot of the repair.
+        purses[1].split(0).await.unwrap_err();
+    });
+}
+
+#[test]
+fn local_read_while_storage_reopens_misses_nothing() {
+    check(async |fleet, purses| {
+        let at = purses.iter().position(|it| !it.is_leader()).unwrap();
+        let disk = fleet.hosts[at].disk();
+        disk.fail_syncs(Some(io::ErrorKind::Other));
+        purses[(at + 1) % 3].deposit().await.unwrap();
+        until(|| !purses[at].is_online()).await;
+        disk.repair();
+        purses[at].when().online().await;
+    });
+}
