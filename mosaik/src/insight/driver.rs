@@ -42,7 +42,7 @@ pub(crate) fn start(
             let mut used = None;
             for round in 0_u64.. {
                 let (dir, known) = (dir.clone(), used.filter(|_| round % ROUNDS_PER_WALK != 0));
-                let measured = rt::blocking(move || disk::measure(&dir, known)).await;
+                let measured = rt::retry_blocking(move || disk::measure(&dir, known)).await;
                 used = measured.as_ref().ok().map(|disk| disk.used_bytes);
                 insight.set_disk(measured);
                 rt::sleep(REFRESH).await;

@@ -135,7 +135,7 @@ pub(crate) async fn serve(
                 open.remove(&ended);
                 continue;
             }
-            accepted = listener.accept() => accepted,
+            accepted = listener.accept() => accepted.map_err(rt::shortage::noted),
         };
         let had_failed = std::mem::replace(&mut is_failing, accepted.is_err());
         match accepted {

@@ -55,6 +55,7 @@ impl DataDir {
 
     fn open_blocking(path: PathBuf, network: NetworkId) -> Result<Self, BuildError> {
         fs::create_dir_all(&path).map_err(|error| unusable(&path, &error))?;
+        rt::load_kernel_boot_id().map_err(|error| unusable(&path, &error))?;
         let lock = lock(&path)?;
         claim_for_network(&path, network)?;
         let lock = Arc::new(Mutex::new(lock));

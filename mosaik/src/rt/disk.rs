@@ -20,7 +20,7 @@ use std::{
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::sync::Notify;
 
-use super::{Instant, now, timeout_at};
+use super::{Instant, now, shortage::EMFILE, timeout_at};
 use crate::compact::VecMap;
 
 /// The default duration of a sync.
@@ -108,6 +108,8 @@ pub(crate) struct Faults {
     pub(crate) sync_error: Option<io::ErrorKind>,
     /// The error returned by every read.
     pub(crate) read_error: Option<io::ErrorKind>,
+    /// The number of opens left before the process lacks file descriptors.
+    pub(crate) opens_left: Option<u64>,
     /// The total capacity in bytes.
     pub(crate) capacity: Option<u64>,
     /// All I/O blocks until this instant.
@@ -126,6 +128,7 @@ impl Default for Faults {
             write_error: None,
             sync_error: None,
             read_error: None,
+            opens_left: None,
             capacity: None,
             stalled_until: None,
             sync_latency: SYNC_LATENCY,
@@ -355,8 +358,19 @@ impl Disk {
         Ok(())
     }
 
+    /// Counts the opening of a file or a directory. Fails if the process lacks file descriptors.
+    pub(super) fn count_open(&self) -> io::Result<()> {
+        match &mut self.state().faults.opens_left {
+            Some(0) => return Err(io::Error::from_raw_os_error(EMFILE)),
+            Some(left) => *left -= 1,
+            None => {}
+        }
+        Ok(())
+    }
+
     /// Creates an empty file, replacing any existing file.
     pub(super) fn create(&self, path: &Path) -> io::Result<Handle> {
+        self.count_open()?;
         let mut state = self.state();
         state.change()?;
         state.may_write(0)?;
@@ -372,6 +386,7 @@ impl Disk {
     }
 
     pub(super) fn open(&self, path: &Path) -> io::Result<Handle> {
+        self.count_open()?;
         let state = self.state();
         state.may_read()?;
         let file = *state.names.get(path).ok_or(io::ErrorKind::NotFound)?;
@@ -411,6 +426,7 @@ impl Disk {
     }
 
     pub(super) fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        self.count_open()?;
         let state = self.state();
         state.may_read()?;
         let file = state.names.get(path).and_then(|file| state.files.get(file));
@@ -432,6 +448,7 @@ impl Disk {
 
     /// The files in a directory.
     pub(super) fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
+        self.count_open()?;
         let state = self.state();
         state.may_read()?;
         let here = state.names.keys().filter(|path| path.parent() == Some(dir));

@@ -1,12 +1,14 @@
 //! File I/O on the real file system or, in a simulation, on the machine's disk.
 //!
-//! All functions block. Call them inside [`blocking`](super::blocking).
+//! All functions block. Call them inside [`blocking`](super::blocking), or inside
+//! [`retry_blocking`](super::retry_blocking) to outlast a [shortage](super::shortage).
 
 use std::{
     fs, io,
     path::{Path, PathBuf},
 };
 
+use super::shortage::noted;
 #[cfg(any(test, feature = "sim"))]
 use super::{
     disk::{Disk, Handle},
@@ -57,15 +59,15 @@ pub(crate) fn is_written_after(path: &Path, other: &Path) -> io::Result<bool> {
 fn create_dir(path: &Path) -> io::Result<()> {
     #[cfg(any(test, feature = "sim"))]
     if let Some(disk) = disk() {
-        return disk.create_dir(path);
+        return disk.create_dir(path).map_err(noted);
     }
-    fs::create_dir_all(path)
+    fs::create_dir_all(path).map_err(noted)
 }
 
 fn is_dir(path: &Path) -> io::Result<bool> {
     #[cfg(any(test, feature = "sim"))]
     if let Some(disk) = disk() {
-        return disk.is_dir(path);
+        return disk.is_dir(path).map_err(noted);
     }
     Ok(path.is_dir())
 }
@@ -101,46 +103,49 @@ fn cannot_be_synced(error: io::ErrorKind) -> bool {
 pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     #[cfg(any(test, feature = "sim"))]
     if let Some(disk) = disk() {
-        return disk.read(path);
+        return disk.read(path).map_err(noted);
     }
-    fs::read(path)
+    fs::read(path).map_err(noted)
 }
 
 pub(crate) fn exists(path: &Path) -> io::Result<bool> {
     #[cfg(any(test, feature = "sim"))]
     if let Some(disk) = disk() {
-        return disk.exists(path);
+        return disk.exists(path).map_err(noted);
     }
-    fs::exists(path)
+    fs::exists(path).map_err(noted)
 }
 
 /// Atomically writes a file that only its owner can read. Renames a temporary file, so a crash
 /// never leaves a partial file at `path`.
 pub(crate) fn store(dir: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let partial = path.with_added_extension("new");
+    let dir = Dir::open(dir)?;
     let mut file = File::create_private(&partial)?;
     file.write(bytes)?;
     file.sync()?;
     rename(&partial, path)?;
-    sync_dir(dir)
+    dir.sync()
 }
 
 /// Renames a file, replacing any file at `to`. Durable once the directory is synced.
 pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     #[cfg(any(test, feature = "sim"))]
     if let Some(disk) = disk() {
-        return disk.rename(from, to);
+        return disk.rename(from, to).map_err(noted);
     }
-    fs::rename(from, to)
+    fs::rename(from, to).map_err(noted)
 }
 
 /// The files in a directory, in the order of their names.
 pub(crate) fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
     #[cfg(any(test, feature = "sim"))]
     if let Some(disk) = disk() {
-        return disk.list(dir);
+        return disk.list(dir).map_err(noted);
     }
-    let found = fs::read_dir(dir)?.map(|found| found.map(|found| found.path()));
+    let found = fs::read_dir(dir)
+        .map_err(noted)?
+        .map(|found| found.map(|found| found.path()));
     let mut found = found.collect::<io::Result<Vec<_>>>()?;
     found.order();
     Ok(found)
@@ -150,20 +155,14 @@ pub(crate) fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
 pub(crate) fn remove(path: &Path) -> io::Result<()> {
     #[cfg(any(test, feature = "sim"))]
     if let Some(disk) = disk() {
-        return disk.remove(path);
+        return disk.remove(path).map_err(noted);
     }
-    fs::remove_file(path)
+    fs::remove_file(path).map_err(noted)
 }
 
 /// Makes the entries of a directory durable.
 pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
-    #[cfg(any(test, feature = "sim"))]
-    if let Some(disk) = disk() {
-        return disk.sync_dir(dir);
-    }
-    #[cfg(unix)]
-    fs::File::open(dir)?.sync_all()?;
-    Ok(())
+    Dir::open(dir)?.sync()
 }
 
 /// The free and the total bytes of the file system that holds `dir`. `None` if this system does not tell.
@@ -187,6 +186,36 @@ fn system_space(_: &Path) -> io::Result<Option<(u64, u64)>> {
     Ok(None)
 }
 
+/// An open directory. Open it before a rename, so that no lack of descriptors can come between the rename and its sync.
+#[derive(Debug)]
+pub(crate) enum Dir {
+    /// `None` on a system that syncs no directories.
+    System(Option<fs::File>),
+    #[cfg(any(test, feature = "sim"))]
+    Simulated(Disk, PathBuf),
+}
+
+impl Dir {
+    pub(crate) fn open(path: &Path) -> io::Result<Self> {
+        #[cfg(any(test, feature = "sim"))]
+        if let Some(disk) = disk() {
+            disk.count_open().map_err(noted)?;
+            return Ok(Self::Simulated(disk, path.into()));
+        }
+        let opened = cfg!(unix).then(|| fs::File::open(path));
+        opened.transpose().map(Self::System).map_err(noted)
+    }
+
+    /// Makes the entries durable.
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        match self {
+            Self::System(dir) => dir.as_ref().map_or(Ok(()), fs::File::sync_all),
+            #[cfg(any(test, feature = "sim"))]
+            Self::Simulated(disk, path) => disk.sync_dir(path),
+        }
+    }
+}
+
 /// An open file.
 #[derive(Debug)]
 pub(crate) struct File(Kind);
@@ -203,13 +232,13 @@ impl File {
     pub(crate) fn create_private(path: &Path) -> io::Result<Self> {
         #[cfg(any(test, feature = "sim"))]
         if let Some(disk) = disk() {
-            return Ok(Self(Kind::Simulated(disk.create(path)?)));
+            return Ok(Self(Kind::Simulated(disk.create(path).map_err(noted)?)));
         }
         let mut options = fs::OpenOptions::new();
         options.read(true).write(true).create(true).truncate(true);
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        Ok(Self(Kind::System(options.open(path)?)))
+        Ok(Self(Kind::System(options.open(path).map_err(noted)?)))
     }
 
     /// Like `create_private`, but fails if `path` exists.
@@ -219,25 +248,25 @@ impl File {
         if let Some(disk) = disk() {
             return match disk.exists(path)? {
                 true => Err(io::ErrorKind::AlreadyExists.into()),
-                false => Ok(Self(Kind::Simulated(disk.create(path)?))),
+                false => Ok(Self(Kind::Simulated(disk.create(path).map_err(noted)?))),
             };
         }
         let mut options = fs::OpenOptions::new();
         options.read(true).write(true).create_new(true);
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        Ok(Self(Kind::System(options.open(path)?)))
+        Ok(Self(Kind::System(options.open(path).map_err(noted)?)))
     }
 
     /// Opens an existing file for reading and writing.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         #[cfg(any(test, feature = "sim"))]
         if let Some(disk) = disk() {
-            return Ok(Self(Kind::Simulated(disk.open(path)?)));
+            return Ok(Self(Kind::Simulated(disk.open(path).map_err(noted)?)));
         }
         let mut options = fs::OpenOptions::new();
         options.read(true).write(true);
-        Ok(Self(Kind::System(options.open(path)?)))
+        Ok(Self(Kind::System(options.open(path).map_err(noted)?)))
     }
 
     pub(crate) fn len(&self) -> io::Result<u64> {
@@ -264,6 +293,7 @@ impl File {
             #[cfg(any(test, feature = "sim"))]
             Kind::Simulated(file) => file.read_at(memory_offset(at)?, out),
         }
+        .map_err(noted)
     }
 
     /// Writes all of `bytes` at offset `at`.
@@ -273,6 +303,7 @@ impl File {
             #[cfg(any(test, feature = "sim"))]
             Kind::Simulated(file) => file.write_at(memory_offset(at)?, bytes),
         }
+        .map_err(noted)
     }
 
     /// Writes all of `bytes` from the start of the file.

@@ -27,7 +27,7 @@ use tokio_util::{
     task::TaskTracker,
 };
 
-use super::{Instant, disk::Disk, lock, replicas::Replicas};
+use super::{Instant, disk::Disk, lock, replicas::Replicas, shortage::Shortages};
 
 /// Wall clock of a machine without skew when its world begins: an arbitrary day, in milliseconds since 1970.
 const FIRST_DAY: u64 = 1_750_000_000_000;
@@ -60,6 +60,7 @@ struct MachineInner {
     random: Mutex<StdRng>,
     disk: Disk,
     replicas: Replicas,
+    shortages: Shortages,
     panics: mpsc::Sender<Panic>,
     pause: Mutex<Pause>,
     progress: Mutex<PollCounter>,
@@ -92,6 +93,7 @@ impl Machine {
             random: Mutex::new(random),
             disk,
             replicas: Replicas::default(),
+            shortages: Shortages::default(),
             panics,
             pause: Mutex::default(),
             progress: Mutex::new(PollCounter { at: now, polls: 0 }),
@@ -128,6 +130,10 @@ impl Machine {
 
     pub(crate) fn replicas(&self) -> &Replicas {
         &self.shared.replicas
+    }
+
+    pub(super) fn shortages(&self) -> &Shortages {
+        &self.shared.shortages
     }
 
     /// Gives the machine's kernel another boot id.

@@ -22,8 +22,10 @@ mod lend;
 pub(crate) mod machine;
 mod panics;
 mod patience;
+mod pool;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod replicas;
+pub(crate) mod shortage;
 mod signals;
 mod stream;
 mod tasks;
@@ -32,7 +34,6 @@ mod testing;
 pub(crate) mod watch;
 
 use std::{
-    any::Any,
     convert::Infallible,
     future::Future,
     sync::{Mutex, MutexGuard, PoisonError},
@@ -46,12 +47,13 @@ pub(crate) use awake::timeout_awake;
 pub(crate) use backoff::Backoff;
 pub(crate) use deadline::{inherited_deadline, with_deadline};
 pub(crate) use join::join_all;
-pub(crate) use kernel::{host_name, kernel_boot_id};
-pub(crate) use lend::lend;
+pub(crate) use kernel::{host_name, kernel_boot_id, load_kernel_boot_id};
 #[cfg(any(test, feature = "sim"))]
 use machine::Machine;
 pub(crate) use panics::{caught, panic_text};
 pub(crate) use patience::{PATIENCE, Patience};
+pub(crate) use pool::block_in_place;
+pub(crate) use shortage::{is_transient, retry, retry_blocking};
 pub(crate) use signals::Signals;
 pub use stream::StreamEnded;
 pub(crate) use stream::{next_method, wrapped_stream};
@@ -181,16 +183,8 @@ pub(crate) fn drop_aside(value: Box<dyn Send>) {
         return;
     }
     if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-        drop(runtime.spawn_blocking(move || drop(value)));
-    }
-}
-
-/// Runs `work` on this thread, while another thread takes over its other tasks. A runtime with one thread just
-/// runs `work`. Call this only in a task of [`Tasks`].
-pub(crate) fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
-    match tokio::runtime::Handle::current().runtime_flavor() {
-        tokio::runtime::RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
-        _ => work(),
+        // Nothing waits for the drop, so it needs no second attempt.
+        pool::try_spawn(&runtime, move || drop(value));
     }
 }
 
@@ -220,19 +214,6 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
         sleep(disk.take_cost()).await;
         return done;
     }
-    let output = on_thread(Box::new(move || Box::new(work()))).await;
+    let output = pool::run(Box::new(move || Box::new(work()))).await;
     *output.downcast().expect("`work` returns this type")
-}
-
-/// Boxing lets tokio's task machinery compile once instead of per closure.
-async fn on_thread(work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> Box<dyn Any + Send> {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(value) => value,
-        Err(error) => match error.try_into_panic() {
-            Ok(panic) => std::panic::resume_unwind(panic),
-            // Running blocking work cannot be aborted. Only a runtime shutdown cancels queued work,
-            // and then this future is not polled again.
-            Err(_) => std::future::pending().await,
-        },
-    }
 }

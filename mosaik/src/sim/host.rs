@@ -316,6 +316,19 @@ impl Disk {
         self.disk().set_faults(|faults| faults.read_error = error);
     }
 
+    /// Makes every attempt to open or create a file, or to list a directory, fail as in a process without free file
+    /// descriptors (`EMFILE`). Open files keep working. `false` clears the fault.
+    pub fn fail_opens(&self, fails: bool) {
+        self.disk()
+            .set_faults(|faults| faults.opens_left = fails.then_some(0));
+    }
+
+    /// Allows `opens` more opens of files and directories, then [fails](Self::fail_opens) all further opens.
+    pub fn fail_opens_after(&self, opens: u64) {
+        self.disk()
+            .set_faults(|faults| faults.opens_left = Some(opens));
+    }
+
     /// Limits the total size of all files. `None` removes the limit.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.disk().set_faults(|faults| faults.capacity = bytes);

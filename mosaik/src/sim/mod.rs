@@ -51,7 +51,7 @@
 //! |---|---|
 //! | links | latency, jitter, loss, reordering, bandwidth ([`Conditions`]), for all or for one way; cuts in one direction or both; partitions |
 //! | hosts | [crash](Host::crash) and restart, where synced data survives and unsynced data survives at random; [pause](Host::pause) |
-//! | disks | [stalls](Disk::stall), errors of reads and of writes, full disks, slow syncs, a [power cut](Disk::cut_power_after) between any two changes, torn writes at a crash, loss of everything, an [older image](Disk::restore) in its place, [failed syncs](Disk::fail_syncs), [damaged files](Disk::damage) |
+//! | disks | [stalls](Disk::stall), errors of reads and of writes, full disks, slow syncs, a [power cut](Disk::cut_power_after) between any two changes, torn writes at a crash, loss of everything, an [older image](Disk::restore) in its place, [failed syncs](Disk::fail_syncs), [failed opens](Disk::fail_opens), [damaged files](Disk::damage) |
 //! | clocks | wall clocks that are [wrong, and jump](Host::set_clock) |
 //!
 //! Connections behave like QUIC. Lost data is retransmitted and arrives later. Each stream stays in
