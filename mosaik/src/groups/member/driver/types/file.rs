@@ -173,7 +173,7 @@ pub(super) async fn store(parts: &DriverParts, stored: &StoredSchemas) -> Result
         return Ok(());
     };
     let bytes = encode(stored)?;
-    let stored = rt::blocking(move || fs::store(&dir, &path, &bytes)).await;
+    let stored = rt::retry_blocking(move || fs::store(&dir, &path, &bytes)).await;
     stored.map_err(|error| DriverExit::Storage(format!("the types of the state: {error}")))
 }
 
@@ -192,11 +192,11 @@ fn decode(bytes: &[u8]) -> Result<StoredSchemas, String> {
     }
 }
 
-/// Reads the file. A read error may pass, so it counts as damage only if the log has a copy.
+/// Reads the file, and outlasts transient errors. Another read error counts as damage only if the log has a copy.
 async fn read(path: PathBuf, has_copy: bool) -> Result<Result<StoredSchemas, Lost>, DriverExit> {
     let reading = path.clone();
     let path = path.display();
-    let types = match rt::blocking(move || fs::read(&reading)).await {
+    let types = match rt::retry_blocking(move || fs::read(&reading)).await {
         Ok(bytes) => decode(&bytes),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Err(Lost::Missing)),
         Err(error) if has_copy => Err(error.to_string()),
