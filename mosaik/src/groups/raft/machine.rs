@@ -573,7 +573,7 @@ impl Builder {
                 {
                     return Err(SnapshotBuildError::Unencodable(error));
                 }
-                if !is_full(error.kind()) {
+                if !is_full(error.kind()) && !rt::is_transient(&error) {
                     return Err(SnapshotBuildError::Failed(error));
                 }
                 return Err(SnapshotBuildError::Full(error));
