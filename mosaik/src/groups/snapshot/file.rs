@@ -29,7 +29,7 @@ use crate::{
     id::GroupId,
     rt::{
         self,
-        fs::{self, File},
+        fs::{self, Dir, File},
     },
     wire,
 };
@@ -215,7 +215,7 @@ impl Drop for SnapshotFile {
 /// A snapshot file that is being written. If dropped unfinished, the file is queued for removal.
 #[derive(Debug)]
 pub(crate) struct Draft {
-    dir: PathBuf,
+    dir: Dir,
     path: PathBuf,
     name: u64,
     partial: PathBuf,
@@ -234,7 +234,7 @@ impl Draft {
         let path = path(dir, group, name);
         let partial = path.with_added_extension("new");
         Ok(Self {
-            dir: dir.into(),
+            dir: Dir::open(dir)?,
             file: Arc::new(File::create_private(&partial)?),
             path,
             name,
@@ -270,7 +270,7 @@ impl Draft {
             file: self.file.clone(),
             stale_files: self.stale_files.clone(),
         };
-        fs::sync_dir(&self.dir)?;
+        self.dir.sync()?;
         Ok(file)
     }
 }

@@ -134,6 +134,8 @@ pub(crate) fn check(n: u64, payload: &[u8]) -> [u8; CHECK_LEN] {
 }
 
 /// A shared handle to a snapshot in memory or in a file. The file is kept while any clone exists.
+///
+/// All reads wait until a transient error has passed, so a failed read means damage.
 #[derive(Clone)]
 pub(crate) struct Snapshot {
     inner: Arc<Inner>,
@@ -182,13 +184,10 @@ impl Snapshot {
         let SnapshotLocation::File(file) = &self.inner.location else {
             return;
         };
-        let (inner, file) = (self.inner.clone(), file.clone());
-        rt::blocking(move || {
-            if let Err(error) = file.verify(&inner.header) {
-                inner.mark_damaged(&file, &error);
-            }
-        })
-        .await;
+        let (inner, reading) = (self.inner.clone(), file.clone());
+        if let Err(error) = rt::retry_blocking(move || reading.verify(&inner.header)).await {
+            self.inner.note_failure(file, &error);
+        }
     }
 
     /// Returns verified chunk `n` with its checksum, ready to send, or `None` past the last chunk.
@@ -203,44 +202,32 @@ impl Snapshot {
             }
             SnapshotLocation::File(_) => {
                 let inner = self.inner.clone();
-                rt::blocking(move || inner.read(n)).await.map(Some)
+                rt::retry_blocking(move || inner.read(n)).await.map(Some)
             }
         }
     }
 
     /// Reads and verifies the whole payload.
     pub(crate) async fn content(&self) -> io::Result<Vec<u8>> {
-        let snapshot = self.clone();
-        rt::blocking(move || snapshot.blocking_content()).await
-    }
-
-    /// Like `content`, on the calling thread.
-    pub(crate) fn blocking_content(&self) -> io::Result<Vec<u8>> {
-        let bytes = usize::try_from(self.header().bytes);
-        let bytes = bytes.map_err(|_| io::ErrorKind::OutOfMemory)?;
-        let mut content = Vec::with_capacity(bytes);
-        self.append_chunks(0..self.header().chunks, &mut content)?;
-        Ok(content)
-    }
-
-    /// Reads and verifies chunks on the calling thread, and appends their payloads.
-    pub(super) fn append_chunks(
-        &self,
-        chunks: Range<u64>,
-        content: &mut Vec<u8>,
-    ) -> io::Result<()> {
-        for n in chunks {
-            let chunk = self.inner.read(n)?;
-            let payload = chunk.len().saturating_sub(CHECK_LEN);
-            content.extend_from_slice(chunk.get(..payload).unwrap_or_default());
-        }
-        Ok(())
+        let inner = self.inner.clone();
+        rt::retry_blocking(move || {
+            let bytes = usize::try_from(inner.header.bytes);
+            let bytes = bytes.map_err(|_| io::ErrorKind::FileTooLarge)?;
+            let mut content = Vec::with_capacity(bytes);
+            for n in 0..inner.header.chunks {
+                let chunk = inner.read(n)?;
+                let payload = chunk.len().saturating_sub(CHECK_LEN);
+                content.extend_from_slice(chunk.get(..payload).unwrap_or_default());
+            }
+            Ok(content)
+        })
+        .await
     }
 
     /// Reads the events that this node has saved with the snapshot, if there are any.
     pub(crate) async fn events(&self) -> io::Result<Option<SavedEvents>> {
         let snapshot = self.clone();
-        rt::blocking(move || snapshot.path().map_or(Ok(None), events::read)).await
+        rt::retry_blocking(move || snapshot.path().map_or(Ok(None), events::read)).await
     }
 
     /// The random part of the file name, or 0 for an in-memory snapshot.
@@ -268,12 +255,12 @@ impl Inner {
             }
             SnapshotLocation::File(file) => file
                 .read(&self.header, n)
-                .inspect_err(|error| self.mark_damaged(file, error)),
+                .inspect_err(|error| self.note_failure(file, error)),
         }
     }
 
-    fn mark_damaged(&self, file: &SnapshotFile, error: &io::Error) {
-        if !self.is_damaged.swap(true, Ordering::Relaxed) {
+    fn note_failure(&self, file: &SnapshotFile, error: &io::Error) {
+        if !rt::is_transient(error) && !self.is_damaged.swap(true, Ordering::Relaxed) {
             let path = file.path().display();
             tracing::warn!(%error, %path, "a snapshot is damaged and will be replaced");
         }

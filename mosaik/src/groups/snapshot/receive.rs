@@ -101,7 +101,7 @@ impl Incoming {
         let location = if let Some(dir) = store.dir.clone() {
             let (group, stale_files) = (store.group, store.stale_files.clone());
             let create = move || Draft::create(&dir, group, &stale_files);
-            Partial::File(Arc::new(rt::blocking(create).await?))
+            Partial::File(Arc::new(rt::retry_blocking(create).await?))
         } else {
             Partial::Memory(Vec::new())
         };
@@ -120,7 +120,7 @@ impl Incoming {
             Partial::Memory(chunks) => chunks.push(chunk),
             Partial::File(draft) => {
                 let draft = draft.clone();
-                rt::blocking(move || draft.write(n, &chunk)).await?;
+                rt::retry_blocking(move || draft.write(n, &chunk)).await?;
             }
         }
         self.checks.update(&check);

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::record::LogId;
-use crate::id::GroupId;
+use crate::{id::GroupId, rt};
 
 /// Formats an operating system error, and adds advice if the disk is full.
 fn describe_io_error(kind: io::ErrorKind, reason: &str) -> String {
@@ -79,6 +79,10 @@ impl OpenError {
 
     pub(crate) fn is_disk_full(&self) -> bool {
         matches!(self, Self::Io { kind, .. } if is_full(*kind))
+    }
+
+    pub(crate) fn is_transient(&self) -> bool {
+        matches!(self, Self::Io { kind, .. } if rt::is_transient(&(*kind).into()))
     }
 
     pub(super) fn damaged(path: &Path, reason: impl ToString) -> Self {

@@ -34,7 +34,7 @@ use crate::{
         raft::{Node, RaftMachine, Status},
         schema::Selector,
         snapshot::store::SnapshotStore,
-        storage::{GroupLog, GroupState, LogId, Op, OpenError, Vote, log_metadata},
+        storage::{GroupLog, GroupState, LogId, Op, OpenError, Vote, is_full, log_metadata},
     },
     id::{GroupId, MemberId},
     rt::{self, watch},
@@ -612,13 +612,26 @@ impl Host {
         }
         self.dormant = None;
         let descended = machine.descend(&charter.founders, &store, also).await;
-        descended.map_err(DriverExit::halted)
+        descended.map_err(
+            |error| match rt::is_transient(&error) || is_full(error.kind()) {
+                // The log changes in one write, so the next driver can start over.
+                true => DriverExit::storage(error),
+                false => DriverExit::halted(error),
+            },
+        )
     }
 
+    /// Opens the snapshots of a charter, and outlasts transient errors.
     pub(super) async fn open_store(&mut self, id: CharterId) -> Result<SnapshotStore, OpenError> {
-        match &self.parts.dir {
-            Some(dir) => SnapshotStore::open(dir, id, &self.log).await,
-            None => Ok(self.memory_store(id)),
+        let Some(dir) = &self.parts.dir else {
+            return Ok(self.memory_store(id));
+        };
+        let mut backoff = rt::shortage::BACKOFF;
+        loop {
+            match SnapshotStore::open(dir, id, &self.log).await {
+                Err(error) if error.is_transient() => rt::sleep(backoff.delay()).await,
+                opened => return opened,
+            }
         }
     }
 

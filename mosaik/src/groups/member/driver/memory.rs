@@ -399,6 +399,10 @@ pub(super) async fn export(host: &mut Host, charter_id: CharterId) -> Result<boo
             warn!(%charter_id, path = %path.unwrap_or_default().display(), "leaving the charter; its state is saved");
         }
         Ok(None) => {}
+        // The storage is reopened and verified, and only that can show damage.
+        Err(why) if host.parts().storage.failure().borrow().is_some() => {
+            return Err(DriverExit::Storage(why));
+        }
         Err(why) => {
             error!(%charter_id, why, "leaving the charter; its state is damaged, and cannot be saved");
             return Ok(false);

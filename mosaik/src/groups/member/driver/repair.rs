@@ -334,7 +334,7 @@ impl Repair {
                         warn!(path = %path.display(), "saved the state before its repair");
                     }
                     Ok(None) => {}
-                    Err(error) if is_ordered => {
+                    Err(error) if is_ordered || rt::is_transient(&error) => {
                         return Err(format!("its state cannot be saved: {error}"));
                     }
                     // A majority has the right state, so this failure does not hold the repair back.

@@ -19,7 +19,7 @@ pub(super) async fn mark(parts: &DriverParts) -> Result<(), DriverExit> {
         return Ok(());
     };
     let store = move || fs::create_dir_all(&dir).and_then(|()| fs::store(&dir, &path, &[]));
-    rt::blocking(store).await.map_err(DriverExit::storage)
+    rt::retry_blocking(store).await.map_err(DriverExit::storage)
 }
 
 /// Returns the file if it exists. A member that holds a charter again needs no file, so the file is removed.
@@ -33,8 +33,8 @@ pub(super) async fn find(
     let find = move || -> io::Result<_> {
         match fs::exists(&path)? {
             true if has_charter => fs::remove(&path).map(|()| None),
-            exists => Ok(exists.then_some(path)),
+            exists => Ok(exists.then(|| path.clone())),
         }
     };
-    rt::blocking(find).await.map_err(DriverExit::storage)
+    rt::retry_blocking(find).await.map_err(DriverExit::storage)
 }

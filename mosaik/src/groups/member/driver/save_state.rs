@@ -20,7 +20,7 @@ use crate::{
     },
     rt::{
         self,
-        fs::{self, File},
+        fs::{self, Dir, File},
     },
 };
 
@@ -56,18 +56,21 @@ impl DriverParts {
             let Some(dir) = dir else {
                 return Ok(None);
             };
+            let creating = dir.clone();
+            let create = move || fs::create_dir_all(&creating).and_then(|()| Dir::open(&creating));
             let parts = image.read().await?;
+            let folder = rt::retry_blocking(create).await?;
             header.length = parts.len();
             let path = dir.join(file_name(&header));
             let partial = path.with_added_extension("new");
-            let written = write(&dir, &partial, &header, parts).await;
+            let written = write(&partial, &header, parts).await;
             rt::blocking(move || {
                 if let Err(error) = written.and_then(|()| fs::rename(&partial, &path)) {
                     // The file may not exist, and the first error is the cause.
                     drop(fs::remove(&partial));
                     return Err(error);
                 }
-                fs::sync_dir(&dir).map(|()| Some(path))
+                folder.sync().map(|()| Some(path))
             })
             .await
         }
@@ -82,15 +85,9 @@ fn file_name(header: &ExportHeader) -> String {
 }
 
 /// Writes and syncs the file.
-async fn write(
-    dir: &Path,
-    path: &Path,
-    header: &ExportHeader,
-    mut parts: ImageReader,
-) -> io::Result<()> {
-    let (dir, path) = (dir.to_path_buf(), path.to_path_buf());
-    let create = move || fs::create_dir_all(&dir).and_then(|()| File::create_private(&path));
-    let file = Arc::new(rt::blocking(create).await?);
+async fn write(path: &Path, header: &ExportHeader, mut parts: ImageReader) -> io::Result<()> {
+    let path = path.to_path_buf();
+    let file = Arc::new(rt::retry_blocking(move || File::create_private(&path)).await?);
     let mut hasher = Box::new(header.hasher()?);
     let mut at = header.encode([0; 32])?.len() as u64;
     while let Some(part) = parts.next().await? {

@@ -72,11 +72,21 @@ pub(super) fn open(dir: &Path) -> Result<Opened, OpenError> {
             create(dir, &database, held.id())?;
         }
     }
+    let gate = Arc::new(FileGate::default());
     // A damaged file can make redb panic. Report the panic as damage.
-    let opened = catch_unwind(AssertUnwindSafe(|| open_existing(dir)));
-    opened.unwrap_or_else(|_| {
+    let opened = catch_unwind(AssertUnwindSafe(|| open_existing(dir, gate.clone())));
+    let opened = opened.unwrap_or_else(|_| {
         let text = "redb panicked while opening it";
         Err(OpenError::damaged(&database, text))
+    });
+    // After a failed read, any check can fail although the file is sound.
+    opened.map_err(|error| match gate.error() {
+        Some((kind, reason)) if rt::is_transient(&kind.into()) => OpenError::Io {
+            path: database,
+            kind,
+            reason,
+        },
+        _ => error,
     })
 }
 
@@ -129,7 +139,7 @@ fn initialize(backend: Backend, id: u64) -> Result<(), ::redb::Error> {
     Ok(())
 }
 
-fn open_existing(dir: &Path) -> Result<Opened, OpenError> {
+fn open_existing(dir: &Path, gate: Arc<FileGate>) -> Result<Opened, OpenError> {
     let path = dir.join(DATABASE);
     let mark = CommitMark::open(&dir.join(MARK))?;
     let fails = |error: io::Error| OpenError::io(&path, &error);
@@ -138,7 +148,6 @@ fn open_existing(dir: &Path) -> Result<Opened, OpenError> {
     if file.len().map_err(fails)? == 0 {
         return Err(OpenError::damaged(&path, "it is empty"));
     }
-    let gate = Arc::new(FileGate::default());
     let database = builder()
         .set_check_integrity_on_open(true)
         .create_with_backend(Backend::new(file, gate.clone()))
