@@ -142,7 +142,7 @@ pub(crate) async fn scrub(keeper: &Keeper) {
             if keeper.holds(&id) {
                 rt::sleep(SCRUB.0).await;
                 // After a failure the file counts as missing, which is logged and repaired.
-                drop(keeper.read_file(id, move |files| files.load(id)).await);
+                drop(rt::retry(|| keeper.read_file(id, move |files| files.load(id))).await);
             }
         }
         rt::sleep_until(began + SCRUB.1).await;

@@ -90,7 +90,7 @@ impl Keeper {
         rt::blocking(move || work(&files)).await
     }
 
-    /// Reads from the file of a segment. After any failure, the file counts as missing.
+    /// Reads from the file of a segment. After a failure that is not transient, the file counts as missing.
     pub(super) async fn read_file<T: Send + 'static>(
         &self,
         id: SegmentId,
@@ -100,7 +100,7 @@ impl Keeper {
         let result = self.on_disk(read).await;
         match &result {
             Ok(None) if was_held => self.lose(id, "the file is damaged or gone"),
-            Err(error) if was_held => self.lose(id, &error.to_string()),
+            Err(error) if was_held && !rt::is_transient(error) => self.lose(id, &error.to_string()),
             _ => {}
         }
         result
@@ -121,6 +121,10 @@ impl Keeper {
 
     /// Reads a file again, and returns whether it is sound. This also accepts a file that an operator has put back.
     pub(super) async fn verify(&self, id: SegmentId) -> io::Result<bool> {
+        rt::retry(|| self.verify_once(id)).await
+    }
+
+    async fn verify_once(&self, id: SegmentId) -> io::Result<bool> {
         let is_new = !self.holds(&id);
         let is_sound = self
             .read_file(id, move |files| files.load(id))
@@ -136,7 +140,11 @@ impl Keeper {
     /// Verifies and stores a file from another node.
     pub(super) async fn put(&self, id: SegmentId, file: Bytes) -> io::Result<()> {
         let file = rt::compute(move || segment::verify(id, &file).map(|()| file)).await?;
-        self.store(id, || Ok(file)).await
+        rt::retry(|| {
+            let file = file.clone();
+            self.store(id, || Ok(file))
+        })
+        .await
     }
 
     pub(super) async fn store(

@@ -6,6 +6,7 @@ use super::keeper::Keeper;
 use crate::{
     id::GroupId,
     outbox::OutboxMark,
+    rt,
     topics::{
         error::ReadError,
         message::{Failure, Start},
@@ -37,7 +38,7 @@ pub(super) async fn offset_of(keeper: &Keeper, start: &Start) -> Result<u64, Fai
 pub(super) async fn blocks_after(
     keeper: &Keeper,
     offset: u64,
-) -> Result<(TopicPosition, Vec<Block>), ReadError> {
+) -> Result<(TopicPosition, Vec<Block>), Failure> {
     let (end, place) = keeper.look(|log| (log.end, locate(log, offset))).await;
     let blocks = match place? {
         Place::Tail(blocks) => blocks,
@@ -81,17 +82,20 @@ async fn parse<T: Send + 'static>(
     keeper: &Keeper,
     id: SegmentId,
     parse: impl Fn(&Parser<'_>) -> io::Result<T> + Send + 'static,
-) -> Result<T, ReadError> {
+) -> Result<T, Failure> {
     match keeper
         .read_file(id, move |files| files.parse(id, parse))
         .await
     {
         Ok(Some(parsed)) => Ok(parsed),
+        // The reader asks another member, or this member again.
+        Err(error) if rt::is_transient(&error) => Err(Failure::unavailable(error)),
         // The keeper has logged the cause.
         Ok(None) | Err(_) => Err(ReadError::Missing {
             first: id.first,
             last: id.end.offset,
-        }),
+        }
+        .into()),
     }
 }
 
@@ -101,7 +105,7 @@ async fn scan(
     mut after: u64,
     end: u64,
     find: &(dyn Fn(&Block) -> Option<u64> + Sync),
-) -> Result<Option<u64>, ReadError> {
+) -> Result<Option<u64>, Failure> {
     while after < end {
         let (_, blocks) = blocks_after(keeper, after).await?;
         if let found @ Some(_) = blocks.iter().find_map(find) {
@@ -112,7 +116,7 @@ async fn scan(
     Ok(None)
 }
 
-async fn since(keeper: &Keeper, time: u64) -> Result<u64, ReadError> {
+async fn since(keeper: &Keeper, time: u64) -> Result<u64, Failure> {
     let range = |log: &Log| {
         let older = log
             .segments
@@ -190,7 +194,7 @@ async fn successor(
     keeper: &Keeper,
     link: u64,
     &OutboxMark { number, stamp, .. }: &OutboxMark,
-) -> Result<u64, ReadError> {
+) -> Result<u64, Failure> {
     let index = |block: &Block| {
         let origin = block.origin.as_ref().filter(|it| it.link == link)?;
         let index = number.checked_sub(origin.after)?;
@@ -241,5 +245,5 @@ async fn successor(
             }
         }
     }
-    Err(gap.unwrap_or(ReadError::OtherHistory))
+    Err(gap.unwrap_or(ReadError::OtherHistory).into())
 }
