@@ -135,7 +135,7 @@ async fn follow(shared: Arc<DiscoveryInner>) {
 /// Reads the file in `dir`, and keeps it up to date, until dropped.
 async fn keep(shared: Arc<DiscoveryInner>, dir: PathBuf) {
     let path = dir.join(FILE);
-    match rt::blocking(move || fs::read(&path)).await {
+    match rt::retry_blocking(move || fs::read(&path)).await {
         Ok(bytes) => lock(&shared.names).read_file(&bytes),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => warn!(%error, "the remembered names cannot be read"),

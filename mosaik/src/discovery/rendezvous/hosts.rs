@@ -144,7 +144,7 @@ async fn find(key: &Key, name: &str, is_silent: &AtomicBool) -> io::Result<Vec<P
                     error.kind(),
                     TimedOut | HostUnreachable | NetworkUnreachable
                 );
-                is_silent.fetch_or(is_unreached, Ordering::Relaxed);
+                is_silent.fetch_or(is_unreached || rt::is_transient(&error), Ordering::Relaxed);
                 errors.push(format!("{}: {error}", addr.ip()));
             }
         }
@@ -178,7 +178,8 @@ async fn answer(shared: Arc<DiscoveryInner>, keys: Arc<[Key]>) {
     let mut listeners: Vec<TcpListener> = Vec::new();
     let mut ports = BTreeSet::new();
     for addr in sockets {
-        match TcpListener::bind(addr).await {
+        let bind = || async move { TcpListener::bind(addr).await.map_err(rt::shortage::noted) };
+        match rt::retry(bind).await {
             Ok(listener) => {
                 ports.insert(addr.port());
                 listeners.push(listener);
@@ -200,7 +201,7 @@ async fn answer(shared: Arc<DiscoveryInner>, keys: Arc<[Key]>) {
 async fn serve(shared: &DiscoveryInner, keys: &Arc<[Key]>, listener: &TcpListener) {
     let places = Arc::new(Semaphore::new(MAX_QUESTIONS));
     while let Ok(place) = places.clone().acquire_owned().await {
-        let stream = match listener.accept().await {
+        let stream = match listener.accept().await.map_err(rt::shortage::noted) {
             Ok((stream, _)) => stream,
             Err(error) => {
                 tracing::debug!(%error, "failed to accept a peer id request");

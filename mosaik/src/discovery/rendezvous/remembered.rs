@@ -34,7 +34,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(300);
 pub(crate) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, dir: PathBuf) {
     let mut snapshots = shared.snapshots.clone();
     let reading = dir.clone();
-    let mut remembered = match rt::blocking(move || read(&reading)).await {
+    let mut remembered = match rt::retry_blocking(move || read(&reading)).await {
         Ok(remembered) => remembered,
         Err(error) => {
             tracing::warn!(%error, "the remembered peers cannot be read");
@@ -56,7 +56,13 @@ pub(crate) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, dir: PathBu
                 rt::blocking(move || fs::store(&writing, &writing.join(FILE), lines.as_bytes()));
             match written.await {
                 Ok(()) => remembered = latest,
-                Err(error) => finder.failed(format!("the peers are not remembered: {error}")),
+                Err(error) => {
+                    finder.failed(format!("the peers are not remembered: {error}"));
+                    if rt::is_transient(&error) {
+                        // The next attempt must not wait for a change of the catalog.
+                        snapshots.mark_changed();
+                    }
+                }
             }
             rt::sleep(WRITE_INTERVAL).await;
         }

@@ -107,8 +107,13 @@ impl Files {
 
 impl CachedFile {
     fn read(&mut self, path: &Path, verify: impl Fn(SignedEntry) -> Option<PeerAddr>) {
+        let entry = read(path).map_err(rt::shortage::noted);
+        if entry.as_ref().is_err_and(rt::is_transient) {
+            // The known entry stays, and the next scan reads the file again.
+            return;
+        }
         self.is_read = true;
-        let entry = read(path).unwrap_or_else(|error| {
+        let entry = entry.unwrap_or_else(|error| {
             // The file may have just been removed, or may not have been written by a node.
             tracing::debug!(%error, "file in the rendezvous ignored");
             None
