@@ -6,3 +6,4 @@ mod engines;
 mod founding;
 mod hosts;
 mod life;
+mod shortage;

@@ -8,4 +8,5 @@ mod members;
 mod queues;
 mod reading;
 mod retention;
+mod shortage;
 mod store;
