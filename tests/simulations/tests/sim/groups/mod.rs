@@ -24,6 +24,7 @@ mod quiesce_absent;
 mod recover;
 mod restore;
 pub(crate) mod rollback;
+mod shortage;
 mod slow;
 mod three_voters;
 mod timers;
