@@ -270,12 +270,16 @@ fn change_voters(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     let mut removable = RemovableVoters::of(view, reasons);
     let mut draft = Draft::default();
     let mut ready = ready(view, &removable, reasons);
+    if draft.size(view) == 2 && view.target() == 1 {
+        // The leader alone remains, so a replacement would only be removed again.
+        ready.clear();
+    }
     replace(&mut removable, &mut ready, &mut draft);
     // A learner without the segments is better than a voter that is gone, but no reason to grow.
     let incomplete = ready.extract_if(.., |it| !view.is_complete(it));
     reasons.extend(incomplete.map(Reason::IncompleteLearner));
     let replaced = draft.clone();
-    let excess = draft.size(view).saturating_sub(view.options.target());
+    let excess = draft.size(view).saturating_sub(view.target());
     if excess > 0 {
         lower(view, excess, &mut draft);
         if let Some(voter) = view.incomplete_among(&draft.voters(view)) {
@@ -392,7 +396,7 @@ fn replace(removable: &mut RemovableVoters, ready: &mut Vec<MemberId>, draft: &m
 /// number up to the target.
 fn grow(view: &View, ready: &[MemberId], draft: &mut Draft, reasons: &mut Vec<Reason>) {
     let now = draft.size(view);
-    let target = view.options.target();
+    let target = view.target();
     let goal = useful(now + ready.len(), target);
     match goal.checked_sub(now) {
         None | Some(0) if now < target => {

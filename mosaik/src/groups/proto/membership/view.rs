@@ -360,11 +360,24 @@ impl View {
         self.caught_up(member) && self.facts.get(member).is_some_and(|facts| facts.is_steady)
     }
 
+    /// The number of voters to aim for. With `voters = 1`, a leader that leaves needs a second voter as its successor.
+    pub(crate) fn target(&self) -> usize {
+        let leaves = self.facts.get(&self.leader).is_some_and(|it| it.leaving);
+        self.options.target().max(if leaves { 2 } else { 1 })
+    }
+
     /// The minimum voter count at any time: the smallest of three, the target, and the number of
     /// live writers that can vote.
+    ///
+    /// A volatile voter that leaves stops within seconds. If the quorum would end with that stop, the removal cannot
+    /// wait for a new writer to catch up, so only the voters count.
     pub(crate) fn floor(&self) -> usize {
         let most = FEWEST.min(self.options.target());
-        let able = |m: &MemberId| self.membership.votes(m) || self.program(m) != Program::Outdated;
+        let stays = |m: &MemberId| self.health(m) != MemberHealth::Left;
+        let can_wait = self.options.durable || self.membership.is_quorum(stays);
+        let able = |m: &MemberId| {
+            self.membership.votes(m) || (can_wait && self.program(m) != Program::Outdated)
+        };
         let live =
             |m: &&MemberId| self.health(m) == MemberHealth::Live && self.electable(m) && able(m);
         self.facts.keys().filter(live).take(most).count()

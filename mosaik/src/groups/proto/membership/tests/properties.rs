@@ -134,7 +134,7 @@ fn check_voters(view: &View, change: &Change) {
         return;
     };
     let (old, new) = (&view.membership.voters, &after(view, change));
-    let lowered = old.len() > view.options.target();
+    let lowered = old.len() > view.target();
     assert!(
         promote.is_subset(&view.membership.learners),
         "one joint change"
@@ -142,7 +142,7 @@ fn check_voters(view: &View, change: &Change) {
     assert!(remove.is_subset(old) && !remove.contains(&view.leader));
     assert!(view.membership.leaving.is_none() && view.membership.committed);
     assert!(new.len() >= view.floor().min(old.len()), "below the floor");
-    assert!(new.len() <= view.options.target().max(old.len()));
+    assert!(new.len() <= view.target().max(old.len()));
     for member in promote {
         assert_eq!(view.health(member), MemberHealth::Live);
         assert!(view.electable(member) && view.caught_up(member));

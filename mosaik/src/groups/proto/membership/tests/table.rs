@@ -285,6 +285,29 @@ fn leaving_voter_is_removed_or_replaced() {
 }
 
 #[test]
+fn volatile_voter_that_the_quorum_needs_leaves_without_a_replacement() {
+    let pair = view(&[1, 2], &[3]).with(n(3), |f| f.matched = None);
+    let pair = pair.with(n(2), leaving);
+    check(pair.clone(), voters(&[], &[2], &[]), &[]);
+    check(pair.durable(), None, &[]);
+}
+
+#[test]
+fn only_seat_passes_to_a_learner() {
+    let one_seat = |mut view: View| {
+        view.options.voters = 1;
+        view.with(n(1), leaving)
+    };
+    check(one_seat(view(&[1], &[2, 3])), voters(&[2], &[], &[]), &[]);
+    check(
+        one_seat(view(&[1, 2], &[3])),
+        Some(Step::HandOver(n(2))),
+        &[],
+    );
+    check(one_seat(view(&[2, 1], &[3])), voters(&[], &[1], &[]), &[]);
+}
+
+#[test]
 fn stopped_durable_voter_stays_until_replaced() {
     let down = |learners: &[u8], seconds| {
         let view = view(&[1, 2, 3, 4, 5], learners)
