@@ -45,9 +45,9 @@ use crate::{
     rt::{self, Tasks, join_all, lock, watch},
 };
 
-/// How long a graceful stop waits for groups to hand over.
-const HAND_OVER: Duration = Duration::from_secs(2);
-/// How long a stopping node waits for its sessions to close, and for its peers to receive its leave messages.
+/// How long a graceful stop waits for groups to hand over their leads and votes.
+const HAND_OVER: Duration = Duration::from_secs(5);
+/// How long a stopping node waits for its peers to receive its leave messages.
 const GOODBYE: Duration = Duration::from_millis(250);
 /// While no group needs the disk, this number of pauses lies between two attempts to open it. Each attempt reads all logs.
 const UNNEEDED_PAUSES: usize = 30;
