@@ -45,7 +45,7 @@ use crate::{
 const MAX_REBUILDS: u32 = 3;
 /// Time limit for verifying and replacing the snapshot before a replica is restarted.
 const BEFORE_RESTART: Duration = Duration::from_secs(60);
-/// The same limit while the node stops, which gives its groups two seconds in all.
+/// The same limit while the node stops, which gives its groups five seconds in all.
 const BEFORE_SHUTDOWN: Duration = Duration::from_secs(1);
 
 /// Holds the log and the replica of one member.
