@@ -9,7 +9,7 @@ use crate::{discovery::check_name, rt::Signals};
 impl Network {
     /// Waits for SIGTERM, Ctrl-C or a call of [`shutdown`](Self::shutdown), and then shuts the node down.
     ///
-    /// The node turns unready, finishes its calls and jobs, hands over its leads, and keeps its votes.
+    /// The node turns unready, finishes its calls and jobs, hands over its leads, and keeps its durable votes.
     /// From this call on, the two signals no longer kill the process. A simulated node gets no signals.
     /// With [`catch_signals`](super::Builder::catch_signals), a signal from before this call counts too.
     ///

@@ -1,4 +1,7 @@
-//! Graceful shutdown and leaving: transfers leadership, then notifies the peers.
+//! Graceful shutdown and leaving: transfers leadership, gives up the vote, then notifies the peers.
+//!
+//! A member that never returns *resigns*: it keeps working until the leader has removed it. The removal needs a majority
+//! of the old voters, so one of two voters cannot be removed after its stop.
 
 use std::time::Duration;
 
@@ -9,45 +12,141 @@ use crate::{
     groups::{
         common::seat::Exit,
         message::peer::{Control, LastMembership, LeaveReason},
-        proto::membership::quorum,
+        proto::membership::{Membership, quorum},
         storage::{
             Kind, LogId,
             log_metadata::{self, UNRECORDED_DEPARTURE},
         },
     },
+    id::MemberId,
     rt::{self, Instant},
 };
 
-/// How long a member that shuts down tries to hand leadership over.
+/// How long a member that shuts down tries to hand leadership over, if it keeps its vote.
 const HAND_OVER: Duration = Duration::from_secs(1);
 /// How long a member that leaves waits until it is removed.
 const REMOVAL: Duration = Duration::from_secs(10);
+/// The same limit in a shutdown. The node allows its groups a second more.
+const REMOVAL_AT_SHUTDOWN: Duration = Duration::from_secs(4);
+/// The number of leases without a working leader after which no removal is expected: 1 s on one site.
+const STALLED_AFTER: u32 = 4;
+/// How often a resignation is repeated, for the peers whose sessions have opened since.
+const REPEAT: Duration = Duration::from_millis(100);
 
-/// Advances the shutdown or departure that began at `began`. Returns whether this member may stop now.
-pub(super) fn advance(host: &Host, began: Instant) -> bool {
-    let stop = host.stop_request();
-    let me = host.me();
-    let leads = host.leads();
-    let membership = host.membership();
-    let others = membership.as_ref().is_some_and(|m| m.voters.len() > 1);
-    let late = |limit: Duration| rt::now().duration_since(began) >= limit;
-    if leads && others && !late(HAND_OVER) {
-        // The membership planner transfers leadership away from a departing member.
-        return false;
+/// The progress of a member that shuts down or leaves.
+pub(super) struct Departure {
+    began: Instant,
+    /// When the group was last available.
+    available_at: Instant,
+    /// When the peers were last notified of the resignation.
+    notified_at: Option<Instant>,
+    /// Whether a membership has listed this member. A new learner's log begins with memberships that do not.
+    was_listed: bool,
+}
+
+impl Departure {
+    pub(super) fn new() -> Self {
+        Self {
+            began: rt::now(),
+            available_at: rt::now(),
+            notified_at: None,
+            was_listed: false,
+        }
     }
-    let listed = membership.is_some_and(|m| m.members().contains(&me));
-    if stop == Stop::Leave && !late(REMOVAL) && listed && others && host.is_announced() {
-        let (group, boot) = (host.group(), me.boot);
-        host.peer_table()
-            .broadcast(group, &Control::Leaving { group, boot });
-        return false;
+
+    /// Returns whether this member may stop now. The leader's membership planner does the work.
+    pub(super) fn advance(&mut self, host: &Host) -> bool {
+        if resigns(host) {
+            if self.awaits_removal(host) {
+                self.notify_peers(host);
+                return false;
+            }
+        } else if host.leads()
+            && host.membership().is_some_and(|it| it.voters.len() > 1)
+            && self.began.elapsed() < HAND_OVER
+        {
+            return false;
+        }
+        if is_needed_for_quorum(host) {
+            let group = host.shared().name();
+            warn!(group, "this shutdown leaves the group without a quorum");
+        }
+        info!("member stopping");
+        true
     }
-    if is_needed_for_quorum(host) {
-        let group = host.shared().name();
-        warn!(group, "this shutdown leaves the group without a quorum");
+
+    fn awaits_removal(&mut self, host: &Host) -> bool {
+        let membership = host.membership();
+        let is_listed = (membership.as_ref()).is_some_and(|it| it.members().contains(&host.me()));
+        self.was_listed |= is_listed || host.is_announced();
+        let leaves = host.stop_request() == Stop::Leave;
+        let limit = if leaves { REMOVAL } else { REMOVAL_AT_SHUTDOWN };
+        if (self.was_listed && !is_listed) || self.began.elapsed() >= limit {
+            return false;
+        }
+        if host.shared().status().borrow().unavailable.is_none() {
+            self.available_at = rt::now();
+        }
+        // The node keeps running after a `leave`, so the member can wait for absent voters.
+        if leaves && host.is_announced() && membership.is_some_and(|it| has_fellow(host, &it)) {
+            return true;
+        }
+        // Once Raft has answered a leader, a promotion may be in flight. So a learner waits too.
+        let is_working = host.node().is_some_and(|node| {
+            let patience = HAND_OVER.max(node.timing().election_max * STALLED_AFTER);
+            self.available_at.elapsed() < patience
+        });
+        is_working && has_heir(host)
     }
-    info!("member stopping");
-    true
+
+    /// A leader notifies its peers too, so that no successor returns the lead.
+    fn notify_peers(&mut self, host: &Host) {
+        if self.notified_at.is_none_or(|at| at.elapsed() >= REPEAT) {
+            self.notified_at = Some(rt::now());
+            let group = host.group();
+            let boot = host.me().boot;
+            host.peer_table()
+                .broadcast(group, &Control::Leaving { group, boot });
+        }
+    }
+}
+
+/// Whether this member stops for good, and so gives up its place in the membership.
+pub(super) fn resigns(host: &Host) -> bool {
+    host.stop_request() == Stop::Leave || loses_log(host)
+}
+
+/// Whether the node shuts down, and this member's log ends with the node.
+pub(super) fn loses_log(host: &Host) -> bool {
+    host.stop_request() == Stop::Shutdown && !host.resolved().durable
+}
+
+/// Whether there are several voters, and another voter is not known to be dead.
+fn has_fellow(host: &Host, membership: &Membership) -> bool {
+    let may_run = |voter: &MemberId| {
+        let (_, death, _) = host.member().departure(voter);
+        *voter != host.me() && death.is_none()
+    };
+    membership.voters.len() > 1 && membership.voters.iter().any(may_run)
+}
+
+/// Whether this member can have a vote, and a connected writer that can have a vote stays behind.
+fn has_heir(host: &Host) -> bool {
+    let needs_disk = host.running().is_some_and(|it| it.charter().terms.durable);
+    let can_vote = |is_durable: bool| is_durable || !needs_disk;
+    can_vote(host.resolved().durable)
+        && host.member().peer_sessions().iter().any(|session| {
+            session.writer
+                && can_vote(session.durable)
+                && host.member().is_live(&session.member, host.charter_id())
+                && stays(host, &session.member)
+        })
+}
+
+/// Whether `member` is another member that has not resigned.
+fn stays(host: &Host, member: &MemberId) -> bool {
+    let (.., has_resigned) = host.member().departure(member);
+    *member != host.me() && !has_resigned
 }
 
 /// Whether the group has a quorum of working voters only with this member. A member without peers
@@ -56,7 +155,7 @@ fn is_needed_for_quorum(host: &Host) -> bool {
     let (Some(membership), mut live) = (host.membership(), host.live()) else {
         return false;
     };
-    let has_peers = live.len() > 1;
+    let has_peers = live.iter().any(|member| stays(host, member));
     let missing = host.shared().status().borrow().missing.clone();
     live.retain(|member| missing.iter().all(|(peer, _)| *peer != member.peer));
     let has_quorum = quorum(&membership, &live).reached();

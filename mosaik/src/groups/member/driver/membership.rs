@@ -9,7 +9,7 @@ use super::{
     goals::Goals,
     health::Checkup,
     host::Host,
-    parts::Stop,
+    leave,
     placement::{self, Placement},
     repair::Repair,
     types::versions::{Change, Programs, Versions},
@@ -335,7 +335,13 @@ fn evict(host: &Host, view: &View) {
         }
     }
     for session in host.member().peer_sessions() {
-        let is_ours = (session.announces()).is_some_and(|it| Some(it) == host.charter_id());
+        let is_ours = match session.announces() {
+            Some(charter_id) => Some(charter_id) == host.charter_id(),
+            // A learner can resign before it announces the charter. The notice would erase a disk of any charter.
+            None => {
+                !session.durable && view.facts.get(&session.member).is_some_and(|it| it.leaving)
+            }
+        };
         if is_ours && !members.contains(&session.member) {
             session.conn.send(removed(session.member));
         }
@@ -344,15 +350,14 @@ fn evict(host: &Host, view: &View) {
 
 /// The facts about the leader. A leader that needs a repair hands over like one that shuts down.
 fn own_facts(host: &Host, repair: &Repair, status: &Status) -> Facts {
-    let stop = host.stop_request();
     Facts {
         role: Role::Writer,
         durable: host.resolved().durable,
         matched: status.last.map(|last| last.index),
         silent_for: Duration::ZERO,
         superseded: false,
-        departed: stop != Stop::No || repair.is_needed(),
-        leaving: stop == Stop::Leave,
+        departed: host.is_stopping() || repair.is_needed(),
+        leaving: leave::resigns(host),
         preference: host.member().standing().preference,
         is_unfit: false,
         site: None,

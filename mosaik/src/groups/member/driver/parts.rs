@@ -114,7 +114,7 @@ pub(crate) enum Stop {
     /// Keep running.
     #[default]
     No,
-    /// Transfer leadership, notify the peers and stop.
+    /// Transfer leadership, notify the peers and stop. A volatile member first gives up its vote.
     Shutdown,
     /// Leave the group permanently, then stop.
     Leave,

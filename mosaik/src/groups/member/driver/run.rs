@@ -126,8 +126,8 @@ pub(crate) struct Driver {
     restore_stage: watch::Receiver<Option<RestoreStage>>,
     /// Exists while a replica runs.
     quiescence: Option<Quiescence>,
-    /// When this member began to shut down or leave.
-    leaving: Option<Instant>,
+    /// Exists once this member has begun to shut down or leave.
+    leaving: Option<leave::Departure>,
     /// Whether the peer sessions have changed since the last turn.
     has_new_peers: bool,
 }
@@ -259,10 +259,11 @@ impl Driver {
         self.share_stance();
         self.publish_status();
         self.has_new_peers = false;
-        if self.host.is_stopping()
-            && leave::advance(&self.host, *self.leaving.get_or_insert_with(rt::now))
-        {
-            return Err(DriverExit::Asked);
+        if self.host.is_stopping() {
+            let departure = self.leaving.get_or_insert_with(leave::Departure::new);
+            if departure.advance(&self.host) {
+                return Err(DriverExit::Asked);
+            }
         }
         Ok(())
     }
@@ -486,6 +487,10 @@ impl Driver {
             // Ignore notices for an earlier incarnation.
             Notice::Removed { boot } | Notice::RolledBack { boot, .. }
                 if boot != self.host.me().boot => {}
+            // The shutdown has waited for this notice, and needs no new incarnation.
+            Notice::Removed { .. } if leave::loses_log(&self.host) => {
+                return Err(DriverExit::Asked);
+            }
             Notice::Removed { .. } => self.on_removal().await?,
             Notice::Retire { is_released } => self.retire(is_released).await?,
             Notice::Reinstate if self.host.member().writer() || self.host.is_stopping() => {}

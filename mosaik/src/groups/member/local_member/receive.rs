@@ -230,7 +230,7 @@ impl LocalMember {
         if disk_rollback.is_some_and(|(known, _)| *known == member) {
             core.rolled_back_peers.remove(&peer);
             if leave_reason == Some(LeaveReason::Left) {
-                core.left.insert(member);
+                core.note_left(member);
             }
         }
         if core
@@ -250,7 +250,7 @@ impl LocalMember {
                 Some(LeaveReason::Shutdown) if durable => {}
                 Some(LeaveReason::Shutdown) => core.died(member, Death::Departed),
                 Some(LeaveReason::Left) => {
-                    core.left.insert(member);
+                    core.note_left(member);
                     core.died(member, Death::Departed);
                 }
                 Some(LeaveReason::Replaced) => core.died(member, Death::Superseded),
@@ -354,7 +354,7 @@ impl LocalMember {
             .get(&peer)
             .is_some_and(|peer_session| peer_session.member == member)
         {
-            core.left.insert(member);
+            core.note_left(member);
             core.notices.push_back(Notice::PeersChanged);
         }
         drop(core);
@@ -423,5 +423,15 @@ impl LocalMember {
     pub(crate) fn silent(&self) {
         self.core().notices.push_back(Notice::Silent);
         self.news.notify_one();
+    }
+}
+
+impl MemberState {
+    fn note_left(&mut self, member: MemberId) {
+        if self.left.len() >= MAX_REMEMBERED {
+            // Each restart of a volatile peer adds a member. The leader removes a forgotten member by its silence.
+            self.left.pop_first();
+        }
+        self.left.insert(member);
     }
 }

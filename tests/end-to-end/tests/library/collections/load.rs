@@ -12,7 +12,7 @@ use mosaik::{
     GroupError, Network,
     collections::{Counter, Map, SortedMap, Vec as List},
 };
-use mosaik_tests::{node, unique, within};
+use mosaik_tests::{loopback, node, unique, within};
 use serde::{Deserialize, Serialize};
 
 use super::three;
@@ -206,7 +206,21 @@ async fn panicking_write_leaves_store_unchanged() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn recovered_store_keeps_its_data() {
-    let networks = three(&unique("recovered")).await;
+    let name = unique("recovered");
+    let dir = tempfile::tempdir().unwrap();
+    // Only durable voters keep their votes after a shutdown.
+    let start = async |own: &str, peer: Option<&Network>| {
+        let builder = loopback(&name).bootstrap(peer.map(|it| it.local().addr()));
+        builder
+            .data_dir(dir.path().join(own))
+            .build()
+            .await
+            .unwrap()
+    };
+    let first = start("first", None).await;
+    let second = start("second", Some(&first)).await;
+    let third = start("third", Some(&first)).await;
+    let networks = [first, second, third];
     let writers = networks.each_ref().map(Deeds::writer);
     for writer in &writers {
         within(writer.when().voters(3)).await;

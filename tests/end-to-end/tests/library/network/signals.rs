@@ -1,4 +1,4 @@
-//! A signal between `build` and `run`. A handler lasts as long as its process, so each test runs again in a child.
+//! Signals before and during `run`. A handler lasts as long as its process, so each test runs again in a child.
 
 use std::{
     os::unix::process::ExitStatusExt as _,
@@ -7,8 +7,8 @@ use std::{
 };
 
 use futures::FutureExt as _;
-use mosaik::Builder;
-use mosaik_tests::{loopback, machines::Counter, unique, within};
+use mosaik::{Builder, Ticket, groups::Event};
+use mosaik_tests::{Child, loopback, machines::Counter, node, unique, within};
 
 const IS_CHILD: &str = "SIGNALS_TEST_CHILD";
 /// The exit code of a child whose `run` has returned.
@@ -63,4 +63,51 @@ async fn early_signal_kills_an_ordinary_process() {
         terminate_before_run(Builder::env, false).await.signal(),
         Some(15)
     );
+}
+
+#[tokio::test]
+async fn signal_to_one_of_two_writers_keeps_the_group() {
+    if let Ok(parent) = std::env::var(IS_CHILD) {
+        let (ticket, name) = parent.split_once(' ').unwrap();
+        let builder = loopback(name).bootstrap([ticket.parse::<Ticket>().unwrap()]);
+        let network = builder.catch_signals(true).build().await.unwrap();
+        let _group = network.groups().join::<Counter>("state");
+        return within(network.run()).await.unwrap();
+    }
+    let name = unique("pair");
+    let network = node(&name, &[]).await;
+    let group = network.groups().join::<Counter>("state");
+    let mut sum = within(group.execute(1)).await.unwrap();
+    let mut events = group.events();
+    for (signal, leads) in [("-INT", false), ("-TERM", true)] {
+        let mut command = Command::new(std::env::current_exe().unwrap());
+        command.args(["--exact", std::thread::current().name().unwrap()]);
+        command.env(IS_CHILD, format!("{} {name}", network.local().ticket()));
+        let child = Child::command(command);
+        within(group.when().voters(2)).await;
+        if leads {
+            let mut peers = group.members().into_iter().map(|member| member.peer);
+            let other = peers.find(|peer| *peer != network.local().id()).unwrap();
+            within(group.transfer_leadership(other)).await.unwrap();
+        }
+        let id = child.id().to_string();
+        assert!(
+            Command::new("kill")
+                .args([signal, &id])
+                .status()
+                .unwrap()
+                .success()
+        );
+        let exit = tokio::task::spawn_blocking(move || child.expect("1 passed"));
+        while !exit.is_finished() {
+            sum += 1;
+            assert_eq!(group.execute(1).await.unwrap(), sum);
+        }
+        exit.await.unwrap();
+        assert_eq!(group.members().len(), 1);
+    }
+    network.shutdown().await;
+    while let Some(event) = events.next().await {
+        assert!(!matches!(event, Event::Refounded { .. }));
+    }
 }

@@ -26,6 +26,7 @@ mod restore;
 pub(crate) mod rollback;
 mod shortage;
 mod slow;
+mod stopping;
 mod three_voters;
 mod timers;
 mod unreadable;

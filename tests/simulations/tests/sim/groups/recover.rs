@@ -230,24 +230,20 @@ fn two_survivors_form_one_descendant() {
 /// the group cannot have moved on to other voters.
 #[test]
 #[ignore = "long"]
-fn survivor_of_graceful_shutdowns_continues() {
+fn shutdown_beside_a_crashed_voter_gives_proof() {
     for seed in seeds() {
         let world = World::new(seed);
         world.run(async {
             let hosts = world.make_hosts(3);
             let members = voting(&world, &hosts, 3).await;
             members[0].count(10).await;
-            let left = &members[seed as usize % 3];
-            let gone = members
-                .iter()
-                .filter(|member| member.host.ip() != left.host.ip());
-            let stopping = gone.map(|member| {
-                let network = member.network.clone();
-                member.host.run(async move { network.shutdown().await })
-            });
-            for stopped in futures::future::join_all(stopping).await {
-                stopped.unwrap();
-            }
+            let [left, crashed, stopped] = [0, 1, 2].map(|at| &members[(seed as usize + at) % 3]);
+            let refounded = left.refounded();
+            // Without the crash, the voter that shuts down would be removed.
+            crashed.host.crash().await;
+            stopped.network.shutdown().await;
+            let _again = Member::join(&world, &crashed.host, 3).await;
+            assert_eq!(within(refounded).await, 0, "both are proven dead");
             within(left.group.when().online()).await;
             left.count(1).await;
             assert_eq!(left.value().await, 11);
