@@ -263,7 +263,8 @@ fn other_revision_stops_replicas_but_no_client() {
         deployment.check_next(3, "1112").await;
         deployment.check_next(4, "11122").await;
         deployment.start(3, reader).await;
-        deployment.until_explained(3, "a revision only rises").await;
+        let refusal = deployment.revisions(3).await.unwrap_err();
+        check_words(&refusal, "a revision only rises");
     });
 }
 
@@ -394,8 +395,9 @@ fn log_of_dropped_revision_is_never_replayed() {
             deployment.start(0, LONE_BOTH).await;
             assert_eq!(deployment.revisions(0).await.unwrap(), "1");
             assert_eq!(deployment.upgrade(0, Upgrade::Now).await, Ok(1));
+            deployment.place(0).await;
             deployment.start(0, LONE_TWO).await;
-            assert_eq!(deployment.revisions(0).await.unwrap(), "1");
+            assert_eq!(deployment.revisions(0).await.unwrap(), "12");
             host.crash().await;
             host.disk().restore(&image);
         }
@@ -403,6 +405,7 @@ fn log_of_dropped_revision_is_never_replayed() {
 }
 
 #[test]
+#[ignore = "long"]
 fn export_fits_its_own_and_later_revisions() {
     with_hosts(async |deployment| {
         deployment.start(0, LONE_BOTH).await;
