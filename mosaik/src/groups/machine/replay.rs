@@ -11,7 +11,7 @@
 //! Local readers block until the undo ends, possibly on the only thread of the runtime. So the undo
 //! never awaits, and runs on another thread.
 
-use std::{io, ops::Range, sync::Arc};
+use std::{io, ops::Range, sync::Arc, time::Duration};
 
 use super::{
     FatalError,
@@ -32,6 +32,9 @@ use crate::{
 
 /// Approximate size of one log read: 1 MiB.
 pub(crate) const READ_BYTES: usize = 1024 * 1024;
+/// Initial and maximum delay before an undo is retried.
+const UNDO_BACKOFF: rt::Backoff =
+    rt::Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
 /// A source of log entries for replay.
 pub(crate) trait Records: Sync {
@@ -76,12 +79,8 @@ pub(crate) async fn apply(
     let Some(log) = log.share() else {
         return undo(applier, record, store, log);
     };
-    let record = record.clone();
-    let store = store.clone();
-    let work = move |applier: &mut Applier| undo(applier, &record, &store, &log);
     // The box keeps the future of each ordinary entry small.
-    let undone = Box::pin(rt::lend(applier, applier.stand_in(), work));
-    undone.await
+    Box::pin(undo_aside(applier, record, store, &log)).await
 }
 
 /// Restores and publishes the state of a snapshot.
@@ -133,6 +132,32 @@ async fn saved_events(snapshot: &Snapshot, event_type: Arc<EventType>) -> Option
         Some(saved)
     })
     .await
+}
+
+/// Runs [`undo`] on another thread, until no transient error keeps it from the snapshot.
+async fn undo_aside(
+    applier: &mut Applier,
+    record: &Record,
+    store: &SnapshotStore,
+    log: &GroupLog,
+) -> Result<Vec<ItemReply>, FatalError> {
+    let mut backoff = UNDO_BACKOFF;
+    let has_sound_snapshot = || store.current().is_some_and(|it| !it.is_damaged());
+    loop {
+        let record = record.clone();
+        let store = store.clone();
+        let log = log.clone();
+        let work = move |applier: &mut Applier| undo(applier, &record, &store, &log);
+        let stand_in = applier.stand_in();
+        match rt::lend(applier, stand_in, work).await {
+            // The pause needs the runtime. So the readers are released, and their handles are offline.
+            Err(FatalError::Damaged { reason }) if has_sound_snapshot() => {
+                tracing::warn!(reason, "cannot read the snapshot to undo a panic; retrying");
+                rt::sleep(backoff.delay()).await;
+            }
+            undone => return undone,
+        }
+    }
 }
 
 /// Applies an entry that has just panicked, without the commands that panic, and publishes the state.

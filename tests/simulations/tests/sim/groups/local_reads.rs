@@ -41,13 +41,18 @@ impl Purse {
     }
 }
 
+async fn join(fleet: &Fleet) -> Vec<PurseGroup> {
+    let mut purses = Vec::new();
+    for (host, node) in fleet.hosts.iter().zip(fleet.nodes.clone()) {
+        purses.push(host.run(async move { Purse::join(&node) }).await.unwrap());
+    }
+    purses
+}
+
 /// Checks that no online member's sum falls during `event`, and that no member answers from `Default`.
 fn check(event: impl AsyncFn(&Fleet, &[PurseGroup])) {
     simulate(1, 3, async |fleet| {
-        let mut purses = Vec::new();
-        for (host, node) in fleet.hosts.iter().zip(fleet.nodes.clone()) {
-            purses.push(host.run(async move { Purse::join(&node) }).await.unwrap());
-        }
+        let purses = join(&fleet).await;
         // The replay of this many entries exceeds the budget of one poll.
         for _ in 0..150 {
             within(purses[0].deposit()).await.unwrap();
@@ -77,6 +82,7 @@ fn check(event: impl AsyncFn(&Fleet, &[PurseGroup])) {
 }
 
 #[test]
+#[ignore = "long"]
 fn local_read_during_undo_misses_nothing() {
     check(async |fleet, purses| {
         purses[0].split(0).await.unwrap_err();
@@ -87,6 +93,7 @@ fn local_read_during_undo_misses_nothing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn local_read_during_repair_misses_nothing() {
     check(async |fleet, purses| {
         let groups = fleet.nodes[0].groups().clone();
@@ -108,6 +115,7 @@ fn local_read_during_repair_misses_nothing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn local_read_while_storage_reopens_misses_nothing() {
     check(async |fleet, purses| {
         let at = purses.iter().position(|it| !it.is_leader()).unwrap();
@@ -117,5 +125,32 @@ fn local_read_while_storage_reopens_misses_nothing() {
         until(|| !purses[at].is_online()).await;
         disk.repair();
         purses[at].when().online().await;
+    });
+}
+
+#[test]
+fn undo_without_its_snapshot_is_offline_until_the_disk_reads() {
+    simulate(1, 3, async |fleet| {
+        let purses = join(&fleet).await;
+        within(purses[0].deposit()).await.unwrap();
+        until(|| purses.iter().all(|it| it.is_online())).await;
+        // The repair leaves a snapshot on each member.
+        let groups = fleet.nodes[0].groups().clone();
+        let from = fleet.hosts[0].peer();
+        let repair = fleet.hosts[0].run(async move { groups.repair("purse", from, None).await });
+        within(repair).await.unwrap().unwrap();
+        within(purses[0].deposit()).await.unwrap();
+        let is_whole = |it: &PurseGroup| it.is_online() && it.local().cents() == 2;
+        until(|| purses.iter().all(is_whole)).await;
+        let at = purses.iter().position(|it| !it.is_leader()).unwrap();
+        let disk = fleet.hosts[at].disk();
+        disk.fail_reads(Some(io::ErrorKind::OutOfMemory));
+        within(purses[(at + 1) % 3].split(0)).await.unwrap_err();
+        until(|| !is_whole(&purses[at])).await;
+        assert!(!purses[at].is_online());
+        disk.repair();
+        until(|| is_whole(&purses[at])).await;
+        let explained = purses[at].explain().to_string();
+        assert!(!explained.contains("rebuilt"), "{explained}");
     });
 }

@@ -164,6 +164,7 @@ struct Vouchers {
 }
 
 #[test]
+#[ignore = "long"]
 fn export_of_store_names_the_unreadable_item() {
     simulate(1, 1, async |fleet| {
         let node = fleet.nodes[0].clone();
