@@ -82,7 +82,8 @@ impl Founding {
     pub(super) fn update(&mut self, host: &Host, base: &BaseSchema) {
         // A running replica ties the member to its charter anyway.
         if host.running().is_none() {
-            host.member().set_may_found(host.may_found());
+            let may_found = host.may_found() && !base.forbids_founding();
+            host.member().set_may_found(may_found);
         }
         if self.awaited.is_empty() {
             return;

@@ -34,6 +34,8 @@ pub(crate) struct BaseSchema {
     misfits: VecMap<PeerId, String>,
     /// The peers with another base that this program can read.
     readable: BTreeSet<PeerId>,
+    /// The peers that hold values in a revision which this program cannot run.
+    out_of_range: BTreeSet<PeerId>,
 }
 
 /// A request to stop the replica, to call [`BaseSchema::adopt`], and to start the replica again.
@@ -50,6 +52,7 @@ impl BaseSchema {
             strangers: Survey::default(),
             misfits: VecMap::new(),
             readable: BTreeSet::new(),
+            out_of_range: BTreeSet::new(),
         }
     }
 
@@ -70,6 +73,8 @@ impl BaseSchema {
         let strangers = host.member().strangers();
         self.misfits.retain(|peer, _| strangers.contains_key(peer));
         self.readable.retain(|peer| strangers.contains_key(peer));
+        self.out_of_range
+            .retain(|peer| strangers.contains_key(peer));
         for peer in strangers.keys() {
             // The first release sends no schema, so its digests must do. A later version ends the stream
             // in the same way if its answer times out.
@@ -162,6 +167,11 @@ impl BaseSchema {
             if !has_values && theirs.state.has_retired(current, &joined.written) {
                 return Err(DriverExit::Halted(why.clone()));
             }
+            let (peer_has_values, _) = status.rank;
+            let revisions = schemas.current().revisions;
+            if peer_has_values && !revisions.contains(joined.written.revision()) {
+                self.out_of_range.insert(peer);
+            }
             // A newer peer without a replica is about to take this member's base.
             let outranks = host.member().schema_status(false).rank > status.rank;
             if !outranks && self.misfits.insert(peer, why.clone()).as_ref() != Some(why) {
@@ -212,6 +222,12 @@ impl BaseSchema {
     /// Whether this member may still take the base of a refused peer.
     pub(crate) fn is_examining(&self, host: &Host, peer: &PeerId) -> bool {
         host.member().strangers().contains_key(peer) && self.strangers.answer(peer).is_none()
+    }
+
+    /// Whether the group exists in a revision that this program cannot run. Founding would then begin a second
+    /// history. The member does not stop, because the peer may yet reach a switch.
+    pub(crate) fn forbids_founding(&self) -> bool {
+        !self.out_of_range.is_empty()
     }
 
     /// Whether a member of an established charter has another base, which this program could take without its log.

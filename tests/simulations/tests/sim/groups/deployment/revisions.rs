@@ -338,6 +338,22 @@ fn key_keeps_its_revision_until_its_switch() {
 }
 
 #[test]
+#[ignore = "long"]
+fn newcomer_without_the_revision_waits_and_never_founds() {
+    with_hosts(async |deployment| {
+        deployment.start(0, LONE_ONE).await;
+        deployment.place(0).await;
+        deployment.start(0, LONE_BOTH).await;
+        deployment.check_next(0, "11").await;
+        deployment.start(1, LONE_TWO).await;
+        deployment.revisions(1).await.unwrap_err();
+        deployment.until_explained(1, "`revision = 1..=2`").await;
+        assert_eq!(deployment.upgrade(0, Upgrade::Now).await, Ok(1));
+        deployment.check_next(1, "112").await;
+    });
+}
+
+#[test]
 fn ignored_types_keep_the_stored_revision() {
     with_hosts(async |deployment| {
         deployment.start(0, LONE_ONE).await;
