@@ -588,16 +588,8 @@ impl Host {
         if ancestor == charter.charter_id {
             return Ok(());
         }
-        let store = self.open_store(ancestor).await;
-        let store = store.map_err(DriverExit::halted)?;
-        let progress = self.parts.shared.progress().clone();
-        let machine = (self.parts.machine)();
-        let opened = RaftMachine::new(machine, store, self.log.clone(), progress);
-        let (machine, _) = opened.map_err(DriverExit::halted)?;
-        let store = match &self.parts.dir {
-            Some(dir) => SnapshotStore::fresh(Some(dir), self.group(), charter.charter_id),
-            None => self.memory_store(charter.charter_id),
-        };
+        let before = self.open_store(ancestor).await;
+        let before = before.map_err(DriverExit::halted)?;
         let name = charter.charter_id.as_bytes().to_vec().into();
         also.push(Op::SetMetadata(log_metadata::CHARTER_KEY, Some(name)));
         // A writer outside the membership has no vote, and the descendant's terms must follow those of the log.
@@ -611,14 +603,27 @@ impl Host {
             }));
         }
         self.dormant = None;
-        let descended = machine.descend(&charter.founders, &store, also).await;
-        descended.map_err(
-            |error| match rt::is_transient(&error) || is_full(error.kind()) {
-                // The log changes in one write, so the next driver can start over.
-                true => DriverExit::storage(error),
-                false => DriverExit::halted(error),
-            },
-        )
+        let mut backoff = rt::shortage::BACKOFF;
+        loop {
+            let progress = self.parts.shared.progress().clone();
+            let machine = (self.parts.machine)();
+            let opened = RaftMachine::new(machine, before.clone(), self.log.clone(), progress);
+            let (machine, _) = opened.map_err(DriverExit::halted)?;
+            let store = match &self.parts.dir {
+                Some(dir) => SnapshotStore::fresh(Some(dir), self.group(), charter.charter_id),
+                None => self.memory_store(charter.charter_id),
+            };
+            // The log changes in one write, so another attempt or the next driver can start over.
+            let descended = machine.descend(&charter.founders, &store, also.clone());
+            match descended.await {
+                Err(error) if rt::is_transient(&error) => rt::sleep(backoff.delay()).await,
+                Err(error) if is_full(error.kind()) => return Err(DriverExit::storage(error)),
+                descended => return descended.map_err(DriverExit::halted),
+            }
+            if let Some(failure) = &*self.parts.storage.failure().borrow() {
+                return Err(DriverExit::storage(failure));
+            }
+        }
     }
 
     /// Opens the snapshots of a charter, and outlasts transient errors.
