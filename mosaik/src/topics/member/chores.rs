@@ -56,7 +56,7 @@ pub(crate) async fn write_sealed(keeper: &Keeper) {
                 .into())
         };
         if keeper.store(id, make).await.is_err() {
-            // The holdings have the error.
+            // The holdings have the error, or the node's health has the shortage.
             rt::sleep(RECHECK).await;
         }
     }

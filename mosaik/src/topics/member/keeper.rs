@@ -167,6 +167,10 @@ impl Keeper {
     }
 
     pub(super) fn set_trouble(&self, error: Option<&io::Error>) {
+        // Trouble makes the topic refuse datums. During a shortage, the member only counts as slow.
+        if error.is_some_and(rt::is_transient) {
+            return;
+        }
         let (topic, trouble) = (self.access.topic(), error.map(io::Error::to_string));
         match (self.note(|it| it.trouble = trouble), error) {
             (false, _) => {}
