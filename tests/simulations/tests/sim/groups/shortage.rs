@@ -195,14 +195,17 @@ fn transfer_of_snapshot_with_failing_reads_finds_no_damage() {
 }
 
 #[test]
+#[ignore = "long"]
 fn receiver_of_snapshot_without_descriptors_joins_later() {
     SIMULATION.run(async |world| {
         let member = Member::with_snapshot(world).await;
-        // The stall holds the snapshot back until the newcomer has opened its storage.
-        member.host.disk().stall(SHORTAGE);
+        // The newcomer opens its storage before it meets the group.
+        world.cut(&member.host, &world.host("new"));
         let newcomer = Member::start(world, "new").await;
-        sleep(SHORTAGE / 2).await;
-        newcomer.host.disk().fail_opens(true);
+        sleep(SHORTAGE).await;
+        // One open lists the snapshots, and the next begins the transfer.
+        newcomer.host.disk().fail_opens_after(1);
+        world.heal_all();
         // The sender gives up several times.
         sleep(SHORTAGE * 10).await;
         assert!(!newcomer.group.is_online() && newcomer.reports("ulimit -n"));
@@ -212,6 +215,7 @@ fn receiver_of_snapshot_without_descriptors_joins_later() {
 }
 
 #[test]
+#[ignore = "long"]
 fn snapshot_due_without_descriptors_is_written_later() {
     SIMULATION.run(async |world| {
         let member = Member::with_snapshot(world).await;

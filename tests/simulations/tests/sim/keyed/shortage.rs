@@ -6,7 +6,7 @@ use super::engines::Engines;
 use crate::outbox::site::SIMULATION;
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn key_created_during_shortage_is_founded_afterwards() {
     SIMULATION.run_and_compare(async |world| {
         let engines = Engines::found(world, 3, &[]).await;
