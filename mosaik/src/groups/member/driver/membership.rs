@@ -209,6 +209,11 @@ impl MembershipChanges {
         let change =
             change.filter(|it| self.goals.is_idle() || !matches!(it.step, Step::MoveLead(_)));
         self.reasons = reasons;
+        let has_lease = status.confirmed.is_some() || view.membership.has_single_voter();
+        if ordered.is_none() && !has_lease {
+            // Raft refuses each change until a majority has answered the new leader.
+            return;
+        }
         let Some(change) = ordered.or(change) else {
             self.content = view.confirmed && self.goals.is_idle() && !is_paused;
             return;
