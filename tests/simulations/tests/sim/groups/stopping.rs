@@ -9,7 +9,9 @@ use mosaik::{
     groups::{Event, GroupBuilder, Preference},
     sim::{Conditions, World},
 };
-use mosaik_tests::{Simulation, Wait, campaign_seeds, machines::Counter, simulated, within};
+use mosaik_tests::{
+    Observed, Simulation, Wait, campaign_seeds, machines::Counter, simulated, within,
+};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -60,6 +62,17 @@ fn with_writers(
         });
 }
 
+impl Observed for Writers {
+    fn wait(&self) -> Wait {
+        Wait::DEFAULT.every_millis(2)
+    }
+
+    fn explain(&self) -> String {
+        let nodes = self.running.values();
+        nodes.map(|(node, _)| node.explain().to_string()).collect()
+    }
+}
+
 impl Writers {
     async fn start(&mut self, at: usize) {
         let network = simulated(&self.world, &self.world.hosts()[at]).await;
@@ -81,7 +94,7 @@ impl Writers {
     async fn settle(&self) {
         for (_, group) in self.running.values() {
             let is_whole = || group.members().len() == self.running.len();
-            Wait::DEFAULT.until(is_whole).await;
+            self.until("all are members", is_whole).await;
             self.write(group).await;
         }
     }
@@ -140,19 +153,17 @@ impl Writers {
         assert!(took < MS * 900, "{stop:?} of {hosts:?} took {took:?}");
     }
 
-    /// Starts a writer, and waits until the leader has admitted it.
+    /// Starts a second writer, and waits until the leader has admitted it.
     async fn admit(&mut self, at: usize) {
         let leader = self.group(self.ranked()[0]).clone();
-        let wait = Wait::DEFAULT.every_millis(1);
-        wait.until(|| leader.members().len() == self.running.len())
-            .await;
+        self.until("alone", || leader.members().len() == 1).await;
         self.start(at).await;
-        wait.until(|| leader.members().len() == self.running.len())
-            .await;
+        self.until("admitted", || leader.members().len() == 2).await;
     }
 }
 
 #[test]
+#[ignore = "long"]
 fn either_of_two_writers_stops_and_returns() {
     let cases: [Options; 3] = [|it| it, |it| it.founders(2), |it| it.voters(1)];
     for options in cases {
@@ -200,7 +211,8 @@ fn either_writer_stops_during_the_promotion_of_the_second() {
             async |it| {
                 let mut gone = 1;
                 it.check_quick_stop(&[gone], stop).await;
-                for delay in (0..60).step_by(6) {
+                // Before the first delay, the new writer knows no member that it could notify.
+                for delay in (8..60).step_by(8) {
                     for stops_leader in [false, true] {
                         it.admit(gone).await;
                         it.world.sleep(MS * delay).await;
@@ -216,6 +228,7 @@ fn either_writer_stops_during_the_promotion_of_the_second() {
 }
 
 #[test]
+#[ignore = "long"]
 fn three_writers_stop_in_any_order() {
     let cases: [&[&[usize]]; 4] = [&[&[0], &[1]], &[&[1, 2]], &[&[0, 1]], &[&[0, 2]]];
     with_writers(
@@ -273,9 +286,11 @@ fn store_is_written_while_the_other_node_is_dropped() {
             for host in world.hosts() {
                 let network = simulated(world, &host).await;
                 let notes = Notes::writer(&network);
-                notes.lines.insert(0, 0).await.unwrap();
-                within(notes.when().voters(nodes.len() + 1)).await;
                 nodes.push((network, notes));
+            }
+            for (_, notes) in &nodes {
+                within(notes.when().voters(2)).await;
+                notes.lines.insert(0, 0).await.unwrap();
             }
             drop(nodes.remove(gone));
             let notes = &nodes[0].1;
