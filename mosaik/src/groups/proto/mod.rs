@@ -15,6 +15,7 @@ pub(crate) mod links;
 pub(crate) mod log_id;
 pub(crate) mod log_size_index;
 pub(crate) mod membership;
+pub(crate) mod panics;
 pub(crate) mod quiesce;
 pub(crate) mod rollback;
 pub(crate) mod session;

@@ -1,0 +1,21 @@
+//! Makes a panic a result that no later build changes.
+//!
+//! A corrected program would replay a failed command with success. So the members store where a command has
+//! panicked, and skip the command there. A replica answers nothing from a new panic onwards, until these
+//! two rounds have *settled* the panic:
+//!
+//! 1. The member asks the other members. A majority of the voters must have the same panic.
+//! 2. The member sends its record. A majority of the voters must store it.
+//!
+//! A success needs no round, so a member with a corrected build may have acknowledged the command already.
+//! Its success *overrules* an unsettled panic, and the other members copy its state.
+//!
+//! A member that was away gets the records before any entry, and so never runs the failed command.
+
+mod records;
+#[cfg(test)]
+mod tests;
+mod verdict;
+
+pub(crate) use records::{Overruled, Panic, Panics, Place, Question};
+pub(crate) use verdict::{Answer, Round, Verdict};

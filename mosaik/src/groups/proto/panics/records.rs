@@ -1,0 +1,408 @@
+//! The panics that one replica knows, and how far each is decided.
+
+use std::collections::VecDeque;
+
+use serde::{Deserialize, Serialize};
+
+use super::verdict::{Answer, Verdict};
+use crate::id::MemberId;
+
+/// The number of records that outlast their entries. An absent member may have those entries in its own log.
+const KEPT_RECORDS: usize = 256;
+/// The number of entries whose digests show whether two replicas were equal before a panic.
+const KEPT_DIGESTS: usize = 1024;
+
+/// The position of a command or a timer in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Place {
+    pub(crate) index: u64,
+    pub(crate) item: u32,
+    pub(crate) command: u32,
+}
+
+/// The encoding is part of the protocol and of the disk format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Panic {
+    pub(crate) place: Place,
+    /// The message for the caller, or the method of a timer.
+    pub(crate) text: String,
+    pub(crate) is_settled: bool,
+}
+
+/// Asks a member about a panic. The encoding is part of the protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Question {
+    pub(crate) place: Place,
+    /// The digest of all replies before the entry.
+    before: Option<u64>,
+}
+
+/// An entry for which other members have the result that counts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Overruled {
+    pub(crate) index: u64,
+    pub(crate) by: Vec<MemberId>,
+    /// Whether the panic was on this replica. Otherwise it was on the other members.
+    pub(crate) has_panicked: bool,
+}
+
+/// The records of one replica.
+#[derive(Debug, Default)]
+pub(crate) struct Panics {
+    /// Ordered by place.
+    records: Vec<Record>,
+    /// Counts the changes to the records that are stored and sent.
+    version: u64,
+    /// The replica has itself applied the entries from `first` to before `next`.
+    first: u64,
+    next: u64,
+    /// The digests of all replies, after each of the last entries.
+    digests: VecDeque<u64>,
+    /// One past the committed log at the start. `None` if the replica has nobody to ask.
+    replay_end: Option<u64>,
+    /// The replica waits for no verdict on the entries before this index.
+    passed: u64,
+    /// A comparison or an operator has confirmed the entries before this index.
+    confirmed: u64,
+    overruled: Option<Overruled>,
+}
+
+#[derive(Debug)]
+struct Record {
+    place: Place,
+    text: String,
+    stage: Stage,
+    /// Whether the local state has this panic as the command's result.
+    is_applied: bool,
+    /// The member that has sent the record.
+    sender: Option<MemberId>,
+    /// The version of the last change.
+    version: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// The first round is due.
+    Open,
+    /// The second round is due.
+    Stored,
+    Settled,
+    /// Only a comparison can settle the panic.
+    Deferred,
+    /// The panic concerns only this replica, and is never stored.
+    Private,
+}
+
+/// The applier's side.
+impl Panics {
+    /// Returns the commands to skip in the entry at `index`, in the order of the log.
+    pub(crate) fn begin(&mut self, index: u64) -> Vec<Panic> {
+        // An undo must repeat an earlier entry exactly.
+        let is_new = index >= self.next;
+        let mut skipped = Vec::new();
+        for record in self.of_entry(index) {
+            record.is_applied |= is_new;
+            skipped.extend(record.is_applied.then(|| record.panic()));
+        }
+        skipped
+    }
+
+    /// Records that a command has panicked on this replica.
+    pub(crate) fn raise(&mut self, place: Place, text: String) {
+        let stage = match self.replay_end.is_some() && place.index >= self.next {
+            true => Stage::Open,
+            false => Stage::Private,
+        };
+        self.insert(place, text, stage).is_applied = true;
+    }
+
+    /// Records that a new entry is applied. `replies` is the digest of all replies.
+    pub(crate) fn applied(&mut self, index: u64, replies: u64) {
+        if self.digests.len() == KEPT_DIGESTS {
+            self.digests.pop_front();
+        }
+        self.digests.push_back(replies);
+        self.next = index + 1;
+        // A record may have arrived while the entry was applied.
+        let missed = self.of_entry(index).find(|record| !record.is_applied);
+        if let Some(sender) = missed.and_then(|record| record.sender) {
+            self.overrule(index, vec![sender], false);
+        }
+    }
+
+    /// Records that a snapshot has moved the replica to the entry at `index`.
+    pub(crate) fn restored(&mut self, index: u64, replies: u64) {
+        self.first = index + 1;
+        self.next = index + 1;
+        self.digests = [replies].into();
+        self.records
+            .retain(|record| record.place.index > index || record.stage == Stage::Settled);
+    }
+
+    /// Records that the replica continues without the open verdicts.
+    pub(crate) fn pass(&mut self) {
+        self.passed = self.passed.max(self.next);
+    }
+
+    /// Whether the replica must answer nothing.
+    pub(crate) fn withholds(&self) -> bool {
+        let has_passed = |place: Place| place.index < self.passed;
+        self.overruled.is_some() || self.undecided().is_some_and(has_passed)
+    }
+
+    /// Whether the state has a result that may not last.
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        self.doubted().is_some()
+    }
+
+    /// The first entry with such a result.
+    pub(crate) fn doubted(&self) -> Option<u64> {
+        match &self.overruled {
+            Some(overruled) => Some(overruled.index),
+            None => self.undecided().map(|place| place.index),
+        }
+    }
+
+    pub(crate) fn overruled(&self) -> Option<&Overruled> {
+        self.overruled.as_ref()
+    }
+}
+
+/// The side of the peers and of the disk.
+impl Panics {
+    /// Adds the records of an earlier run.
+    pub(crate) fn recall(&mut self, stored: Vec<Panic>) {
+        for panic in stored {
+            let stage = Stage::of(&panic);
+            self.insert(panic.place, panic.text, stage);
+        }
+    }
+
+    /// Lets the members decide each panic. No member can be asked before the replay reaches `replay_end`.
+    pub(crate) fn ask_members(&mut self, replay_end: u64) {
+        self.replay_end = Some(replay_end);
+        self.passed = replay_end;
+    }
+
+    /// Whether an earlier run may have applied the entry.
+    pub(crate) fn is_replayed(&self, index: u64) -> bool {
+        Some(index) < self.replay_end
+    }
+
+    /// The question about the first panic that needs a verdict.
+    pub(crate) fn question(&self) -> Option<Question> {
+        let place = self.undecided().filter(|_| self.overruled.is_none())?;
+        let before = self.digest_before(place.index);
+        Some(Question { place, before })
+    }
+
+    /// `is_sound` is false if the comparison doubts this replica.
+    pub(crate) fn answer(&self, question: &Question, is_sound: bool) -> Answer {
+        let index = question.place.index;
+        let is_overruled = self.overruled.is_some();
+        let is_waiting = self
+            .question()
+            .is_some_and(|own| own.place < question.place);
+        let before = self.digest_before(index).zip(question.before);
+        let differs = before.is_some_and(|(own, theirs)| own != theirs);
+        match self.stage(question.place) {
+            Some(Stage::Settled) => Answer::Settled,
+            Some(Stage::Stored) => Answer::Stored,
+            // The asker must not go on with a panic that another member has overruled.
+            Some(Stage::Private) if is_overruled => Answer::Behind,
+            None if index >= self.next => Answer::Behind,
+            _ if is_overruled || !is_sound => Answer::Abstains,
+            // This result depends on the verdict for an earlier panic.
+            _ if is_waiting => Answer::Behind,
+            Some(Stage::Open | Stage::Deferred) => Answer::Panicked,
+            Some(Stage::Private) => Answer::Abstains,
+            None if differs => Answer::Abstains,
+            None if index < self.first => Answer::Past,
+            None => Answer::Succeeded,
+        }
+    }
+
+    /// Carries out a verdict, unless a peer's record has settled the panic meanwhile.
+    pub(crate) fn decide(&mut self, place: Place, verdict: Verdict) {
+        if !self.stage(place).is_some_and(Stage::is_undecided) {
+            return;
+        }
+        let stage = match verdict {
+            Verdict::Store => Stage::Stored,
+            Verdict::Settle => Stage::Settled,
+            Verdict::Defer => Stage::Deferred,
+            Verdict::Overrule(by) => {
+                self.overrule(place.index, by, true);
+                Stage::Private
+            }
+        };
+        self.change(&|record| record.place == place, stage);
+    }
+
+    /// Takes the record of another member.
+    pub(crate) fn adopt(&mut self, panic: Panic, sender: MemberId) {
+        let place = panic.place;
+        let stage = Stage::of(&panic);
+        match self.stage(place) {
+            Some(Stage::Settled) => return,
+            Some(Stage::Stored | Stage::Private) if !panic.is_settled => return,
+            Some(_) => {}
+            None if place.index >= self.next => {}
+            None if place.index < self.first && panic.is_settled => {}
+            None if place.index < self.first.max(self.confirmed) => return,
+            // This replica may have acknowledged its success, and no majority is known to have the panic.
+            None if !panic.is_settled && !self.is_replayed(self.next - 1) => return,
+            None => self.overrule(place.index, vec![sender], false),
+        }
+        self.insert(place, panic.text, stage).sender = Some(sender);
+        self.change(&|record| record.place == place, stage);
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
+    pub(crate) fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// The records to store or to send: all of them, or those that have changed after a version.
+    pub(crate) fn shared(&self, after: Option<u64>) -> Vec<Panic> {
+        self.records
+            .iter()
+            .filter(|record| matches!(record.stage, Stage::Stored | Stage::Settled))
+            .filter(|record| Some(record.version) > after)
+            .map(Record::panic)
+            .collect()
+    }
+
+    /// Drops old records, after the log was purged up to `purged`.
+    pub(crate) fn forget(&mut self, purged: u64) {
+        let old = self.records.partition_point(|it| it.place.index <= purged);
+        self.records.drain(..old.saturating_sub(KEPT_RECORDS));
+    }
+}
+
+/// The comparison's side.
+impl Panics {
+    /// Records that a majority has had this replica's results for the entries before `end`.
+    pub(crate) fn set_confirmed(&mut self, end: u64) {
+        self.confirmed = self.confirmed.max(end);
+    }
+
+    /// Settles the confirmed panics, after a replay that has repeated the stored digests.
+    pub(crate) fn trust_replay(&mut self) {
+        let confirmed = self.confirmed;
+        let replay_end = self.replay_end;
+        let is_due = |record: &Record| {
+            let is_replayed = record.stage.is_undecided() && Some(record.place.index) < replay_end;
+            record.place.index < confirmed && (is_replayed || record.stage == Stage::Deferred)
+        };
+        if self.overruled.is_none() {
+            self.change(&is_due, Stage::Settled);
+        }
+    }
+
+    /// Keeps the panics of a contradicted replay off the disk, so that the earlier build restores the results.
+    pub(crate) fn distrust_replay(&mut self) {
+        let end = self.replay_end;
+        let is_due =
+            |record: &Record| record.stage == Stage::Open && Some(record.place.index) < end;
+        self.change(&is_due, Stage::Deferred);
+    }
+
+    /// Makes the local results the right results, as an operator has chosen.
+    pub(crate) fn accept(&mut self) {
+        let own = self.first..self.next;
+        self.overruled = None;
+        self.confirmed = self.next;
+        self.change(&|record| record.is_applied, Stage::Settled);
+        let is_missed = |record: &Record| !record.is_applied && own.contains(&record.place.index);
+        self.change(&is_missed, Stage::Private);
+    }
+}
+
+impl Panics {
+    fn undecided(&self) -> Option<Place> {
+        self.replay_end?;
+        let mut records = self.records.iter();
+        let first = records.find(|record| record.is_applied && record.stage.is_undecided())?;
+        Some(first.place)
+    }
+
+    fn overrule(&mut self, index: u64, by: Vec<MemberId>, has_panicked: bool) {
+        self.overruled.get_or_insert(Overruled {
+            index,
+            by,
+            has_panicked,
+        });
+    }
+
+    fn digest_before(&self, index: u64) -> Option<u64> {
+        let age = usize::try_from(self.next.checked_sub(index)?).ok()?;
+        self.digests.iter().nth_back(age).copied()
+    }
+
+    fn of_entry(&mut self, index: u64) -> impl Iterator<Item = &mut Record> {
+        let first = self.records.partition_point(|it| it.place.index < index);
+        let later = self.records[first..].iter_mut();
+        later.take_while(move |record| record.place.index == index)
+    }
+
+    fn find(&self, place: Place) -> Result<usize, usize> {
+        self.records
+            .binary_search_by_key(&place, |record| record.place)
+    }
+
+    fn stage(&self, place: Place) -> Option<Stage> {
+        Some(self.records[self.find(place).ok()?].stage)
+    }
+
+    /// Returns the record of a place. An existing record stays as it is.
+    fn insert(&mut self, place: Place, text: String, stage: Stage) -> &mut Record {
+        let at = self.find(place).unwrap_or_else(|at| {
+            let record = Record {
+                place,
+                text,
+                stage,
+                is_applied: false,
+                sender: None,
+                version: 0,
+            };
+            self.records.insert(at, record);
+            at
+        });
+        &mut self.records[at]
+    }
+
+    fn change(&mut self, is_chosen: &dyn Fn(&Record) -> bool, stage: Stage) {
+        for record in self.records.iter_mut().filter(|record| is_chosen(record)) {
+            self.version += 1;
+            record.stage = stage;
+            record.version = self.version;
+        }
+    }
+}
+
+impl Record {
+    fn panic(&self) -> Panic {
+        Panic {
+            place: self.place,
+            text: self.text.clone(),
+            is_settled: self.stage == Stage::Settled,
+        }
+    }
+}
+
+impl Stage {
+    fn of(panic: &Panic) -> Self {
+        match panic.is_settled {
+            true => Self::Settled,
+            false => Self::Stored,
+        }
+    }
+
+    fn is_undecided(self) -> bool {
+        matches!(self, Self::Open | Self::Stored)
+    }
+}
