@@ -54,6 +54,19 @@ pub(super) fn apply(fields: &Fields, state: &mut dyn Any, ctx: &Ctx, order: Orde
     }
 }
 
+/// See [`Fields::has_stray`].
+pub(super) fn is_stray(fields: &Fields, state: &dyn Any, order: &Order) -> bool {
+    match order {
+        Order::Outbox(name, Change::Remove(positions)) => {
+            fields.has_stray(state, name, &mut positions.iter().copied())
+        }
+        Order::Outbox(name, Change::Keep(outputs, _)) => {
+            fields.has_stray(state, name, &mut outputs.iter().map(|it| it.position))
+        }
+        _ => false,
+    }
+}
+
 fn change(queue: &mut dyn Queue, ctx: &Ctx, change: Change) -> bool {
     let ledger = queue.ledger_mut();
     match change {
@@ -146,8 +159,7 @@ pub(super) fn list(fields: &Fields, state: &dyn Any) -> Listing {
 
 pub(super) fn read(fields: &Fields, state: &dyn Any, read: &Read) -> Page {
     let (name, key) = split_lane(&read.outbox);
-    let unused = || fields.outboxes.iter().find(|it| it.name(state) == name);
-    let outbox = fields.named(state, name).or_else(unused)?;
+    let outbox = fields.named_or_unused(state, name)?;
     let head = shown(outbox, state, key);
     let Some(queue) = outbox.queue(state, key) else {
         // After a restore, a receiver may know a lane that has not begun here.

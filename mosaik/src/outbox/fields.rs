@@ -13,6 +13,7 @@ use super::state::{
     inbox::{Envelope, Inbox, Receipt},
     lanes::Lanes,
     ledger::{Head, Kept},
+    position::Position,
     queue::Queue,
     seen::{Table, Window},
 };
@@ -183,6 +184,28 @@ impl Fields {
     pub(super) fn named(&self, state: &dyn Any, name: &str) -> Option<&OutboxField> {
         let mut all = self.outboxes.iter().filter(|_| !name.is_empty());
         all.find(|it| it.field.of(state).ledger().head.name == name)
+    }
+
+    /// Whether an effect was completed for a message that the named outbox has never had. Another build has then
+    /// sent other messages, and this state may hold the finished effects under other keys.
+    pub(super) fn has_stray(
+        &self,
+        state: &dyn Any,
+        name: &str,
+        mut completed: &mut dyn Iterator<Item = Position>,
+    ) -> bool {
+        let Some(outbox) = self.named_or_unused(state, name) else {
+            return false;
+        };
+        let ledger = outbox.field.of(state).ledger();
+        // A link needs no such check, because its receiver takes only the message that follows its position.
+        !outbox.is_link() && Iterator::any(&mut completed, |it| ledger.is_stray(it))
+    }
+
+    /// Like `named`, and also finds an outbox that has sent nothing by its declared name.
+    pub(super) fn named_or_unused(&self, state: &dyn Any, name: &str) -> Option<&OutboxField> {
+        let unused = || self.outboxes.iter().find(|it| it.name(state) == name);
+        self.named(state, name).or_else(unused)
     }
 
     pub(super) fn each(&self, state: &mut dyn Any, mut visit: impl FnMut(Label, &mut dyn Bound)) {

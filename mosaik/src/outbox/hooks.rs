@@ -80,8 +80,10 @@ impl Command for Orders {
 
     fn decode<'a>(&'static self, fields: &'static Fields, arguments: &'a [u8]) -> Decoded<'a> {
         let (order, rest) = Unknown::arguments::<Order>(arguments)?;
-        let run: LayerCommand =
-            Box::new(|state, ctx, reply| reply.put(&control::apply(fields, state, ctx, order)));
+        let run: LayerCommand = Box::new(|state, ctx, reply| {
+            reply.has_stray_completion |= control::is_stray(fields, state, &order);
+            reply.put(&control::apply(fields, state, ctx, order))
+        });
         Ok((run, rest))
     }
 }

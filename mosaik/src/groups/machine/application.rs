@@ -210,8 +210,8 @@ pub struct Reply {
     pub(super) released: Option<Released>,
     /// Converts the next output, if the group writes an older type.
     pub(super) transcoder: Option<Arc<Transcoder>>,
-    /// Whether a snapshot must replace the log if these commands panic. A corrected program would replay them with another result.
-    pub(crate) wants_snapshot: bool,
+    /// Whether a command has completed an effect that this state has not caused.
+    pub(crate) has_stray_completion: bool,
 }
 
 /// Command outputs in the encoding of the released version.
@@ -243,7 +243,7 @@ impl Reply {
             rules,
             released: None,
             transcoder: None,
-            wants_snapshot: false,
+            has_stray_completion: false,
         }
     }
 

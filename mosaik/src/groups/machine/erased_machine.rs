@@ -231,8 +231,8 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
         false
     }
 
-    /// Whether a panic of the last batch needs a snapshot.
-    fn take_snapshot_wish(&mut self) -> bool;
+    /// Whether the last batch has completed an effect that this state has not caused.
+    fn take_stray_completion(&mut self) -> bool;
 
     /// Sets the conversion of each output of the next batch.
     fn convert_outputs(&mut self, _transcoders: Vec<Option<Arc<Transcoder>>>) {}
@@ -255,6 +255,12 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     /// Counts the values in the state that the group's schema lacks. Encodes the whole state.
     fn early_values(&self) -> Result<Losses, String> {
         Ok(Losses::new())
+    }
+
+    /// Whether a snapshot would omit values that a replay restores. Before a switch, this encodes the whole state.
+    fn has_early_values(&self) -> bool {
+        // If the state cannot be encoded, the snapshot fails and reports that.
+        self.early_values().is_ok_and(|losses| !losses.is_empty())
     }
 
     /// Checks that a switch would succeed, and changes nothing.
@@ -373,7 +379,7 @@ pub(crate) struct ErasedMachine {
     rules: Arc<Rules>,
     released: Option<Released>,
     transcoders: Vec<Option<Arc<Transcoder>>>,
-    wants_snapshot: bool,
+    has_stray_completion: bool,
 }
 
 #[cfg(test)]
@@ -402,7 +408,7 @@ impl ErasedMachine {
             rules,
             released: None,
             transcoders: Vec::new(),
-            wants_snapshot: false,
+            has_stray_completion: false,
         }
     }
 
@@ -445,7 +451,7 @@ impl ErasedMachine {
             Ok(())
         });
         *out = reply.bytes;
-        self.wants_snapshot = reply.wants_snapshot;
+        self.has_stray_completion = reply.has_stray_completion;
         let applied = applied.map(|applied| applied.map_err(|Unencodable(why)| why));
         let applied = applied.flatten();
         self.released = reply.released.filter(|_| applied.is_ok());
@@ -526,8 +532,8 @@ impl Machine for ErasedMachine {
         Some(((self.of.layer)()?, &self.local.shared))
     }
 
-    fn take_snapshot_wish(&mut self) -> bool {
-        std::mem::take(&mut self.wants_snapshot)
+    fn take_stray_completion(&mut self) -> bool {
+        std::mem::take(&mut self.has_stray_completion)
     }
 
     fn convert_outputs(&mut self, transcoders: Vec<Option<Arc<Transcoder>>>) {
@@ -591,6 +597,9 @@ impl Machine for ErasedMachine {
     }
 
     fn export(&self, uptime: u64) -> Encode {
+        if self.local.is_lost() {
+            return Box::new(|_| Err(io::Error::other("a panic has not been undone")));
+        }
         let taken = guarded(|| {
             let mut image = self.local.shared.read().state.image();
             image.exported(uptime);
@@ -750,7 +759,7 @@ impl Clone for ErasedMachine {
             rules: self.rules.clone(),
             released: None,
             transcoders: Vec::new(),
-            wants_snapshot: false,
+            has_stray_completion: false,
         }
     }
 }

@@ -585,8 +585,8 @@ impl Machine for Translating {
         lacks
     }
 
-    fn take_snapshot_wish(&mut self) -> bool {
-        self.running().take_snapshot_wish()
+    fn take_stray_completion(&mut self) -> bool {
+        self.all().any(|machine| machine.take_stray_completion())
     }
 
     fn emitter(&self) -> Option<&Emitter> {

@@ -103,7 +103,6 @@ impl<M: 'static, T: Value> Command for Deliver<M, T> {
     fn decode<'a>(&'static self, fields: &'static Fields, arguments: &'a [u8]) -> Decoded<'a> {
         let ((envelope, messages), rest) = Unknown::arguments::<(Envelope, Vec<T>)>(arguments)?;
         let run: LayerCommand = Box::new(move |state, ctx, reply| {
-            reply.wants_snapshot = true;
             let inbox = fields.inbox.as_ref().expect(DECLARED);
             if inbox
                 .open(state, ctx.settings())
@@ -135,11 +134,12 @@ impl<M: 'static, T: Value, O: Value, Form: 'static> Command for Finish<M, T, O, 
         let ((name, outputs), rest) =
             Unknown::arguments::<(String, Vec<(Position, O)>)>(arguments)?;
         let run: LayerCommand = Box::new(move |state, ctx, reply| {
+            let mut positions = outputs.iter().map(|(position, _)| *position);
+            reply.has_stray_completion |= fields.has_stray(state, &name, &mut positions);
             let field = fields.named(state, &name).map(|it| &it.field);
             let Some(field) = field.filter(|it| it.of(state).ledger().head.block.is_none()) else {
                 return reply.put(&false);
             };
-            reply.wants_snapshot = true;
             for (position, output) in outputs {
                 let outbox = cast_mut::<Outbox<T>>((field.get_mut)(state));
                 if let Some(message) = outbox

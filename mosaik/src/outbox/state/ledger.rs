@@ -97,6 +97,14 @@ impl Ledger {
         (self.marks.get(at)?.position == position).then_some(at)
     }
 
+    /// Whether this number was never sent, or is queued under another stamp.
+    pub(crate) fn is_stray(&self, position: Position) -> bool {
+        let queued = self.marks.get(self.count_before(position.number));
+        position.number > self.head.last.number
+            || queued
+                .is_some_and(|it| it.position.number == position.number && it.position != position)
+    }
+
     /// The number of queued messages that a receiver at this position has applied. `None` if either side has gone back in time.
     pub(crate) fn applied(&self, receiver: Position) -> Option<usize> {
         match receiver == self.head.dropped {
