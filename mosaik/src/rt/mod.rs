@@ -48,6 +48,7 @@ pub(crate) use backoff::Backoff;
 pub(crate) use deadline::{inherited_deadline, with_deadline};
 pub(crate) use join::join_all;
 pub(crate) use kernel::{host_name, kernel_boot_id, load_kernel_boot_id};
+pub(crate) use lend::lend;
 #[cfg(any(test, feature = "sim"))]
 use machine::Machine;
 pub(crate) use panics::{caught, panic_text};

@@ -131,7 +131,7 @@ fn notes(status: &GroupStatus) -> Vec<String> {
             .map(|waits| format!("recovery: {waits}")),
     );
     notes.extend(status.clock.clone());
-    notes.extend(status.full.clone());
+    notes.extend(status.snapshot_failure.as_ref().map(ToString::to_string));
     notes.extend(status.membership_notes.iter().cloned());
     let missing = status.missing.iter();
     notes.extend(missing.map(|(peer, why)| format!("voter {}: {why}", peer.short())));

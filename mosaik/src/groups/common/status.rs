@@ -109,8 +109,8 @@ pub(crate) struct GroupStatus {
     pub(crate) resting: bool,
     /// Describes a fault of this member's clock and its consequences.
     pub(crate) clock: Option<String>,
-    /// Describes why a snapshot is not written yet, and the consequences.
-    pub(crate) full: Option<String>,
+    /// Why the last attempt to write a snapshot has failed.
+    pub(crate) snapshot_failure: Option<SnapshotFailure>,
     /// The heartbeat and election timeouts, once there is a charter.
     pub(crate) timing: Option<Timing>,
     /// The number of differences between replicas, and a description of the latest.
@@ -149,6 +149,20 @@ impl fmt::Display for Incomplete {
             None => write!(f, "{INCOMPLETE}it has not checked its segments yet"),
         }
     }
+}
+
+/// Why a snapshot was not written. The member keeps its log, and tries again.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum SnapshotFailure {
+    #[error("{NO_ROOM} of the state, so the log grows; free some disk space: {0}")]
+    NoRoom(String),
+    #[error("a snapshot cannot be written, so the log grows: {0}")]
+    Io(String),
+    /// The state cannot be encoded, or cannot be read back.
+    #[error(
+        "no snapshot can be made, so the log grows until the state or the program is corrected: {0}"
+    )]
+    State(String),
 }
 
 /// The panic of a timer.
@@ -408,7 +422,8 @@ impl GroupStatus {
     }
 
     fn notes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for note in self.clock.iter().chain(&self.full) {
+        let snapshot_failure = self.snapshot_failure.as_ref().map(ToString::to_string);
+        for note in self.clock.iter().chain(&snapshot_failure) {
             writeln!(f, "  {note}")?;
         }
         let flags = [

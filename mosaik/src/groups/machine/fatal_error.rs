@@ -37,9 +37,6 @@ pub(crate) enum FatalError {
     /// The snapshot file is damaged, and no sound state is in memory. A peer must send the state.
     #[error("the state cannot be restored: {reason}")]
     Damaged { reason: String },
-    /// The disk has failed, or the state's type cannot be encoded.
-    #[error("a snapshot cannot be made: {reason}")]
-    Snapshot { reason: String },
     /// The disk has failed.
     #[error("the log cannot be read: {reason}")]
     Log { reason: String },
@@ -54,10 +51,5 @@ impl FatalError {
     pub(crate) fn restore(reason: &impl ToString) -> Self {
         let reason = reason.to_string();
         Self::Restore { reason }
-    }
-
-    pub(crate) fn snapshot(reason: &impl ToString) -> Self {
-        let reason = reason.to_string();
-        Self::Snapshot { reason }
     }
 }

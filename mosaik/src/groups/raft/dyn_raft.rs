@@ -42,7 +42,7 @@ pub(crate) trait SnapshotSource {
     /// Returns the current state, or `None` if no entry has been applied.
     fn image(&self) -> Option<Image>;
 
-    /// Returns a function that reads the index of the last entry that a later program might replay differently.
+    /// Returns a function that reads the index up to which a snapshot must replace the log.
     fn unrepeatable(&self) -> Box<dyn Fn() -> Option<u64> + Send> {
         Box::new(|| None)
     }

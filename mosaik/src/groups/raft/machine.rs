@@ -4,50 +4,37 @@ use std::{
     collections::BTreeSet,
     fmt, io,
     sync::{Arc, Mutex},
-    time::Duration,
 };
 
 use futures::{FutureExt as _, Stream, StreamExt as _};
 use openraft::{
-    OptionalSend, RaftSnapshotBuilder, StoredMembership,
+    OptionalSend,
     storage::{ApplyResponder, EntryResponder, RaftStateMachine},
     type_config::alias::{SnapshotMetaOf, SnapshotOf, StoredMembershipOf},
 };
 use tokio::task::coop::consume_budget;
 
 use super::{
+    applied::Applied,
     dyn_raft::SnapshotSource,
+    snapshot_builder::{Builder, raft_snapshot, snapshot_meta, stored_membership},
     types::{self, RaftLogId, Reply, Types},
 };
 use crate::{
     groups::{
-        common::status::{NO_ROOM, TimerPanic},
         machine::{
-            Applier, FatalError, ItemReply, Machine, StateImage, Superseded, Unencodable,
-            UsedCommands, applied_index,
-            local_results::LocalResult,
-            recorder::{Gates, Recorder},
-            replay,
-            timers::TimerStatus,
+            Applier, FatalError, ItemReply, Machine, Superseded, applied_index,
+            local_results::LocalResult, replay,
         },
-        proto::membership::Membership,
-        snapshot::{
-            format::{Header, Snapshot},
-            image::Image,
-            store::SnapshotStore,
-        },
-        storage::{GroupLog, LogId, Op, Record, is_full},
+        snapshot::{format::Snapshot, image::Image, store::SnapshotStore},
+        storage::{GroupLog, LogId, Op, Record, log_metadata},
     },
     id::MemberId,
-    rt::{self, Instant, lock, watch},
+    rt::{self, Instant},
 };
 
 /// Approximate size limit of one log read: 1 MiB.
 const READ_BYTES: usize = 1024 * 1024;
-/// Initial and maximum delay before a snapshot is retried on a full disk, with 50% jitter. Each
-/// attempt briefly uses up all remaining space.
-const DISK_FULL_BACKOFF: rt::Backoff =
-    rt::Backoff::new(Duration::from_secs(10), Duration::from_secs(300));
 /// Maximum number of entries that are applied before watchers are notified.
 const PUBLISH_EVERY: u64 = 256;
 /// Maximum number of entries that are applied before they are made visible and answered.
@@ -67,6 +54,7 @@ pub(crate) struct RaftMachine {
     unpublished_results: UnpublishedResults,
     /// Whether an entry failed to apply. If so, the state may be inconsistent.
     halted: bool,
+    checkpoint_due: Option<Instant>,
 }
 
 /// The results of entries that are applied but not yet visible to readers.
@@ -90,90 +78,6 @@ impl fmt::Debug for UnpublishedResults {
     }
 }
 
-/// A shared handle for observing a replica's progress.
-#[derive(Clone, Debug)]
-pub(crate) struct Applied {
-    shared: Arc<AppliedInner>,
-}
-
-#[derive(Debug)]
-struct AppliedInner {
-    index: Arc<applied_index::AppliedIndex>,
-    recorder: Arc<Recorder>,
-    /// The group time that commands last saw, and the local time at which it was published.
-    time: Mutex<Option<(u64, Instant)>>,
-    progress: watch::Sender<Progress>,
-}
-
-/// The published status of a replica.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Progress {
-    /// The last entry that was applied.
-    pub(crate) applied: Option<LogId>,
-    /// The last membership that was applied.
-    pub(crate) membership: Option<Arc<Membership>>,
-    /// Whether a command was ever applied.
-    pub(crate) commands: bool,
-    /// The total time during which the group had a leader.
-    pub(crate) uptime: Duration,
-    pub(crate) open_sessions: usize,
-    /// The least epoch of fencing tokens, which the last import has set.
-    pub(crate) floor: u64,
-    /// Which commands were ever applied.
-    pub(crate) used: Arc<UsedCommands>,
-    /// The index of the last attempt to switch the schema.
-    pub(crate) switched_at: Option<u64>,
-    /// See [`Applier::unrepeatable`].
-    pub(crate) unrepeatable: Option<u64>,
-    pub(crate) timers: TimerStatus,
-    /// The number of timers that have panicked, and a description of the latest.
-    pub(crate) timer_panics: (u32, TimerPanic),
-    /// Set if another charter has replaced this charter.
-    pub(crate) superseded: Option<Superseded>,
-    /// The reason why a snapshot is delayed, and the consequence. Either the disk is full or the
-    /// state cannot be encoded.
-    pub(crate) full: Option<String>,
-    /// The fatal error that stopped the replica.
-    pub(crate) halted: Option<FatalError>,
-}
-
-impl Progress {
-    /// Whether a leader's entry has been applied, which establishes the charter. The founders write
-    /// the first entry in term 0, without a leader.
-    pub(crate) fn is_established(&self) -> bool {
-        self.applied.is_some_and(|applied| applied.term > 0)
-    }
-
-    /// Whether a member is in the last membership that was applied.
-    pub(crate) fn lists(&self, member: &MemberId) -> bool {
-        let membership = self.membership.as_ref();
-        membership.is_some_and(|membership| membership.members().contains(member))
-    }
-}
-
-impl Applied {
-    /// The index of the last entry that was applied.
-    #[cfg(test)]
-    pub(crate) fn index(&self) -> Option<u64> {
-        self.shared.index.get()
-    }
-
-    /// Watches the progress. One update may cover several entries, whereas `index`
-    /// never lags.
-    pub(crate) fn watch(&self) -> watch::Receiver<Progress> {
-        self.shared.progress.subscribe()
-    }
-
-    pub(crate) fn recorder(&self) -> &Arc<Recorder> {
-        &self.shared.recorder
-    }
-
-    /// The group time that commands last saw, and the local time at which they had been applied.
-    pub(crate) fn time(&self) -> Option<(u64, Instant)> {
-        *lock(&self.shared.time)
-    }
-}
-
 impl RaftMachine {
     /// Creates a replica that restores its state from `store`, and then from the entries of `log`.
     ///
@@ -186,7 +90,7 @@ impl RaftMachine {
         index: Arc<applied_index::AppliedIndex>,
     ) -> Result<(Self, Applied), FatalError> {
         let applier = Applier::new(machine, store.charter_id(), log.committed())?;
-        Ok(Self::with(applier, store, log, index))
+        Self::with(applier, store, log, index)
     }
 
     /// Like `new`, after a peer's snapshot was put into `store`. Readers see the old state until that
@@ -196,7 +100,7 @@ impl RaftMachine {
         store: SnapshotStore,
         log: GroupLog,
         index: Arc<applied_index::AppliedIndex>,
-    ) -> (Self, Applied) {
+    ) -> Result<(Self, Applied), FatalError> {
         let applier = Applier::replacing(machine, store.charter_id(), log.committed());
         Self::with(applier, store, log, index)
     }
@@ -206,16 +110,10 @@ impl RaftMachine {
         store: SnapshotStore,
         log: GroupLog,
         index: Arc<applied_index::AppliedIndex>,
-    ) -> (Self, Applied) {
+    ) -> Result<(Self, Applied), FatalError> {
         index.reset();
-        let applied = Applied {
-            shared: Arc::new(AppliedInner {
-                index,
-                recorder: applier.recorder().clone(),
-                time: Mutex::new(None),
-                progress: watch::Sender::default(),
-            }),
-        };
+        applier.recall_panics(&log)?;
+        let applied = Applied::new(index, applier.recorder().clone());
         let machine = Self {
             applier,
             store,
@@ -223,14 +121,14 @@ impl RaftMachine {
             applied: applied.clone(),
             unpublished_results: UnpublishedResults::default(),
             halted: false,
+            checkpoint_due: None,
         };
-        (machine, applied)
+        Ok((machine, applied))
     }
 
     async fn apply_entry(&mut self, (entry, responder): EntryResponder<Types>) -> io::Result<()> {
         let record = types::record(entry).map_err(io::Error::other)?;
-        let applied = replay::apply(&mut self.applier, &record, &self.store, &self.log).await;
-        let items = applied.map_err(|halt| self.halt(halt))?;
+        let items = self.apply_record(&record).await.map_err(io::Error::other)?;
         let answered: usize = items.iter().map(ItemReply::len).sum();
         self.unpublished_results.entries += 1;
         self.unpublished_results.bytes += record.payload.len() + answered;
@@ -259,7 +157,7 @@ impl RaftMachine {
         if self.moves_on() {
             return;
         }
-        let outcomes = self.applied.shared.index.outcomes();
+        let outcomes = self.applied.visible().outcomes();
         let entry = (record.id, &*record.payload);
         let outcomes = outcomes.take(self.store.charter_id(), entry, items);
         self.unpublished_results.outcomes.extend(outcomes);
@@ -320,7 +218,7 @@ impl RaftMachine {
             outcome.deliver();
         }
         if let Some(index) = visible {
-            self.applied.shared.index.advance(index);
+            self.applied.visible().advance(index);
         }
         for (responder, reply) in unpublished_results.answers {
             responder.send(reply);
@@ -352,11 +250,17 @@ impl RaftMachine {
 
     async fn follow_one(&mut self, record: &Record) -> Result<Vec<ItemReply>, FatalError> {
         consume_budget().await;
+        self.apply_record(record).await
+    }
+
+    /// Applies an entry. If a command panics, also waits until the members have decided that result.
+    async fn apply_record(&mut self, record: &Record) -> Result<Vec<ItemReply>, FatalError> {
         let applied = replay::apply(&mut self.applier, record, &self.store, &self.log).await;
-        if let Err(halt) = &applied {
-            drop(self.halt(halt.clone()));
+        let items = applied.inspect_err(|halt| drop(self.halt(halt.clone())))?;
+        if self.applier.has_panicked() {
+            Box::pin(self.applier.recorder().await_verdicts()).await;
         }
-        applied
+        Ok(items)
     }
 
     /// Restores the stored snapshot, and applies the entries of the log before `end`. Notifies no
@@ -408,10 +312,13 @@ impl RaftMachine {
         mut self,
         founders: &BTreeSet<MemberId>,
         store: &SnapshotStore,
-        also: Vec<Op>,
+        mut also: Vec<Op>,
     ) -> io::Result<()> {
         // No result is final until this method completes.
         self.replay(u64::MAX).await?;
+        if let Some(index) = self.applier.recorder().take().stray_completion {
+            also.push(log_metadata::contradicts(Some(index)));
+        }
         let founders = types::founders(founders).map_err(io::Error::other)?;
         self.applier.found(store.charter_id(), founders);
         let frozen = self.applier.freeze().ok_or(io::ErrorKind::NotFound)?;
@@ -422,10 +329,19 @@ impl RaftMachine {
     /// Takes a snapshot of the current state, for a member that follows without Raft.
     ///
     /// # Errors
-    /// Fails if the snapshot cannot be stored.
-    pub(crate) async fn checkpoint(&mut self) -> io::Result<Snapshot> {
+    /// Fails if the log's storage has failed. The status has any other failure.
+    pub(crate) async fn checkpoint(&mut self) -> io::Result<()> {
         let mut builder = self.get_snapshot_builder().await;
-        builder.build().await.map_err(io::Error::from)
+        self.checkpoint_due = match builder.build().await? {
+            Some(_) => None,
+            None => Some(rt::now() + self.applied.snapshot_delay()),
+        };
+        Ok(())
+    }
+
+    /// Whether a failed checkpoint should be tried again now.
+    pub(crate) fn owes_checkpoint(&self) -> bool {
+        self.checkpoint_due.is_some_and(|due| due <= rt::now())
     }
 
     fn publish(&mut self) {
@@ -522,195 +438,24 @@ impl SnapshotSource for RaftMachine {
     }
 }
 
-/// Builds a snapshot of the state as it was when the builder was created.
-pub(crate) struct Builder {
-    /// The mutex exists only because `StateImage` need not be `Sync`.
-    frozen: Mutex<Option<StateImage>>,
-    store: SnapshotStore,
-    log: GroupLog,
-    applied: Applied,
-}
-
-#[derive(Debug)]
-enum SnapshotBuildError {
-    /// The disk is full. The builder keeps the state image for a retry.
-    Full(io::Error),
-    /// The state holds a value that cannot be encoded.
-    Unencodable(io::Error),
-    /// Any other failure to build the snapshot.
-    Failed(io::Error),
-    /// The snapshot was written, but updating the log failed. The storage reports the cause.
-    Log(io::Error),
-}
-
-impl From<SnapshotBuildError> for io::Error {
-    fn from(build_error: SnapshotBuildError) -> Self {
-        match build_error {
-            SnapshotBuildError::Full(error)
-            | SnapshotBuildError::Unencodable(error)
-            | SnapshotBuildError::Failed(error)
-            | SnapshotBuildError::Log(error) => error,
-        }
-    }
-}
-
-impl Builder {
-    async fn build(&mut self) -> Result<Snapshot, SnapshotBuildError> {
-        let frozen = lock(&self.frozen).take().ok_or_else(|| {
-            let text = "there is nothing to make a snapshot of";
-            SnapshotBuildError::Failed(io::Error::new(io::ErrorKind::NotFound, text))
-        })?;
-        let as_new = |snapshot: &Snapshot| snapshot.outranks(frozen.last.index);
-        if let Some(current) = self.store.current().filter(as_new) {
-            return Ok(current);
-        }
-        let snapshot = match self.store.write(frozen).await {
-            Ok(snapshot) => snapshot,
-            Err(error) => {
-                if error
-                    .get_ref()
-                    .is_some_and(|error| error.is::<Unencodable>())
-                {
-                    return Err(SnapshotBuildError::Unencodable(error));
-                }
-                if !is_full(error.kind()) && !rt::is_transient(&error) {
-                    return Err(SnapshotBuildError::Failed(error));
-                }
-                return Err(SnapshotBuildError::Full(error));
-            }
+impl Drop for RaftMachine {
+    /// Only now is the state final, because openraft applies entries until it drops the replica.
+    fn drop(&mut self) {
+        let Some(receiver) = self.applied.take_last_image_wish() else {
+            return;
         };
-        let published = self.store.publish(&self.log, snapshot).await;
-        published.map_err(SnapshotBuildError::Log)
-    }
-}
-
-impl RaftSnapshotBuilder<Types> for Builder {
-    type SnapshotData = Snapshot;
-
-    /// Waits while the disk is full, and forever if the state cannot be encoded. Waiting is safe,
-    /// because the log keeps all entries until a snapshot covers them.
-    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, Snapshot>> {
-        let mut backoff = DISK_FULL_BACKOFF;
-        let recorder = self.applied.recorder().clone();
-        recorder.until(Gates::allows_snapshot).await;
-        loop {
-            match self.build().await {
-                Ok(snapshot) => {
-                    self.applied.set_full(None);
-                    return raft_snapshot(snapshot);
-                }
-                Err(SnapshotBuildError::Full(error)) => {
-                    tracing::warn!(%error, "no room for a snapshot: the log grows until disk space is freed");
-                    self.applied.set_full(Some(format!(
-                        "{NO_ROOM} of the state, so the log grows; free some disk space: {error}"
-                    )));
-                    rt::sleep(backoff.delay()).await;
-                }
-                Err(SnapshotBuildError::Unencodable(error)) => {
-                    let why = format!(
-                        "no snapshot can be made, so the log grows until the program is corrected and restarted: \
-                         {error}"
-                    );
-                    tracing::error!("{why}");
-                    self.applied.set_full(Some(why));
-                    std::future::pending::<()>().await;
-                }
-                Err(SnapshotBuildError::Failed(error)) => {
-                    self.applied.halt(FatalError::snapshot(&error));
-                    return Err(error);
-                }
-                Err(SnapshotBuildError::Log(error)) => return Err(error),
-            }
+        let recorder = self.applier.recorder();
+        let covered = self.store.current().map(|it| it.header().last.index);
+        if self.applier.last_command().max(self.applier.unrepeatable()) > covered
+            && !self.halted
+            && recorder.is_at_rest()
+            && recorder.is_certain()
+            && recorder.gates().allows_extra_snapshot()
+            && !self.applier.has_early_values()
+            && let Some(image) = self.applier.freeze()
+        {
+            // The time for stopping may be over.
+            drop(receiver.send(image));
         }
     }
-}
-
-impl Applied {
-    /// Publishes the replica's progress to watchers.
-    fn publish(&self, applier: &Applier) {
-        let mut time = lock(&self.shared.time);
-        // An entry without a timestamp, such as a leader's first, must not restart the time since the last.
-        if time.is_none_or(|(known, _)| known != applier.now()) {
-            *time = Some((applier.now(), rt::now()));
-        }
-        drop(time);
-        self.shared.progress.send_if_modified(|progress| {
-            let (membership, at) = applier.membership();
-            let known = progress.membership.as_ref().map(|known| known.log_id);
-            if known != at
-                && let Some(at) = at
-            {
-                match types::decode_membership(membership) {
-                    Ok(decoded) => {
-                        let membership = types::committed_membership(&decoded, at);
-                        progress.membership = Some(Arc::new(membership));
-                    }
-                    // Unexpected: the membership came from openraft, or was already decoded for it.
-                    Err(error) => tracing::error!(%error, "cannot decode the applied membership"),
-                }
-            }
-            if progress.superseded.as_ref() != applier.superseded() {
-                progress.superseded = applier.superseded().cloned();
-            }
-            if *progress.used != *applier.used() {
-                progress.used = Arc::new(applier.used().clone());
-            }
-            progress.switched_at = applier.switched_at();
-            progress.unrepeatable = applier.unrepeatable();
-            progress.commands = applier.has_commands();
-            progress.timers = applier.timers();
-            if progress.timer_panics.0 != applier.timer_panics().0 {
-                progress.timer_panics.clone_from(applier.timer_panics());
-            }
-            progress.floor = applier.floor();
-            progress.uptime = applier.uptime();
-            progress.open_sessions = applier.open_sessions();
-            let before = std::mem::replace(&mut progress.applied, applier.last());
-            before != progress.applied
-        });
-    }
-
-    /// Publishes the reason why a snapshot is delayed, or clears the reason.
-    fn set_full(&self, why: Option<String>) {
-        self.shared.progress.send_if_modified(|progress| {
-            let changed = progress.full != why;
-            progress.full = why;
-            changed
-        });
-    }
-
-    /// Publishes a fatal error and converts it to an I/O error.
-    fn halt(&self, halt: FatalError) -> io::Error {
-        tracing::error!(%halt, "the state machine of a group has stopped");
-        self.shared.progress.send_modify(|progress| {
-            progress.halted.get_or_insert(halt.clone());
-        });
-        io::Error::other(halt)
-    }
-}
-
-/// Converts a snapshot header to openraft's metadata.
-pub(super) fn snapshot_meta(header: &Header) -> io::Result<SnapshotMetaOf<Types>> {
-    Ok(SnapshotMetaOf::<Types> {
-        last_log_id: Some(types::raft_log_id(header.last)),
-        last_membership: stored_membership(&header.membership, header.membership_at)?,
-    })
-}
-
-fn raft_snapshot(snapshot: Snapshot) -> io::Result<SnapshotOf<Types, Snapshot>> {
-    let meta = snapshot_meta(snapshot.header())?;
-    Ok(SnapshotOf::<Types, Snapshot> { meta, snapshot })
-}
-
-fn stored_membership(
-    membership: &[u8],
-    at: Option<LogId>,
-) -> io::Result<StoredMembershipOf<Types>> {
-    let Some(at) = at else {
-        return Ok(StoredMembershipOf::<Types>::default());
-    };
-    let membership = types::decode_membership(membership)
-        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-    let at = types::raft_log_id(at);
-    Ok(StoredMembership::new(Some(at), membership))
 }

@@ -4,17 +4,18 @@
 //!   type.
 //! - [`types`] and [`runtime`] supply openraft's type configuration and async runtime.
 //! - [`clock`] changes openraft's timeouts while it runs.
-//! - [`log`] and [`machine`] adapt a group's log and replica.
+//! - [`log`] and [`machine`] adapt a group's log and replica. [`applied`] shows the replica's progress.
 //! - [`network`] sends requests over a node's connections, and `serve` answers them.
 //! - [`pipeline`] carries entries, and [`snapshot`] carries snapshots. [`latest_stream`] chooses
 //!   between competing streams.
 //! - [`wire`] defines and validates the messages.
 //! - [`favourite`] avoids split votes.
 //! - [`early_commit`] halves the messages that small groups need for a commit.
-//! - [`compact`] triggers snapshots, and [`rewrite`] replaces a damaged snapshot.
+//! - [`compact`] triggers snapshots, [`snapshot_builder`] writes them, and [`rewrite`] replaces a damaged snapshot.
 //! - [`power_cut`] restricts votes after a power cut, and [`contradiction`] notices lost entries.
 //! - [`log_filter`] keeps openraft's messages out of the application's log.
 
+mod applied;
 mod clock;
 mod commit_delay;
 mod compact;
@@ -40,15 +41,17 @@ mod rewrite;
 mod runtime;
 mod serve;
 mod snapshot;
+mod snapshot_builder;
 mod status;
 #[cfg(test)]
 mod tests;
 mod types;
 mod wire;
 
+pub(crate) use applied::{Applied, Progress as MachineStatus};
 pub(crate) use contradiction::{Contradiction, can_share_log};
 pub(crate) use log::RaftLog;
-pub(crate) use machine::{Applied, Progress as MachineStatus, RaftMachine};
+pub(crate) use machine::RaftMachine;
 pub(crate) use network::{MemberConnections, OpenStreamError, Purpose, Slots};
 pub(crate) use node::{ChangeError, Config, Node, ProposeError, ReadError};
 pub(crate) use serve::serve;

@@ -209,19 +209,31 @@ impl Snapshot {
 
     /// Reads and verifies the whole payload.
     pub(crate) async fn content(&self) -> io::Result<Vec<u8>> {
-        let inner = self.inner.clone();
-        rt::retry_blocking(move || {
-            let bytes = usize::try_from(inner.header.bytes);
-            let bytes = bytes.map_err(|_| io::ErrorKind::FileTooLarge)?;
-            let mut content = Vec::with_capacity(bytes);
-            for n in 0..inner.header.chunks {
-                let chunk = inner.read(n)?;
-                let payload = chunk.len().saturating_sub(CHECK_LEN);
-                content.extend_from_slice(chunk.get(..payload).unwrap_or_default());
-            }
-            Ok(content)
-        })
-        .await
+        let snapshot = self.clone();
+        rt::retry_blocking(move || snapshot.blocking_content()).await
+    }
+
+    /// Like `content`, on the calling thread.
+    pub(crate) fn blocking_content(&self) -> io::Result<Vec<u8>> {
+        let bytes = usize::try_from(self.header().bytes);
+        let bytes = bytes.map_err(|_| io::ErrorKind::FileTooLarge)?;
+        let mut content = Vec::with_capacity(bytes);
+        self.append_chunks(0..self.header().chunks, &mut content)?;
+        Ok(content)
+    }
+
+    /// Reads and verifies chunks on the calling thread, and appends their payloads.
+    pub(super) fn append_chunks(
+        &self,
+        chunks: Range<u64>,
+        content: &mut Vec<u8>,
+    ) -> io::Result<()> {
+        for n in chunks {
+            let chunk = self.inner.read(n)?;
+            let payload = chunk.len().saturating_sub(CHECK_LEN);
+            content.extend_from_slice(chunk.get(..payload).unwrap_or_default());
+        }
+        Ok(())
     }
 
     /// Reads the events that this node has saved with the snapshot, if there are any.

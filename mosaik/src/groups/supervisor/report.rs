@@ -16,7 +16,7 @@ use crate::{
             error::{Refusal, Unavailable},
             status::{
                 AWAITS_FILES, AWAITS_VOTE, GroupStatus, LOW_TOKENS, NO_ROOM, PeerRefusal, Phase,
-                TAKES_RESTORE, YOUNGER,
+                SnapshotFailure, TAKES_RESTORE, YOUNGER,
             },
         },
         leader::alarm::Looping,
@@ -192,6 +192,17 @@ impl Report {
             .extend(faults.into_iter().chain(risks).take(MAX_UNJOINED));
     }
 
+    fn add_snapshot_failure(&mut self, group: &Subject, failure: &SnapshotFailure) {
+        let remedy = match failure {
+            SnapshotFailure::NoRoom(_) => return self.without_room.push(group.name.clone()),
+            SnapshotFailure::Io(_) => {
+                "check the disk and `ulimit -n`; the member tries again by itself"
+            }
+            SnapshotFailure::State(_) => "correct the program, or remove the value with a command",
+        };
+        self.problems.push(group.risk(failure.to_string(), remedy));
+    }
+
     /// Adds a member or a client. Of several handles of one group, the first gives the role.
     fn add(&mut self, facts: &GroupFacts, side: Side) {
         if facts.closed == Some(CloseReason::Closed) {
@@ -214,14 +225,8 @@ impl Report {
                     None => Some(it),
                 }));
             self.problems.extend(risks(&subject, status, &group));
-            match &status.full {
-                Some(note) if note.starts_with(NO_ROOM) => {
-                    self.without_room.push(group.name.clone())
-                }
-                Some(note) => self
-                    .problems
-                    .push(subject.risk(note, "correct the program")),
-                None => {}
+            if let Some(failure) = &status.snapshot_failure {
+                self.add_snapshot_failure(&subject, failure);
             }
         }
         self.problems

@@ -57,7 +57,7 @@ pub(super) fn begin(
         recovery: waits_for_charter(host),
         rebuilds: host.rebuilds(),
         clock: running.and_then(|running| running.clock_trouble()),
-        full: machine.full,
+        snapshot_failure: machine.snapshot_failure,
         timer_panics: machine.timer_panics,
         ..GroupStatus::default()
     }

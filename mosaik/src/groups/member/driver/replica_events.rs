@@ -132,7 +132,7 @@ fn machine_changed(before: &MachineStatus, now: &MachineStatus) -> bool {
         || !(Arc::ptr_eq(&before.used, &now.used) || before.used == now.used)
         || before.superseded != now.superseded
         || before.switched_at != now.switched_at
-        || before.full != now.full
+        || before.snapshot_failure != now.snapshot_failure
         || before.halted != now.halted
 }
 
@@ -143,6 +143,7 @@ mod tests {
     use futures::FutureExt as _;
 
     use super::*;
+    use crate::groups::common::status::SnapshotFailure;
     use crate::{
         groups::{
             proto::{log_id::LogId, membership::Membership},
@@ -238,9 +239,9 @@ mod tests {
                     .send_modify(|machine| machine.commands = true)
             },
             |fixture| {
-                fixture
-                    .machine
-                    .send_modify(|machine| machine.full = Some("no room".into()))
+                fixture.machine.send_modify(|machine| {
+                    machine.snapshot_failure = Some(SnapshotFailure::NoRoom("full".into()))
+                })
             },
             |fixture| {
                 let membership = Some(Arc::new(membership()));

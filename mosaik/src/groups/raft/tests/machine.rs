@@ -27,7 +27,7 @@ use crate::{
             founding::charter::CharterId,
             session::{Request, SessionId},
         },
-        raft::machine::{Applied as Watched, RaftMachine},
+        raft::{Applied as Watched, RaftMachine},
         snapshot::{format::Snapshot, store::SnapshotStore},
         storage::{GroupLog, Kind, Op, Record},
     },
@@ -372,20 +372,28 @@ fn full_disk_delays_snapshot() {
         let member = Member::start(&storage, &store, &ErasedMachine::new::<Sums>()).await;
         let session = first_run(&member).await;
         let before = store.current().unwrap().header().last;
-        let (at, _) = member.write(vec![batch(session, 200, &[])]).await;
+        member.write(vec![batch(session, 200, &[])]).await;
         disk.disk().set_faults(|faults| faults.capacity = Some(0));
         member.raft.trigger().snapshot().await.unwrap();
-        let full = seen(member.applied.watch(), |progress| progress.full.is_some()).await;
+        let full = seen(member.applied.watch(), |progress| {
+            progress.snapshot_failure.is_some()
+        })
+        .await;
         assert_eq!(full.halted, None);
         let drafts = rt::fs::list(dir).unwrap();
         let is_draft = |path: &&std::path::PathBuf| path.to_string_lossy().ends_with(".new");
         assert_eq!(drafts.iter().filter(is_draft).count(), 0);
         // Writes that fit into the log still succeed.
-        member.write(vec![batch(session, 201, &[])]).await;
+        let (at, _) = member.write(vec![batch(session, 201, &[])]).await;
         rt::sleep(Duration::from_secs(60)).await;
         assert_eq!(store.current().unwrap().header().last, before);
         disk.disk().set_faults(|faults| faults.capacity = None);
-        seen(member.applied.watch(), |progress| progress.full.is_none()).await;
+        member.applied.recorder().snapshot_wanted().await;
+        member.snapshot().await;
+        seen(member.applied.watch(), |progress| {
+            progress.snapshot_failure.is_none()
+        })
+        .await;
         assert_eq!(store.current().unwrap().header().last.index, at);
         member.write(vec![batch(session, 202, &[])]).await;
         member.raft.shutdown().await.unwrap();
@@ -407,8 +415,16 @@ async fn unencodable_state_keeps_the_log_and_says_why() {
     )
     .await;
     member.raft.trigger().snapshot().await.unwrap();
-    let full = seen(member.applied.watch(), |progress| progress.full.is_some()).await;
-    assert!(full.full.unwrap().contains("a field is left out"));
+    let full = seen(member.applied.watch(), |progress| {
+        progress.snapshot_failure.is_some()
+    })
+    .await;
+    assert!(
+        full.snapshot_failure
+            .unwrap()
+            .to_string()
+            .contains("a field is left out")
+    );
     assert_eq!(full.halted, None);
     // Commands still succeed, and the log keeps all of them.
     let opened = Item::Open { peer: me().peer };
@@ -417,17 +433,18 @@ async fn unencodable_state_keeps_the_log_and_says_why() {
     assert_eq!(member.log.ends().0, None);
 }
 
-/// Any disk error other than a full disk stops the replica.
 #[test]
-fn snapshot_write_error_is_fatal() {
+fn snapshot_write_error_is_reported_and_retried() {
     simulated(1, async |disk| {
         let (storage, store) = storage_in("d".as_ref()).await;
         let member = Member::start(&storage, &store, &ErasedMachine::new::<Sums>()).await;
         let fault = Some(io::ErrorKind::Other);
         disk.disk().set_faults(|faults| faults.write_error = fault);
         member.raft.trigger().snapshot().await.unwrap();
-        let halted = seen(member.applied.watch(), |progress| progress.halted.is_some()).await;
-        assert!(matches!(halted.halted, Some(FatalError::Snapshot { .. })));
+        let failed = seen(member.applied.watch(), |it| it.snapshot_failure.is_some()).await;
+        assert_eq!(failed.halted, None);
+        let retried = member.applied.recorder().snapshot_wanted();
+        rt::timeout(Duration::from_secs(60), retried).await.unwrap();
     });
 }
 
@@ -498,7 +515,7 @@ impl BareReplica {
             receiving.push(chunk).await?;
         }
         let snapshot = receiving.finish().await?;
-        let meta = super::super::machine::snapshot_meta(snapshot.header())?;
+        let meta = super::super::snapshot_builder::snapshot_meta(snapshot.header())?;
         self.machine.install_snapshot(&meta, snapshot).await
     }
 }
@@ -562,7 +579,7 @@ async fn local_waiter_gets_only_committed_results() {
     assert!(expected.now_or_never().is_none());
 }
 
-async fn build(mut builder: super::super::machine::Builder) -> u64 {
+async fn build(mut builder: super::super::snapshot_builder::Builder) -> u64 {
     let built = builder.build_snapshot().await.unwrap();
     assert_eq!(
         built.meta.last_log_id,
@@ -662,7 +679,7 @@ async fn mismatched_snapshot_is_not_installed() {
     from.apply_to(5).await;
     build(from.machine.get_snapshot_builder().await).await;
     let snapshot = from.store.current().unwrap();
-    let meta = super::super::machine::snapshot_meta(snapshot.header()).unwrap();
+    let meta = super::super::snapshot_builder::snapshot_meta(snapshot.header()).unwrap();
     let mut to = BareReplica::new().await;
     let mut other = meta.clone();
     other.last_log_id = Some(types::raft_log_id(LogId { term: 1, index: 6 }));
