@@ -272,6 +272,8 @@ impl Builder {
     ///
     /// Meanwhile the node keeps the lead, and renews the lock's lease. Afterwards it logs an error and cancels the task.
     /// If the task still works, its lease lapses.
+    ///
+    /// The last snapshots of durable members get the rest of this time.
     pub fn task_grace(mut self, limit: Duration) -> Self {
         self.task_grace = limit;
         self

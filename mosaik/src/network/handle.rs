@@ -317,7 +317,7 @@ impl NodeParts {
         })
     }
 
-    /// Closes the services within `grace`.
+    /// Closes the services within `grace`. The last snapshots get the longer of `grace` and `limit`.
     /// Drains the streams for at most `limit`, sends final acknowledgements, notifies peers and
     /// stops all tasks. Waits at most `close` for peers to confirm. Every step is idempotent.
     async fn stop(&self, grace: Duration, limit: Duration, close: Duration) {
@@ -331,13 +331,13 @@ impl NodeParts {
         let limit = if has_streams {
             // An answer stream may read a group or a topic, so those stay open. It needs no lead.
             let passed_on = async {
-                let left = self.end_work(limit).await;
+                let left = self.end_work(grace, limit).await;
                 self.groups.yield_leads();
                 left
             };
             tokio::join!(biased; passed_on, closing).0
         } else {
-            self.end_work(limit).await
+            self.end_work(grace, limit).await
         };
         self.groups.stop().await;
         if !self.streams.drain(limit).await {
@@ -348,7 +348,7 @@ impl NodeParts {
             connection.close(CloseCode::ShuttingDown, "the node shuts down");
         }
         // A slow disk must not delay the goodbyes.
-        self.groups.close_late_disk().await;
+        self.groups.close_disk().await;
         self.tasks.cancel();
         self.endpoint.close(close).await;
         self.tasks.wait().await;
@@ -359,12 +359,12 @@ impl NodeParts {
     }
 
     /// Ends the jobs, the leader tasks and the lock tasks. Returns the rest of `limit`.
-    async fn end_work(&self, limit: Duration) -> Duration {
+    async fn end_work(&self, grace: Duration, limit: Duration) -> Duration {
         // A job may need groups and producers, so the workers finish first.
         let began = rt::now();
         self.streams.drain_workers(limit * 4 / 5).await;
         let left = limit.saturating_sub(began.elapsed());
-        self.groups.stop_tasks().await;
+        self.groups.stop_tasks(grace.max(limit)).await;
         let began = rt::now();
         // The next leader's token fences the datums that are still in flight.
         self.streams.drain_fenced(limit / 10).await;

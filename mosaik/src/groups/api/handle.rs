@@ -183,8 +183,8 @@ impl Groups {
     }
 
     /// Closes the logs that were still being opened during `stop`.
-    pub(crate) async fn close_late_disk(&self) {
-        self.inner.close_late_disk().await;
+    pub(crate) async fn close_disk(&self) {
+        self.inner.close_disk().await;
     }
 
     /// Sets the node that leader tasks get.
@@ -203,8 +203,8 @@ impl Groups {
     }
 
     /// Ends the leader tasks and the lock tasks. A lock is released through its group, so this precedes `stop`.
-    pub(crate) async fn stop_tasks(&self) {
-        self.inner.stop_tasks().await;
+    pub(crate) async fn stop_tasks(&self, for_snapshots: Duration) {
+        self.inner.stop_tasks(for_snapshots).await;
     }
 
     /// Lets other members take the leads, while the groups continue. This follows `stop_tasks`.

@@ -131,7 +131,8 @@ impl Compaction {
         let rest = log.bytes(0..u64::MAX).checked_sub(MAX_PURGE.bytes);
         let kept = rest.map_or(kept, |rest| kept.min(log.tail(log.next(), rest)));
         let kept = kept.min(log.first().saturating_add(MAX_PURGE.entries));
-        let kept = kept.max(self.floor.min(covered));
+        // Without the first entry, a new member starts from the snapshot, and replays no old command with its own build.
+        let kept = kept.max(self.floor.max(1).min(covered));
         if kept <= self.kept.max(log.first()) {
             return None;
         }
@@ -206,11 +207,11 @@ mod tests {
         };
         let small = log(500, 0);
         check(&small, 0, None);
-        check(&small, 10, None);
+        check(&small, 10, Some(0));
         check(&small, 11, Some(0));
         check(&small, 500, Some(489));
         let large = log(50, 100);
-        check(&large, 3, None);
+        check(&large, 3, Some(0));
         check(&large, 4, Some(0));
         check(&large, 20, Some(16));
         // A single entry exceeds the `keep` limit.

@@ -206,6 +206,7 @@ impl MemberTask {
             marker: node.marker.subscribe(),
             slots: node.slots.clone(),
             turns: node.turns.clone(),
+            last_snapshots: node.last_snapshots.clone(),
             tasks: node.tasks.clone(),
             stop: self.stop.subscribe(),
         };

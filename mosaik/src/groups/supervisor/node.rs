@@ -33,6 +33,7 @@ use crate::{
         member::{
             comparison::Turns,
             driver::Stop,
+            extra_snapshots::LastSnapshots,
             peers::{OperatorSecret, PeerTable, RestoreConfig},
         },
         message::client::Version,
@@ -47,7 +48,7 @@ use crate::{
 
 /// How long a graceful stop waits for groups to hand over their leads and votes.
 const HAND_OVER: Duration = Duration::from_secs(5);
-/// How long a stopping node waits for its peers to receive its leave messages.
+/// How long a stopping node waits for its sessions to close, and for its peers to receive its leave messages.
 const GOODBYE: Duration = Duration::from_millis(250);
 /// While no group needs the disk, this number of pauses lies between two attempts to open it. Each attempt reads all logs.
 const UNNEEDED_PAUSES: usize = 30;
@@ -108,6 +109,7 @@ pub(crate) struct Node {
     /// Each outgoing snapshot transfer holds a slot.
     pub(super) slots: Slots,
     pub(super) turns: Turns,
+    pub(super) last_snapshots: LastSnapshots,
 }
 
 impl fmt::Debug for Node {
@@ -193,6 +195,7 @@ impl Node {
             singletons: Mutex::default(),
             kept: KeptClients::new(&tasks),
             turn_tasks: tasks.nested(),
+            last_snapshots: LastSnapshots::new(&tasks),
             stop_turns: CancellationToken::new(),
             tasks,
             state: Mutex::default(),
@@ -342,8 +345,11 @@ impl Node {
         state.clients.iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// Ends the leader tasks and the lock tasks, within `task_grace` and a second.
-    pub(crate) async fn stop_tasks(&self) {
+    /// Ends the leader tasks and the lock tasks, within `task_grace` and a second. The last snapshots get the
+    /// rest of `task_grace`, but at most the rest of `for_snapshots`.
+    pub(crate) async fn stop_tasks(&self, for_snapshots: Duration) {
+        self.last_snapshots
+            .allow(self.config.task_grace.min(for_snapshots));
         self.stop_turns.cancel();
         self.turn_tasks.wait().await;
     }
@@ -388,7 +394,6 @@ impl Node {
         if says_goodbye {
             self.peer_table.flush(GOODBYE).await;
         }
-        self.close_disk().await;
     }
 
     /// Closes a session, unless no leader is in sight. A group that is down must not delay a shutdown.
@@ -402,13 +407,11 @@ impl Node {
         }
     }
 
-    /// Waits for a storage that is being opened, and closes it. Until then, the data directory must stay locked.
-    pub(crate) async fn close_late_disk(&self) {
+    /// Waits for the last snapshots and for a storage that is being opened, and closes the storage. Until then, the
+    /// data directory must stay locked.
+    pub(crate) async fn close_disk(&self) {
+        self.last_snapshots.finish().await;
         drop(self.disk_opening.lock().await);
-        self.close_disk().await;
-    }
-
-    async fn close_disk(&self) {
         let durable = self.durable.borrow().clone();
         if let Disk::Open(storage) = durable {
             storage.close().await;

@@ -168,6 +168,17 @@ pub(super) fn keeps_vote(host: &Host) -> bool {
     (host.membership()).is_none_or(|it| it.votes(&host.me()) && it.members().len() > 1)
 }
 
+/// If the member will start again from its log, lets its replica leave a snapshot.
+pub(super) fn plan_last_snapshot(host: &Host) {
+    let is_erased = host.shared().seat().is_some_and(|it| it.exit.is_some());
+    if let Some(replica) = host.replica()
+        && host.stop_request() == Stop::Shutdown
+        && !is_erased
+    {
+        replica.plan_last_snapshot(&host.parts().last_snapshots);
+    }
+}
+
 /// Peers never admit an incarnation that has left. A member with entries learns that at its next join, and takes a new
 /// incarnation. A member whose removal has just emptied its log would not, so it takes the new incarnation here.
 pub(super) async fn renew_empty_log(host: &Host) {

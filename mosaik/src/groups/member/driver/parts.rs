@@ -9,7 +9,7 @@ use crate::{
         client::group_inner::GroupInner,
         common::{error::Refusal, options::ResolvedOptions},
         machine::Machine,
-        member::{comparison::Turns, peers::PeerTable},
+        member::{comparison::Turns, extra_snapshots::LastSnapshots, peers::PeerTable},
         proto::founding::message::Record,
         raft::Slots,
         storage::{GroupLog, Storage, log_metadata},
@@ -39,6 +39,7 @@ pub(crate) struct DriverParts {
     pub(crate) marker: watch::Receiver<Option<PathBuf>>,
     pub(crate) slots: Slots,
     pub(crate) turns: Turns,
+    pub(crate) last_snapshots: LastSnapshots,
     pub(crate) tasks: Tasks,
     pub(crate) stop: watch::Receiver<Stop>,
 }

@@ -324,6 +324,7 @@ impl Driver {
         let keeps_vote = leave::keeps_vote(&self.host);
         if *ending == DriverExit::Asked {
             self.host.secure_snapshot().await;
+            leave::plan_last_snapshot(&self.host);
         }
         self.stop_replica().await;
         match ending {
