@@ -12,6 +12,7 @@ use tokio::sync::RwLock;
 
 use super::group::Group;
 use crate::groups::{
+    client::{route::LeaderRoute, session::current_route},
     machine::{StateType, layer::Look},
     schema::Runs,
     supervisor::{resources::Resources, turn::Hold},
@@ -68,7 +69,7 @@ impl Scheduled {
             group.under(hold.grant.permit.clone()),
             hold,
             resources,
-            look,
+            when_certain(group, look),
         );
         Box::pin(async move {
             // The body's handle keeps the channel open.
@@ -90,4 +91,20 @@ impl Scheduled {
             Ok(())
         })
     }
+}
+
+/// Hides the state while a result in it may not last. A task could otherwise send a message that a repair takes back.
+fn when_certain(group: &Group<()>, look: Arc<Look>) -> Arc<Look> {
+    let shared = group.joined().shared.clone();
+    Arc::new(move |read| {
+        // Without this route, the turn is about to end.
+        let Some(LeaderRoute::Local(replica)) = current_route(&mut shared.routes()) else {
+            return;
+        };
+        look(&mut |state| {
+            if replica.comparison().recorder().is_certain() {
+                read(state);
+            }
+        });
+    })
 }

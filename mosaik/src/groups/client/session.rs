@@ -574,7 +574,7 @@ mod tests {
         ] {
             let asked = std::sync::atomic::AtomicUsize::new(0);
             let ask = || {
-                let asked = asked.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+                let asked = asked.fetch_add(1, Ordering::Relaxed);
                 let (committed, applied) = answers[asked];
                 shared.progress().advance(applied);
                 std::future::ready(Ok(Some(committed)))

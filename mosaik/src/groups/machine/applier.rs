@@ -2,6 +2,7 @@
 
 use std::{
     cell::Cell,
+    fmt,
     sync::{Arc, MutexGuard},
     time::Duration,
 };
@@ -20,11 +21,11 @@ use super::{
     import::{ImportContext, ImportReply, Step},
     recorder::{Position, Recorded, Recorder},
     state::{Digest, MAX_INDEX, State, Superseded},
+    stored_panics,
     timers::{Firing, TimerStatus},
     used_commands::UsedCommands,
 };
 use crate::{
-    compact::VecMap,
     groups::{
         common::status::TimerPanic,
         proto::{
@@ -39,11 +40,12 @@ use crate::{
             group_time::MAX_TIME,
             journal::{Journal, SavedEvents},
             log_id::LogId,
+            panics::{Panic, Place},
             session::{Request, Verdict},
         },
         schema::Switch,
         snapshot::image::Image,
-        storage::{Kind, Record},
+        storage::{GroupLog, Kind, Record},
     },
     id::PeerId,
     rt::lock,
@@ -52,28 +54,35 @@ use crate::{
 
 /// Replies larger than this many bytes are moved out of the scratch buffer instead of copied.
 const MAX_COPIED_REPLY: usize = 4096;
+/// After this many panics, a snapshot replaces their entries. That limits the records that a member stores.
+const MAX_LOGGED_PANICS: usize = 256;
 
 /// Applies log entries in order to a [`Machine`] and to the replicated metadata.
 ///
 /// If a command panics, the applier is *broken* and applies nothing until it is rewound to before
-/// that entry. The applier remembers the item, and returns the panic as its reply when the entry is
+/// that entry. The recorder remembers the item, whose reply is the panic when the entry is
 /// applied again. [`replay`](super::replay) drives these steps.
 #[derive(Debug)]
 pub(crate) struct Applier {
     machine: Box<dyn Machine>,
     charter_id: CharterId,
     state: State,
-    /// Items that panicked in entries that may still be replayed. Maps (entry index, item position)
-    /// to (command position, panic message).
-    panicked: VecMap<(u64, u32), (u32, String)>,
+    /// The known panics of the last entry.
+    panicked: Vec<Panic>,
+    /// The number of panics since `snapshot_wanted_at`.
+    logged_panics: usize,
+    /// The last entry in which this replica has run a command or a timer.
+    last_command: Option<u64>,
     /// The number of timers that have panicked, and a description of the latest.
     timer_panics: (u32, TimerPanic),
+    /// The place of that timer.
+    counted_timer: Option<Place>,
     /// The metadata that belongs to the in-memory checkpoint of the user's state.
     kept: Option<State>,
     recorder: Arc<Recorder>,
     /// A digest of the schema of the program's events.
     event_schema: u64,
-    /// The last entry whose panic needs a snapshot.
+    /// The last entry at which the log had too many panics.
     snapshot_wanted_at: Option<u64>,
     broken: bool,
     /// Whether the state is hidden from readers.
@@ -107,6 +116,12 @@ pub(crate) struct StateImage {
     pub(crate) read_back: ReadBack,
     /// The events of the last entries, if the program declares events.
     pub(crate) events: Option<SavedEvents>,
+}
+
+impl fmt::Debug for StateImage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("StateImage").field(&self.last).finish()
+    }
 }
 
 impl From<FatalError> for ApplyError {
@@ -151,7 +166,10 @@ impl Applier {
             machine,
             charter_id,
             state: State::default(),
-            panicked: VecMap::new(),
+            panicked: Vec::new(),
+            logged_panics: 0,
+            last_command: None,
+            counted_timer: None,
             timer_panics: Default::default(),
             kept: None,
             recorder: Arc::default(),
@@ -176,7 +194,7 @@ impl Applier {
         }
         // Cleared once the whole entry is applied.
         self.broken = true;
-        self.recorder.begin();
+        self.panicked = self.recorder.begin_entry(got.index);
         self.set_settled(None);
         let mut answers = EntryReplies {
             replies: Vec::new(),
@@ -203,8 +221,42 @@ impl Applier {
         self.state.digests.end(answers.digest);
         self.state.last = Some(record.id);
         self.broken = false;
+        if self.has_panicked() {
+            self.count_panics(got.index);
+        }
         self.recorder.applied(self.recorded(events), &*self.machine);
         Ok(answers.replies)
+    }
+
+    /// Loads the panics that an earlier replica has stored in `log`.
+    pub(crate) fn recall_panics(&self, log: &GroupLog) -> Result<(), FatalError> {
+        let stored = stored_panics::read(log, self.charter_id)?;
+        self.recorder.change_panics(|panics| panics.recall(stored));
+        Ok(())
+    }
+
+    /// Whether the last entry has a command or a timer whose result is a panic.
+    pub(crate) fn has_panicked(&self) -> bool {
+        !self.panicked.is_empty()
+    }
+
+    fn count_panics(&mut self, index: u64) {
+        // An undo applies earlier entries again.
+        if self.recorder.position().index < Some(index) {
+            self.logged_panics += self.panicked.len();
+        }
+        if self.logged_panics >= MAX_LOGGED_PANICS {
+            self.logged_panics = 0;
+            self.snapshot_wanted_at = Some(index);
+        }
+    }
+
+    /// Records a panic, and hides the torn state.
+    fn raise(&mut self, place: Place, text: String) -> ApplyError {
+        self.recorder
+            .change_panics(|panics| panics.raise(place, text));
+        self.hide();
+        ApplyError::Panicked { index: place.index }
     }
 
     fn recorded(&self, events: Option<Typed>) -> Recorded {
@@ -404,7 +456,7 @@ impl Applier {
         self.state.schema.switched_at
     }
 
-    /// The last entry that a later program might replay differently. A snapshot must replace the log up to there.
+    /// The entry up to which a snapshot must replace the log, because of a switch or of many panics.
     pub(crate) fn unrepeatable(&self) -> Option<u64> {
         self.switched_at().max(self.snapshot_wanted_at)
     }
@@ -438,16 +490,17 @@ impl Applier {
             ApplyError::Fatal(FatalError::Unknown { index, reason })
         };
         let used = &mut self.state.used;
-        let panicked = self.panicked.get(&(index, place));
+        self.last_command = Some(index);
+        let panicked = self.panicked.iter().find(|it| it.place.item == place);
         // For independent calls, the commands before the panic are still applied.
-        let most = panicked.map_or(count, |(command, _)| *command);
-        if let Some((command, message)) = panicked.filter(|_| !independent) {
+        let most = panicked.map_or(count, |it| it.place.command);
+        if let Some(panic) = panicked.filter(|_| !independent) {
             // The batch has no effect, but it is in the log, so its commands count as used.
             let checked = self.machine.check(count, commands, &mut |n| used.add(n));
             checked.map_err(unknown)?;
             return Ok(ItemReply::Panicked {
-                command: *command,
-                message: message.clone(),
+                command: panic.place.command,
+                message: panic.text.clone(),
             });
         }
         let Some(caller) = self.state.sessions.peer(request.session) else {
@@ -459,7 +512,11 @@ impl Applier {
         let numbers = &mut |number| used.add(number);
         let (machine, ends) = (&mut self.machine, Vec::new());
         let mut calls = independent.then_some(IndependentCalls { most, ends });
-        match machine.apply(&ctx, count, commands, outputs, numbers, calls.as_mut()) {
+        let applied = machine.apply(&ctx, count, commands, outputs, numbers, calls.as_mut());
+        if machine.take_stray_completion() {
+            self.recorder.stray_completion(index);
+        }
+        match applied {
             Ok(()) => {
                 let bytes = taken(outputs);
                 let Some(IndependentCalls { ends, .. }) = calls else {
@@ -476,12 +533,12 @@ impl Applier {
                 // Discard the outputs of the earlier commands.
                 *outputs = Vec::new();
                 tracing::error!(index, command, %message, "a command panicked, and is undone");
-                self.panicked.insert((index, place), (command, message));
-                if self.machine.take_snapshot_wish() {
-                    self.snapshot_wanted_at = Some(index);
-                }
-                self.hide();
-                Err(ApplyError::Panicked { index })
+                let place = Place {
+                    index,
+                    item: place,
+                    command,
+                };
+                Err(self.raise(place, message))
             }
         }
     }
@@ -498,12 +555,20 @@ impl Applier {
             return Ok(ItemReply::Superseded);
         }
         let (ctx, index) = (&self.context(id, place, leader), id.index);
-        let panicked = self.panicked.get(&(index, ctx.item));
+        self.last_command = Some(index);
+        let panicked = self.panicked.iter().find(|it| it.place.item == place);
         let firing = Firing {
-            most: panicked.map_or(most, |(position, _)| *position),
+            most: panicked.map_or(most, |it| it.place.command),
             drops_next: panicked.is_some(),
             is_fair,
         };
+        if let Some(Panic { place, text, .. }) = panicked.cloned() {
+            let panic = TimerPanic {
+                message: format!("the timer `{text}` panicked on the voters"),
+                method: text,
+            };
+            self.count_timer(place, panic);
+        }
         match self.machine.fire(ctx, firing) {
             Ok(fired) => {
                 self.state.commands |= fired.count > 0;
@@ -516,16 +581,27 @@ impl Applier {
                 Err(FatalError::Unknown { index, reason }.into())
             }
             Err(FireError::Panicked { command, panic }) => {
-                let message = panic.message.clone();
-                tracing::error!(index, why = message, "a timer is undone and dropped");
-                // A replay after a restart reports no panic again.
-                if self.hidden_until.is_none_or(|known| known.index < index) {
-                    self.timer_panics = (self.timer_panics.0.saturating_add(1), panic);
-                }
-                self.panicked.insert((index, ctx.item), (command, message));
-                self.hide();
-                Err(ApplyError::Panicked { index })
+                tracing::error!(index, why = panic.message, "a timer is undone and dropped");
+                let place = Place {
+                    index,
+                    item: place,
+                    command,
+                };
+                let method = panic.method.clone();
+                self.count_timer(place, panic);
+                Err(self.raise(place, method))
             }
+        }
+    }
+
+    /// Reports the panic of a timer, unless an undo or a replay after a restart repeats its entry.
+    fn count_timer(&mut self, place: Place, panic: TimerPanic) {
+        let is_new = self
+            .hidden_until
+            .is_none_or(|known| known.index < place.index);
+        if is_new && self.counted_timer < Some(place) {
+            self.counted_timer = Some(place);
+            self.timer_panics = (self.timer_panics.0.saturating_add(1), panic);
         }
     }
 
@@ -613,6 +689,16 @@ impl Applier {
 
     pub(crate) fn open_sessions(&self) -> usize {
         self.state.sessions.len()
+    }
+
+    /// The last entry in which this replica has run a command or a timer.
+    pub(crate) fn last_command(&self) -> Option<u64> {
+        self.last_command
+    }
+
+    /// See [`Machine::has_early_values`].
+    pub(crate) fn has_early_values(&self) -> bool {
+        self.machine.has_early_values()
     }
 
     /// Whether a command was ever applied.
@@ -716,7 +802,6 @@ impl Applier {
         self.recorder.restored(self.recorded(None));
         self.broken = false;
         self.forget();
-        self.prune();
     }
 
     /// Resets the applier to the empty state.
@@ -735,9 +820,6 @@ impl Applier {
     /// ignored.
     pub(super) fn keep(&mut self) {
         self.kept = self.machine.keep().then(|| self.state.clone());
-        if self.kept.is_some() {
-            self.prune();
-        }
     }
 
     /// The last entry in the checkpoint.
@@ -757,22 +839,17 @@ impl Applier {
         true
     }
 
-    /// Drops the checkpoint and the panic records that a snapshot up to `last` makes obsolete.
+    /// Drops the checkpoint if a snapshot up to `last` makes it obsolete.
     pub(crate) fn forget_until(&mut self, last: LogId) {
         if self.kept().is_some_and(|kept| kept.index <= last.index) {
             self.forget();
         }
-        self.panicked.retain(|(index, _), _| *index > last.index);
     }
 
     /// Makes the state readable and publishes it, unless readers may already have seen a newer
     /// state.
     pub(crate) fn settle(&mut self) {
-        if self.hidden && self.state.last >= self.hidden_until {
-            self.hidden = false;
-            self.hidden_until = None;
-            self.machine.mark_readable();
-        }
+        self.reveal();
         if let Some(last) = self.state.last.filter(|_| !self.hidden) {
             let cursor = Cursor {
                 charter: Some(self.charter_id),
@@ -782,6 +859,15 @@ impl Applier {
             };
             self.machine.publish(cursor);
             self.set_settled(Some(cursor));
+        }
+    }
+
+    /// The part of `settle` that makes the state readable.
+    pub(super) fn reveal(&mut self) {
+        if self.hidden && self.state.last >= self.hidden_until {
+            self.hidden = false;
+            self.hidden_until = None;
+            self.machine.mark_readable();
         }
     }
 
@@ -813,12 +899,6 @@ impl Applier {
     fn forget(&mut self) {
         self.kept = None;
         self.machine.forget();
-    }
-
-    /// Drops the panic records of entries that will not be replayed.
-    fn prune(&mut self) {
-        let next = self.next();
-        self.panicked.retain(|(index, _), _| *index >= next);
     }
 }
 

@@ -42,6 +42,7 @@ pub(crate) mod solo;
 pub(crate) mod state;
 mod state_machine;
 mod state_type;
+pub(crate) mod stored_panics;
 
 #[cfg(test)]
 pub(super) mod tests;

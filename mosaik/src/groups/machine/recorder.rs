@@ -1,4 +1,4 @@
-//! Records the digests of a replica as it applies entries, and withholds a replica that is in doubt.
+//! Records the digests and panics of a replica as it applies entries, and withholds a replica that is in doubt.
 //!
 //! The applier writes here, and the [comparison](crate::groups::member::comparison) reads. Under load,
 //! all members record at multiples of [`DIGEST_EVERY`]. A digest of the state needs a clone, so a
@@ -14,7 +14,10 @@ use super::{
     state::DIGEST_EVERY,
 };
 use crate::{
-    groups::proto::comparison::{FailedSwitch, Point, Typed},
+    groups::proto::{
+        comparison::{FailedSwitch, Point, Typed},
+        panics::{Panic, Panics},
+    },
     rt::{self, Instant, lock, watch},
     wire,
 };
@@ -26,6 +29,9 @@ pub(crate) const REST: u32 = 50;
 const MAX_CAPTURES: usize = 32;
 /// Maximum number of future indices at which a point is wanted.
 const MAX_WANTED: usize = 16;
+/// How long a replica rests until a panic has a verdict. The replica then continues, and is withheld, because a
+/// longer rest could block Raft.
+const VERDICT: Duration = Duration::from_secs(3);
 
 /// The digests and the standing of one replica.
 #[derive(Debug, Default)]
@@ -33,6 +39,11 @@ pub(crate) struct Recorder {
     inner: Mutex<Inner>,
     gates: watch::Sender<Gates>,
     news: Notify,
+    /// Notified after each change of the panics.
+    panics_changed: Notify,
+    /// Like `panics_changed`, and also after each entry.
+    advanced: Notify,
+    snapshot_wanted: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -52,6 +63,8 @@ struct Inner {
     is_copied: bool,
     has_failed_switch: bool,
     contradicted_check: Option<u64>,
+    stray_completion: Option<u64>,
+    panics: Panics,
 }
 
 /// How far a replica is.
@@ -80,6 +93,8 @@ pub(crate) struct Capture {
     pub(crate) point: Point,
     /// The clone of the state, and the time that cloning took.
     pub(crate) state: Option<(FrozenState, Duration)>,
+    /// Whether the point was asked for, as the stored points are during a replay.
+    is_wanted: bool,
 }
 
 /// Everything that was recorded since the last [`take`](Recorder::take).
@@ -92,6 +107,8 @@ pub(crate) struct Taken {
     /// The index of a digest in the log that this replica contradicts. Only versions before 0.1.2
     /// write such digests.
     pub(crate) contradicted_check: Option<u64>,
+    /// The last entry that has completed an effect which this state has not caused.
+    pub(crate) stray_completion: Option<u64>,
 }
 
 /// The reasons to withhold a replica or to keep its log.
@@ -105,6 +122,14 @@ pub(crate) struct Gates {
     pub(crate) is_replaced: bool,
     /// Whether the log is needed to restore results that a replay has changed.
     pub(crate) keeps_log: bool,
+    /// Whether the replica has passed a panic without a verdict, or is overruled.
+    doubts_panic: bool,
+    /// Whether the replay has yet to be compared with the stored digests and the logged completions.
+    pub(crate) is_unjudged: bool,
+    /// Whether that comparison has failed.
+    pub(crate) is_contradicted: bool,
+    /// Whether the results or the state differ from those of a peer.
+    pub(crate) differs: bool,
     /// The applied index that was not published because the replica is withheld.
     unpublished: Option<u64>,
 }
@@ -112,12 +137,22 @@ pub(crate) struct Gates {
 impl Gates {
     /// Whether the replica must answer nothing.
     pub(crate) fn withholds(&self) -> bool {
-        self.is_out || self.failed_switch.is_some()
+        self.is_out || self.failed_switch.is_some() || self.doubts_panic
     }
 
     /// Whether a snapshot may replace the log.
     pub(crate) fn allows_snapshot(&self) -> bool {
         !self.withholds() && !self.keeps_log
+    }
+
+    /// Whether leader tasks and outboxes may act on the state.
+    pub(crate) fn is_trusted(&self) -> bool {
+        !self.withholds() && !self.is_unjudged && !self.is_contradicted
+    }
+
+    /// Whether a snapshot may be taken that the length of the log does not call for.
+    pub(crate) fn allows_extra_snapshot(&self) -> bool {
+        self.allows_snapshot() && self.is_trusted() && !self.differs
     }
 }
 
@@ -126,6 +161,18 @@ impl Recorder {
     pub(super) fn begin(&self) {
         let mut inner = lock(&self.inner);
         inner.changes = (inner.changes.0 + 1, true);
+    }
+
+    /// Like `begin`, for the entry at `index`. Returns the known panics of that entry.
+    pub(super) fn begin_entry(&self, index: u64) -> Vec<Panic> {
+        let mut inner = lock(&self.inner);
+        inner.changes = (inner.changes.0 + 1, true);
+        inner.panics.begin(index)
+    }
+
+    /// Whether the state is exactly at the [position](Self::position).
+    pub(crate) fn is_at_rest(&self) -> bool {
+        !lock(&self.inner).changes.1
     }
 
     /// Records that an entry was applied. An entry that is applied again, after a panic, adds nothing.
@@ -137,18 +184,32 @@ impl Recorder {
         let wanted = inner.wanted_at(point.index);
         let is_multiple = point.index.is_multiple_of(DIGEST_EVERY) && inner.position.has_history;
         let is_affordable = is_multiple && inner.is_affordable(point.index);
-        if wanted.is_none() && !is_multiple && !recorded.is_switch {
-            return;
+        if wanted.is_some() || is_multiple || recorded.is_switch {
+            let has_state = wanted == Some(true) || is_affordable;
+            inner.push(Capture {
+                point,
+                state: has_state.then(|| freeze(machine)),
+                is_wanted: wanted.is_some(),
+            });
+            self.news.notify_one();
         }
-        let has_state = wanted == Some(true) || is_affordable;
-        inner.push(point, has_state.then(|| freeze(machine)));
-        self.news.notify_one();
+        inner.panics.applied(point.index, point.replies);
+        let is_overruled = inner.panics.overruled().is_some();
+        drop(inner);
+        match is_overruled {
+            true => self.publish_panics(),
+            false => self.advanced.notify_waiters(),
+        }
     }
 
     /// Records that a snapshot was restored.
     pub(super) fn restored(&self, recorded: Recorded) {
-        lock(&self.inner).advance(recorded, false);
-        self.news.notify_one();
+        let mut inner = lock(&self.inner);
+        if let Some(point) = inner.advance(recorded, false) {
+            inner.panics.restored(point.index, point.replies);
+        }
+        drop(inner);
+        self.publish_panics();
     }
 
     /// Records that another member's snapshot is about to replace the state.
@@ -156,12 +217,32 @@ impl Recorder {
         let mut inner = lock(&self.inner);
         (inner.is_copied, inner.point) = (true, None);
         inner.captures.clear();
+        inner.stray_completion = None;
         self.news.notify_one();
     }
 
     pub(super) fn contradicts_check(&self, at: u64) {
         lock(&self.inner).contradicted_check.get_or_insert(at);
         self.news.notify_one();
+    }
+
+    /// Records that the entry at `index` completes an effect which this state has not caused.
+    pub(super) fn stray_completion(&self, index: u64) {
+        // An undo repeats entries that an operator may have accepted.
+        if self.position().index < Some(index) {
+            lock(&self.inner).stray_completion = Some(index);
+            self.close_gates();
+            self.news.notify_one();
+        }
+    }
+
+    /// Asks for a snapshot of the entries so far.
+    pub(crate) fn want_snapshot(&self) {
+        self.snapshot_wanted.notify_one();
+    }
+
+    pub(crate) async fn snapshot_wanted(&self) {
+        self.snapshot_wanted.notified().await;
     }
 
     /// Records a point at the current position, which must be `index`. Does nothing if an entry is
@@ -177,7 +258,11 @@ impl Recorder {
         let state = machine.map(freeze);
         let mut inner = lock(&self.inner);
         if inner.changes == changes && inner.point == Some(point) {
-            inner.push(point, state);
+            inner.push(Capture {
+                point,
+                state,
+                is_wanted: false,
+            });
             self.news.notify_one();
         }
     }
@@ -200,6 +285,7 @@ impl Recorder {
             is_copied: std::mem::take(&mut inner.is_copied),
             captures: std::mem::take(&mut inner.captures),
             contradicted_check: inner.contradicted_check.take(),
+            stray_completion: inner.stray_completion.take(),
         }
     }
 
@@ -254,6 +340,20 @@ impl Recorder {
         unpublished
     }
 
+    /// Like `change_gates`, and opens the gate for panics that have their verdicts.
+    pub(crate) fn review_gates(&self, change: impl FnOnce(&mut Gates)) -> Option<u64> {
+        self.change_gates(|gates| {
+            change(gates);
+            gates.doubts_panic = false;
+            lock(&self.inner).close(gates);
+        })
+    }
+
+    /// Closes the gates at once, because the review learns of the cause only later.
+    fn close_gates(&self) {
+        self.change_gates(|gates| lock(&self.inner).close(gates));
+    }
+
     /// Returns whether the replica is withheld. If so, keeps the applied index for later.
     pub(crate) fn withhold(&self, applied: Option<u64>) -> bool {
         let mut withholds = false;
@@ -284,7 +384,80 @@ impl Recorder {
     }
 }
 
+/// The panics.
+impl Recorder {
+    pub(crate) fn panics<T>(&self, read: impl FnOnce(&Panics) -> T) -> T {
+        read(&lock(&self.inner).panics)
+    }
+
+    pub(crate) fn change_panics(&self, change: impl FnOnce(&mut Panics)) {
+        change(&mut lock(&self.inner).panics);
+        self.publish_panics();
+    }
+
+    /// Like `change_panics` for the review, which must not wake itself, and sets the gates afterwards.
+    pub(crate) fn review_panics(&self, change: impl FnOnce(&mut Panics)) {
+        change(&mut lock(&self.inner).panics);
+        self.panics_changed.notify_waiters();
+    }
+
+    /// Whether all results in the state will last, as far as this member can know.
+    pub(crate) fn is_certain(&self) -> bool {
+        !self.panics(Panics::is_in_doubt) && self.gates().is_trusted()
+    }
+
+    /// Waits until the panics of the last entry have their verdicts, or the replica is withheld.
+    pub(crate) async fn await_verdicts(&self) {
+        let may_continue = |panics: &Panics| !panics.is_in_doubt() || panics.withholds();
+        if rt::timeout(VERDICT, self.until_panics(&may_continue))
+            .await
+            .is_err()
+        {
+            tracing::warn!(
+                "this member answers nothing until a majority of the voters confirms a panic"
+            );
+        }
+        self.change_panics(Panics::pass);
+        self.want_snapshot();
+    }
+
+    /// Waits for a condition that only a change of the records can meet.
+    pub(crate) async fn until_panics(&self, condition: &Condition<'_>) {
+        self.wait(&self.panics_changed, condition).await;
+    }
+
+    /// Waits for a condition that a further entry can meet too.
+    pub(crate) async fn until_applied(&self, condition: &Condition<'_>) {
+        self.wait(&self.advanced, condition).await;
+    }
+
+    async fn wait(&self, changes: &Notify, condition: &Condition<'_>) {
+        loop {
+            let changed = changes.notified();
+            if self.panics(condition) {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    fn publish_panics(&self) {
+        self.close_gates();
+        self.panics_changed.notify_waiters();
+        self.advanced.notify_waiters();
+        self.news.notify_one();
+    }
+}
+
+type Condition<'a> = dyn Fn(&Panics) -> bool + Sync + 'a;
+
 impl Inner {
+    fn close(&self, gates: &mut Gates) {
+        gates.doubts_panic |= self.panics.withholds();
+        gates.is_unjudged |= self.stray_completion.is_some();
+        gates.keeps_log |= self.stray_completion.is_some();
+    }
+
     /// Moves to a later position, and returns its point. `has_events` is false if entries were skipped.
     fn advance(&mut self, recorded: Recorded, has_events: bool) -> Option<Point> {
         let index = recorded.position.index?;
@@ -332,12 +505,13 @@ impl Inner {
         is_idle && between.saturating_mul(multiples) >= self.cost.saturating_mul(REST)
     }
 
-    fn push(&mut self, point: Point, state: Option<(FrozenState, Duration)>) {
+    fn push(&mut self, capture: Capture) {
         if self.captures.len() >= MAX_CAPTURES {
-            let spare = self.captures.iter().rposition(|held| held.state.is_none());
+            let is_spare = |held: &Capture| held.state.is_none() && !held.is_wanted;
+            let spare = self.captures.iter().rposition(is_spare);
             self.captures.remove(spare.unwrap_or(0));
         }
-        self.captures.push(Capture { point, state });
+        self.captures.push(capture);
     }
 }
 

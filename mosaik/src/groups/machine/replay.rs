@@ -61,7 +61,7 @@ impl Records for GroupLog {
 }
 
 /// Applies the next entry, undoes commands that panic, and returns the replies. The new state is
-/// [published](Applier::settle) only if a command has panicked.
+/// not [published](Applier::settle) yet.
 ///
 /// # Errors
 /// Fails if the entry cannot be applied. The replica must then stop.
@@ -154,13 +154,14 @@ async fn undo_aside(
             Err(FatalError::Damaged { reason }) if has_sound_snapshot() => {
                 tracing::warn!(reason, "cannot read the snapshot to undo a panic; retrying");
                 rt::sleep(backoff.delay()).await;
+                applier.machine().outage().begin_undo();
             }
             undone => return undone,
         }
     }
 }
 
-/// Applies an entry that has just panicked, without the commands that panic, and publishes the state.
+/// Applies an entry that has just panicked, without the commands that panic, and makes the state readable.
 fn undo(
     applier: &mut Applier,
     record: &Record,
@@ -173,7 +174,7 @@ fn undo(
         // Readers may have seen the first items of this entry, so they wait for the whole entry.
         match applier.apply(record) {
             Ok(replies) => {
-                applier.settle();
+                applier.reveal();
                 return Ok(replies);
             }
             Err(ApplyError::Fatal(fatal)) => return Err(fatal),

@@ -141,10 +141,30 @@ pub(crate) struct FollowStatus {
     pub(crate) contradiction: Option<Contradiction>,
 }
 
+impl FollowStatus {
+    /// Takes the view of a source. Returns whether the status has changed.
+    fn update(
+        &mut self,
+        source: MemberId,
+        leader: Option<MemberId>,
+        applied: Option<u64>,
+        no_quorum: Option<MissingQuorum>,
+    ) -> bool {
+        let before = self.clone();
+        self.last_leader = leader.or(self.last_leader).filter(|_| no_quorum.is_none());
+        self.source = Some(source);
+        self.leader = leader;
+        self.applied = applied;
+        self.no_quorum = no_quorum;
+        *self != before
+    }
+}
+
 /// Sends the committed entries after `applied` to an observer, until the stream breaks.
 pub(crate) async fn serve(
     shared: &GroupInner,
     replica: &Arc<Replica>,
+    observer: MemberId,
     applied: Option<LogId>,
     mut halves: Halves,
 ) -> Result<(), LinkError> {
@@ -189,7 +209,7 @@ pub(crate) async fn serve(
         loop {
             while unverified.is_none() && replica.progress().get().is_some_and(|done| done >= next)
             {
-                next = send_some(replica, &mut link, next).await?;
+                next = send_some(replica, observer, &mut link, next).await?;
             }
             let wanted = unverified.map_or(next, |_| seen.map_or(0, |seen| seen + 1));
             let more = tokio::select! {
@@ -233,10 +253,12 @@ fn broken(error: &dyn std::fmt::Display) -> LinkError {
 /// send.
 async fn send_some(
     replica: &Replica,
+    observer: MemberId,
     link: &mut Link<Frame, ()>,
     next: u64,
 ) -> Result<u64, LinkError> {
     let end = replica.progress().get().map_or(0, |done| done + 1);
+    replica.panics().inform(observer).await?;
     let records = replica.log().read(next..end, READ_BYTES).await;
     let records = records.map_err(|error| broken(&error))?;
     if let (Some(first), Some(last)) = (records.first(), records.last())
@@ -456,16 +478,11 @@ async fn follow(
                 lacks: no_quorum,
             } => {
                 stay.note(leader.is_some() && no_quorum.is_none());
-                reported.send_if_modified(|status| {
-                    let before = status.clone();
-                    let last_leader = leader
-                        .or(status.last_leader)
-                        .filter(|_| no_quorum.is_none());
-                    (status.source, status.applied, status.no_quorum) =
-                        (Some(source), applied, no_quorum);
-                    (status.leader, status.last_leader) = (leader, last_leader);
-                    *status != before
-                });
+                reported
+                    .send_if_modified(|status| status.update(source, leader, applied, no_quorum));
+                if follower.machine.owes_checkpoint() {
+                    watched(follower.compact(), reported).await?;
+                }
             }
             Frame::Entries(records) => watched(follower.apply_records(records), reported).await?,
             Frame::Snapshot(header) => {
@@ -531,8 +548,18 @@ impl Follower<'_> {
         noted.map_err(io::Error::other)?;
         let followed = self.machine.follow(&records).await;
         followed.map_err(|_| FollowError::Halted)?;
-        let store = self.replica.store();
-        Ok(compact(log, store, self.machine, self.compaction).await?)
+        Ok(self.compact().await?)
+    }
+
+    async fn compact(&mut self) -> io::Result<()> {
+        let replica = self.replica;
+        compact(
+            replica.log(),
+            replica.store(),
+            self.machine,
+            self.compaction,
+        )
+        .await
     }
 
     async fn snapshot(
@@ -575,7 +602,7 @@ async fn compact(
     compaction.set_stored(store.bytes_on_disk());
     let covered = || LogId::behind(store.current().map(|snapshot| snapshot.header().last));
     let (before, applied) = (covered(), LogId::behind(machine.last()));
-    if log.sizes(|log| compaction.snapshot(log, before, applied)) {
+    if log.sizes(|log| compaction.snapshot(log, before, applied)) || machine.owes_checkpoint() {
         machine.checkpoint().await?;
     }
     let after = covered();

@@ -802,9 +802,7 @@ impl LocalMember {
         } else if let Kind::Raft(_) = kind {
             Box::pin(self.raft_replica(from, header.to, charter_id)).await
         } else {
-            let serving = self.serving.borrow().clone();
-            let replica = serving.filter(|replica| replica.charter_id() == charter_id);
-            replica.ok_or(CloseCode::NotFound)
+            self.replica_of(charter_id).ok_or(CloseCode::NotFound)
         };
         let replica = match replica {
             Ok(replica) => replica,
@@ -817,6 +815,7 @@ impl LocalMember {
         // Boxed, so that the Raft streams of an idle group do not reserve the memory of the other kinds.
         match (kind, replica.node()) {
             (Kind::Raft(purpose), Some(node)) => {
+                replica.panics().inform(from).await?;
                 if let Err(error) = raft::serve(node, purpose, from, halves).await {
                     debug!(%from, %error, "Raft stream ended");
                 }
@@ -836,10 +835,11 @@ impl LocalMember {
                 self.while_served(&replica, served).await
             }
             (Kind::Follow { applied }, _) => {
-                let served = Box::pin(follow::serve(&self.shared, &replica, applied, halves));
+                let served = Box::pin(follow::serve(&self.shared, &replica, from, applied, halves));
                 self.while_served(&replica, served).await
             }
             (Kind::Digests, _) => Box::pin(replica.comparison().serve(from, halves)).await,
+            (Kind::Panics, _) => Box::pin(replica.panics().serve(from, halves)).await,
             (Kind::Snapshot { least }, _) => {
                 let served = Box::pin(snapshot_copy::serve(&replica, least, halves));
                 self.while_served(&replica, served).await
@@ -854,6 +854,12 @@ impl LocalMember {
                 Ok(())
             }
         }
+    }
+
+    /// The running replica, if it belongs to this charter.
+    fn replica_of(&self, charter_id: CharterId) -> Option<Arc<Replica>> {
+        let serving = self.serving.borrow().clone();
+        serving.filter(|replica| replica.charter_id() == charter_id)
     }
 
     /// Serves a stream until `replica` is stopped, replaced or withheld. The peer then opens a new stream.

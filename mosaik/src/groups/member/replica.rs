@@ -4,7 +4,13 @@ use std::{fmt, sync::Arc};
 
 use futures::FutureExt as _;
 
-use super::{comparison::Comparison, peers::PeerConnection, rights};
+use super::{
+    comparison::Comparison,
+    extra_snapshots::{self, LastSnapshots},
+    panic_poll::PanicPoll,
+    peers::PeerConnection,
+    rights,
+};
 use crate::{
     groups::{
         common::right::GuardedCommand,
@@ -59,6 +65,7 @@ pub(crate) struct Replica {
     /// Answers queries from other nodes.
     checker: Arc<dyn Machine>,
     comparison: Arc<Comparison>,
+    panics: Arc<PanicPoll>,
     gate: Arc<SupportedCommands>,
     raft: Option<Raft>,
 }
@@ -74,6 +81,7 @@ pub(crate) struct ReplicaParts {
     pub(crate) progress: Arc<AppliedIndex>,
     pub(crate) checker: Arc<dyn Machine>,
     pub(crate) comparison: Arc<Comparison>,
+    pub(crate) panics: Arc<PanicPoll>,
     pub(crate) clocks: Clocks,
     pub(crate) alarm: Arc<AlarmState>,
     pub(crate) may_fire_fairly: MayFireFairly,
@@ -127,30 +135,29 @@ impl Replica {
             };
             tasks.spawn(alarm.run());
         }
-        let ReplicaParts {
-            name,
-            charter_id,
-            epoch,
-            me,
-            log,
-            store,
-            progress,
-            checker,
-            applied,
-            comparison,
-            ..
-        } = parts;
+        if let Some(raft) = &raft {
+            let node = raft.node.clone();
+            let applied = parts.applied.clone();
+            tasks.spawn(extra_snapshots::run(
+                node,
+                applied,
+                parts.store.clone(),
+                parts.checker.clone(),
+            ));
+        }
+        tasks.spawn(parts.panics.clone().run());
         Arc::new(Self {
-            name,
-            charter_id,
-            epoch,
-            me,
-            log,
-            store,
-            progress,
-            applied,
-            checker,
-            comparison,
+            name: parts.name,
+            charter_id: parts.charter_id,
+            epoch: parts.epoch,
+            me: parts.me,
+            log: parts.log,
+            store: parts.store,
+            progress: parts.progress,
+            applied: parts.applied,
+            checker: parts.checker,
+            comparison: parts.comparison,
+            panics: parts.panics,
             gate,
             raft,
         })
@@ -203,6 +210,22 @@ impl Replica {
 
     pub(crate) fn comparison(&self) -> &Arc<Comparison> {
         &self.comparison
+    }
+
+    pub(super) fn panics(&self) -> &PanicPoll {
+        &self.panics
+    }
+
+    /// Has the state of a durable member saved once the replica has stopped.
+    pub(super) fn plan_last_snapshot(&self, snapshots: &LastSnapshots) {
+        if self.raft.is_some() && !self.log.is_volatile() {
+            snapshots.take(
+                &self.name,
+                &self.applied,
+                self.store.clone(),
+                self.log.clone(),
+            );
+        }
     }
 
     /// Whether the state is in doubt or odd, so that the replica must answer nothing.

@@ -75,6 +75,7 @@ impl Stopped {
 
     async fn restore(&self, store: &SnapshotStore) -> Result<Applier, FatalError> {
         let mut applier = Applier::new((self.machine)(), self.charter_id, None)?;
+        applier.recall_panics(&self.log)?;
         if let Some(snapshot) = store.current() {
             replay::restore(&mut applier, &snapshot).await?;
         }

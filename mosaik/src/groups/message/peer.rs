@@ -124,6 +124,8 @@ pub(crate) enum Kind {
     },
     /// A query that a majority of the voters must affirm. Only groups with an inbox use it.
     Witness,
+    /// Records of panics, and a question about one. Needs a receiver that has sent [`Control::KNOWS_PANICS`].
+    Panics,
 }
 
 /// A message of the control stream.
@@ -256,6 +258,12 @@ impl Control {
     pub(crate) const KNOWS_STANCE: Self = Self::Clock(ClockMessage::Tell {
         question: 0,
         now: 0,
+    });
+
+    /// The third message of a node of version 0.1.4 or later. An earlier version ignores it for the same reason.
+    pub(crate) const KNOWS_PANICS: Self = Self::Clock(ClockMessage::Tell {
+        question: 0,
+        now: 1,
     });
 
     pub(crate) fn group(&self) -> Option<GroupId> {

@@ -34,6 +34,10 @@ pub(crate) const NAME_KEY: u8 = 24;
 pub(crate) const LEFT_KEY: u8 = 25;
 /// The id of the last durable charter that this writer has joined. An erased log keeps it.
 pub(crate) const HELD_KEY: u8 = 26;
+/// The commands that have panicked: see [`panics`](crate::groups::proto::panics).
+pub(crate) const PANICS_KEY: u8 = 32;
+/// The index of an entry that the state contradicts, if a snapshot may replace that entry.
+pub(crate) const CONTRADICTED_KEY: u8 = 33;
 
 /// Returns the id of the charter that the log belongs to, if recorded.
 pub(crate) fn charter_id(metadata: &VecMap<u8, Bytes>) -> Option<CharterId> {
@@ -68,6 +72,18 @@ pub(crate) fn leaves(keeps_vote: bool) -> Op {
     Op::SetMetadata(LEFT_KEY, Some(vec![u8::from(keeps_vote)].into()))
 }
 
+/// Returns the operation which records the entry that the state contradicts, or removes that record.
+pub(crate) fn contradicts(index: Option<u64>) -> Op {
+    let bytes = index.map(|index| index.to_le_bytes().to_vec().into());
+    Op::SetMetadata(CONTRADICTED_KEY, bytes)
+}
+
+/// Returns the entry that the state contradicts, if recorded.
+pub(crate) fn contradicted(metadata: &VecMap<u8, Bytes>) -> Option<u64> {
+    let bytes = metadata.get(&CONTRADICTED_KEY)?.first_chunk()?;
+    Some(u64::from_le_bytes(*bytes))
+}
+
 /// The warning for a failed write of [`leaves`].
 pub(crate) const UNRECORDED_DEPARTURE: &str =
     "the departure is not recorded, so drains and backups still expect the group";
@@ -90,6 +106,9 @@ mod tests {
             ROUND_TRIPS_KEY,
             NAME_KEY,
             LEFT_KEY,
+            HELD_KEY,
+            PANICS_KEY,
+            CONTRADICTED_KEY,
         ];
         assert_eq!(
             std::collections::BTreeSet::from(metadata).len(),

@@ -20,6 +20,7 @@ use crate::{
             with_cursor::read_settled,
         },
         leader::permit::Permit,
+        machine::recorder::Gates,
         member::replica::Replica,
         proto::cursor::Cursor,
     },
@@ -85,7 +86,7 @@ pub(crate) struct Turn {
 }
 
 impl Turn {
-    /// Waits until this member leads, is online, and has applied all earlier entries.
+    /// Waits until this member leads, is online, and has applied all earlier entries without a contradiction.
     pub(crate) async fn of_leader(shared: Arc<GroupInner>) -> Self {
         loop {
             let replica = watch_lead(&shared, |leading| leading).await;
@@ -107,6 +108,7 @@ impl Turn {
                 biased;
                 () = revoked.cancelled() => {}
                 () = deposed => {}
+                () = own.comparison().recorder().until(|it| it.is_contradicted) => {}
                 () = watch_lead(&watched, other) => {}
             }
         }
@@ -114,6 +116,11 @@ impl Turn {
         // An import, or commands of the last turn, may be in flight in this very term.
         let settled = async {
             replica.fence().await.ok()?;
+            replica
+                .comparison()
+                .recorder()
+                .until(Gates::is_trusted)
+                .await;
             let token = replica.leader_token().await?;
             let began = match shared.program().events() {
                 Some((journal, _)) => Some(read_settled(journal, || ()).await.1),

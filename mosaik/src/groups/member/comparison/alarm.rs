@@ -8,7 +8,10 @@ use crate::{
     groups::{
         common::status::CHANGED,
         machine::{Entry, Machine},
-        proto::comparison::{Aspect, Difference},
+        proto::{
+            comparison::{Aspect, Difference},
+            panics::Overruled,
+        },
         storage::{GroupLog, Kind},
     },
     rt::{self, Instant},
@@ -21,6 +24,10 @@ const QUIET: Duration = Duration::from_secs(60);
 const MAX_SEARCHED: (u64, usize) = (4096, 16 * 1024 * 1024);
 /// Maximum number of commands that a text names.
 const MAX_NAMED: usize = 8;
+/// The consequence of a contradiction, and its remedies.
+const CONTRADICTED: &str = "This member runs no outbox and no leader task, counts towards no majority, and keeps \
+     its log for the earlier build. Start that build again, or choose a state with `mosaik group repair`. Before you \
+     choose this state, skip the finished effects in its outboxes";
 
 /// Returns the name of a command's number.
 pub(crate) type Names = Box<dyn Fn(u64) -> String + Send + Sync>;
@@ -76,24 +83,40 @@ pub(super) fn describe(difference: &Difference, commands: &[String]) -> String {
     )
 }
 
-/// Describes a difference from the member's own stored digests.
-pub(super) fn describe_replay(difference: &Difference, keeps_log: bool) -> String {
+/// Describes a difference from the member's own stored digests. `is_cleared` says that the peers have the new results.
+pub(super) fn describe_replay(difference: &Difference, is_cleared: bool) -> String {
     let Difference { aspect, last, .. } = difference;
-    let consequence = match keeps_log {
-        true => {
-            "This member counts towards no majority, and keeps its log for the earlier build. Start \
-             that build again, or accept the new results with `mosaik group repair`"
-        }
-        false => "This member counts towards no majority until other members confirm its state",
-    };
     let text = format!(
         "the {aspect} up to entry {last} differ from those before the restart: this build behaves \
-         differently, or a command is not deterministic. {consequence}"
+         differently, or a command is not deterministic"
     );
-    match keeps_log {
-        true => format!("{CHANGED}: {text}"),
-        false => text,
+    match is_cleared {
+        true => format!("{text}. The other members have the new {aspect}"),
+        false => format!("{CHANGED}: {text}. {CONTRADICTED}"),
     }
+}
+
+/// Describes an entry that was written for another state, such as the completion of an unknown effect.
+pub(super) fn describe_stray(index: u64) -> String {
+    format!(
+        "{CHANGED}: the state does not fit the results and finished effects up to entry {index}, which come \
+         from a build that behaves differently. {CONTRADICTED}"
+    )
+}
+
+/// Describes an entry that panics in only some builds.
+pub(super) fn describe_overruled(overruled: &Overruled) -> String {
+    let peers: Vec<_> = overruled.by.iter().map(|it| it.peer.short()).collect();
+    let outcome = match overruled.has_panicked {
+        true => "has panicked on this member, and not on",
+        false => "has succeeded on this member, and has panicked on",
+    };
+    format!(
+        "the results differ: a command in entry {} {outcome} {}. This member is out of service until it has \
+         their state",
+        overruled.index,
+        peers.join(", ")
+    )
 }
 
 /// Describes a replay that has changed the results of a build which had itself changed earlier results.

@@ -15,10 +15,11 @@ use super::{
 use crate::{
     groups::{
         machine::{
-            Machine,
+            FatalError, Machine,
             applied_index::AppliedIndex,
             erased_machine::FrozenState,
             recorder::{Capture, Gates, Position, Recorder},
+            stored_panics,
         },
         proto::{
             comparison::{
@@ -26,8 +27,13 @@ use crate::{
             },
             founding::charter::{Charter, CharterId},
             membership::Membership,
+            panics::Panics,
         },
-        storage::{GroupLog, Op, log_metadata::DIGESTS_KEY},
+        snapshot::format::Header,
+        storage::{
+            GroupLog, Op,
+            log_metadata::{self, DIGESTS_KEY},
+        },
     },
     id::MemberId,
     rt::{self, Instant, lock},
@@ -67,14 +73,16 @@ pub(crate) struct Review {
     judge: Judge,
     /// The memory as the log metadata has it.
     stored: Memory,
+    /// The contradicted entry as the log metadata has it.
+    marked: Option<u64>,
     pace: Pace,
     alarms: Alarms,
     /// The number of those alarms that a missed switch has caused.
     missed_switches: u32,
     /// The current difference from other members, with its description.
     difference: Option<(Difference, String)>,
-    /// The description of a contradicted replay.
-    contradiction: Option<String>,
+    /// The entry at which the replay is contradicted, and a description.
+    contradiction: Option<(u64, String)>,
     /// The description of a contradicted digest in the log.
     recorded: Option<String>,
     /// The description of a replay that has changed the results of the last run's build.
@@ -87,10 +95,21 @@ pub(crate) struct Review {
     small: Mutex<Option<FrozenState>>,
 }
 
-/// Returns the write that makes a member forget its digests, because it takes another member's state.
+/// Returns the writes that make a member forget its digests and panics, because it takes another member's snapshot.
 /// If an operator has chosen that state, the member needs no confirmation.
-pub(crate) fn forget_digests(charter_id: CharterId, is_chosen: bool) -> Op {
-    store(charter_id, &Memory::new(!is_chosen))
+pub(crate) fn forget_past(
+    log: &GroupLog,
+    snapshot: &Header,
+    is_chosen: bool,
+) -> Result<Vec<Op>, FatalError> {
+    let mut panics = stored_panics::read(log, snapshot.charter_id)?;
+    // The replay of the later entries still needs its records.
+    panics.retain(|panic| panic.place.index > snapshot.last.index);
+    Ok(vec![
+        store(snapshot.charter_id, &Memory::new(!is_chosen)),
+        stored_panics::write(snapshot.charter_id, panics),
+        log_metadata::contradicts(None),
+    ])
 }
 
 fn store(charter_id: CharterId, memory: &Memory) -> Op {
@@ -113,12 +132,22 @@ impl Review {
             Some((of, memory)) if of == charter_id => memory,
             _ => Memory::new(!charter.founders.contains(&parts.me)),
         };
-        let judge = Judge::new(parts.me, memory.clone(), first);
+        let mut judge = Judge::new(parts.me, memory.clone(), first);
+        let marked = log_metadata::contradicted(&parts.log.state().metadata);
+        // If the log still has that entry, the replay decides again.
+        if let Some(index) = marked.filter(|index| *index < first) {
+            judge.add_stray(index);
+        }
         for point in judge.expected() {
             parts.recorder.want(point.index, point.state.is_some());
         }
-        let keeps_log = judge.keeps_log();
-        parts.recorder.change_gates(|it| it.keeps_log = keeps_log);
+        parts
+            .recorder
+            .review_panics(|panics| panics.set_confirmed(memory.confirmed_end()));
+        parts.recorder.change_gates(|gates| {
+            gates.keeps_log = !judge.has_passed();
+            gates.is_unjudged = !judge.has_passed();
+        });
         Box::new(Self {
             pace: Pace::new(
                 parts.recorder.clone(),
@@ -130,6 +159,7 @@ impl Review {
             charter_id,
             judge,
             stored: memory,
+            marked,
             alarms: Alarms::default(),
             missed_switches: 0,
             difference: None,
@@ -181,8 +211,12 @@ impl Review {
             sources = self.judge_switch(&peers, membership);
         }
         self.answer_choices();
+        let sources = self.judge_panics(&peers).or(sources);
+        self.mark_contradiction().await;
+        self.set_gates();
         self.publish(&peers, sources, position, wanted);
-        if position.has_history {
+        // A corrected build would contradict the digest of a panic that has never become a result.
+        if position.has_history && !self.parts.recorder.panics(Panics::is_in_doubt) {
             self.persist().await;
         }
         let has_states = self.judge.stability() != Stability::Unstable;
@@ -207,7 +241,10 @@ impl Review {
             self.alarms.raise(&text);
             self.recorded = Some(text);
         }
-        for Capture { point, state } in taken.captures {
+        if let Some(index) = taken.stray_completion {
+            self.judge.add_stray(index);
+        }
+        for Capture { point, state, .. } in taken.captures {
             self.pace.recorded(point.index);
             let Some((state, cloning)) = state else {
                 self.judge.add(point);
@@ -241,11 +278,7 @@ impl Review {
             verdict = self.judge.review(peers, membership);
             contradiction = verdict.contradiction.take().or(contradiction);
         }
-        let text = contradiction.map(|it| alarm::describe_replay(&it, self.judge.keeps_log()));
-        if let (Some(text), None) = (&text, &self.contradiction) {
-            self.alarms.raise(text);
-        }
-        self.contradiction = text;
+        self.note_contradiction(contradiction);
         let text = self.judge.undone().map(alarm::describe_undone);
         if let (Some(text), None) = (&text, &self.undone) {
             self.alarms.raise(text);
@@ -277,6 +310,90 @@ impl Review {
             self.missed_switches += self.alarms.raised.0 - before;
         }
         self.difference = Some((difference, text));
+    }
+
+    fn note_contradiction(&mut self, difference: Option<Difference>) {
+        let is_cleared = self.judge.has_passed();
+        let changed = difference.map(|it| (it.last, alarm::describe_replay(&it, is_cleared)));
+        let stray = self.judge.stray().map(|at| (at, alarm::describe_stray(at)));
+        let found = changed.or(stray);
+        if let (Some((_, text)), None) = (&found, &self.contradiction) {
+            self.alarms.raise(text);
+        }
+        self.contradiction = found.filter(|_| !is_cleared);
+    }
+
+    /// Settles the panics that a comparison has confirmed. If the replica is overruled, returns the members to copy.
+    fn judge_panics(&mut self, peers: &Reports) -> Option<Vec<MemberId>> {
+        let recorder = &self.parts.recorder;
+        recorder.review_panics(|panics| {
+            panics.set_confirmed(self.judge.memory().confirmed_end());
+            if self.judge.has_passed() {
+                panics.trust_replay();
+            } else if self.contradiction.is_some() {
+                panics.distrust_replay();
+            }
+        });
+        let overruled = recorder.panics(|panics| panics.overruled().cloned())?;
+        // The peer's snapshot must cover the entry, and a repair asks for the local position.
+        if recorder.position().index < Some(overruled.index) {
+            return None;
+        }
+        if self.out.is_none() {
+            self.alarms
+                .raise(self.out.insert(alarm::describe_overruled(&overruled)));
+        }
+        let mut sources = overruled.by;
+        // Those members may be gone, after another member has copied them.
+        let differing = self.difference.iter().flat_map(|(it, _)| &it.peers);
+        sources.extend(differing.filter(|member| peers.get(*member).is_some_and(|it| !it.is_out)));
+        Some(sources)
+    }
+
+    /// Stores a contradiction before a long log is compacted, because no later replay would find it.
+    async fn mark_contradiction(&mut self) {
+        let is_long = || self.parts.log.sizes(|log| log.bytes(0..u64::MAX)) > MAX_KEPT_LOG;
+        let wanted = match (&self.contradiction, self.marked) {
+            (Some((index, _)), None) if is_long() => Some(*index),
+            (None, Some(_)) if self.judge.has_passed() => None,
+            _ => return,
+        };
+        match self
+            .parts
+            .log
+            .write(vec![log_metadata::contradicts(wanted)])
+            .await
+        {
+            Ok(()) => self.marked = wanted,
+            // The storage reports its failure, and the driver restarts.
+            Err(error) => debug!(%error, "the contradiction was not stored"),
+        }
+    }
+
+    fn set_gates(&self) {
+        let has_passed = self.judge.has_passed();
+        let is_contradicted = self.contradiction.is_some();
+        let difference = self.difference.as_ref();
+        self.change_gates(|gates| {
+            gates.is_out = self.out.is_some();
+            gates.keeps_log = !has_passed && self.marked.is_none();
+            gates.is_unjudged = !has_passed && !is_contradicted;
+            gates.is_contradicted = is_contradicted;
+            gates.differs = difference.is_some_and(|(it, _)| it.aspect != Aspect::Events);
+        });
+    }
+
+    /// Why the replica answers nothing, although it is not out of service.
+    fn doubt(&self) -> Option<String> {
+        let gates = self.parts.recorder.gates();
+        let cause = match gates.failed_switch {
+            Some(failed) => format!("the switch in entry {} failed", failed.index),
+            None if gates.withholds() => "a command has panicked".into(),
+            None => return None,
+        };
+        Some(format!(
+            "{cause} on this member, which waits for the results of its peers"
+        ))
     }
 
     /// Whether one side of a difference has failed to switch. That side answers nothing, and repairs itself.
@@ -351,6 +468,8 @@ impl Review {
                 Err("it is out of service, and repairs itself from the other members".into())
             } else {
                 self.judge.accept();
+                self.parts.recorder.review_panics(Panics::accept);
+                self.parts.recorder.want_snapshot();
                 (self.out, self.contradiction, self.recorded) = (None, None, None);
                 Ok(())
             };
@@ -360,24 +479,25 @@ impl Review {
     }
 
     fn change_gates(&self, change: impl FnOnce(&mut Gates)) {
-        if let Some(index) = self.parts.recorder.change_gates(change) {
+        if let Some(index) = self.parts.recorder.review_gates(change) {
             self.parts.progress.advance(index);
         }
     }
 
-    /// Publishes the gates, the report and the finding.
+    /// Publishes the report and the finding.
     fn publish(
         &mut self,
         peers: &Reports,
-        switched: Option<Vec<MemberId>>,
+        sources: Option<Vec<MemberId>>,
         position: Position,
         wanted: Option<u64>,
     ) {
-        let is_long = || self.parts.log.sizes(|log| log.bytes(0..u64::MAX)) > MAX_KEPT_LOG;
-        let keeps_log = self.judge.keeps_log() && !is_long();
         let is_out = self.out.is_some();
-        self.change_gates(|gates| (gates.is_out, gates.keeps_log) = (is_out, keeps_log));
-        let report = self.judge.report();
+        let mut report = self.judge.report();
+        // Members that wait for a verdict must not outvote the member that may overrule them.
+        if let Some(doubted) = self.parts.recorder.panics(Panics::doubted) {
+            report.points.retain(|point| point.index < doubted);
+        }
         let report = Report {
             has_voice: report.has_voice && !is_out,
             is_out,
@@ -392,15 +512,11 @@ impl Review {
         });
         let differing = self.difference.iter().flat_map(|(it, _)| &it.peers);
         let is_sound = |member: &&MemberId| peers.get(*member).is_some_and(|it| it.has_voice);
-        let sources = switched.unwrap_or_else(|| differing.filter(is_sound).copied().collect());
-        let doubt = self.parts.recorder.gates().failed_switch.map(|failed| {
-            let index = failed.index;
-            format!("the switch in entry {index} failed on this member, which waits for the results of its peers")
-        });
+        let sources = sources.unwrap_or_else(|| differing.filter(is_sound).copied().collect());
         let difference = self.difference.as_ref().filter(|_| !is_out);
         let notes = [
             difference.map(|(_, text)| text),
-            self.contradiction.as_ref(),
+            self.contradiction.as_ref().map(|(_, text)| text),
             self.recorded.as_ref(),
             self.undone.as_ref(),
         ];
@@ -408,7 +524,7 @@ impl Review {
         let finding = Finding {
             missed_switches: self.missed_switches,
             open_difference: self.open_difference(peers).filter(|_| !is_out).cloned(),
-            withheld: self.out.clone().or(doubt),
+            withheld: self.out.clone().or_else(|| self.doubt()),
             sources: is_out.then_some(sources),
             notes: notes.into_iter().flatten().cloned().collect(),
             alarms: self.alarms.raised.clone(),
@@ -418,7 +534,7 @@ impl Review {
         self.comparison.finding.send_if_modified(replace);
     }
 
-    /// Describes a difference of results or states from a member in service, or from confirmed earlier results.
+    /// Describes a difference of results or states from a member in service, or from earlier results.
     fn open_difference(&self, peers: &Reports) -> Option<&String> {
         let serves = |member: &MemberId| peers.get(member).is_some_and(|it| !it.is_out);
         let is_open = |it: &Difference| it.aspect != Aspect::Events && it.peers.iter().any(serves);
@@ -426,10 +542,7 @@ impl Review {
             .difference
             .as_ref()
             .filter(|(it, _)| is_open(it) && !self.is_missed_switch(it, peers));
-        let changed = self
-            .contradiction
-            .as_ref()
-            .filter(|_| self.judge.keeps_log());
+        let changed = self.contradiction.as_ref().map(|(_, text)| text);
         changed.or(difference.map(|(_, text)| text))
     }
 

@@ -104,6 +104,10 @@ impl Comparison {
         &self.recorder
     }
 
+    pub(crate) fn membership(&self) -> Option<Membership> {
+        lock(&self.inbox).membership.clone()
+    }
+
     pub(crate) fn finding(&self) -> watch::Receiver<Finding> {
         self.finding.subscribe()
     }

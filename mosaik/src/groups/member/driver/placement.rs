@@ -23,7 +23,10 @@ const TRANSFER: Duration = Duration::from_secs(2);
 /// Sends this member's standing to its peers if the standing has changed. Returns whether it has.
 pub(super) fn share_standing(host: &Host) -> bool {
     let (member, spreading) = (host.member(), host.peer_table().spreading());
-    let wishes = *host.shared().wishes().borrow();
+    let mut wishes = *host.shared().wishes().borrow();
+    // A contradicted member runs no leader task.
+    let gates = host.replica().map(|it| it.comparison().recorder().gates());
+    wishes.is_failing |= gates.is_some_and(|it| it.is_contradicted);
     let standing = Standing {
         is_retiring: member.is_retiring(),
         spreads: spreading.is_enabled(),

@@ -31,7 +31,7 @@ use crate::{
             status::{GroupStatus, REPAIRED},
         },
         member::{
-            comparison::{Finding, RepairOrder, forget_digests},
+            comparison::{Finding, RepairOrder, forget_past},
             local_member::PeerSession,
             snapshot_copy,
         },
@@ -389,7 +389,8 @@ impl Repair {
         let is_installed = LogId::behind(host.log().ends().0) <= last.index + 1;
         if is_installed {
             let is_ordered = new.order.is_some();
-            let also = vec![forget_digests(new.store.charter_id(), is_ordered)];
+            let also = forget_past(host.log(), new.snapshot.header(), is_ordered);
+            let also = also.map_err(DriverExit::halted)?;
             let found = new.store.found(host.log(), new.snapshot, also).await;
             found.map_err(DriverExit::storage)?;
             info!(index = last.index, "copied the state of a peer");

@@ -16,6 +16,7 @@ use crate::{
             comparison::{Review, ReviewParts},
             follow::{self, FollowStatus},
             local_member::LocalMember,
+            panic_poll::PanicPoll,
             replica::ReplicaParts,
         },
         message::peer::Kind,
@@ -54,6 +55,7 @@ pub(super) async fn raft(
     let lines = Arc::new(PeerStreams {
         local_member: host.member().clone(),
         charter_id,
+        panics: parts.panics.clone(),
     });
     let (store, slots) = (parts.store.clone(), host.parts().slots.clone());
     let started = Node::start(config, log, machine, store, lines, slots, &tasks);
@@ -100,11 +102,11 @@ fn open_machine(
         // Local readers are about to see an older state, and the turn publishes its status only later.
         host.shared().set_blocked();
     }
-    let (machine, applied) = match is_replacing {
+    let opened = match is_replacing {
         true => RaftMachine::replacing(machine, store.clone(), log, progress.clone()),
-        false => RaftMachine::new(machine, store.clone(), log, progress.clone())
-            .map_err(DriverExit::halted)?,
+        false => RaftMachine::new(machine, store.clone(), log, progress.clone()),
     };
+    let (machine, applied) = opened.map_err(DriverExit::halted)?;
     let shared = host.shared().clone();
     let review = ReviewParts {
         me: host.me(),
@@ -129,6 +131,7 @@ fn open_machine(
         progress,
         checker: (host.parts().machine)().into(),
         comparison: review.comparison().clone(),
+        panics: panic_poll(host, charter_id, &review),
         clocks: host.peer_table().clocks().clone(),
         alarm: host.shared().alarm.clone(),
         may_fire_fairly: Box::new(move || member.upgrade().is_some_and(|it| it.all_know_stance())),
@@ -137,11 +140,28 @@ fn open_machine(
     Ok((machine, parts, review))
 }
 
+fn panic_poll(host: &Host, charter_id: CharterId, review: &Review) -> Arc<PanicPoll> {
+    let local_member = Arc::downgrade(host.member());
+    let session = Box::new(move |member: &MemberId| {
+        let session = local_member.upgrade()?.peer_session(member)?;
+        Some((session.serial, session.conn))
+    });
+    let comparison = review.comparison().clone();
+    PanicPoll::new(
+        host.me(),
+        charter_id,
+        host.log().clone(),
+        comparison,
+        session,
+    )
+}
+
 /// Opens Raft streams to the other members.
 #[derive(Debug)]
 struct PeerStreams {
     local_member: Arc<LocalMember>,
     charter_id: CharterId,
+    panics: Arc<PanicPoll>,
 }
 
 impl MemberConnections for PeerStreams {
@@ -152,10 +172,12 @@ impl MemberConnections for PeerStreams {
     ) -> futures::future::BoxFuture<'static, Result<(SendHalf, RecvHalf), OpenStreamError>> {
         let local_member = self.local_member.clone();
         let header = header(&local_member, self.charter_id, to, Kind::Raft(purpose));
+        let panics = self.panics.clone();
         Box::pin(async move {
             if !local_member.is_connected(&to) {
                 return Err(OpenStreamError::Down);
             }
+            panics.inform(to).await?;
             let (send, (recv, ahead)) = local_member.open(header).await?;
             debug_assert!(ahead.is_empty(), "nothing was read yet");
             Ok((send, recv))

@@ -44,6 +44,8 @@ pub(crate) struct PeerConnection {
     pub(crate) has_greeted: Arc<AtomicBool>,
     /// Whether the peer has sent [`Control::KNOWS_STANCE`].
     knows_stance: Arc<AtomicBool>,
+    /// Whether the peer has sent [`Control::KNOWS_PANICS`].
+    knows_panics: Arc<AtomicBool>,
     pings: PingTracker,
     round_trips: Arc<Mutex<RoundTrips>>,
     /// The groups that the peer's tickets authorize.
@@ -74,6 +76,7 @@ impl PeerConnection {
             last_contact: Arc::new(Mutex::new(rt::now())),
             has_greeted: Arc::default(),
             knows_stance: Arc::default(),
+            knows_panics: Arc::default(),
             pings: PingTracker::default(),
             round_trips: Arc::default(),
             admissions: Arc::new(admissions),
@@ -167,6 +170,15 @@ impl PeerConnection {
 
     pub(super) fn record_knows_stance(&self) {
         self.knows_stance.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the peer runs version 0.1.4 or later.
+    pub(crate) fn knows_panics(&self) -> bool {
+        self.knows_panics.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn record_knows_panics(&self) {
+        self.knows_panics.store(true, Ordering::Relaxed);
     }
 
     /// Queues a control message. Closes the connection if the queue is full.

@@ -546,6 +546,7 @@ impl PeerTable {
         };
         conn.send(Control::GREETING);
         conn.send(Control::KNOWS_STANCE);
+        conn.send(Control::KNOWS_PANICS);
         // Send the clock probe before the presences, so that the peer's clock is known for its sessions.
         conn.send(self.inner.clocks.meet(conn.connection.peer()));
         let mut state = self.state();
@@ -607,6 +608,7 @@ impl PeerTable {
         }
         match message {
             _ if message == Control::KNOWS_STANCE => conn.record_knows_stance(),
+            _ if message == Control::KNOWS_PANICS => conn.record_knows_panics(),
             Control::Clock(message) => {
                 let answer = self.inner.clocks.received(conn.connection.peer(), message);
                 if let Some(answer) = answer {

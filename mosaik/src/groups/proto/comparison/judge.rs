@@ -27,6 +27,8 @@ pub(crate) struct Judge {
     expected: Vec<StoredPoint>,
     /// The stored points that the replay has contradicted.
     contradicted: Vec<(StoredPoint, Aspect)>,
+    /// The last entry that contradicts the state, where no stored point shows that.
+    stray: Option<u64>,
     /// Whether this member has computed its state from the first entry on, without a snapshot.
     is_own_work: bool,
     /// The [`Memory::interim`] of the last run, until the replay reaches it.
@@ -86,6 +88,11 @@ impl Memory {
             ..Self::default()
         }
     }
+
+    /// One past the last entry whose results a majority has confirmed.
+    pub(crate) fn confirmed_end(&self) -> u64 {
+        self.confirmed.map_or(0, |point| point.index + 1)
+    }
 }
 
 impl Judge {
@@ -107,6 +114,7 @@ impl Judge {
             report: Report::default(),
             expected: expected.collect(),
             contradicted: Vec::new(),
+            stray: None,
             is_own_work: first == 0,
             interim: memory.interim.filter(|point| point.index >= first),
             undone: None,
@@ -142,11 +150,20 @@ impl Judge {
         self.report.stability
     }
 
-    /// Whether the log must be kept, because an earlier build may be needed to replay it.
-    pub(crate) fn keeps_log(&self) -> bool {
-        let contradicted = self.contradicted.iter().map(|(stored, _)| stored);
-        let mut stored = self.expected.iter().chain(contradicted);
-        stored.any(|stored| stored.is_confirmed)
+    /// Whether the replay has repeated all stored points, and fits all logged completions. Until then, the log must
+    /// be kept for an earlier build.
+    pub(crate) fn has_passed(&self) -> bool {
+        self.expected.is_empty() && self.contradicted.is_empty() && self.stray.is_none()
+    }
+
+    /// Records that the state contradicts the entry at `index`. Call this before any later point is added.
+    pub(crate) fn add_stray(&mut self, index: u64) {
+        self.stray = Some(index);
+    }
+
+    /// The last entry that the state contradicts, once no stored point can clear the state.
+    pub(crate) fn stray(&self) -> Option<u64> {
+        self.stray.filter(|_| self.expected.is_empty())
     }
 
     /// Adds the digests after an entry. A point replaces an earlier point with the same index.
@@ -157,6 +174,10 @@ impl Judge {
             let aspect = [Aspect::Replies, Aspect::State].into_iter().find(differs);
             let aspect = aspect.filter(|_| stored.point.index == index);
             self.contradicted.extend(aspect.map(|it| (stored, it)));
+            // The last run had the same state, and had accepted it.
+            let is_repeated = stored.point.index == index
+                && Aspect::State.is_equal(&stored.point, &point) == Some(true);
+            self.stray.take_if(|stray| is_repeated && *stray <= index);
         }
         if let Some(interim) = self.interim.take_if(|interim| interim.index <= index) {
             let differs = |aspect: Aspect| aspect.is_equal(&interim, &point) == Some(false);
@@ -190,6 +211,7 @@ impl Judge {
         self.memory = Memory::new(false);
         (self.interim, self.undone) = (None, None);
         self.expected.clear();
+        self.stray = None;
         self.contradicted.clear();
     }
 
@@ -205,6 +227,7 @@ impl Judge {
     pub(crate) fn review(&mut self, peers: &Reports, membership: &Membership) -> Verdict {
         let is_comparable = |report: &Report| report.stability != Stability::Unstable;
         let has_states = is_comparable(&self.report) && peers.values().all(is_comparable);
+        // A contradiction is reported once, even if the peers clear it at once.
         let contradiction = self.contradiction();
         self.confirm(peers, membership, has_states);
 
@@ -228,19 +251,14 @@ impl Judge {
     }
 
     fn has_voice(&self) -> bool {
-        !self.memory.is_copy && self.expected.is_empty() && self.contradicted.is_empty()
+        !self.memory.is_copy && self.has_passed()
     }
 
-    /// Returns the first contradiction. If no majority had confirmed the stored digests, they are
-    /// not worth keeping the log for, and the member continues as a copy.
-    fn contradiction(&mut self) -> Option<Difference> {
+    /// Returns the first contradiction.
+    fn contradiction(&self) -> Option<Difference> {
         let is_stable = self.stability() == Stability::Stable;
         let mut contradicted = self.contradicted.iter();
         let (stored, aspect) = *contradicted.find(|(_, it)| *it != Aspect::State || is_stable)?;
-        if !self.keeps_log() {
-            self.contradicted.clear();
-            self.memory.is_copy = true;
-        }
         Some(Difference {
             aspect,
             first: 0,
@@ -264,16 +282,21 @@ impl Judge {
         let state = has_states.then(|| last(Aspect::State)).flatten();
         if let Some((point, support)) = if has_states { state } else { replies } {
             self.memory.is_copy = false;
+            // Without a majority for a stored point, the last run may have been the odd one.
+            let has_witness = peers
+                .iter()
+                .any(|(member, report)| report.has_voice && membership.votes(member));
             let is_overruled = |(stored, _): &(StoredPoint, _)| {
-                support == Support::Voices && stored.point.index <= point.index
+                (support == Support::Voices || has_witness && !stored.is_confirmed)
+                    && stored.point.index <= point.index
             };
             self.contradicted.retain(|one| !is_overruled(one));
         }
         let latest = self.report.points.last().copied();
         if self.interim.is_none() {
-            self.memory.interim = latest.filter(|_| !self.contradicted.is_empty());
+            self.memory.interim = latest.filter(|_| !self.has_passed());
         }
-        if self.contradicted.is_empty() {
+        if self.has_passed() {
             let memory = &mut self.memory;
             let replies = replies.map(|(point, _)| Point {
                 state: None,

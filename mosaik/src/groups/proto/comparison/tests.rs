@@ -132,11 +132,31 @@ fn contradicted_replay_keeps_its_log_and_has_no_voice() {
         let verdict = judge.review(&reports(&[(replayed, false); 2]), &voters(3));
         assert_eq!(verdict.contradiction.is_none(), is_sound);
         assert_eq!(judge.report().has_voice, is_sound);
-        assert_eq!(judge.keeps_log(), !is_sound);
+        assert_eq!(judge.has_passed(), is_sound);
         let next = Judge::new(member(0), judge.memory().clone(), 0);
         let stored = [old, Point { state: None, ..old }, old];
         assert!(next.expected().take(3).eq(&stored));
     }
+}
+
+#[test]
+fn stray_completion_lasts_until_it_is_accepted() {
+    let own = point(9, 1, 1);
+    let peers = reports(&[(own, true); 2]);
+    let replay = |memory: &Memory| {
+        let mut judge = Judge::new(member(0), memory.clone(), 0);
+        judge.add_stray(7);
+        judge.add(own);
+        judge.review(&peers, &voters(3));
+        judge
+    };
+    let first = replay(&Memory::new(false));
+    let mut second = replay(first.memory());
+    assert_eq!(second.stray(), Some(7));
+    assert!(!second.report().has_voice);
+    second.accept();
+    second.review(&peers, &voters(3));
+    assert!(replay(second.memory()).has_passed());
 }
 
 #[test]

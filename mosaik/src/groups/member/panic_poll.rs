@@ -1,0 +1,313 @@
+//! Asks the members about [panics](crate::groups::proto::panics), stores the records, and sends them to the peers.
+
+use std::{
+    collections::BTreeSet,
+    fmt,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures::{StreamExt as _, stream::FuturesUnordered};
+use serde::{Deserialize, Serialize};
+use tracing::{debug, warn};
+
+use super::{comparison::Comparison, peers::PeerConnection};
+use crate::{
+    compact::VecMap,
+    groups::{
+        machine::{recorder::Recorder, stored_panics},
+        message::peer::{GroupHeader, Header, Kind},
+        proto::{
+            founding::charter::CharterId,
+            log_id::LogId,
+            panics::{Answer, Panic, Panics, Place, Question, Round, Verdict},
+        },
+        storage::GroupLog,
+    },
+    id::MemberId,
+    rt::{self, join_all, lock},
+    transport::{CloseCode, Halves, Link, LinkError, within},
+    wire,
+};
+
+/// How long a member may take to answer, besides four round trips.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// How long a member delays its answer until it has reached the entry.
+const CATCHING_UP: Duration = Duration::from_millis(250);
+/// The number of entries that a member may lack for that delay.
+const NEAR: u64 = 256;
+/// The pause after a round without a verdict.
+const RETRY: Duration = Duration::from_millis(50);
+
+/// Returns the serial number and the connection of the session with a member.
+pub(crate) type FindSession = Box<dyn Fn(&MemberId) -> Option<(u64, PeerConnection)> + Send + Sync>;
+
+/// The driver for the panics of one replica.
+pub(crate) struct PanicPoll {
+    me: MemberId,
+    charter_id: CharterId,
+    log: GroupLog,
+    comparison: Arc<Comparison>,
+    session: FindSession,
+    peers: Mutex<VecMap<MemberId, Peer>>,
+    /// The version of the records on disk. Locked during a write.
+    stored: tokio::sync::Mutex<u64>,
+}
+
+/// The facts about one session with a peer.
+#[derive(Clone, Copy, Default)]
+struct Peer {
+    serial: u64,
+    /// The version of the local records that the peer has stored.
+    version: Option<u64>,
+    /// Whether the last exchange has timed out. A round does not wait for such a peer.
+    is_silent: bool,
+}
+
+/// The peer replies with an `Option<Answer>`, once it has stored the records.
+#[derive(Serialize, Deserialize)]
+struct Request {
+    records: Vec<Panic>,
+    question: Option<Question>,
+}
+
+impl PanicPoll {
+    /// Call this before the replica applies an entry.
+    pub(crate) fn new(
+        me: MemberId,
+        charter_id: CharterId,
+        log: GroupLog,
+        comparison: Arc<Comparison>,
+        session: FindSession,
+    ) -> Arc<Self> {
+        let replay_end = LogId::behind(log.committed());
+        let recorder = comparison.recorder();
+        recorder.change_panics(|panics| panics.ask_members(replay_end));
+        Arc::new(Self {
+            me,
+            charter_id,
+            log,
+            comparison,
+            session,
+            peers: Mutex::default(),
+            stored: tokio::sync::Mutex::default(),
+        })
+    }
+
+    /// Runs until the replica stops, or its storage fails.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let recorder = self.recorder();
+        let mut version = 0;
+        loop {
+            self.has_work_after(version).await;
+            version = recorder.panics(Panics::version);
+            if self.store().await.is_err() {
+                return;
+            }
+            // A contradicted replay must not put its panics to the members.
+            recorder.until(|gates| !gates.is_unjudged).await;
+            let Some(question) = recorder.panics(Panics::question) else {
+                tokio::select! {
+                    biased;
+                    () = self.has_work_after(version) => {}
+                    () = Box::pin(self.inform_members()) => {}
+                }
+                continue;
+            };
+            match Box::pin(self.poll(question)).await {
+                Some(verdict) => self.decide(question.place, verdict),
+                None => rt::sleep(RETRY).await,
+            }
+        }
+    }
+
+    /// Waits until a peer has all records. This must precede the entries and votes that the two exchange.
+    pub(crate) async fn inform(&self, peer: MemberId) -> Result<(), LinkError> {
+        if self.recorder().panics(Panics::is_empty) {
+            return Ok(());
+        }
+        Box::pin(self.exchange(peer, None)).await.map(drop)
+    }
+
+    /// Serves a stream on which a peer sends its records, or asks.
+    pub(crate) async fn serve(&self, from: MemberId, halves: Halves) -> Result<(), LinkError> {
+        let mut link = Link::<Option<Answer>, Request>::resume(halves, wire::MAX_FRAME);
+        let request = within(PATIENCE, link.rx.answer()).await?;
+        self.recorder().change_panics(|panics| {
+            for panic in request.records {
+                panics.adopt(panic, from);
+            }
+        });
+        let answer = match request.question {
+            Some(question) => Some(self.answer_soon(&question).await),
+            None => None,
+        };
+        self.store().await?;
+        within(PATIENCE, link.tx.reply(&answer)).await
+    }
+
+    async fn has_work_after(&self, version: u64) {
+        let has_work = |panics: &Panics| panics.version() != version || panics.question().is_some();
+        self.recorder().until_panics(&has_work).await;
+    }
+
+    fn decide(&self, place: Place, verdict: Verdict) {
+        debug!(?place, ?verdict, "the members have answered");
+        let recorder = self.recorder();
+        if verdict == Verdict::Store && recorder.panics(|it| it.is_replayed(place.index)) {
+            warn!(
+                index = place.index,
+                "a command from before the restart panics without a record; another build may have acknowledged it"
+            );
+        }
+        recorder.change_panics(|panics| panics.decide(place, verdict));
+    }
+
+    /// Runs one round.
+    async fn poll(&self, question: Question) -> Option<Verdict> {
+        let membership = self.comparison.membership()?;
+        let mut round = Round {
+            me: self.me,
+            membership: &membership,
+            answers: [(self.me, self.answer(&question))].into(),
+        };
+        self.store().await.ok()?;
+        let mut awaited = BTreeSet::new();
+        let mut exchanges = FuturesUnordered::new();
+        for member in membership.members() {
+            if let Some((peer, _)) = self.peer(&member) {
+                awaited.extend((!peer.is_silent).then_some(member));
+                exchanges
+                    .push(async move { (member, self.exchange(member, Some(question)).await) });
+            }
+        }
+        loop {
+            if let Some(verdict) = round.verdict(awaited.is_empty()) {
+                return Some(verdict);
+            }
+            let (member, answer) = exchanges.next().await?;
+            awaited.remove(&member);
+            match answer {
+                Ok(answer) => round.answers.extend(answer.map(|answer| (member, answer))),
+                Err(error) => debug!(%member, %error, "a member does not answer about a panic"),
+            }
+        }
+    }
+
+    async fn inform_members(&self) {
+        let membership = self.comparison.membership();
+        let mut members = membership.map(|it| it.members()).unwrap_or_default();
+        members.remove(&self.me);
+        let results = join_all(members.into_iter().map(|member| self.inform(member))).await;
+        for error in results.into_iter().filter_map(Result::err) {
+            debug!(%error, "a member gets the records of panics with its next stream");
+        }
+    }
+
+    /// Sends the records that a member lacks, and returns its answer to the question.
+    async fn exchange(
+        &self,
+        member: MemberId,
+        question: Option<Question>,
+    ) -> Result<Option<Answer>, LinkError> {
+        let (peer, conn) = self.peer(&member).ok_or(LinkError::Truncated)?;
+        if !conn.knows_panics() {
+            return Ok(Some(Answer::Unaware));
+        }
+        let news = |panics: &Panics| (panics.version(), panics.shared(peer.version));
+        let (version, records) = self.recorder().panics(news);
+        if records.is_empty() && question.is_none() {
+            return Ok(None);
+        }
+        let header = Header::Group(GroupHeader {
+            group: self.log.group(),
+            charter_id: self.charter_id,
+            from: self.me,
+            to: member,
+            kind: Kind::Panics,
+        });
+        let asked = async {
+            let halves = header.open(&conn.connection).await?;
+            let mut link = Link::<Request, Option<Answer>>::resume(halves, wire::MAX_FRAME);
+            link.tx.send(&Request { records, question }).await?;
+            link.rx.answer().await
+        };
+        let limit = PATIENCE + conn.connection.rtt().unwrap_or_default() * 4;
+        let answer = rt::timeout(limit, asked).await;
+        let updated = Peer {
+            serial: peer.serial,
+            version: matches!(answer, Ok(Ok(_))).then_some(version),
+            is_silent: answer.is_err(),
+        };
+        let mut peers = lock(&self.peers);
+        peers.retain(|known, _| (self.session)(known).is_some());
+        peers.insert(member, updated);
+        answer.unwrap_or(Err(LinkError::TIMED_OUT))
+    }
+
+    /// Returns `None` if there is no session with the member.
+    fn peer(&self, member: &MemberId) -> Option<(Peer, PeerConnection)> {
+        let (serial, conn) = (self.session)(member)?;
+        let known = lock(&self.peers).get(member).copied();
+        let peer = known.filter(|it| it.serial == serial).unwrap_or_default();
+        Some((Peer { serial, ..peer }, conn))
+    }
+
+    /// Gives this replica a moment to reach the entry.
+    async fn answer_soon(&self, question: &Question) -> Answer {
+        let reached = async {
+            let recorder = self.recorder();
+            recorder.until(|gates| !gates.is_unjudged).await;
+            let has_result = |panics: &Panics| panics.answer(question, true) != Answer::Behind;
+            recorder.until_applied(&has_result).await;
+        };
+        let applied = self.recorder().position().index.unwrap_or(0);
+        // A member that catches up would delay the group at each panic.
+        let limit = match question.place.index.saturating_sub(applied) > NEAR {
+            true => Duration::ZERO,
+            false => CATCHING_UP,
+        };
+        match rt::timeout(limit, reached).await {
+            Ok(()) => self.answer(question),
+            Err(_) => Answer::Behind,
+        }
+    }
+
+    fn answer(&self, question: &Question) -> Answer {
+        let gates = self.recorder().gates();
+        let is_sound = !gates.is_out && !gates.is_contradicted && gates.failed_switch.is_none();
+        self.recorder()
+            .panics(|panics| panics.answer(question, is_sound))
+    }
+
+    /// Waits until the records are on disk.
+    async fn store(&self) -> Result<(), LinkError> {
+        let mut stored = self.stored.lock().await;
+        let recorder = self.recorder();
+        if recorder.panics(Panics::version) == *stored {
+            return Ok(());
+        }
+        if let (Some(purged), _) = self.log.ends() {
+            recorder.change_panics(|panics| panics.forget(purged.index));
+        }
+        let (version, records) = recorder.panics(|panics| (panics.version(), panics.shared(None)));
+        let write = stored_panics::write(self.charter_id, records);
+        if let Err(error) = self.log.write(vec![write]).await {
+            // The storage reports its failure, and the driver restarts.
+            debug!(%error, "the records of panics were not stored");
+            return Err(LinkError::Stream(CloseCode::NotFound));
+        }
+        *stored = version;
+        Ok(())
+    }
+
+    fn recorder(&self) -> &Recorder {
+        self.comparison.recorder()
+    }
+}
+
+impl fmt::Debug for PanicPoll {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PanicPoll").finish_non_exhaustive()
+    }
+}
