@@ -22,6 +22,7 @@ mod placement;
 mod quiesce;
 mod quiesce_absent;
 mod recover;
+mod replay;
 mod restore;
 pub(crate) mod rollback;
 mod shortage;

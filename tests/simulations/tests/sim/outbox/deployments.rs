@@ -125,8 +125,9 @@ fn fix_deployed_before_the_block_leaves_replicas_equal() {
     });
 }
 
-/// Lets `differ` send 2, the poison and 4, which only one of the receiver's members applies. All must arrive once.
-fn check_outvoted(differ: impl AsyncFnOnce(&Branch, &Branch)) {
+/// Lets `differ` send 2, the poison and 4, while only one of the receiver's members has the fix. All must arrive once.
+/// `succeeds` says that this member runs the poison before the other members have settled their panic.
+fn check_partial_fix(succeeds: bool, differ: impl AsyncFnOnce(&Branch, &Branch)) {
     // `simulate` would fail, because the replicas differ for a moment.
     let world = World::new(1);
     world.run(Box::pin(async {
@@ -136,11 +137,24 @@ fn check_outvoted(differ: impl AsyncFnOnce(&Branch, &Branch)) {
         a.until_backlog(0).await;
         b.until_received([1]).await;
         differ(&a, &b).await;
-        b.until_fault("replicas have differed").await;
-        a.until_flow(OutboxFlow::Blocked).await;
-        b.until_received([1, 2]).await;
-        b.deploy(V2).await;
-        a.operator().await.retry("a", "transfers").await.unwrap();
+        if succeeds {
+            let has_differed =
+                |node: &mosaik::Network| faults(node).concat().contains("replicas have differed");
+            b.until_ok("two overruled members", || {
+                let count = b
+                    .running()
+                    .iter()
+                    .filter(|it| has_differed(&it.seat.network))
+                    .count();
+                require(count == 2, count)
+            })
+            .await;
+        } else {
+            a.until_flow(OutboxFlow::Blocked).await;
+            b.until_received([1, 2]).await;
+            b.deploy(V2).await;
+            a.operator().await.retry("a", "transfers").await.unwrap();
+        }
         b.until_received([1, 2, POISON, 4]).await;
         a.until_backlog(0).await;
     }));
@@ -148,7 +162,7 @@ fn check_outvoted(differ: impl AsyncFnOnce(&Branch, &Branch)) {
 
 /// Kills a receiver's member between a panic and its snapshot. The member returns with the fix, and replays the batch.
 fn check_replay(is_leader: bool) {
-    check_outvoted(async |a, b| {
+    check_partial_fix(is_leader, async |a, b| {
         let (leader, mut nodes) = (b.leader().await.host.peer(), b.running());
         nodes.retain(|it| (it.host.peer() == leader) == is_leader);
         let applied = || nodes[0].seat.status().applied;
@@ -163,7 +177,7 @@ fn check_replay(is_leader: bool) {
 
 #[test]
 #[ignore = "long"]
-fn follower_that_replays_a_panic_is_repaired() {
+fn follower_that_replays_a_panic_skips_it() {
     check_replay(false);
 }
 
@@ -176,7 +190,7 @@ fn leader_that_replays_a_panic_loses_no_message() {
 #[test]
 #[ignore = "long"]
 fn leader_that_alone_has_the_fix_loses_no_message() {
-    check_outvoted(async |a, b| {
+    check_partial_fix(true, async |a, b| {
         let fixed = b.leader().await.host;
         fixed.crash().await;
         b.start(V2).await;

@@ -411,9 +411,8 @@ fn log_of_dropped_revision_is_never_replayed() {
             deployment.start(0, LONE_BOTH).await;
             assert_eq!(deployment.revisions(0).await.unwrap(), "1");
             assert_eq!(deployment.upgrade(0, Upgrade::Now).await, Ok(1));
-            deployment.place(0).await;
             deployment.start(0, LONE_TWO).await;
-            assert_eq!(deployment.revisions(0).await.unwrap(), "12");
+            assert_eq!(deployment.revisions(0).await.unwrap(), "1");
             host.crash().await;
             host.disk().restore(&image);
         }

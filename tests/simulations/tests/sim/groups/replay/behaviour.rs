@@ -1,0 +1,108 @@
+//! Deployments that change a command's behaviour without a revision.
+
+use std::time::Duration;
+
+use mosaik_tests::{Observed as _, Simulation};
+
+use super::{
+    builds::{buggy, changed},
+    office::{Office, Stop},
+};
+
+const THREE: Simulation = Simulation::lasting(4000).hosts(3);
+const ALL: &[usize] = &[0, 1, 2];
+
+async fn until_contradicted(office: &Office, hosts: &[usize]) {
+    let says = |fault: &String| fault.contains("runs no outbox");
+    let is_found = || hosts.iter().all(|at| office.faults(*at).iter().any(says));
+    office.until("contradicted members", is_found).await;
+}
+
+#[test]
+fn orderly_stop_leaves_nothing_to_replay() {
+    THREE.run(async |world| {
+        let office = Office::open(world, buggy::join).await;
+        office.work(0).await;
+        office.deploy(ALL, Stop::Orderly, changed::join).await;
+        office.work(0).await;
+        office.check_healthy().await;
+    });
+}
+
+#[test]
+#[ignore = "heavy"]
+fn old_commands_are_not_replayed() {
+    THREE.run(async |world| {
+        let office = Office::open(world, buggy::join).await;
+        office.work(0).await;
+        world.sleep(Duration::from_secs(3610)).await;
+        office.deploy(ALL, Stop::Kill, changed::join).await;
+        office.work(0).await;
+        office.check_healthy().await;
+    });
+}
+
+/// Without the pause, only the completions in the log contradict the replay. With the pause, the digests do so too.
+#[test]
+#[ignore = "long"]
+fn contradicted_members_pay_nothing_until_the_rollback() {
+    for pause in [0, 2] {
+        THREE.run(async |world| {
+            let office = Office::open(world, buggy::join).await;
+            office.work(0).await;
+            world.sleep(Duration::from_secs(pause)).await;
+            // An orderly stop must not make the contradicted state the stored state.
+            for stop in [Stop::Kill, Stop::Orderly] {
+                office.deploy(ALL, stop, changed::join).await;
+                assert_eq!(office.settle(0, 1).await, Some(true));
+                world.sleep(Duration::from_secs(5)).await;
+                office.check_keys();
+                until_contradicted(&office, ALL).await;
+                assert_eq!(office.bank.0.lock().unwrap().len(), 3);
+            }
+            office.deploy(ALL, Stop::Orderly, buggy::join).await;
+            office.work(0).await;
+            office.check().await;
+        });
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn sound_member_leads_and_repairs_a_contradicted_majority() {
+    THREE.run(async |world| {
+        let office = Office::open(world, buggy::join).await;
+        office.work(0).await;
+        office.stop(0, Stop::Kill).await;
+        office.deploy(&[1, 2], Stop::Kill, changed::join).await;
+        until_contradicted(&office, &[1, 2]).await;
+        office.start(0, buggy::join).await;
+        office
+            .until("the sound leader", || office.leader() == Some(0))
+            .await;
+        office.repair_from(0).await;
+        office.work(1).await;
+        office.check().await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn accepted_state_pays_again_once_its_finished_effects_are_skipped() {
+    THREE.run(async |world| {
+        let office = Office::open(world, buggy::join).await;
+        office.work(0).await;
+        office.deploy(ALL, Stop::Kill, changed::join).await;
+        until_contradicted(&office, ALL).await;
+        let (network, _) = office.node(0).unwrap();
+        let operator = mosaik::outbox::operator::Operator::new(network.groups());
+        for number in [1, 2] {
+            operator.skip("invoices", "due", number).await.unwrap();
+        }
+        office.repair_from(0).await;
+        office.work(1).await;
+        office.deploy(ALL, Stop::Kill, changed::join).await;
+        office.work(2).await;
+        office.check_healthy().await;
+    });
+}

@@ -1,0 +1,7 @@
+//! A new build replays the log, and must not change what an earlier build has acknowledged.
+
+mod behaviour;
+mod builds;
+mod campaign;
+mod office;
+mod panics;

@@ -1,0 +1,127 @@
+//! Deployments that fix a panic, or bring one.
+
+use std::{sync::Arc, time::Duration};
+
+use mosaik::sim::World;
+use mosaik_tests::{Observed as _, Simulation};
+
+use super::{
+    builds::{buggy, fixed},
+    office::{Office, Stop},
+};
+
+const THREE: Simulation = Simulation::DEFAULT.hosts(3);
+const ALL: &[usize] = &[0, 1, 2];
+
+/// Opens an office whose next snapshot is not due for some seconds, so that only the records can keep a further panic.
+async fn after_first_panic(world: &World) -> Arc<Office> {
+    let office = Office::open(world, buggy::join).await;
+    assert_eq!(office.settle(0, 0).await, Some(false));
+    office.work(0).await;
+    office
+}
+
+#[test]
+fn fixed_build_repeats_no_failed_call_or_timer() {
+    for stop in [Stop::Orderly, Stop::PowerCut] {
+        THREE.run(async |world| {
+            let office = after_first_panic(world).await;
+            office.fail_timer(1).await;
+            office.work(0).await;
+            assert_eq!(office.settle(2, 0).await, Some(false));
+            office.deploy(ALL, stop, fixed::join).await;
+            assert_eq!(office.settle(0, 0).await, Some(true));
+            office.check_healthy().await;
+        });
+    }
+}
+
+#[test]
+fn absent_and_new_members_skip_the_failed_call() {
+    Simulation::DEFAULT.hosts(4).run(async |world| {
+        let office = after_first_panic(world).await;
+        office.stop(2, Stop::Orderly).await;
+        assert_eq!(office.settle(0, 0).await, Some(false));
+        office.work(0).await;
+        office.start(2, fixed::join).await;
+        office.add(3, fixed::join).await;
+        office.work(2).await;
+        office.work(3).await;
+        office.check_healthy().await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn success_of_the_first_fixed_member_lasts() {
+    for leads in [false, true] {
+        THREE.run(async |world| {
+            let office = after_first_panic(world).await;
+            office.deploy(&[0], Stop::Orderly, fixed::join).await;
+            if leads {
+                office.give_lead(0).await;
+            }
+            for at in [0, 1, 0] {
+                assert_eq!(office.settle(at, 0).await, Some(true));
+                office.work(0).await;
+                office.check().await;
+            }
+            assert!(office.faults(1)[0].contains("has panicked on this member"));
+            assert_eq!(office.faults(0), [""; 0]);
+        });
+    }
+}
+
+#[test]
+fn panic_is_not_answered_before_a_majority_stores_it() {
+    THREE.run(async |world| {
+        let office = after_first_panic(world).await;
+        let leader = office.leader().unwrap();
+        let sync = Duration::from_millis(80);
+        for at in (0..3).filter(|at| *at != leader) {
+            office.host(at).disk().set_sync_latency(sync);
+        }
+        assert_eq!(office.settle(leader, 0).await, Some(false));
+        // The leader's own record is lost with its host.
+        let others = [(leader + 1) % 3, (leader + 2) % 3];
+        office.stop(leader, Stop::PowerCut).await;
+        office.deploy(&others, Stop::PowerCut, fixed::join).await;
+        office.work(others[0]).await;
+        office.check().await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn rollback_restores_a_call_that_panics_in_a_bad_build() {
+    THREE.run(async |world| {
+        let office = Office::open(world, fixed::join).await;
+        assert_eq!(office.settle(0, 0).await, Some(true));
+        office.work(0).await;
+        office.deploy(ALL, Stop::Kill, buggy::join).await;
+        let is_found = || ALL.iter().all(|at| !office.faults(*at).is_empty());
+        office.until("a fault on each member", is_found).await;
+        office.deploy(ALL, Stop::Orderly, fixed::join).await;
+        office.work(0).await;
+        office.check().await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn snapshots_after_panics_are_paced() {
+    THREE.run(async |world| {
+        let office = after_first_panic(world).await;
+        office
+            .until("a snapshot", || !office.snapshots(0).is_empty())
+            .await;
+        let first = office.snapshots(0);
+        for _ in 0..20 {
+            assert_eq!(office.settle(0, 0).await, Some(false));
+        }
+        assert_eq!(office.snapshots(0), first);
+        office
+            .until("the next snapshot", || office.snapshots(0) != first)
+            .await;
+    });
+}
