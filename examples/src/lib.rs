@@ -72,6 +72,8 @@ mod book {
     mod online {}
     #[doc = include_str!("../../book/src/accidents.md")]
     mod accidents {}
+    #[doc = include_str!("../../book/src/fixing.md")]
+    mod fixing {}
     #[doc = include_str!("../../book/src/access.md")]
     mod access {}
     #[doc = include_str!("../../book/src/tickets.md")]
