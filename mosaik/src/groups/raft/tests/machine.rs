@@ -438,8 +438,10 @@ fn snapshot_write_error_is_reported_and_retried() {
     simulated(1, async |disk| {
         let (storage, store) = storage_in("d".as_ref()).await;
         let member = Member::start(&storage, &store, &ErasedMachine::new::<Sums>()).await;
-        let fault = Some(io::ErrorKind::Other);
-        disk.disk().set_faults(|faults| faults.write_error = fault);
+        first_run(&member).await;
+        // The panic of the first run has asked for a snapshot too.
+        member.applied.recorder().snapshot_wanted().await;
+        disk.disk().set_faults(|faults| faults.opens_left = Some(0));
         member.raft.trigger().snapshot().await.unwrap();
         let failed = seen(member.applied.watch(), |it| it.snapshot_failure.is_some()).await;
         assert_eq!(failed.halted, None);

@@ -10,8 +10,16 @@ use mosaik::{
 use mosaik_tests::{loopback, unique, within};
 use serde::{Deserialize, Serialize};
 
+/// The node has no time for a last snapshot, so its next start replays the log.
 async fn open(name: &str, dir: &Path) -> Network {
-    within(loopback(name).data_dir(dir).build()).await.unwrap()
+    within(
+        loopback(name)
+            .data_dir(dir)
+            .task_grace(Duration::ZERO)
+            .build(),
+    )
+    .await
+    .unwrap()
 }
 
 /// Waits for a snapshot file, and changes one of its bytes.
