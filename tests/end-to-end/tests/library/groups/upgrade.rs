@@ -161,8 +161,8 @@ fn old_version_is_refused_after_command_is_used() {
     cluster.start(3, "bank_v2");
     cluster.member(3).child.expect("online");
     assert_eq!(cluster.member(3).ask("balance load"), "balance Some(0)");
-    // A voter that is downgraded is refused too.
-    cluster.stop(1);
+    // A voter that is downgraded is refused too, if it must replay the command. A kill leaves no snapshot.
+    cluster.kill(1);
     cluster.start(1, "bank_v1");
     let closed = cluster.member(1).child.expect("closed ");
     assert!(closed.contains("update this member"), "{closed}");
