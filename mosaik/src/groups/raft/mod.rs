@@ -13,6 +13,7 @@
 //! - [`early_commit`] halves the messages that small groups need for a commit.
 //! - [`compact`] triggers snapshots, [`snapshot_builder`] writes them, and [`rewrite`] replaces a damaged snapshot.
 //! - [`power_cut`] restricts votes after a power cut, and [`contradiction`] notices lost entries.
+//! - [`intake`] ends the entries of a follower that is about to stop.
 //! - [`log_filter`] keeps openraft's messages out of the application's log.
 
 mod applied;
@@ -27,6 +28,7 @@ mod favourite;
 #[path = "../../../harnesses/raft.rs"]
 mod fuzz;
 mod heartbeat;
+mod intake;
 mod last_contact;
 mod latest_stream;
 mod log;

@@ -27,6 +27,7 @@ use super::{
     compact,
     dyn_raft::{self, DynRaft, Members, ScopedRaft, SnapshotSource},
     heartbeat::{Heartbeat, run_election_backoff, run_heartbeats},
+    intake::Intake,
     last_contact::SentAt,
     latest_stream::LatestWins,
     log::RaftLog,
@@ -203,6 +204,7 @@ impl Node {
             log,
             store,
             turns: LatestWins::default(),
+            intake: Intake::default(),
             heartbeat: heartbeat.clone(),
             connections,
             caution: caution.clone(),
@@ -275,6 +277,11 @@ impl Node {
             outcome: proposed.map_err(|_| ProposeError::Stopped)?,
             _permit: permit,
         })
+    }
+
+    /// Takes no further entries from any leader. Returns the last entry that this member has taken.
+    pub(crate) fn close_intake(&self) -> Option<LogId> {
+        self.server().intake.close()
     }
 
     /// Whether the last confirmation by a majority is older than the lease. openraft then refuses proposals.

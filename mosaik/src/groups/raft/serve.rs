@@ -26,6 +26,7 @@ use super::{
     dyn_raft::DynRaft,
     favourite::Candidate,
     heartbeat::Heartbeat,
+    intake::Intake,
     latest_stream::LatestWins,
     log::RaftLog,
     network::{MemberConnections, Purpose},
@@ -94,6 +95,7 @@ pub(super) struct Server {
     /// Admits one entry stream and one heartbeat stream per sender, and one snapshot stream in
     /// total.
     pub(super) turns: LatestWins<(Purpose, MemberId)>,
+    pub(super) intake: Intake,
     pub(super) heartbeat: Arc<Heartbeat>,
     pub(super) connections: Arc<dyn MemberConnections>,
     pub(super) caution: Arc<Caution>,
@@ -383,12 +385,39 @@ impl<'s> Entries<'s> {
         {
             self.server.caution.note_lost(append.prev);
         }
+        let last = append
+            .entries
+            .last()
+            .filter(|_| self.follows)
+            .map(|entry| entry.id);
+        if self.purpose == Purpose::Append && !self.server.intake.admit(last) {
+            return self.take_only_commit(&append);
+        }
         let waiting = PendingAppend {
             size: frame.len(),
             reply_to: Requester::Leader,
             commits: append.commits().map(|last| committed(append.vote, last)),
         };
         self.feed(request(append)?, waiting)
+    }
+
+    /// Commits the local entries that the leader has committed, and leaves the request unanswered.
+    fn take_only_commit(&mut self, append: &Append) -> Result<(), ServeError> {
+        // A log that ends in the leader's term is a prefix of the leader's log.
+        let shared = (self.server.log.last()).filter(|last| last.term == append.vote.term);
+        match shared.min(append.committed) {
+            Some(upto) => self.notify_self(committed(append.vote, upto)),
+            None => Ok(()),
+        }
+    }
+
+    fn notify_self(&mut self, committed: AppendEntriesRequest<Types>) -> Result<(), ServeError> {
+        let waiting = PendingAppend {
+            size: 0,
+            reply_to: Requester::Me,
+            commits: None,
+        };
+        self.feed(committed, waiting)
     }
 
     fn feed(
@@ -438,12 +467,7 @@ impl<'s> Entries<'s> {
             next = more.then(|| self.answers.next().now_or_never()).flatten();
         }
         if let Some(committed) = commits {
-            let waiting = PendingAppend {
-                size: 0,
-                reply_to: Requester::Me,
-                commits: None,
-            };
-            self.feed(committed, waiting)?;
+            self.notify_self(committed)?;
         }
         Ok(true)
     }

@@ -24,6 +24,8 @@ use crate::{
 
 /// How long a member that shuts down tries to hand leadership over, if it keeps its vote.
 const HAND_OVER: Duration = Duration::from_secs(1);
+/// How long a follower that shuts down waits for the commit of its last entries.
+const LAST_COMMIT: Duration = Duration::from_secs(1);
 /// How long a member that leaves waits until it is removed.
 const REMOVAL: Duration = Duration::from_secs(10);
 /// The same limit in a shutdown. The node allows its groups a second more.
@@ -42,6 +44,8 @@ pub(super) struct Departure {
     notified_at: Option<Instant>,
     /// Whether a membership has listed this member. A new learner's log begins with memberships that do not.
     was_listed: bool,
+    /// When this member stopped taking entries.
+    closed_at: Option<Instant>,
 }
 
 impl Departure {
@@ -51,20 +55,19 @@ impl Departure {
             available_at: rt::now(),
             notified_at: None,
             was_listed: false,
+            closed_at: None,
         }
     }
 
     /// Returns whether this member may stop now. The leader's membership planner does the work.
     pub(super) fn advance(&mut self, host: &Host) -> bool {
-        if resigns(host) {
+        // A member that takes no entries cannot store its own removal.
+        if resigns(host) && self.closed_at.is_none() {
             if self.awaits_removal(host) {
                 self.notify_peers(host);
                 return false;
             }
-        } else if host.leads()
-            && host.membership().is_some_and(|it| it.voters.len() > 1)
-            && self.began.elapsed() < HAND_OVER
-        {
+        } else if self.awaits_successor(host) || self.awaits_last_commit(host) {
             return false;
         }
         if is_needed_for_quorum(host) {
@@ -73,6 +76,32 @@ impl Departure {
         }
         info!("member stopping");
         true
+    }
+
+    fn awaits_successor(&self, host: &Host) -> bool {
+        host.leads()
+            && host.membership().is_some_and(|it| it.voters.len() > 1)
+            && self.began.elapsed() < HAND_OVER
+    }
+
+    /// Ends the intake of entries. Returns whether the last snapshot would lack an entry that this member has acknowledged.
+    fn awaits_last_commit(&mut self, host: &Host) -> bool {
+        let (Some(node), Some(replica)) = (host.node(), host.replica()) else {
+            return false;
+        };
+        let taken = node.close_intake().map(|last| last.index);
+        let closed_at = *self.closed_at.get_or_insert_with(rt::now);
+        let applied = replica.comparison().recorder().position().index;
+        if applied >= taken {
+            return false;
+        }
+        let committed = node.status().borrow().committed.map(|last| last.index);
+        let is_led = (host.leader()).is_some_and(|leader| host.member().is_connected(&leader));
+        let may_advance = (is_led || applied < committed) && closed_at.elapsed() < LAST_COMMIT;
+        if !may_advance {
+            info!("the last entries are not applied in time, so the next start applies them");
+        }
+        may_advance
     }
 
     fn awaits_removal(&mut self, host: &Host) -> bool {
