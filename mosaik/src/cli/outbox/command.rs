@@ -70,7 +70,7 @@ pub(in crate::cli) enum Command {
         one: One,
         /// The message, as `list` and `show` number it
         number: u64,
-        /// Give up all earlier messages too; only for the lane of an unknown or deleted key
+        /// Give up all earlier messages too; only for an effect, or the lane of an unknown or deleted key
         #[arg(long)]
         through: bool,
     },

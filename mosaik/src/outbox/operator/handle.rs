@@ -181,12 +181,12 @@ impl Operator {
         }
     }
 
-    /// Gives up the messages of a lane up to the number `last`, if no live node has its key.
+    /// Gives up the messages up to the number `last`: those of an effect, or those of a lane whose key no live node has.
     ///
     /// The key may have applied some of them before it was deleted or lost its hosts.
     pub async fn skip_through(&self, group: &str, lane: &str, last: u64) -> Result<()> {
         let (view, _) = self.find(group, lane).await?;
-        if !self.lacks_key(&view) {
+        if !view.is_effect && !self.lacks_key(&view) {
             return Err(OperatorError::Unfit(format!(
                 "`{lane}` is not the lane of an absent key, so it skips only one message at a time"
             )));
