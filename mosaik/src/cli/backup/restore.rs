@@ -502,10 +502,14 @@ impl Restorer<'_> {
             earlier: Some(self.dir),
             topics: &[],
         };
+        let mut has_changed_link = false;
+        for group in &live.linked {
+            has_changed_link |= self.is_changed(group).await?;
+        }
         // Segments can take long. A first pass fetches them, so that the saved states are those just before the imports.
         if self.groups.iter().any(|it| it.segments.is_some()) {
             for early in Box::pin(together::save(
-                saver(false),
+                saver(has_changed_link),
                 self.operator,
                 &live.linked,
                 Vec::new(),
@@ -516,10 +520,16 @@ impl Restorer<'_> {
                 rt::fs::remove(&dir.join(&early.file))?;
             }
         }
-        let (mut saved, links) =
-            together::save(saver(false), self.operator, &live.linked, Vec::new()).await?;
+        let (mut saved, links) = together::save(
+            saver(has_changed_link),
+            self.operator,
+            &live.linked,
+            Vec::new(),
+        )
+        .await?;
         for (name, is_old) in &live.others {
-            saved.push(saver(*is_old).save(name).await?);
+            let allow_stale = *is_old || self.is_changed(name).await?;
+            saved.push(saver(allow_stale).save(name).await?);
         }
         saved.order_by(|a, b| a.group.cmp(&b.group));
         let network = self.args.target.watcher.network();
@@ -535,6 +545,13 @@ impl Restorer<'_> {
             dir.display()
         ));
         Ok(())
+    }
+
+    /// Whether a replay has changed the group's results. Its state is then never current, and the restore may be the remedy.
+    async fn is_changed(&self, group: &str) -> anyhow::Result<bool> {
+        let report = self.network.groups().report(group).await?;
+        Ok(report.has_leader_with_quorum()
+            && report.answers().any(|it| it.changed_by_restart().is_some()))
     }
 
     async fn restore(

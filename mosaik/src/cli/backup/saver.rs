@@ -191,9 +191,12 @@ async fn open(
         }
         match saver.export(group, member).await {
             Ok(exporting) if exporting.is_current() || is_old => Ok(Some(exporting)),
-            Ok(_) => Err(Failure::Passing(anyhow!(
-                "no quorum confirms that its state is current; `--allow-stale` accepts the state"
-            ))),
+            Ok(_) => {
+                check_replay(network, group, member).await?;
+                Err(Failure::Passing(anyhow!(
+                    "no quorum confirms that its state is current; `--allow-stale` accepts the state"
+                )))
+            }
             Err(error @ ExportError::Refused(_)) => Err(Failure::Lasting(error.into())),
             Err(error) => Err(Failure::Passing(error.into())),
         }
@@ -212,6 +215,24 @@ async fn open(
             Ok(Some(opened.map_err(Failure::Lasting)?))
         }
         opened => Ok(opened?),
+    }
+}
+
+/// Fails if the member's replay has changed acknowledged results.
+pub(super) async fn check_replay(
+    network: &Network,
+    group: &str,
+    member: PeerId,
+) -> Result<(), Failure> {
+    let report = network.groups().report(group).await;
+    let report = report.map_err(|error| Failure::Passing(error.into()))?;
+    let own = report.answers().find(|it| it.peer == member);
+    match own.and_then(|it| it.changed_by_restart()) {
+        Some(why) => Err(Failure::Passing(anyhow!(
+            "{} was {why}. `--allow-stale` accepts the state, whose restore may repeat finished effects",
+            member.short()
+        ))),
+        None => Ok(()),
     }
 }
 
@@ -247,7 +268,7 @@ async fn open_stale(saver: Saver<'_>, group: &str) -> anyhow::Result<Exporting> 
     let members = report
         .answers()
         .filter(|it| matches!(it.role, MemberRole::Voter | MemberRole::Learner));
-    let member = members.max_by_key(|member| member.version);
+    let member = members.max_by_key(|it| (it.changed_by_restart().is_none(), it.version));
     let member = member.context("no member with a state answers")?;
     Ok(saver.export(group, member.peer).await?)
 }

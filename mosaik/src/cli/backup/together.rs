@@ -20,7 +20,7 @@ use super::{
     keyed::Hold,
     links::{Links, warn},
     manifest::Saved,
-    saver::Saver,
+    saver::{Saver, check_replay},
     segments,
 };
 use crate::{
@@ -154,7 +154,10 @@ async fn prepare(
 ) -> anyhow::Result<(PeerId, Ends)> {
     let member = saver
         .access
-        .on_member(saver.network, group, async |member| Ok(member))
+        .on_member(saver.network, group, async |member| {
+            check_replay(saver.network, group, member).await?;
+            Ok(member)
+        })
         .await?;
     Ok((member, operator.ends(group).await?))
 }

@@ -311,7 +311,8 @@ impl Exporting {
     }
 
     /// Whether a quorum has confirmed that the state holds every command that was acknowledged before the
-    /// export began. A member that is cut off, or runs a version before 0.1.2, cannot confirm that.
+    /// export began. A member that is cut off, or runs a version before 0.1.2, cannot confirm that. Neither can a member
+    /// whose replay has changed acknowledged results.
     pub fn is_current(&self) -> bool {
         self.is_current
     }
@@ -495,6 +496,8 @@ async fn catch_up(local_member: &LocalMember, replica: &Replica) -> bool {
         return false;
     };
     let caught_up = async {
+        let recorder = replica.comparison().recorder();
+        recorder.until(|gates| !gates.is_unjudged).await;
         match route.read_index().await {
             Ok(Some(index)) => replica.has_applied(index).await,
             Ok(None) | Err(_) => false,
@@ -541,21 +544,23 @@ impl Chunks {
         check_whole(local_member.shared().program().keeps_files, what)?;
         let node = replica.node().ok_or(ExportRefused::Follower)?;
         let failed = |error: &dyn fmt::Display| ExportRefused::Image(error.to_string());
-        let is_current = Box::pin(catch_up(local_member, replica)).await;
+        let has_caught_up = Box::pin(catch_up(local_member, replica)).await;
         let layout = local_member.fingerprint().0;
         let taken = async {
             let image = node.image().await.map_err(|error| failed(&error))?;
             let image = image.ok_or(ExportRefused::NoState)?;
             let version = image.last().index;
+            // A contradicted state has other results than those that were acknowledged.
+            let is_current = has_caught_up && replica.comparison().recorder().is_certain();
             let parts = image
                 .read_importable()
                 .await
                 .map_err(|error| failed(&error))?;
-            Ok((version, parts))
+            Ok((version, parts, is_current))
         };
         let late = || failed(&format_args!("not within {} s", IMAGE_TIMEOUT.as_secs()));
         let taken = rt::timeout(IMAGE_TIMEOUT, taken).await;
-        let (version, parts) = taken.map_err(|_| late())??;
+        let (version, parts, is_current) = taken.map_err(|_| late())??;
         if layout != local_member.fingerprint().0 {
             return Err(failed(&"the group has just switched its schema; try again"));
         }
