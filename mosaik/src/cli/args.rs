@@ -500,6 +500,9 @@ pub(super) struct Repair {
     /// Name or id of the member whose state is right, as `mosaik group verify` prints it
     #[arg(long, value_name = "PEER")]
     pub(super) from: String,
+    /// Accept a state that does not fit the finished effects, and run all effects in its outboxes
+    #[arg(long)]
+    pub(super) run_effects: bool,
     #[command(flatten)]
     pub(super) key: GroupKey,
     #[command(flatten)]

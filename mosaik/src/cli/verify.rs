@@ -92,8 +92,15 @@ pub(super) async fn repair(args: Repair, interrupt: &Interrupt) -> anyhow::Resul
         let groups = network.groups();
         keyed::check_name(&network, &args.group).await?;
         let from = resolve(&network, &args.from).await?;
-        let repaired = groups.repair(&args.group, from, args.key.get());
-        let repaired = repaired.await?;
+        let key = args.key.get();
+        let repaired = match args.run_effects {
+            true => {
+                groups
+                    .repair_and_run_effects(&args.group, from, key)
+                    .await?
+            }
+            false => groups.repair(&args.group, from, key).await?,
+        };
         let count = repaired.len();
         note(format_args!(
             "{count} other members of `{}` now have the state of {}",

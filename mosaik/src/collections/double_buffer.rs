@@ -214,7 +214,8 @@ mod tests {
     #[track_caller]
     fn check_freed_aside<S: State>(insert: impl Fn(u16, Traced) -> S::Write, remove: S::Write) {
         let (freed, threads) = mpsc::sync_channel(1000);
-        let (mut buffer, mut stamps) = (TypedBuffer::<S>::default(), Stamps::default());
+        let mut buffer = TypedBuffer::<S>::default();
+        let mut stamps = Stamps::default();
         let mut published = buffer.share();
         let inserts = (0..1000).map(|key| {
             insert(

@@ -20,7 +20,7 @@ fn process_status(name: &str) -> u64 {
 }
 
 #[test]
-fn group_started_without_threads_or_descriptors_comes_online_later() {
+fn group_comes_online_after_shortage() {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime
         .enable_all()

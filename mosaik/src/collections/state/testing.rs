@@ -233,7 +233,8 @@ impl<S: State> Default for TypedBuffer<S> {
 ///
 /// The bits of `choices` decide when the state is published and how long readers hold it.
 fn check_double_buffer<S: State>(writes: &[S::Write], choices: usize, expected: &[u8]) {
-    let (mut buffer, mut stamps) = (TypedBuffer::<S>::default(), Stamps::default());
+    let mut buffer = TypedBuffer::<S>::default();
+    let mut stamps = Stamps::default();
     let mut shown = buffer.share();
     let mut read: Vec<(Arc<S>, Vec<u8>)> = Vec::new();
     let check_read = |(state, bytes): (Arc<S>, Vec<u8>)| assert_eq!(encode(&*state), bytes);

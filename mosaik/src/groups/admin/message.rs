@@ -94,6 +94,8 @@ pub(super) enum AdminAction {
     Timers,
     /// Like `ExportWithFloor`, for an operator that also copies the files which the state lists.
     ExportWithFiles,
+    /// Accept the local state as right, even if its outboxes may hold finished effects.
+    AcceptWithEffects,
 }
 
 impl AdminAction {
@@ -105,7 +107,9 @@ impl AdminAction {
     /// The role for which the operator must prove the key.
     pub(super) fn end(self) -> End {
         match self {
-            Self::Recover | Self::Repair(_) | Self::Steer(_) => End::Recovery,
+            Self::Recover | Self::Repair(_) | Self::AcceptWithEffects | Self::Steer(_) => {
+                End::Recovery
+            }
             Self::Export
             | Self::ExportWithFloor
             | Self::ExportWithFiles

@@ -179,9 +179,9 @@ pub(super) async fn execute(
             let from = steer::Requester::own(peer_table);
             AdminResponse::Steered(steer::execute(peer_table, local_member, order, from).await)
         }
-        AdminAction::Verify | AdminAction::Repair(_) => {
-            Box::pin(verify::execute(local_member, what)).await
-        }
+        AdminAction::Verify => Box::pin(verify::compare(local_member)).await,
+        AdminAction::Repair(from) => verify::repair(local_member, |it| it.repair(from)).await,
+        AdminAction::AcceptWithEffects => verify::repair(local_member, |it| it.accept(true)).await,
         AdminAction::Export
         | AdminAction::ExportWithFloor
         | AdminAction::ExportWithFiles

@@ -2,18 +2,28 @@
 
 use std::time::Duration;
 
+use tokio::sync::oneshot;
+
 use super::{
     message::{AdminAction, AdminResponse},
     report::{MemberRole, ReportError},
 };
 use crate::{
     compact::Order as _,
-    groups::{api::handle::Groups, common::error::Refusal, member::local_member::LocalMember},
+    groups::{
+        api::handle::Groups,
+        common::error::Refusal,
+        member::{comparison::Comparison, local_member::LocalMember},
+    },
     id::{GroupId, PeerId},
+    rt,
 };
 
 /// Time limit for one member to compare the states, or to copy a state.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long a comparison waits for the local replica to start again.
+const RESTART: Duration = Duration::from_secs(10);
+const STOPPED: &str = "its replica does not run; try again";
 
 /// The result of [`Groups::verify`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,12 +120,39 @@ impl Groups {
     /// state as an export. A member that is away is compared when it returns.
     ///
     /// # Errors
-    /// See [`RepairError`].
+    /// See [`RepairError`]. The member `from` refuses if its outboxes may hold finished effects under new keys: see
+    /// [`repair_and_run_effects`](Self::repair_and_run_effects).
     pub async fn repair(
         &self,
         name: impl Into<String>,
         from: PeerId,
         key: Option<&str>,
+    ) -> Result<Vec<PeerId>, RepairError> {
+        self.repair_all(name.into(), from, key, false).await
+    }
+
+    /// Like [`repair`](Self::repair), for a state whose replay does not fit the finished effects.
+    ///
+    /// All effects in the outboxes of `from` then run, possibly under new keys. So first
+    /// [skip](crate::outbox::operator::Operator::skip) the messages whose effects have happened.
+    ///
+    /// # Errors
+    /// See [`RepairError`]. The member `from` must run version 0.1.4 or later. Earlier versions need only `repair`.
+    pub async fn repair_and_run_effects(
+        &self,
+        name: impl Into<String>,
+        from: PeerId,
+        key: Option<&str>,
+    ) -> Result<Vec<PeerId>, RepairError> {
+        self.repair_all(name.into(), from, key, true).await
+    }
+
+    async fn repair_all(
+        &self,
+        name: String,
+        from: PeerId,
+        key: Option<&str>,
+        runs_effects: bool,
     ) -> Result<Vec<PeerId>, RepairError> {
         let report = self.report(name).await?;
         let answers = report.parts.iter().filter_map(|it| it.answer.as_ref().ok());
@@ -125,15 +162,30 @@ impl Groups {
         let charter = charter.ok_or(RepairError::NoMember)?;
         let others = members.iter().filter(|it| it.charter == Some(charter));
         let others: Vec<_> = others.map(|it| it.peer).filter(|it| *it != from).collect();
-        for peer in [from].into_iter().chain(others.clone()) {
-            let ordered = self.order_member(report.id, peer, AdminAction::Repair(from), key);
-            let result = match ordered.await? {
-                AdminResponse::Repaired(result) => result,
-                _ => Err("it sent an unexpected response".into()),
-            };
-            result.map_err(|why| RepairError::Failed { peer, why })?;
+        let repair = AdminAction::Repair(from);
+        let accept = match runs_effects {
+            true => AdminAction::AcceptWithEffects,
+            false => repair,
+        };
+        self.repair_member(report.id, from, accept, key).await?;
+        for peer in &others {
+            self.repair_member(report.id, *peer, repair, key).await?;
         }
         Ok(others)
+    }
+
+    async fn repair_member(
+        &self,
+        group: GroupId,
+        peer: PeerId,
+        what: AdminAction,
+        key: Option<&str>,
+    ) -> Result<(), RepairError> {
+        let result = match self.order_member(group, peer, what, key).await? {
+            AdminResponse::Repaired(result) => result,
+            _ => Err("it sent an unexpected response".into()),
+        };
+        result.map_err(|why| RepairError::Failed { peer, why })
     }
 
     async fn order_member(
@@ -150,26 +202,43 @@ impl Groups {
             Ok(AdminResponse::Refused(why)) => return Err(RepairError::Refused(why)),
             Ok(AdminResponse::Busy) => "it is busy; try again".into(),
             Ok(response) => return Ok(response),
+            Err(why) if what == AdminAction::AcceptWithEffects => {
+                format!("it does not answer, or runs a version before 0.1.4: {why}")
+            }
             Err(why) => format!("it does not answer, or runs a version before 0.1.2: {why}"),
         };
         Err(RepairError::Failed { peer, why })
     }
 }
 
-/// Executes an order to repair, or else an order to verify.
-pub(super) async fn execute(local_member: &LocalMember, what: AdminAction) -> AdminResponse {
-    let replica = local_member.serving().borrow().clone();
-    let comparison = replica.map(|replica| replica.comparison().clone());
-    let stopped = || "its replica does not run; try again".to_owned();
-    match (what, comparison) {
-        (AdminAction::Repair(from), Some(comparison)) => {
-            let result = comparison.repair(from);
-            // The order must fail if the replica stops, so this task must not keep the order alive.
-            drop(comparison);
-            AdminResponse::Repaired(result.await.unwrap_or_else(|_| Err(stopped())))
+/// Executes an order to verify.
+pub(super) async fn compare(local_member: &LocalMember) -> AdminResponse {
+    let mut serving = local_member.serving().subscribe();
+    // The comparison itself may cause a repair, which replaces the local replica.
+    for patience in [Duration::ZERO, RESTART] {
+        let next = async { serving.wait_for(Option::is_some).await.ok()?.clone() };
+        let Ok(Some(replica)) = rt::timeout(patience, next).await else {
+            break;
+        };
+        tokio::select! {
+            biased;
+            () = local_member.until_replaced(&replica) => {}
+            verified = replica.comparison().verify() => return AdminResponse::Verified(Ok(verified)),
         }
-        (AdminAction::Repair(_), None) => AdminResponse::Repaired(Err(stopped())),
-        (_, Some(comparison)) => AdminResponse::Verified(Ok(comparison.verify().await)),
-        (_, None) => AdminResponse::Verified(Err(stopped())),
     }
+    AdminResponse::Verified(Err(STOPPED.into()))
+}
+
+/// Executes an order to repair.
+pub(super) async fn repair(
+    local_member: &LocalMember,
+    order: impl FnOnce(&Comparison) -> oneshot::Receiver<Result<(), String>>,
+) -> AdminResponse {
+    let replica = local_member.serving().borrow().clone();
+    // The order must fail if the replica stops, so this task must not keep the replica alive.
+    let result = match replica.map(|replica| order(replica.comparison())) {
+        Some(result) => result.await.ok(),
+        None => None,
+    };
+    AdminResponse::Repaired(result.unwrap_or_else(|| Err(STOPPED.into())))
 }

@@ -235,7 +235,8 @@ impl LeadTask {
     }
 
     pub(super) fn start(self, joined: &JoinedGroup, resources: &Resources) {
-        let (own, resources) = (joined.clone(), resources.clone());
+        let own = joined.clone();
+        let resources = resources.clone();
         let body = move |hold| (self.body)(&own, hold, resources.clone());
         supervise(joined, &format!("`{}`", self.name), Arc::new(body)).detach();
     }

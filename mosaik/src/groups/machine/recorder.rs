@@ -5,17 +5,21 @@
 //! large state is recorded only at multiples of a greater power of two. Members that choose different
 //! powers still share the multiples of the greatest.
 
+mod gates;
+mod panics;
+
 use std::{collections::BTreeMap, fmt, sync::Mutex, time::Duration};
 
 use tokio::sync::Notify;
 
+pub(crate) use self::gates::Gates;
 use super::{
     erased_machine::{FrozenState, Machine},
     state::DIGEST_EVERY,
 };
 use crate::{
     groups::proto::{
-        comparison::{FailedSwitch, Point, Typed},
+        comparison::{Point, Typed},
         panics::{Panic, Panics},
     },
     rt::{self, Instant, lock, watch},
@@ -29,9 +33,6 @@ pub(crate) const REST: u32 = 50;
 const MAX_CAPTURES: usize = 32;
 /// Maximum number of future indices at which a point is wanted.
 const MAX_WANTED: usize = 16;
-/// How long a replica rests until a panic has a verdict. The replica then continues, and is withheld, because a
-/// longer rest could block Raft.
-const VERDICT: Duration = Duration::from_secs(3);
 
 /// The digests and the standing of one replica.
 #[derive(Debug, Default)]
@@ -97,6 +98,13 @@ pub(crate) struct Capture {
     is_wanted: bool,
 }
 
+/// A [`Capture`] that is due.
+#[derive(Clone, Copy)]
+struct Plan {
+    has_state: bool,
+    is_wanted: bool,
+}
+
 /// Everything that was recorded since the last [`take`](Recorder::take).
 #[derive(Debug)]
 pub(crate) struct Taken {
@@ -111,62 +119,16 @@ pub(crate) struct Taken {
     pub(crate) stray_completion: Option<u64>,
 }
 
-/// The reasons to withhold a replica or to keep its log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Gates {
-    /// A switch that has failed here, until it is known to have failed everywhere.
-    pub(crate) failed_switch: Option<FailedSwitch>,
-    /// Whether the replica is out of service until it is repaired.
-    pub(crate) is_out: bool,
-    /// Whether the replica stops to take the state of a peer.
-    pub(crate) is_replaced: bool,
-    /// Whether the log is needed to restore results that a replay has changed.
-    pub(crate) keeps_log: bool,
-    /// Whether the replica has passed a panic without a verdict, or is overruled.
-    doubts_panic: bool,
-    /// Whether the replay has yet to be compared with the stored digests and the logged completions.
-    pub(crate) is_unjudged: bool,
-    /// Whether that comparison has failed.
-    pub(crate) is_contradicted: bool,
-    /// Whether the results or the state differ from those of a peer.
-    pub(crate) differs: bool,
-    /// The applied index that was not published because the replica is withheld.
-    unpublished: Option<u64>,
-}
-
-impl Gates {
-    /// Whether the replica must answer nothing.
-    pub(crate) fn withholds(&self) -> bool {
-        self.is_out || self.failed_switch.is_some() || self.doubts_panic
-    }
-
-    /// Whether a snapshot may replace the log.
-    pub(crate) fn allows_snapshot(&self) -> bool {
-        !self.withholds() && !self.keeps_log
-    }
-
-    /// Whether leader tasks and outboxes may act on the state.
-    pub(crate) fn is_trusted(&self) -> bool {
-        !self.withholds() && !self.is_unjudged && !self.is_contradicted
-    }
-
-    /// Whether a snapshot may be taken that the length of the log does not call for.
-    pub(crate) fn allows_extra_snapshot(&self) -> bool {
-        self.allows_snapshot() && self.is_trusted() && !self.differs
-    }
-}
-
 impl Recorder {
     /// Records that the state is about to change.
     pub(super) fn begin(&self) {
-        let mut inner = lock(&self.inner);
-        inner.changes = (inner.changes.0 + 1, true);
+        lock(&self.inner).begin();
     }
 
     /// Like `begin`, for the entry at `index`. Returns the known panics of that entry.
     pub(super) fn begin_entry(&self, index: u64) -> Vec<Panic> {
         let mut inner = lock(&self.inner);
-        inner.changes = (inner.changes.0 + 1, true);
+        inner.begin();
         inner.panics.begin(index)
     }
 
@@ -178,18 +140,22 @@ impl Recorder {
     /// Records that an entry was applied. An entry that is applied again, after a panic, adds nothing.
     pub(super) fn applied(&self, recorded: Recorded, machine: &dyn Machine) {
         let mut inner = lock(&self.inner);
+        let plan = inner.plan(&recorded);
+        let mut state = None;
+        if plan.is_some_and(|it| it.has_state) {
+            // A clone may be slow, and must not block the threads of other tasks.
+            drop(inner);
+            state = Some(freeze(machine));
+            inner = lock(&self.inner);
+        }
         let Some(point) = inner.advance(recorded, true) else {
             return;
         };
-        let wanted = inner.wanted_at(point.index);
-        let is_multiple = point.index.is_multiple_of(DIGEST_EVERY) && inner.position.has_history;
-        let is_affordable = is_multiple && inner.is_affordable(point.index);
-        if wanted.is_some() || is_multiple || recorded.is_switch {
-            let has_state = wanted == Some(true) || is_affordable;
+        if let Some(Plan { is_wanted, .. }) = plan {
             inner.push(Capture {
                 point,
-                state: has_state.then(|| freeze(machine)),
-                is_wanted: wanted.is_some(),
+                state,
+                is_wanted,
             });
             self.news.notify_one();
         }
@@ -234,6 +200,11 @@ impl Recorder {
             self.close_gates();
             self.news.notify_one();
         }
+    }
+
+    /// Whether a stray completion was recorded since the last [`take`](Self::take).
+    pub(crate) fn has_stray(&self) -> bool {
+        lock(&self.inner).stray_completion.is_some()
     }
 
     /// Asks for a snapshot of the entries so far.
@@ -315,147 +286,26 @@ impl Recorder {
     pub(crate) fn wake(&self) {
         self.news.notify_one();
     }
-
-    pub(crate) fn gates(&self) -> Gates {
-        *self.gates.borrow()
-    }
-
-    /// Waits until the gates meet a condition.
-    pub(crate) async fn until(&self, condition: fn(&Gates) -> bool) {
-        // `self` owns the sender, so the channel stays open.
-        drop(self.gates.subscribe().wait_for(condition).await);
-    }
-
-    /// Changes the gates. If that ends the withholding, returns the applied index to publish.
-    pub(crate) fn change_gates(&self, change: impl FnOnce(&mut Gates)) -> Option<u64> {
-        let mut unpublished = None;
-        self.gates.send_if_modified(|gates| {
-            let before = *gates;
-            change(gates);
-            if !gates.withholds() {
-                unpublished = gates.unpublished.take();
-            }
-            before != *gates
-        });
-        unpublished
-    }
-
-    /// Like `change_gates`, and opens the gate for panics that have their verdicts.
-    pub(crate) fn review_gates(&self, change: impl FnOnce(&mut Gates)) -> Option<u64> {
-        self.change_gates(|gates| {
-            change(gates);
-            gates.doubts_panic = false;
-            lock(&self.inner).close(gates);
-        })
-    }
-
-    /// Closes the gates at once, because the review learns of the cause only later.
-    fn close_gates(&self) {
-        self.change_gates(|gates| lock(&self.inner).close(gates));
-    }
-
-    /// Returns whether the replica is withheld. If so, keeps the applied index for later.
-    pub(crate) fn withhold(&self, applied: Option<u64>) -> bool {
-        let mut withholds = false;
-        self.gates.send_if_modified(|gates| {
-            withholds = gates.withholds();
-            gates.unpublished = applied.filter(|_| withholds);
-            false
-        });
-        withholds
-    }
-
-    /// Withholds the replica, unless the entry is only applied again after a panic.
-    pub(super) fn switch_failed(&self, failed: FailedSwitch) {
-        if self.position().index < Some(failed.index) {
-            lock(&self.inner).has_failed_switch = true;
-            self.change_gates(|gates| gates.failed_switch = gates.failed_switch.or(Some(failed)));
-        }
-    }
-
-    /// Records that the log holds a command in the schema with this number, which the replica lacks.
-    pub(super) fn schema_is_used(&self, number: u32) {
-        self.change_gates(|gates| {
-            if let Some(failed) = &mut gates.failed_switch {
-                failed.is_used |= number > failed.schema;
-            }
-        });
-        self.news.notify_one();
-    }
 }
-
-/// The panics.
-impl Recorder {
-    pub(crate) fn panics<T>(&self, read: impl FnOnce(&Panics) -> T) -> T {
-        read(&lock(&self.inner).panics)
-    }
-
-    pub(crate) fn change_panics(&self, change: impl FnOnce(&mut Panics)) {
-        change(&mut lock(&self.inner).panics);
-        self.publish_panics();
-    }
-
-    /// Like `change_panics` for the review, which must not wake itself, and sets the gates afterwards.
-    pub(crate) fn review_panics(&self, change: impl FnOnce(&mut Panics)) {
-        change(&mut lock(&self.inner).panics);
-        self.panics_changed.notify_waiters();
-    }
-
-    /// Whether all results in the state will last, as far as this member can know.
-    pub(crate) fn is_certain(&self) -> bool {
-        !self.panics(Panics::is_in_doubt) && self.gates().is_trusted()
-    }
-
-    /// Waits until the panics of the last entry have their verdicts, or the replica is withheld.
-    pub(crate) async fn await_verdicts(&self) {
-        let may_continue = |panics: &Panics| !panics.is_in_doubt() || panics.withholds();
-        if rt::timeout(VERDICT, self.until_panics(&may_continue))
-            .await
-            .is_err()
-        {
-            tracing::warn!(
-                "this member answers nothing until a majority of the voters confirms a panic"
-            );
-        }
-        self.change_panics(Panics::pass);
-        self.want_snapshot();
-    }
-
-    /// Waits for a condition that only a change of the records can meet.
-    pub(crate) async fn until_panics(&self, condition: &Condition<'_>) {
-        self.wait(&self.panics_changed, condition).await;
-    }
-
-    /// Waits for a condition that a further entry can meet too.
-    pub(crate) async fn until_applied(&self, condition: &Condition<'_>) {
-        self.wait(&self.advanced, condition).await;
-    }
-
-    async fn wait(&self, changes: &Notify, condition: &Condition<'_>) {
-        loop {
-            let changed = changes.notified();
-            if self.panics(condition) {
-                return;
-            }
-            changed.await;
-        }
-    }
-
-    fn publish_panics(&self) {
-        self.close_gates();
-        self.panics_changed.notify_waiters();
-        self.advanced.notify_waiters();
-        self.news.notify_one();
-    }
-}
-
-type Condition<'a> = dyn Fn(&Panics) -> bool + Sync + 'a;
 
 impl Inner {
-    fn close(&self, gates: &mut Gates) {
-        gates.doubts_panic |= self.panics.withholds();
-        gates.is_unjudged |= self.stray_completion.is_some();
-        gates.keeps_log |= self.stray_completion.is_some();
+    fn begin(&mut self) {
+        self.changes = (self.changes.0 + 1, true);
+    }
+
+    /// Decides whether an entry gets a point. Call this once for each entry, before `advance`.
+    fn plan(&mut self, recorded: &Recorded) -> Option<Plan> {
+        let position = recorded.position;
+        let index = position
+            .index
+            .filter(|_| position.index > self.position.index)?;
+        let wanted = self.wanted_at(index);
+        let is_multiple = index.is_multiple_of(DIGEST_EVERY) && position.has_history;
+        let is_affordable = is_multiple && self.is_affordable(index);
+        (wanted.is_some() || is_multiple || recorded.is_switch).then_some(Plan {
+            has_state: wanted == Some(true) || is_affordable,
+            is_wanted: wanted.is_some(),
+        })
     }
 
     /// Moves to a later position, and returns its point. `has_events` is false if entries were skipped.

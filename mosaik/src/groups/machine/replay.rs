@@ -153,10 +153,11 @@ async fn undo_aside(
             // The pause needs the runtime. So the readers are released, and their handles are offline.
             Err(FatalError::Damaged { reason }) if has_sound_snapshot() => {
                 tracing::warn!(reason, "cannot read the snapshot to undo a panic; retrying");
+                applier.recorder().set_torn(true);
                 rt::sleep(backoff.delay()).await;
                 applier.machine().outage().begin_undo();
             }
-            undone => return undone,
+            undone => return undone.inspect(|_| applier.recorder().set_torn(false)),
         }
     }
 }

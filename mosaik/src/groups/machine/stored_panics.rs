@@ -30,11 +30,15 @@ pub(crate) fn read(log: &GroupLog, charter_id: CharterId) -> Result<Vec<Panic>, 
 }
 
 /// Returns the write that replaces the stored panics.
-pub(crate) fn write(charter_id: CharterId, mut panics: Vec<Panic>) -> Op {
+///
+/// # Errors
+/// Fails if the records cannot be encoded.
+pub(crate) fn write(charter_id: CharterId, mut panics: Vec<Panic>) -> Result<Op, FatalError> {
     for panic in panics.iter_mut().rev().skip(KEPT_TEXTS) {
         panic.text = "unknown".into();
     }
-    // Numbers and strings always encode.
-    let bytes = wire::encode(&(charter_id, panics)).ok();
-    Op::SetMetadata(PANICS_KEY, bytes.map(Into::into))
+    let bytes = wire::encode(&(charter_id, panics)).map_err(|error| FatalError::Log {
+        reason: format!("its records of panics cannot be encoded: {error}"),
+    })?;
+    Ok(Op::SetMetadata(PANICS_KEY, Some(bytes.into())))
 }

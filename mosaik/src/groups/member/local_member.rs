@@ -869,18 +869,23 @@ impl LocalMember {
         replica: &Arc<Replica>,
         served: impl Future<Output = Result<(), LinkError>>,
     ) -> Result<(), LinkError> {
-        let mut serving = self.serving.subscribe();
+        tokio::select! {
+            biased;
+            () = self.until_replaced(replica) => Ok(()),
+            () = replica.comparison().recorder().until(Gates::withholds) => Ok(()),
+            served = served => served,
+        }
+    }
+
+    /// Waits until this member no longer serves the replica.
+    pub(crate) async fn until_replaced(&self, replica: &Arc<Replica>) {
         let other = |current: &Option<Arc<Replica>>| {
             current
                 .as_ref()
                 .is_none_or(|current| !Arc::ptr_eq(current, replica))
         };
-        tokio::select! {
-            biased;
-            _ = serving.wait_for(other) => Ok(()),
-            () = replica.comparison().recorder().until(Gates::withholds) => Ok(()),
-            served = served => served,
-        }
+        // `self` owns the sender, so the channel stays open.
+        drop(self.serving.subscribe().wait_for(other).await);
     }
 
     /// Waits for the replica to run Raft for the charter, and returns the replica.

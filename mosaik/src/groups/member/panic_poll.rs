@@ -291,7 +291,10 @@ impl PanicPoll {
             recorder.change_panics(|panics| panics.forget(purged.index));
         }
         let (version, records) = recorder.panics(|panics| (panics.version(), panics.shared(None)));
-        let write = stored_panics::write(self.charter_id, records);
+        let write = stored_panics::write(self.charter_id, records).map_err(|error| {
+            tracing::error!(%error, "the records of panics were not stored");
+            LinkError::Stream(CloseCode::NotFound)
+        })?;
         if let Err(error) = self.log.write(vec![write]).await {
             // The storage reports its failure, and the driver restarts.
             debug!(%error, "the records of panics were not stored");

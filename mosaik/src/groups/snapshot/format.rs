@@ -184,7 +184,8 @@ impl Snapshot {
         let SnapshotLocation::File(file) = &self.inner.location else {
             return;
         };
-        let (inner, reading) = (self.inner.clone(), file.clone());
+        let inner = self.inner.clone();
+        let reading = file.clone();
         if let Err(error) = rt::retry_blocking(move || reading.verify(&inner.header)).await {
             self.inner.note_failure(file, &error);
         }

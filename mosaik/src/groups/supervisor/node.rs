@@ -161,7 +161,8 @@ pub(crate) struct JoinedGroup {
 impl JoinedGroup {
     /// Closes the member's session, and then makes the member leave.
     pub(crate) fn leave(&self) {
-        let (shared, stop) = (self.shared.clone(), self.stop.clone());
+        let shared = self.shared.clone();
+        let stop = self.stop.clone();
         let mut leaving = Box::pin(async move {
             if shared.status().borrow().online && shared.is_led() {
                 ClientSession::close(&shared, GOODBYE).await;

@@ -26,7 +26,8 @@ pub(crate) struct JsonProducer {
 
 impl JsonProducer {
     pub(super) async fn open(topic: Connection) -> Result<Self, OperatorError> {
-        let (summary, mut codec) = (topic.summary().await?, Codec::default());
+        let summary = topic.summary().await?;
+        let mut codec = Codec::default();
         let Some((layout, _)) = summary.layouts.into_iter().max_by_key(|it| it.1) else {
             return Err(OperatorError::Refused(
                 "the topic has no schema yet: a program must send its first datum".into(),

@@ -26,8 +26,10 @@ const MAX_SEARCHED: (u64, usize) = (4096, 16 * 1024 * 1024);
 const MAX_NAMED: usize = 8;
 /// The consequence of a contradiction, and its remedies.
 const CONTRADICTED: &str = "This member runs no outbox and no leader task, counts towards no majority, and keeps \
-     its log for the earlier build. Start that build again, or choose a state with `mosaik group repair`. Before you \
-     choose this state, skip the finished effects in its outboxes";
+     its log for the earlier build. Start that build again, or choose a state with `mosaik group repair`";
+/// The refusal of a state that does not fit the completions in the log.
+pub(super) const REPEATS_EFFECTS: &str = "its outboxes may hold finished effects under new keys, so nothing has \
+     changed. Find those messages with `mosaik outbox show`, skip them, and repeat the repair with `--run-effects`";
 
 /// Returns the name of a command's number.
 pub(crate) type Names = Box<dyn Fn(u64) -> String + Send + Sync>;
@@ -43,6 +45,16 @@ pub(super) struct Alarms {
 impl Alarms {
     pub(super) fn raise(&mut self, text: &str) {
         warn!("{text}");
+        self.record(text);
+    }
+
+    /// Raises the alarm of a contradicted member. The record outlasts the contradiction, so it has only the cause.
+    pub(super) fn raise_contradiction(&mut self, cause: &str) {
+        warn!("{}", describe_contradicted(cause));
+        self.record(cause);
+    }
+
+    fn record(&mut self, text: &str) {
         #[cfg(any(test, feature = "sim"))]
         rt::replicas::Replicas::report(text);
         self.raised = (self.raised.0.saturating_add(1), text.into());
@@ -92,7 +104,7 @@ pub(super) fn describe_replay(difference: &Difference, is_cleared: bool) -> Stri
     );
     match is_cleared {
         true => format!("{text}. The other members have the new {aspect}"),
-        false => format!("{CHANGED}: {text}. {CONTRADICTED}"),
+        false => format!("{CHANGED}: {text}"),
     }
 }
 
@@ -100,8 +112,13 @@ pub(super) fn describe_replay(difference: &Difference, is_cleared: bool) -> Stri
 pub(super) fn describe_stray(index: u64) -> String {
     format!(
         "{CHANGED}: the state does not fit the results and finished effects up to entry {index}, which come \
-         from a build that behaves differently. {CONTRADICTED}"
+         from a build that behaves differently"
     )
+}
+
+/// Adds the consequence and the remedies to the cause of a contradiction.
+pub(super) fn describe_contradicted(cause: &str) -> String {
+    format!("{cause}. {CONTRADICTED}")
 }
 
 /// Describes an entry that panics in only some builds.
@@ -113,7 +130,7 @@ pub(super) fn describe_overruled(overruled: &Overruled) -> String {
     };
     format!(
         "the results differ: a command in entry {} {outcome} {}. This member is out of service until it has \
-         their state",
+         their state. If a deployment fixes that panic, finish the deployment",
         overruled.index,
         peers.join(", ")
     )

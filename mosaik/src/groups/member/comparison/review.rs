@@ -10,7 +10,7 @@ use tracing::{debug, info, warn};
 use super::{
     alarm::{self, Alarms, Names},
     pace::{Pace, Turns},
-    shared::{Comparison, Finding},
+    shared::{Choice, Comparison, Finding},
 };
 use crate::{
     groups::{
@@ -107,7 +107,7 @@ pub(crate) fn forget_past(
     panics.retain(|panic| panic.place.index > snapshot.last.index);
     Ok(vec![
         store(snapshot.charter_id, &Memory::new(!is_chosen)),
-        stored_panics::write(snapshot.charter_id, panics),
+        stored_panics::write(snapshot.charter_id, panics)?,
         log_metadata::contradicts(None),
     ])
 }
@@ -315,12 +315,18 @@ impl Review {
     fn note_contradiction(&mut self, difference: Option<Difference>) {
         let is_cleared = self.judge.has_passed();
         let changed = difference.map(|it| (it.last, alarm::describe_replay(&it, is_cleared)));
-        let stray = self.judge.stray().map(|at| (at, alarm::describe_stray(at)));
-        let found = changed.or(stray);
-        if let (Some((_, text)), None) = (&found, &self.contradiction) {
-            self.alarms.raise(text);
+        // An overruled replica lacks the effects of a command, and repairs itself.
+        let is_overruled = self.parts.recorder.panics(|it| it.overruled().is_some());
+        let stray = self.judge.stray().filter(|_| !is_overruled);
+        let found = changed.or(stray.map(|at| (at, alarm::describe_stray(at))));
+        match (&found, &self.contradiction) {
+            (Some((_, cause)), None) if is_cleared => self.alarms.raise(cause),
+            (Some((_, cause)), None) => self.alarms.raise_contradiction(cause),
+            _ => {}
         }
-        self.contradiction = found.filter(|_| !is_cleared);
+        self.contradiction = found
+            .filter(|_| !is_cleared)
+            .map(|(at, cause)| (at, alarm::describe_contradicted(&cause)));
     }
 
     /// Settles the panics that a comparison has confirmed. If the replica is overruled, returns the members to copy.
@@ -386,6 +392,11 @@ impl Review {
     /// Why the replica answers nothing, although it is not out of service.
     fn doubt(&self) -> Option<String> {
         let gates = self.parts.recorder.gates();
+        if gates.is_torn {
+            return Some(
+                "this member cannot read its snapshot to undo a panic, and keeps trying".into(),
+            );
+        }
         let cause = match gates.failed_switch {
             Some(failed) => format!("the switch in entry {} failed", failed.index),
             None if gates.withholds() => "a command has panicked".into(),
@@ -462,10 +473,16 @@ impl Review {
     /// Answers the operators who have chosen this replica as the right one.
     fn answer_choices(&mut self) {
         let choices = std::mem::take(&mut lock(&self.comparison.inbox).choices);
-        for done in choices {
+        for Choice { runs_effects, done } in choices {
             let is_outvoted = self.difference.as_ref().is_some_and(|it| it.0.is_outvoted);
-            let result = if is_outvoted || self.parts.recorder.gates().failed_switch.is_some() {
+            let gates = self.parts.recorder.gates();
+            let has_stray = self.judge.has_stray() || self.parts.recorder.has_stray();
+            let result = if is_outvoted || gates.failed_switch.is_some() {
                 Err("it is out of service, and repairs itself from the other members".into())
+            } else if gates.is_torn {
+                Err("it has no state until it has undone a panic; try again".into())
+            } else if has_stray && !runs_effects {
+                Err(alarm::REPEATS_EFFECTS.into())
             } else {
                 self.judge.accept();
                 self.parts.recorder.review_panics(Panics::accept);

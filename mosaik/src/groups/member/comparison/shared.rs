@@ -56,9 +56,17 @@ pub(super) struct Inbox {
     /// The index at which an operator needs all states compared.
     pub(super) wanted: Option<u64>,
     /// The operators who have chosen this replica as the right one.
-    pub(super) choices: Vec<oneshot::Sender<Result<(), String>>>,
+    pub(super) choices: Vec<Choice>,
     /// The orders for the driver. The admin permits limit their number.
     orders: Vec<RepairOrder>,
+}
+
+/// An operator's order to accept the local state as right.
+#[derive(Debug)]
+pub(super) struct Choice {
+    /// Whether the operator has checked that the outboxes hold no finished effects.
+    pub(super) runs_effects: bool,
+    pub(super) done: oneshot::Sender<Result<(), String>>,
 }
 
 /// An operator's order to replace the local state with the state of a peer.
@@ -126,15 +134,23 @@ impl Comparison {
     /// Makes the local state a copy of the state of `from`. If `from` is this member, accepts the
     /// local state as right. The receiver fails if the replica stops first.
     pub(crate) fn repair(&self, from: PeerId) -> oneshot::Receiver<Result<(), String>> {
-        let (done, result) = oneshot::channel();
         if from == self.me.peer {
-            lock(&self.inbox).choices.push(done);
-            self.recorder.wake();
-        } else {
-            lock(&self.inbox).orders.push(RepairOrder { from, done });
-            // This wakes the driver.
-            self.finding.send_modify(|_| {});
+            return self.accept(false);
         }
+        let (done, result) = oneshot::channel();
+        lock(&self.inbox).orders.push(RepairOrder { from, done });
+        // This wakes the driver.
+        self.finding.send_modify(|_| {});
+        result
+    }
+
+    /// Accepts the local state as right. Without `runs_effects`, fails if a finished effect could run again.
+    pub(crate) fn accept(&self, runs_effects: bool) -> oneshot::Receiver<Result<(), String>> {
+        let (done, result) = oneshot::channel();
+        lock(&self.inbox)
+            .choices
+            .push(Choice { runs_effects, done });
+        self.recorder.wake();
         result
     }
 

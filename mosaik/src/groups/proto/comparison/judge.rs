@@ -161,6 +161,11 @@ impl Judge {
         self.stray = Some(index);
     }
 
+    /// Whether the state contradicts an entry, even if a stored point may still clear the state.
+    pub(crate) fn has_stray(&self) -> bool {
+        self.stray.is_some()
+    }
+
     /// The last entry that the state contradicts, once no stored point can clear the state.
     pub(crate) fn stray(&self) -> Option<u64> {
         self.stray.filter(|_| self.expected.is_empty())

@@ -129,7 +129,7 @@ fn local_read_while_storage_reopens_misses_nothing() {
 }
 
 #[test]
-fn undo_without_its_snapshot_is_offline_until_the_disk_reads() {
+fn undo_without_snapshot_is_offline() {
     simulate(1, 3, async |fleet| {
         let purses = join(&fleet).await;
         within(purses[0].deposit()).await.unwrap();
@@ -148,6 +148,8 @@ fn undo_without_its_snapshot_is_offline_until_the_disk_reads() {
         within(purses[(at + 1) % 3].split(0)).await.unwrap_err();
         until(|| !is_whole(&purses[at])).await;
         assert!(!purses[at].is_online());
+        let health = || format!("{:?}", fleet.nodes[at].health());
+        until(|| health().contains("cannot read its snapshot")).await;
         disk.repair();
         until(|| is_whole(&purses[at])).await;
         let explained = purses[at].explain().to_string();

@@ -285,7 +285,7 @@ fn leaving_voter_is_removed_or_replaced() {
 }
 
 #[test]
-fn volatile_voter_that_the_quorum_needs_leaves_without_a_replacement() {
+fn needed_volatile_voter_leaves_unreplaced() {
     let pair = view(&[1, 2], &[3]).with(n(3), |f| f.matched = None);
     let pair = pair.with(n(2), leaving);
     check(pair.clone(), voters(&[], &[2], &[]), &[]);

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use mosaik_tests::{Observed as _, Simulation};
 
 use super::{
-    builds::{buggy, changed},
+    builds::{Build, buggy, changed, dearer},
     office::{Office, Stop},
 };
 
@@ -26,6 +27,32 @@ fn orderly_stop_leaves_nothing_to_replay() {
         office.deploy(ALL, Stop::Orderly, changed::join).await;
         office.work(0).await;
         office.check_healthy().await;
+    });
+}
+
+/// The followers stop before the leader, which answers their last acknowledged entry.
+#[test]
+#[ignore = "long"]
+fn orderly_stop_under_load_changes_no_result() {
+    THREE.run(async |world| {
+        let office = Office::open(world, buggy::join).await;
+        for build in [dearer::join as Build, buggy::join].repeat(3) {
+            office.work(0).await;
+            let leader = office.leader().unwrap();
+            let load = async { while office.settle(leader, 1).await.is_some() {} };
+            let stop = async {
+                world
+                    .sleep(world.random_duration(Duration::from_millis(50)))
+                    .await;
+                let followers = ALL.iter().filter(|at| **at != leader);
+                join_all(followers.map(|at| office.stop(*at, Stop::Orderly))).await;
+                office.stop(leader, Stop::Orderly).await;
+            };
+            futures::join!(load, stop);
+            join_all(ALL.iter().map(|at| office.start(*at, build))).await;
+            office.check().await;
+            office.until_confirmed().await;
+        }
     });
 }
 
@@ -58,11 +85,13 @@ fn contradicted_members_pay_nothing_until_the_rollback() {
                 world.sleep(Duration::from_secs(5)).await;
                 office.check_keys();
                 until_contradicted(&office, ALL).await;
+                assert!(!office.exports_current_state(0).await);
                 assert_eq!(office.bank.0.lock().unwrap().len(), 3);
             }
             office.deploy(ALL, Stop::Orderly, buggy::join).await;
             office.work(0).await;
             office.check().await;
+            assert!(office.exports_current_state(0).await);
         });
     }
 }
@@ -88,7 +117,7 @@ fn sound_member_leads_and_repairs_a_contradicted_majority() {
 
 #[test]
 #[ignore = "long"]
-fn accepted_state_pays_again_once_its_finished_effects_are_skipped() {
+fn accepted_state_repeats_no_finished_effect() {
     THREE.run(async |world| {
         let office = Office::open(world, buggy::join).await;
         office.work(0).await;
@@ -96,11 +125,18 @@ fn accepted_state_pays_again_once_its_finished_effects_are_skipped() {
         until_contradicted(&office, ALL).await;
         let (network, _) = office.node(0).unwrap();
         let operator = mosaik::outbox::operator::Operator::new(network.groups());
-        for number in [1, 2] {
-            operator.skip("invoices", "due", number).await.unwrap();
-        }
-        office.repair_from(0).await;
+        let groups = network.groups();
+        let chosen = office.host(0).peer();
+        let refusal = Box::pin(groups.repair("invoices", chosen, None))
+            .await
+            .unwrap_err();
+        assert!(refusal.to_string().contains("--run-effects"), "{refusal}");
+        operator.skip_through("invoices", "due", 2).await.unwrap();
+        let repaired = groups.repair_and_run_effects("invoices", chosen, None);
+        assert_eq!(Box::pin(repaired).await.unwrap().len(), 2);
         office.work(1).await;
+        let faults = office.faults(0).concat();
+        assert!(!faults.contains("runs no outbox"), "{faults}");
         office.deploy(ALL, Stop::Kill, changed::join).await;
         office.work(2).await;
         office.check_healthy().await;

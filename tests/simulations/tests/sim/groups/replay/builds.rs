@@ -129,6 +129,8 @@ build!(buggy, |parts, _| 100 / parts, |_| true);
 build!(fixed, |parts, _| 100 / parts.max(1), |_| true);
 // An unmarked change, which shows in no result: the first invoice is not paid.
 build!(changed, |parts, _| 100 / parts, |invoice| invoice != 0);
+// An unmarked change of each result.
+build!(dearer, |parts, _| 200 / parts, |_| true);
 build!(
     revised,
     |parts, revision| 100 * revision / parts.max(1),

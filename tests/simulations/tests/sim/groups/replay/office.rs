@@ -113,6 +113,27 @@ impl Office {
         assert_eq!(Box::pin(repaired).await.unwrap().len(), 2);
     }
 
+    /// Waits until each member counts towards a majority again, after any repair.
+    pub(super) async fn until_confirmed(&self) {
+        let (network, _) = self.node(0).unwrap();
+        let verify = || Box::pin(network.groups().verify("invoices", None));
+        while !verify()
+            .await
+            .is_ok_and(|it| it.is_equal() && it.unconfirmed.is_empty())
+        {
+            self.world.sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    /// Whether a backup would accept the state of a host.
+    pub(super) async fn exports_current_state(&self, at: usize) -> bool {
+        let (network, _) = self.node(at).unwrap();
+        let export = network
+            .groups()
+            .export("invoices", Some(self.host(at).peer()), None);
+        Box::pin(export).await.unwrap().is_current()
+    }
+
     pub(super) async fn stop(&self, at: usize, stop: Stop) {
         let host = self.host(at);
         if let Some((network, _)) = self.node(at).filter(|_| stop == Stop::Orderly) {
