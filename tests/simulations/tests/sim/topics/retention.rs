@@ -51,6 +51,8 @@ fn only_an_operator_shortens_retain() {
         store.orders().set_limits(TOPIC, from, to).await.unwrap();
         store.until_segments(0).await;
         store.deploy(PLAIN).await;
+        // The power cuts of the deployment may bring deleted files back, until the next sweep.
+        store.until_segments(0).await;
         store.send(10..=13).await;
         store.until_segments(1).await;
         store.until_segments(0).await;

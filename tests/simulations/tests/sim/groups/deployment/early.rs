@@ -113,7 +113,9 @@ fn early_field_on_one_member_holds_switch_until_order() {
             deployment.deploy(quiet::PROGRAMS[0]).await;
             // A member that has just restarted follows. Only this member fills the field.
             deployment.start(2, field::PROGRAMS[0]).await;
-            deployment.place(2).await;
+            for _ in 0..5 {
+                deployment.place(2).await;
+            }
             let peer = deployment.hosts[2].peer();
             let values = format!("5 early values of `Order.at` on {}", peer.short());
             deployment.check_held(&values).await;
@@ -148,6 +150,7 @@ fn early_variant_holds_switch_until_program_is_corrected() {
                 deployment.start(at, program).await;
             }
             deployment.place(0).await;
+            deployment.place(1).await;
             deployment
                 .check_held("2 early values of `Status::Held`")
                 .await;
