@@ -648,6 +648,7 @@ impl Applier {
         });
         if is_new {
             self.machine.imported(*self.charter_id.as_bytes(), index);
+            self.recorder.imported(index);
         }
         state.commands |= taken == ImportReply::Imported;
         taken

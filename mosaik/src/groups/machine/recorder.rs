@@ -65,6 +65,7 @@ struct Inner {
     has_failed_switch: bool,
     contradicted_check: Option<u64>,
     stray_completion: Option<u64>,
+    imported: Option<u64>,
     panics: Panics,
 }
 
@@ -117,6 +118,8 @@ pub(crate) struct Taken {
     pub(crate) contradicted_check: Option<u64>,
     /// The last entry that has completed an effect which this state has not caused.
     pub(crate) stray_completion: Option<u64>,
+    /// The last entry that has replaced the state with an import.
+    pub(crate) imported: Option<u64>,
 }
 
 impl Recorder {
@@ -202,6 +205,12 @@ impl Recorder {
         }
     }
 
+    /// Records that the entry at `index` has replaced the state with an import.
+    pub(super) fn imported(&self, index: u64) {
+        lock(&self.inner).imported = Some(index);
+        self.news.notify_one();
+    }
+
     /// Whether a stray completion was recorded since the last [`take`](Self::take).
     pub(crate) fn has_stray(&self) -> bool {
         lock(&self.inner).stray_completion.is_some()
@@ -257,6 +266,7 @@ impl Recorder {
             captures: std::mem::take(&mut inner.captures),
             contradicted_check: inner.contradicted_check.take(),
             stray_completion: inner.stray_completion.take(),
+            imported: inner.imported.take(),
         }
     }
 

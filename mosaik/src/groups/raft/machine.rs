@@ -316,8 +316,9 @@ impl RaftMachine {
     ) -> io::Result<()> {
         // No result is final until this method completes.
         self.replay(u64::MAX).await?;
-        if let Some(index) = self.applier.recorder().take().stray_completion {
-            also.push(log_metadata::contradicts(Some(index)));
+        let taken = self.applier.recorder().take();
+        if taken.stray_completion > taken.imported {
+            also.push(log_metadata::contradicts(taken.stray_completion));
         }
         let founders = types::founders(founders).map_err(io::Error::other)?;
         self.applier.found(store.charter_id(), founders);

@@ -267,6 +267,9 @@ impl Review {
             let state = state.ok();
             self.judge.add(Point { state, ..point });
         }
+        if let Some(index) = taken.imported {
+            self.judge.imported(index);
+        }
         taken.position
     }
 

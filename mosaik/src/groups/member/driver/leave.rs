@@ -44,6 +44,7 @@ pub(super) struct Departure {
     notified_at: Option<Instant>,
     /// Whether a membership has listed this member. A new learner's log begins with memberships that do not.
     was_listed: bool,
+    has_led: bool,
     /// When this member stopped taking entries.
     closed_at: Option<Instant>,
 }
@@ -55,6 +56,7 @@ impl Departure {
             available_at: rt::now(),
             notified_at: None,
             was_listed: false,
+            has_led: false,
             closed_at: None,
         }
     }
@@ -78,8 +80,17 @@ impl Departure {
         true
     }
 
-    fn awaits_successor(&self, host: &Host) -> bool {
-        host.leads()
+    /// A successor may need this member to commit its first entry. Only then does it apply the last entries of this term.
+    fn awaits_successor(&mut self, host: &Host) -> bool {
+        self.has_led |= host.leads();
+        let lacks_first_entry = host.node().is_some_and(|node| {
+            let term = node.term();
+            node.status()
+                .borrow()
+                .last
+                .is_none_or(|last| last.term < term)
+        });
+        (host.leads() || self.has_led && lacks_first_entry)
             && host.membership().is_some_and(|it| it.voters.len() > 1)
             && self.began.elapsed() < HAND_OVER
     }
@@ -96,8 +107,8 @@ impl Departure {
             return false;
         }
         let committed = node.status().borrow().committed.map(|last| last.index);
-        let is_led = (host.leader()).is_some_and(|leader| host.member().is_connected(&leader));
-        let may_advance = (is_led || applied < committed) && closed_at.elapsed() < LAST_COMMIT;
+        let has_peers = host.live().len() > 1;
+        let may_advance = (has_peers || applied < committed) && closed_at.elapsed() < LAST_COMMIT;
         if !may_advance {
             info!("the last entries are not applied in time, so the next start applies them");
         }

@@ -211,6 +211,13 @@ impl Judge {
         self.is_own_work = false;
     }
 
+    /// Drops the contradictions before an import, which has replaced the whole state.
+    pub(crate) fn imported(&mut self, index: u64) {
+        self.stray.take_if(|stray| *stray <= index);
+        self.contradicted
+            .retain(|(stored, _)| stored.point.index >= index);
+    }
+
     /// Gives the member a voice, whatever its past is.
     pub(crate) fn accept(&mut self) {
         self.memory = Memory::new(false);

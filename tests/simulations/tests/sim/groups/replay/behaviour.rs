@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use mosaik::sim::Conditions;
 use mosaik_tests::{Observed as _, Simulation};
 
 use super::{
@@ -53,6 +54,29 @@ fn orderly_stop_under_load_changes_no_result() {
             office.check().await;
             office.until_confirmed().await;
         }
+    });
+}
+
+/// The successor applies the last entries of the old term only with its own first entry.
+#[test]
+#[ignore = "long"]
+fn stopping_leader_stores_first_entry_of_successor() {
+    THREE.run(async |world| {
+        world.set_conditions(Conditions {
+            latency: Duration::from_millis(20),
+            ..Conditions::default()
+        });
+        let office = Office::open(world, buggy::join).await;
+        office.until_confirmed().await;
+        let leader = office.leader().unwrap();
+        let successor = (leader + 1) % 3;
+        office.stop((leader + 2) % 3, Stop::Orderly).await;
+        let (_, member) = office.node(successor).unwrap();
+        let before = member.version();
+        office.stop(leader, Stop::Orderly).await;
+        office
+            .until("a commit in the new term", || member.version() > before)
+            .await;
     });
 }
 
@@ -140,5 +164,27 @@ fn accepted_state_repeats_no_finished_effect() {
         office.deploy(ALL, Stop::Kill, changed::join).await;
         office.work(2).await;
         office.check_healthy().await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn import_ends_contradiction() {
+    THREE.run(async |world| {
+        let office = Office::open(world, buggy::join).await;
+        office.work(0).await;
+        let (network, _) = office.node(0).unwrap();
+        let exporting = Box::pin(network.groups().export("invoices", None, None)).await;
+        let export = exporting.unwrap().collect().await.unwrap();
+        office.deploy(ALL, Stop::Kill, changed::join).await;
+        until_contradicted(&office, ALL).await;
+        let (network, _) = office.node(0).unwrap();
+        let importing = network.groups().import(export, None, None, true);
+        let mut importing = Box::pin(importing).await.unwrap();
+        while importing.next().await.unwrap().is_some() {}
+        office.work(1).await;
+        office.deploy(ALL, Stop::Kill, changed::join).await;
+        office.work(2).await;
+        office.check().await;
     });
 }

@@ -8,7 +8,7 @@ use std::{
 
 use futures::future::BoxFuture;
 use mosaik::{
-    Ctx, GroupError, Network, PeerId,
+    Ctx, GroupError, Network, PeerId, Version,
     outbox::{EffectKey, Outbox},
 };
 
@@ -34,6 +34,7 @@ pub(super) trait Member: Send + Sync {
     fn hand_over(&self, to: PeerId) -> BoxFuture<'_, ()>;
     fn books(&self) -> Books;
     fn revision(&self) -> u64;
+    fn version(&self) -> Version;
     fn is_online(&self) -> bool;
     fn is_leader(&self) -> bool;
 }
@@ -106,6 +107,10 @@ macro_rules! build {
 
                 fn revision(&self) -> u64 {
                     self.local().view().1
+                }
+
+                fn version(&self) -> Version {
+                    (**self).version()
                 }
 
                 fn is_online(&self) -> bool {
