@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     groups::{ExportError, ExportHeader, Exporting},
+    id::PeerId,
     network::Network,
     rt::{
         self,
@@ -52,9 +53,34 @@ async fn export(network: &Network, args: &Export) -> anyhow::Result<()> {
         // If no node takes part in the group, the advice to name a member would be wrong.
         groups.report(&args.group).await.with_context(failed)?;
     }
-    save(exporting.with_context(failed)?, &args.file).await?;
+    let exporting = exporting.with_context(failed)?;
+    let doubted = (!exporting.is_current()).then(|| exporting.at());
+    save(exporting, &args.file).await?;
+    if let Some(member) = doubted {
+        warn_if_contradicted(network, &args.group, member).await;
+    }
     note(format_args!("{} is written", args.file.display()));
     Ok(())
+}
+
+/// Returns whether the exporting member's replay has changed acknowledged results.
+pub(super) async fn warn_if_contradicted(network: &Network, group: &str, member: PeerId) -> bool {
+    // The report fails if the only members have stopped. An export must work then too.
+    let report = network.groups().report(group).await;
+    let mut answers = report.iter().flat_map(|it| it.answers());
+    let is_contradicted = answers.any(|it| it.peer == member && it.changed_by_restart().is_some());
+    if is_contradicted {
+        note(format_args!("warning: {}", describe_contradicted(group)));
+    }
+    is_contradicted
+}
+
+pub(super) fn describe_contradicted(group: &str) -> String {
+    format!(
+        "a restart has changed acknowledged results in this state of `{}`, so a group that takes the state may repeat \
+         finished effects under new keys",
+        printable(group)
+    )
 }
 
 /// Writes an export to a file, which exists only once it is complete on disk. Returns the file's digest.

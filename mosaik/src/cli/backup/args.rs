@@ -40,6 +40,9 @@ pub(in crate::cli) struct Restore {
     /// Restore also groups that have already accepted commands; their current states are saved, and then discarded
     #[arg(long, requires = "dir")]
     pub(super) replace: bool,
+    /// Accept a state whose results a restart had changed; its finished effects may run again
+    #[arg(long)]
+    pub(super) run_effects: bool,
     #[command(flatten)]
     pub(super) saving: Saving,
     /// End the network's wait for a restore, even without a whole backup; the groups that still wait start empty

@@ -65,6 +65,9 @@ pub(super) struct Saved {
     digest: String,
     /// Whether a quorum has confirmed that the state holds all writes from before the backup.
     pub(super) current: bool,
+    /// Whether a replay had changed acknowledged results. Earlier versions refuse this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) contradicted: bool,
     /// The encoded schema of the state in Base64, if the group had yet to switch to its program's types.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) types: Option<String>,
@@ -227,6 +230,7 @@ impl Saved {
             digest: HEXLOWER.encode(&digest),
             current,
             types,
+            contradicted: false,
             segments: None,
         }
     }
@@ -247,7 +251,11 @@ impl Saved {
 
     fn line(&self) -> String {
         let (group, bytes) = (printable(&self.group), HumanBytes(self.bytes));
-        let stale = if self.current { "" } else { ", may be stale" };
+        let stale = match (self.current, self.contradicted) {
+            (true, _) => "",
+            (false, false) => ", may be stale",
+            (false, true) => ", changed by a restart",
+        };
         let segments = self.segments.map_or_else(String::new, |it| {
             format!(", and {} in {} segment(s)", HumanBytes(it.bytes), it.count)
         });

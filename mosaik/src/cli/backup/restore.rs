@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     cli::{
-        import,
+        export, import,
         keyed::{CONCURRENT_KEYS, is_hosted},
         keys::family_of,
         operator,
@@ -181,6 +181,11 @@ fn chosen(manifest: &Manifest, args: &Restore) -> anyhow::Result<Vec<Saved>> {
             .warn_of_halves(&Vec::from_iter(groups.iter().map(|it| it.group.clone())));
     }
     for saved in groups.iter().filter(|saved| !saved.current) {
+        ensure!(
+            args.run_effects || !saved.contradicted,
+            "{}; `--run-effects` accepts that",
+            export::describe_contradicted(&saved.group)
+        );
         note(format_args!(
             "warning: the saved state of `{}` may lack acknowledged writes",
             printable(&saved.group)

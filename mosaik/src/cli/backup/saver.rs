@@ -117,7 +117,10 @@ impl Saver<'_> {
             // On a slow link, the copy may have delayed the answer.
             Err(_) => ask().await.with_context(|| failed(&header.group))?,
         };
-        Ok(Saved::new(&header, digest, is_current, types))
+        let mut saved = Saved::new(&header, digest, is_current, types);
+        saved.contradicted =
+            !is_current && export::warn_if_contradicted(self.network, &header.group, at).await;
+        Ok(saved)
     }
 
     /// The schema of an export, if its member's program has newer types. That program needs the schema for a restore.

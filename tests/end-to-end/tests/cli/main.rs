@@ -4,6 +4,7 @@ mod awaiting;
 mod backups;
 mod calls;
 mod charters;
+mod contradiction;
 mod data;
 mod dht;
 mod differences;

@@ -1,0 +1,103 @@
+//! The commands on a group whose replay does not fit its finished effects.
+
+use std::{
+    sync::atomic::{AtomicU64, Ordering::SeqCst},
+    time::Duration,
+};
+
+use mosaik::{
+    Ctx,
+    outbox::{EffectKey, Outbox},
+};
+use mosaik_tests::{until, within};
+
+use crate::{site::Site, terminal::World};
+
+/// A change of this value stands for a build that behaves differently.
+static FIRST_PAID: AtomicU64 = AtomicU64::new(0);
+static PAYMENTS: AtomicU64 = AtomicU64::new(0);
+
+#[mosaik::group(name = "bills")]
+#[derive(Default)]
+struct Bills {
+    #[outbox(run = pay)]
+    due: Outbox<u64>,
+}
+
+#[mosaik::group]
+impl Bills {
+    #[command]
+    fn settle(&mut self, ctx: &Ctx, bill: u64) {
+        if bill >= FIRST_PAID.load(SeqCst) {
+            self.due.send(ctx, bill);
+        }
+    }
+
+    #[query]
+    fn unpaid(&self) -> usize {
+        self.due.len()
+    }
+}
+
+async fn pay(_key: EffectKey, _bill: u64) -> anyhow::Result<()> {
+    PAYMENTS.fetch_add(1, SeqCst);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn contradicted_state_is_taken_only_on_request() {
+    let mut site = Site::new(World::new("contradiction"));
+    // Without a grace, the stop leaves no snapshot.
+    let builder = site.durable().task_grace(Duration::ZERO);
+    let bills = Bills::join(&site.add_node(builder).await);
+    for bill in 0..3 {
+        settle(&bills, bill).await;
+    }
+    within(site.nodes.remove(0).shutdown()).await;
+    FIRST_PAID.store(1, SeqCst);
+    let network = site.add_node(site.durable()).await;
+    let bills = Bills::join(&network);
+    until(|| format!("{:?}", network.health()).contains("runs no outbox")).await;
+
+    let dir = site.path("backup");
+    let peer = network.local().id();
+    let repair = format!("group repair bills --from {peer}");
+    for (line, code, words) in [
+        (
+            format!("backup {dir} --timeout 2s"),
+            1,
+            "changed by its restart",
+        ),
+        (
+            format!("backup {dir} --timeout 2s --allow-stale"),
+            0,
+            "under new keys",
+        ),
+        (format!("restore {dir} --replace"), 1, "`--run-effects`"),
+        (
+            format!("group export bills {dir}.export"),
+            0,
+            "under new keys",
+        ),
+        (repair.clone(), 1, "`--run-effects`"),
+        ("outbox skip bills due 2 --through".into(), 0, "given up"),
+        (format!("{repair} --run-effects"), 0, "now have the state"),
+    ] {
+        let mut command = site.command(&Vec::from_iter(line.split(' ')));
+        let ended =
+            tokio::task::spawn_blocking(move || (command.code(), command.err.rest().join("\n")));
+        let (found, text) = within(ended).await.unwrap();
+        assert!(
+            found == code && text.contains(words),
+            "`{line}` ends with {found}: {text}"
+        );
+    }
+    settle(&bills, 3).await;
+    assert_eq!(PAYMENTS.load(SeqCst), 4);
+}
+
+async fn settle(bills: &BillsGroup, bill: u64) {
+    within(bills.settle(bill)).await.unwrap();
+    until(|| bills.local().unpaid() == 0).await;
+}
