@@ -35,7 +35,7 @@ pub(super) struct Book {
 impl Book {
     /// Sets, moves or cancels the timer of a lot.
     fn change(&mut self, ctx: &Ctx, timer: &Timer<'_>, lot: u64, delay: Option<Duration>) {
-        self.span.get_or_insert((ctx.now(), ctx.now())).1 = ctx.now();
+        self.note_time(ctx);
         let is_kept = !lot.is_multiple_of(PANICKING);
         if is_kept && timer.due() != self.open.remove(&lot) {
             self.timer_faults.push(format!("{lot} has another timer"));
@@ -47,6 +47,11 @@ impl Book {
             Some(_) => {}
             None => _ = timer.cancel(),
         }
+    }
+
+    /// All versions call this, because they must behave alike until the switch.
+    fn note_time(&mut self, ctx: &Ctx) {
+        self.span.get_or_insert((ctx.now(), ctx.now())).1 = ctx.now();
     }
 
     fn close(&mut self, ctx: &Ctx, lot: u64) {
@@ -166,7 +171,9 @@ macro_rules! version {
 
 version!(plain, "plain auction", {}, {
     #[command]
-    fn change(&mut self, _lot: u64, _delay: Option<Duration>) {}
+    fn change(&mut self, ctx: &Ctx, _lot: u64, _delay: Option<Duration>) {
+        self.book.note_time(ctx);
+    }
 });
 version!(timed, "timed auction", {}, every = "1s");
 version!(newest, "newest auction", { memo: Option<String>, }, every = "700ms");

@@ -152,7 +152,8 @@ async fn produce(fleet: &Fleet, at: usize, has_keys: bool) -> (u64, BTreeSet<u64
     )
 }
 
-async fn check(fleet: Fleet) {
+/// Returns the number of handled jobs.
+async fn check(fleet: Fleet) -> usize {
     let (has_keys, log) = (!fleet.world.seed().is_multiple_of(4), RefCell::default());
     let workers = (PRODUCERS..PRODUCERS + WORKERS).map(|at| staff(&fleet, at, &log));
     let outcomes = tokio::select! {
@@ -169,7 +170,6 @@ async fn check(fleet: Fleet) {
     let mut unaccounted = 0..PRODUCERS as u64 * DATUMS;
     let unaccounted = unaccounted.find(|id| !handled.contains(id) && !lost.contains(id));
     assert_eq!(unaccounted, None);
-    assert!(handled.len() > 30, "{handled:?}");
     let counts = |id: &u64| has_keys && !lost.contains(id);
     for key in 0..PRODUCERS as u64 * ACCOUNTS {
         let is_of_key = |id: &u64| id / DATUMS * ACCOUNTS + id % ACCOUNTS == key && counts(id);
@@ -182,12 +182,14 @@ async fn check(fleet: Fleet) {
     // A lost acknowledgement repeats a job, so only first runs are in order.
     let (mut seen, mut latest) = (BTreeSet::new(), BTreeMap::new());
     for id in handled
-        .into_iter()
+        .iter()
+        .copied()
         .filter(|id| has_keys && !lost.contains(id) && seen.insert(*id))
     {
         let before = latest.insert((id / DATUMS, id % ACCOUNTS), id);
         assert!(before < Some(id), "{before:?} ran before {id}");
     }
+    handled.len()
 }
 
 mod campaign {
@@ -198,14 +200,24 @@ mod campaign {
     #[test]
     #[ignore = "long"]
     fn each_datum_is_handled_or_counted() {
-        let seeds = campaign_seeds(0..4);
-        simulate(seeds.end, PRODUCERS + WORKERS, check);
+        run(campaign_seeds(0..4).end);
     }
 
     #[test]
     #[ignore = "long"]
     fn each_datum_is_handled_or_counted_for_many_seeds() {
-        let seeds = campaign_seeds(0..24);
-        simulate(seeds.end, PRODUCERS + WORKERS, check);
+        run(campaign_seeds(0..24).end);
+    }
+
+    fn run(seeds: u64) {
+        let handled = RefCell::new(Vec::new());
+        simulate(seeds, PRODUCERS + WORKERS, async |fleet| {
+            let count = check(fleet).await;
+            handled.borrow_mut().push(count);
+        });
+        // A run proves little if its random workers fail nearly all jobs. Such runs must be rare.
+        let handled = handled.take();
+        let idle_runs = handled.iter().filter(|count| **count <= 30).count();
+        assert!(idle_runs <= handled.len() / 20, "{handled:?}");
     }
 }
