@@ -143,14 +143,14 @@ fn early_variant_holds_switch_until_program_is_corrected() {
     for program in [middle::PROGRAMS[0], last::PROGRAMS[0]] {
         with_deployment(8, true, [old::PROGRAMS[0]; 3], async |deployment| {
             // After a restart of all members, an appended variant otherwise switches at once.
-            for at in 0..3 {
-                deployment.stop(at).await;
+            // A kill leaves no snapshot, so the replay stores the first early value.
+            for host in &deployment.hosts[..3] {
+                host.kill().await;
             }
             for at in 0..3 {
                 deployment.start(at, program).await;
             }
             deployment.place(0).await;
-            deployment.place(1).await;
             deployment
                 .check_held("2 early values of `Status::Held`")
                 .await;
