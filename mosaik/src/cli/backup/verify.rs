@@ -138,6 +138,7 @@ fn read(dir: &Path, saved: &Saved, state: &mut dyn Write) -> anyhow::Result<Expo
     let (header, digest) = Export::scan(&mut file, state).with_context(subject)?;
     let mut found = Saved::new(&header, digest, saved.current, saved.types.clone());
     found.segments = saved.segments;
+    found.contradicted = saved.contradicted;
     ensure!(
         found == *saved,
         "{}: this export does not belong to the backup",

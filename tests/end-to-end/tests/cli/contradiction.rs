@@ -84,17 +84,31 @@ async fn contradicted_state_is_taken_only_on_request() {
         ("outbox skip bills due 2 --through".into(), 0, "given up"),
         (format!("{repair} --run-effects"), 0, "now have the state"),
     ] {
-        let mut command = site.command(&Vec::from_iter(line.split(' ')));
-        let ended =
-            tokio::task::spawn_blocking(move || (command.code(), command.err.rest().join("\n")));
-        let (found, text) = within(ended).await.unwrap();
-        assert!(
-            found == code && text.contains(words),
-            "`{line}` ends with {found}: {text}"
-        );
+        check(&site, &line, code, words).await;
     }
     settle(&bills, 3).await;
     assert_eq!(PAYMENTS.load(SeqCst), 4);
+
+    check(
+        &site,
+        &format!("restore {dir} --replace --run-effects"),
+        0,
+        "is restored",
+    )
+    .await;
+    until(|| PAYMENTS.load(SeqCst) == 6).await;
+}
+
+/// Runs a command line, and checks its exit code and its messages.
+async fn check(site: &Site, line: &str, code: i32, words: &str) {
+    let mut command = site.command(&Vec::from_iter(line.split(' ')));
+    let ended =
+        tokio::task::spawn_blocking(move || (command.code(), command.err.rest().join("\n")));
+    let (found, text) = within(ended).await.unwrap();
+    assert!(
+        found == code && text.contains(words),
+        "`{line}` ends with {found}: {text}"
+    );
 }
 
 async fn settle(bills: &BillsGroup, bill: u64) {
