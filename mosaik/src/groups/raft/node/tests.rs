@@ -1,5 +1,6 @@
 //! A test harness that runs a group of members on an in-memory network with faults.
 
+mod assumptions;
 mod cluster;
 mod compaction;
 mod distance;
@@ -103,6 +104,8 @@ struct Host {
     machine: Recorder,
     log: GroupLog,
     connections: Arc<PoolConnections>,
+    /// The number of incoming streams of entries that have ended.
+    ended_appends: Arc<AtomicUsize>,
     tasks: Tasks,
 }
 
@@ -121,6 +124,10 @@ impl World {
 
     /// Starts a member with an empty log.
     async fn join(&self) -> Host {
+        self.join_with(None).await
+    }
+
+    async fn join_with(&self, storage: Option<Storage>) -> Host {
         let key = SecretKey::generate();
         let me = MemberId {
             peer: key.peer(),
@@ -148,7 +155,7 @@ impl World {
             opened: AtomicUsize::new(0),
             shown: self.shown.clone(),
         });
-        let storage = Storage::volatile(&tasks);
+        let storage = storage.unwrap_or_else(|| Storage::volatile(&tasks));
         let log = storage.open_group(GroupId::from_name(GROUP)).await.unwrap();
         let machine = Recorder::default();
         let config = self.options.config(me);
@@ -171,10 +178,19 @@ impl World {
         });
         let (serving, spawn) = (node.clone(), tasks.clone());
         let panics = self.panics.clone();
+        let ended_appends = Arc::<AtomicUsize>::default();
+        let ended = ended_appends.clone();
         tasks.spawn(async move {
             while let Some(connection) = fresh.recv().await {
                 let (panics, each) = (panics.clone(), spawn.clone());
-                spawn.spawn(answer(me, serving.clone(), connection, each, panics));
+                spawn.spawn(answer(
+                    me,
+                    serving.clone(),
+                    connection,
+                    each,
+                    panics,
+                    ended.clone(),
+                ));
             }
         });
         Host {
@@ -183,6 +199,7 @@ impl World {
             machine,
             log,
             connections,
+            ended_appends,
             tasks,
         }
     }
@@ -288,10 +305,12 @@ async fn answer(
     connection: Connection,
     tasks: Tasks,
     panics: Arc<AtomicUsize>,
+    ended_appends: Arc<AtomicUsize>,
 ) {
     while let Ok(halves) = connection.accept_bi().await {
         let (node, panics) = (node.clone(), panics.clone());
         let peer = connection.peer();
+        let ended_appends = ended_appends.clone();
         tasks.spawn(async move {
             let Link { tx, mut rx } = Link::<(), StreamHeader>::new(halves, HEADER);
             let mut tx = tx.into_half();
@@ -301,6 +320,9 @@ async fn answer(
                     let served = serve(&node, header.purpose, header.from, opened);
                     if AssertUnwindSafe(served).catch_unwind().await.is_err() {
                         panics.fetch_add(1, Ordering::Relaxed);
+                    }
+                    if header.purpose == Purpose::Append {
+                        ended_appends.fetch_add(1, Ordering::Relaxed);
                     }
                 }
                 _ => tx.reset(CloseCode::NotFound),

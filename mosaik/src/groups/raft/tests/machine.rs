@@ -1,7 +1,12 @@
 //! Tests of a replica under openraft: writes, compaction and restarts.
 
 use std::{
-    any::type_name, collections::BTreeSet, future::Future, path::Path, sync::Arc, time::Duration,
+    any::type_name,
+    collections::BTreeSet,
+    future::Future,
+    path::Path,
+    sync::{Arc, OnceLock},
+    time::Duration,
 };
 
 use futures::FutureExt as _;
@@ -46,7 +51,11 @@ struct Sums(VecMap<u8, u64>);
 enum Command {
     Add(u8, u64),
     Panic,
+    /// Takes 20 ms, and returns the index that readers of `SLOW_REPLICA` see.
+    Slow,
 }
+
+static SLOW_REPLICA: OnceLock<Watched> = OnceLock::new();
 
 impl StateMachine for Sums {
     type Command = Command;
@@ -61,6 +70,13 @@ impl StateMachine for Sums {
                 let sum = self.0.entry(key).or_default();
                 *sum += amount;
                 *sum
+            }
+            Command::Slow => {
+                let began = rt::now();
+                while began.elapsed() < Duration::from_millis(20) {
+                    std::thread::yield_now();
+                }
+                SLOW_REPLICA.get().unwrap().index().unwrap()
             }
             Command::Panic => {
                 self.0.clear();
@@ -360,6 +376,33 @@ async fn unknown_entry_format_is_fatal() {
     assert!(matches!(halted.halted, Some(FatalError::Format { .. })));
     let again = member.raft.client_write(proposal(Vec::new()));
     assert!(rt::timeout(LIMIT, again).await.unwrap().is_err());
+}
+
+#[tokio::test]
+async fn queued_slow_commands_become_visible_one_by_one() {
+    let storage = Storage::volatile(&tasks());
+    let store = SnapshotStore::memory(GroupId::from_name("g"), CHARTER_ID);
+    let member = Member::start(&storage, &store, &ErasedMachine::new::<Sums>()).await;
+    SLOW_REPLICA.set(member.applied.clone()).unwrap();
+    let (opened, _) = member.write(vec![Item::Open { peer: me().peer }]).await;
+    let session = SessionId(opened * MAX_ITEMS as u64);
+    let committed = |count| {
+        seen(member.raft.data_metrics(), move |positions| {
+            positions.local_committed.map(|id| id.index) >= Some(opened + count)
+        })
+    };
+    // The replica is busy until three separate commits are queued.
+    let all = committed(3).map(drop).boxed();
+    let busy = member.raft.with_state_machine(move |_| all);
+    let write = async |sequence| {
+        committed(sequence).await;
+        let (index, replies) = member
+            .write(vec![batch(session, sequence, &[Command::Slow])])
+            .await;
+        assert_eq!(sum(&replies[0]), index - 1);
+    };
+    let (waited, ..) = tokio::join!(busy, write(0), write(1), write(2));
+    waited.unwrap();
 }
 
 /// A temporarily full disk neither loses the snapshot nor stops the replica. No partial file

@@ -13,7 +13,7 @@ use crate::groups::{
 };
 
 /// Asks `to` for a pre-vote as `host` would.
-async fn pre_vote(host: &Host, to: MemberId) -> Result<bool, RPCError<Types>> {
+pub(super) async fn pre_vote(host: &Host, to: MemberId) -> Result<bool, RPCError<Types>> {
     let mut network = Network::new(NetworkContext {
         me: host.me,
         connections: host.connections.clone(),
