@@ -20,9 +20,7 @@ const LOG_TAIL: usize = 2000;
 
 /// The version of the server that is installed.
 pub(super) fn version() -> anyhow::Result<String> {
-    let output = std::process::Command::new(PROGRAM)
-        .arg("--version")
-        .output();
+    let output = command().arg("--version").output();
     let output = output.context("no `etcd` in the `PATH`: Debian has it in `etcd-server`")?;
     let output = String::from_utf8_lossy(&output.stdout).into_owned();
     let version = output
@@ -30,6 +28,14 @@ pub(super) fn version() -> anyhow::Result<String> {
         .next()
         .context("`etcd --version` says nothing")?;
     Ok(version.trim_start_matches("etcd Version: ").to_owned())
+}
+
+/// Returns the server in the `PATH`, without the environment variables that could set its options.
+fn command() -> std::process::Command {
+    let mut command = std::process::Command::new(PROGRAM);
+    let path = std::env::var_os("PATH").map(|path| ("PATH", path));
+    command.env_clear().envs(path);
+    command
 }
 
 /// A client that connects to only one member.
@@ -105,7 +111,7 @@ impl Server {
         let cluster = cluster.map(|(n, member)| format!("{n}={}", url(member.members)));
         let cluster: Vec<_> = cluster.collect();
         let log = fs::File::create(log(seat))?;
-        let mut command = Command::new(PROGRAM);
+        let mut command = Command::from(command());
         command
             .args(["--name", &seat.number.to_string()])
             .arg("--data-dir")
@@ -116,8 +122,6 @@ impl Server {
             .args(["--initial-advertise-peer-urls", &members])
             .args(["--initial-cluster", &cluster.join(",")])
             .args(["--initial-cluster-state", "new"])
-            // Environment variables could set other options.
-            .env_clear()
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
