@@ -128,6 +128,7 @@ mod otel {
                 parent,
                 outcome: OnceLock::new(),
             })));
+            span.set("rpc.system.name", "mosaik");
             span.set("rpc.system", "mosaik");
             span.set("rpc.service", service);
             span.set("rpc.method", method);

@@ -131,6 +131,7 @@ impl Ended {
             ["rpc.system", "rpc.service", "rpc.method", "error.type"]
                 .map(|it| attribute(&child, it));
         assert_eq!(system, "mosaik");
+        assert_eq!(attribute(&child, "rpc.system.name"), "mosaik");
         assert_eq!(child.name, format!("{service}/{method}"));
         assert_eq!(
             error,
