@@ -162,6 +162,14 @@ impl openraft::Instant for RaftInstant {
     fn now() -> Self {
         current(|clock| clock.now()).unwrap_or_else(|| Self(rt::now()))
     }
+
+    fn checked_add(&self, span: Duration) -> Option<Self> {
+        self.0.checked_add(span).map(Self)
+    }
+
+    fn checked_sub(&self, span: Duration) -> Option<Self> {
+        self.0.checked_sub(span).map(Self)
+    }
 }
 
 impl Add<Duration> for RaftInstant {

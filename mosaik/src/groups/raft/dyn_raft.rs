@@ -13,7 +13,7 @@ use openraft::{
     impls::ProgressResponder,
     metrics::{RaftDataMetrics, RaftMetrics, RaftServerMetrics},
     raft::{
-        AppendEntriesRequest, ClientWriteResult, SnapshotResponse, StreamAppendResult,
+        AppendEntriesRequest, AppendResult, ClientWriteResult, SnapshotResponse,
         TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
         linearizable_read::ReadLogId,
     },
@@ -54,7 +54,7 @@ pub(super) trait DynRaft: fmt::Debug + Send + Sync + 'static {
     fn append(
         &self,
         requests: BoxStream<'static, AppendEntriesRequest<Types>>,
-    ) -> BoxStream<'static, Result<StreamAppendResult<Types>, Fatal<Types>>>;
+    ) -> BoxStream<'static, Result<AppendResult<Types>, Fatal<Types>>>;
 
     /// See [`Raft::vote`].
     fn vote(
@@ -168,7 +168,7 @@ where
     fn append(
         &self,
         requests: BoxStream<'static, AppendEntriesRequest<Types>>,
-    ) -> BoxStream<'static, Result<StreamAppendResult<Types>, Fatal<Types>>> {
+    ) -> BoxStream<'static, Result<AppendResult<Types>, Fatal<Types>>> {
         let scope = self.scope.clone();
         let mut answers = boxed(scope.run(|| self.raft.stream_append(requests)));
         boxed(stream::poll_fn(move |cx| {

@@ -20,9 +20,8 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::{Backoff, RPCOption},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-        TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
-        VoteResponse,
+        AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderError,
+        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
     },
     type_config::alias::SnapshotOf,
 };
@@ -224,7 +223,7 @@ impl Client {
     async fn ask(
         &mut self,
         request: AppendEntriesRequest<Types>,
-    ) -> Result<StreamAppendResult<Types>, CallError> {
+    ) -> Result<AppendResult<Types>, CallError> {
         let answer = match self.append_stream().await {
             Ok(append_stream) => append_stream.ask(request).await,
             Err(error) => Err(error),
@@ -307,14 +306,12 @@ impl RaftNetworkV2<Types> for Client {
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let (shared, target) = (self.shared.clone(), self.target);
         let limit = self.limit(&option);
         let asked = rt::timeout(limit, self.ask(rpc)).await;
         let asked = asked.unwrap_or(Err(CallError::Late(limit)));
-        asked
-            .map(AppendEntriesResponse::from)
-            .map_err(|error| error.of(&shared, target, RPCTypes::AppendEntries))
+        asked.map_err(|error| error.of(&shared, target, RPCTypes::AppendEntries))
     }
 
     fn stream_append<'s, S>(
@@ -323,7 +320,7 @@ impl RaftNetworkV2<Types> for Client {
         _option: RPCOption,
     ) -> BoxFuture<
         's,
-        Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>,
+        Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>,
     >
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
@@ -386,13 +383,13 @@ impl RaftNetworkV2<Types> for Client {
         let last = ours(rpc.last_log_id.as_ref());
         let checked = self.check_caution(last);
         checked.map_err(|error| error.of(&self.shared, self.target, RPCTypes::Vote))?;
-        if !rpc.leadership_transfer {
+        if rpc.leadership_transfer_from.is_none() {
             self.shared.heartbeat.note_campaign(rpc.vote.leader_id.term);
         }
         let call = Call::Vote {
             vote: types::vote(&rpc.vote),
             last,
-            transfer: rpc.leadership_transfer,
+            transfer: rpc.leadership_transfer_from.is_some(),
         };
         self.ask_vote(call, self.limit(&option)).await
     }

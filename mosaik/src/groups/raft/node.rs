@@ -107,7 +107,7 @@ impl Config {
             enable_pre_vote: Some(true),
             // A follower that has lost an entry gets it again, and its lost copy counts for no commit.
             allow_log_reversion: Some(true),
-            // A restored leader could use a log id of its own term again.
+            // A restarted leader would campaign without a pre-vote, and could depose its successor.
             enable_leader_restore: Some(false),
             // The `heartbeat` module sends heartbeats and decides when to go silent.
             enable_heartbeat: false,
@@ -116,12 +116,9 @@ impl Config {
             // `compact` triggers snapshots and purges, because openraft does not count bytes.
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
-            replication_lag_threshold: self.limits.every.entries.saturating_mul(2),
             api_channel_size: Some(CHANNEL),
             notification_channel_size: Some(CHANNEL),
             state_machine_channel_size: Some(MACHINE_CHANNEL),
-            // openraft allocates these statistics even without the feature that fills them.
-            log_stage_capacity: Some(1),
             ..RaftConfig::default()
         };
         let checked = config.validate();
@@ -239,9 +236,9 @@ impl Node {
     ) -> Result<(), InitializeFailed> {
         match self.core().initialize(founders).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
-            Err(RaftError::APIError(InitializeError::NotInMembers(_))) => {
-                Err(InitializeFailed::NotAFounder)
-            }
+            Err(RaftError::APIError(
+                InitializeError::NotInMembers(_) | InitializeError::InvalidMembership(_),
+            )) => Err(InitializeFailed::NotAFounder),
             Err(RaftError::Fatal(_)) => Err(InitializeFailed::Stopped),
         }
     }
@@ -437,9 +434,8 @@ impl Node {
     /// Whether a majority has acknowledged, as followers, a request sent at or after `since` in the
     /// same term.
     ///
-    /// openraft's own check is not enough, because it matches answers to requests by log id. It
-    /// treats a commit notification as acknowledged together with the preceding entries. A
-    /// long-delayed answer could then confirm a deposed leader.
+    /// openraft's own check is not enough, because it also counts the answer to an offered snapshot. A follower that
+    /// needs no snapshot answers from its published vote, which may be outdated.
     fn is_acked_since(&self, since: SentAt) -> bool {
         let (me, acked_heartbeats) = (self.inner.server.me, &self.inner.heartbeat.acked_heartbeats);
         let status = self.inner.status.borrow();

@@ -12,7 +12,7 @@ use futures::{
     FutureExt as _, Stream, StreamExt as _,
     stream::{self, BoxStream},
 };
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use tokio::sync::Notify;
 
 use super::{
@@ -85,7 +85,7 @@ impl AppendStream {
     pub(super) async fn ask(
         &mut self,
         request: AppendEntriesRequest<Types>,
-    ) -> Result<StreamAppendResult<Types>, CallError> {
+    ) -> Result<AppendResult<Types>, CallError> {
         let heartbeat = request.entries.is_empty().then(|| request.clone());
         let mut append = encode(request)?;
         let mut out = Outgoing::default();
@@ -204,7 +204,7 @@ pub(super) fn session<'s, S>(
     append_stream: &'s mut AppendStream,
     input: S,
     idle_timeout: Duration,
-) -> BoxStream<'s, Result<StreamAppendResult<Types>, CallError>>
+) -> BoxStream<'s, Result<AppendResult<Types>, CallError>>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
 {
@@ -263,14 +263,14 @@ where
 struct ResultReader<'s> {
     rx: &'s mut Answers,
     window: Arc<SendWindow>,
-    next: Option<AppendResult>,
+    next: Option<Answered>,
 }
 
-type AppendResult = Result<StreamAppendResult<Types>, CallError>;
+type Answered = Result<AppendResult<Types>, CallError>;
 
 impl ResultReader<'_> {
     /// The next answer to a whole request.
-    async fn answer(&mut self) -> AppendResult {
+    async fn answer(&mut self) -> Answered {
         loop {
             let answer = self.rx.next().await?;
             if answer == Answer::Working {
@@ -288,7 +288,7 @@ impl ResultReader<'_> {
 
 /// Returns the next answer to a whole request. If several successes are ready, returns only the
 /// last, which implies the earlier successes.
-async fn next_answer(mut answers: ResultReader<'_>) -> Option<(AppendResult, ResultReader<'_>)> {
+async fn next_answer(mut answers: ResultReader<'_>) -> Option<(Answered, ResultReader<'_>)> {
     let mut last = match answers.next.take() {
         Some(next) => next,
         None => answers.answer().await,
@@ -532,22 +532,25 @@ fn encode(request: AppendEntriesRequest<Types>) -> Result<Append, EncodeError> {
 fn outcome(
     answer: Answer,
     part: SentFrame,
-) -> Result<Option<StreamAppendResult<Types>>, ProtocolViolation> {
+) -> Result<Option<AppendResult<Types>>, ProtocolViolation> {
     match answer {
         Answer::Done => Ok(part.whole.then(|| Ok(part.last.map(types::raft_log_id)))),
         Answer::Conflict => {
             // A request without a previous entry cannot conflict.
             let prev = types::raft_log_id(part.prev.ok_or(ProtocolViolation::Answer)?);
-            Ok(Some(Err(StreamAppendError::Conflict(prev))))
+            Ok(Some(Err(AppendError::Conflict {
+                log_id: prev,
+                hint: None,
+            })))
         }
         Answer::Higher(vote) => higher(vote).map(Some),
         Answer::Working => Ok(None),
     }
 }
 
-fn higher(vote: Vote) -> Result<StreamAppendResult<Types>, ProtocolViolation> {
+fn higher(vote: Vote) -> Result<AppendResult<Types>, ProtocolViolation> {
     wire::check_vote(vote)?;
-    Ok(Err(StreamAppendError::HigherVote(types::raft_vote(vote))))
+    Ok(Err(AppendError::HigherVote(types::raft_vote(vote))))
 }
 
 #[cfg(test)]

@@ -5,12 +5,14 @@
 //! Gain in `bench idle`, row "memory of one more": the empty channels of a group take under 5 KiB with the boxes, and
 //! 23 KiB without (heaptrack).
 
+use std::ops::RangeInclusive;
+
 use futures::{FutureExt as _, TryFutureExt as _};
 use openraft::{
     OptionalSend,
     rt::{Mpsc, MpscReceiver, MpscSender, MpscWeakSender, SendError, TryRecvError},
 };
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 
 #[derive(Debug)]
 pub(crate) struct Queues;
@@ -23,6 +25,10 @@ impl Mpsc for Queues {
     fn channel<T: OptionalSend>(capacity: usize) -> (Self::Sender<T>, Receiver<T>) {
         let (sender, receiver) = mpsc::channel(capacity);
         (sender, Receiver(receiver))
+    }
+
+    fn buffer_size_range() -> RangeInclusive<usize> {
+        1..=Semaphore::MAX_PERMITS
     }
 }
 

@@ -14,7 +14,7 @@ use openraft::{
     async_runtime::watch::WatchReceiver as _,
     errors::{Fatal, RaftError},
     raft::{
-        AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
+        AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError,
         TransferLeaderRequest, VoteRequest, VoteResponse,
     },
     type_config::alias::SnapshotOf,
@@ -269,7 +269,7 @@ struct Entries<'s> {
     /// empty channel small.
     feed: Option<mpsc::Sender<Box<AppendEntriesRequest<Types>>>>,
     /// Fused, because openraft's stream panics if it is polled after its end.
-    answers: Fuse<BoxStream<'static, Result<StreamAppendResult<Types>, Fatal<Types>>>>,
+    answers: Fuse<BoxStream<'static, Result<AppendResult<Types>, Fatal<Types>>>>,
     /// The requests that await their answers, and the sum of their sizes.
     waiting: VecDeque<PendingAppend>,
     bytes: usize,
@@ -437,7 +437,7 @@ impl<'s> Entries<'s> {
     /// Returns whether more answers can follow.
     fn encode_answers(
         &mut self,
-        answer: Option<Result<StreamAppendResult<Types>, Fatal<Types>>>,
+        answer: Option<Result<AppendResult<Types>, Fatal<Types>>>,
         frames: &mut Vec<u8>,
     ) -> Result<bool, ServeError> {
         let (mut next, mut commits) = (Some(answer), None);
@@ -525,10 +525,10 @@ fn still_working() -> Result<Vec<u8>, LinkError> {
     Ok(encode_frame(&Answer::Working, ANSWER_FRAME)?)
 }
 
-fn error_answer(error: &StreamAppendError<Types>) -> Answer {
+fn error_answer(error: &AppendError<Types>) -> Answer {
     match error {
-        StreamAppendError::Conflict(_) => Answer::Conflict,
-        StreamAppendError::HigherVote(vote) => Answer::Higher(types::vote(vote)),
+        AppendError::Conflict { .. } => Answer::Conflict,
+        AppendError::HigherVote(vote) => Answer::Higher(types::vote(vote)),
     }
 }
 
@@ -594,7 +594,8 @@ async fn answer_call(
         } => {
             let last = last.map(types::raft_log_id);
             let mut request = VoteRequest::new(types::raft_vote(vote), last);
-            request.leadership_transfer = transfer;
+            // The call does not name the leader that hands over. No read relies on a lease, so any lease may end.
+            request.leadership_transfer_from = transfer.then(|| types::raft_vote(server.vote()));
             voted(server.core.vote(request).await)
         }
         Call::PreVote { vote, last } => {

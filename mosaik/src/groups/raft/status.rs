@@ -206,6 +206,6 @@ fn membership(log_id: LogId, committed: bool, held: &RaftMembership) -> Option<M
         committed,
         leaving: leaving.first().cloned(),
         voters: voters.clone(),
-        learners: held.learner_ids().collect(),
+        learners: held.non_write_voter_ids().collect(),
     })
 }

@@ -160,6 +160,9 @@ pub(crate) fn decode_membership(payload: &[u8]) -> Result<RaftMembership, EntryE
     if members.len() > MAX_MEMBERS {
         return Err(EntryError::TooMany(members.len()));
     }
+    if voters.iter().any(BTreeSet::is_empty) {
+        return Err(EntryError::Members("a set of voters is empty".into()));
+    }
     let nodes = members.into_iter().map(|member| (member, EmptyNode::new()));
     let nodes: BTreeMap<_, _> = nodes.collect();
     Membership::new(voters, nodes).map_err(|error| EntryError::Members(error.to_string()))
@@ -192,7 +195,7 @@ pub(super) fn committed_membership(
         committed: true,
         leaving,
         voters,
-        learners: membership.learner_ids().collect(),
+        learners: membership.non_write_voter_ids().collect(),
     }
 }
 

@@ -111,6 +111,7 @@ fn leads(voters: &[MemberId]) -> RaftServerMetrics<Types> {
         vote: request(0, 0).vote,
         state: ServerState::Leader,
         current_leader: Some(LEADER),
+        last_leader_contact: None,
         membership_config: membership.clone(),
         committed_membership_config: membership,
     }
@@ -153,7 +154,7 @@ fn requests(count: u64, bytes: usize) -> impl Stream<Item = AppendEntriesRequest
     stream::iter((0..count).map(move |index| request(index, bytes)))
 }
 
-fn matched(index: u64) -> StreamAppendResult<Types> {
+fn matched(index: u64) -> AppendResult<Types> {
     Ok(Some(types::raft_log_id(id(index))))
 }
 
@@ -250,8 +251,11 @@ async fn error_answer_ends_session() {
         candidate: LEADER,
         committed: true,
     };
-    let conflict = StreamAppendError::Conflict(types::raft_log_id(id(1)));
-    let higher = StreamAppendError::HigherVote(types::raft_vote(vote));
+    let conflict = AppendError::Conflict {
+        log_id: types::raft_log_id(id(1)),
+        hint: None,
+    };
+    let higher = AppendError::HigherVote(types::raft_vote(vote));
     let number = Vote {
         term: u64::MAX,
         ..vote

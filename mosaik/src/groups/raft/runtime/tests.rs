@@ -16,9 +16,7 @@ use openraft::{
     AnyError, AsyncRuntime as _, Config, EmptyNode, OptionalSend, Raft, RaftNetworkFactory,
     errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::{RPCOption, v2::RaftNetworkV2},
-    raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
-    },
+    raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse},
     rt::{
         WatchReceiver as _,
         testing::{DetsimSuite, Suite},
@@ -323,7 +321,7 @@ impl RaftNetworkV2<Types> for DirectClient {
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let other = self.carry(rpc.to_string()).await?;
         let answer = other.append_entries(rpc).await.map_err(|_| gone())?;
         self.answered(format!("{answer:?}")).await;
