@@ -8,7 +8,7 @@ use futures::{
     stream::{self, BoxStream, Stream},
 };
 use openraft::{
-    ChangeMembers, EmptyNode, LinearizerOption, Precondition, Raft,
+    EntryPayload, LinearizerOption, Precondition, Raft,
     errors::{ClientWriteError, Fatal, InitializeError, LinearizableReadError, RaftError},
     impls::ProgressResponder,
     metrics::{RaftDataMetrics, RaftMetrics, RaftServerMetrics},
@@ -19,11 +19,12 @@ use openraft::{
     },
     storage::RaftStateMachine,
     type_config::alias::{OneshotReceiverOf, SnapshotOf, WatchReceiverOf},
+    vote::leader_id_std::CommittedLeaderId,
 };
 
 use super::{
     clock::Scope,
-    types::{Proposal, RaftVote, Types},
+    types::{Proposal, RaftLogId, RaftMembership, RaftVote, Types},
 };
 use crate::{
     groups::snapshot::{format::Snapshot, image::Image},
@@ -34,8 +35,6 @@ use crate::{
 pub(super) type Proposed = OneshotReceiverOf<Types, ClientWriteResult<Types>>;
 /// The result of a read index request.
 pub(super) type Read = Result<ReadLogId<Types>, RaftError<Types, LinearizableReadError<Types>>>;
-/// A membership change.
-pub(super) type Members = ChangeMembers<MemberId, EmptyNode>;
 
 /// A state machine that can provide an image of its state.
 pub(crate) trait SnapshotSource {
@@ -100,13 +99,13 @@ pub(super) trait DynRaft: fmt::Debug + Send + Sync + 'static {
         members: std::collections::BTreeSet<MemberId>,
     ) -> BoxFuture<'_, Result<(), RaftError<Types, InitializeError<Types>>>>;
 
-    /// See [`Raft::change_membership_if`]. Removed voters become learners only if `demotes`.
-    fn change(
+    /// Commits a membership and returns its entry, if this member leads in `term` and the last membership is `based_on`.
+    fn append_membership(
         &self,
-        members: Members,
-        demotes: bool,
-        preconditions: Vec<Precondition<Types>>,
-    ) -> BoxFuture<'_, Result<(), RaftError<Types, ClientWriteError<Types>>>>;
+        term: u64,
+        based_on: RaftLogId,
+        membership: RaftMembership,
+    ) -> BoxFuture<'_, Result<RaftLogId, RaftError<Types, ClientWriteError<Types>>>>;
 
     /// Hands leadership to a voter.
     fn hand_over(&self, to: MemberId) -> BoxFuture<'_, Result<(), Fatal<Types>>>;
@@ -214,7 +213,7 @@ where
         self.scope.boxed(async move {
             let (responder, proposed) = ProgressResponder::complete_only();
             let write = self.raft.write(proposal).responder(responder);
-            match term.map(openraft::vote::leader_id_std::CommittedLeaderId::new) {
+            match term.map(CommittedLeaderId::new) {
                 Some(leader) => write.with_leader(leader).await?,
                 None => write.await?,
             }
@@ -241,17 +240,25 @@ where
         self.scope.boxed(self.raft.initialize(members))
     }
 
-    fn change(
+    fn append_membership(
         &self,
-        members: Members,
-        demotes: bool,
-        preconditions: Vec<Precondition<Types>>,
-    ) -> BoxFuture<'_, Result<(), RaftError<Types, ClientWriteError<Types>>>> {
+        term: u64,
+        based_on: RaftLogId,
+        membership: RaftMembership,
+    ) -> BoxFuture<'_, Result<RaftLogId, RaftError<Types, ClientWriteError<Types>>>> {
+        let preconditions = [
+            Precondition::LastMembershipLogId {
+                last_membership_log_id: Some(based_on),
+            },
+            Precondition::CommittedLeaderId {
+                committed_leader_id: CommittedLeaderId::new(term),
+            },
+        ];
         self.scope.boxed(async move {
-            let changed = self
-                .raft
-                .change_membership_if(members, demotes, preconditions);
-            changed.await.map(drop)
+            let appended =
+                self.raft
+                    .append_membership(membership, EntryPayload::Blank, preconditions);
+            Ok(appended.await?.log_id)
         })
     }
 

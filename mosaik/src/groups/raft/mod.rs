@@ -9,6 +9,7 @@
 //! - [`pipeline`] carries entries, and [`snapshot`] carries snapshots. [`latest_stream`] chooses
 //!   between competing streams.
 //! - [`wire`] defines and validates the messages.
+//! - [`membership`] computes the entries of a membership change.
 //! - [`favourite`] avoids split votes.
 //! - [`early_commit`] halves the messages that small groups need for a commit.
 //! - [`compact`] triggers snapshots, [`snapshot_builder`] writes them, and [`rewrite`] replaces a damaged snapshot.
@@ -34,6 +35,7 @@ mod latest_stream;
 mod log;
 mod log_filter;
 mod machine;
+mod membership;
 mod network;
 mod node;
 mod pipeline;

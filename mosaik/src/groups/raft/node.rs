@@ -12,8 +12,7 @@ use std::{
 
 use futures::FutureExt as _;
 use openraft::{
-    ChangeMembers, Config as RaftConfig, EmptyNode, LinearizerOption, Precondition, Raft,
-    SnapshotPolicy,
+    Config as RaftConfig, LinearizerOption, Raft, SnapshotPolicy,
     errors::{
         ClientWriteError, ForwardReason, ForwardToLeader, InitializeError, LinearizableReadError,
         RaftError,
@@ -25,12 +24,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::{
     clock::Scope,
     compact,
-    dyn_raft::{self, DynRaft, Members, ScopedRaft, SnapshotSource},
+    dyn_raft::{self, DynRaft, ScopedRaft, SnapshotSource},
     heartbeat::{Heartbeat, run_election_backoff, run_heartbeats},
     intake::Intake,
     last_contact::SentAt,
     latest_stream::LatestWins,
     log::RaftLog,
+    membership,
     network::{MemberConnections, Network, NetworkContext, Slots},
     power_cut::{self, Caution},
     rewrite,
@@ -449,36 +449,32 @@ impl Node {
     /// A voter change takes two entries. If the future is dropped between them, the membership
     /// stays joint until [`Step::FinishJoint`] completes the change.
     pub(crate) async fn change(&self, change: &Change) -> Result<(), ChangeError> {
-        let (term, at) = {
-            let status = self.inner.status.borrow();
-            if status.role != Role::Leader {
-                let leader = status.leader;
-                return Err(ChangeError::NotLeader { leader });
-            }
-            let at = status.membership.as_ref().map(|members| members.log_id);
-            (status.term, at)
-        };
-        if at != Some(change.based_on) {
-            return Err(ChangeError::Outdated);
+        let status = self.inner.status.borrow().clone();
+        if status.role != Role::Leader {
+            let leader = status.leader;
+            return Err(ChangeError::NotLeader { leader });
         }
+        let current = status
+            .membership
+            .filter(|current| current.log_id == change.based_on);
+        let current = current.ok_or(ChangeError::Outdated)?;
         self.confirm().await?;
-        let members = match &change.step {
-            Step::HandOver(to) | Step::MoveLead(to) => return self.hand_over(*to).await,
-            step => members(step),
-        };
-        let at = Some(types::raft_log_id(change.based_on));
-        let leader = openraft::vote::leader_id_std::CommittedLeaderId::new(term);
-        let preconditions = vec![
-            Precondition::LastMembershipLogId {
-                last_membership_log_id: at,
-            },
-            Precondition::CommittedLeaderId {
-                committed_leader_id: leader,
-            },
-        ];
-        let demotes = matches!(change.step, Step::Swap { .. } | Step::FinishSwap);
-        let changed = self.core().change(members, demotes, preconditions).await;
-        changed.map_err(ChangeError::of)
+        if let Step::HandOver(to) | Step::MoveLead(to) = change.step {
+            return self.hand_over(to).await;
+        }
+        let entries = membership::entries(&current, &change.step);
+        let entries = entries.map_err(|error| ChangeError::Refused(error.to_string()))?;
+        if status.committed.is_none_or(|last| last.term < status.term) {
+            // openraft refuses each change until the term's first entry is committed. A read index covers that entry.
+            let first = self.confirmed_index().await?;
+            self.committed(first, first).await?;
+        }
+        let mut based_on = types::raft_log_id(change.based_on);
+        for entry in entries {
+            let appended = self.core().append_membership(status.term, based_on, entry);
+            based_on = appended.await.map_err(ChangeError::of)?;
+        }
+        Ok(())
     }
 
     /// Returns an image of the applied state, or `None` if no entry has been applied. Writes
@@ -655,30 +651,6 @@ impl Node {
 
     fn core(&self) -> &dyn DynRaft {
         &*self.inner.server.core
-    }
-}
-
-fn members(step: &Step) -> Members {
-    match step {
-        // The caller handles transfers. Adding no voters completes a joint membership.
-        Step::FinishJoint | Step::FinishSwap | Step::HandOver(_) | Step::MoveLead(_) => {
-            ChangeMembers::AddVoterIds(BTreeSet::new())
-        }
-        Step::Voters {
-            promote, remove, ..
-        } => ChangeMembers::Batch(vec![
-            ChangeMembers::AddVoterIds(promote.clone()),
-            ChangeMembers::RemoveVoters(remove.clone()),
-        ]),
-        Step::Swap { promote, demote } => ChangeMembers::Batch(vec![
-            ChangeMembers::AddVoterIds([*promote].into()),
-            ChangeMembers::RemoveVoters([*demote].into()),
-        ]),
-        Step::DropLearners(learners) => ChangeMembers::RemoveNodes(learners.clone()),
-        Step::AddLearners(learners) => {
-            let learners = learners.iter().map(|member| (*member, EmptyNode::new()));
-            ChangeMembers::AddNodes(learners.collect())
-        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tests with peers that are faulty or have an unexpected identity.
 
 use openraft::{
-    RaftNetworkFactory as _, RaftNetworkV2 as _, errors::RPCError, network::RPCOption,
+    EmptyNode, RaftNetworkFactory as _, RaftNetworkV2 as _, errors::RPCError, network::RPCOption,
     raft::VoteRequest,
 };
 use rand::{Rng as _, RngExt as _, SeedableRng as _, rngs::StdRng};
