@@ -122,11 +122,11 @@ pub(super) trait DynRaft: fmt::Debug + Send + Sync + 'static {
     /// See `openraft::raft::Trigger::purge_log`.
     fn purge(&self, upto: u64) -> BoxFuture<'_, Result<(), Fatal<Types>>>;
 
-    /// Enables or disables openraft's timer ticks.
-    fn tick(&self, on: bool);
+    /// Stops the election timer. The member still takes over from a leader that hands over.
+    fn pause_elections(&self);
 
-    /// Enables or disables campaigning.
-    fn elect(&self, on: bool);
+    /// Starts the election timer, and campaigns if the timeout has expired.
+    fn resume_elections(&self) -> BoxFuture<'_, Result<(), Fatal<Types>>>;
 
     /// See [`Raft::metrics`].
     fn metrics(&self) -> WatchReceiverOf<Types, RaftMetrics<Types>>;
@@ -289,12 +289,16 @@ where
             .boxed(async move { self.raft.trigger().purge_log(upto).await })
     }
 
-    fn tick(&self, on: bool) {
-        self.scope.run(|| self.raft.runtime_config().tick(on));
+    fn pause_elections(&self) {
+        self.scope.run(|| self.raft.runtime_config().elect(false));
     }
 
-    fn elect(&self, on: bool) {
-        self.scope.run(|| self.raft.runtime_config().elect(on));
+    fn resume_elections(&self) -> BoxFuture<'_, Result<(), Fatal<Types>>> {
+        self.scope.boxed(async move {
+            self.raft.runtime_config().elect(true);
+            // If a deadline passes during a pause that fits into one round of openraft's loop, its timer never fires again.
+            self.raft.trigger().tick().await
+        })
     }
 
     fn metrics(&self) -> WatchReceiverOf<Types, RaftMetrics<Types>> {

@@ -28,6 +28,7 @@ use tokio::sync::Notify;
 use super::{
     clock::RaftClock,
     early_commit::EarlyCommit,
+    elections::Elections,
     favourite::{Candidate, Favourite},
     last_contact::{LastContact, SentAt},
     serve::Server,
@@ -61,6 +62,7 @@ pub(super) struct Heartbeat {
     /// Notified when the member campaigns or requests a pre-vote.
     campaigned: Notify,
     favourite: Favourite,
+    pub(super) elections: Elections,
     /// Notified when an unreachable member becomes reachable.
     reachable: Notify,
     pub(super) clock: Arc<RaftClock>,
@@ -105,6 +107,7 @@ impl Heartbeat {
             asked: AtomicU64::new(0),
             campaigned: Notify::new(),
             favourite: Favourite::default(),
+            elections: Elections::default(),
             reachable: Notify::new(),
             clock: Arc::new(RaftClock::new(timing)),
             campaigned_in: AtomicU64::new(0),
@@ -349,7 +352,6 @@ fn keeps_silent(age: Duration, lease: Duration) -> bool {
 
 /// Suspends campaigning for increasing periods while elections keep failing.
 pub(super) async fn run_election_backoff(
-    server: Arc<Server>,
     mut status: watch::Receiver<Status>,
     heartbeat: Arc<Heartbeat>,
 ) {
@@ -375,10 +377,10 @@ pub(super) async fn run_election_backoff(
             continue;
         };
         let longest = window.saturating_mul(1 << more.min(16)).min(MAX_PAUSE);
-        server.core.elect(false);
+        heartbeat.elections.set_backs_off(true);
         let pause = rt::jitter(longest.div_f64(1.5));
         let reachable = rt::timeout(pause, heartbeat.reachable.notified()).await;
-        server.core.elect(true);
+        heartbeat.elections.set_backs_off(false);
         if reachable.is_ok() {
             failed = 0;
         }

@@ -10,7 +10,7 @@
 //!   between competing streams.
 //! - [`wire`] defines and validates the messages.
 //! - [`membership`] computes the entries of a membership change.
-//! - [`favourite`] avoids split votes.
+//! - [`elections`] decides when a member may campaign, and [`favourite`] avoids split votes.
 //! - [`early_commit`] halves the messages that small groups need for a commit.
 //! - [`compact`] triggers snapshots, [`snapshot_builder`] writes them, and [`rewrite`] replaces a damaged snapshot.
 //! - [`power_cut`] restricts votes after a power cut, and [`contradiction`] notices lost entries.
@@ -24,6 +24,7 @@ mod compact;
 mod contradiction;
 mod dyn_raft;
 mod early_commit;
+mod elections;
 mod favourite;
 #[cfg(any(test, fuzzing))]
 #[path = "../../../harnesses/raft.rs"]

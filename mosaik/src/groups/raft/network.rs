@@ -412,6 +412,9 @@ impl RaftNetworkV2<Types> for Client {
             self.shared.heartbeat.timing().election_max,
         );
         let outrun = || CallError::Outrun.of(&self.shared, self.target, RPCTypes::Vote);
+        if heartbeat.elections.yields(vote.term, heartbeat.timing()) {
+            return Err(CallError::Yields.of(&self.shared, self.target, RPCTypes::Vote));
+        }
         heartbeat.campaigns();
         if !heartbeat.may_campaign(me, lease) {
             return Err(outrun());
@@ -444,8 +447,10 @@ impl RaftNetworkV2<Types> for Client {
         req: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
+        let vote = types::vote(req.from_leader());
+        self.shared.heartbeat.elections.note_hand_over(vote.term);
         let call = Call::Transfer {
-            vote: types::vote(req.from_leader()),
+            vote,
             to: *req.to_node_id(),
             last: ours(req.last_log_id()),
         };
@@ -489,6 +494,8 @@ pub(super) enum CallError {
     Link(#[from] LinkError),
     #[error("this member has just granted a pre-vote to another candidate")]
     Outrun,
+    #[error("this member has just handed over its lead")]
+    Yields,
     #[error("after a power cut, this member does not campaign yet")]
     Cautious,
     #[error("the snapshot is damaged, and is being replaced")]

@@ -149,8 +149,15 @@ fn spawn_upkeep(server: &Arc<Server>, tasks: &Tasks) -> watch::Receiver<Status> 
     tasks.spawn(status::publish(server.clone(), published));
     let sending = run_heartbeats(server.clone(), status.clone(), heartbeat.clone());
     tasks.spawn(sending);
-    let backoff = run_election_backoff(server.clone(), status.clone(), heartbeat.clone());
+    let backoff = run_election_backoff(status.clone(), heartbeat.clone());
     tasks.spawn(backoff);
+    let member = server.clone();
+    tasks.spawn(async move {
+        let Heartbeat {
+            elections, clock, ..
+        } = &*member.heartbeat;
+        elections.run(&*member.core, clock).await;
+    });
     if !server.log.is_volatile() {
         tasks.spawn(rewrite::run(server.clone()));
     }
@@ -531,7 +538,7 @@ impl Node {
     /// A leader wakes automatically on a request. Any member wakes when it receives a pre-vote
     /// request.
     pub(crate) fn quiesce(&self) {
-        self.core().tick(false);
+        self.inner.heartbeat.elections.set_paused(true);
         self.inner.heartbeat.quiesce();
     }
 
@@ -541,9 +548,9 @@ impl Node {
         self.inner.heartbeat.wake();
     }
 
-    /// Resumes openraft's timers.
+    /// Resumes the election timer.
     pub(crate) fn run(&self) {
-        self.core().tick(true);
+        self.inner.heartbeat.elections.set_paused(false);
     }
 
     /// Watches the member quiesce and wake.

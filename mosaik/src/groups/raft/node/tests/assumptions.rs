@@ -194,6 +194,16 @@ async fn failed_hand_over_elects_another_voter() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn failed_hand_over_without_candidate_elects_leader_again() {
+    let (world, hosts) = World::founded(Options::default(), 3).await;
+    let (old, others) = roles(&hosts).await;
+    world.isolate(others[0], &hosts, true);
+    others[1].node.quiesce();
+    old.node.hand_over(others[0].me).await.unwrap();
+    assert_eq!(successor(old, others[1]).await, Some(old.me));
+}
+
+#[tokio::test(start_paused = true)]
 async fn running_election_timeout_follows_timing() {
     let (world, hosts) = World::founded(Options::default(), 3).await;
     let (leads, others) = roles(&hosts).await;
