@@ -16,13 +16,13 @@
 
 use std::{
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
 
-use openraft::{LinearizerOption, errors::RaftError};
+use openraft::{LinearizerOption, errors::RaftError, metrics::RaftServerMetrics};
 use tokio::sync::Notify;
 
 use super::{
@@ -33,6 +33,7 @@ use super::{
     last_contact::{LastContact, SentAt},
     serve::Server,
     status::{Role, Status},
+    types::Types,
 };
 use crate::{
     groups::proto::{membership::Membership, timing::Timing},
@@ -79,6 +80,8 @@ pub(super) struct Heartbeat {
     /// vote.
     pub(super) acked_heartbeats: LastContact<SentAt>,
     pub(super) early_commit: EarlyCommit,
+    /// Set before openraft runs.
+    pub(super) role_metrics: OnceLock<watch::Receiver<RaftServerMetrics<Types>>>,
 }
 
 /// Tracks the arrival times of messages from a leader.
@@ -117,6 +120,7 @@ impl Heartbeat {
             last_call: LastContact::default(),
             acked_heartbeats: LastContact::default(),
             early_commit: EarlyCommit::default(),
+            role_metrics: OnceLock::new(),
         }
     }
 

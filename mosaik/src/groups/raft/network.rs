@@ -2,7 +2,7 @@
 //!
 //! Each purpose has its own streams, so heartbeats never wait for entries, and entries never wait
 //! for snapshots. This module sets the timeouts, independently of the heartbeat interval. openraft
-//! adds two deadlines of its own:
+//! chooses two further limits, which this module enforces:
 //!
 //! - A heartbeat times out after `Config::heartbeat_interval`, so `node` sets that as high as
 //!   allowed.
@@ -11,7 +11,7 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use futures::{
-    Stream, StreamExt as _,
+    FutureExt as _, Stream, StreamExt as _,
     future::BoxFuture,
     stream::{self, BoxStream},
 };
@@ -136,6 +136,26 @@ impl NetworkContext {
             .max(rtt.saturating_mul(4))
             .max(self.heartbeat.timing().election_max)
     }
+
+    /// Completes once this member has stopped replicating to `to` in `term`.
+    ///
+    /// openraft then awaits the remaining answers only to discard them, and a stuck disk delays them without limit.
+    async fn replication_stopped(self: Arc<Self>, to: MemberId, term: u64) {
+        let Some(mut role_metrics) = self.heartbeat.role_metrics.get().cloned() else {
+            return std::future::pending().await;
+        };
+        // The metrics may show the start of a replication only after its first request.
+        let mut has_begun = false;
+        let stopped = role_metrics.wait_for(|role| {
+            let current = role.vote.leader_id.term;
+            let is_member = role.membership_config.get_node(&to).is_some();
+            let replicates = current == term && role.state.is_leader() && is_member;
+            has_begun |= replicates;
+            current > term || (has_begun && !replicates)
+        });
+        // A closed channel means that openraft has stopped.
+        drop(stopped.await);
+    }
 }
 
 /// Creates the network clients of a member.
@@ -234,6 +254,28 @@ impl Client {
         answer
     }
 
+    /// Sends entries, and returns their answers.
+    async fn replicate(
+        &mut self,
+        requests: BoxStream<'static, AppendEntriesRequest<Types>>,
+    ) -> BoxStream<'_, Result<AppendResult<Types>, CallError>> {
+        // A silent leader sends nothing, but may still receive answers to earlier requests.
+        let heartbeat = self.shared.heartbeat.clone();
+        heartbeat.wait_until_not_silent().await;
+        let requests = requests.then(move |request| {
+            let heartbeat = heartbeat.clone();
+            async move {
+                heartbeat.wait_until_not_silent().await;
+                request
+            }
+        });
+        let idle_timeout = self.shared.idle_timeout(self.target);
+        match self.append_stream().await {
+            Ok(append_stream) => pipeline::session(append_stream, requests.boxed(), idle_timeout),
+            Err(error) => stream::iter([Err(error)]).boxed(),
+        }
+    }
+
     fn limit(&self, option: &RPCOption) -> Duration {
         self.shared.heartbeat.clock.real_duration(option.hard_ttl())
     }
@@ -317,7 +359,7 @@ impl RaftNetworkV2<Types> for Client {
     fn stream_append<'s, S>(
         &'s mut self,
         mut input: S,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> BoxFuture<
         's,
         Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>,
@@ -332,43 +374,27 @@ impl RaftNetworkV2<Types> for Client {
                 move |error: CallError| error.of(&shared, target, RPCTypes::AppendEntries)
             };
             if self.purpose == Purpose::Heartbeat {
-                // `input` holds a single heartbeat, and openraft drops the result stream on
-                // timeout. A late answer must not be attributed to a later heartbeat.
+                // `input` holds a single heartbeat. openraft sends no other heartbeat until this stream ends.
                 let beat = async move {
                     let request = input.next().await?;
                     if self.shared.heartbeat.is_silent() {
-                        return Some(Err(CallError::Silent));
+                        return Some(Err(named(CallError::Silent)));
                     }
-                    Some(self.ask(request).await)
+                    Some(self.append_entries(request, option).await)
                 };
-                let beat = stream::once(beat).filter_map(std::future::ready);
-                return Ok(beat.map(move |answer| answer.map_err(&named)).boxed());
+                return Ok(stream::once(beat).filter_map(std::future::ready).boxed());
             }
-            // A silent leader sends nothing, but may still receive answers to earlier requests.
-            let heartbeat = shared.heartbeat.clone();
-            let mut input = input
-                .then(move |request| {
-                    let heartbeat = heartbeat.clone();
-                    async move {
-                        heartbeat.wait_until_not_silent().await;
-                        request
-                    }
-                })
-                .boxed();
-            // openraft backs off by delaying the next request, so wait for that request before
-            // opening a stream.
+            // An idle leader opens no stream.
             let answers = async move {
                 let Some(first) = input.next().await else {
                     return stream::empty().boxed();
                 };
-                match self.append_stream().await {
-                    Ok(append_stream) => {
-                        let requests = stream::once(std::future::ready(first)).chain(input);
-                        pipeline::session(append_stream, requests, shared.idle_timeout(target))
-                            .boxed()
-                    }
-                    Err(error) => stream::once(std::future::ready(Err(error))).boxed(),
-                }
+                let stopped = shared.replication_stopped(target, first.vote.leader_id.term);
+                let requests = stream::iter([first]).chain(input).boxed();
+                stream::once(self.replicate(requests).boxed())
+                    .flatten()
+                    .take_until(stopped)
+                    .boxed()
             };
             let answers = stream::once(answers).flatten();
             Ok(answers.map(move |answer| answer.map_err(&named)).boxed())

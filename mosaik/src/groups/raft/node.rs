@@ -100,7 +100,7 @@ impl Config {
             cluster_name: self.group.short(),
             election_timeout_min: min,
             election_timeout_max: max,
-            // openraft uses this interval as the heartbeat timeout, so a slow link or disk could
+            // This interval is also the timeout of a heartbeat, so a slow link or disk could
             // cost a leader its lease. Use the largest allowed value. The `heartbeat` module
             // controls the real interval.
             heartbeat_interval: min.saturating_sub(1),
@@ -194,12 +194,14 @@ impl Node {
             caution: caution.clone(),
         });
         let unrepeatable = machine.unrepeatable();
-        let raft = Raft::new(me, raft_config, network.clone(), log.clone(), machine);
+        let raft = Raft::build(me, raft_config, network.clone(), log.clone(), machine);
         let raft = scope.boxed(raft).await;
         let raft = raft.map_err(|error| StartError::Storage(error.to_string()))?;
         if log.is_volatile() {
             heartbeat.early_commit.begin(raft.server_metrics());
         }
+        heartbeat.role_metrics.get_or_init(|| raft.server_metrics());
+        scope.run(|| raft.run());
         let server = Arc::new(Server {
             me,
             group: config.group,
