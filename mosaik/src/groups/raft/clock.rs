@@ -11,11 +11,12 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+use tokio::sync::Notify;
 
 use super::log_filter::Quiet;
 use crate::{
     groups::proto::timing::Timing,
-    rt::{self, Instant, lock},
+    rt::{self, Elapsed, Instant, lock},
 };
 
 tokio::task_local! {
@@ -29,6 +30,8 @@ pub(super) struct RaftClock {
     /// The lease in openraft's configuration.
     configured: Duration,
     rate: Mutex<Rate>,
+    /// Notified when the real times of all deadlines change.
+    adjusted: Notify,
 }
 
 /// A timing, and the instant of its adoption on both clocks.
@@ -50,6 +53,7 @@ impl RaftClock {
                 real,
                 raft: RaftInstant(real),
             }),
+            adjusted: Notify::new(),
         }
     }
 
@@ -66,6 +70,14 @@ impl RaftClock {
             real,
             raft: self.read(&rate, real),
         };
+        drop(rate);
+        self.adjusted.notify_waiters();
+    }
+
+    /// Advances the clock by one lease.
+    pub(super) fn skip_lease(&self) {
+        lock(&self.rate).raft += self.configured;
+        self.adjusted.notify_waiters();
     }
 
     fn now(&self) -> RaftInstant {
@@ -120,6 +132,20 @@ pub(super) fn real_duration(span: Duration) -> Duration {
 /// The real time of a deadline in the running Raft.
 pub(super) fn real_instant(at: RaftInstant) -> Instant {
     current(|clock| clock.real_instant(at)).unwrap_or(at.0)
+}
+
+/// Waits for a deadline of the running Raft, even if the rate changes meanwhile.
+pub(super) async fn reached(deadline: RaftInstant) -> Elapsed {
+    let clock = current(Arc::clone);
+    let never = Notify::new();
+    let adjusted = clock.as_ref().map_or(&never, |clock| &clock.adjusted);
+    loop {
+        // Listen before the conversion, so that no adjustment is missed.
+        let adjusted = adjusted.notified();
+        if let Err(elapsed) = rt::timeout_at(real_instant(deadline), adjusted).await {
+            return elapsed;
+        }
+    }
 }
 
 /// The clock and the log filter under which all code of one Raft must run.

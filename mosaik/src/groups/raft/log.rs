@@ -16,9 +16,12 @@ use openraft::{
 };
 
 use super::types::{self, RaftEntry, RaftLogId, RaftVote, Types};
-use crate::groups::{
-    proto::log_size_index::LogSizeIndex,
-    storage::{Failure, GroupLog, LogId, Op, ReadError, Record, WriteError},
+use crate::{
+    groups::{
+        proto::log_size_index::LogSizeIndex,
+        storage::{Failure, GroupLog, LogId, Op, ReadError, Record, WriteError},
+    },
+    id::MemberId,
 };
 
 /// Approximate size limit of one read: 1 MiB, which fits in a network frame.
@@ -71,6 +74,12 @@ impl RaftLog {
             next = read.id.index + 1;
         }
         Ok(None)
+    }
+
+    /// The leader that the stored vote names.
+    pub(super) fn leader(&self) -> Option<MemberId> {
+        let vote = self.log.vote()?;
+        vote.committed.then_some(vote.candidate)
     }
 
     pub(super) fn last(&self) -> Option<LogId> {

@@ -142,6 +142,24 @@ struct Inner {
     tasks: Tasks,
 }
 
+/// Starts openraft's tasks.
+async fn run_raft<SM>(raft: &Raft<Types, SM>, me: MemberId, log: &RaftLog, heartbeat: &Heartbeat)
+where
+    SM: RaftStateMachine<Types>,
+{
+    if log.is_volatile() {
+        heartbeat.early_commit.begin(raft.server_metrics());
+    }
+    heartbeat.role_metrics.get_or_init(|| raft.server_metrics());
+    let has_followed = log.leader().is_some_and(|leader| leader != me);
+    raft.run();
+    // Before its first answer, openraft renews the lease of the last leader. No read relies on that lease, and it
+    // would delay the election after a restart of the whole group.
+    if has_followed && raft.with_raft_state(|_| ()).await.is_ok() {
+        heartbeat.clock.skip_lease();
+    }
+}
+
 /// Starts the tasks that publish the status, time heartbeats and elections, and keep the snapshot sound.
 fn spawn_upkeep(server: &Arc<Server>, tasks: &Tasks) -> watch::Receiver<Status> {
     let (published, status) = watch::channel(Status::default());
@@ -197,11 +215,7 @@ impl Node {
         let raft = Raft::build(me, raft_config, network.clone(), log.clone(), machine);
         let raft = scope.boxed(raft).await;
         let raft = raft.map_err(|error| StartError::Storage(error.to_string()))?;
-        if log.is_volatile() {
-            heartbeat.early_commit.begin(raft.server_metrics());
-        }
-        heartbeat.role_metrics.get_or_init(|| raft.server_metrics());
-        scope.run(|| raft.run());
+        scope.boxed(run_raft(&raft, me, &log, &heartbeat)).await;
         let server = Arc::new(Server {
             me,
             group: config.group,

@@ -21,7 +21,10 @@ use std::{
     time::Duration,
 };
 
-use futures::FutureExt as _;
+use futures::{
+    FutureExt as _,
+    future::{BoxFuture, Either},
+};
 use openraft::{
     AsyncRuntime, OptionalSend, OptionalSync,
     rt::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender},
@@ -33,7 +36,7 @@ use super::{
     clock::{self, RaftInstant, Scope},
     queues::Queues,
 };
-use crate::rt::{self, Tasks, watch};
+use crate::rt::{self, Elapsed, Tasks, watch};
 
 /// The runtime of all Rafts.
 ///
@@ -48,8 +51,9 @@ impl AsyncRuntime for Runtime {
     type JoinHandle<T: OptionalSend + 'static> = JoinHandle<T>;
     type Sleep = <Tokio as AsyncRuntime>::Sleep;
     type Instant = RaftInstant;
-    type TimeoutError = <Tokio as AsyncRuntime>::TimeoutError;
-    type Timeout<R, T: Future<Output = R> + OptionalSend> = <Tokio as AsyncRuntime>::Timeout<R, T>;
+    type TimeoutError = Elapsed;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> =
+        Either<<Tokio as AsyncRuntime>::Timeout<R, T>, TimeoutAt<T>>;
     type ThreadLocalRng = rt::Random;
     type Mpsc = Queues;
     type Watch = Watches;
@@ -83,14 +87,17 @@ impl AsyncRuntime for Runtime {
         limit: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        Tokio::timeout(clock::real_duration(limit), future)
+        Either::Left(Tokio::timeout(clock::real_duration(limit), future))
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
         deadline: Self::Instant,
         future: F,
     ) -> Self::Timeout<R, F> {
-        Tokio::timeout(clock::real_instant(deadline) - rt::now(), future)
+        Either::Right(TimeoutAt {
+            future: Box::pin(future),
+            deadline: clock::reached(deadline).boxed(),
+        })
     }
 
     fn is_panic(error: &JoinError) -> bool {
@@ -125,6 +132,23 @@ impl AsyncRuntime for Runtime {
         T: Send + 'static,
     {
         Ok(rt::blocking(work).await)
+    }
+}
+
+/// A timeout that follows each change of the member's timing. openraft awaits the time of an election with it.
+pub(crate) struct TimeoutAt<F> {
+    future: Pin<Box<F>>,
+    deadline: BoxFuture<'static, Elapsed>,
+}
+
+impl<F: Future> Future for TimeoutAt<F> {
+    type Output = Result<F::Output, Elapsed>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        match self.future.poll_unpin(cx) {
+            Poll::Ready(output) => Poll::Ready(Ok(output)),
+            Poll::Pending => self.deadline.poll_unpin(cx).map(Err),
+        }
     }
 }
 
