@@ -78,11 +78,13 @@ pub(super) async fn publish(server: Arc<Server>, status: watch::Sender<Status>) 
     let mut contradiction = server.contradiction.subscribe();
     let mut fresh_until = rt::now();
     let mut instants = RealInstants::default();
+    let mut known_role = None;
     loop {
+        let is_news = |role: &_| known_role.as_ref().is_none_or(|known| differs(known, role));
         let changed = tokio::select! {
             biased;
             Ok(()) = contradiction.changed() => true,
-            changed = role_metrics.changed() => changed.is_ok(),
+            changed = role_metrics.wait_for(is_news) => changed.is_ok(),
             changed = async {
                 rt::sleep_until(fresh_until).await;
                 positions.changed().await
@@ -98,6 +100,11 @@ pub(super) async fn publish(server: Arc<Server>, status: watch::Sender<Status>) 
             // be older.
             let positions = positions.borrow_and_update();
             let role_metrics = role_metrics.borrow_and_update();
+            if role_metrics.state == ServerState::Shutdown {
+                // The role must end together with the reason for the stop.
+                break;
+            }
+            known_role = Some(role_metrics.clone());
             build_status(
                 &role_metrics,
                 &positions,
@@ -126,6 +133,15 @@ pub(super) async fn publish(server: Arc<Server>, status: watch::Sender<Status>) 
         status.leader = None;
         status.stopped = Some(reason);
     });
+}
+
+/// Ignores the time of the leader's last message, which changes with each entry.
+fn differs(known: &RaftServerMetrics<Types>, now: &RaftServerMetrics<Types>) -> bool {
+    known.vote != now.vote
+        || known.state != now.state
+        || known.current_leader != now.current_leader
+        || known.membership_config != now.membership_config
+        || known.committed_membership_config != now.committed_membership_config
 }
 
 /// The last converted instant of each member. After a change of the timing, a second conversion would give a later
