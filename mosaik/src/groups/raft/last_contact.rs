@@ -1,8 +1,8 @@
 //! Tracks when each member last answered the leader, and when its last acknowledged request was
 //! sent.
 //!
-//! openraft's view of a follower depends on the follower's disk, because a heartbeat is answered
-//! only after all earlier entries. A slow disk must not look like a failed member. Each follower
+//! openraft's view of a follower depends on the follower's disk, because a heartbeat may be answered
+//! only after earlier entries. A slow disk must not look like a failed member. Each follower
 //! therefore confirms receipt immediately, and sends the result when the request is done.
 
 use std::{collections::BTreeSet, sync::Mutex, time::Duration};

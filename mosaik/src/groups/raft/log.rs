@@ -15,7 +15,10 @@ use openraft::{
     type_config::alias::LeaderIdOf,
 };
 
-use super::types::{self, RaftEntry, RaftLogId, RaftVote, Types};
+use super::{
+    disk_watch::DiskWatch,
+    types::{self, RaftEntry, RaftLogId, RaftVote, Types},
+};
 use crate::{
     groups::{
         proto::log_size_index::LogSizeIndex,
@@ -32,6 +35,7 @@ const READ_BYTES: usize = 1024 * 1024;
 pub(crate) struct RaftLog {
     log: GroupLog,
     led: Option<Arc<OnLeaderAppend>>,
+    pub(super) disk: DiskWatch,
 }
 
 /// Called before a leader's entries are appended.
@@ -39,7 +43,11 @@ type OnLeaderAppend = dyn Fn() + Send + Sync;
 
 impl RaftLog {
     pub(crate) fn new(log: GroupLog) -> Self {
-        Self { log, led: None }
+        Self {
+            log,
+            led: None,
+            disk: DiskWatch::default(),
+        }
     }
 
     /// Registers a callback that runs before a leader's entries are appended. The founding entry
@@ -220,7 +228,9 @@ impl RaftLogStorage<Types> for RaftLog {
         {
             led();
         }
+        let appending = (!self.is_volatile()).then(|| self.disk.begin());
         let done = move |result: Result<(), WriteError>| {
+            drop(appending);
             callback.io_completed(result.map_err(write_error));
         };
         self.log.append(records, done).await.map_err(write_error)

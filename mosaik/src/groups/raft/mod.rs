@@ -14,6 +14,7 @@
 //! - [`early_commit`] halves the messages that small groups need for a commit.
 //! - [`compact`] triggers snapshots, [`snapshot_builder`] writes them, and [`rewrite`] replaces a damaged snapshot.
 //! - [`power_cut`] restricts votes after a power cut, and [`contradiction`] notices lost entries.
+//! - [`disk_watch`] keeps a member with a stuck disk from acknowledging heartbeats.
 //! - [`intake`] ends the entries of a follower that is about to stop.
 //! - [`log_filter`] keeps openraft's messages out of the application's log.
 
@@ -22,6 +23,7 @@ mod clock;
 mod commit_delay;
 mod compact;
 mod contradiction;
+mod disk_watch;
 mod dyn_raft;
 mod early_commit;
 mod elections;

@@ -60,7 +60,7 @@ const CHANNEL: u64 = 1024;
 /// Capacity of the state machine's command channel.
 const MACHINE_CHANNEL: u64 = 64;
 /// The factor by which a confirmation may take longer while the followers wait for their disks. A follower
-/// confirms a heartbeat only after it has stored all earlier entries.
+/// with a stuck disk confirms no heartbeat, and a follower of an older version first stores all earlier entries.
 const SLOW_CONFIRMATION: u32 = 10;
 /// Maximum total size of unresolved proposals, in KiB. Further proposals wait, but at least one is
 /// always admitted.

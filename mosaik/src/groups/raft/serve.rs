@@ -269,7 +269,7 @@ struct Entries<'s> {
     /// empty channel small.
     feed: Option<mpsc::Sender<Box<AppendEntriesRequest<Types>>>>,
     /// Fused, because openraft's stream panics if it is polled after its end.
-    answers: Fuse<BoxStream<'static, Result<AppendResult<Types>, Fatal<Types>>>>,
+    answers: Fuse<BoxStream<'s, Result<AppendResult<Types>, Fatal<Types>>>>,
     /// The requests that await their answers, and the sum of their sizes.
     waiting: VecDeque<PendingAppend>,
     bytes: usize,
@@ -304,6 +304,17 @@ impl<'s> Entries<'s> {
         let requests = stream::unfold(requests, async |mut requests| {
             Some((*requests.recv().await?, requests))
         });
+        let mut answers: BoxStream<'s, _> = server.core.append(requests.boxed());
+        if purpose == Purpose::Heartbeat && !server.log.is_volatile() {
+            let withhold = move |answer| async move {
+                // A refusal acknowledges no entry, and a deposed leader must learn of it.
+                if matches!(answer, Ok(Ok(_))) {
+                    server.log.disk.wait_while_stuck(server.lease()).await;
+                }
+                answer
+            };
+            answers = answers.then(withhold).boxed();
+        }
         Self {
             server,
             from,
@@ -311,7 +322,7 @@ impl<'s> Entries<'s> {
             follows: true,
             is_new: true,
             feed: Some(feed),
-            answers: server.core.append(requests.boxed()).fuse(),
+            answers: answers.fuse(),
             waiting: VecDeque::new(),
             bytes: 0,
         }
