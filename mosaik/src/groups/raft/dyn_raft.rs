@@ -23,12 +23,14 @@ use openraft::{
 };
 
 use super::{
+    applied::Progress,
     clock::Scope,
     types::{Proposal, RaftLogId, RaftMembership, RaftVote, Types},
 };
 use crate::{
     groups::snapshot::{format::Snapshot, image::Image},
     id::MemberId,
+    rt::watch,
 };
 
 /// Receives the result of a proposal.
@@ -41,9 +43,9 @@ pub(crate) trait SnapshotSource {
     /// Returns the current state, or `None` if no entry has been applied.
     fn image(&self) -> Option<Image>;
 
-    /// Returns a function that reads the index up to which a snapshot must replace the log.
-    fn unrepeatable(&self) -> Box<dyn Fn() -> Option<u64> + Send> {
-        Box::new(|| None)
+    /// Watches the progress, if the state machine publishes it.
+    fn progress(&self) -> Option<watch::Receiver<Progress>> {
+        None
     }
 }
 

@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use futures::{Stream, stream};
+use futures::{Stream, TryStreamExt as _, stream};
 use openraft::{
     LogState, OptionalSend, RaftLogReader,
     errors::LeaderChanged,
@@ -16,7 +16,9 @@ use openraft::{
 };
 
 use super::{
+    applied::Progress,
     disk_watch::DiskWatch,
+    read_ahead,
     types::{self, RaftEntry, RaftLogId, RaftVote, Types},
 };
 use crate::{
@@ -25,6 +27,7 @@ use crate::{
         storage::{Failure, GroupLog, LogId, Op, ReadError, Record, WriteError},
     },
     id::MemberId,
+    rt::watch,
 };
 
 /// Approximate size limit of one read: 1 MiB, which fits in a network frame.
@@ -36,6 +39,7 @@ pub(crate) struct RaftLog {
     log: GroupLog,
     led: Option<Arc<OnLeaderAppend>>,
     pub(super) disk: DiskWatch,
+    replica: Option<watch::Receiver<Progress>>,
 }
 
 /// Called before a leader's entries are appended.
@@ -47,6 +51,7 @@ impl RaftLog {
             log,
             led: None,
             disk: DiskWatch::default(),
+            replica: None,
         }
     }
 
@@ -54,6 +59,12 @@ impl RaftLog {
     /// has no leader, and does not trigger the callback.
     pub(crate) fn on_leader_append(mut self, led: impl Fn() + Send + Sync + 'static) -> Self {
         self.led = Some(Arc::new(led));
+        self
+    }
+
+    /// [Limits the reads ahead](read_ahead) of the replica with this progress.
+    pub(super) fn applied_by(mut self, replica: Option<watch::Receiver<Progress>>) -> Self {
+        self.replica = replica;
         self
     }
 
@@ -154,9 +165,19 @@ impl RaftLogReader<Types> for RaftLog {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let log = self.clone();
-        chunks(bounds(&range), move |start, end| {
+        let (start, end) = bounds(&range);
+        // openraft calls this method only for entries that it passes to the replica.
+        let mut ahead = self.replica.as_ref().map(|progress| {
+            let next = LogId::behind(progress.borrow().applied);
+            self.sizes(|sizes| sizes.bytes(next..start))
+        });
+        let entries = chunks((start, end), move |start, end| {
             let log = log.clone();
             async move { log.next_entries(start, end).await }
+        });
+        entries.map_ok(move |entry| match &mut ahead {
+            Some(ahead) => read_ahead::limit(entry, ahead),
+            None => entry,
         })
     }
 

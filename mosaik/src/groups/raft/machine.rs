@@ -4,9 +4,10 @@ use std::{
     collections::BTreeSet,
     fmt, io,
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
-use futures::{FutureExt as _, Stream, StreamExt as _};
+use futures::{Stream, StreamExt as _};
 use openraft::{
     OptionalSend,
     storage::{ApplyResponder, EntryResponder, RaftStateMachine},
@@ -15,8 +16,9 @@ use openraft::{
 use tokio::task::coop::consume_budget;
 
 use super::{
-    applied::Applied,
+    applied::{Applied, Progress},
     dyn_raft::SnapshotSource,
+    read_ahead::Refill,
     snapshot_builder::{Builder, raft_snapshot, snapshot_meta, stored_membership},
     types::{self, RaftLogId, Reply, Types},
 };
@@ -30,13 +32,15 @@ use crate::{
         storage::{GroupLog, LogId, Op, Record, log_metadata},
     },
     id::MemberId,
-    rt::{self, Instant},
+    rt::{self, Instant, watch},
 };
 
 /// Approximate size limit of one log read: 1 MiB.
 const READ_BYTES: usize = 1024 * 1024;
 /// Maximum number of entries that are applied before watchers are notified.
 const PUBLISH_EVERY: u64 = 256;
+/// The same limit in time. openraft merges queued commits, and a result must not wait for later slow commands.
+const PUBLISH_AFTER: Duration = Duration::from_millis(5);
 /// Maximum number of entries that are applied before they are made visible and answered.
 ///
 /// That step is costly: a collection switches to its other copy, which must catch up first.
@@ -126,8 +130,11 @@ impl RaftMachine {
         Ok((machine, applied))
     }
 
-    async fn apply_entry(&mut self, (entry, responder): EntryResponder<Types>) -> io::Result<()> {
-        let record = types::record(entry).map_err(io::Error::other)?;
+    async fn apply_entry(
+        &mut self,
+        record: Record,
+        responder: Option<ApplyResponder<Types>>,
+    ) -> io::Result<()> {
         let items = self.apply_record(&record).await.map_err(io::Error::other)?;
         let answered: usize = items.iter().map(ItemReply::len).sum();
         self.unpublished_results.entries += 1;
@@ -168,20 +175,20 @@ impl RaftMachine {
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
         let mut unpublished = 0;
-        loop {
-            let ready = entries.next().now_or_never();
-            if ready.is_none() || unpublished == PUBLISH_EVERY {
+        let mut published_at = rt::now();
+        let mut refill = Refill::default();
+        // openraft has read all entries, so the stream never waits.
+        while let Some(entry) = entries.next().await {
+            let is_late = unpublished > 0 && published_at.elapsed() >= PUBLISH_AFTER;
+            if is_late || unpublished == PUBLISH_EVERY {
                 self.publish();
                 unpublished = 0;
+                published_at = rt::now();
             }
-            let next = match ready {
-                Some(next) => next,
-                None => entries.next().await,
-            };
-            let Some(entry) = next else {
-                return Ok(());
-            };
-            self.apply_entry(entry?).await?;
+            let (entry, responder) = entry?;
+            let record = types::record(entry).map_err(io::Error::other)?;
+            let record = refill.complete(record, &self.log).await?;
+            self.apply_entry(record, responder).await?;
             let UnpublishedResults { entries, bytes, .. } = &self.unpublished_results;
             if *entries >= SHOW_EVERY || *bytes >= SHOW_BYTES {
                 self.make_visible();
@@ -189,6 +196,7 @@ impl RaftMachine {
             unpublished += 1;
             consume_budget().await;
         }
+        Ok(())
     }
 
     /// Stops the replica after an entry failed to apply. No further state is made visible, and no
@@ -433,9 +441,8 @@ impl SnapshotSource for RaftMachine {
         self.applier.image()
     }
 
-    fn unrepeatable(&self) -> Box<dyn Fn() -> Option<u64> + Send> {
-        let progress = self.applied.watch();
-        Box::new(move || progress.borrow().unrepeatable)
+    fn progress(&self) -> Option<watch::Receiver<Progress>> {
+        Some(self.applied.watch())
     }
 }
 

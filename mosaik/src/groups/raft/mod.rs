@@ -5,6 +5,7 @@
 //! - [`types`] and [`runtime`] supply openraft's type configuration and async runtime.
 //! - [`clock`] changes openraft's timeouts while it runs.
 //! - [`log`] and [`machine`] adapt a group's log and replica. [`applied`] shows the replica's progress.
+//! - [`read_ahead`] limits the memory of entries that wait for the replica.
 //! - [`network`] sends requests over a node's connections, and `serve` answers them.
 //! - [`pipeline`] carries entries, and [`snapshot`] carries snapshots. [`latest_stream`] chooses
 //!   between competing streams.
@@ -44,6 +45,7 @@ mod node;
 mod pipeline;
 mod power_cut;
 mod queues;
+mod read_ahead;
 mod rewrite;
 mod runtime;
 mod serve;

@@ -211,7 +211,9 @@ impl Node {
             store: store.clone(),
             caution: caution.clone(),
         });
-        let unrepeatable = machine.unrepeatable();
+        let progress = machine.progress();
+        let log = log.applied_by(progress.clone());
+        let unrepeatable = move || progress.as_ref()?.borrow().unrepeatable;
         let raft = Raft::build(me, raft_config, network.clone(), log.clone(), machine);
         let raft = scope.boxed(raft).await;
         let raft = raft.map_err(|error| StartError::Storage(error.to_string()))?;

@@ -30,7 +30,7 @@ use crate::{
             founding::charter::CharterId,
             session::{Request, SessionId},
         },
-        raft::{Applied as Watched, RaftMachine},
+        raft::{Applied as Watched, RaftMachine, read_ahead::MAX_AHEAD},
         snapshot::{format::Snapshot, store::SnapshotStore},
         storage::{GroupLog, Kind, Op, Record},
     },
@@ -565,7 +565,7 @@ impl BareReplica {
 
 /// The entries of a batch become visible together. If one entry causes a fatal error, none becomes
 /// visible.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rolled_back_state_is_never_visible() {
     let add = |n| batch(SessionId(0), n, &[Command::Add(1, n)]);
     let open = Item::Open { peer: me().peer };
@@ -584,6 +584,50 @@ async fn rolled_back_state_is_never_visible() {
     assert_eq!(halted.local.read(Clone::clone), None);
     let progress = halted.applied.watch().borrow().clone();
     assert!(progress.halted.is_some());
+}
+
+#[tokio::test]
+async fn commands_far_ahead_of_replica_are_read_when_due() {
+    const LARGE: u64 = 40;
+    let mut replica = BareReplica::new().await;
+    // The replica refuses these items, because their session does not exist.
+    let large = Item::Commands {
+        request: Request {
+            session: SessionId(7),
+            sequence: 0,
+            unanswered: 0,
+        },
+        count: 1,
+        commands: vec![0; 1024 * 1024].into(),
+    };
+    let large = types::record(entry(large, 0)).unwrap();
+    let mut records = vec![types::record(entry(Item::Open { peer: me().peer }, 0)).unwrap()];
+    records.extend((1..=LARGE).map(|index| Record {
+        id: LogId { term: 1, index },
+        ..large.clone()
+    }));
+    for amount in 1..=3 {
+        let add = batch(SessionId(0), amount, &[Command::Add(1, amount)]);
+        records.push(types::record(entry(add, LARGE + amount)).unwrap());
+    }
+    replica.log.write(vec![Op::Append(records)]).await.unwrap();
+    let mut log = RaftLog::new(replica.log.clone()).applied_by(Some(replica.applied.watch()));
+    let mut entries = Vec::new();
+    for commit in [0..LARGE / 2, LARGE / 2..u64::MAX] {
+        let read = log.entries_stream(commit).await;
+        entries.extend(read.map(Result::unwrap).collect::<Vec<_>>().await);
+    }
+    let size = |entry: &RaftEntry| types::record(entry.clone()).unwrap().payload.len() as u64;
+    let held: u64 = entries.iter().map(size).sum();
+    assert!((MAX_AHEAD / 2..=MAX_AHEAD).contains(&held), "{held}");
+    let entries = entries.into_iter().map(|entry| Ok((entry, None)));
+    replica
+        .machine
+        .apply(futures::stream::iter(entries))
+        .await
+        .unwrap();
+    let sums = replica.local.read(Clone::clone).unwrap();
+    assert_eq!(sums.0, VecMap::from([(1, 6)]));
 }
 
 /// The local replica delivers the result of a forwarded command, but only if the command can no
