@@ -1,81 +1,27 @@
-//! Turns off the histograms of openraft, as a Cargo patch for the crate `base2histogram`.
+//! Keeps manifests building that patch `base2histogram` with this crate, as released versions of mosaik advise.
 //!
-//! openraft creates histograms even without its feature `runtime-stats`, which is the only way to read them. The first
-//! histogram of a process builds lookup tables for all sixteen precisions, which take 25 MiB. The types here hold nothing.
-//!
-//! They have only the items that openraft names without that feature. With the feature, openraft does not compile, so it
-//! never shows empty statistics.
-//!
-//! Gain in `tests/compare`, row "memory of the idle cluster, anonymous": 13 MiB with the patch, 90 MiB without.
+//! The patch has no benefit, so remove it from your manifest. This crate has the only item that openraft names without
+//! its feature `runtime-stats`.
 
-use std::{fmt, marker::PhantomData};
+use std::fmt;
 
-/// A histogram that discards its samples.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Histogram<T = ()>(PhantomData<T>);
-
-impl<T> Histogram<T> {
-    /// Allocates nothing.
-    #[expect(clippy::new_without_default, reason = "openraft does not need it")]
-    pub fn new() -> Self {
-        Self(PhantomData)
-    }
-
-    /// Discards a sample.
-    pub fn record(&mut self, _sample: u64) {}
-
-    /// Discards several equal samples.
-    pub fn record_n(&mut self, _sample: u64, _count: u64) {}
-
-    /// Returns the summary of no samples.
-    pub fn percentile_stats(&self) -> PercentileStats {
-        PercentileStats::default()
-    }
-}
-
-/// The summary of no samples. Its percentiles are no numbers, so code that computes with them does not compile.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// The summary of a histogram. openraft fills it with zeros.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "only openraft names the fields")]
 pub struct PercentileStats {
-    /// Always zero.
     pub samples: u64,
-    /// The median.
-    pub p50: Off,
-    /// The 90th percentile.
-    pub p90: Off,
-    /// The 99th percentile.
-    pub p99: Off,
-    /// The 99.9th percentile.
-    pub p99_9: Off,
+    pub p0_1: u64,
+    pub p1: u64,
+    pub p5: u64,
+    pub p10: u64,
+    pub p50: u64,
+    pub p90: u64,
+    pub p99: u64,
+    pub p99_9: u64,
 }
 
 impl fmt::Display for PercentileStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        Off.fmt(f)
-    }
-}
-
-/// A figure that was not recorded.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Off;
-
-impl fmt::Display for Off {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("(turned off by mosaik's patch of base2histogram)")
-    }
-}
-
-/// A chart that cannot be printed.
-#[derive(Debug, Default)]
-pub struct AsciiChart;
-
-impl AsciiChart {
-    /// Allocates nothing.
-    pub fn new() -> Self {
-        Self
-    }
-
-    /// Discards a series.
-    pub fn add(self, _name: &str, _series: Histogram) -> Self {
-        self
+        f.write_str("no samples")
     }
 }
