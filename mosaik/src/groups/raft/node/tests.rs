@@ -134,19 +134,7 @@ impl World {
             boot: 1,
         };
         let tasks = Tasks::new(tracing::Span::none());
-        let identity = Identity::new(key, NetworkId::from("n"), None);
-        let endpoint = Endpoint::bind(EndpointConfig {
-            identity: Arc::new(identity),
-            carrier: CarrierConfig::memory(self.fabric.clone()),
-        });
-        let endpoint = endpoint.await.unwrap();
-        let addr = endpoint
-            .addr()
-            .wait_for(|a| !a.is_empty())
-            .await
-            .unwrap()
-            .clone();
-        lock(&self.book).insert(me.peer, addr);
+        let endpoint = self.bind(key).await;
         let (pool, mut fresh) = Pool::new(endpoint.clone(), Alpn::Streams, tasks.clone());
         let connections = Arc::new(PoolConnections {
             me,
@@ -202,6 +190,25 @@ impl World {
             ended_appends,
             tasks,
         }
+    }
+
+    /// Binds an endpoint, and makes its address known to all members.
+    async fn bind(&self, key: SecretKey) -> Endpoint {
+        let peer = key.peer();
+        let identity = Identity::new(key, NetworkId::from("n"), None);
+        let endpoint = Endpoint::bind(EndpointConfig {
+            identity: Arc::new(identity),
+            carrier: CarrierConfig::memory(self.fabric.clone()),
+        });
+        let endpoint = endpoint.await.unwrap();
+        let addr = endpoint
+            .addr()
+            .wait_for(|a| !a.is_empty())
+            .await
+            .unwrap()
+            .clone();
+        lock(&self.book).insert(peer, addr);
+        endpoint
     }
 
     /// Starts `count` members, founds their group and waits for a leader.
