@@ -15,7 +15,7 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use futures::StreamExt as _;
-use openraft::{Config, EmptyNode, Raft, ReadPolicy, SnapshotPolicy, impls};
+use openraft::{Config, EmptyNode, Raft, ReadPolicy, SnapshotPolicy, impls, raft::WriteOption};
 use openraft_rt_tokio::TokioRuntime;
 
 use self::{log::MemoryLog, machine::Counting, network::Peers};
@@ -71,7 +71,7 @@ impl Client {
     pub(super) async fn execute_all(&self, count: usize) -> anyhow::Result<()> {
         let mut answers = self
             .0
-            .client_write_many(std::iter::repeat_n(1, count))
+            .client_write_many(std::iter::repeat_n(1, count), WriteOption::default())
             .await?;
         while let Some(answer) = answers.next().await {
             answer??;
