@@ -39,7 +39,7 @@ use crate::{
 const READ_BYTES: usize = 1024 * 1024;
 /// Maximum number of entries that are applied before watchers are notified.
 const PUBLISH_EVERY: u64 = 256;
-/// The same limit in time. openraft merges queued commits, and a result must not wait for later slow commands.
+/// The same limit in time. openraft merges queued commits, and a result must wait for at most one later slow command.
 const PUBLISH_AFTER: Duration = Duration::from_millis(5);
 /// Maximum number of entries that are applied before they are made visible and answered.
 ///

@@ -496,6 +496,12 @@ impl Node {
         }
         let mut based_on = types::raft_log_id(change.based_on);
         for entry in entries {
+            // Early commit needs metrics that lag by at most one membership.
+            let mut role_metrics = self.core().role_metrics();
+            let shown = role_metrics.wait_for(|role| {
+                *role.membership_config.log_id() >= Some(based_on) || !role.state.is_leader()
+            });
+            shown.await.map(drop).map_err(|_| ChangeError::Stopped)?;
             let appended = self.core().append_membership(status.term, based_on, entry);
             based_on = appended.await.map_err(ChangeError::of)?;
         }
