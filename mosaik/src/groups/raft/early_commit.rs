@@ -62,7 +62,7 @@ impl EarlyCommit {
     /// already in the log.
     ///
     /// The membership in openraft's metrics may lag behind the log by one change, but not by two.
-    /// openraft publishes the result of each request before it takes the next. Voters change in two
+    /// `Node::change` awaits the metrics of each membership before it appends the next. Voters change in two
     /// steps, through a joint membership, which never allows early commit. A majority of the old
     /// voters is therefore never mistaken for a majority of the new voters.
     pub(super) fn are_majority(&self, follower: MemberId, term: u64) -> bool {
