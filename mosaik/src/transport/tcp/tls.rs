@@ -35,7 +35,7 @@ const SECRET_KEY_PREFIX: &[u8] =
 
 pub(super) fn acceptor(key: Arc<CertifiedKey>, peer: PeerId) -> Result<TlsAcceptor, Error> {
     let own = AlwaysResolvesServerRawPublicKeys::new(key);
-    let mut config = ServerConfig::builder_with_provider(ring::default_provider().into())
+    let mut config = ServerConfig::builder_with_provider(provider().into())
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(Arc::new(ExpectedKey(public_der(peer))))
         .with_cert_resolver(Arc::new(own));
@@ -46,7 +46,7 @@ pub(super) fn acceptor(key: Arc<CertifiedKey>, peer: PeerId) -> Result<TlsAccept
 
 pub(super) fn connector(key: Arc<CertifiedKey>, peer: PeerId) -> Result<TlsConnector, Error> {
     let own = AlwaysResolvesClientRawPublicKeys::new(key);
-    let mut config = ClientConfig::builder_with_provider(ring::default_provider().into())
+    let mut config = ClientConfig::builder_with_provider(provider().into())
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(ExpectedKey(public_der(peer))))
@@ -83,6 +83,14 @@ impl ExpectedKey {
     }
 }
 
+#[allow(
+    deprecated,
+    reason = "ring has no post-quantum algorithms, but QUIC uses it too; only newer rustls versions warn"
+)]
+fn provider() -> crypto::CryptoProvider {
+    ring::default_provider()
+}
+
 /// The methods that the verifiers of clients and of servers have in common.
 macro_rules! signature_checks {
     () => {
@@ -101,7 +109,7 @@ macro_rules! signature_checks {
             _: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            let algorithms = ring::default_provider().signature_verification_algorithms;
+            let algorithms = provider().signature_verification_algorithms;
             let key = self.0.as_slice().into();
             crypto::verify_tls13_signature_with_raw_key(message, &key, signature, &algorithms)
         }
