@@ -5,7 +5,7 @@ use std::{
     fmt,
     pin::{Pin, pin},
     sync::Arc,
-    task::{Context, Poll},
+    task::Poll,
     time::Duration,
 };
 
@@ -319,32 +319,12 @@ impl Call {
         }
     }
 
-    async fn run_erased(self, finish: &mut dyn Finish) -> Result<(), GroupError> {
-        let Precompiled { future, poll } =
-            precompiled(self.caller, self.count, self.commands?, finish);
-        let mut future = pin!(future);
-        std::future::poll_fn(|cx| poll(future.as_mut(), cx)).await
-    }
-}
-
-/// A future with a pointer to its `poll`. A crate that polls through the pointer does not compile the
-/// future's body. A box has the same effect, but costs an allocation for each command.
-struct Precompiled<F: Future> {
-    future: F,
-    poll: fn(Pin<&mut F>, &mut Context<'_>) -> Poll<F::Output>,
-}
-
-// If this function were inlined, the caller's crate would compile `poll`.
-#[inline(never)]
-fn precompiled(
-    caller: Caller,
-    count: u32,
-    commands: Bytes,
-    finish: &mut dyn Finish,
-) -> Precompiled<impl Future<Output = Result<(), GroupError>> + Send> {
-    Precompiled {
-        future: caller.submit(count, commands, finish),
-        poll: Future::poll,
+    /// The box keeps the large future out of the caller's crate. It also costs less than the moves of that future.
+    fn run_erased(self, finish: &mut dyn Finish) -> BoxFuture<'_, Result<(), GroupError>> {
+        match self.commands {
+            Ok(commands) => Box::pin(self.caller.submit(self.count, commands, finish)),
+            Err(error) => Box::pin(std::future::ready(Err(error))),
+        }
     }
 }
 
