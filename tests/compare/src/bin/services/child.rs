@@ -17,6 +17,7 @@ type Input = Lines<BufReader<Stdin>>;
 
 pub(crate) async fn run(is_server: bool, setup: Setup) -> anyhow::Result<()> {
     // Other features of this package add a second provider, and then rustls has no default.
+    #[expect(deprecated, reason = "all systems use the provider that mosaik uses")]
     drop(tokio_rustls::rustls::crypto::ring::default_provider().install_default());
     let mut input = BufReader::new(stdin()).lines();
     let stopped = async {

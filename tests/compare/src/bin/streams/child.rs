@@ -15,6 +15,7 @@ pub(crate) const CHILD: &str = "--child";
 
 pub(crate) async fn run(setup: Setup) -> anyhow::Result<()> {
     // Other features of this package add a second provider, and then rustls has no default.
+    #[expect(deprecated, reason = "all systems use the provider that mosaik uses")]
     drop(tokio_rustls::rustls::crypto::ring::default_provider().install_default());
     let requests = read_requests();
     match setup.system {

@@ -66,6 +66,7 @@ async fn isolate(args: &[String]) -> anyhow::Result<()> {
 
 async fn compare(plan: Plan) -> anyhow::Result<()> {
     // Other features of this package add a second provider, and then rustls has no default.
+    #[expect(deprecated, reason = "all systems use the provider that mosaik uses")]
     drop(tokio_rustls::rustls::crypto::ring::default_provider().install_default());
     let mut table = Table::default();
     let measured = Box::pin(round::run_all(&plan, &mut table)).await;
