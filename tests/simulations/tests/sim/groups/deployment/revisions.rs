@@ -410,6 +410,9 @@ fn log_of_dropped_revision_is_never_replayed() {
             check_words(&refusal, "declare `revision = 1..=2`");
             deployment.start(0, LONE_BOTH).await;
             assert_eq!(deployment.revisions(0).await.unwrap(), "1");
+            // A read may succeed just before the status names the leader.
+            let is_ready = || deployment.node(0).0.health().is_ready;
+            deployment.until("online", is_ready).await;
             assert_eq!(deployment.upgrade(0, Upgrade::Now).await, Ok(1));
             deployment.start(0, LONE_TWO).await;
             assert_eq!(deployment.revisions(0).await.unwrap(), "1");
