@@ -12,8 +12,8 @@
 //! directory is not on a disk, set `TMPDIR`.
 //!
 //! etcd is a separate server (Debian package `etcd-server`), and building its client needs
-//! `protobuf-compiler`. An unavailable system is reported and skipped. To build without etcd, pass
-//! `--no-default-features --features hiqlite`.
+//! `protobuf-compiler` and `libprotobuf-dev`. An unavailable system is reported and skipped. To build without
+//! etcd, pass `--no-default-features --features hiqlite`.
 //!
 //! Streams are compared by a separate program: see `bin/streams/main.rs`.
 
