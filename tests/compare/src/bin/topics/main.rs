@@ -4,7 +4,8 @@
 //! such as `-- mosaik jetstream replay` to select systems and rows, and `-- --quick` for one short round with a
 //! fiftieth of the stored bytes. The row `sizes` needs 17 GB in the temporary directory.
 //!
-//! The brokers are Debian's `nats-server` and `rabbitmq-server`. A missing broker is left out. All processes run in
+//! The brokers are Debian's `nats-server` and `rabbitmq-server`. `jetstream-sync` needs nats-server 2.10 or later.
+//! A missing broker is left out. All processes run in
 //! namespaces of their own (`unshare`), so they reach only each other, and none outlives the run.
 
 #[path = "../common/endpoint.rs"]
@@ -71,6 +72,6 @@ async fn compare(plan: Plan) -> anyhow::Result<()> {
     let mut table = Table::default();
     let measured = Box::pin(round::run_all(&plan, &mut table)).await;
     table.print(&plan.systems);
-    println!("JetStream does not sync before it acknowledges. mosaik and RabbitMQ do.");
+    println!("All systems but `jetstream` sync before they acknowledge.");
     measured
 }

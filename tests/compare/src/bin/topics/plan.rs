@@ -6,7 +6,7 @@ use anyhow::ensure;
 
 use crate::{endpoint, systems::rabbitmq};
 
-const SYSTEMS: [&str; 3] = ["mosaik", "jetstream", "rabbitmq"];
+const SYSTEMS: [&str; 4] = ["mosaik", "jetstream", "jetstream-sync", "rabbitmq"];
 /// `appends` includes the written bytes. Each round measures that row, because it fills the topic.
 const ROWS: [&str; 6] = ["appends", "send", "replay", "jobs", "neighbour", "sizes"];
 const QUICK: &str = "--quick";
@@ -62,7 +62,7 @@ impl Plan {
 
 fn is_installed(system: &str) -> bool {
     match system {
-        "jetstream" => Command::new(endpoint::NATS)
+        "jetstream" | "jetstream-sync" => Command::new(endpoint::NATS)
             .arg("--version")
             .status()
             .is_ok(),

@@ -78,8 +78,8 @@ struct Round<'a> {
 impl Round<'_> {
     async fn run(mut self) -> anyhow::Result<()> {
         match self.table.system {
-            "jetstream" => {
-                let mut cluster = JetStream::start(self.dir).await?;
+            system @ ("jetstream" | "jetstream-sync") => {
+                let mut cluster = JetStream::start(self.dir, system == "jetstream-sync").await?;
                 self.appends(&mut cluster).await?;
                 self.sends(&mut cluster).await?;
                 self.read("replay", REPLAY, cluster.replay(self.stored))

@@ -29,11 +29,12 @@ pub(crate) struct JetStream {
 }
 
 impl JetStream {
-    pub(crate) async fn start(dir: &Path) -> anyhow::Result<Self> {
+    /// With `syncs`, each server syncs a message before it acknowledges that message.
+    pub(crate) async fn start(dir: &Path, syncs: bool) -> anyhow::Result<Self> {
         let (ip, certificate) = (endpoint::prepare(dir)?.ip(), dir.join(CERTIFICATE));
         let mut servers = Vec::new();
         for (port, route) in PORTS {
-            let config = json!({
+            let mut config = json!({
                 "server_name": port.to_string(),
                 "jetstream": { "store_dir": dir.join(port.to_string()) },
                 "cluster": {
@@ -43,6 +44,9 @@ impl JetStream {
                     "tls": { "cert_file": certificate, "key_file": dir.join(KEY), "ca_file": certificate },
                 },
             });
+            if syncs {
+                config["jetstream"]["sync_interval"] = json!("always");
+            }
             servers.push(endpoint::start_nats((ip, port).into(), dir, config).await?);
         }
         let connect = |port: u16| {
