@@ -11,8 +11,8 @@ use crate::{
     rt::lock,
 };
 
-/// Converts the previous state. Returns `None` if that state cannot be read now.
-type Convert = Box<dyn Fn() -> Option<Box<dyn Any + Send + Sync>> + Send>;
+/// Converts the previous state. Returns `None` if that state cannot be read now. An error has the text of a panic.
+type Convert = Box<dyn Fn() -> Result<Option<Box<dyn Any + Send + Sync>>, String> + Send>;
 
 /// A converted copy of the previous state. The first read after each change makes a new copy.
 pub(super) struct Converted(Mutex<Cache>);
@@ -22,6 +22,8 @@ struct Cache {
     source: Arc<Look>,
     convert: Convert,
     copy: Option<Arc<dyn Any + Send + Sync>>,
+    /// The text of the panic that has ended the last conversion.
+    panic: Option<String>,
 }
 
 impl Converted {
@@ -31,6 +33,7 @@ impl Converted {
             source,
             convert,
             copy: None,
+            panic: None,
         }))
     }
 
@@ -42,13 +45,28 @@ impl Converted {
     /// Returns `None` if the current type runs, and `Some(None)` if the state cannot be read now.
     pub(super) fn get(&self) -> Option<Option<Arc<dyn Any + Send + Sync>>> {
         let mut cache = lock(&self.0);
+        cache.panic = None;
         if cache.schemas.get().runs != Ok(Runs::Previous) {
             return None;
         }
         if cache.copy.is_none() {
-            cache.copy = (cache.convert)().map(Arc::from);
+            match (cache.convert)() {
+                Ok(copy) => cache.copy = copy.map(Arc::from),
+                Err(why) => {
+                    tracing::error!(why, "converting the previous state panicked");
+                    cache.panic = Some(why);
+                }
+            }
         }
         Some(cache.copy.clone())
+    }
+
+    /// Passes a panic of the last conversion on to a reader that can return no error.
+    pub(super) fn resume_panic(&self) {
+        let panic = lock(&self.0).panic.clone();
+        if let Some(why) = panic {
+            panic!("the conversion from the `previous` type has panicked: {why}");
+        }
     }
 
     /// Drops the copy. Waits for a conversion that is in progress.

@@ -66,10 +66,14 @@ impl<M> Local<M> {
         if let Some(slot) = self.hold_whole() {
             return look(&slot.state);
         }
-        match self.hold(true) {
-            Some(held) => look(self.state(&held)),
-            None => look(&M::default()),
+        if let Some(held) = self.hold(true) {
+            return look(self.state(&held));
         }
+        // A state that cannot be converted must not pass for an empty state.
+        if let Some(converted) = &self.converted {
+            converted.resume_panic();
+        }
+        look(&M::default())
     }
 
     #[cfg(test)]

@@ -74,13 +74,9 @@ impl PreviousState {
         let source = old.local.unconverted(Runs::Current);
         let shared = old.local.shared.clone();
         let convert = move || {
-            let converted = guarded(|| {
+            guarded(|| {
                 let copy = (of.copy)(&shared.read_whole()?.state);
                 Some((of.convert)(copy) as Box<dyn Any + Send + Sync>)
-            });
-            converted.unwrap_or_else(|why| {
-                tracing::error!(why, "converting the previous state panicked");
-                None
             })
         };
         Self {

@@ -1,6 +1,10 @@
 //! Local reads while a replica rebuilds its state.
 
-use std::{io, time::Duration};
+use std::{
+    io,
+    panic::{AssertUnwindSafe, catch_unwind},
+    time::Duration,
+};
 
 use mosaik::{Ctx, Network};
 use mosaik_tests::{Fleet, simulate, until, within};
@@ -154,5 +158,48 @@ fn undo_without_snapshot_is_offline() {
         until(|| is_whole(&purses[at])).await;
         let explained = purses[at].explain().to_string();
         assert!(!explained.contains("rebuilt"), "{explained}");
+    });
+}
+
+#[mosaik::group(name = "purse", founders = 3, durable = required, previous = Purse)]
+#[derive(Default)]
+struct Euros {
+    euros: u64,
+}
+
+impl From<Purse> for Euros {
+    fn from(purse: Purse) -> Self {
+        assert!(purse.cents.is_multiple_of(100), "odd cents");
+        Self {
+            euros: purse.cents / 100,
+        }
+    }
+}
+
+#[mosaik::group]
+impl Euros {
+    #[command]
+    fn empty(&mut self) {
+        self.euros = 0;
+    }
+
+    #[query]
+    fn euros(&self) -> u64 {
+        self.euros
+    }
+}
+
+#[test]
+fn state_that_cannot_be_converted_does_not_read_as_empty() {
+    simulate(1, 4, async |mut fleet| {
+        let node = fleet.nodes.pop().unwrap();
+        let purses = join(&fleet).await;
+        within(purses[0].deposit()).await.unwrap();
+        let joined = fleet.hosts[3].run(async move { (Euros::join(&node), node) });
+        let (newcomer, _node) = joined.await.unwrap();
+        until(|| newcomer.is_online()).await;
+        let read = catch_unwind(AssertUnwindSafe(|| newcomer.local().euros()));
+        let text = read.unwrap_err().downcast::<String>().unwrap();
+        assert!(text.contains("odd cents"), "{text}");
     });
 }
