@@ -20,7 +20,6 @@ use super::{
 };
 use crate::{
     groups::{ExportError, ExportHeader, Exporting},
-    id::PeerId,
     network::Network,
     rt::{
         self,
@@ -54,25 +53,17 @@ async fn export(network: &Network, args: &Export) -> anyhow::Result<()> {
         groups.report(&args.group).await.with_context(failed)?;
     }
     let exporting = exporting.with_context(failed)?;
-    let doubted = (!exporting.is_current()).then(|| exporting.at());
+    warn_if_contradicted(&exporting);
     save(exporting, &args.file).await?;
-    if let Some(member) = doubted {
-        warn_if_contradicted(network, &args.group, member).await;
-    }
     note(format_args!("{} is written", args.file.display()));
     Ok(())
 }
 
-/// Returns whether the exporting member's replay has changed acknowledged results.
-pub(super) async fn warn_if_contradicted(network: &Network, group: &str, member: PeerId) -> bool {
-    // The report fails if the only members have stopped. An export must work then too.
-    let report = network.groups().report(group).await;
-    let mut answers = report.iter().flat_map(|it| it.answers());
-    let is_contradicted = answers.any(|it| it.peer == member && it.changed_by_restart().is_some());
-    if is_contradicted {
+pub(super) fn warn_if_contradicted(exporting: &Exporting) {
+    if exporting.is_contradicted() {
+        let group = &exporting.header().group;
         note(format_args!("warning: {}", describe_contradicted(group)));
     }
-    is_contradicted
 }
 
 pub(super) fn describe_contradicted(group: &str) -> String {

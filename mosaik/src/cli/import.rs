@@ -113,8 +113,8 @@ async fn save(network: &Network, args: &Import, at: PeerId) -> anyhow::Result<()
         let report = network.groups().report(&args.group).await?;
         let is_empty = report.answers().any(|it| it.leads() && it.awaits_restore());
         // An import may be the remedy for a state whose replay has changed its results.
-        let is_changed = report.has_leader_with_quorum()
-            && export::warn_if_contradicted(network, &args.group, at).await;
+        let is_changed = report.has_leader_with_quorum() && exporting.is_contradicted();
+        export::warn_if_contradicted(&exporting);
         // Members before 0.1.2 confirm no state.
         if !is_empty && !is_changed && !network.groups().is_before_0_1_2(at) {
             bail!("no quorum has confirmed that the copy holds all acknowledged writes");

@@ -10,7 +10,7 @@ use super::{
     keyed::Hold,
     links::{Links, warn},
     manifest::{Gaps, MANIFEST, Manifest, Saved},
-    saver::Saver,
+    saver::{Saver, Stale},
     search::Search,
     together,
 };
@@ -79,7 +79,10 @@ async fn save_all(
     let saver = Saver {
         network,
         access,
-        allow_stale: args.allow_stale,
+        stale: match args.allow_stale {
+            true => Stale::All,
+            false => Stale::NONE,
+        },
         dir: &args.dir,
         earlier: args.reuse.as_deref(),
         topics: &[],
@@ -143,7 +146,7 @@ async fn hold_keys(
                 holds.push(hold);
                 groups.extend(keys);
             }
-            Err(error) if saver.allow_stale => {
+            Err(error) if matches!(saver.stale, Stale::All) => {
                 warn(&format!("{error:#}"));
                 search.gaps.unlisted.insert(name.clone());
                 groups.extend(family.announced());

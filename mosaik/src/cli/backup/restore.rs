@@ -17,7 +17,7 @@ use super::{
     links::Links,
     manifest::{Gaps, Manifest, Saved},
     release::{self, Release},
-    saver::{Saver, is_linked},
+    saver::{Saver, Stale, is_linked},
     segments::Delivery,
     together,
     verify::{self, Checked},
@@ -499,22 +499,25 @@ impl Restorer<'_> {
             self.args.saving.create_dir(Some(self.dir))?,
         );
         let directory = Directory::claim(&dir)?;
-        let saver = |allow_stale| Saver {
+        let mut stale = Vec::new();
+        let linked = live.linked.iter().map(|group| (group.as_str(), false));
+        for (group, is_old) in linked.chain(live.others.iter().copied()) {
+            if is_old || self.is_changed(group).await? {
+                stale.push(group);
+            }
+        }
+        let saver = Saver {
             network: self.network,
             access: &self.export_access,
-            allow_stale,
+            stale: Stale::Only(&stale),
             dir: &dir,
             earlier: Some(self.dir),
             topics: &[],
         };
-        let mut has_changed_link = false;
-        for group in &live.linked {
-            has_changed_link |= self.is_changed(group).await?;
-        }
         // Segments can take long. A first pass fetches them, so that the saved states are those just before the imports.
         if self.groups.iter().any(|it| it.segments.is_some()) {
             for early in Box::pin(together::save(
-                saver(has_changed_link),
+                saver,
                 self.operator,
                 &live.linked,
                 Vec::new(),
@@ -525,16 +528,10 @@ impl Restorer<'_> {
                 rt::fs::remove(&dir.join(&early.file))?;
             }
         }
-        let (mut saved, links) = together::save(
-            saver(has_changed_link),
-            self.operator,
-            &live.linked,
-            Vec::new(),
-        )
-        .await?;
-        for (name, is_old) in &live.others {
-            let allow_stale = *is_old || self.is_changed(name).await?;
-            saved.push(saver(allow_stale).save(name).await?);
+        let (mut saved, links) =
+            together::save(saver, self.operator, &live.linked, Vec::new()).await?;
+        for (name, _) in &live.others {
+            saved.push(saver.save(name).await?);
         }
         saved.order_by(|a, b| a.group.cmp(&b.group));
         let network = self.args.target.watcher.network();

@@ -26,12 +26,30 @@ use crate::{
 pub(super) struct Saver<'a> {
     pub(super) network: &'a Network,
     pub(super) access: &'a Access,
-    pub(super) allow_stale: bool,
+    pub(super) stale: Stale<'a>,
     pub(super) dir: &'a Path,
     /// A backup whose segments need not be fetched.
     pub(super) earlier: Option<&'a Path>,
     /// The groups whose segments the caller copies. Any other topic refuses its export.
     pub(super) topics: &'a [&'a str],
+}
+
+/// The groups whose states are saved even if no quorum confirms them.
+#[derive(Clone, Copy)]
+pub(super) enum Stale<'a> {
+    All,
+    Only(&'a [&'a str]),
+}
+
+impl Stale<'_> {
+    pub(super) const NONE: Self = Self::Only(&[]);
+
+    pub(super) fn allows(self, group: &str) -> bool {
+        match self {
+            Self::All => true,
+            Self::Only(groups) => groups.contains(&group),
+        }
+    }
 }
 
 impl Saver<'_> {
@@ -108,6 +126,8 @@ impl Saver<'_> {
     ) -> anyhow::Result<Saved> {
         let (header, is_current) = (exporting.header().clone(), exporting.is_current());
         let (at, file) = (exporting.at(), self.dir.join(file_name(&header.group)));
+        let is_contradicted = exporting.is_contradicted();
+        export::warn_if_contradicted(&exporting);
         let ask = || self.older_types(&header, at, is_current);
         // Unread exports can stall the connection, so the copy must not wait for the answer.
         let (types, digest) = join(ask(), export::copy(exporting, &file, bar)).await;
@@ -118,8 +138,7 @@ impl Saver<'_> {
             Err(_) => ask().await.with_context(|| failed(&header.group))?,
         };
         let mut saved = Saved::new(&header, digest, is_current, types);
-        saved.contradicted =
-            !is_current && export::warn_if_contradicted(self.network, &header.group, at).await;
+        saved.contradicted = is_contradicted;
         Ok(saved)
     }
 
@@ -169,11 +188,9 @@ async fn open(
     skips_linked: bool,
 ) -> anyhow::Result<Option<Exporting>> {
     let Saver {
-        network,
-        access,
-        allow_stale,
-        ..
+        network, access, ..
     } = saver;
+    let allow_stale = saver.stale.allows(group);
     let groups = network.groups();
     let attempt = async |member| {
         // An export delays the member's commands, so a state that would be discarded is not requested.

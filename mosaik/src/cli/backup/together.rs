@@ -20,7 +20,7 @@ use super::{
     keyed::Hold,
     links::{Links, warn},
     manifest::Saved,
-    saver::{Saver, check_replay},
+    saver::{Saver, Stale, check_replay},
     segments,
 };
 use crate::{
@@ -63,7 +63,7 @@ pub(super) async fn save(
     for (group, member) in groups.iter().zip(found) {
         match member {
             Ok((member, _)) => _ = members.insert(group.as_str(), member),
-            Err(error) if saver.allow_stale => {
+            Err(error) if saver.stale.allows(group) => {
                 warn(&format!("cannot hold `{group}`: {error:#}"));
                 links.unheld.push(group.clone());
             }
@@ -78,7 +78,7 @@ pub(super) async fn save(
     if !members.is_empty() {
         let cut = Cut {
             saver: Saver {
-                allow_stale: false,
+                stale: Stale::NONE,
                 ..saver
             },
             operator,

@@ -29,6 +29,7 @@ use crate::{
             format::CHUNK,
             image::ImageReader,
         },
+        storage::log_metadata,
     },
     id::{GroupId, PeerId},
     rt,
@@ -148,10 +149,7 @@ impl Groups {
         key: Option<&str>,
         copies_files: bool,
     ) -> Result<Exporting, ExportError> {
-        let what = match copies_files {
-            true => AdminAction::ExportWithFiles,
-            false => AdminAction::ExportWithFloor,
-        };
+        let what = AdminAction::ExportWithReplay { copies_files };
         let at = match at {
             Some(at) => at,
             None => Box::pin(self.exporter(&name)).await?,
@@ -178,7 +176,7 @@ impl Groups {
             let (header, chunks) = Box::pin(Chunks::of_stopped(&stopped, what)).await?;
             return Ok(Exporting::local(at, header, chunks));
         }
-        Box::pin(self.export_remote(name, at, &key, what)).await
+        Box::pin(self.export_remote(name, at, &key, copies_files)).await
     }
 
     /// Exports from a member on another node.
@@ -187,18 +185,25 @@ impl Groups {
         name: String,
         at: PeerId,
         key: &[u8; 32],
-        what: AdminAction,
+        copies_files: bool,
     ) -> Result<Exporting, ExportError> {
         let (peer_table, group) = (self.peer_table(), GroupId::from_name(&name));
         let order = |what| ask::order(peer_table, at, what, key, group);
-        let (mut peer_connection, mut link) = order(what).await?;
+        let released = match copies_files {
+            true => AdminAction::ExportWithFiles,
+            false => AdminAction::ExportWithFloor,
+        };
+        let (mut peer_connection, mut link) =
+            order(AdminAction::ExportWithReplay { copies_files }).await?;
         let mut answer = first_answer(&mut link, at).await;
-        if let Err(Unanswered::NoPart) = answer {
+        for older in [released, AdminAction::Export] {
             // An older member ends the stream at a request that it does not know.
-            (peer_connection, link) = order(AdminAction::Export).await?;
-            answer = first_answer(&mut link, at).await;
+            if let Err(Unanswered::NoPart) = answer {
+                (peer_connection, link) = order(older).await?;
+                answer = first_answer(&mut link, at).await;
+            }
         }
-        let (answer, is_current) = answer?;
+        let (answer, assurance) = answer?;
         match answer {
             AdminResponse::Exporting { header, proof } => {
                 if proof != peer_connection.proof_as(key, End::Exporter, group) {
@@ -215,7 +220,7 @@ impl Groups {
                         _connection: peer_connection,
                         link,
                     })),
-                    is_current,
+                    assurance,
                 ))
             }
             AdminResponse::NoExport(why) => Err(why.into()),
@@ -250,26 +255,29 @@ impl Groups {
     }
 }
 
-/// Receives the answer to an export request, and puts any floor into its header. Also returns whether
-/// the member has caught up with the leader.
+/// Receives the answer to an export request, and puts any floor into its header.
 async fn first_answer(
     link: &mut Link<(), AdminResponse>,
     peer: PeerId,
-) -> Result<(AdminResponse, bool), Unanswered> {
+) -> Result<(AdminResponse, Assurance), Unanswered> {
     let mut answer =
         ask::verdict(link, peer, CATCH_UP_TIMEOUT + IMAGE_TIMEOUT + ask::TIMEOUT).await?;
-    let is_current = matches!(answer, AdminResponse::Replicated(_));
-    if is_current {
+    let assurance = match answer {
+        AdminResponse::Replicated(_) => Assurance::Current,
+        AdminResponse::Contradicted => Assurance::Contradicted,
+        _ => Assurance::Unconfirmed,
+    };
+    if assurance != Assurance::Unconfirmed {
         answer = ask::answer(link, STALL_TIMEOUT).await?;
     }
     let AdminResponse::Floor(floor) = answer else {
-        return Ok((answer, is_current));
+        return Ok((answer, assurance));
     };
     let mut answer = ask::answer(link, STALL_TIMEOUT).await?;
     if let AdminResponse::Exporting { header, .. } = &mut answer {
         header.floor = Some(floor);
     }
-    Ok((answer, is_current))
+    Ok((answer, assurance))
 }
 
 /// An export in progress, returned by [`Groups::export`].
@@ -279,7 +287,15 @@ pub struct Exporting {
     source: ExportSource,
     /// Bytes not yet received.
     left: u64,
-    is_current: bool,
+    assurance: Assurance,
+}
+
+/// The member's knowledge of its state at the moment of the capture.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Assurance {
+    Current,
+    Unconfirmed,
+    Contradicted,
 }
 
 enum ExportSource {
@@ -294,27 +310,33 @@ struct RemoteExport {
 }
 
 impl Exporting {
-    fn new(at: PeerId, header: ExportHeader, source: ExportSource, is_current: bool) -> Self {
+    fn new(at: PeerId, header: ExportHeader, source: ExportSource, assurance: Assurance) -> Self {
         let left = header.length;
         Self {
             at,
             header,
             source,
             left,
-            is_current,
+            assurance,
         }
     }
 
     fn local(at: PeerId, header: ExportHeader, chunks: Chunks) -> Self {
-        let is_current = chunks.is_current;
-        Self::new(at, header, ExportSource::Local(chunks), is_current)
+        let assurance = chunks.assurance;
+        Self::new(at, header, ExportSource::Local(chunks), assurance)
     }
 
     /// Whether a quorum has confirmed that the state holds every command that was acknowledged before the
     /// export began. A member that is cut off, or runs a version before 0.1.2, cannot confirm that. Neither can a member
     /// whose replay has changed acknowledged results.
     pub fn is_current(&self) -> bool {
-        self.is_current
+        self.assurance == Assurance::Current
+    }
+
+    /// Whether the member's replay has changed acknowledged results. A group that takes such a state may repeat
+    /// finished effects under new keys. A member before version 0.1.4 does not report this.
+    pub fn is_contradicted(&self) -> bool {
+        self.assurance == Assurance::Contradicted
     }
 
     /// The member that the state comes from.
@@ -424,7 +446,7 @@ pub(super) async fn send(
         .operator
         .log
         .transfer(local_member.shared().name(), "export");
-    let sending = send_chunks(operator, proof, taken, what != AdminAction::Export);
+    let sending = send_chunks(operator, proof, taken, what);
     local_member.while_served(&replica, sending).await
 }
 
@@ -442,7 +464,7 @@ pub(super) async fn send_stopped(
                 .operator
                 .log
                 .transfer(stopped.shared.name(), "export");
-            send_chunks(operator, proof, taken, what != AdminAction::Export).await
+            send_chunks(operator, proof, taken, what).await
         }
         Err(why) => decline(operator, why).await,
     }
@@ -457,13 +479,20 @@ async fn send_chunks(
     mut operator: Operator<()>,
     proof: [u8; 32],
     (header, mut chunks): (ExportHeader, Chunks),
-    with_floor: bool,
+    what: AdminAction,
 ) -> Result<(), LinkError> {
-    // An operator that knows floors knows this response too.
-    if chunks.is_current && with_floor {
-        operator
-            .respond(&AdminResponse::Replicated(header.length))
-            .await?;
+    let with_floor = what != AdminAction::Export;
+    match chunks.assurance {
+        // An operator that knows floors knows this response too.
+        Assurance::Current if with_floor => {
+            operator
+                .respond(&AdminResponse::Replicated(header.length))
+                .await?;
+        }
+        Assurance::Contradicted if matches!(what, AdminAction::ExportWithReplay { .. }) => {
+            operator.respond(&AdminResponse::Contradicted).await?;
+        }
+        _ => {}
     }
     if let Some(floor) = header.floor.filter(|_| with_floor) {
         operator.respond(&AdminResponse::Floor(floor)).await?;
@@ -496,8 +525,6 @@ async fn catch_up(local_member: &LocalMember, replica: &Replica) -> bool {
         return false;
     };
     let caught_up = async {
-        let recorder = replica.comparison().recorder();
-        recorder.until(|gates| !gates.is_unjudged).await;
         match route.read_index().await {
             Ok(Some(index)) => replica.has_applied(index).await,
             Ok(None) | Err(_) => false,
@@ -510,7 +537,11 @@ async fn catch_up(local_member: &LocalMember, replica: &Replica) -> bool {
 
 /// Refuses an operator that would save a state without its files. All versions can decode this refusal.
 fn check_whole(keeps_files: bool, what: AdminAction) -> Result<(), ExportRefused> {
-    match keeps_files && what != AdminAction::ExportWithFiles {
+    let copies_files = matches!(
+        what,
+        AdminAction::ExportWithFiles | AdminAction::ExportWithReplay { copies_files: true }
+    );
+    match keeps_files && !copies_files {
         true => Err(ExportRefused::Image(KEEPS_FILES.into())),
         false => Ok(()),
     }
@@ -522,16 +553,15 @@ struct Chunks {
     parts: ImageReader,
     /// The unsent remainder of the last part that was read.
     rest: Bytes,
-    /// See [`Exporting::is_current`].
-    is_current: bool,
+    assurance: Assurance,
 }
 
 impl Chunks {
-    fn new(parts: ImageReader, is_current: bool) -> Self {
+    fn new(parts: ImageReader, assurance: Assurance) -> Self {
         Self {
             parts,
             rest: Bytes::new(),
-            is_current,
+            assurance,
         }
     }
 
@@ -550,17 +580,25 @@ impl Chunks {
             let image = node.image().await.map_err(|error| failed(&error))?;
             let image = image.ok_or(ExportRefused::NoState)?;
             let version = image.last().index;
-            // A contradicted state has other results than those that were acknowledged.
-            let is_current = has_caught_up && replica.comparison().recorder().is_certain();
+            let recorder = replica.comparison().recorder();
+            // The review may lag behind the image. After the time limit, the state counts as unconfirmed.
+            let _ = rt::timeout(CATCH_UP_TIMEOUT, recorder.until(|gates| !gates.is_unjudged)).await;
+            let assurance = if recorder.gates().is_contradicted {
+                Assurance::Contradicted
+            } else if has_caught_up && recorder.is_certain() {
+                Assurance::Current
+            } else {
+                Assurance::Unconfirmed
+            };
             let parts = image
                 .read_importable()
                 .await
                 .map_err(|error| failed(&error))?;
-            Ok((version, parts, is_current))
+            Ok((version, parts, assurance))
         };
         let late = || failed(&format_args!("not within {} s", IMAGE_TIMEOUT.as_secs()));
         let taken = rt::timeout(IMAGE_TIMEOUT, taken).await;
-        let (version, parts, is_current) = taken.map_err(|_| late())??;
+        let (version, parts, assurance) = taken.map_err(|_| late())??;
         if layout != local_member.fingerprint().0 {
             return Err(failed(&"the group has just switched its schema; try again"));
         }
@@ -572,7 +610,7 @@ impl Chunks {
             length: parts.len(),
             floor: fencing::unimplied(replica.charter_id(), replica.epoch()),
         };
-        Ok((header, Self::new(parts, is_current)))
+        Ok((header, Self::new(parts, assurance)))
     }
 
     /// Restores the state from the files of a stopped member.
@@ -596,7 +634,11 @@ impl Chunks {
             length: parts.len(),
             floor: fencing::unimplied(stopped.charter_id, floor),
         };
-        Ok((header, Self::new(parts, false)))
+        let assurance = match log_metadata::contradicted(&stopped.log.state().metadata) {
+            Some(_) => Assurance::Contradicted,
+            None => Assurance::Unconfirmed,
+        };
+        Ok((header, Self::new(parts, assurance)))
     }
 
     async fn next(&mut self) -> io::Result<Option<Bytes>> {

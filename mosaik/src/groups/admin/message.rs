@@ -96,6 +96,8 @@ pub(super) enum AdminAction {
     ExportWithFiles,
     /// Accept the local state as right, even if its outboxes may hold finished effects.
     AcceptWithEffects,
+    /// Like `ExportWithFloor` or `ExportWithFiles`, for an operator that knows [`AdminResponse::Contradicted`].
+    ExportWithReplay { copies_files: bool },
 }
 
 impl AdminAction {
@@ -113,6 +115,7 @@ impl AdminAction {
             Self::Export
             | Self::ExportWithFloor
             | Self::ExportWithFiles
+            | Self::ExportWithReplay { .. }
             | Self::Verify
             | Self::Timers => End::Export,
             Self::Import => End::Import,
@@ -159,6 +162,8 @@ pub(super) enum AdminResponse {
     /// The floor of the header in the `Exporting` that follows, if it has one.
     Floor(u64),
     Steered(steer::Answer),
+    /// Before an export: the member's replay has changed acknowledged results.
+    Contradicted,
 }
 
 /// The frames that an operator sends during an import: the offer, the chunks, then the end marker.

@@ -135,7 +135,10 @@ async fn serve_request(
             warn!(peer = %conn.connection.peer().short(), group = name, "an operator asks to recover");
         }
         match order.what {
-            AdminAction::Export | AdminAction::ExportWithFloor | AdminAction::ExportWithFiles => {
+            AdminAction::Export
+            | AdminAction::ExportWithFloor
+            | AdminAction::ExportWithFiles
+            | AdminAction::ExportWithReplay { .. } => {
                 return export::send(local_member, conn, Operator::resume(halves), order.what)
                     .await;
             }
@@ -185,6 +188,7 @@ pub(super) async fn execute(
         AdminAction::Export
         | AdminAction::ExportWithFloor
         | AdminAction::ExportWithFiles
+        | AdminAction::ExportWithReplay { .. }
         | AdminAction::Import
         | AdminAction::Timers => {
             unreachable!("a transfer has many responses")
@@ -206,7 +210,10 @@ async fn serve_stopped(
     let (order, mut halves) = receive(halves).await?;
     if !matches!(
         order.what,
-        AdminAction::Export | AdminAction::ExportWithFloor | AdminAction::ExportWithFiles
+        AdminAction::Export
+            | AdminAction::ExportWithFloor
+            | AdminAction::ExportWithFiles
+            | AdminAction::ExportWithReplay { .. }
     ) {
         halves.0.reset(CloseCode::NotFound);
         return Ok(());
