@@ -14,6 +14,7 @@ mod backoff;
 mod deadline;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod disk;
+mod executable;
 pub(crate) mod fs;
 mod join;
 mod kernel;
@@ -46,6 +47,7 @@ pub(crate) use aside::{poll_aside, worker_threads};
 pub(crate) use awake::timeout_awake;
 pub(crate) use backoff::Backoff;
 pub(crate) use deadline::{inherited_deadline, with_deadline};
+pub(crate) use executable::executable_digest;
 pub(crate) use join::join_all;
 pub(crate) use kernel::{host_name, kernel_boot_id, load_kernel_boot_id};
 pub(crate) use lend::lend;

@@ -1,7 +1,9 @@
 //! Runtime information about the local program of a group.
 
 use std::{
+    any::TypeId,
     borrow::Cow,
+    hash::{DefaultHasher, Hash as _, Hasher as _},
     sync::{Arc, LazyLock, Mutex},
 };
 
@@ -19,17 +21,20 @@ use crate::{
         common::{error::Refusal, right::GuardedCommand},
         proto::{
             journal::Journal,
+            panics::Build,
             versions::{Announced, MAX_METHODS},
         },
         schema::{GroupSchema, ProgramSchema, Selector},
     },
-    rt::lock,
+    rt::{self, lock},
     wire::Rules,
 };
 
 /// The methods, encoding rules and schemas of the local program.
 #[derive(Debug, Default)]
 pub(crate) struct Program {
+    /// `None` for a program that fetches its types.
+    state_type: Option<TypeId>,
     /// Whether commands are identified by name. If so, members may support different sets of
     /// commands.
     named: bool,
@@ -66,10 +71,11 @@ impl Program {
     /// Like `of`, for an application whose type is erased.
     pub(crate) fn of_type(of: &ProgramType) -> Result<(Self, [u8; 32]), InterfaceError> {
         let previous = (of.previous)().map(|previous| traced(previous.state.program));
-        Self::new(&traced(of), previous.as_ref())
+        Self::new(of.id, &traced(of), previous.as_ref())
     }
 
     fn new(
+        state_type: TypeId,
         current: &Traced,
         previous: Option<&Traced>,
     ) -> Result<(Self, [u8; 32]), InterfaceError> {
@@ -97,6 +103,7 @@ impl Program {
         };
         let types = previous.into_iter().chain([current]);
         let program = Self {
+            state_type: Some(state_type),
             emitters: [Some(current), previous].map(emitter),
             named: schema.schema.is_named,
             keeps_files: interface.keeps_files,
@@ -135,6 +142,13 @@ impl Program {
             served: Some(Mutex::default()),
             ..Self::default()
         }
+    }
+
+    /// Identifies the code of the commands. One executable may have several types for a group, as in a simulated deployment.
+    pub(crate) async fn build(&self) -> Build {
+        let mut hasher = DefaultHasher::new();
+        (rt::executable_digest().await, self.state_type).hash(&mut hasher);
+        Build(hasher.finish().to_le_bytes())
     }
 
     /// Whether this program fetches its types. Such a program announces no methods.

@@ -4,6 +4,7 @@
 //! lock. The outputs are queued for the [driver](super::driver).
 
 mod attendance;
+mod builds;
 mod charters;
 mod receive;
 mod stance;
@@ -18,6 +19,7 @@ use std::{
 };
 
 use attendance::Attendances;
+pub(crate) use builds::OwnBuild;
 use charters::Claimed;
 pub(crate) use steering::{GoalOrder, Progress};
 use ticket_admission::JoinRequest;
@@ -54,6 +56,7 @@ use crate::{
             health::Health,
             log_id::LogId,
             membership::{Death, Preference},
+            panics::OtherBuild,
             quiesce,
             rollback::{DiskState, DurabilityRecord, Extent, Rollback},
             timing::Timing,
@@ -91,6 +94,7 @@ const MAX_REMEMBERED: usize = 1024;
 pub(crate) struct LocalMember {
     shared: Arc<GroupInner>,
     resolved: ResolvedOptions,
+    build: OwnBuild,
     core: Mutex<MemberState>,
     news: Notify,
     /// The running replica, which serves incoming streams.
@@ -156,6 +160,8 @@ struct MemberState {
     stance: Arc<Stance>,
     /// The last stance of each peer, with the id of its connection.
     stances: VecMap<PeerId, (u64, Arc<Stance>)>,
+    /// The peers that have announced another build, each with its connection.
+    other_builds: VecMap<PeerId, (Connection, OtherBuild)>,
 }
 
 /// Receives the result of an ordered switch.
@@ -245,6 +251,7 @@ impl LocalMember {
         me: MemberId,
         record: Option<Record>,
         found: Option<DiskState>,
+        build: OwnBuild,
     ) -> Arc<Self> {
         let core = MemberState {
             me,
@@ -278,10 +285,12 @@ impl LocalMember {
             standings: VecMap::new(),
             stance: Arc::default(),
             stances: VecMap::new(),
+            other_builds: VecMap::new(),
         };
         let local_member = Self {
             shared,
             resolved,
+            build,
             core: Mutex::new(core),
             news: Notify::new(),
             serving: watch::Sender::new(None),

@@ -15,12 +15,15 @@ use super::{comparison::Comparison, peers::PeerConnection};
 use crate::{
     compact::VecMap,
     groups::{
-        machine::{recorder::Recorder, stored_panics},
+        machine::{FatalError, recorder::Recorder, stored_panics},
         message::peer::{GroupHeader, Header, Kind},
         proto::{
             founding::charter::CharterId,
             log_id::LogId,
-            panics::{Answer, Panic, Panics, Place, Question, Round, Verdict},
+            panics::{
+                Answer, Build, OtherBuild, OtherBuilds, Panic, Panics, Place, Question, Reply,
+                Round, Verdict,
+            },
         },
         storage::GroupLog,
     },
@@ -38,6 +41,8 @@ const CATCHING_UP: Duration = Duration::from_millis(250);
 const NEAR: u64 = 256;
 /// The pause after a round without a verdict.
 const RETRY: Duration = Duration::from_millis(50);
+/// The same pause during a long wait for another build.
+const SLOW_RETRY: Duration = Duration::from_millis(500);
 
 /// Returns the serial number and the connection of the session with a member.
 pub(crate) type FindSession = Box<dyn Fn(&MemberId) -> Option<(u64, PeerConnection)> + Send + Sync>;
@@ -45,6 +50,7 @@ pub(crate) type FindSession = Box<dyn Fn(&MemberId) -> Option<(u64, PeerConnecti
 /// The driver for the panics of one replica.
 pub(crate) struct PanicPoll {
     me: MemberId,
+    build: Build,
     charter_id: CharterId,
     log: GroupLog,
     comparison: Arc<Comparison>,
@@ -64,7 +70,7 @@ struct Peer {
     is_silent: bool,
 }
 
-/// The peer replies with an `Option<Answer>`, once it has stored the records.
+/// The peer replies with an `Option<Reply>`, once it has stored the records.
 #[derive(Serialize, Deserialize)]
 struct Request {
     records: Vec<Panic>,
@@ -73,25 +79,45 @@ struct Request {
 
 impl PanicPoll {
     /// Call this before the replica applies an entry.
+    ///
+    /// # Errors
+    /// Fails if the stored builds cannot be decoded.
     pub(crate) fn new(
         me: MemberId,
+        build: Build,
         charter_id: CharterId,
         log: GroupLog,
         comparison: Arc<Comparison>,
         session: FindSession,
-    ) -> Arc<Self> {
+    ) -> Result<Arc<Self>, FatalError> {
         let replay_end = LogId::behind(log.committed());
         let recorder = comparison.recorder();
-        recorder.change_panics(|panics| panics.ask_members(replay_end));
-        Arc::new(Self {
+        let builds = stored_panics::read_builds(&log, charter_id)?;
+        let builds = OtherBuilds::recall(builds, log_end(&log));
+        recorder.change_panics(|panics| {
+            panics.ask_members(replay_end);
+            panics.other_builds = builds;
+        });
+        Ok(Arc::new(Self {
             me,
+            build,
             charter_id,
             log,
             comparison,
             session,
             peers: Mutex::default(),
             stored: tokio::sync::Mutex::default(),
-        })
+        }))
+    }
+
+    /// Records which members with another build are connected now.
+    pub(crate) fn set_connected(&self, connected: Vec<OtherBuild>) {
+        let recorder = self.recorder();
+        if connected.is_empty() && recorder.panics(|panics| panics.other_builds.all().is_empty()) {
+            return;
+        }
+        let log_end = log_end(&self.log);
+        recorder.review_panics(|panics| panics.set_connected(connected, log_end));
     }
 
     /// Runs until the replica stops, or its storage fails.
@@ -116,6 +142,9 @@ impl PanicPoll {
             };
             match Box::pin(self.poll(question)).await {
                 Some(verdict) => self.decide(question.place, verdict),
+                None if recorder.panics(|it| it.awaited.is_some() && it.withholds()) => {
+                    rt::sleep(SLOW_RETRY).await
+                }
                 None => rt::sleep(RETRY).await,
             }
         }
@@ -131,19 +160,19 @@ impl PanicPoll {
 
     /// Serves a stream on which a peer sends its records, or asks.
     pub(crate) async fn serve(&self, from: MemberId, halves: Halves) -> Result<(), LinkError> {
-        let mut link = Link::<Option<Answer>, Request>::resume(halves, wire::MAX_FRAME);
+        let mut link = Link::<Option<Reply>, Request>::resume(halves, wire::MAX_FRAME);
         let request = within(PATIENCE, link.rx.answer()).await?;
         self.recorder().change_panics(|panics| {
             for panic in request.records {
                 panics.adopt(panic, from);
             }
         });
-        let answer = match request.question {
-            Some(question) => Some(self.answer_soon(&question).await),
+        let reply = match request.question {
+            Some(question) => Some(self.reply(&question, self.answer_soon(&question).await)),
             None => None,
         };
         self.store().await?;
-        within(PATIENCE, link.tx.reply(&answer)).await
+        within(PATIENCE, link.tx.reply(&reply)).await
     }
 
     async fn has_work_after(&self, version: u64) {
@@ -169,7 +198,7 @@ impl PanicPoll {
         let mut round = Round {
             me: self.me,
             membership: &membership,
-            answers: [(self.me, self.answer(&question))].into(),
+            replies: [(self.me, self.reply(&question, self.answer(&question)))].into(),
         };
         self.store().await.ok()?;
         let mut awaited = BTreeSet::new();
@@ -185,10 +214,14 @@ impl PanicPoll {
             if let Some(verdict) = round.verdict(awaited.is_empty()) {
                 return Some(verdict);
             }
-            let (member, answer) = exchanges.next().await?;
+            if awaited.is_empty() {
+                self.recorder()
+                    .change_panics(|panics| panics.set_awaited(question.place, round.awaited()));
+            }
+            let (member, reply) = exchanges.next().await?;
             awaited.remove(&member);
-            match answer {
-                Ok(answer) => round.answers.extend(answer.map(|answer| (member, answer))),
+            match reply {
+                Ok(reply) => round.replies.extend(reply.map(|reply| (member, reply))),
                 Err(error) => debug!(%member, %error, "a member does not answer about a panic"),
             }
         }
@@ -209,10 +242,10 @@ impl PanicPoll {
         &self,
         member: MemberId,
         question: Option<Question>,
-    ) -> Result<Option<Answer>, LinkError> {
+    ) -> Result<Option<Reply>, LinkError> {
         let (peer, conn) = self.peer(&member).ok_or(LinkError::Truncated)?;
         if !conn.knows_panics() {
-            return Ok(Some(Answer::Unaware));
+            return Ok(Some(Reply::UNAWARE));
         }
         let news = |panics: &Panics| (panics.version(), panics.shared(peer.version));
         let (version, records) = self.recorder().panics(news);
@@ -228,7 +261,7 @@ impl PanicPoll {
         });
         let asked = async {
             let halves = header.open(&conn.connection).await?;
-            let mut link = Link::<Request, Option<Answer>>::resume(halves, wire::MAX_FRAME);
+            let mut link = Link::<Request, Option<Reply>>::resume(halves, wire::MAX_FRAME);
             link.tx.send(&Request { records, question }).await?;
             link.rx.answer().await
         };
@@ -280,6 +313,15 @@ impl PanicPoll {
             .panics(|panics| panics.answer(question, is_sound))
     }
 
+    fn reply(&self, question: &Question, answer: Answer) -> Reply {
+        let others = |panics: &Panics| panics.other_builds.at(question.place.index);
+        Reply {
+            answer,
+            build: Some(self.build),
+            others: self.recorder().panics(others),
+        }
+    }
+
     /// Waits until the records are on disk.
     async fn store(&self) -> Result<(), LinkError> {
         let mut stored = self.stored.lock().await;
@@ -290,12 +332,16 @@ impl PanicPoll {
         if let (Some(purged), _) = self.log.ends() {
             recorder.change_panics(|panics| panics.forget(purged.index));
         }
-        let (version, records) = recorder.panics(|panics| (panics.version(), panics.shared(None)));
-        let write = stored_panics::write(self.charter_id, records).map_err(|error| {
+        let encode = |panics: &Panics| -> Result<_, FatalError> {
+            let records = stored_panics::write(self.charter_id, panics.shared(None))?;
+            let builds = stored_panics::write_builds(self.charter_id, panics.other_builds.all())?;
+            Ok((panics.version(), vec![records, builds]))
+        };
+        let (version, writes) = recorder.panics(encode).map_err(|error| {
             tracing::error!(%error, "the records of panics were not stored");
             LinkError::Stream(CloseCode::NotFound)
         })?;
-        if let Err(error) = self.log.write(vec![write]).await {
+        if let Err(error) = self.log.write(writes).await {
             // The storage reports its failure, and the driver restarts.
             debug!(%error, "the records of panics were not stored");
             return Err(LinkError::Stream(CloseCode::NotFound));
@@ -307,6 +353,11 @@ impl PanicPoll {
     fn recorder(&self) -> &Recorder {
         self.comparison.recorder()
     }
+}
+
+fn log_end(log: &GroupLog) -> u64 {
+    let (purged, last) = log.ends();
+    LogId::behind(last.or(purged))
 }
 
 impl fmt::Debug for PanicPoll {

@@ -212,7 +212,7 @@ impl Replica {
         &self.comparison
     }
 
-    pub(super) fn panics(&self) -> &PanicPoll {
+    pub(crate) fn panics(&self) -> &PanicPoll {
         &self.panics
     }
 

@@ -16,6 +16,7 @@ use crate::{
             health::Health,
             log_id::LogId,
             membership::Preference,
+            panics::Build,
             quiesce,
             rollback::{DiskState, Rollback},
             versions::Announced,
@@ -246,6 +247,13 @@ pub(crate) enum Control {
     Standing { group: GroupId, standing: Standing },
     /// Answers each presence, and follows each change. Needs a receiver that has sent [`Control::KNOWS_STANCE`].
     Stance { group: GroupId, stance: Arc<Stance> },
+    /// The sender answers calls. Needs a receiver that has sent [`Control::KNOWS_PANICS`].
+    Build {
+        group: GroupId,
+        build: Build,
+        /// The time since the start of the sender's node.
+        age: Duration,
+    },
 }
 
 impl Control {
@@ -284,6 +292,7 @@ impl Control {
             | Self::Sick { group, .. }
             | Self::Standing { group, .. }
             | Self::Stance { group, .. }
+            | Self::Build { group, .. }
             | Self::Verdict { group, .. } => Some(*group),
         }
     }

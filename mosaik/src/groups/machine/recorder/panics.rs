@@ -24,7 +24,7 @@ impl Recorder {
         self.publish_panics();
     }
 
-    /// Like `change_panics` for the review, which must not wake itself, and sets the gates afterwards.
+    /// Like `change_panics`, without closing the gates or waking the review. The review itself sets the gates afterwards.
     pub(crate) fn review_panics(&self, change: impl FnOnce(&mut Panics)) {
         change(&mut lock(&self.inner).panics);
         self.panics_changed.notify_waiters();

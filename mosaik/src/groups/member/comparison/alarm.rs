@@ -14,6 +14,7 @@ use crate::{
         },
         storage::{GroupLog, Kind},
     },
+    id::PeerId,
     rt::{self, Instant},
 };
 
@@ -133,6 +134,16 @@ pub(super) fn describe_overruled(overruled: &Overruled) -> String {
          their state. If a deployment fixes that panic, finish the deployment",
         overruled.index,
         peers.join(", ")
+    )
+}
+
+/// Describes a panic whose verdict waits for a member with another build.
+pub(super) fn describe_awaited(peer: PeerId) -> String {
+    format!(
+        "a command has panicked on this member, and {} may have acknowledged it with another build. Start that \
+         member, or give its build to any other member. `mosaik group repair` accepts the panic instead, and gives \
+         up any such success",
+        peer.short()
     )
 }
 

@@ -402,8 +402,11 @@ impl Review {
         }
         let cause = match gates.failed_switch {
             Some(failed) => format!("the switch in entry {} failed", failed.index),
-            None if gates.withholds() => "a command has panicked".into(),
-            None => return None,
+            None if !gates.withholds() => return None,
+            None => match self.parts.recorder.panics(|panics| panics.awaited) {
+                Some(peer) => return Some(alarm::describe_awaited(peer)),
+                None => "a command has panicked".into(),
+            },
         };
         Some(format!(
             "{cause} on this member, which waits for the results of its peers"

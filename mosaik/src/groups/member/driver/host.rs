@@ -19,7 +19,12 @@ use crate::{
         client::group_inner::GroupInner,
         common::options::ResolvedOptions,
         machine::FatalError,
-        member::{local_member::LocalMember, peers::PeerTable, replica::Replica, stopped::Stopped},
+        member::{
+            local_member::{LocalMember, OwnBuild},
+            peers::PeerTable,
+            replica::Replica,
+            stopped::Stopped,
+        },
         message::peer::{Control, LeaveReason},
         proto::{
             founding::{
@@ -29,6 +34,7 @@ use crate::{
             },
             health::Health,
             membership::Membership,
+            panics::Build,
             rollback::{DiskState, Extent},
         },
         raft::{Node, RaftMachine, Status},
@@ -232,6 +238,7 @@ impl Host {
         record: Option<Record>,
         retired: Option<PathBuf>,
         dormant: Option<CharterId>,
+        build: Build,
     ) -> Self {
         let state = log.state();
         let me = MemberId {
@@ -240,7 +247,11 @@ impl Host {
         };
         let (shared, resolved) = (parts.shared.clone(), parts.resolved.clone());
         let found = resolved.durable.then(|| found(&state));
-        let member = LocalMember::new(shared, resolved, parts.writer, me, record, found);
+        let build = OwnBuild {
+            id: build,
+            since: parts.peer_table.started(),
+        };
+        let member = LocalMember::new(shared, resolved, parts.writer, me, record, found, build);
         let host = Self {
             parts,
             member,

@@ -10,6 +10,7 @@
 
 mod arbiter;
 mod assent;
+mod builds;
 mod catch_up;
 mod data_loss;
 mod describe;

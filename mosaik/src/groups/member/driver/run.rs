@@ -18,7 +18,7 @@
 //! |---|---|---|
 //! | 1 | Save a state that a leader has contradicted. | That state may be the last copy of some commands, and steps 2 and 3 can erase the log. |
 //! | 2 | Execute the outputs of founding. | An output starts the replica that a notice refers to. Without that replica, a call of Raft is ignored. |
-//! | 3 | Handle the notices. | They set `has_new_peers`, which steps 8, 14 and 17 read. |
+//! | 3 | Handle the notices. | They set `has_new_peers`, which steps 8, 14, 17 and 18 read. |
 //! | 4 | Agree on the base schema. | A refusal is final only once the peer's schema is examined. Step 5 would otherwise let this member found a second charter. |
 //! | 5 | Tell founding which peers have answered. | After step 4. |
 //! | 6 | Propose a switch of the types. | A switch and a membership change exclude each other. A switch that is due goes before step 15. |
@@ -33,7 +33,7 @@
 //! | 15 | Plan a membership change or serve an operator's goal. A quiesced group wakes first. | The group may quiesce only if the plan has found nothing to do. The plan reads the health of the last turn. |
 //! | 16 | Quiesce or wake. | In a quiesced group, step 17 judges only the absent members, and must not count the rest as silence. |
 //! | 17 | Judge the health. | The judgement decides whether step 18 reports the member as online. |
-//! | 18 | Ask for assent or give it, and publish the stance and the status. | They describe all earlier steps. A proposal needs a timer, which fires before the next turn changes anything. |
+//! | 18 | Ask for assent or give it, and publish the stance, the status and the build. | They describe all earlier steps. A proposal needs a timer, which fires before the next turn changes anything. |
 //! | 19 | Leave, if a stop is requested. | Step 15 begins the hand-over, a turn later if the group was quiesced, and step 18 has named the missing voters. |
 
 use std::time::Duration;
@@ -44,6 +44,7 @@ use tracing::{info, warn};
 use super::{
     arbiter::Arbiter,
     assent::Canvass,
+    builds::Builds,
     catch_up::CatchUp,
     data_loss::{DataLoss, Rescue},
     describe,
@@ -122,6 +123,7 @@ pub(crate) struct Driver {
     measured: Measured,
     promotion: Promotion,
     tokens: Tokens,
+    builds: Builds,
     wishes: watch::Receiver<Wishes>,
     restore_stage: watch::Receiver<Option<RestoreStage>>,
     /// Exists while a replica runs.
@@ -143,10 +145,12 @@ impl Driver {
         let dormant = orphan::settle(&parts, &mut log, record.as_ref(), retired.is_some()).await?;
         let state = log.state();
         let stored = types::file::open(&parts, &log, record.as_ref()).await?;
-        let host = Host::new(parts, log, record, retired, dormant);
+        let build = parts.shared.program().build().await;
+        let host = Host::new(parts, log, record, retired, dormant, build);
         let sickness = host.peer_table().sickness(&host.group());
         Ok(Self {
             founding: Founding::new(host.shared().awaited()),
+            builds: Builds::default(),
             canvass: Canvass::new(),
             memory: Memory::new(),
             catch_up: CatchUp::default(),
@@ -258,6 +262,7 @@ impl Driver {
         self.canvass.update(&self.host, &self.base, &self.memory);
         self.share_stance();
         self.publish_status();
+        self.builds.update(&self.host, self.has_new_peers);
         self.has_new_peers = false;
         if self.host.is_stopping() {
             let departure = self.leaving.get_or_insert_with(leave::Departure::new);

@@ -131,7 +131,7 @@ fn open_machine(
         progress,
         checker: (host.parts().machine)().into(),
         comparison: review.comparison().clone(),
-        panics: panic_poll(host, charter_id, &review),
+        panics: panic_poll(host, charter_id, &review)?,
         clocks: host.peer_table().clocks().clone(),
         alarm: host.shared().alarm.clone(),
         may_fire_fairly: Box::new(move || member.upgrade().is_some_and(|it| it.all_know_stance())),
@@ -140,7 +140,11 @@ fn open_machine(
     Ok((machine, parts, review))
 }
 
-fn panic_poll(host: &Host, charter_id: CharterId, review: &Review) -> Arc<PanicPoll> {
+fn panic_poll(
+    host: &Host,
+    charter_id: CharterId,
+    review: &Review,
+) -> Result<Arc<PanicPoll>, DriverExit> {
     let local_member = Arc::downgrade(host.member());
     let session = Box::new(move |member: &MemberId| {
         let session = local_member.upgrade()?.peer_session(member)?;
@@ -149,11 +153,13 @@ fn panic_poll(host: &Host, charter_id: CharterId, review: &Review) -> Arc<PanicP
     let comparison = review.comparison().clone();
     PanicPoll::new(
         host.me(),
+        host.member().build(),
         charter_id,
         host.log().clone(),
         comparison,
         session,
     )
+    .map_err(DriverExit::halted)
 }
 
 /// Opens Raft streams to the other members.

@@ -9,13 +9,16 @@
 //!
 //! A success needs no round, so a member with a corrected build may have acknowledged the command already.
 //! Its success *overrules* an unsettled panic, and the other members copy its state.
+//! So the first round also needs the result of each other build that may have answered, even if its members are away.
 //!
 //! A member that was away gets the records before any entry, and so never runs the failed command.
 
+mod builds;
 mod records;
 #[cfg(test)]
 mod tests;
 mod verdict;
 
+pub(crate) use builds::{Build, OtherBuild, OtherBuilds};
 pub(crate) use records::{Overruled, Panic, Panics, Place, Question};
-pub(crate) use verdict::{Answer, Round, Verdict};
+pub(crate) use verdict::{Answer, Reply, Round, Verdict};

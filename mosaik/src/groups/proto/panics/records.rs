@@ -4,8 +4,11 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use super::verdict::{Answer, Verdict};
-use crate::id::MemberId;
+use super::{
+    builds::{OtherBuild, OtherBuilds},
+    verdict::{Answer, Verdict},
+};
+use crate::id::{MemberId, PeerId};
 
 /// The number of records that outlast their entries. An absent member may have those entries in its own log.
 const KEPT_RECORDS: usize = 256;
@@ -65,6 +68,9 @@ pub(crate) struct Panics {
     /// A comparison or an operator has confirmed the entries before this index.
     confirmed: u64,
     overruled: Option<Overruled>,
+    pub(crate) other_builds: OtherBuilds,
+    /// The member whose result the last round has lacked.
+    pub(crate) awaited: Option<PeerId>,
 }
 
 #[derive(Debug)]
@@ -184,6 +190,20 @@ impl Panics {
         self.passed = replay_end;
     }
 
+    /// Records which members with another build are connected now. The local log has `log_end` entries.
+    pub(crate) fn set_connected(&mut self, connected: Vec<OtherBuild>, log_end: u64) {
+        let decided = self.doubted().unwrap_or(self.next);
+        self.version += u64::from(self.other_builds.update(connected, log_end, decided));
+    }
+
+    /// Records the member whose result a round about `place` lacks.
+    pub(crate) fn set_awaited(&mut self, place: Place, awaited: Option<OtherBuild>) {
+        self.awaited = awaited.map(|other| other.peer);
+        // The only peer that knows of this member may be absent in the next round.
+        let is_new = awaited.is_some_and(|other| self.other_builds.learn(other, place.index));
+        self.version += u64::from(is_new);
+    }
+
     /// Whether an earlier run may have applied the entry.
     pub(crate) fn is_replayed(&self, index: u64) -> bool {
         Some(index) < self.replay_end
@@ -224,6 +244,7 @@ impl Panics {
 
     /// Carries out a verdict, unless a peer's record has settled the panic meanwhile.
     pub(crate) fn decide(&mut self, place: Place, verdict: Verdict) {
+        self.awaited = None;
         if !self.stage(place).is_some_and(Stage::is_undecided) {
             return;
         }

@@ -12,6 +12,27 @@ const PLACE: Place = Place {
     command: 0,
 };
 
+const OLD: Build = Build([1; 8]);
+const NEW: Build = Build([2; 8]);
+
+fn reply(answer: Answer, build: Build) -> Reply {
+    Reply {
+        answer,
+        build: Some(build),
+        others: Vec::new(),
+    }
+}
+
+/// A connected member with the new build.
+fn other(number: u8, is_expected: bool) -> OtherBuild {
+    OtherBuild {
+        peer: member(number).peer,
+        build: NEW,
+        is_expected,
+        end: None,
+    }
+}
+
 fn member(number: u8) -> MemberId {
     let peer = PeerId::from_bytes([number; 32]);
     MemberId { peer, boot: 1 }
@@ -42,15 +63,19 @@ fn panicked(replay_end: u64) -> Panics {
     panics
 }
 
-#[test]
-fn answers_of_three_voters_give_verdict() {
-    let membership = Membership {
+fn three_voters() -> Membership {
+    Membership {
         log_id: LogId { term: 0, index: 0 },
         committed: true,
         leaving: None,
         voters: (0..3).map(member).collect(),
         learners: [].into(),
-    };
+    }
+}
+
+#[test]
+fn answers_of_three_voters_give_verdict() {
+    let membership = three_voters();
     let overruled = Some(Verdict::Overrule(vec![member(2)]));
     for (answers, is_complete, expected) in [
         (&[Panicked][..], true, None),
@@ -75,10 +100,70 @@ fn answers_of_three_voters_give_verdict() {
         let round = Round {
             me: member(0),
             membership: &membership,
-            answers: (0..).map(member).zip(answers.iter().copied()).collect(),
+            replies: (0..)
+                .map(member)
+                .zip(answers.iter().map(|answer| reply(*answer, OLD)))
+                .collect(),
         };
         assert_eq!(round.verdict(is_complete), expected, "{answers:?}");
     }
+}
+
+#[test]
+fn verdict_needs_the_result_of_each_other_build() {
+    let membership = three_voters();
+    let stored = Some(Verdict::Store);
+    // Member 9 has been removed.
+    for (other, third, expected) in [
+        (other(2, false), None, None),
+        (other(2, false), Some(reply(Behind, NEW)), None),
+        (other(2, false), Some(reply(Panicked, OLD)), stored.clone()),
+        (
+            other(2, false),
+            Some(reply(Past, OLD)),
+            Some(Verdict::Overrule(vec![member(2)])),
+        ),
+        (other(2, false), Some(reply(Abstains, OLD)), None),
+        (
+            other(9, true),
+            Some(reply(Past, OLD)),
+            Some(Verdict::Overrule(vec![member(2)])),
+        ),
+        (other(9, false), None, stored.clone()),
+        (other(9, true), Some(reply(Panicked, OLD)), None),
+        (other(9, true), Some(reply(Panicked, NEW)), stored.clone()),
+        (other(9, true), Some(reply(Stored, OLD)), stored),
+    ] {
+        let witness = Reply {
+            others: vec![other],
+            ..reply(Panicked, OLD)
+        };
+        let replies = [reply(Panicked, OLD), witness].into_iter().chain(third);
+        let round = Round {
+            me: member(0),
+            membership: &membership,
+            replies: (0..).map(member).zip(replies).collect(),
+        };
+        assert_eq!(round.verdict(true), expected, "{round:?}");
+    }
+}
+
+#[test]
+fn other_build_counts_for_undecided_entries_from_before_its_loss() {
+    let mut builds = OtherBuilds::default();
+    assert!(builds.update(vec![other(1, true)], 3, 3));
+    assert!(!builds.update(vec![other(1, false)], 5, 5));
+    assert_eq!(builds.at(99), [other(1, true)]);
+    let recalled = OtherBuilds::recall(builds.all().to_vec(), 8);
+    assert!(builds.update(Vec::new(), 8, 7));
+    assert_eq!(builds.all(), recalled.all());
+    assert!(!builds.update(Vec::new(), 20, 7));
+    assert_eq!(builds.at(7).len(), 1);
+    assert_eq!(builds.at(8), []);
+    assert!(builds.update(Vec::new(), 20, 8));
+    assert_eq!(builds.all(), []);
+    assert!(builds.learn(other(1, true), 7) && !builds.learn(other(1, true), 7));
+    assert_eq!(builds.all(), recalled.all());
 }
 
 #[test]

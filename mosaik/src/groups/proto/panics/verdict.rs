@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::builds::{Build, OtherBuild};
 use crate::{compact::VecMap, groups::proto::membership::Membership, id::MemberId};
 
 /// One member's knowledge of a panic. The encoding is part of the protocol.
@@ -25,6 +26,25 @@ pub(crate) enum Answer {
     Unaware,
 }
 
+/// An answer, and the builds that bear on it. The encoding is part of the protocol.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Reply {
+    pub(crate) answer: Answer,
+    /// `None` for a version before 0.1.4.
+    pub(crate) build: Option<Build>,
+    /// The members that may have answered the entry with another build.
+    pub(crate) others: Vec<OtherBuild>,
+}
+
+impl Reply {
+    /// Stands for the reply of a version before 0.1.4.
+    pub(crate) const UNAWARE: Self = Self {
+        answer: Answer::Unaware,
+        build: None,
+        others: Vec::new(),
+    };
+}
+
 /// The next step for a panic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
@@ -42,8 +62,8 @@ pub(crate) enum Verdict {
 pub(crate) struct Round<'a> {
     pub(crate) me: MemberId,
     pub(crate) membership: &'a Membership,
-    /// Includes the answer of the local member.
-    pub(crate) answers: VecMap<MemberId, Answer>,
+    /// Includes the reply of the local member.
+    pub(crate) replies: VecMap<MemberId, Reply>,
 }
 
 impl Round<'_> {
@@ -59,12 +79,19 @@ impl Round<'_> {
         if self.has(Answer::Succeeded) {
             return Some(self.overrule(Answer::Succeeded));
         }
+        // The snapshot may hold the success of another build, which no replay shows any more.
+        if self.has(Answer::Past) && self.unheard().next().is_some() {
+            return Some(self.overrule(Answer::Past));
+        }
+        if self.awaited().is_some() {
+            return None;
+        }
         if self.is_majority(|answer| answer == Answer::Stored) {
             return Some(Verdict::Settle);
         }
         // An observer may reach only some members, so it must not decide for the group.
         let is_member = self.membership.members().contains(&self.me);
-        let is_first_round = self.answers.get(&self.me) != Some(&Answer::Stored);
+        let is_first_round = self.answer(&self.me) != Some(Answer::Stored);
         let agrees = |answer| matches!(answer, Answer::Panicked | Answer::Stored);
         if is_member && is_first_round && self.is_majority(agrees) {
             return Some(Verdict::Store);
@@ -73,7 +100,10 @@ impl Round<'_> {
             return Some(self.overrule(Answer::Past));
         }
         let has_result = |answer| answer != Answer::Behind;
-        let results = self.answers.values().filter(|answer| has_result(**answer));
+        let results = self
+            .replies
+            .values()
+            .filter(|reply| has_result(reply.answer));
         let is_final = match is_member {
             true => self.has(Answer::Unaware) || self.is_majority(has_result),
             false => results.count() > 1,
@@ -85,17 +115,63 @@ impl Round<'_> {
         })
     }
 
+    /// A member that may have acknowledged a success, and whose result the round lacks.
+    pub(crate) fn awaited(&self) -> Option<OtherBuild> {
+        let members = self.membership.members();
+        let can_return = |other: &OtherBuild| {
+            other.is_expected || members.iter().any(|member| member.peer == other.peer)
+        };
+        self.unheard()
+            .find(|other| !self.has_result_of(other) && can_return(other))
+            .copied()
+    }
+
+    /// The members that may have answered the entry, with a build that is not known to panic there.
+    fn unheard(&self) -> impl Iterator<Item = &OtherBuild> {
+        let panics = |build: Build| {
+            self.replies.values().any(|reply| match reply.answer {
+                Answer::Panicked => reply.build == Some(build),
+                // A first round has had the results of all builds.
+                Answer::Stored => true,
+                _ => false,
+            })
+        };
+        let others = self.replies.values().flat_map(|reply| &reply.others);
+        others.filter(move |other| !panics(other.build))
+    }
+
+    /// The member may have another incarnation and another build by now.
+    fn has_result_of(&self, other: &OtherBuild) -> bool {
+        let mut replies = self
+            .replies
+            .iter()
+            .filter(|(member, _)| member.peer == other.peer);
+        replies.any(|(_, reply)| match reply.answer {
+            Answer::Behind => false,
+            // After a rollback, the stored digests of a success contradict the replay.
+            Answer::Abstains => reply.build == Some(other.build),
+            _ => true,
+        })
+    }
+
+    fn answer(&self, member: &MemberId) -> Option<Answer> {
+        self.replies.get(member).map(|reply| reply.answer)
+    }
+
     fn has(&self, wanted: Answer) -> bool {
-        self.answers.values().any(|answer| *answer == wanted)
+        self.replies.values().any(|reply| reply.answer == wanted)
     }
 
     fn is_majority(&self, counts: fn(Answer) -> bool) -> bool {
         self.membership
-            .is_quorum(|voter| self.answers.get(voter).copied().is_some_and(counts))
+            .is_quorum(|voter| self.answer(voter).is_some_and(counts))
     }
 
     fn overrule(&self, wanted: Answer) -> Verdict {
-        let sources = self.answers.iter().filter(|(_, answer)| **answer == wanted);
+        let sources = self
+            .replies
+            .iter()
+            .filter(|(_, reply)| reply.answer == wanted);
         Verdict::Overrule(sources.map(|(member, _)| *member).collect())
     }
 }

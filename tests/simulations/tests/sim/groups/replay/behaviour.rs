@@ -109,13 +109,16 @@ fn contradicted_members_pay_nothing_until_the_rollback() {
                 world.sleep(Duration::from_secs(5)).await;
                 office.check_keys();
                 until_contradicted(&office, ALL).await;
-                assert!(!office.exports_current_state(0).await);
+                for at in [0, 1] {
+                    let export = office.export(at).await;
+                    assert!(export.is_contradicted() && !export.is_current());
+                }
                 assert_eq!(office.bank.0.lock().unwrap().len(), 3);
             }
             office.deploy(ALL, Stop::Orderly, buggy::join).await;
             office.work(0).await;
             office.check().await;
-            assert!(office.exports_current_state(0).await);
+            assert!(office.export(0).await.is_current());
         });
     }
 }

@@ -1,5 +1,6 @@
 //! A new build replays the log, and must not change what an earlier build has acknowledged.
 
+mod absent_fix;
 mod behaviour;
 mod builds;
 mod campaign;

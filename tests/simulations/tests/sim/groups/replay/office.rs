@@ -12,6 +12,7 @@ use std::{
 use futures::future::join_all;
 use mosaik::{
     GroupError, Network,
+    groups::Exporting,
     insight::Severity,
     sim::{Host, World},
 };
@@ -110,28 +111,29 @@ impl Office {
         let repaired = network
             .groups()
             .repair("invoices", self.host(at).peer(), None);
-        assert_eq!(Box::pin(repaired).await.unwrap().len(), 2);
+        assert_eq!(
+            Box::pin(repaired).await.unwrap().len(),
+            self.running().len() - 1
+        );
     }
 
     /// Waits until each member counts towards a majority again, after any repair.
     pub(super) async fn until_confirmed(&self) {
         let (network, _) = self.node(0).unwrap();
-        let verify = || Box::pin(network.groups().verify("invoices", None));
-        while !verify()
-            .await
-            .is_ok_and(|it| it.is_equal() && it.unconfirmed.is_empty())
-        {
-            self.world.sleep(Duration::from_millis(100)).await;
-        }
+        let is_confirmed = async || {
+            let verified = Box::pin(network.groups().verify("invoices", None)).await;
+            verified.is_ok_and(|it| it.is_equal() && it.unconfirmed.is_empty())
+        };
+        self.until_async("confirmed members", is_confirmed).await;
     }
 
-    /// Whether a backup would accept the state of a host.
-    pub(super) async fn exports_current_state(&self, at: usize) -> bool {
-        let (network, _) = self.node(at).unwrap();
+    /// Exports the state of a host through the first host.
+    pub(super) async fn export(&self, at: usize) -> Exporting {
+        let (network, _) = self.node(0).unwrap();
         let export = network
             .groups()
             .export("invoices", Some(self.host(at).peer()), None);
-        Box::pin(export).await.unwrap().is_current()
+        Box::pin(export).await.unwrap()
     }
 
     pub(super) async fn stop(&self, at: usize, stop: Stop) {
@@ -148,9 +150,14 @@ impl Office {
     }
 
     pub(super) async fn start(&self, at: usize, build: Build) {
+        self.launch(at, build).await;
+        self.until_online(at).await;
+    }
+
+    /// Like `start`, without waiting for the member.
+    pub(super) async fn launch(&self, at: usize, build: Build) {
         self.builds.lock().unwrap().insert(at, build);
         self.host(at).restart().await;
-        self.until_online(at).await;
     }
 
     /// Stops all of these hosts, and then starts a build on them.
@@ -185,6 +192,12 @@ impl Office {
         }
         let is_paid = || self.running().iter().all(|(_, it)| it.books().1 == 0);
         self.until("paid invoices", is_paid).await;
+    }
+
+    /// Forgets the result of the last invoice, which an operator gives up.
+    pub(super) fn give_up_last(&self) {
+        let (invoice, _) = self.results.lock().unwrap().pop_last().unwrap();
+        self.bank.0.lock().unwrap().remove(&invoice);
     }
 
     /// Lets a timer panic.

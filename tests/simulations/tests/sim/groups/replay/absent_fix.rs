@@ -1,0 +1,107 @@
+//! The only member with a fix acknowledges a call, and is lost before the other members can ask it.
+
+use std::{sync::Arc, time::Duration};
+
+use mosaik::sim::World;
+use mosaik_tests::{Observed as _, Simulation};
+
+use super::{
+    builds::{buggy, fixed},
+    office::{Office, Stop},
+};
+
+const FOUR: Simulation = Simulation::DEFAULT.hosts(4);
+
+#[test]
+fn success_lasts_until_its_member_returns() {
+    FOUR.run(async |world| {
+        let office = after_lost_success(world).await;
+        office.start(0, fixed::join).await;
+        office.check().await;
+        office.work(1).await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn success_outlasts_a_restart_of_the_other_members() {
+    FOUR.run(async |world| {
+        let office = after_lost_success(world).await;
+        for at in [1, 2] {
+            office.stop(at, Stop::PowerCut).await;
+        }
+        for at in [1, 2] {
+            office.launch(at, buggy::join).await;
+        }
+        until_waiting(&office).await;
+        office.start(0, fixed::join).await;
+        office.check().await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn any_member_with_the_fix_restores_the_success() {
+    for is_newcomer in [false, true] {
+        FOUR.run(async |world| {
+            let office = after_lost_success(world).await;
+            // This outlasts `evict_after`.
+            world.sleep(Duration::from_secs(35)).await;
+            match is_newcomer {
+                true => office.add(3, fixed::join).await,
+                false => office.deploy(&[1], Stop::Orderly, fixed::join).await,
+            }
+            office.check().await;
+            office.work(2).await;
+        });
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn repair_gives_the_success_up() {
+    FOUR.run(async |world| {
+        let office = after_lost_success(world).await;
+        office.repair_from(1).await;
+        office.give_up_last();
+        office.work(2).await;
+        office.start(0, fixed::join).await;
+        office.check().await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn panic_does_not_wait_for_a_member_that_cannot_have_succeeded() {
+    FOUR.run(async |world| {
+        let office = Office::open(world, buggy::join).await;
+        // The first member has the same build, and the second has left before the call.
+        for stop in [Stop::Kill, Stop::Orderly] {
+            office.work(0).await;
+            office.stop(0, stop).await;
+            assert_eq!(office.settle(1, 0).await, Some(false));
+            office.start(0, fixed::join).await;
+        }
+        office.check_healthy().await;
+    });
+}
+
+async fn after_lost_success(world: &World) -> Arc<Office> {
+    let office = Office::open(world, buggy::join).await;
+    office.deploy(&[0], Stop::Orderly, fixed::join).await;
+    office.work(0).await;
+    office.give_lead(0).await;
+    office.work(0).await;
+    assert_eq!(office.settle(0, 0).await, Some(true));
+    office.stop(0, Stop::Kill).await;
+    until_waiting(&office).await;
+    office
+}
+
+async fn until_waiting(office: &Office) {
+    let cause = format!("{} may have acknowledged it", office.host(0).peer().short());
+    let waits = |at| office.node(at).is_some() && office.faults(at).concat().contains(&cause);
+    office
+        .until("faults that name the member", || waits(1) && waits(2))
+        .await;
+}
