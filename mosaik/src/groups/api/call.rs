@@ -16,6 +16,9 @@ use crate::{
     wire::{Encodable, Rules},
 };
 
+/// The bytes that are reserved for an encoded call, so that a short call never reallocates.
+const SHORT_CALL: usize = 56;
+
 /// Commands to apply together. Each is encoded as its number, followed by its arguments.
 #[derive(Debug, Default)]
 struct Calls {
@@ -63,7 +66,13 @@ impl Caller {
         arguments: &dyn Encodable,
         may: &dyn Fn(usize) -> Result<(), GroupError>,
     ) -> Call {
-        let command = append_call(self.rules(), Vec::new(), number, arguments).map(Bytes::from);
+        let command = append_call(
+            self.rules(),
+            Vec::with_capacity(SHORT_CALL),
+            number,
+            arguments,
+        )
+        .map(Bytes::from);
         let commands = command.and_then(|command| {
             may(command.len() - size_of_val(&number))?;
             Ok(command)
@@ -87,7 +96,13 @@ impl Caller {
 
     /// Encodes a query at once. The future returns the encoded answer.
     fn ask(self, number: u64, arguments: &dyn Encodable) -> Answer {
-        let query = append_call(self.rules(), Vec::new(), number, arguments).map(Bytes::from);
+        let query = append_call(
+            self.rules(),
+            Vec::with_capacity(SHORT_CALL),
+            number,
+            arguments,
+        )
+        .map(Bytes::from);
         Box::pin(async move { self.answer(&query?).await })
     }
 

@@ -178,6 +178,12 @@ impl PendingCommand {
                 BatchResult::Ended => return Err(self.shared.gone()),
             }
         }
+        // Most calls under load are batched. Without this box, each of them would allocate and copy room for `send_alone`.
+        self.send_alone().boxed().await
+    }
+
+    /// Like `outcome`, for commands that are an item of their own.
+    async fn send_alone(&mut self) -> Result<Blob, GroupError> {
         if !self.has_permits {
             let client = self.shared.client();
             let mut acquire = pin!(client.acquire_permits(&self.shared, self.commands.len()));
@@ -584,6 +590,6 @@ mod tests {
         let mut pending = pending(&shared(&tasks));
         let (held, waits) = (size_of_val(&pending), size_of_val(&pending.outcome()));
         // Both are stored inline in the caller's future.
-        assert!(held <= 256 && waits <= 784, "{held} and {waits} bytes");
+        assert!(held <= 256 && waits <= 64, "{held} and {waits} bytes");
     }
 }
