@@ -359,9 +359,6 @@ impl<'s> Entries<'s> {
                             working.set(rt::sleep(pause()));
                         }
                         self.hand_over(&frame)?;
-                        if self.follows && self.purpose == Purpose::Heartbeat {
-                            tx.write_all(&still_working()?).await?;
-                        }
                     }
                     None => open = false,
                 },
@@ -531,7 +528,7 @@ fn given_up(error: LinkError) -> Result<(), ServeError> {
     }
 }
 
-/// Encodes the keep-alive that a follower sends on a heartbeat, or while it waits for its disk.
+/// Encodes the keep-alive that a follower sends while it waits for its disk.
 fn still_working() -> Result<Vec<u8>, LinkError> {
     Ok(encode_frame(&Answer::Working, ANSWER_FRAME)?)
 }
