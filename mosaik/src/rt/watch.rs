@@ -31,7 +31,11 @@ struct Shared<T> {
 struct Slot<T> {
     version: u64,
     value: T,
+    is_news: Option<Filter<T>>,
 }
+
+/// Decides whether a new value wakes the receivers.
+type Filter<T> = Box<dyn FnMut(&T) -> bool + Send + Sync>;
 
 impl<T> Shared<T> {
     fn read(&self) -> RwLockReadGuard<'_, Slot<T>> {
@@ -52,7 +56,11 @@ impl<T> Sender<T> {
     /// A sender without receivers.
     pub(crate) fn new(value: T) -> Self {
         let shared = Shared {
-            slot: RwLock::new(Slot { version: 0, value }),
+            slot: RwLock::new(Slot {
+                version: 0,
+                value,
+                is_news: None,
+            }),
             changed: Notify::new(),
             senders: AtomicUsize::new(1),
             receivers: AtomicUsize::new(0),
@@ -100,13 +108,17 @@ impl<T> Sender<T> {
     /// Changes the value in place. Notifies receivers if `modify` returns true, and returns that
     /// result.
     pub(crate) fn send_if_modified(&self, modify: impl FnOnce(&mut T) -> bool) -> bool {
-        let modified = {
-            let mut slot = self.shared.write();
-            let modified = modify(&mut slot.value);
-            slot.version += u64::from(modified);
-            modified
-        };
-        if modified {
+        let mut guard = self.shared.write();
+        let slot = &mut *guard;
+        let modified = modify(&mut slot.value);
+        if modified
+            && slot
+                .is_news
+                .as_mut()
+                .is_none_or(|is_news| is_news(&slot.value))
+        {
+            slot.version += 1;
+            drop(guard);
             self.shared.changed.notify_waiters();
         }
         modified
@@ -164,6 +176,12 @@ impl<T> Receiver<T> {
         let slot = self.shared.read();
         self.seen = slot.version;
         Ref(slot)
+    }
+
+    /// From now on, a value counts as changed only if `is_news` says so. This holds for all receivers. Use it for a
+    /// channel whose sender belongs to another library.
+    pub(crate) fn filter_changes(&self, is_news: Filter<T>) {
+        self.shared.write().is_news = Some(is_news);
     }
 
     /// Marks the current value as unseen.
@@ -336,5 +354,21 @@ mod tests {
             task.await.unwrap();
         }
         assert!(order.lock().unwrap().is_sorted());
+    }
+
+    #[test]
+    fn filtered_value_is_stored_without_a_change() {
+        let (sender, mut receiver) = channel(0);
+        sender
+            .subscribe()
+            .filter_changes(Box::new(|value| *value > 1));
+        for (value, is_news) in [(1, false), (2, true)] {
+            sender.send_replace(value);
+            assert_eq!(
+                futures::FutureExt::now_or_never(receiver.changed()).is_some(),
+                is_news
+            );
+            assert_eq!(*receiver.borrow(), value);
+        }
     }
 }

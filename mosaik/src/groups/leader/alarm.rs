@@ -124,6 +124,7 @@ impl Alarm {
                 .wait_for(|it| it.applied.is_some_and(|at| at.term >= term))
                 .await,
         );
+        let mut facts = self.applied.watch_facts();
         let next = |known: &MachineStatus| known.timers.next;
         loop {
             let due = next(&progress.borrow());
@@ -144,7 +145,7 @@ impl Alarm {
             tokio::select! {
                 biased;
                 () = self.state.tasks.opened(term), if lead.is_task_late => lead.is_task_late = false,
-                () = progress.wait_for(|it| next(it) != due).map(drop) => lead.set_at = self.now(),
+                () = facts.wait_for(|it| next(it) != due).map(drop) => lead.set_at = self.now(),
                 () = elapsed => {}
             }
         }

@@ -42,6 +42,8 @@ struct AppliedInner {
     /// The group time that commands last saw, and the local time at which it was published.
     time: Mutex<Option<(u64, Instant)>>,
     progress: watch::Sender<Progress>,
+    /// See [`Applied::watch_facts`].
+    facts: watch::Sender<Progress>,
     snapshots: Mutex<Snapshots>,
 }
 
@@ -95,6 +97,19 @@ impl Progress {
         self.applied.is_some_and(|applied| applied.term > 0)
     }
 
+    /// Compares the fields that change rarely. `commands` matters because it decides conflicts between charters.
+    pub(crate) fn differs_in_facts(&self, other: &Self) -> bool {
+        self.is_established() != other.is_established()
+            || self.commands != other.commands
+            || self.timer_panics.0 != other.timer_panics.0
+            || self.membership != other.membership
+            || !(Arc::ptr_eq(&self.used, &other.used) || self.used == other.used)
+            || self.superseded != other.superseded
+            || self.switched_at != other.switched_at
+            || self.snapshot_failure != other.snapshot_failure
+            || self.halted != other.halted
+    }
+
     /// Whether a member is in the last membership that was applied.
     pub(crate) fn lists(&self, member: &MemberId) -> bool {
         let membership = self.membership.as_ref();
@@ -113,6 +128,11 @@ impl Applied {
     /// never lags.
     pub(crate) fn watch(&self) -> watch::Receiver<Progress> {
         self.shared.progress.subscribe()
+    }
+
+    /// Like `watch`, with an update only if [a fact](Progress::differs_in_facts) or the next timer changes.
+    pub(crate) fn watch_facts(&self) -> watch::Receiver<Progress> {
+        self.shared.facts.subscribe()
     }
 
     pub(crate) fn recorder(&self) -> &Arc<Recorder> {
@@ -153,6 +173,7 @@ impl Applied {
                 recorder,
                 time: Mutex::new(None),
                 progress: watch::Sender::default(),
+                facts: watch::Sender::default(),
                 snapshots: Mutex::new(snapshots),
             }),
         }
@@ -170,7 +191,7 @@ impl Applied {
             *time = Some((applier.now(), rt::now()));
         }
         drop(time);
-        self.shared.progress.send_if_modified(|progress| {
+        self.change(|progress| {
             let (membership, at) = applier.membership();
             let known = progress.membership.as_ref().map(|known| known.log_id);
             if known != at
@@ -211,7 +232,7 @@ impl Applied {
         if failure.is_none() {
             lock(&self.shared.snapshots).retry.reset();
         }
-        self.shared.progress.send_if_modified(|progress| {
+        self.change(|progress| {
             let changed = progress.snapshot_failure != failure;
             progress.snapshot_failure = failure;
             changed
@@ -242,9 +263,27 @@ impl Applied {
     /// Publishes a fatal error and converts it to an I/O error.
     pub(super) fn halt(&self, halt: FatalError) -> io::Error {
         tracing::error!(%halt, "the state machine of a group has stopped");
-        self.shared.progress.send_modify(|progress| {
+        self.change(|progress| {
             progress.halted.get_or_insert(halt.clone());
+            true
         });
         io::Error::other(halt)
+    }
+
+    /// `modify` returns whether it has changed the progress.
+    fn change(&self, modify: impl FnOnce(&mut Progress) -> bool) {
+        self.shared.progress.send_if_modified(|progress| {
+            let is_modified = modify(progress);
+            // Under this lock, the facts are never older than the progress that a watcher has read.
+            self.shared.facts.send_if_modified(|facts| {
+                let is_new =
+                    facts.differs_in_facts(progress) || facts.timers.next != progress.timers.next;
+                if is_new {
+                    facts.clone_from(progress);
+                }
+                is_new
+            });
+            is_modified
+        });
     }
 }

@@ -78,13 +78,21 @@ pub(super) async fn publish(server: Arc<Server>, status: watch::Sender<Status>) 
     let mut contradiction = server.contradiction.subscribe();
     let mut fresh_until = rt::now();
     let mut instants = RealInstants::default();
+    // Otherwise each entry wakes this task and a task of openraft on each follower.
     let mut known_role = None;
+    role_metrics.filter_changes(Box::new(move |role| {
+        let is_news = known_role.as_ref().is_none_or(|known| differs(known, role));
+        if is_news {
+            known_role = Some(role.clone());
+        }
+        is_news
+    }));
+    role_metrics.mark_changed();
     loop {
-        let is_news = |role: &_| known_role.as_ref().is_none_or(|known| differs(known, role));
         let changed = tokio::select! {
             biased;
             Ok(()) = contradiction.changed() => true,
-            changed = role_metrics.wait_for(is_news) => changed.is_ok(),
+            changed = role_metrics.changed() => changed.is_ok(),
             changed = async {
                 rt::sleep_until(fresh_until).await;
                 positions.changed().await
@@ -104,7 +112,6 @@ pub(super) async fn publish(server: Arc<Server>, status: watch::Sender<Status>) 
                 // The role must end together with the reason for the stop.
                 break;
             }
-            known_role = Some(role_metrics.clone());
             build_status(
                 &role_metrics,
                 &positions,

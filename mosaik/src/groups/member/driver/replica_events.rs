@@ -3,7 +3,7 @@
 //! Log positions change constantly in a busy group, so these events are rate limited. All other
 //! changes wake the driver immediately.
 
-use std::{future::pending, sync::Arc, time::Duration};
+use std::{future::pending, time::Duration};
 
 use crate::{
     groups::{
@@ -20,6 +20,8 @@ const PACE: Duration = Duration::from_millis(25);
 pub(crate) struct ReplicaEvents {
     raft: Option<Raft>,
     machine: watch::Receiver<MachineStatus>,
+    /// Like `machine`, without an update for each entry.
+    facts: watch::Receiver<MachineStatus>,
     followed: watch::Receiver<FollowStatus>,
     /// The statuses at the last event.
     known: (Status, MachineStatus),
@@ -37,11 +39,13 @@ impl ReplicaEvents {
     pub(crate) fn new(
         raft: Option<(watch::Receiver<Status>, watch::Receiver<bool>)>,
         machine: watch::Receiver<MachineStatus>,
+        facts: watch::Receiver<MachineStatus>,
         followed: watch::Receiver<FollowStatus>,
     ) -> Self {
         Self {
             raft: raft.map(|(status, awake)| Raft { status, awake }),
             machine,
+            facts,
             followed,
             known: Default::default(),
             next_position_event: rt::now(),
@@ -63,7 +67,7 @@ impl ReplicaEvents {
     /// Waits for the next event. This method is cancel safe.
     pub(crate) async fn next(&mut self) {
         // Use cloned receivers, which check the current value before they wait.
-        let (mut raft_status, mut facts) = (self.raft().cloned(), self.machine.clone());
+        let (mut raft_status, mut facts) = (self.raft().cloned(), self.facts.clone());
         let (known_raft, known_machine) = &self.known;
         let raft_status = async {
             match &mut raft_status {
@@ -75,7 +79,7 @@ impl ReplicaEvents {
             }
         };
         let facts = async {
-            let fixture = facts.wait_for(|now| machine_changed(known_machine, now));
+            let fixture = facts.wait_for(|now| known_machine.differs_in_facts(now));
             fixture.await.is_ok()
         };
         let (status, awake) = match &mut self.raft {
@@ -122,23 +126,9 @@ fn raft_changed(before: &Status, now: &Status) -> bool {
         || before.stopped != now.stopped
 }
 
-/// Whether the machine status changed, ignoring log positions. `commands` matters because it
-/// decides conflicts between charters.
-fn machine_changed(before: &MachineStatus, now: &MachineStatus) -> bool {
-    before.is_established() != now.is_established()
-        || before.commands != now.commands
-        || before.timer_panics.0 != now.timer_panics.0
-        || before.membership != now.membership
-        || !(Arc::ptr_eq(&before.used, &now.used) || before.used == now.used)
-        || before.superseded != now.superseded
-        || before.switched_at != now.switched_at
-        || before.snapshot_failure != now.snapshot_failure
-        || before.halted != now.halted
-}
-
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
+    use std::{collections::BTreeSet, sync::Arc};
 
     use futures::FutureExt as _;
 
@@ -171,7 +161,12 @@ mod tests {
                 awake,
                 machine,
                 followed,
-                news: ReplicaEvents::new(Some((status, is_awake)), applied, follows),
+                news: ReplicaEvents::new(
+                    Some((status, is_awake)),
+                    applied.clone(),
+                    applied,
+                    follows,
+                ),
             }
         }
 

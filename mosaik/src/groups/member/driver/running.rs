@@ -89,7 +89,12 @@ impl Running {
         let raft = node.as_ref().map(|node| (node.status(), node.awake()));
         Self {
             charter,
-            news: ReplicaEvents::new(raft, parts.applied.watch(), followed),
+            news: ReplicaEvents::new(
+                raft,
+                parts.applied.watch(),
+                parts.applied.watch_facts(),
+                followed,
+            ),
             replica: Replica::new(parts, node, &tasks),
             tasks,
             informers: Informers::default(),
