@@ -20,6 +20,7 @@ mod causes;
 mod close;
 mod connection;
 mod connections;
+mod crypto;
 mod endpoint;
 mod iroh;
 mod link;

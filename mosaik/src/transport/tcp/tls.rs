@@ -25,7 +25,10 @@ use tokio_rustls::{
 };
 use zeroize::Zeroizing;
 
-use crate::id::{PeerId, SecretKey};
+use crate::{
+    id::{PeerId, SecretKey},
+    transport::crypto::provider,
+};
 
 /// The DER bytes before an Ed25519 public key (RFC 8410, section 4).
 const PUBLIC_KEY_PREFIX: &[u8] = b"\x30\x2a\x30\x05\x06\x03\x2b\x65\x70\x03\x21\x00";
@@ -35,7 +38,7 @@ const SECRET_KEY_PREFIX: &[u8] =
 
 pub(super) fn acceptor(key: Arc<CertifiedKey>, peer: PeerId) -> Result<TlsAcceptor, Error> {
     let own = AlwaysResolvesServerRawPublicKeys::new(key);
-    let mut config = ServerConfig::builder_with_provider(provider().into())
+    let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(Arc::new(ExpectedKey(public_der(peer))))
         .with_cert_resolver(Arc::new(own));
@@ -46,7 +49,7 @@ pub(super) fn acceptor(key: Arc<CertifiedKey>, peer: PeerId) -> Result<TlsAccept
 
 pub(super) fn connector(key: Arc<CertifiedKey>, peer: PeerId) -> Result<TlsConnector, Error> {
     let own = AlwaysResolvesClientRawPublicKeys::new(key);
-    let mut config = ClientConfig::builder_with_provider(provider().into())
+    let mut config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(ExpectedKey(public_der(peer))))
@@ -81,14 +84,6 @@ impl ExpectedKey {
             Err(CertificateError::ApplicationVerificationFailure.into())
         }
     }
-}
-
-#[allow(
-    deprecated,
-    reason = "ring has no post-quantum algorithms, but QUIC uses it too; only newer rustls versions warn"
-)]
-fn provider() -> crypto::CryptoProvider {
-    ring::default_provider()
 }
 
 /// The methods that the verifiers of clients and of servers have in common.
