@@ -179,6 +179,7 @@ impl PendingCommand {
             }
         }
         // Most calls under load are batched. Without this box, each of them would allocate and copy room for `send_alone`.
+        // `tests/compare`, "1,024 in flight, leader": 0.97 of the rate of version 0.1.3 with the box, 0.88 without.
         self.send_alone().boxed().await
     }
 

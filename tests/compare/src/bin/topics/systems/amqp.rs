@@ -54,6 +54,7 @@ impl Channel {
     pub(super) async fn open(addr: SocketAddr, certificate: &Path) -> anyhow::Result<Self> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(certificate)?)?;
+        #[expect(deprecated, reason = "`main` installs the default provider")]
         let config = ClientConfig::builder()
             .with_root_certificates(roots)
             .with_no_client_auth();
