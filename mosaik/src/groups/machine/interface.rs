@@ -379,11 +379,12 @@ impl Interface {
 
     /// Adds a timer method. `every` is its period in milliseconds, or 0.
     pub fn timer(&mut self, name: &str, key_type: &str, every: u64) {
-        self.program.schema_mut().add_clause(&TimerMethod {
+        let method = TimerMethod {
             name: name.into(),
             key: key_type.into(),
             every: every.try_into().ok(),
-        });
+        };
+        self.program.schema_mut().add_clause(method.clause());
     }
 
     /// Declares the revisions that the commands can run.
@@ -396,7 +397,7 @@ impl Interface {
     }
 
     pub(crate) fn setting(&mut self, setting: &Setting) {
-        self.program.schema_mut().add_clause(setting);
+        self.program.schema_mut().add_clause(setting.clause());
     }
 
     /// Adds a query.

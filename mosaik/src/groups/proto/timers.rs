@@ -3,7 +3,7 @@
 //! All times are group times, in milliseconds since 1970. Timers fire by due time, then by method name,
 //! then by key. That order is part of the log's meaning, so no version may change it.
 
-use std::{fmt, num::NonZeroU64, sync::Arc};
+use std::{num::NonZeroU64, sync::Arc};
 
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -35,7 +35,14 @@ pub(crate) struct TimerMethod {
 }
 
 impl TimerMethod {
-    /// Reads the text that `Display` writes. That text is part of the disk format.
+    /// Writes the method for a schema. This text is part of the disk format.
+    pub(crate) fn clause(&self) -> String {
+        let mut clause = format!("timer {}({})", self.name, self.key);
+        clause.extend(self.every.map(|every| format!(" every {every} ms")));
+        clause
+    }
+
+    /// Reads a [clause](Self::clause).
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (name, rest) = text.strip_prefix("timer ")?.split_once('(')?;
         let (key, rest) = rest.split_once(')')?;
@@ -57,14 +64,6 @@ impl TimerMethod {
             (&other.name, &other.key) == (&self.name, &self.key)
                 && other.every.is_some() == self.every.is_some()
         })
-    }
-}
-
-impl fmt::Display for TimerMethod {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "timer {}({})", self.name, self.key)?;
-        self.every
-            .map_or(Ok(()), |every| write!(f, " every {every} ms"))
     }
 }
 
@@ -153,8 +152,9 @@ impl Timers {
         for method in old.iter().filter(|method| !new.contains(method)) {
             if let (Some(table), None) = (after.0.remove(&method.name), method.every) {
                 return Err(format!(
-                    "the new types lack the {method}, which is still set {} time(s); keep that method, or order \
+                    "the new types lack the {}, which is still set {} time(s); keep that method, or order \
                      the switch once those timers have fired",
+                    method.clause(),
                     table.due.len()
                 ));
             }
@@ -213,7 +213,7 @@ mod tests {
     fn methods<const N: usize>(texts: [&str; N]) -> [TimerMethod; N] {
         texts.map(|text| {
             let method = TimerMethod::parse(text).unwrap();
-            assert_eq!(method.to_string(), text);
+            assert_eq!(method.clause(), text);
             method
         })
     }

@@ -60,7 +60,7 @@ pub(crate) fn runs(
         return Ok(Runs::Previous);
     }
     if let Some(lost) = written_timers.iter().find(|it| !it.is_among(&timers)) {
-        let lost = lost.to_string();
+        let lost = lost.clause();
         return Err(format!(
             "this program lacks the group's {}; only `previous` can remove a timer or change its key",
             lost.escape_debug()

@@ -31,7 +31,7 @@ impl GroupSchema {
                 _ => return None,
             };
             Some(Method {
-                name: part.what.split('`').nth(1).unwrap_or(unnamed),
+                name: part.method().unwrap_or(unnamed),
                 number: self.is_named.then_some(number),
                 is_command: role == Role::Arguments,
                 takes: &part.full.schema,

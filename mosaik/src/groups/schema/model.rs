@@ -63,9 +63,15 @@ pub(crate) struct GroupSchema {
 /// One type of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Part {
-    /// The use of the type, in words.
+    /// The use of the type, in words. Schemas have no field for a method's name, so it stands here in backticks.
     pub(super) what: String,
     pub(super) full: Arc<FullSchema>,
+}
+
+impl Part {
+    pub(super) fn method(&self) -> Option<&str> {
+        self.what.split('`').nth(1)
+    }
 }
 
 impl GroupSchema {
@@ -142,8 +148,8 @@ impl GroupSchema {
         &self.collections[self.store_commands().len()..]
     }
 
-    pub(crate) fn add_clause(&mut self, clause: &dyn fmt::Display) {
-        self.collections.push(clause.to_string());
+    pub(crate) fn add_clause(&mut self, clause: String) {
+        self.collections.push(clause);
         self.collections.order();
     }
 
@@ -293,7 +299,7 @@ impl GroupSchema {
             .parts
             .iter()
             .filter(|(key, _)| key.0 == Role::Arguments && !other.parts.contains_key(key));
-        missing.map(|(_, part)| part.what.split('`').nth(1).unwrap_or(&part.what))
+        missing.map(|(_, part)| part.method().unwrap_or(&part.what))
     }
 }
 

@@ -118,7 +118,7 @@ mod tests {
     #[test]
     fn later_revision_is_a_setting_before_all_timers() {
         let mut first = GroupSchema::default();
-        first.add_clause(&"timer tick()");
+        first.add_clause("timer tick()".into());
         let second = first.at_revision(2);
         assert_eq!(second.collections, ["with revision 2", "timer tick()"]);
         assert!(Setting::parse(&second.collections[0]).is_some());

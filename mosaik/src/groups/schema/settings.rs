@@ -1,9 +1,6 @@
 //! Declarations that change what commands do, and therefore take effect only at a switch.
 
-use std::{
-    fmt,
-    sync::{Arc, Mutex},
-};
+use std::sync::{Arc, Mutex};
 
 use super::revision::FIRST_REVISION;
 use crate::{compact::VecMap, rt::lock};
@@ -18,7 +15,17 @@ pub(crate) struct Setting {
 }
 
 impl Setting {
-    /// Reads the text that `Display` writes. That text is part of the disk format.
+    /// Writes the setting for a schema. This text is part of the disk format.
+    pub(crate) fn clause(&self) -> String {
+        let mut clause = format!("with {} {}", self.kind, self.names.join(" "));
+        if !self.values.is_empty() {
+            clause.push_str(" =");
+        }
+        clause.extend(self.values.iter().map(|value| format!(" {value}")));
+        clause
+    }
+
+    /// Reads a [clause](Self::clause).
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (kind, rest) = text.strip_prefix("with ")?.split_once(' ')?;
         let (names, values) = rest.split_once(" = ").unwrap_or((rest, ""));
@@ -32,7 +39,7 @@ impl Setting {
 
     /// Identifies the setting within its program.
     pub(crate) fn id(&self) -> SettingId {
-        let digest = blake3::hash(self.to_string().as_bytes());
+        let digest = blake3::hash(self.clause().as_bytes());
         SettingId(u64::from_le_bytes(std::array::from_fn(|at| {
             digest.as_bytes()[at]
         })))
@@ -42,16 +49,6 @@ impl Setting {
     pub(crate) fn among<'a>(&self, others: &'a [Self]) -> Option<&'a Self> {
         let mut others = others.iter().filter(|it| it.kind == self.kind);
         others.find(|other| self.names.iter().any(|it| other.names.contains(it)))
-    }
-}
-
-impl fmt::Display for Setting {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "with {} {}", self.kind, self.names.join(" "))?;
-        if !self.values.is_empty() {
-            f.write_str(" =")?;
-        }
-        self.values.iter().try_for_each(|it| write!(f, " {it}"))
     }
 }
 
@@ -120,7 +117,7 @@ mod tests {
             "with outbox old",
         ];
         let [written, renamed, added] = texts.map(|it| Setting::parse(it).unwrap());
-        assert_eq!([&written, &renamed, &added].map(Setting::to_string), texts);
+        assert_eq!([&written, &renamed, &added].map(Setting::clause), texts);
         let ids = [renamed.id(), added.id()];
         let settings = Settings::new(&[renamed, added], &[written], 1, &Arc::default()).unwrap();
         assert_eq!(
