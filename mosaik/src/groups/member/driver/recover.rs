@@ -132,6 +132,16 @@ enum Successor {
     Waits(String),
 }
 
+/// A survivor's next step towards a descendant. The texts are only shown.
+enum Step {
+    /// No founder may be named.
+    Wait(String),
+    /// Name this founder, and wait for other survivors.
+    Name(MemberId, String),
+    /// Stop for this founder. If this member is the founder, all other survivors have stopped.
+    Proceed(MemberId),
+}
+
 /// Raft is stopped, so that another member can found.
 #[derive(Debug)]
 pub(super) struct Bound {
@@ -278,25 +288,33 @@ impl Recovery {
         let (since, stopped_for) = (lasting.since, lasting.stopped_for);
         let reports = reports(host, &lost);
         let loss = self.loss(host, &lost, since, &reports);
-        let (names, waits) = match self.known(host, rivals, &lost.charter, &loss, stopped_for) {
+        let next = match self.known(host, rivals, &lost.charter, &loss, stopped_for) {
             Successor::None => step(host, &lost, &loss, &reports, stopped_for),
             Successor::Joins(descendant) => {
                 return Ok(Some(self.give_up(&descendant, loss.unfenced())));
             }
-            Successor::Waits(waits) => (None, Some(waits)),
+            Successor::Waits(waits) => Step::Wait(waits),
             Successor::Yields(other) => {
                 self.postpone();
                 let ours = lost.charter.charter_id;
                 self.remember_yield(host, Some((ours, other))).await?;
-                (None, Some(why_yields(host, rivals, ours, other)))
+                Step::Wait(why_yields(host, rivals, ours, other))
             }
+        };
+        let names = match next {
+            Step::Wait(_) => None,
+            Step::Name(founder, _) | Step::Proceed(founder) => Some(founder),
         };
         self.report(host, &lost, names, false);
         let named_for = self.name(&lost, names);
-        self.waits = waits;
-        let Some(founder) = names.filter(|_| self.waits.is_none()) else {
-            return Ok(None);
+        let founder = match next {
+            Step::Proceed(founder) => founder,
+            Step::Wait(why) | Step::Name(_, why) => {
+                self.waits = Some(why);
+                return Ok(None);
+            }
         };
+        self.waits = None;
         let unfenced = loss.unfenced();
         Ok(if founder != host.me() {
             Some(RecoveryRequest::Bind(Box::new(Bound {
@@ -306,6 +324,7 @@ impl Recovery {
                 since: rt::now(),
             })))
         } else if named_for >= NAMED_FOR {
+            // All other survivors are bound, so they acknowledge nothing that the descendant would lack.
             Some(new_descendant(host, &lost, unfenced))
         } else {
             self.waits = Some("waiting for late reports from the other members".into());
@@ -674,17 +693,15 @@ fn later_writer(
         .or(later.map(|(writer, _)| writer))
 }
 
-/// Returns the member that may found now, and the reason to wait. Without such a reason, this member founds
-/// or stops for the founder now.
+/// Chooses the founder, and decides whether the survivors are ready for that founder.
 fn step(
     host: &Host,
     lost: &LostCharter,
     loss: &Loss,
     reports: &VecMap<MemberId, Report>,
     stopped_for: Option<MemberId>,
-) -> (Option<MemberId>, Option<String>) {
+) -> Step {
     let me = host.me();
-    let wait = |names, waits| (names, Some(waits));
     let founder = match refound(loss) {
         Ok(descendant) => descendant.founder,
         Err(waiting) => {
@@ -695,7 +712,7 @@ fn step(
             };
             match judge.and_then(|judge| judge.names) {
                 Some(founder) => founder,
-                None => return wait(None, waiting.to_string()),
+                None => return Step::Wait(waiting.to_string()),
             }
         }
     };
@@ -710,26 +727,26 @@ fn step(
     if let Some(list) = list(silent.chain(followers.map(|(writer, _)| writer))) {
         let waits =
             format!("these peers are connected and do not report that the quorum is lost: {list}");
-        return wait(None, waits);
+        return Step::Wait(waits);
     }
     if let Some(waits) = later_charter(host, lost.charter.charter_id) {
-        return wait(None, waits);
+        return Step::Wait(waits);
     }
     if let Some(writer) = later_writer(host, lost, loss, stopped_for) {
-        return (Some(writer), None);
+        return Step::Proceed(writer);
     }
     let ready = |report: &Report| report.names == Some(founder);
     if founder == me {
         let unbound = reports.iter().filter(|(_, r)| !(ready(r) && r.bound));
         match list(unbound.map(|(member, _)| member)) {
-            Some(list) => wait(Some(me), format!("these members must stop first: {list}")),
-            None => (Some(me), None),
+            Some(list) => Step::Name(me, format!("these members must stop first: {list}")),
+            None => Step::Proceed(me),
         }
     } else if reports.get(&founder).is_some_and(ready) {
-        (Some(founder), None)
+        Step::Proceed(founder)
     } else {
         let waits = format!("{founder} has the latest log, and will found the new charter");
-        wait(Some(founder), waits)
+        Step::Name(founder, waits)
     }
 }
 
