@@ -142,7 +142,7 @@ pub(super) fn then_arguments(outbox: &str, done: &[Done]) -> Result<Vec<u8>, Gro
 pub(super) fn naming_panics(number: u64, run: impl FnOnce()) {
     if let Err(panic) = rt::caught(run) {
         let text = rt::panic_text(&*panic).unwrap_or("no message");
-        std::panic::resume_unwind(Box::new(format!("message {number}: {text}")));
+        std::panic::resume_unwind(Box::new(encode_panic(number, text)));
     }
 }
 
@@ -151,13 +151,32 @@ pub(super) fn culprit(error: &GroupError, first: u64) -> Option<Block> {
     let GroupError::Panicked { message, .. } = error else {
         return None;
     };
-    let named = message
-        .strip_prefix("message ")
-        .and_then(|it| it.split_once(": "));
-    let named = named.and_then(|(number, text)| Some((number.parse().ok()?, text)));
-    let (number, text) = named.unwrap_or((first, message));
+    let (number, text) = decode_panic(message).unwrap_or((first, message));
     Some(Block {
         number,
         panic: text.into(),
     })
+}
+
+/// A panic travels between nodes only as a text, so this form is part of the wire format.
+fn encode_panic(number: u64, text: &str) -> String {
+    format!("message {number}: {text}")
+}
+
+fn decode_panic(encoded: &str) -> Option<(u64, &str)> {
+    let (number, text) = encoded.strip_prefix("message ")?.split_once(": ")?;
+    Some((number.parse().ok()?, text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn panic_keeps_its_released_form() {
+        let encoded = "message 7: message 9: no";
+        assert_eq!(encode_panic(7, "message 9: no"), encoded);
+        assert_eq!(decode_panic(encoded), Some((7, "message 9: no")));
+        assert_eq!(decode_panic("message lost: no"), None);
+    }
 }

@@ -2,7 +2,7 @@
 
 use crate::{groups::Groups, id::GroupId};
 
-pub(crate) const ABSENT: &str = "the key is unknown or deleted, or all its hosts are away";
+pub(super) const ABSENT: &str = "the key is unknown or deleted, or all its hosts are away";
 
 /// Whether no live node announces a history of the group.
 pub(super) fn is_absent(groups: &Groups, group: &str) -> bool {

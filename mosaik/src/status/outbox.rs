@@ -31,6 +31,20 @@ pub struct OutboxStatus {
     pub oldest_millis: u64,
 }
 
+impl OutboxStatus {
+    /// Names the worst of the `late` lanes. Other versions read the lane from the cause, so its form is part of the wire format.
+    pub(crate) fn blame_lane(&mut self, late: usize, lane: &str, cause: &str) {
+        self.cause = Some(format!("has {late} late lane(s); `{lane}` {cause}"));
+    }
+
+    /// The cause that [`blame_lane`](Self::blame_lane) has given for this lane.
+    #[cfg(any(test, feature = "cli"))]
+    pub(crate) fn cause_of_lane(&self, lane: &str) -> Option<&str> {
+        let (_, blamed) = self.cause.as_ref()?.split_once("; `")?;
+        blamed.strip_prefix(lane)?.strip_prefix("` ")
+    }
+}
+
 /// Whether the messages of an outbox move.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -80,5 +94,22 @@ impl fmt::Display for OutboxFlow {
             Self::Blocked => "blocked",
             Self::Down => "down",
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blamed_lane_keeps_its_released_form() {
+        let mut status = OutboxStatus::default();
+        status.blame_lane(2, "a/12", "fails; `a/1` too");
+        assert_eq!(status.cause_of_lane("a/12"), Some("fails; `a/1` too"));
+        assert_eq!(status.cause_of_lane("a/1"), None);
+        assert_eq!(
+            status.cause.unwrap(),
+            "has 2 late lane(s); `a/12` fails; `a/1` too"
+        );
     }
 }

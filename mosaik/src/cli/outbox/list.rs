@@ -17,7 +17,7 @@ use crate::{
     },
     compact::VecSet,
     network::Network,
-    outbox::operator::{ABSENT, Condition, Operator, OutboxView, split_lane},
+    outbox::operator::{Condition, Operator, OutboxView, split_lane},
     rt,
     status::{OutboxFlow, OutboxStatus, text::escaped},
 };
@@ -167,14 +167,11 @@ impl<'a> Row<'a> {
 
 /// The status of a lane. The leader reports only on the whole outbox, with the cause of its worst lane.
 fn of_lane(view: &OutboxView, age: Duration, all: &OutboxStatus) -> OutboxStatus {
-    let named = all
-        .cause
-        .as_ref()
-        .and_then(|it| it.split_once(&format!("; `{}` ", view.name)));
+    let named = all.cause_of_lane(&view.name);
     let is_late = age >= LATE && all.flow > OutboxFlow::Held;
     let (flow, cause) = match (named, &view.condition) {
-        (Some((_, cause)), _) => (all.flow, Some(cause.into())),
-        (_, Condition::Unreachable(why)) if why == ABSENT => {
+        (Some(cause), _) => (all.flow, Some(cause.into())),
+        (_, Condition::Unreachable(why)) if view.is_key_absent => {
             (OutboxFlow::Down, Some(format!("is down: {why}")))
         }
         (_, Condition::Open) if is_late => (

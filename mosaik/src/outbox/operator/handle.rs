@@ -315,12 +315,14 @@ impl Operator {
                 .oldest
                 .map(|it| UNIX_EPOCH + Duration::from_millis(it.sent)),
             applied: None,
+            is_key_absent: false,
             is_restoring: head.is_restoring,
             condition: condition(group, &head, Receipt::default()),
             name: head.name,
         };
         let link = (group, &view.name);
-        if self.lacks_key(&view) {
+        view.is_key_absent = self.lacks_key(&view);
+        if view.is_key_absent {
             if view.backlog > 0 {
                 view.condition = Condition::Unreachable(ABSENT.into());
             }

@@ -12,7 +12,7 @@ pub use holds::Holds;
 pub use view::{Condition, Message, OperatorError, OutboxView};
 #[cfg(feature = "cli")]
 pub(crate) use {
-    super::{presence::ABSENT, state::lanes::split_lane},
+    super::state::lanes::split_lane,
     connection::FieldKinds,
     positions::{Ends, SavedLink},
 };

@@ -156,7 +156,9 @@ impl Operator {
         // The positions of a deleted key stay in the other states, and concern no restore.
         links.retain(|it| {
             let backlog = || groups.get(it.from.as_str())?.backlog(&it.outbox);
+            let (_, key) = split_lane(&it.outbox);
             it.receiver.is_some()
+                || key.is_none()
                 || !it.to.as_ref().is_some_and(|to| self.is_gone(to, whole))
                 || backlog() != Some(0)
         });

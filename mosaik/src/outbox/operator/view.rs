@@ -24,6 +24,8 @@ pub struct OutboxView {
     pub applied: Option<u64>,
     /// Whether a restore holds the outbox, whatever else stops it.
     pub is_restoring: bool,
+    /// Whether the receiver is a key that no live node holds.
+    pub(crate) is_key_absent: bool,
     /// The condition according to the states of the sender and the receiver. Failed attempts appear only in the leader's status.
     pub condition: Condition,
 }

@@ -148,10 +148,7 @@ impl Report {
         });
         if let Some((problem, worst)) = late.first() {
             let (count, cause) = (late.len(), worst.cause.as_deref().unwrap_or_default());
-            all.cause = Some(format!(
-                "has {count} late lane(s); `{}` {cause}",
-                worst.name
-            ));
+            all.blame_lane(count, &worst.name, cause);
             (all.flow, all.severity) = (worst.flow, problem.as_ref().map(|it| it.severity));
         }
         let mut problems = late.into_iter().filter_map(|(problem, _)| problem);
