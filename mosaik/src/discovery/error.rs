@@ -83,3 +83,20 @@ impl Refusal {
         )
     }
 }
+
+/// Why a peer or a host does not take this node.
+#[derive(Clone, Debug)]
+pub(crate) struct Rejection {
+    pub(crate) text: String,
+    /// Whether different shared secrets would explain the failure.
+    pub(crate) suspects_secret: bool,
+}
+
+impl Rejection {
+    pub(super) fn other(why: &dyn std::fmt::Display) -> Self {
+        Self {
+            text: why.to_string(),
+            suspects_secret: false,
+        }
+    }
+}

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{
     Discovery, Entry, Refusal, RendezvousStatus,
-    error::DialError,
+    error::{DialError, Rejection},
     status::{DiscoveryStatus, RefusalStatus},
 };
 use crate::{
@@ -31,13 +31,15 @@ impl Discovery {
         if !self.catalog().is_empty() {
             return None;
         }
-        self.status().refused_dial(|_| true)
+        self.status()
+            .refused_dial(|_| true)
+            .map(|refusal| refusal.text)
     }
 
     /// Why peers or bootstrap hosts refuse this node, unless a bootstrap peer has admitted it. If another node has,
     /// only the refusal of a bootstrap peer counts. A command proves nothing, since it may have the same wrong secret.
     #[cfg(feature = "cli")]
-    pub(crate) fn rejection(&self) -> Option<String> {
+    pub(crate) fn rejection(&self) -> Option<Rejection> {
         let (status, catalog) = (self.status(), self.catalog());
         let is_given =
             |peer: &PeerId| self.source(peer) == Some(super::proto::candidates::Source::Bootstrap);
@@ -50,7 +52,7 @@ impl Discovery {
         }
         let mut errors = status.sources.iter().filter_map(|it| it.last_error.clone());
         let dial = status.refused_dial(|peer| !catalog.contains(peer));
-        dial.or_else(|| errors.find(|error| error.contains(super::hosts::FOREIGN)))
+        dial.or_else(|| errors.find(|error| error.suspects_secret))
     }
 
     /// Why no other node is known; `None` if one is.
@@ -80,10 +82,10 @@ impl DiscoveryStatus {
         }
         let recent = self.recent_refusals();
         let mut of_others = recent.filter(|refusal| is_apart(&refusal.peer));
-        of_others.find_map(lasting_refusal)
+        Some(of_others.find_map(lasting_refusal)?.text)
     }
 
-    fn refused_dial(&self, concerns: impl Fn(&PeerId) -> bool) -> Option<String> {
+    fn refused_dial(&self, concerns: impl Fn(&PeerId) -> bool) -> Option<Rejection> {
         self.recent_refusals()
             .filter(|it| matches!(it.reason, Refusal::Dial(_)) && concerns(&it.peer))
             .find_map(lasting_refusal)
@@ -127,7 +129,7 @@ impl DiscoveryStatus {
 }
 
 /// Describes the refusal if it will persist until a node is reconfigured.
-fn lasting_refusal(refusal: &RefusalStatus) -> Option<String> {
+fn lasting_refusal(refusal: &RefusalStatus) -> Option<Rejection> {
     let peer = refusal.peer.short();
     let (subject, error) = match &refusal.reason {
         Refusal::Dial(DialError::Connect(error)) => (format!("{peer} refused this node"), error),
@@ -137,12 +139,15 @@ fn lasting_refusal(refusal: &RefusalStatus) -> Option<String> {
     match error {
         ConnectError::Refused {
             code:
-                CloseCode::NetworkMismatch
+                code @ (CloseCode::NetworkMismatch
                 | CloseCode::NotAdmitted
                 | CloseCode::VersionMismatch
-                | CloseCode::IdentityInUse,
+                | CloseCode::IdentityInUse),
             reason,
-        } => Some(format!("{subject}: {reason}")),
+        } => Some(Rejection {
+            text: format!("{subject}: {reason}"),
+            suspects_secret: *code == CloseCode::NotAdmitted,
+        }),
         _ => None,
     }
 }

@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 use crate::{
     compact::VecMap,
     discovery::{
+        error::Rejection,
         proto::{
             Time,
             candidates::{Candidates, Source},
@@ -68,9 +69,12 @@ impl Finder {
     ///
     /// A failure counts as a finished lookup, so groups do not wait for a failing source.
     pub(in crate::discovery) fn failed(&self, error: impl Display) {
-        let error = error.to_string();
-        tracing::debug!(source = %self.source, %error, "looking for peers failed");
-        self.update(Some(error));
+        self.rejected(Rejection::other(&error));
+    }
+
+    pub(super) fn rejected(&self, why: Rejection) {
+        tracing::debug!(source = %self.source, error = %why.text, "looking for peers failed");
+        self.update(Some(why));
     }
 
     /// Reports a successful lookup. Call after each lookup, even if it found no peers.
@@ -90,7 +94,7 @@ impl Finder {
         self.shared.rendezvous.state().sources[&self.source].has_looked
     }
 
-    fn update(&self, error: Option<String>) {
+    fn update(&self, error: Option<Rejection>) {
         if let Some(state) = self.shared.rendezvous.state().sources.get_mut(&self.source) {
             state.has_looked = true;
             state.last_error = error;
@@ -119,7 +123,7 @@ struct SourceState {
     since: Instant,
     has_looked: bool,
     expects_more: bool,
-    last_error: Option<String>,
+    last_error: Option<Rejection>,
 }
 
 impl Rendezvous {
@@ -244,7 +248,7 @@ pub(crate) struct SourceStatus {
     /// Whether the first lookup has finished.
     pub(crate) has_looked: bool,
     /// Why the last lookup failed.
-    pub(crate) last_error: Option<String>,
+    pub(crate) last_error: Option<Rejection>,
 }
 
 impl Display for SourceStatus {
@@ -253,7 +257,7 @@ impl Display for SourceStatus {
         let (source, found, since) = (self.source, self.found, self.since.as_secs());
         write!(f, "{source}: {found} peer(s) found in {since} s")?;
         match &self.last_error {
-            Some(error) => write!(f, "; the last lookup failed: {error}"),
+            Some(error) => write!(f, "; the last lookup failed: {}", error.text),
             None if !self.has_looked => write!(f, "; the first lookup is still running"),
             None => Ok(()),
         }

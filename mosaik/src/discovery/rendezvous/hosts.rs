@@ -29,7 +29,7 @@ use question::{Answer, Question};
 use super::Finder;
 use crate::{
     compact::{Order as _, VecMap},
-    discovery::{proto::candidates::Source, shared::DiscoveryInner},
+    discovery::{error::Rejection, proto::candidates::Source, shared::DiscoveryInner},
     id::{PeerAddr, PeerId},
     rt::{self, join_all},
 };
@@ -45,7 +45,7 @@ const MAX_ADDRS: usize = 64;
 /// Maximum number of questions that are answered concurrently. Further connections wait.
 const MAX_QUESTIONS: usize = 16;
 /// The error for a host that takes the question, and gives no valid answer.
-pub(in crate::discovery) const FOREIGN: &str = "no node of this network answers there; if a node runs there, the network names or the shared secrets differ";
+const FOREIGN: &str = "no node of this network answers there; if a node runs there, the network names or the shared secrets differ";
 
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
@@ -90,20 +90,23 @@ async fn look_up(finder: Finder, key: Key, names: Vec<String>) {
         let is_silent = AtomicBool::new(false);
         let lookups = names.iter().map(async |name| {
             let found = find(&key, name, &is_silent).await;
-            let peers = found.map_err(|error| format!("{name}: {error}"))?;
+            let peers = found.map_err(|error| Rejection {
+                text: format!("{name}: {}", error.text),
+                ..error
+            })?;
             peers.into_iter().for_each(|addr| finder.found(addr));
-            Ok::<_, String>(())
+            Ok::<_, Rejection>(())
         });
         match join_all(lookups)
             .await
             .into_iter()
             .filter_map(Result::err)
-            .max_by_key(|error| error.contains(FOREIGN))
+            .max_by_key(|error| error.suspects_secret)
         {
             // Hosts that start simultaneously may not answer yet. Leaving the first lookup
             // unfinished delays the founding of groups.
             Some(_) if is_first => {}
-            Some(error) => finder.failed(error),
+            Some(error) => finder.rejected(error),
             None => finder.looked(),
         }
         finder.expect_more(is_silent.into_inner());
@@ -116,7 +119,7 @@ async fn look_up(finder: Finder, key: Key, names: Vec<String>) {
 ///
 /// Sets `is_silent` if a node may run at an address that does not answer. A closed port is an answer: a node that starts there
 /// later asks by itself.
-async fn find(key: &Key, name: &str, is_silent: &AtomicBool) -> io::Result<Vec<PeerAddr>> {
+async fn find(key: &Key, name: &str, is_silent: &AtomicBool) -> Result<Vec<PeerAddr>, Rejection> {
     let host = name.to_owned();
     let resolve = move || {
         host.to_socket_addrs()
@@ -124,14 +127,16 @@ async fn find(key: &Key, name: &str, is_silent: &AtomicBool) -> io::Result<Vec<P
     };
     let addrs = rt::timeout(RESOLVE_LIMIT, rt::run_on_thread(resolve)).await;
     is_silent.fetch_or(!matches!(addrs, Ok(Ok(Ok(_)))), Ordering::Relaxed);
-    let addrs = addrs.map_err(|_| silent("the DNS does not answer"))?;
-    let addrs = addrs.flatten()?.into_iter().take(MAX_ADDRS);
+    let addrs = addrs.map_err(|_| Rejection::other(&"the DNS does not answer"))?;
+    let addrs = addrs.flatten().map_err(|error| Rejection::other(&error))?;
+    let addrs = addrs.into_iter().take(MAX_ADDRS);
     let asked = addrs.map(|addr| async move {
         let answer = rt::timeout(LIMIT, ask(key, addr)).await;
         let answer = answer.unwrap_or_else(|_| Err(silent("no answer on its TCP port")));
         (addr, answer)
     });
     let (mut peers, mut errors) = (VecMap::new(), Vec::new());
+    let mut suspects_secret = false;
     for (addr, answer) in join_all(asked).await {
         match answer {
             Ok(peer) => {
@@ -145,12 +150,16 @@ async fn find(key: &Key, name: &str, is_silent: &AtomicBool) -> io::Result<Vec<P
                     TimedOut | HostUnreachable | NetworkUnreachable
                 );
                 is_silent.fetch_or(is_unreached || rt::is_transient(&error), Ordering::Relaxed);
+                suspects_secret |= error.kind() == io::ErrorKind::InvalidData;
                 errors.push(format!("{}: {error}", addr.ip()));
             }
         }
     }
     if peers.is_empty() {
-        return Err(io::Error::other(errors.join(", ")));
+        return Err(Rejection {
+            text: errors.join(", "),
+            suspects_secret,
+        });
     }
     Ok(peers.into_values().collect())
 }
@@ -167,7 +176,7 @@ async fn ask(key: &Key, addr: SocketAddr) -> io::Result<PeerId> {
     let mut answer: Answer = [0; _];
     let read = stream.read_exact(&mut answer).await;
     let peer = read.ok().and_then(|_| key.read(&question, &answer));
-    peer.ok_or_else(|| io::Error::other(FOREIGN))
+    peer.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, FOREIGN))
 }
 
 /// Answers questions on the TCP ports that match this node's UDP ports, until dropped.
