@@ -91,8 +91,9 @@ pub(super) async fn warn_once(network: &Network, has_secret: bool) {
 }
 
 fn advice(network: &Network, has_secret: bool) -> Option<String> {
-    let why = refusal(network)?;
-    Some(match !has_secret && why.contains("secrets differ") {
+    let rejection = network.discovery().rejection()?;
+    let why = printable(&rejection.text).into_owned();
+    Some(match !has_secret && rejection.suspects_secret {
         true => format!("{why}; {NO_SECRET}"),
         false => why,
     })
@@ -101,7 +102,7 @@ fn advice(network: &Network, has_secret: bool) -> Option<String> {
 /// Why the network refuses this node.
 pub(super) fn refusal(network: &Network) -> Option<String> {
     let why = network.discovery().rejection()?;
-    Some(printable(&why).into())
+    Some(printable(&why.text).into())
 }
 
 /// A node that has met other commands first dials the remaining nodes of its machine only after some seconds.
