@@ -12,6 +12,7 @@ harness!("json", manifest, || {
         bytes: u64::MAX,
         digest: "02".repeat(32),
         current: true,
+        plain: false,
         contradicted: false,
         segments: Some(Segments { count: 2, bytes: 9 }),
         types: Some(Saved::encode_schema(&Default::default()).unwrap()),

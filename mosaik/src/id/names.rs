@@ -1,6 +1,7 @@
 //! Puts the names of peers into texts.
 //!
-//! Protocols and errors know only ids. So a text gets its names where it leaves the library.
+//! Protocols and errors know only ids. So a text gets its names where it leaves the library. Peers of all versions send
+//! finished texts, so `bare_ids` is the one reader of the ids in them.
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -35,11 +36,19 @@ impl PeerNames {
 
     /// Turns each known short id in `text` into `name#id`. Names need not be unique, so the id stays.
     pub(crate) fn apply(&self, text: &str) -> String {
-        let (mut named, mut copied) = (String::new(), 0);
+        Self::replace_ids(text, &|id| {
+            self.0.get(id).map(|(_, name)| format!("{name}#{id}"))
+        })
+    }
+
+    /// Replaces each short id in `text` that has a label.
+    pub(crate) fn replace_ids(text: &str, label: &dyn Fn(&str) -> Option<String>) -> String {
+        let mut named = String::new();
+        let mut copied = 0;
         for (at, id) in bare_ids(text) {
-            if let Some((_, name)) = self.0.get(id) {
-                named.extend([&text[copied..at], name, "#"]);
-                copied = at;
+            if let Some(label) = label(id) {
+                named.extend([&text[copied..at], &label]);
+                copied = at + id.len();
             }
         }
         named + &text[copied..]
@@ -74,7 +83,7 @@ impl fmt::Debug for PeerNames {
     }
 }
 
-/// The short ids that stand as words, with their offsets. Leaves out the ids in labels, paths and options of commands.
+/// The short ids that stand as words, with their offsets. Leaves out the ids in labels, paths, options and backticks.
 fn bare_ids(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let starts = text
         .match_indices([' ', '\n', '(', '['])
@@ -89,7 +98,9 @@ fn bare_ids(text: &str) -> impl Iterator<Item = (usize, &str)> {
                 .nth(1)
                 .is_some_and(|it| it.trim_start_matches('`').starts_with("--"))
         };
-        (is_id && !is_option()).then_some((at, id))
+        // Backticks hold a user's name or a command, and neither may change.
+        let is_quoted = || text[..at].matches('`').count() % 2 == 1 && rest.contains('`');
+        (is_id && !is_option() && !is_quoted()).then_some((at, id))
     })
 }
 
@@ -108,6 +119,7 @@ mod tests {
                 "IDab /data/ID a#ID cdcdcdcdcd",
                 "IDab /data/ID a#ID cdcdcdcdcd",
             ),
+            ("`job/of ID` on ID", "`job/of ID` on zü\\n#ID"),
             ("run `recover --at ID`", "run `recover --at ID`"),
         ] {
             let [text, expected] = [text, expected].map(|it| it.replace("ID", "ababababab"));

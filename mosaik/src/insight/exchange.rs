@@ -121,12 +121,10 @@ pub(crate) async fn explanation(
 
 /// Fetches a peer's evidence of groups.
 #[cfg(feature = "cli")]
-pub(crate) async fn inventory_of(
-    insight: &Insight,
-    entry: &Entry,
-    limit: Duration,
-) -> Result<Inventory, Silence> {
-    let text = ask(&insight.sources.mesh, entry, Question::Inventory, limit).await?;
+pub(crate) async fn inventory_of(insight: &Insight, entry: &Entry) -> Result<Inventory, Silence> {
+    /// A node waits up to ten seconds for its logs.
+    const LIMIT: Duration = Duration::from_secs(12);
+    let text = ask(&insight.sources.mesh, entry, Question::Inventory, LIMIT).await?;
     serde_json::from_str(&text).map_err(failed)
 }
 

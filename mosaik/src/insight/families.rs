@@ -86,7 +86,7 @@ pub(super) fn of(status: &Status, names: &mut Names) -> Vec<Family> {
     );
     let subjects = status.health.problems.iter().map(|it| &it.subject);
     let troubled = subjects.filter(|it| it.kind == Kind::Group);
-    let keyed = KeyedNames::of(&status.keyed);
+    let keyed = status.keyed_names();
     let troubled = troubled
         .map(|it| &it.name)
         .filter(|it| keyed.family(it).is_none());

@@ -28,6 +28,9 @@ pub(crate) struct Inventory {
     pub(crate) stored: Vec<(GroupId, Option<String>)>,
     /// The groups whose last member has stopped since this node's start.
     pub(crate) vanished: Vec<String>,
+    /// Like `vanished`, for the groups that may be keys. Only their directory knows.
+    #[serde(default)]
+    pub(crate) vanished_from_hosts: Vec<String>,
     /// Why these lists may lack groups.
     pub(crate) gap: Option<String>,
 }
@@ -37,9 +40,10 @@ impl Inventory {
         let stored = groups.peer_table().own_writers().stored().await;
         let facts = groups.facts();
         let held = facts.report().groups;
-        let names = KeyedNames::of(&facts.keyed(&held, &mut Vec::new()));
+        let names =
+            KeyedNames::of(&facts.keyed(&held, &mut Vec::new())).without_plain(held.values());
         let directories = names
-            .0
+            .families
             .iter()
             .map(|it| keyed::directory_name(it))
             .filter(|it| !held.contains_key(it));
@@ -58,12 +62,13 @@ impl Inventory {
             used,
             stored: stored.groups,
             vanished: sightings.vanished(),
+            vanished_from_hosts: sightings.stopped(true),
             gap: stored.gap.or(full),
         }
     }
 }
 
-/// The founded groups that the catalog has listed, by name. Keys are left out, because only their directory knows whether they still exist.
+/// The founded groups that the catalog has listed, by name.
 #[derive(Debug, Default)]
 pub(super) struct Sightings(BTreeMap<String, Sighting>);
 
@@ -73,6 +78,8 @@ struct Sighting {
     holder: Option<(PeerId, u64)>,
     /// Since when no node announces the state.
     withdrawn: Option<Instant>,
+    /// Whether a host has announced the group under the name of a key.
+    may_be_key: bool,
 }
 
 impl Sightings {
@@ -102,17 +109,18 @@ impl Sightings {
             sighting.withdrawn.get_or_insert(now);
         }
         for entry in catalog.iter() {
-            let sighting = Sighting {
-                holder: Some((entry.peer(), entry.boot())),
-                withdrawn: None,
-            };
             for group in entry.groups().iter().filter(|it| it.charter.is_some()) {
                 let directory = keyed::split(&group.name).map(|it| keyed::directory_name(it.0));
-                if directory.is_some_and(|it| {
-                    self.0.contains_key(&it) || entry.group(GroupId::from_name(&it)).is_some()
-                }) {
-                    self.0.remove(&group.name);
-                } else if let Some(known) = self.0.get_mut(&group.name) {
+                let is_on_host =
+                    directory.is_some_and(|name| entry.group(GroupId::from_name(&name)).is_some());
+                let mut sighting = Sighting {
+                    holder: Some((entry.peer(), entry.boot())),
+                    withdrawn: None,
+                    may_be_key: is_on_host,
+                };
+                if let Some(known) = self.0.get_mut(&group.name) {
+                    // A stopping host may withdraw its directory before its keys.
+                    sighting.may_be_key |= known.may_be_key;
                     *known = sighting;
                 } else if self.0.len() < MAX_SIGHTINGS {
                     self.0.insert(group.name.clone(), sighting);
@@ -125,9 +133,16 @@ impl Sightings {
         self.0.values().all(|it| leaving(it).is_none())
     }
 
-    /// The groups whose last member has stopped.
+    /// The groups whose last member has stopped, and that are no keys.
     pub(super) fn vanished(&self) -> Vec<String> {
-        let vanished = self.0.iter().filter(|(_, it)| it.holder.is_none());
+        self.stopped(false)
+    }
+
+    fn stopped(&self, may_be_key: bool) -> Vec<String> {
+        let vanished = self
+            .0
+            .iter()
+            .filter(|(_, it)| it.holder.is_none() && it.may_be_key == may_be_key);
         vanished.map(|(name, _)| name.clone()).collect()
     }
 }

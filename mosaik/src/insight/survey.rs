@@ -168,16 +168,16 @@ impl Survey {
     pub(crate) fn keyed_names(&self) -> KeyedNames {
         let mut names = KeyedNames::of(self.statuses().flat_map(|(_, it)| &it.keyed));
         for node in self.nodes.iter().filter(|it| !it.is_alive()) {
-            names.0.extend(node.offers.keyed_names().0);
+            names.families.extend(node.offers.keyed_names().families);
         }
-        names
+        names.without_plain(self.statuses().flat_map(|(_, status)| &status.groups))
     }
 
     /// Like [`groups`](Self::groups), but with one line for all keys of a keyed group.
     #[cfg(feature = "cli")]
     pub(crate) fn lines(&self) -> VecMap<String, Group> {
         let (names, mut lines) = (self.keyed_names(), VecMap::new());
-        for mut line in names.0.iter().map(|it| Group::line(it)) {
+        for mut line in names.families.iter().map(|it| Group::line(it)) {
             let mut views = self.statuses().flat_map(|(_, it)| &it.keyed);
             line.is_online = views.any(|it| it.name == line.name && it.role != Role::Client);
             lines.insert(line.name.clone(), line);
@@ -291,13 +291,13 @@ fn fold(
 
 impl Offers {
     pub(crate) fn keyed_names(&self) -> KeyedNames {
-        KeyedNames(
-            self.groups
-                .iter()
-                .filter_map(|it| keyed::family_of_directory(it))
-                .map(Into::into)
-                .collect(),
-        )
+        let families = self
+            .groups
+            .iter()
+            .filter_map(|group| keyed::family_of_directory(group));
+        let mut names = KeyedNames::default();
+        names.families.extend(families.map(String::from));
+        names
     }
 }
 

@@ -35,6 +35,8 @@ mod access;
 mod error;
 mod handle;
 mod host;
+#[cfg(feature = "cli")]
+pub(crate) mod kinds;
 mod machine;
 mod operator;
 mod proto;

@@ -20,19 +20,37 @@ pub(crate) fn line_name(family: &str) -> String {
     keyed::group_name(family, "*")
 }
 
-/// The names of some keyed groups. Any other group with a `/` in its name is a plain group.
+/// Tells the keys of some keyed groups from plain groups.
 #[derive(Debug, Default)]
-pub(crate) struct KeyedNames(pub(crate) VecSet<String>);
+pub(crate) struct KeyedNames {
+    pub(crate) families: VecSet<String>,
+    /// The groups that are only named like keys of these families.
+    plain: VecSet<String>,
+}
 
 impl KeyedNames {
     pub(crate) fn of<'a>(lines: impl IntoIterator<Item = &'a Group>) -> Self {
         let names = lines.into_iter().filter_map(|it| keyed::split(&it.name));
-        Self(names.map(|(family, _)| family.to_owned()).collect())
+        Self {
+            families: names.map(|(family, _)| family.to_owned()).collect(),
+            plain: VecSet::new(),
+        }
+    }
+
+    /// Leaves out the groups that their nodes report as plain.
+    pub(crate) fn without_plain<'a>(mut self, groups: impl IntoIterator<Item = &'a Group>) -> Self {
+        for group in groups {
+            if group.is_key == Some(false) && self.family(&group.name).is_some() {
+                self.plain.insert(group.name.clone());
+            }
+        }
+        self
     }
 
     /// The keyed group of a key or a line.
     pub(crate) fn family<'a>(&self, group: &'a str) -> Option<&'a str> {
-        Some(keyed::split(group)?.0).filter(|it| self.0.contains(*it))
+        let (family, _) = keyed::split(group)?;
+        (self.families.contains(family) && !self.plain.contains(group)).then_some(family)
     }
 
     /// The name under which a group is shown.
@@ -82,9 +100,13 @@ impl KeyedNames {
 }
 
 impl Status {
+    pub(crate) fn keyed_names(&self) -> KeyedNames {
+        KeyedNames::of(&self.keyed).without_plain(&self.groups)
+    }
+
     /// The plain groups, and one line for each keyed group.
     pub(crate) fn lines(&self) -> impl Iterator<Item = &Group> {
-        let names = KeyedNames::of(&self.keyed);
+        let names = self.keyed_names();
         let plain = self
             .groups
             .iter()

@@ -41,17 +41,19 @@ use crate::{
 const RENEWAL: Duration = Duration::from_secs(15);
 
 /// Whether a member describes the group as a topic. The name does not decide, since any group can have such a name.
-pub(crate) async fn is_topic(groups: &Groups, group: &str) -> bool {
+///
+/// Returns `None` if no member answers.
+pub(crate) async fn is_topic(groups: &Groups, group: &str) -> Option<bool> {
     if !group.starts_with(GROUP_PREFIX) {
-        return false;
+        return Some(false);
     }
     let (catalog, id) = (groups.peer_table().catalog(), GroupId::from_name(group));
     for entry in catalog.iter().filter(|it| it.group(id).is_some()) {
         if let Ok(schema) = groups.written_types(id, entry.peer()).await {
-            return schema.signatures.contains_key(&number(Order::NAME));
+            return Some(schema.signatures.contains_key(&number(Order::NAME)));
         }
     }
-    false
+    None
 }
 
 /// The segments whose datums the export lacks.

@@ -88,7 +88,7 @@ async fn save_all(
         topics: &[],
     };
     let (mut search, mut saved) = (
-        Search::new(network, args),
+        Search::new(network, args, access),
         VecMap::<String, Option<Saved>>::new(),
     );
     let (mut linked, mut links, mut families) = (Vec::new(), Links::default(), 0);
@@ -126,7 +126,11 @@ async fn save_all(
         "no group was found\n{}",
         network.explain()
     );
-    Ok((saved.into_values().flatten().collect(), search.gaps, links))
+    let mut groups: Vec<Saved> = saved.into_values().flatten().collect();
+    for saved in &mut groups {
+        saved.plain = search.is_lookalike(&saved.group).await;
+    }
+    Ok((groups, search.gaps, links))
 }
 
 /// Returns the holds of all keyed groups, and the names of their directories and keys.
@@ -154,6 +158,6 @@ async fn hold_keys(
             Err(error) => return Err(Failure::Lasting(error).into()),
         }
     }
-    groups.retain(|it| !search.skips(it));
+    groups.retain(|it| search.is_of_family(it) && !search.skips(it));
     Ok((holds, groups))
 }

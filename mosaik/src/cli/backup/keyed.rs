@@ -17,7 +17,6 @@ use super::{
 use crate::{
     cli::keyed::{CONCURRENT_KEYS, Family, is_hosted, is_keyed},
     compact::VecMap,
-    id::keyed::{family_of_directory, split},
     keyed,
     network::Network,
     outbox::operator::Operator,
@@ -88,13 +87,13 @@ async fn keep(
 pub(super) async fn prepare(
     network: &Network,
     access: &Access,
-    groups: &[&str],
+    groups: &[&Saved],
 ) -> anyhow::Result<()> {
     let keys = Vec::from_iter(
         groups
             .iter()
-            .filter(|it| !is_hosted(network, it))
-            .filter_map(|it| split(it)),
+            .filter(|it| !is_hosted(network, &it.group))
+            .filter_map(|it| it.as_key()),
     );
     for name in BTreeSet::from_iter(keys.iter().map(|(family, _)| *family)) {
         if !is_keyed(network, name).await {
@@ -148,7 +147,7 @@ pub(super) async fn check_hosted(
         saved
             .iter()
             .filter(|it| !is_hosted(network, &it.group))
-            .filter_map(|it| split(&it.group)),
+            .filter_map(Saved::as_key),
     );
     for name in BTreeSet::from_iter(keys.iter().map(|(family, _)| *family)) {
         for (key, phase) in phases(network, access, name).await?.unwrap_or_default() {
@@ -167,10 +166,7 @@ pub(super) async fn check_hosted(
 
 /// Warns of each key of a restored directory that this run has not restored.
 pub(super) async fn warn_of_others(network: &Network, access: &Access, restored: &[Saved]) {
-    for name in restored
-        .iter()
-        .filter_map(|it| family_of_directory(&it.group))
-    {
+    for name in restored.iter().filter_map(Saved::as_directory) {
         if !is_keyed(network, name).await {
             continue;
         }

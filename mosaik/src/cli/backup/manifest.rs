@@ -22,6 +22,7 @@ use crate::{
     },
     compact::VecMap,
     groups::{ExportHeader, GroupSchema},
+    id::keyed,
     topics::backup::{Folder, Segment},
     wire,
 };
@@ -68,6 +69,9 @@ pub(super) struct Saved {
     /// Whether a replay had changed acknowledged results. Earlier versions refuse this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) contradicted: bool,
+    /// Set on a plain group that is named like a key or a directory. Earlier versions refuse this field, and so never found such a key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) plain: bool,
     /// The encoded schema of the state in Base64, if the group had yet to switch to its program's types.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) types: Option<String>,
@@ -231,8 +235,19 @@ impl Saved {
             current,
             types,
             contradicted: false,
+            plain: false,
             segments: None,
         }
+    }
+
+    /// The family and the key. The caller checks that the family exists.
+    pub(super) fn as_key(&self) -> Option<(&str, &str)> {
+        keyed::split(&self.group).filter(|_| !self.plain)
+    }
+
+    /// The family of a directory.
+    pub(super) fn as_directory(&self) -> Option<&str> {
+        keyed::family_of_directory(&self.group).filter(|_| !self.plain)
     }
 
     pub(super) fn folder(&self, dir: &Path) -> Folder {

@@ -26,7 +26,6 @@ use crate::{
     cli::{
         export, import,
         keyed::{CONCURRENT_KEYS, is_hosted},
-        keys::family_of,
         operator,
         output::{note, print, printable},
         peers::settled,
@@ -35,10 +34,7 @@ use crate::{
     },
     compact::{Order as _, VecMap},
     groups::{Export, ImportError, ImportRefused},
-    id::{
-        GroupId,
-        keyed::{directory_name, family_of_directory, split},
-    },
+    id::GroupId,
     keyed::KeyPhase,
     network::Network,
     outbox::operator::Operator,
@@ -161,9 +157,18 @@ async fn lift(network: &Network) -> anyhow::Result<()> {
 fn chosen(manifest: &Manifest, args: &Restore) -> anyhow::Result<Vec<Saved>> {
     manifest.gaps.warn();
     let mut groups = manifest.groups.clone();
-    let has = |name: &str| manifest.groups.iter().any(|it| it.group == name);
+    let is_family = |name: &str| {
+        manifest
+            .groups
+            .iter()
+            .any(|saved| saved.as_directory() == Some(name))
+    };
     let covers = |name: &str, saved: &Saved| {
-        saved.group == name || (family_of(&saved.group) == Some(name) && has(&directory_name(name)))
+        let family = saved
+            .as_key()
+            .map(|(family, _)| family)
+            .or(saved.as_directory());
+        saved.group == name || (family == Some(name) && is_family(name))
     };
     for name in &args.groups {
         let is_saved = groups.iter().any(|saved| covers(name, saved));
@@ -273,7 +278,7 @@ impl Restorer<'_> {
             let group = &self.groups[at].group;
             (
                 self.links.unheld.contains(group),
-                family_of_directory(group).is_none(),
+                self.groups[at].as_directory().is_none(),
             )
         };
         let mut ready = Vec::from_iter(ready);
@@ -307,12 +312,11 @@ impl Restorer<'_> {
     /// A repeated restore keeps the changes since its first run, and the deletion of a key is such a change.
     async fn skip_deleted(&self, done: &mut Versions) -> anyhow::Result<()> {
         let earlier = done.iter().filter(|(_, version)| version.is_none());
-        for family in Vec::from_iter(
-            earlier.filter_map(|(at, _)| family_of_directory(&self.groups[*at].group)),
-        ) {
+        for family in Vec::from_iter(earlier.filter_map(|(at, _)| self.groups[*at].as_directory()))
+        {
             let listed = keyed::phases(self.network, &self.access, family).await?;
-            for (at, Saved { group, .. }) in self.groups.iter().enumerate() {
-                if let Some(((of, key), listed)) = split(group).zip(listed.as_ref())
+            for (at, saved @ Saved { group, .. }) in self.groups.iter().enumerate() {
+                if let Some(((of, key), listed)) = saved.as_key().zip(listed.as_ref())
                     && of == family
                     && !done.contains_key(&at)
                     && !self.args.groups.contains(group)
@@ -331,17 +335,19 @@ impl Restorer<'_> {
 
     /// The positions of the groups that the next round asks. A key without hosts is founded once its directory is restored.
     async fn due(&self, done: &Versions) -> anyhow::Result<Vec<usize>> {
-        let name = |at: &usize| self.groups[*at].group.as_str();
+        let saved = |at: &usize| &self.groups[*at];
         let mut due = Vec::from_iter((0..self.groups.len()).filter(|at| !done.contains_key(at)));
-        let pending = Vec::from_iter(due.iter().map(name).filter_map(family_of_directory));
+        let pending = Vec::from_iter(due.iter().map(saved).filter_map(Saved::as_directory));
         due.retain(|at| {
-            split(name(at)).is_none_or(|(family, _)| !pending.contains(&family))
-                || is_hosted(self.network, name(at))
+            saved(at)
+                .as_key()
+                .is_none_or(|(family, _)| !pending.contains(&family))
+                || is_hosted(self.network, &saved(at).group)
         });
         keyed::prepare(
             self.network,
             &self.access,
-            &Vec::from_iter(due.iter().map(name)),
+            &Vec::from_iter(due.iter().map(saved)),
         )
         .await?;
         Ok(due)
@@ -595,7 +601,7 @@ impl Restorer<'_> {
 }
 
 fn is_small_key(saved: &Saved) -> bool {
-    split(&saved.group).is_some() && saved.bytes <= SMALL && saved.segments.is_none()
+    saved.as_key().is_some() && saved.bytes <= SMALL && saved.segments.is_none()
 }
 
 /// Judges a member's answer to an offer. Returns `None` if the group is already restored.

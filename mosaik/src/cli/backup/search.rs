@@ -2,15 +2,20 @@
 //!
 //! The catalog lists only the groups with a running member. Each node is therefore asked for its evidence of others.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use futures::{StreamExt as _, stream};
 
-use super::{access::RETRY, args::Backup, manifest::Gaps};
+use super::{
+    access::{Access, Failure, RETRY},
+    args::Backup,
+    links::warn,
+    manifest::Gaps,
+};
 use crate::{
     cli::{
-        keyed::is_keyed,
+        keyed::{is_keyed, is_plain},
         keys::family_of,
         output::{note, printable},
     },
@@ -18,15 +23,14 @@ use crate::{
     discovery::WATCHER,
     id::{
         GroupId, PeerId,
-        keyed::{directory_name, family_of_directory},
+        keyed::{directory_name, family_of_directory, split},
     },
     insight::{self, Inventory},
+    keyed::kinds::{Listing, listing},
     network::Network,
     rt,
 };
 
-/// How long a node may take to answer. It waits up to ten seconds for its logs.
-const ANSWER_TIME: Duration = Duration::from_secs(12);
 /// The number of nodes that are asked at a time.
 const MAX_ASKING: usize = 128;
 
@@ -34,6 +38,7 @@ const MAX_ASKING: usize = 128;
 pub(super) struct Search<'a> {
     network: &'a Network,
     args: &'a Backup,
+    access: &'a Access,
     /// A group that has left the catalog stays in this map.
     announced: VecMap<GroupId, String>,
     evidence: VecMap<GroupId, Evidence>,
@@ -42,7 +47,22 @@ pub(super) struct Search<'a> {
     asked: BTreeSet<PeerId>,
     /// The keyed groups to save. Their directories list their keys, so no evidence of a key counts.
     pub(super) families: BTreeSet<String>,
+    /// The groups whose kind is still open, each with the strongest hint.
+    undecided: VecMap<String, Hint>,
+    /// The plain groups that are named like keys.
+    plain: BTreeSet<String>,
     pub(super) gaps: Gaps,
+}
+
+/// A node's knowledge of a group that is named like a key. A later variant weighs more.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Hint {
+    /// This node has seen the group on a host that has stopped.
+    SeenOnHost(PeerId),
+    /// A node has the group's log, or the operator has named the group.
+    Exists,
+    /// The group has had a plain handle, or a member that is no host.
+    Plain,
 }
 
 /// The reason to expect a group.
@@ -53,10 +73,13 @@ struct Evidence {
 }
 
 impl<'a> Search<'a> {
-    pub(super) fn new(network: &'a Network, args: &'a Backup) -> Self {
+    pub(super) fn new(network: &'a Network, args: &'a Backup, access: &'a Access) -> Self {
         Self {
             network,
             args,
+            access,
+            undecided: VecMap::new(),
+            plain: BTreeSet::new(),
             announced: VecMap::new(),
             evidence: VecMap::new(),
             fully_read: BTreeSet::new(),
@@ -74,14 +97,22 @@ impl<'a> Search<'a> {
         if !self.args.groups.is_empty() {
             self.read_catalog();
             self.add_families(self.args.groups.clone()).await;
-            let is_plain = |it: &str| {
+            for group in &self.args.groups {
+                if self.resembles_key(group) && is_plain(self.network, group).await {
+                    self.plain.insert(group.clone());
+                }
+                // A group that was asked for must be saved, unless its directory accounts for it.
+                self.hint(group, Hint::Exists);
+            }
+            self.decide_kinds().await?;
+            let is_group = |it: &str| {
                 !self.families.contains(it) || self.announced.contains_key(&GroupId::from_name(it))
             };
             return Ok(self
                 .args
                 .groups
                 .iter()
-                .filter(|it| is_plain(it) && !self.is_of_family(it))
+                .filter(|it| is_group(it) && !self.is_of_family(it))
                 .cloned()
                 .collect());
         }
@@ -99,6 +130,7 @@ impl<'a> Search<'a> {
                     .collect(),
             )
             .await;
+            self.decide_kinds().await?;
             let Some(why) = incomplete.or_else(|| self.missing()) else {
                 break;
             };
@@ -126,8 +158,89 @@ impl<'a> Search<'a> {
         }
     }
 
+    /// Finds the plain groups among the groups that are named like keys.
+    async fn decide_kinds(&mut self) -> anyhow::Result<()> {
+        for (group, hint) in std::mem::take(&mut self.undecided) {
+            if !self.resembles_key(&group) {
+                // Discovery may still find the directory.
+                self.undecided.insert(group, hint);
+                continue;
+            }
+            // A running member of a plain group would have reported its handle.
+            if hint != Hint::Plain && self.announced.contains_key(&GroupId::from_name(&group)) {
+                continue;
+            }
+            match (hint, self.ask_directory(&group).await?) {
+                (_, Some(Listing::Listed)) => {}
+                (Hint::Plain, _) | (Hint::Exists, Some(Listing::Unknown)) => {
+                    self.plain.insert(group);
+                }
+                // A forgotten key looks the same, and must not stop all later backups.
+                (Hint::SeenOnHost(witness), Some(Listing::Unknown)) => {
+                    let why = self.gaps.unchecked.entry(witness.short()).or_default();
+                    let separator = if why.is_empty() { "" } else { "; " };
+                    why.extend([
+                        separator,
+                        "`",
+                        &group,
+                        "` has stopped, and is no listed key",
+                    ]);
+                }
+                (_, Some(Listing::Deleted) | None) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns `None` if the backup does without the directory's list.
+    async fn ask_directory(&mut self, group: &str) -> anyhow::Result<Option<Listing>> {
+        let is_listed =
+            |name: &str| self.families.contains(name) && !self.gaps.unlisted.contains(name);
+        let Some((name, key)) = split(group).filter(|(name, _)| is_listed(name)) else {
+            return Ok(None);
+        };
+        let family = self.access.family(self.network, name);
+        match listing(&family.operator, key)
+            .await
+            .with_context(|| family.unlisted())
+        {
+            Ok(listing) => Ok(Some(listing)),
+            Err(error) if self.args.allow_stale => {
+                warn(&format!("{error:#}"));
+                self.gaps.unlisted.insert(name.into());
+                Ok(None)
+            }
+            Err(error) => Err(Failure::Lasting(error).into()),
+        }
+    }
+
+    fn hint(&mut self, group: &str, hint: Hint) {
+        let known = self.undecided.entry(group.into()).or_insert_with(|| hint);
+        *known = hint.max(*known);
+    }
+
+    fn resembles_key(&self, group: &str) -> bool {
+        split(group).is_some_and(|(family, _)| {
+            let directory = GroupId::from_name(&directory_name(family));
+            self.announced.contains_key(&directory) || self.evidence.contains_key(&directory)
+        })
+    }
+
+    /// Whether a plain group has a name that a restore would take for a key or a directory.
+    pub(super) async fn is_lookalike(&self, group: &str) -> bool {
+        match family_of_directory(group) {
+            Some(name) => !self.families.contains(name) && !is_keyed(self.network, name).await,
+            None => self.plain.contains(group),
+        }
+    }
+
+    fn family<'g>(&self, group: &'g str) -> Option<&'g str> {
+        family_of(group).filter(|_| !self.plain.contains(group))
+    }
+
     pub(super) fn is_of_family(&self, group: &str) -> bool {
-        family_of(group).is_some_and(|it| self.families.contains(it))
+        self.family(group)
+            .is_some_and(|it| self.families.contains(it))
     }
 
     /// Whether `--skip` leaves this key out, which is then noted as a gap.
@@ -144,7 +257,7 @@ impl<'a> Search<'a> {
                 .or_else(|| self.evidence.get(&id)?.name.as_ref())
         };
         let is_family = |it: &str| {
-            name(id).and_then(|name| family_of(name)) == Some(it)
+            name(id).and_then(|name| self.family(name)) == Some(it)
                 && name(GroupId::from_name(&directory_name(it))).is_some()
         };
         (self.args.skip.iter())
@@ -171,7 +284,7 @@ impl<'a> Search<'a> {
         let new =
             (catalog.iter()).filter(|it| !it.has_tag(WATCHER) && self.asked.insert(it.peer()));
         let asking = new.map(|entry| async move {
-            let answer = insight::inventory_of(network.insight(), &entry, ANSWER_TIME).await;
+            let answer = insight::inventory_of(network.insight(), &entry).await;
             (entry.peer(), answer)
         });
         let answers: Vec<_> = stream::iter(asking).buffered(MAX_ASKING).collect().await;
@@ -188,6 +301,19 @@ impl<'a> Search<'a> {
 
     /// Returns why the inventory may lack groups.
     fn add(&mut self, witness: PeerId, inventory: Inventory) -> Option<String> {
+        for group in inventory.used.iter().chain(&inventory.vanished) {
+            self.hint(group, Hint::Plain);
+        }
+        for group in &inventory.vanished_from_hosts {
+            self.hint(group, Hint::SeenOnHost(witness));
+        }
+        for group in inventory
+            .stored
+            .iter()
+            .filter_map(|(_, name)| name.as_ref())
+        {
+            self.hint(group, Hint::Exists);
+        }
         let named = |names: Vec<String>| -> Vec<_> {
             let named = |name: String| (GroupId::from_name(&name), Some(name));
             names.into_iter().map(named).collect()

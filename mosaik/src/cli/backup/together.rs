@@ -132,7 +132,7 @@ async fn pin_topics<'a>(
 ) -> anyhow::Result<VecMap<&'a str, Courier>> {
     let mut couriers = VecMap::new();
     for group in groups {
-        if is_topic(saver.network.groups(), group).await {
+        if is_topic(saver.network.groups(), group).await == Some(true) {
             let mut courier = saver.access.courier(saver.network, group);
             if !links.unheld.contains(group) {
                 let pinned = Box::pin(courier.pin(&operator.keepers)).await;

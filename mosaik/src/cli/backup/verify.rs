@@ -139,6 +139,7 @@ fn read(dir: &Path, saved: &Saved, state: &mut dyn Write) -> anyhow::Result<Expo
     let mut found = Saved::new(&header, digest, saved.current, saved.types.clone());
     found.segments = saved.segments;
     found.contradicted = saved.contradicted;
+    found.plain = saved.plain;
     ensure!(
         found == *saved,
         "{}: this export does not belong to the backup",

@@ -12,7 +12,8 @@ use crate::{
         GroupId,
         keyed::{directory_name, group_name, split},
     },
-    keyed::{KeyError, Operator},
+    insight,
+    keyed::{KeyError, Operator, kinds::is_directory},
     network::Network,
     rt,
 };
@@ -66,6 +67,7 @@ impl<'a> Family<'a> {
                 .report(&group)
                 .await
                 .is_ok_and(|it| it.has_leader_with_quorum())
+                && !is_plain(self.network, &group).await
             {
                 groups.insert(group);
             }
@@ -73,7 +75,7 @@ impl<'a> Family<'a> {
         Ok(groups)
     }
 
-    /// The groups of the keys that live hosts hold. This needs no directory.
+    /// The groups that live nodes hold under the names of keys. This needs no directory.
     pub(in crate::cli) fn announced(&self) -> BTreeSet<String> {
         let mut groups = BTreeSet::new();
         for entry in self.network.discovery().catalog().iter() {
@@ -160,14 +162,25 @@ pub(in crate::cli) async fn is_keyed(network: &Network, name: &str) -> bool {
     let mut has_hosts = false;
     while let Some(answer) = answers.next().await {
         if let Ok(schema) = answer {
-            return schema
-                .state()
-                .is_some_and(|it| it.schema.name() == Some("Directory"))
-                && schema.methods().any(|it| it.name == "change");
+            return is_directory(&schema);
         }
         has_hosts = true;
     }
     has_hosts
+}
+
+/// Whether a live member says that its group is no key.
+pub(in crate::cli) async fn is_plain(network: &Network, group: &str) -> bool {
+    let catalog = network.discovery().catalog();
+    let members = catalog
+        .iter()
+        .filter(|entry| entry.group(GroupId::from_name(group)).is_some());
+    for member in members {
+        if let Ok(inventory) = insight::inventory_of(network.insight(), &member).await {
+            return inventory.used.iter().any(|name| name == group);
+        }
+    }
+    false
 }
 
 /// Whether the name is that of a keyed group, and of no plain group.

@@ -14,7 +14,10 @@ use crate::{
     },
     id::GroupId,
     network::{Network, values::read_secret},
-    topics::operator::{GROUP_PREFIX, Operator},
+    topics::{
+        backup::is_topic,
+        operator::{GROUP_PREFIX, Operator},
+    },
 };
 
 pub(super) const HEADING: &str = "Durable topics";
@@ -77,12 +80,13 @@ pub(in crate::cli) async fn unless_durable<T>(
 }
 
 async fn stored(network: &Network, topic: &str) {
-    let (id, mut catalogs) = (
-        GroupId::from_name(&format!("{GROUP_PREFIX}{topic}")),
-        network.discovery().watch(),
-    );
+    let group = format!("{GROUP_PREFIX}{topic}");
+    let id = GroupId::from_name(&group);
+    let mut catalogs = network.discovery().watch();
     while let Some(catalog) = catalogs.next().await {
-        if catalog.iter().any(|it| it.group(id).is_some()) {
+        if catalog.iter().any(|it| it.group(id).is_some())
+            && is_topic(network.groups(), &group).await != Some(false)
+        {
             return;
         }
     }

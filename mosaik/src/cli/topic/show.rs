@@ -17,7 +17,10 @@ use crate::{
     compact::VecSet,
     network::Network,
     status::text::escaped,
-    topics::operator::{GROUP_PREFIX, MemberFiles, MemberView, Operator, TopicLimits, TopicView},
+    topics::{
+        backup::is_topic,
+        operator::{GROUP_PREFIX, MemberFiles, MemberView, Operator, TopicLimits, TopicView},
+    },
 };
 
 /// The number of topics that are asked at a time.
@@ -31,9 +34,17 @@ pub(super) async fn list(network: &Network, operator: &Operator, json: bool) -> 
         network.explain()
     );
     let groups = survey.nodes.iter().flat_map(|it| &it.offers.groups);
-    let topics: VecSet<&str> = groups
-        .filter_map(|it| it.strip_prefix(GROUP_PREFIX))
-        .collect();
+    let groups: VecSet<&str> = groups.map(String::as_str).collect();
+    let kinds = stream::iter(groups).map(|group| async move {
+        // A group whose members are silent may be a topic, so its failure is shown.
+        let is_plain = is_topic(network.groups(), group).await == Some(false);
+        group.strip_prefix(GROUP_PREFIX).filter(|_| !is_plain)
+    });
+    let topics: Vec<&str> = kinds
+        .buffered(MAX_ASKED)
+        .filter_map(std::future::ready)
+        .collect()
+        .await;
     if topics.is_empty() {
         note("no durable topic was found");
     }

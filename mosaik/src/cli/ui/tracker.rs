@@ -100,14 +100,10 @@ impl Tracker {
 
     /// Replaces the short ids of known nodes with their names.
     pub(super) fn with_names(&self, text: &str) -> String {
-        let mut text = text.to_owned();
-        for (peer, known) in &self.nodes {
-            // The text may have `name#id` already.
-            let id = peer.short();
-            if text.contains(&id) && !text.contains(&format!("#{id}")) {
-                text = text.replace(&id, &known.name);
-            }
-        }
+        let text = PeerNames::replace_ids(text, &|id| {
+            let (_, known) = self.nodes.iter().find(|(peer, _)| peer.short() == id)?;
+            Some(known.name.clone())
+        });
         self.remembered.apply(&text)
     }
 
@@ -185,7 +181,7 @@ impl Verb {
 
 /// The name of a group's box. The keys and the directory of a keyed group share one box.
 pub(super) fn hub_name(keyed: &KeyedNames, group: &str) -> String {
-    let family = family_of_directory(group).filter(|it| keyed.0.contains(*it));
+    let family = family_of_directory(group).filter(|it| keyed.families.contains(*it));
     family.map_or_else(|| keyed.line(group), line_name)
 }
 
@@ -213,7 +209,7 @@ fn read(status: &Status) -> Readings {
         let count = calls(&it.methods);
         add(Verb::Serves, &it.service, count, it.queued as u64, None);
     }
-    let keyed = KeyedNames::of(&status.keyed);
+    let keyed = status.keyed_names();
     for it in status
         .lines()
         .filter(|it| hub_name(&keyed, &it.name) == it.name)

@@ -3,7 +3,10 @@
 use super::report::{MemberReport, MemberRole, Place};
 use crate::{
     groups::{
-        common::status::{GroupStatus, Phase, SICK, TAKES_RESTORE},
+        common::{
+            note::Note,
+            status::{GroupStatus, Incomplete, Phase},
+        },
         member::peers::PeerTable,
         supervisor::facts::{GroupFacts, lag},
     },
@@ -42,7 +45,7 @@ pub(super) fn own_report(peer_table: &PeerTable, group: &GroupId) -> Option<(boo
         development: false,
         resting: false,
         members: Vec::new(),
-        notes: vec![format!("{SICK}{}", sickness.reason())],
+        notes: vec![Note::Sick.encode(sickness.reason())],
     };
     Some((sickness.writer, report))
 }
@@ -117,12 +120,12 @@ fn notes(status: &GroupStatus) -> Vec<String> {
         Phase::Ended(why) => notes.push(format!("ended: {why}")),
         _ => {}
     }
-    notes.extend(status.sickness.iter().map(|why| format!("{SICK}{why}")));
-    notes.extend(status.incomplete.map(|it| it.to_string()));
+    notes.extend(status.sickness.iter().map(|why| Note::Sick.encode(why)));
+    notes.extend(status.incomplete.map(Incomplete::note));
     let unavailable = status.unavailable.as_ref().map(|why| status.describe(why));
     notes.extend(unavailable.map(|why| format!("not available: {why}")));
     if status.awaits_restore() && status.works() {
-        notes.push(TAKES_RESTORE.into());
+        notes.push(Note::AwaitsRestore.encode(""));
     }
     notes.extend(
         status

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ask::Unanswered;
 use crate::{
-    groups::common::status::{CHANGED, INCOMPLETE, REPAIRED, SICK, TAKES_RESTORE},
+    groups::common::note::Note,
     id::{GroupId, PeerId},
 };
 
@@ -75,7 +75,7 @@ pub struct MemberReport {
 impl MemberReport {
     /// Whether the member is offline only because it [awaits a restore](crate::Builder::await_restore).
     pub fn awaits_restore(&self) -> bool {
-        self.notes.iter().any(|note| note == TAKES_RESTORE)
+        Note::AwaitsRestore.find(&self.notes).is_some()
     }
 
     /// Whether the member is online, or lacks only a restore.
@@ -85,27 +85,24 @@ impl MemberReport {
 
     /// If a majority has outvoted this member since its start, returns the note that says why.
     pub fn repaired(&self) -> Option<&str> {
-        let mut notes = self.notes.iter().map(String::as_str);
-        notes.find(|note| note.starts_with(REPAIRED))
+        Note::Repaired.find(&self.notes).map(|(note, _)| note)
     }
 
     /// If this member's replay has changed results that a majority had confirmed, returns the note that
     /// says so.
     pub fn changed_by_restart(&self) -> Option<&str> {
-        let mut notes = self.notes.iter().map(String::as_str);
-        notes.find(|note| note.starts_with(CHANGED))
+        Note::Changed.find(&self.notes).map(|(note, _)| note)
     }
 
     /// If this member of a durable topic is online but may lack segments, returns the note that says so.
     pub fn incomplete(&self) -> Option<&str> {
-        let mut notes = self.notes.iter().map(String::as_str);
-        notes.find(|note| note.starts_with(INCOMPLETE))
+        Note::Incomplete.find(&self.notes).map(|(note, _)| note)
     }
 
     /// If the member's process lives but its replica does not run, returns the reason. The reason begins
     /// with `disk full`, `storage failed` or `stopped`.
     pub fn sickness(&self) -> Option<&str> {
-        self.notes.iter().find_map(|note| note.strip_prefix(SICK))
+        Note::Sick.find(&self.notes).map(|(_, reason)| reason)
     }
 }
 

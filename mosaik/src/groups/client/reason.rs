@@ -21,8 +21,13 @@ impl GroupInner {
     pub(crate) fn obstacle(&self) -> Option<Obstacle> {
         let status = self.status().borrow().clone();
         let reason = unavailability(&status)?;
-        let cause = self.cause(&status, &reason);
-        Some(Obstacle { reason, cause })
+        let mut obstacle = Obstacle {
+            reason,
+            cause: None,
+            similar: None,
+        };
+        obstacle.cause = self.cause(&status, &obstacle.reason, &mut obstacle.similar);
+        Some(obstacle)
     }
 
     /// The reason to put in the error of a call that started at `began`. Also logs the underlying
@@ -83,7 +88,13 @@ impl GroupInner {
         warn!(group = self.name(), %why, "the group is not ready yet");
     }
 
-    fn cause(&self, status: &GroupStatus, reason: &Unavailable) -> Option<String> {
+    /// Sets `similar` if the cause is a mistaken name.
+    fn cause(
+        &self,
+        status: &GroupStatus,
+        reason: &Unavailable,
+        similar: &mut Option<String>,
+    ) -> Option<String> {
         let is_unknown = matches!(reason, Unavailable::NotFounded | Unavailable::NoMember);
         let is_leaderless = matches!(reason, Unavailable::NoLeader | Unavailable::NoQuorum { .. });
         if !is_unknown && !is_leaderless {
@@ -105,8 +116,14 @@ impl GroupInner {
         if let Some(mistake) = mistaken_tag(discovery, self.name()) {
             return Some(mistake);
         }
-        if !is_known && let Some(similar) = self.similar() {
-            return Some(similar);
+        if !is_known && let Some((peer, name)) = self.similar_group() {
+            *similar = Some(name.clone());
+            return Some(format!(
+                "no other live peer takes part in `{}`, but {} takes part in `{name}`; if the two are one group, give both \
+                 the same name",
+                self.name(),
+                peer.short()
+            ));
         }
         let founding = match &status.phase {
             Phase::Founding(waits) => Some(waits.clone()),
@@ -116,35 +133,17 @@ impl GroupInner {
         (!causes.is_empty()).then(|| causes.join("; "))
     }
 
-    /// If no other node takes part in this group, a node that takes part in a group with a similar name, and that name.
-    pub(crate) fn similar_group(&self) -> Option<(PeerId, String)> {
+    /// A node that takes part in a group with a similar name, and that name.
+    fn similar_group(&self) -> Option<(PeerId, String)> {
         // The names of keys are similar by design.
         let discovery = self
             .discovery()
             .filter(|_| self.key_since.get().is_none())?;
-        if discovery
-            .catalog()
-            .iter()
-            .any(|entry| entry.group(self.id()).is_some())
-        {
-            return None;
-        }
         discovery.find(|entry| {
             let mut groups = entry.groups().iter();
             let similar = groups.find(|group| is_similar(self.name(), &group.name));
             similar.map(|group| group.name.clone())
         })
-    }
-
-    /// Suggests a group with a similar name. Used when no other node takes part in this group.
-    fn similar(&self) -> Option<String> {
-        let (peer, name) = self.similar_group()?;
-        Some(format!(
-            "no other live peer takes part in `{}`, but {} takes part in `{name}`; if the two are one group, give both \
-             the same name",
-            self.name(),
-            peer.short()
-        ))
     }
 }
 

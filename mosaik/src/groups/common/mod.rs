@@ -3,6 +3,7 @@
 pub(crate) mod companion;
 pub(crate) mod error;
 pub(crate) mod event;
+pub(crate) mod note;
 pub(crate) mod options;
 pub(crate) mod pending;
 pub(crate) mod right;

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::note::Note;
 use super::{
     error::{Refusal, Unavailable},
     task_failures::TaskFailures,
@@ -16,21 +17,10 @@ use crate::{
     status::{OutboxStatus, TopicStatus},
 };
 
-/// Begins the note of a member that a majority has outvoted. Reports have no field for that fact.
-pub(crate) const REPAIRED: &str = "repaired since its start";
-/// The start of the note of a member whose replay has changed results that a majority had confirmed.
-pub(crate) const CHANGED: &str = "changed by its restart";
-
 /// Begins the note of a member whose disk is too full for a snapshot.
 pub(crate) const NO_ROOM: &str = "no room for a snapshot";
 
-/// Begins the note of a member whose replica does not run.
-pub(crate) const SICK: &str = "sick: ";
-
-/// Begins the note of a member that lacks segments of its topic.
-pub(crate) const INCOMPLETE: &str = "incomplete: ";
-
-/// The note of a member that lacks only a restore. Operators of other versions compare this text.
+/// The remedy for a member that lacks only a restore.
 pub(crate) const TAKES_RESTORE: &str =
     "`mosaik restore DIR` fills it, and `mosaik restore --lift` starts all waiting groups empty";
 
@@ -144,9 +134,15 @@ pub(crate) struct Incomplete {
 
 impl fmt::Display for Incomplete {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.note())
+    }
+}
+
+impl Incomplete {
+    pub(crate) fn note(self) -> String {
         match self.missing {
-            Some(count) => write!(f, "{INCOMPLETE}it lacks {count} segment(s)"),
-            None => write!(f, "{INCOMPLETE}it has not checked its segments yet"),
+            Some(count) => Note::Incomplete.encode(&format!("it lacks {count} segment(s)")),
+            None => Note::Incomplete.encode("it has not checked its segments yet"),
         }
     }
 }
@@ -211,6 +207,8 @@ pub(crate) struct Obstacle {
     pub(crate) reason: Unavailable,
     /// The underlying cause, if known. Released variants of [`Unavailable`] have no field for it.
     pub(crate) cause: Option<String>,
+    /// The group that may have been meant, if that mistake is the cause.
+    pub(crate) similar: Option<String>,
 }
 
 impl fmt::Display for Obstacle {
@@ -355,7 +353,7 @@ impl GroupExplanation {
 
     /// Why the group is not available. If the underlying cause is known, returns only that cause.
     pub(crate) fn cause(&self) -> Option<String> {
-        let Obstacle { reason, cause } = self.obstacle.as_ref()?;
+        let Obstacle { reason, cause, .. } = self.obstacle.as_ref()?;
         Some(
             cause
                 .clone()

@@ -23,7 +23,9 @@ impl NodeFacts {
         let mut report = self.report();
         let lines = self.keyed(&report.groups, &mut report.problems);
         report.problems.order();
-        let (names, mut shown, mut summaries) = (KeyedNames::of(&lines), Vec::new(), Vec::new());
+        let names = KeyedNames::of(&lines).without_plain(report.groups.values());
+        let mut shown = Vec::new();
+        let mut summaries = Vec::new();
         for line in &lines {
             let problems = report
                 .problems

@@ -21,7 +21,6 @@ use crate::{
     groups::{
         client::group_inner::{CloseReason, GroupInner},
         common::{
-            error::Unavailable,
             status::{GroupStatus, Obstacle},
             task_failures::TaskRecords,
         },
@@ -171,8 +170,6 @@ pub(crate) struct GroupFacts {
     pub(crate) version: Option<u64>,
     /// Why the group is not online, if a reason is known.
     pub(crate) obstacle: Option<Obstacle>,
-    /// If no other member is found, the name of a group that may have been meant.
-    pub(crate) similar: Option<String>,
     pub(crate) tasks: TaskRecords,
     pub(crate) timer_lateness: Latency,
     pub(crate) timer_loop: Option<Looping>,
@@ -205,10 +202,6 @@ impl GroupFacts {
         let closed = shared.routes().borrow().as_ref().err().cloned();
         let status = shared.status().borrow().clone();
         let obstacle = (!status.online).then(|| shared.obstacle()).flatten();
-        let similar = match obstacle.as_ref().map(|it| &it.reason) {
-            Some(Unavailable::NotFounded | Unavailable::NoMember) => shared.similar_group(),
-            _ => None,
-        };
         let tasks = lock(&shared.task_records).clone();
         let timer_loop = *lock(&shared.alarm.looping);
         let (outboxes, outbox_problems) = lock(&shared.outboxes).clone();
@@ -228,7 +221,6 @@ impl GroupFacts {
             key_age: shared.key_since.get().map(|it| it.elapsed()),
             version: shared.progress().get(),
             obstacle,
-            similar: similar.map(|(_, name)| name),
             tasks,
             timer_lateness: shared.alarm.lateness.read(),
             timer_loop,

@@ -11,7 +11,9 @@ use crate::{
     groups::common::{error::Unavailable, status::Phase},
     id::{GroupId, keyed},
     rt::lock,
-    status::{Alert, Group, Kind, Missing, Obstacle, Problem, Role, Subject, line_name},
+    status::{
+        Alert, Group, KeyedNames, Kind, Missing, Obstacle, Problem, Role, Subject, line_name,
+    },
 };
 
 /// For this long after the node's start, the catalog may lack the other hosts of a key.
@@ -99,8 +101,9 @@ impl NodeFacts {
                 .entry(family.clone())
                 .or_insert_with(|| Group::line(family));
         }
+        let names = KeyedNames::of(lines.values()).without_plain(groups.values());
         for (family, line) in &mut lines {
-            let is_own = |name: &str| keyed::split(name).is_some_and(|it| it.0 == family);
+            let is_own = |name: &str| names.family(name) == Some(family);
             let keys = groups
                 .values()
                 .filter(|it| is_own(&it.name) && it.role != Role::Client);

@@ -22,7 +22,7 @@ use crate::{
         leader::alarm::Looping,
         proto::{membership::Membership, session::MAX_SESSIONS},
     },
-    id::{MemberId, PeerId, keyed},
+    id::{MemberId, PeerId},
     status::{Alert, Group, Kind, Missing, Obstacle, Problem, Role, Severity, Subject, Voter},
 };
 
@@ -60,30 +60,34 @@ enum Unlisted {
     Lost(PathBuf),
 }
 
+/// How far a group's problems concern the node's readiness.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Weight {
+    Full,
+    /// The node serves without the group, but must not act on a younger charter.
+    Auxiliary,
+    /// The group is one of many, and must not take the others out of service.
+    Slight,
+}
+
 impl NodeFacts {
     /// The groups as the node's status shows them.
     pub(crate) fn report(&self) -> Report {
         let mut report = Report::default();
         for facts in &self.joined {
             report.problems.extend(crowded_zone(facts));
-            report.add(facts, Side::Member);
+            report.add(facts, Side::Member, self.weight(facts));
         }
         for (side, facts) in &self.failed {
-            report.add(facts, *side);
+            report.add(facts, *side, self.weight(facts));
         }
         for facts in &self.clients {
             // A key that no host announces may not exist. If it does, the directory's leader reports it.
             if facts.family().is_none() || self.catalog.has_holder(facts.id) {
-                report.add(facts, Side::Client);
+                report.add(facts, Side::Client, self.weight(facts));
             }
         }
         for host in &self.hosts {
-            let directory = keyed::directory_name(&host.family);
-            let problems = report
-                .problems
-                .iter_mut()
-                .filter(|it| it.subject.name == directory && it.cause != YOUNGER);
-            problems.for_each(|it| it.blocks_readiness = false);
             report.problems.extend(self.host_problems(host));
             let names = self
                 .members_of(host)
@@ -97,6 +101,14 @@ impl NodeFacts {
         }
         report.add_unjoined(self);
         report
+    }
+
+    fn weight(&self, facts: &GroupFacts) -> Weight {
+        match facts.family() {
+            Some(_) => Weight::Slight,
+            None if self.hosts.iter().any(|host| host.directory == facts.id) => Weight::Auxiliary,
+            None => Weight::Full,
+        }
     }
 
     /// The risk of a disk that has failed, and works again.
@@ -204,7 +216,7 @@ impl Report {
     }
 
     /// Adds a member or a client. Of several handles of one group, the first gives the role.
-    fn add(&mut self, facts: &GroupFacts, side: Side) {
+    fn add(&mut self, facts: &GroupFacts, side: Side, weight: Weight) {
         if facts.closed == Some(CloseReason::Closed) {
             return;
         }
@@ -215,15 +227,17 @@ impl Report {
         } else if facts.closed.is_some() || facts.key_age.is_none_or(|age| age >= SETTLING) {
             let found = offline(&subject, status, &group)
                 .into_iter()
-                .chain(reservations(&subject, status));
-            self.problems
-                .extend(found.filter_map(|it| match facts.family() {
-                    Some(_) => (it.cause != AWAITS_VOTE).then_some(Problem {
-                        blocks_readiness: false,
-                        ..it
-                    }),
-                    None => Some(it),
-                }));
+                .chain(reservations(&subject, status, weight));
+            for mut problem in found {
+                problem.blocks_readiness &= weight == Weight::Full;
+                self.problems.push(problem);
+            }
+            if status.is_younger {
+                let remedy = "export the charter that shall not continue, and end it with `mosaik group end`";
+                let mut fault = subject.fault(YOUNGER, remedy);
+                fault.blocks_readiness = weight != Weight::Slight;
+                self.problems.push(fault);
+            }
             self.problems.extend(risks(&subject, status, &group));
             if let Some(failure) = &status.snapshot_failure {
                 self.add_snapshot_failure(&subject, failure);
@@ -325,6 +339,7 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
         commands: facts.commands.clone(),
         queries: facts.queries.clone(),
         keys: None,
+        is_key: Some(facts.family().is_some()),
     }
 }
 
@@ -403,8 +418,7 @@ fn waits(facts: &GroupFacts) -> Missing {
         (Unavailable::NoQuorum { .. } | Unavailable::NoLeader, _) => Obstacle::Route,
         (_, Some((_, PeerRefusal::Sent(why) | PeerRefusal::Received(why)))) => refusal(why),
         (Unavailable::NotFounded | Unavailable::NoMember, None) => {
-            let similar = facts.similar.clone();
-            missing.similar = similar.filter(|name| missing.cause.contains(&format!("`{name}`")));
+            missing.similar.clone_from(&found.similar);
             missing
                 .similar
                 .as_ref()
@@ -450,9 +464,9 @@ fn remedy(status: &GroupStatus, obstacle: Obstacle) -> &'static str {
 }
 
 /// The reasons not to rely on a member that is online.
-fn reservations(subject: &Subject, status: &GroupStatus) -> Vec<Problem> {
+fn reservations(subject: &Subject, status: &GroupStatus, weight: Weight) -> Vec<Problem> {
     let mut found = Vec::new();
-    if status.awaits_vote {
+    if status.awaits_vote && weight != Weight::Slight {
         let remedy =
             "wait for `evict_after`, bring the voter back, or retire it with `mosaik group remove`";
         found.push(subject.risk(AWAITS_VOTE, remedy).blocking());
@@ -460,11 +474,6 @@ fn reservations(subject: &Subject, status: &GroupStatus) -> Vec<Problem> {
     if status.awaits_files {
         let remedy = "keep the other members running; `mosaik topic show` shows the progress";
         found.push(subject.risk(AWAITS_FILES, remedy).blocking());
-    }
-    if status.is_younger {
-        let remedy =
-            "export the charter that shall not continue, and end it with `mosaik group end`";
-        found.push(subject.fault(YOUNGER, remedy).blocking());
     }
     if let Some(difference) = &status.open_difference {
         let cause = format!("replicas differ: {difference}");

@@ -347,3 +347,77 @@ async fn commands_take_one_key_or_all() {
     check("keyed forget tenant/b", 0, "forgotten").await;
     site.tenants().create("b".into()).await.unwrap();
 }
+
+#[mosaik::group(name = "till", founders = 1)]
+#[derive(Default)]
+struct Till {
+    cents: u64,
+}
+
+#[mosaik::group]
+impl Till {
+    #[command]
+    fn add(&mut self, cents: u64) -> u64 {
+        self.cents += cents;
+        self.cents
+    }
+}
+
+async fn open_till(node: &mosaik::Network, name: &str) -> TillGroup {
+    let till: TillGroup = Till::group_builder(node).named(name).join().into();
+    within(till.add(5)).await.unwrap();
+    till
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn plain_group_named_like_a_key_or_topic_stays_plain() {
+    let mut host = KeyHost::new(|it| it.tags(["purses"])).await;
+    let node = host.nodes[0].clone();
+    let purses = Purse::keyed(&node);
+    purses.create(1).await.unwrap();
+    purses.get(1).books().await.unwrap();
+    let (till, _other) = tokio::join!(
+        open_till(&node, "purse/Till"),
+        open_till(&node, "topic:till")
+    );
+    assert_eq!(node.status().keyed[0].keys.unwrap().all, 1);
+    host.check("status", 0, "purse/Till").await;
+    host.check("topic list", 0, "no durable topic").await;
+    for (dir, options, saved) in [
+        ("all", "", "4 group(s)"),
+        ("family", " purse", "2 group(s)"),
+        ("both", " purse purse/Till", "3 group(s)"),
+        ("rest", " --skip purse", "2 group(s)"),
+    ] {
+        host.check(&format!("backup {}{options}", host.path(dir)), 0, saved)
+            .await;
+    }
+
+    till.add(1).await.unwrap();
+    let restore = format!("restore {} purse --replace --no-save", host.path("all"));
+    host.check(&restore, 0, "`purse/1` is restored").await;
+    assert_eq!(till.add(0).await.unwrap(), 6);
+    let restore = format!(
+        "restore {} purse/Till --replace --no-save",
+        host.path("all")
+    );
+    host.check(&restore, 0, "`purse/Till` is restored").await;
+    assert_eq!(till.add(0).await.unwrap(), 5);
+
+    let builder = host.durable();
+    let bank = host.site.add_node(builder).await;
+    let _member = open_till(&bank, "purse/Bank").await;
+    let client: TillClient = Till::group_builder(&node)
+        .named("purse/Bank")
+        .connect()
+        .into();
+    client.add(1).await.unwrap();
+    bank.shutdown().await;
+    host.check(
+        &format!("backup {} --timeout 3s", host.path("gap")),
+        1,
+        "`purse/Bank`",
+    )
+    .await;
+}

@@ -6,7 +6,7 @@ use tracing::{debug, warn};
 
 use crate::{
     groups::{
-        common::status::CHANGED,
+        common::note::Note,
         machine::{Entry, Machine},
         proto::{
             comparison::{Aspect, Difference},
@@ -105,16 +105,16 @@ pub(super) fn describe_replay(difference: &Difference, is_cleared: bool) -> Stri
     );
     match is_cleared {
         true => format!("{text}. The other members have the new {aspect}"),
-        false => format!("{CHANGED}: {text}"),
+        false => Note::Changed.encode(&text),
     }
 }
 
 /// Describes an entry that was written for another state, such as the completion of an unknown effect.
 pub(super) fn describe_stray(index: u64) -> String {
-    format!(
-        "{CHANGED}: the state does not fit the results and finished effects up to entry {index}, which come \
+    Note::Changed.encode(&format!(
+        "the state does not fit the results and finished effects up to entry {index}, which come \
          from a build that behaves differently"
-    )
+    ))
 }
 
 /// Adds the consequence and the remedies to the cause of a contradiction.

@@ -26,10 +26,7 @@ use super::{
 };
 use crate::{
     groups::{
-        common::{
-            error::Unavailable,
-            status::{GroupStatus, REPAIRED},
-        },
+        common::{error::Unavailable, note::Note, status::GroupStatus},
         member::{
             comparison::{Finding, RepairOrder, forget_past},
             local_member::PeerSession,
@@ -158,7 +155,9 @@ impl Repair {
         status.damaged_snapshots = self.damages;
         status.open_difference = self.finding.open_difference.clone();
         let (notes, outvoted) = (&mut status.membership_notes, self.outvoted.iter());
-        notes.extend(outvoted.map(|why| format!("{REPAIRED}, after this alarm: {why}")));
+        notes.extend(
+            outvoted.map(|why| Note::Repaired.encode(&format!(", after this alarm: {why}"))),
+        );
         notes.extend_from_slice(&self.finding.notes);
         let failure = self.failure.iter().filter(|_| self.is_needed());
         notes.extend(failure.map(|why| format!("the repair waits: {why}")));
