@@ -126,6 +126,15 @@ const COPIED_GENERATORS: [&[&str]; 3] = [
     &["iroh", "::", "SecretKey", "::", "generate"],
 ];
 
+/// The files that may search a text for words. Each reads a released format, or the text of another program.
+const TEXT_BORDERS: [&str; 5] = [
+    "discovery/rendezvous/lan/daemons.rs",
+    "groups/proto/timers.rs",
+    "groups/schema/settings.rs",
+    "outbox/message.rs",
+    "transport/iroh.rs",
+];
+
 /// The number of files in the largest import cycle. This number may only fall.
 const LARGEST_CYCLE: usize = 11;
 const MAX_FN_LINES: usize = 70;
@@ -334,6 +343,43 @@ fn functions_stay_small() {
             if lines > MAX_FN_LINES {
                 let what = format!("`fn {name}` has {lines} lines, at most {MAX_FN_LINES}");
                 wrong.add(&file, line, &what);
+            }
+        }
+    }
+    wrong.check();
+}
+
+#[test]
+fn only_borders_search_sentences() {
+    let searches = [
+        "contains",
+        "starts_with",
+        "ends_with",
+        "strip_prefix",
+        "strip_suffix",
+        "split_once",
+    ];
+    let mut wrong = Violations::new("decide on an enum or a field, or see `TEXT_BORDERS`");
+    for file in rust_files(&["mosaik/src"]) {
+        let is_test = module_path(&file)
+            .iter()
+            .any(|part| part.ends_with("tests"));
+        if is_test || TEXT_BORDERS.iter().any(|border| file.ends_with(border)) {
+            continue;
+        }
+        let source = read(&file);
+        let lines: Vec<_> = source.lines().collect();
+        for token in shipped(&source)
+            .iter()
+            .filter(|token| searches.contains(&token.text.as_str()))
+        {
+            let line = lines[token.line - 1].replace("&format!(", "");
+            let Some((_, rest)) = line.split_once(&format!(".{}(\"", token.text)) else {
+                continue;
+            };
+            let pattern = rest.split('"').next().unwrap_or_default();
+            if pattern.contains([' ', '`']) && pattern.contains(char::is_alphabetic) {
+                wrong.add(&file, token.line, &format!("searches for {pattern:?}"));
             }
         }
     }
