@@ -96,7 +96,8 @@ fn read(jwk: &Value) -> Result<Jwk, Skip> {
 }
 
 fn check_purpose(jwk: &Value) -> Result<(), Skip> {
-    if text(jwk, "use")?.is_some_and(|purpose| purpose != "sig") {
+    // A SPIFFE bundle marks the keys for tokens with `jwt-svid`. Its `x509-svid` keys sign only certificates.
+    if !matches!(text(jwk, "use")?, None | Some("sig" | "jwt-svid")) {
         return Err(Skip::Purpose("use"));
     }
     match &jwk["key_ops"] {

@@ -108,6 +108,16 @@ fn token_cannot_choose_the_algorithm_of_a_key() {
 }
 
 #[test]
+fn spiffe_bundle_verifies_only_with_its_token_keys() {
+    let jwt = validator(&document(&[
+        jwk("p256", json!({ "use": "jwt-svid" })),
+        jwk("ed", json!({ "use": "x509-svid" })),
+    ]));
+    assert!(check(&jwt, &signed(Es256, EC, Some("p256"))).is_ok());
+    assert!(check(&jwt, &signed(EdDsa, ED, Some("ed"))).is_err());
+}
+
+#[test]
 fn unusable_key_is_skipped() {
     let good = signed(EdDsa, ED, None);
     let bad = signed(Es256, EC, None);
