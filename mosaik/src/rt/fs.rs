@@ -269,6 +269,15 @@ impl File {
         Ok(Self(Kind::System(options.open(path).map_err(noted)?)))
     }
 
+    /// Opens a file that never changes. A copy from a backup may lack the permission to write.
+    pub(crate) fn open_read_only(path: &Path) -> io::Result<Self> {
+        #[cfg(any(test, feature = "sim"))]
+        if let Some(disk) = disk() {
+            return Ok(Self(Kind::Simulated(disk.open(path).map_err(noted)?)));
+        }
+        Ok(Self(Kind::System(fs::File::open(path).map_err(noted)?)))
+    }
+
     pub(crate) fn len(&self) -> io::Result<u64> {
         match &self.0 {
             Kind::System(file) => Ok(file.metadata()?.len()),
@@ -398,6 +407,20 @@ fn write_at(file: &fs::File, mut at: u64, mut bytes: &[u8]) -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::rt::simulated;
+
+    #[test]
+    fn read_only_file_is_read_and_synced_without_write_access() {
+        let copy = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&copy, b"kept").unwrap();
+        let mut file = File::open_read_only(copy.path()).unwrap();
+        // Unlike a permission, this check also holds for root.
+        assert!(file.write(b"lost").is_err());
+        file.sync().unwrap();
+        file.drop_cache().unwrap();
+        let mut bytes = [0; 4];
+        file.read_at(0, &mut bytes).unwrap();
+        assert_eq!(&bytes, b"kept");
+    }
 
     #[test]
     fn new_directories_survive_a_power_cut() {

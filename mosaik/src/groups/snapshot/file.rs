@@ -169,7 +169,7 @@ impl SnapshotFile {
         pointer: &Pointer,
         stale_files: &Arc<StaleFiles>,
     ) -> io::Result<(Header, Self)> {
-        let file = File::open(&path)?;
+        let file = File::open_read_only(&path)?;
         let header = verify(&file, pointer)?;
         let opened = Self {
             path,
@@ -183,7 +183,7 @@ impl SnapshotFile {
     /// Opens the file by its name again, and verifies all of it.
     pub(crate) fn verify(&self, header: &Header) -> io::Result<()> {
         let pointer = Pointer::new(header, self.name)?;
-        verify(&File::open(&self.path)?, &pointer).map(drop)
+        verify(&File::open_read_only(&self.path)?, &pointer).map(drop)
     }
 
     /// Reads a chunk and its checksum, and verifies it.

@@ -123,7 +123,7 @@ impl Files {
 
     /// Syncs a file that this process has not written.
     pub(super) fn sync(&self, id: SegmentId) -> io::Result<()> {
-        fs::File::open(&self.path(id))?.sync()?;
+        fs::File::open_read_only(&self.path(id))?.sync()?;
         fs::sync_dir(&self.dir)
     }
 
@@ -134,7 +134,7 @@ impl Files {
     ) -> io::Result<Option<T>> {
         let (path, mut changing) = (self.path(id), None);
         loop {
-            match fs::File::open(&path).and_then(|file| read(&file)) {
+            match fs::File::open_read_only(&path).and_then(|file| read(&file)) {
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                     if changing.is_some() {
                         warn!(path = %path.display(), %error, "setting a segment aside");
