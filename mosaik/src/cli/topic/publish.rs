@@ -127,6 +127,11 @@ impl Storing {
                 break batch.map(drop);
             };
             for line in batch {
+                if line.trim().is_empty() {
+                    // A blank line holds no value. It still counts, so that errors give the input's line numbers.
+                    window.sent += 1;
+                    continue;
+                }
                 match self
                     .key_of(&line)
                     .and_then(|key| Ok(producer.push(&line, key.as_deref())?))

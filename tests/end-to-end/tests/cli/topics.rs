@@ -43,7 +43,9 @@ async fn pub_stores_lines_that_sub_replays() {
     site.fails("pub trades --key-field cents", "is not the key");
     site.fails("pub trades --key a --group-key wrong", "refuses this node");
     site.fails("sub trades --history 1", "do not apply to a durable topic");
-    site.run(publish, &lines(2..=2000), 0, "");
+    let with_blanks = lines(2..=9) + "\n \r\n" + &lines(10..=2000) + "\n";
+    site.run(publish, &with_blanks, 0, "");
+    site.run(publish, "\n\n{\n", 1, "line 3");
     let broken = lines(2001..=2002) + "{\"account\":\"a\"}\n" + &lines(7..=7);
     site.run(
         publish,
