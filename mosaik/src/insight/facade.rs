@@ -14,9 +14,13 @@ pub(super) struct Facade {
 }
 
 impl Facade {
-    /// Whether the program has installed a recorder. The facade cannot say so, but only its default recorder has no state.
+    /// Whether the program has installed a recorder. The facade cannot say so, but its default is a static without fields.
     pub(super) fn has_recorder() -> bool {
-        metrics::with_recorder(|recorder| size_of_val(recorder) > 0)
+        metrics::with_recorder(|recorder| {
+            // The facade boxes a global recorder. A box of no bytes has its alignment as its address, unlike a static.
+            let is_empty_box = std::ptr::from_ref(recorder).addr() == align_of_val(recorder);
+            size_of_val(recorder) > 0 || is_empty_box
+        })
     }
 
     pub(super) fn publish(&mut self, families: &[Family]) {
@@ -78,5 +82,21 @@ impl Drop for Facade {
         for (name, labels) in &self.gauges {
             metrics::gauge!(name.clone(), labels).set(f64::NAN);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recorder_without_fields_differs_from_the_default() {
+        assert!(!Facade::has_recorder());
+        // `set_global_recorder` stores a recorder in this way, but would affect other tests.
+        let recorder = Box::leak(Box::new(metrics::NoopRecorder));
+        assert!(metrics::with_local_recorder(
+            &*recorder,
+            Facade::has_recorder
+        ));
     }
 }
