@@ -9,6 +9,7 @@ use std::{
 use anyhow::Context as _;
 
 use super::names;
+use crate::status::text::needs_escape;
 
 /// The size of the output buffer, in bytes.
 const BUFFER: usize = 64 * 1024;
@@ -17,7 +18,22 @@ const BUFFER: usize = 64 * 1024;
 pub(super) fn note(what: impl fmt::Display) {
     let what = names::after_lines(&what.to_string());
     // A failed write to standard error cannot be reported anywhere.
-    let _ = writeln!(io::stderr().lock(), "mosaik: {what}");
+    let _ = writeln!(io::stderr().lock(), "mosaik: {}", sanitized(&what));
+}
+
+/// Standard error for the log, whose events may quote peers. Each write holds a whole event.
+pub(super) struct Log;
+
+impl io::Write for Log {
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(event);
+        io::stderr().write_all(sanitized(&text).as_bytes())?;
+        Ok(event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stderr().flush()
+    }
 }
 
 /// Prints the result of a command. A closed pipe is not an error.
@@ -51,8 +67,16 @@ impl Output {
         }
     }
 
-    /// Writes a line; it appears after [`flush`](Self::flush) at the latest.
+    /// Writes a line that is safe for a terminal; it appears after [`flush`](Self::flush) at the latest.
     pub(super) fn line(&mut self, line: &[u8]) -> anyhow::Result<Reader> {
+        match line.iter().all(|byte| matches!(byte, b' '..=b'~')) {
+            true => self.verbatim(line),
+            false => self.verbatim(sanitized(&String::from_utf8_lossy(line)).as_bytes()),
+        }
+    }
+
+    /// Like [`line`](Self::line), for a datum that must arrive byte for byte.
+    pub(super) fn verbatim(&mut self, line: &[u8]) -> anyhow::Result<Reader> {
         let written = self.out.write_all(line);
         reader(written.and_then(|()| self.out.write_all(b"\n")))
     }
@@ -70,9 +94,23 @@ fn reader(written: io::Result<()>) -> anyhow::Result<Reader> {
     }
 }
 
+/// Makes finished output safe for a terminal, and keeps its layout. The escapes are JSON's, so JSON keeps its value.
+fn sanitized(text: &str) -> String {
+    let mut safe = String::with_capacity(text.len());
+    for c in text.chars() {
+        if needs_escape(c) && !matches!(c, '\n' | '\t') {
+            let escape = format!("\\u{:04x}", u32::from(c));
+            safe.push_str(&escape);
+        } else {
+            safe.push(c);
+        }
+    }
+    safe
+}
+
 /// Escapes control characters, so that text from a peer is safe to print to a terminal.
 pub(super) fn printable(text: &str) -> Cow<'_, str> {
-    if text.contains(char::is_control) {
+    if text.contains(needs_escape) {
         text.escape_debug().to_string().into()
     } else {
         text.into()

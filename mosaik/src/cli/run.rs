@@ -1,6 +1,6 @@
 //! The entry point: parses the arguments, runs the command and returns the exit code.
 
-use std::{io, process::ExitCode};
+use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::{CommandFactory as _, FromArgMatches as _};
@@ -118,7 +118,7 @@ fn log(verbosity: u8) {
     };
     tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(io::stderr)
+        .with_writer(|| output::Log)
         .with_ansi(false)
         .init();
 }

@@ -203,14 +203,14 @@ impl Printer {
     ) -> anyhow::Result<Result<Reader, String>> {
         if self.bytes && format.is_bytes() {
             return match wire::decode::<&[u8]>(datum) {
-                Ok(bytes) => self.out.line(bytes).map(Ok),
+                Ok(bytes) => self.out.verbatim(bytes).map(Ok),
                 Err(error) => Ok(Err(error.to_string())),
             };
         }
         let line = match format {
             Format::Text => match wire::decode::<&str>(datum) {
                 Ok(text) if self.json => serde_json::to_string(text)?,
-                Ok(text) => return self.out.line(text.as_bytes()).map(Ok),
+                Ok(text) => return self.out.verbatim(text.as_bytes()).map(Ok),
                 Err(error) => return Ok(Err(error.to_string())),
             },
             Format::Schema(schema) => match schema.to_json(datum) {

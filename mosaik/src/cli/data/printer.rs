@@ -28,7 +28,7 @@ impl Printer {
             false => value.to_string(),
         };
         if self.reader == Reader::There {
-            self.reader = self.out.line(escaped(text).as_bytes())?;
+            self.reader = self.out.line(text.as_bytes())?;
         }
         Ok(())
     }
@@ -39,12 +39,4 @@ impl Printer {
         }
         Ok(self.reader)
     }
-}
-
-/// Escapes the control characters that JSON allows in strings. Terminals obey some of them.
-fn escaped(mut json: String) -> String {
-    while let Some(control) = json.chars().find(|it| it.is_control() && *it != '\n') {
-        json = json.replace(control, &format!("\\u{:04x}", u32::from(control)));
-    }
-    json
 }

@@ -239,6 +239,19 @@ fn options_may_come_from_the_environment() {
 }
 
 #[test]
+fn direction_marks_are_escaped_in_text_json_and_notes() {
+    let world = World::new("direction");
+    let name = "a\u{202e}b";
+    let mut sub = world.start(&["sub", name, "--tag", name]);
+    assert!(sub.err.expect("waiting for a producer").contains("202e"));
+    let mut text = world.start(&["peers", "--watch"]);
+    text.out.expect(r"a\u{202e}b");
+    let mut json = world.start(&["peers", "--watch", "--json"]);
+    let line = json.out.expect(r"a\u202eb");
+    assert_eq!(value(&line)["entry"]["tags"][0], name);
+}
+
+#[test]
 fn peers_watch_shows_arrivals_and_departures() {
     let world = World::new("watch");
     let mut watch = world.start(&["peers", "--watch"]);
