@@ -709,6 +709,9 @@ pub(super) struct Node {
         hide_env_values = true
     )]
     pub(super) also_accepted: Vec<String>,
+    /// File that holds another accepted secret; may be repeated
+    #[arg(long = "also-accept-secret-file", value_name = "FILE", env = "MOSAIK_ALSO_ACCEPT_SECRET_FILE", hide_env_values = true, value_parser = Credential(read_secret))]
+    pub(super) also_accepted_files: Vec<String>,
     #[command(flatten)]
     pub(super) operator_secret: OperatorSecret,
     /// Secret key of this node, 64 hexadecimal digits, so that it has the same id each time; a fresh one unless given
@@ -721,7 +724,7 @@ pub(super) struct Node {
     )]
     pub(super) secret_key: Option<SecretKey>,
     /// File that holds the secret key
-    #[arg(long, value_name = "FILE", conflicts_with = "secret_key", value_parser = |path: &str| parse_secret_key(&read_secret(path)?))]
+    #[arg(long, value_name = "FILE", conflicts_with = "secret_key", env = "MOSAIK_SECRET_KEY_FILE", hide_env_values = true, value_parser = Credential::<SecretKey>(|path| parse_secret_key(&read_secret(path)?)))]
     pub(super) secret_key_file: Option<SecretKey>,
     /// Access ticket to carry, for groups that ask for one: a JSON Web Token, or `CLASS=TICKET`; may be repeated
     #[arg(
@@ -733,7 +736,7 @@ pub(super) struct Node {
     )]
     pub(super) access_tickets: Vec<AccessTicket>,
     /// File that holds an access ticket; may be repeated
-    #[arg(long = "access-ticket-file", value_name = "FILE", value_parser = |path: &str| parse_access_ticket(&read_secret(path)?))]
+    #[arg(long = "access-ticket-file", value_name = "FILE", env = "MOSAIK_ACCESS_TICKET_FILE", hide_env_values = true, value_parser = Credential::<AccessTicket>(|path| parse_access_ticket(&read_secret(path)?)))]
     pub(super) access_ticket_files: Vec<AccessTicket>,
     /// Log to standard error, `-vv` for more; without it RUST_LOG decides, else warnings only
     #[arg(short, long, action = ArgAction::Count)]

@@ -51,7 +51,7 @@ pub(super) fn builder(network: &str, node: &Node, index: u16) -> anyhow::Result<
     if let Some(secret) = node.operator_secret.get() {
         builder = builder.operator_secret(secret);
     }
-    for secret in &node.also_accepted {
+    for secret in node.also_accepted.iter().chain(&node.also_accepted_files) {
         builder = builder.also_accept_secret(secret);
     }
     if let Some(key) = node.secret_key.as_ref().or(node.secret_key_file.as_ref()) {

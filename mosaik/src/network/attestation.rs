@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use tracing::warn;
 
+use super::variables::{KEY, KEY_FILE};
 use crate::{
     id::{NetworkId, PeerId},
     insight::Insight,
@@ -25,11 +26,10 @@ pub(super) fn check_key(
     has_data_dir: bool,
     reads_env: bool,
 ) -> Result<(), TdxError> {
+    let is_set = |variable: &str| std::env::var_os(variable).is_some();
     match attester {
         Some(attester) if has_data_dir && !attester.is_disk_sealed => Err(TdxError::PlainDisk),
-        Some(_) if reads_env && std::env::var_os("MOSAIK_SECRET_KEY").is_some() => {
-            Err(TdxError::KeyFromVariable)
-        }
+        Some(_) if reads_env && (is_set(KEY) || is_set(KEY_FILE)) => Err(TdxError::KeyFromVariable),
         _ => Ok(()),
     }
 }

@@ -151,8 +151,9 @@ impl Builder {
     /// Lets environment variables replace the builder's values, regardless of call order. Default: no variable counts.
     ///
     /// - As the `mosaik` command reads them: `MOSAIK_NETWORK`, `MOSAIK_BOOTSTRAP`, `MOSAIK_OFFLINE`, `MOSAIK_NO_DHT`,
-    ///   `MOSAIK_NO_LAN`, `MOSAIK_DHT_BOOTSTRAP`, `MOSAIK_SHARED_SECRET`, `MOSAIK_SHARED_SECRET_FILE`,
-    ///   `MOSAIK_ALSO_ACCEPT_SECRET`, `MOSAIK_OPERATOR_SECRET`, `MOSAIK_OPERATOR_SECRET_FILE`, `MOSAIK_SECRET_KEY` and `MOSAIK_ACCESS_TICKET`.
+    ///   `MOSAIK_NO_LAN`, `MOSAIK_DHT_BOOTSTRAP`, `MOSAIK_SHARED_SECRET`,
+    ///   `MOSAIK_ALSO_ACCEPT_SECRET`, `MOSAIK_OPERATOR_SECRET`, `MOSAIK_SECRET_KEY` and `MOSAIK_ACCESS_TICKET`.
+    ///   With the suffix `_FILE`, each of the last five names a file that holds the value.
     /// - Single values: `MOSAIK_NAME`, `MOSAIK_ZONE`, `MOSAIK_DATA_DIR`, `MOSAIK_HTTP` and `MOSAIK_AWAIT_RESTORE`.
     /// - Lists with commas: `MOSAIK_TAGS`, `MOSAIK_FOUNDED_BY`, `MOSAIK_BIND` and `MOSAIK_RELAYS`.
     ///
@@ -291,7 +292,8 @@ impl Builder {
     ///
     /// [`build`](Self::build) fails without a first quote, with a data directory that is not declared
     /// [sealed](Attester::sealed_disk), or with a key from `MOSAIK_SECRET_KEY`. A key given to
-    /// [`secret_key`](Self::secret_key) must never exist outside the guest.
+    /// [`secret_key`](Self::secret_key) must never exist outside the guest. No variable replaces a secret or a
+    /// data directory that the program sets.
     #[cfg(feature = "tdx")]
     pub fn attest(mut self, attester: Attester) -> Self {
         self.attester = Some(attester);
@@ -587,6 +589,14 @@ impl Builder {
             signals.hand_to(&network).await;
         }
         network.with_members(&tags).await
+    }
+
+    pub(super) fn is_attested(&self) -> bool {
+        #[cfg(feature = "tdx")]
+        if self.attester.is_some() {
+            return true;
+        }
+        false
     }
 
     pub(crate) fn has_secret(&self) -> bool {

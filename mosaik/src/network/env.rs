@@ -1,6 +1,6 @@
 //! The `MOSAIK_*` variables, which override a builder's options.
 
-use std::{ffi::OsString, net::SocketAddr};
+use std::{ffi::OsString, net::SocketAddr, path::Path};
 
 use tracing::warn;
 
@@ -9,8 +9,8 @@ use super::{
     datadir,
     values::{PeerList, is_true, list, parse_access_ticket, parse_secret_key, plain, read_secret},
     variables::{
-        self, ALSO_ACCEPTED, DATA_DIR, EMPTY, NETWORK, OPERATOR, OPERATOR_FILE, RELAYS, SECRET,
-        SECRET_FILE,
+        self, ALSO_ACCEPTED, ALSO_ACCEPTED_FILE, DATA_DIR, EMPTY, KEY, KEY_FILE, NETWORK, OPERATOR,
+        OPERATOR_FILE, RELAYS, SECRET, SECRET_FILE, TICKET_FILE,
     },
 };
 use crate::{
@@ -24,17 +24,19 @@ use crate::{
 type Setter = fn(&mut Builder, &str) -> Result<(), String>;
 
 /// The variables that must not be empty. A gap in a template would else open the network, or lose the data.
-const NEVER_EMPTY: [&str; 8] = [
+const NEVER_EMPTY: [&str; 9] = [
     NETWORK,
     SECRET,
     SECRET_FILE,
     OPERATOR,
     OPERATOR_FILE,
-    "MOSAIK_SECRET_KEY",
+    KEY,
+    KEY_FILE,
     DATA_DIR,
     RELAYS,
 ];
 
+/// The setter of a `…_FILE` variable gets the text of the file.
 const VARIABLES: &[(&str, Setter)] = &[
     (NETWORK, |it, text| set(&mut it.network, text.into())),
     ("MOSAIK_BOOTSTRAP", |it, text| {
@@ -56,33 +58,16 @@ const VARIABLES: &[(&str, Setter)] = &[
     }),
     #[cfg(feature = "lan")]
     ("MOSAIK_NO_LAN", |it, text| forbid(&mut it.lan, text)),
-    (SECRET, |it, text| {
-        set(&mut it.shared_secret, Some(SecretText(text.into())))
-    }),
-    (SECRET_FILE, |it, path| {
-        set(&mut it.shared_secret, Some(SecretText(read_secret(path)?)))
-    }),
-    (ALSO_ACCEPTED, |it, text| {
-        set(&mut it.also_accepted, vec![SecretText(text.into())])
-    }),
-    (OPERATOR, |it, text| {
-        set(&mut it.operator_secret, Some(OperatorSecret(text.into())))
-    }),
-    (OPERATOR_FILE, |it, path| {
-        set(
-            &mut it.operator_secret,
-            Some(OperatorSecret(read_secret(path)?.into())),
-        )
-    }),
-    ("MOSAIK_SECRET_KEY", |it, text| {
-        set(&mut it.key, Some(parse_secret_key(text)?))
-    }),
-    ("MOSAIK_ACCESS_TICKET", |it, text| {
-        set(
-            &mut it.access_tickets,
-            vec![parse_access_ticket(plain(text))?],
-        )
-    }),
+    (SECRET, set_secret),
+    (SECRET_FILE, set_secret),
+    (ALSO_ACCEPTED, set_also_accepted),
+    (ALSO_ACCEPTED_FILE, set_also_accepted),
+    (OPERATOR, set_operator_secret),
+    (OPERATOR_FILE, set_operator_secret),
+    (KEY, set_key),
+    (KEY_FILE, set_key),
+    ("MOSAIK_ACCESS_TICKET", set_ticket),
+    (TICKET_FILE, set_ticket),
     ("MOSAIK_TAGS", |it, text| {
         set(&mut it.tags, list(text).map(Into::into).collect())
     }),
@@ -124,26 +109,36 @@ const VARIABLES: &[(&str, Setter)] = &[
 /// Overrides the builder's options with the variables, and warns of probable mistakes.
 pub(super) fn apply(builder: &mut Builder, all: &[(OsString, OsString)]) -> Result<(), BuildError> {
     let var = |name: &str| Some(&all.iter().find(|it| it.0 == name)?.1);
+    let is_set = |name: &str| {
+        var(name).is_some_and(|value| !variables::counts_as_unset(name, &value.to_string_lossy()))
+    };
+    let sealed = sealed_variables(builder);
     for &(variable, setter) in VARIABLES {
         let Some(value) = var(variable) else { continue };
+        if sealed.contains(&variable) && is_set(variable) {
+            builder.doubts.push(Doubt {
+                cause: format!(
+                    "{variable} is ignored, because the host of an attested node can set it"
+                ),
+                remedy: "unset the variable, and give the value in the program",
+            });
+            continue;
+        }
+        let mut take = |text: &str| {
+            setter(builder, text)?;
+            variables::check(variable, text)
+        };
         let applied = match value.to_str() {
             None => Err("give text in UTF-8".into()),
             Some("") if NEVER_EMPTY.contains(&variable) => Err(EMPTY.into()),
             Some(text) if variables::counts_as_unset(variable, text) => continue,
-            Some(_) if variable == SECRET_FILE && var(SECRET).is_some() => {
-                Err(format!("{SECRET} is set too; unset one of them"))
-            }
-            Some(_) if variable == OPERATOR_FILE && var(OPERATOR).is_some() => {
-                Err(format!("{OPERATOR} is set too; unset one of them"))
-            }
-            Some(text) => setter(builder, text).and_then(|()| {
-                let in_file = match variable {
-                    OPERATOR_FILE => builder.operator_secret.as_ref().map(|it| &*it.0),
-                    _ => builder.shared_secret.as_deref(),
-                };
-                let in_file = in_file.filter(|_| variables::names_file(variable));
-                variables::check(variable, in_file.unwrap_or(text))
-            }),
+            Some(text) => match variable.strip_suffix("_FILE") {
+                Some(direct) if is_set(direct) => {
+                    Err(format!("{direct} is set too; unset one of them"))
+                }
+                Some(_) => read_secret(text).and_then(|secret| take(&secret)),
+                None => take(text),
+            },
         };
         let doubt = applied.map_err(|reason| BuildError::Variable { variable, reason })?;
         builder.doubts.extend(doubt);
@@ -158,6 +153,45 @@ pub(super) fn apply(builder: &mut Builder, all: &[(OsString, OsString)]) -> Resu
         }
     }
     Ok(())
+}
+
+/// The variables that an attested node ignores. Call this function before any variable has changed the builder.
+fn sealed_variables(program: &Builder) -> Vec<&'static str> {
+    if !program.is_attested() {
+        return Vec::new();
+    }
+    // Peers see a node's tickets, so the host could publish any file of the guest.
+    let mut sealed = vec![TICKET_FILE];
+    if program.has_secret() {
+        // A further accepted secret would admit the host just as well.
+        sealed.extend([SECRET, SECRET_FILE, ALSO_ACCEPTED, ALSO_ACCEPTED_FILE]);
+    }
+    if program.operator_secret.is_some() {
+        sealed.extend([OPERATOR, OPERATOR_FILE]);
+    }
+    sealed
+}
+
+fn set_secret(builder: &mut Builder, text: &str) -> Result<(), String> {
+    set(&mut builder.shared_secret, Some(SecretText(text.into())))
+}
+
+fn set_also_accepted(builder: &mut Builder, text: &str) -> Result<(), String> {
+    set(&mut builder.also_accepted, vec![SecretText(text.into())])
+}
+
+fn set_operator_secret(builder: &mut Builder, text: &str) -> Result<(), String> {
+    let secret = OperatorSecret(text.into());
+    set(&mut builder.operator_secret, Some(secret))
+}
+
+fn set_key(builder: &mut Builder, text: &str) -> Result<(), String> {
+    set(&mut builder.key, Some(parse_secret_key(text)?))
+}
+
+fn set_ticket(builder: &mut Builder, text: &str) -> Result<(), String> {
+    let ticket = parse_access_ticket(plain(text))?;
+    set(&mut builder.access_tickets, vec![ticket])
 }
 
 /// Older versions take the text literally, so a directory of the literal name may hold the node's data.
@@ -180,6 +214,11 @@ fn set_data_dir(builder: &mut Builder, text: &str) -> Result<(), String> {
         let flaw = "holds a `~`, a `$`, a quote or a comment, which counts as part of the directory's name";
         (meant, needs_shell.then_some(flaw))
     };
+    let own_dir = builder.data_dir.as_deref();
+    if builder.is_attested() && own_dir.is_some_and(|own| own != Path::new(dir)) {
+        // The host could move the key off the sealed disk. To ignore the variable could hide the node's data.
+        return Err("an attested node uses only its program's directory; move any data there, and unset the variable".into());
+    }
     let remedy = match dir != meant && matches!(datadir::is_used(meant.as_ref()), Ok(true)) {
         true => {
             "the intended directory holds a node too: stop the node, choose one directory, move the other aside, and overwrite nothing"
@@ -514,6 +553,56 @@ mod tests {
         }
         assert!(with(new(), &both).is_err());
         let _ = doubted("MOSAIK_OPERATER_SECRET", "sesame");
+    }
+
+    #[test]
+    fn each_credential_has_a_file_form() {
+        let text = "1".repeat(64);
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, format!("{text}\n")).unwrap();
+        let path = file.path().to_str().unwrap();
+        for name in ["ALSO_ACCEPT_SECRET", "SECRET_KEY", "ACCESS_TICKET"] {
+            let direct = format!("MOSAIK_{name}");
+            let by_file = format!("{direct}_FILE");
+            let expected = with(new(), &[(&direct, &text)]).unwrap();
+            check(new(), &format!("{name}_FILE"), path, expected);
+            assert!(with(new(), &[(&direct, &text), (&by_file, path)]).is_err());
+        }
+    }
+
+    #[cfg(feature = "tdx")]
+    #[test]
+    fn attested_node_keeps_its_programs_secrets_and_directory() {
+        use crate::tickets::tdx::{Attester, QuoteSource};
+
+        struct NoQuotes;
+
+        impl QuoteSource for NoQuotes {
+            fn quote(&self, _: &[u8; 64]) -> std::io::Result<Vec<u8>> {
+                Err(std::io::ErrorKind::Unsupported.into())
+            }
+        }
+
+        let open = || new().attest(Attester::new(NoQuotes)).data_dir("sealed");
+        for name in [
+            SECRET,
+            SECRET_FILE,
+            ALSO_ACCEPTED,
+            ALSO_ACCEPTED_FILE,
+            OPERATOR,
+            OPERATOR_FILE,
+            TICKET_FILE,
+        ] {
+            let program = open().shared_secret("shared").operator_secret("operator");
+            let guest = with(program, &[(name, "host")]).unwrap();
+            assert!(guest.doubts[0].cause.contains(name));
+            assert!(guest.also_accepted.is_empty() && guest.access_tickets.is_empty());
+            assert_eq!(guest.shared_secret.unwrap().0, "shared");
+            assert_eq!(&*guest.operator_secret.unwrap().0, "operator");
+        }
+        assert!(with(open(), &[(SECRET, "host")]).unwrap().has_secret());
+        assert!(with(open(), &[(DATA_DIR, "sealed")]).is_ok());
+        assert!(with(open(), &[(DATA_DIR, "plain")]).is_err());
     }
 
     #[test]

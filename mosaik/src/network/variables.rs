@@ -11,6 +11,10 @@ pub(super) const NETWORK: &str = "MOSAIK_NETWORK";
 pub(super) const SECRET: &str = "MOSAIK_SHARED_SECRET";
 pub(super) const SECRET_FILE: &str = "MOSAIK_SHARED_SECRET_FILE";
 pub(super) const ALSO_ACCEPTED: &str = "MOSAIK_ALSO_ACCEPT_SECRET";
+pub(super) const ALSO_ACCEPTED_FILE: &str = "MOSAIK_ALSO_ACCEPT_SECRET_FILE";
+pub(super) const KEY: &str = "MOSAIK_SECRET_KEY";
+pub(super) const KEY_FILE: &str = "MOSAIK_SECRET_KEY_FILE";
+pub(super) const TICKET_FILE: &str = "MOSAIK_ACCESS_TICKET_FILE";
 pub(super) const OPERATOR: &str = "MOSAIK_OPERATOR_SECRET";
 pub(super) const OPERATOR_FILE: &str = "MOSAIK_OPERATOR_SECRET_FILE";
 pub(super) const DATA_DIR: &str = "MOSAIK_DATA_DIR";
@@ -36,6 +40,8 @@ enum Form {
     Explicit,
     /// The path of a file with a secret.
     File,
+    /// The path of a file with a key or a ticket, which has a parser of its own.
+    ParsedFile,
 }
 
 /// The variables of all features. Of two equally near names, the first is suggested.
@@ -46,7 +52,7 @@ const KNOWN: &[(&str, Form)] = &[
     (ALSO_ACCEPTED, Form::Literal),
     (DATA_DIR, Form::Explicit),
     (RELAYS, Form::Explicit),
-    ("MOSAIK_SECRET_KEY", Form::Explicit),
+    (KEY, Form::Explicit),
     ("MOSAIK_GROUP_KEY", Form::Literal),
     ("MOSAIK_GROUP_KEY_FILE", Form::File),
     ("MOSAIK_FOUNDED_BY", Form::Explicit),
@@ -64,12 +70,17 @@ const KNOWN: &[(&str, Form)] = &[
     ("MOSAIK_HTTP", Form::Optional),
     (OPERATOR, Form::Literal),
     (OPERATOR_FILE, Form::File),
+    (ALSO_ACCEPTED_FILE, Form::File),
+    (KEY_FILE, Form::ParsedFile),
+    (TICKET_FILE, Form::ParsedFile),
 ];
 
 fn form(variable: &str) -> Option<Form> {
     Some(KNOWN.iter().find(|it| it.0 == variable)?.1)
 }
 
+/// Whether the variable names a file whose text counts literally.
+#[cfg(feature = "cli")]
 pub(crate) fn names_file(variable: &str) -> bool {
     form(variable) == Some(Form::File)
 }
@@ -77,7 +88,16 @@ pub(crate) fn names_file(variable: &str) -> bool {
 pub(crate) fn counts_as_unset(variable: &str, text: &str) -> bool {
     match form(variable) {
         Some(Form::Optional | Form::Switch) => plain(text).is_empty(),
-        _ => [ALSO_ACCEPTED, DHT_BOOTSTRAP].contains(&variable) && text.is_empty(),
+        _ => {
+            [
+                ALSO_ACCEPTED,
+                ALSO_ACCEPTED_FILE,
+                TICKET_FILE,
+                DHT_BOOTSTRAP,
+            ]
+            .contains(&variable)
+                && text.is_empty()
+        }
     }
 }
 
@@ -88,7 +108,7 @@ pub(crate) fn check(variable: &str, text: &str) -> Result<Option<Doubt>, String>
     let is_blank = plain(text).is_empty();
     Ok(match (variable, form(variable)) {
         (SECRET | ALSO_ACCEPTED | OPERATOR, _) if is_blank => return Err(EMPTY.into()),
-        (SECRET_FILE | OPERATOR_FILE, _) if is_blank => {
+        (SECRET_FILE | ALSO_ACCEPTED_FILE | OPERATOR_FILE, _) if is_blank => {
             return Err("the secret in the file is blank".into());
         }
         (_, Some(Form::File)) => literal(&format!("the secret in {variable}"), text),

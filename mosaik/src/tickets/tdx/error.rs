@@ -25,6 +25,8 @@ pub enum TdxError {
     )]
     PlainDisk,
     /// The node's key comes from the environment.
-    #[error("a key from MOSAIK_SECRET_KEY may be known outside the guest; unset the variable")]
+    #[error(
+        "a key from MOSAIK_SECRET_KEY may be known outside the guest; unset the variable, and MOSAIK_SECRET_KEY_FILE"
+    )]
     KeyFromVariable,
 }
