@@ -48,8 +48,9 @@ pub(super) async fn explained(
     if end.is_err() {
         await_late_refusal(network, began + INTERVAL).await;
     }
-    // Another command ends the search early.
-    let has_searched = began.elapsed() >= SEARCH || !network.discovery().catalog().is_empty();
+    // A `pub` or `sub` ends the search early.
+    let has_searched =
+        began.elapsed() >= SEARCH || !network.discovery().catalog().lacks_participants();
     match (end, advice(network, has_secret)) {
         (Err(error), Some(why)) => Err(anyhow!("{why}; the result: {error:#}")),
         (Err(error), None) if !has_met && has_searched => {
@@ -105,7 +106,7 @@ pub(super) fn refusal(network: &Network) -> Option<String> {
     Some(printable(&why.text).into())
 }
 
-/// A node that has met other commands first dials the remaining nodes of its machine only after some seconds.
+/// A node that has met a `pub` or `sub` first dials the remaining nodes of its machine only after some seconds.
 fn may_be_refused_soon(network: &Network) -> bool {
     let catalog = network.discovery().catalog();
     let is_unproven = !catalog.is_empty() && catalog.iter().all(|entry| entry.is_command());

@@ -66,24 +66,31 @@ async fn list(network: &Network, args: &Peers) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until the catalog is non-empty and unchanged for `QUIET`, at most for `MAX_WAIT`.
+/// Waits until the catalog shows the network and is unchanged for `QUIET`, at most for `MAX_WAIT`.
 pub(super) async fn settled(network: &Network) {
     // This call makes discovery sources start a deferred first lookup immediately.
     let _ = network.discovery().has_looked();
     let quiet = async {
         let mut snapshots = network.discovery().watch();
-        let mut found = false;
         loop {
             match rt::timeout(QUIET, snapshots.next()).await {
-                Ok(Some(catalog)) => found = !catalog.is_empty(),
                 Ok(None) => return,
-                Err(_) if found => return,
-                Err(_) => {}
+                Err(_) if is_found(network) => return,
+                Ok(Some(_)) | Err(_) => {}
             }
         }
     };
     // On timeout, the caller uses the peers found so far.
     let _ = rt::timeout(MAX_WAIT, quiet).await;
+}
+
+fn is_found(network: &Network) -> bool {
+    let catalog = network.discovery().catalog();
+    if catalog.iter().any(|entry| !entry.is_command()) {
+        return true;
+    }
+    // A network may consist of `pub` and `sub` alone. They may also wait for the same slow node as this command.
+    !catalog.lacks_participants() && network.discovery().unanswered().is_none()
 }
 
 async fn watch(network: &Network, args: &Peers) -> anyhow::Result<()> {

@@ -67,12 +67,21 @@ pub(super) async fn with(
 
 /// Waits for discovery, and asks each node for its status as soon as the node is found.
 pub(super) async fn first_survey(network: &Network, limit: Duration) -> Survey {
-    insight::survey(network.insight(), limit, Box::pin(settled(network))).await
+    let survey = insight::survey(network.insight(), limit, Box::pin(settled(network))).await;
+    unless_only_commands(network, survey)
+}
+
+fn unless_only_commands(network: &Network, mut survey: Survey) -> Survey {
+    if network.discovery().catalog().lacks_participants() {
+        // Other commands alone would pass for a healthy network.
+        survey.nodes.clear();
+    }
+    survey
 }
 
 /// Asks all nodes for their status. Takes at most two seconds.
 pub(super) async fn survey(network: &Network) -> Survey {
-    network.survey(ANSWER_TIME).await
+    unless_only_commands(network, network.survey(ANSWER_TIME).await)
 }
 
 /// Finds the node that has this name, id or beginning of an id. A full id needs no live node.

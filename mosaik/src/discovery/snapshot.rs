@@ -44,6 +44,12 @@ impl Catalog {
         self.entries.is_empty()
     }
 
+    /// Whether no peer takes part in the network. A command without a stream only looks for the network, or at it.
+    pub(crate) fn lacks_participants(&self) -> bool {
+        self.iter()
+            .all(|entry| entry.is_command() && entry.topics().next().is_none())
+    }
+
     /// The peers that announce a state of the group.
     pub(crate) fn holders(&self, group: GroupId) -> impl Iterator<Item = PeerId> {
         self.iter()

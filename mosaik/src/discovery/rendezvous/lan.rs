@@ -69,7 +69,7 @@ async fn listen(shared: &DiscoveryInner, finder: &Finder, keys: &Keys) -> mdns_s
         let is_busy = first_lookup.is_some() || !strangers.is_empty();
         let has_looked = first_lookup.take_if(|end| now >= *end).is_some();
         finder.expect_more(first_lookup.is_some() || !strangers.is_empty());
-        for addr in introducers.choose(strangers, catalog.is_empty(), now) {
+        for addr in introducers.choose(strangers, catalog.lacks_participants(), now) {
             finder.found(addr);
         }
         if !lan_peers.members.is_empty() {

@@ -52,7 +52,7 @@ pub(crate) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, dir: Option
             (places, looked)
         })
         .await;
-        let alone = shared.snapshots.borrow().is_empty();
+        let alone = shared.snapshots.borrow().lacks_participants();
         finder.expect_more(!looked.found.is_empty());
         for addr in introducers.choose(looked.found, alone, rt::now()) {
             finder.found(addr);

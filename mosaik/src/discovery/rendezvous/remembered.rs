@@ -43,7 +43,7 @@ pub(crate) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, dir: PathBu
     };
     loop {
         let catalog = snapshots.borrow_and_update().clone();
-        if catalog.is_empty() {
+        if catalog.lacks_participants() {
             for addr in &remembered {
                 finder.found(addr.clone());
             }

@@ -252,6 +252,19 @@ fn direction_marks_are_escaped_in_text_json_and_notes() {
 }
 
 #[test]
+#[ignore = "long"]
+fn other_command_does_not_pass_for_the_network() {
+    let world = World::new("only commands");
+    let mut other = world.start(&["peers", "--watch"]);
+    let began = std::time::Instant::now();
+    let mut status = world.start(&["status"]);
+    other.out.expect("discovered ");
+    status.err.expect("no node was found");
+    assert!(began.elapsed().as_secs() >= 5, "the search ended early");
+    assert_eq!(status.code(), 1);
+}
+
+#[test]
 fn peers_watch_shows_arrivals_and_departures() {
     let world = World::new("watch");
     let mut watch = world.start(&["peers", "--watch"]);

@@ -114,7 +114,7 @@ impl Lookup<'_> {
             context,
             &pages,
             |peer| catalog.contains(peer),
-            catalog.is_empty(),
+            catalog.lacks_participants(),
         );
         let Some(write) = write else {
             return Ok(false);
@@ -133,7 +133,7 @@ impl Lookup<'_> {
     /// Whether the catalog lists a peer soon. That peer knows the others, so further requests are needless.
     async fn meets_peer(&self) -> bool {
         let mut catalogs = self.shared.snapshots.clone();
-        let met = catalogs.wait_for(|catalog| !catalog.is_empty());
+        let met = catalogs.wait_for(|catalog| !catalog.lacks_participants());
         matches!(rt::timeout(HEAD_START, met).await, Ok(Ok(_)))
     }
 

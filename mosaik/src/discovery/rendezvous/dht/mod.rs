@@ -87,7 +87,7 @@ impl Task {
         let mut awaited = shared.rendezvous.awaited();
         loop {
             let (now, catalog) = (shared.time(), snapshots.borrow_and_update().clone());
-            let is_alone = catalog.is_empty();
+            let is_alone = catalog.lacks_participants();
             let listing = &mut self.listing;
             if !self.is_hurried && awaited.borrow_and_update().is_some() {
                 self.is_hurried = true;
