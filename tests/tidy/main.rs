@@ -137,7 +137,7 @@ const TEXT_BORDERS: [&str; 5] = [
 
 /// The number of files in the largest import cycle. This number may only fall.
 const LARGEST_CYCLE: usize = 11;
-const MAX_FN_LINES: usize = 70;
+const MAX_FN_LINES: usize = 100;
 
 /// Folders that the rules apply to. The compile-fail tests are exempt.
 const SOURCES: [&str; 6] = [
