@@ -1,6 +1,10 @@
 //! A member's retirement: the leader removes the member, which then observes the group.
 //!
 //! The member keeps its vote until the removal is committed, so a refusal leaves everything as it was.
+//!
+//! 1. The leader removes the member, which still is a writer.
+//! 2. The member's driver makes it an observer.
+//! 3. The leader confirms the removal, because it may have promoted the writer again before step 2.
 
 use std::sync::Arc;
 
@@ -15,10 +19,10 @@ use super::{
     seal::seal,
     undo::undo,
 };
-use crate::{groups::client::group_inner::GroupInner, id::keyed};
 use crate::{
     groups::{
         admin::ask,
+        client::group_inner::GroupInner,
         common::{
             error::Unavailable,
             status::{GroupStatus, Phase},
@@ -29,7 +33,7 @@ use crate::{
         },
         proto::membership::Goal,
     },
-    id::GroupId,
+    id::{GroupId, keyed},
 };
 
 /// Executes the order of an operator that has proved the key of the member's group.
@@ -60,25 +64,26 @@ pub(in crate::groups::admin) fn execute<'a>(
 
 /// Like `retire`, as a part of a drain that can be undone. A key stays with its new host.
 pub(super) async fn drain(peer_table: &PeerTable, name: &str) -> Answer {
-    let group = GroupId::from_name(name);
-    if peer_table
-        .local_member(&group)
-        .is_none_or(|it| it.shared().seat().is_none())
-    {
-        peer_table.own_writers().note_drained(group);
+    if seated(peer_table, name).is_none() {
+        peer_table
+            .own_writers()
+            .note_drained(GroupId::from_name(name));
     }
     retire(peer_table, name, false).await
 }
 
 /// Makes this node an observer of the group. A trial only asks whether the leader would agree.
 pub(super) async fn retire(peer_table: &PeerTable, name: &str, is_trial: bool) -> Answer {
-    match peer_table
-        .local_member(&GroupId::from_name(name))
-        .map(|it| it.shared().clone())
-    {
-        Some(shared) if shared.seat().is_some() => evict(peer_table, &shared, is_trial).await,
-        _ => give_up(peer_table, name, is_trial).await,
+    match seated(peer_table, name) {
+        Some(shared) => evict(peer_table, &shared, is_trial).await,
+        None => give_up(peer_table, name, is_trial).await,
     }
+}
+
+/// This node's member of the group, if a host has placed it here.
+fn seated(peer_table: &PeerTable, name: &str) -> Option<Arc<GroupInner>> {
+    let member = peer_table.local_member(&GroupId::from_name(name))?;
+    member.shared().seat().map(|_| member.shared().clone())
 }
 
 /// Has the host move a key to another node, and waits until the member has ended.
@@ -89,14 +94,16 @@ async fn evict(peer_table: &PeerTable, shared: &GroupInner, is_trial: bool) -> A
     let others = peer_table
         .catalog()
         .iter()
-        .filter(|it| it.group(directory).is_some_and(|it| it.writer))
+        .filter(|peer| peer.group(directory).is_some_and(|offer| offer.writer))
         .count();
-    let (need, mut last) = (status().founders, outcome(&status()));
+    let need = status().founders;
     if others < need {
         return Err(Failure::Impossible(format!(
             "the key needs {need} host(s), and {others} would remain; start another host first"
         )));
-    } else if is_trial {
+    }
+    let mut last = outcome(&status());
+    if is_trial {
         return Ok(last);
     }
     shared.wish(|it| it.seat.is_evicted = true);
@@ -104,10 +111,13 @@ async fn evict(peer_table: &PeerTable, shared: &GroupInner, is_trial: bool) -> A
     let waits = Err(Failure::not_yet(
         "the key is still moving to another host; `mosaik status` names any obstacle",
     ));
-    while shared.seat().is_some_and(|it| it.exit.is_none()) || shared.routes().borrow().is_ok() {
-        last = Some(outcome(&status()))
-            .filter(|it| it.leader.is_some())
-            .unwrap_or(last);
+    let is_seated = || shared.seat().is_some_and(|seat| seat.exit.is_none());
+    while is_seated() || shared.routes().borrow().is_ok() {
+        // A member that ends forgets its leader, which the answer should name.
+        let current = outcome(&status());
+        if current.leader.is_some() {
+            last = current;
+        }
         if !pursuit.repeats(&waits).await {
             // A move that has begun continues.
             shared.wish(|it| it.seat.is_evicted = false);
@@ -125,7 +135,7 @@ pub(super) async fn give_up(peer_table: &PeerTable, name: &str, is_trial: bool) 
         pursuit: Pursuit::new(peer_table, name, peer_table.mesh().me),
         is_trial,
         has_charter: false,
-        member: None,
+        counted: None,
     };
     loop {
         let answer = retirement.attempt().await;
@@ -146,17 +156,19 @@ struct Retirement<'a> {
     /// Whether any attempt has seen a charter. A member that erases its log forgets the charter.
     has_charter: bool,
     /// The member that counts this retirement. A failure of the storage replaces the member.
-    member: Option<Arc<LocalMember>>,
+    counted: Option<Counted>,
 }
 
 impl Retirement<'_> {
     async fn attempt(&mut self) -> Answer {
-        let (peer_table, me) = (self.peer_table, self.peer_table.mesh().me);
+        let peer_table = self.peer_table;
+        let me = peer_table.mesh().me;
         let member = peer_table.local_member(&self.group);
-        let status = member
-            .as_ref()
-            .map(|it| it.shared().status().borrow().clone());
-        let status = status.unwrap_or_default();
+        let status = match &member {
+            Some(member) => member.shared().status().borrow().clone(),
+            None => GroupStatus::default(),
+        };
+        // The node has retired already, or was never a writer.
         if !peer_table.own_writers().has(&self.group) {
             return Ok(outcome(&status));
         }
@@ -177,51 +189,56 @@ impl Retirement<'_> {
                 me.short()
             )));
         }
+
         self.has_charter = self.has_charter
             || !matches!(status.phase, Phase::Founding(_))
             || is_founded(peer_table, member.shared().name()).await;
-        let (was_observer, is_released) = (!member.writer(), self.has_charter);
+        // The leader's answer is final only if the member was an observer before the question.
+        let was_observer = !member.writer();
         if !self.is_trial && !was_observer {
-            self.count_at(Some(member.clone()));
+            self.count_at(&member);
         }
-        let outcome = match is_released {
-            true => {
-                self.pursuit
-                    .attempt(member.key(), Goal::Release(me), self.is_trial)
-                    .await?
-            }
+        let outcome = if self.has_charter {
+            let goal = Goal::Release(me);
+            self.pursuit
+                .attempt(member.key(), goal, self.is_trial)
+                .await?
+        } else {
             // Without a charter, there is no leader to ask.
-            false => outcome(&status),
+            outcome(&status)
         };
         if self.is_trial {
             return Ok(outcome);
         }
-        // Only an observer is safe from a promotion, so the leader must confirm the removal once more.
+
+        // No leader promotes an observer. A member that has replaced it meanwhile may be a writer.
         let current = peer_table.local_member(&self.group);
-        if was_observer && current.is_some_and(|it| Arc::ptr_eq(&it, &member)) {
+        let is_same = current.is_some_and(|current| Arc::ptr_eq(&current, &member));
+        if was_observer && is_same {
             peer_table.own_writers().retire(&self.group);
             return Ok(outcome);
         }
+        let is_released = self.has_charter;
         member.notify(Notice::Retire { is_released });
         Err(Failure::not_yet("the member is not an observer yet"))
     }
 
-    /// Moves this retirement to another member. The peers learn that the member avoids the lead, or no longer does.
-    fn count_at(&mut self, member: Option<Arc<LocalMember>>) {
-        if self.member.as_ref().map(Arc::as_ptr) == member.as_ref().map(Arc::as_ptr) {
-            return;
-        }
-        let before = std::mem::replace(&mut self.member, member.clone());
-        for (member, begins) in [(before, false), (member, true)] {
-            let Some(member) = member else { continue };
-            member.count_retirement(begins);
+    /// Counts this retirement at `member`, and no longer at an earlier member.
+    fn count_at(&mut self, member: &Arc<LocalMember>) {
+        self.counted.take_if(|old| !Arc::ptr_eq(&old.0, member));
+        if self.counted.is_none() {
+            member.count_retirement(true);
+            self.counted = Some(Counted(member.clone()));
         }
     }
 }
 
-impl Drop for Retirement<'_> {
+/// While this guard lives, the member tells its peers that it avoids the lead.
+struct Counted(Arc<LocalMember>);
+
+impl Drop for Counted {
     fn drop(&mut self) {
-        self.count_at(None);
+        self.0.count_retirement(false);
     }
 }
 
