@@ -1,4 +1,13 @@
 //! Releases the sealed segments that enough members have synced.
+//!
+//! A release erases acknowledged datums from the replicated state, so the files become their only copies. That is safe:
+//!
+//! - A member confirms only synced files, and a segment's id determines its datums.
+//! - A majority of each set of voters must confirm, so a copy survives the loss of any minority.
+//! - An answer counts for one incarnation. A peer that has lost its disk cannot answer for its former self.
+//! - The command is void if the membership has changed since the poll.
+//!
+//! Later voters fetch the files (`member/repair.rs`). The replacement of a lost voter may vote before it has them.
 
 use std::time::Duration;
 
@@ -25,8 +34,9 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 pub(crate) async fn run(keeper: &Keeper, lead: &Caller) -> anyhow::Result<()> {
     let work = |log: &Log| {
-        Some((log.sealed().collect::<Vec<_>>(), log.stall.clone()))
-            .filter(|it| !it.0.is_empty() || it.1.is_some())
+        let sealed: Vec<_> = log.sealed().collect();
+        let has_work = !sealed.is_empty() || log.stall.is_some();
+        has_work.then(|| (sealed, log.stall.clone()))
     };
     loop {
         let (sealed, stall) = keeper.until(work).await;
@@ -34,13 +44,14 @@ pub(crate) async fn run(keeper: &Keeper, lead: &Caller) -> anyhow::Result<()> {
         let upkeep = match membership.filter(|it| it.committed) {
             _ if sealed.is_empty() => Some(Upkeep::Stall(None)),
             Some(membership) => Some(round(keeper, membership, &sealed).await),
+            // An uncommitted membership may give way to other voters at the same log index.
             None => None,
         };
-        let has_changed =
-            match upkeep.filter(|it| !matches!(it, Upkeep::Stall(why) if *why == stall)) {
-                Some(upkeep) => insist(lead, &upkeep).await?,
-                None => false,
-            };
+        let has_changed = match upkeep {
+            Some(Upkeep::Stall(why)) if why == stall => false,
+            Some(upkeep) => insist(lead, &upkeep).await?,
+            None => false,
+        };
         if !has_changed {
             rt::sleep(PAUSE).await;
         }
@@ -80,14 +91,8 @@ async fn round(keeper: &Keeper, membership: Membership, sealed: &[SegmentId]) ->
             () = keeper.until(|log| log.is_pressed().then_some(())), if has_majority => break,
         }
     }
-    let count = poll.releasable(keeper.look(Log::is_pressed).await);
-    match sealed.iter().take(count).next_back() {
-        Some(&through) => Upkeep::Release {
-            through,
-            membership: poll.membership.log_id.index,
-        },
-        None => Upkeep::Stall(poll.stall()),
-    }
+    let is_pressed = keeper.look(Log::is_pressed).await;
+    poll.verdict(sealed, is_pressed)
 }
 
 struct Poll {
@@ -96,6 +101,17 @@ struct Poll {
 }
 
 impl Poll {
+    fn verdict(&self, sealed: &[SegmentId], is_pressed: bool) -> Upkeep {
+        match sealed.iter().take(self.releasable(is_pressed)).next_back() {
+            // Each answer counts from the first segment, so the majority also has all segments before this one.
+            Some(&through) => Upkeep::Release {
+                through,
+                membership: self.membership.log_id.index,
+            },
+            None => Upkeep::Stall(self.stall()),
+        }
+    }
+
     fn answer(&self, member: &MemberId) -> Option<&Synced> {
         self.answers.iter().find(|it| it.member == Some(*member))
     }
@@ -121,6 +137,7 @@ impl Poll {
             .unwrap_or(0)
     }
 
+    /// At most the majority's number. Unless the tail is pressed, the slowest member that can write sets the pace.
     fn releasable(&self, is_pressed: bool) -> usize {
         let awaited = self
             .answers
@@ -149,3 +166,6 @@ impl Poll {
         })
     }
 }
+
+#[cfg(test)]
+mod tests;

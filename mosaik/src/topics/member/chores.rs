@@ -90,25 +90,16 @@ async fn sweep_once(keeper: &Keeper) -> anyhow::Result<()> {
     if !keeper.group.is_online() {
         return Ok(());
     }
-    let is_known = |log: &Log, id: SegmentId| {
-        is_dropped(log, id)
-            || log
-                .segments_after(id.first.saturating_sub(1))
-                .next()
-                .is_some_and(|it| it.id == id)
-    };
     let foreign = keeper
         .look(|log| {
             found
                 .iter()
-                .filter(|it| !it.id.is_some_and(|id| is_known(log, id)))
+                .filter(|it| !it.id.is_some_and(|id| log.knows(id)))
                 .count()
         })
         .await;
     keeper.note(|it| it.foreign = foreign);
-    let may_go = |log: &Log, file: &Found| {
-        log.pins.is_empty() && file.id.is_some_and(|id| is_dropped(log, id))
-    };
+    let may_go = |log: &Log, file: &Found| file.id.is_some_and(|id| log.may_delete(id));
     keeper.look(|log| found.retain(|it| may_go(log, it))).await;
     if found.is_empty() {
         return Ok(());
@@ -147,10 +138,6 @@ pub(crate) async fn scrub(keeper: &Keeper) {
         }
         rt::sleep_until(began + SCRUB.1).await;
     }
-}
-
-fn is_dropped(log: &Log, id: SegmentId) -> bool {
-    id.end.instance == log.start.instance && id.end.offset <= log.start.offset
 }
 
 fn sound(found: &[Found]) -> BTreeSet<SegmentId> {

@@ -1,7 +1,8 @@
 //! The state of a topic: its tail, its manifest, and the places of its readers.
 //!
 //! A datum enters the *tail*. Once the open blocks fill a segment, they are *sealed*, and each member writes that segment's file.
-//! The leader then *releases* the segment, which removes its blocks from the tail.
+//! The leader then *releases* the segment, which removes its blocks from the tail. At last, retention *drops* the segment, and each
+//! member deletes its file.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -132,6 +133,22 @@ impl Log {
         self.segments_after(self.released().offset).map(|it| it.id)
     }
 
+    /// Whether the segment is in the manifest, or before its start.
+    pub(crate) fn knows(&self, id: SegmentId) -> bool {
+        let listed = self.segments_after(id.first.saturating_sub(1)).next();
+        self.has_dropped(id) || listed.is_some_and(|segment| segment.id == id)
+    }
+
+    /// Whether a segment's file is needless: no reader gets a dropped datum, and each backup or restore holds a pin.
+    pub(crate) fn may_delete(&self, id: SegmentId) -> bool {
+        self.pins.is_empty() && self.has_dropped(id)
+    }
+
+    fn has_dropped(&self, id: SegmentId) -> bool {
+        // The file of another instance may be the last copy of an earlier topic with this name.
+        id.end.instance == self.start.instance && id.end.offset <= self.start.offset
+    }
+
     fn count_through(&self, offset: u64) -> usize {
         self.segments
             .partition_point(|it| it.id.end.offset <= offset)
@@ -238,6 +255,8 @@ impl Log {
             if (fits && end.offset > expired) || end.offset > *unneeded.get_or_insert_with(find) {
                 return fits;
             }
+            // These datums are beyond a limit, and no name needs them unless the topic has `lag = drop_oldest`.
+            // The loss is not silent: a reader finds the new start, and a share counts its missed jobs.
             if self.segments.pop_front().is_none() {
                 self.open_bytes -= bytes;
             }

@@ -10,10 +10,11 @@ use super::{
     consumer::{Claim, Commit, IfNew, Role},
     limits::Limits,
     log::{Command, Log},
+    once::OnceKeys,
     order::Order,
     position::TopicPosition,
-    share::Share,
-    upkeep::Upkeep,
+    share::{Letter, Share, StoredJob},
+    upkeep::{Results, Upkeep},
 };
 use crate::{groups::Ctx, topics::segment};
 
@@ -219,7 +220,186 @@ fn each_flipped_or_missing_byte_of_a_file_is_found() {
     }
 }
 
+/// A topic with the offsets 1 to 8, in two sealed segments.
+fn two_segments() -> Log {
+    let mut log = declared(LIMITS);
+    apply(&mut log, batch(4)).unwrap();
+    apply(&mut log, batch(4)).unwrap();
+    log
+}
+
+/// Lets all datums grow older than `retain`.
+fn age(log: &mut Log) {
+    apply(log, Upkeep::Tick(30_000));
+    apply(log, Upkeep::Tick(30_000));
+}
+
+fn settle(log: &mut Log, results: Results) {
+    let id = log.shares["a"].id;
+    assert!(apply(log, Upkeep::Settle("a".into(), id, results)));
+}
+
+fn done(first: u64, last: u64) -> Results {
+    Results {
+        done: vec![(first, last)],
+        ..Results::default()
+    }
+}
+
+#[test]
+fn file_goes_only_if_dropped_unpinned_and_of_this_instance() {
+    let mut log = two_segments();
+    let id = log.segments[0].id;
+    assert!(release(&mut log, 0));
+    assert!(log.knows(id) && !log.may_delete(id));
+    apply(&mut log, Order::Pin(1)).unwrap();
+    age(&mut log);
+    assert_eq!(log.start.offset, 8);
+    assert!(log.knows(id) && !log.may_delete(id));
+    // The pin lapses.
+    age(&mut log);
+    assert!(log.may_delete(id));
+    let mut foreign = id;
+    foreign.end.instance ^= 2;
+    assert!(!log.knows(foreign) && !log.may_delete(foreign));
+    assert!(!Log::default().may_delete(id));
+}
+
+#[test]
+fn release_of_other_datums_is_void() {
+    let mut log = two_segments();
+    let mut through = log.segments[0].id;
+    through.end.hash[0] ^= 1;
+    let command = Upkeep::Release {
+        through,
+        membership: 0,
+    };
+    assert!(!apply(&mut log, command));
+    assert_eq!(log.sealed().count(), 2);
+}
+
+#[test]
+fn open_job_holds_back_retention() {
+    let mut log = two_segments();
+    claim(&mut log, Role::Worker { tries: 1 });
+    for (results, start) in [(done(2, 7), 0), (done(1, 1), 4), (done(8, 8), 8)] {
+        settle(&mut log, results);
+        age(&mut log);
+        assert_eq!(log.start.offset, start);
+    }
+    assert_eq!(log.shares["a"].missed, 0);
+}
+
+#[test]
+fn dead_letter_outlives_its_datum_until_it_is_acknowledged() {
+    let mut log = two_segments();
+    claim(&mut log, Role::Worker { tries: 1 });
+    let mut results = done(2, 8);
+    results.dead.push(Letter {
+        job: StoredJob {
+            offset: 1,
+            layout: 0,
+            key: None,
+            payload: vec![1_u8].into(),
+        },
+        reason: String::new(),
+        failures: 1,
+        time: 0,
+    });
+    settle(&mut log, results);
+    age(&mut log);
+    assert_eq!(log.start.offset, 8);
+    assert_eq!(apply(&mut log, Order::Requeue("a".into(), None)), Ok(1));
+    assert_eq!(apply(&mut log, Order::Discard("a".into(), None)), Ok(0));
+    assert_eq!(log.shares["a"].open(8), 1);
+    settle(&mut log, done(1, 1));
+    assert!(log.shares["a"].letters.is_empty());
+}
+
+#[test]
+fn accepted_loss_needs_a_release_and_counts_for_later_shares() {
+    let mut log = two_segments();
+    let loss = Order::AcceptLoss(log.segments[0].id);
+    assert!(apply(&mut log, loss.clone()).is_err());
+    assert!(release(&mut log, 0));
+    assert_eq!(apply(&mut log, loss), Ok(1));
+    claim(&mut log, Role::Worker { tries: 1 });
+    assert_eq!(log.shares["a"].missed, 4);
+}
+
+#[test]
+fn invalid_names_are_refused() {
+    for (name, is_valid) in [
+        ("a b/c".to_owned(), true),
+        ("é".repeat(50), true),
+        ("é".repeat(51), false),
+        (String::new(), false),
+        ("a#b".to_owned(), false),
+        ("a\n".to_owned(), false),
+    ] {
+        let command = Claim {
+            name: name.clone(),
+            role: Role::Consumer { holder: 1 },
+            if_new: IfNew::Oldest,
+        };
+        let result = apply(&mut declared(LIMITS), command);
+        assert_eq!(result.is_ok(), is_valid, "{name:?}");
+    }
+}
+
+#[test]
+fn seek_takes_the_name_from_its_holder() {
+    let mut log = two_segments();
+    claim(&mut log, Role::Consumer { holder: 1 });
+    let middle = log.segments[0].id.end;
+    let end = log.end;
+    assert!(commit(&mut log, 1, end));
+    apply(&mut log, Order::Seek("a".into(), middle)).unwrap();
+    assert!(!commit(&mut log, 1, end));
+    assert_eq!(log.consumers["a"].position, middle);
+}
+
+#[test]
+fn once_key_expires_only_if_old_and_in_excess() {
+    let mut keys = OnceKeys::default();
+    for number in 0..=100_000_u128 {
+        keys.insert(number.to_be_bytes(), TopicPosition::default(), 0);
+    }
+    // The window is `remember` plus the longest tick.
+    for (now, expected) in [(30_009, [true, true]), (30_010, [false, true])] {
+        keys.expire(now, 10);
+        let known = [0_u128, 1].map(|number| keys.get(&number.to_be_bytes()).is_some());
+        assert_eq!(known, expected, "{now}");
+    }
+}
+
 proptest! {
+    #[test]
+    fn retained_datums_have_no_gap_and_their_sizes_add_up(steps in prop::collection::vec(0..6_u8, 0..16)) {
+        let mut log = declared(LIMITS);
+        for step in steps {
+            match step {
+                0 => age(&mut log),
+                count @ 1..=4 if !log.is_tail_full() => _ = apply(&mut log, batch(count)).unwrap(),
+                _ => _ = release(&mut log, 0),
+            }
+            let mut last = log.start;
+            let mut bytes = 0;
+            for segment in log.released_segments() {
+                prop_assert_eq!(segment.id.first, last.offset + 1);
+                last = segment.id.end;
+                bytes += segment.bytes;
+            }
+            prop_assert_eq!(bytes + log.tail_bytes, log.bytes);
+            for block in &log.tail {
+                prop_assert_eq!(block.after, last);
+                last = block.end();
+                bytes += block.size();
+            }
+            prop_assert_eq!((last, bytes), (log.end, log.bytes));
+        }
+    }
+
     #[test]
     fn runs_of_finished_jobs_match_a_set(runs in prop::collection::vec((1..40_u64, 0..4_u64), 0..20)) {
         let (mut share, mut set) = (Share::new(1, 0), BTreeSet::new());
