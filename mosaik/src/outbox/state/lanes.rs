@@ -190,3 +190,6 @@ impl<K, T: Serialize + 'static> Lanes for KeyedOutbox<K, T> {
         lanes.for_each(|it| change(&mut it.ledger_mut().head));
     }
 }
+
+#[cfg(test)]
+mod tests;

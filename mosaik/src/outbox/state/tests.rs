@@ -3,9 +3,9 @@
 use proptest::prelude::*;
 
 use super::{
-    inbox::{Envelope, Inbox},
+    inbox::{Envelope, Inbox, Receipt},
     ledger::{Lease, Ledger},
-    position::Position,
+    position::{Block, Position},
     seen::{Seen, Table as _, Window},
 };
 use crate::groups::Ctx;
@@ -88,4 +88,81 @@ fn changed_receiver_is_doubted_until_the_first_returns() {
         head.address(receiver.into());
         assert_eq!(head.former.as_deref(), former, "{receiver}");
     }
+}
+
+/// The batch with the one message that follows `after`.
+fn following(after: Position) -> Envelope {
+    let next = after.next(&Ctx::example(), "fills");
+    Envelope {
+        link: Default::default(),
+        after,
+        first: next,
+        last: next,
+        block: None,
+    }
+}
+
+#[test]
+fn blocked_link_waits_for_a_move_from_its_position() {
+    let mut inbox = Inbox::default();
+    let mut first = following(Position::default());
+    first.block = Some(Block {
+        number: 2,
+        panic: String::new(),
+    });
+    assert!(inbox.accept(&first));
+    let second = following(first.last);
+    for (from, is_moved) in [(first.after, false), (first.last, true)] {
+        assert_eq!(
+            inbox.relocate(first.link.clone(), from, first.last),
+            is_moved
+        );
+        assert_eq!(inbox.accept(&second), is_moved);
+    }
+}
+
+#[test]
+fn link_is_blank_until_its_first_batch_or_an_import() {
+    let mut inbox = Inbox::default();
+    let first = following(Position::default());
+    assert!(!inbox.accept(&following(first.last)));
+    assert!(inbox.receipt(&first.link).is_blank);
+    assert!(inbox.accept(&first));
+    assert!(!inbox.receipt(&first.link).is_blank);
+    let other = ("bank".to_owned(), "fees".to_owned());
+    assert!(inbox.receipt(&other).is_blank);
+    inbox.is_imported = true;
+    assert!(!inbox.receipt(&other).is_blank);
+}
+
+#[test]
+fn sender_ignores_a_refusal_that_it_has_caused() {
+    for (full, pauses) in [(vec![], false), (vec!["b"], true), (vec!["b", "a"], false)] {
+        let receipt = Receipt {
+            refusal: full.into_iter().map(String::from).collect(),
+            ..Receipt::default()
+        };
+        assert_eq!(receipt.refuses("a"), pauses, "{receipt:?}");
+    }
+}
+
+#[test]
+fn lane_doubts_only_a_blank_key_of_another_charter() {
+    for (charter, is_blank, doubts) in [(1, true, false), (2, false, false), (2, true, true)] {
+        let mut head = Ledger::default().head;
+        head.offer(1, true);
+        head.offer(charter, is_blank);
+        assert_eq!(head.former.is_some(), doubts, "{charter} {is_blank}");
+    }
+}
+
+#[test]
+fn new_lane_inherits_holds_but_no_position() {
+    let mut trunk = grown(Ledger::default(), 1, 2).head;
+    assert!(!trunk.of_new_lane().is_held());
+    assert!(trunk.hold(Lease { id: 7, renewed: 1 }));
+    assert!(trunk.of_new_lane().is_held());
+    trunk.imported([2; 16]);
+    assert!(trunk.of_new_lane().is_held());
+    assert_eq!(trunk.of_new_lane().last, Position::default());
 }
