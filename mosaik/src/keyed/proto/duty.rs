@@ -52,6 +52,7 @@ pub(crate) fn duty(directory: &Directory, me: PeerId, key: &str, record: Option<
         ..
     } = record;
     if directory.tombstones.contains(&generation) {
+        // Only an order to delete or forget the key makes a tombstone, and no generation is used twice.
         return Duty::Erase;
     }
     if record.directory != directory.id {
@@ -76,6 +77,7 @@ pub(crate) fn duty(directory: &Directory, me: PeerId, key: &str, record: Option<
     let enter = |stage| Duty::Store(Record { stage, ..record });
     let is_excluded = directory.excludes(key, generation);
     match (entry.filter(|it| it.generation == generation), stage) {
+        // No member serves before the directory has `Founded`, and a charter needs all planned hosts.
         (Some(own), Stage::Planned) if own.phase == KeyPhase::Planned => Duty::Found,
         (Some(_), Stage::Planned) => enter(Stage::Founded),
         (Some(own), Stage::SetAside) if own.phase == KeyPhase::Founded => enter(Stage::Founded),
@@ -86,6 +88,7 @@ pub(crate) fn duty(directory: &Directory, me: PeerId, key: &str, record: Option<
         (Some(own), Stage::Founded) if own.phase == KeyPhase::Founded && !own.lacks(me) => {
             Duty::Serve(own.clone())
         }
+        // This member has never served, and another generation or a deletion has taken its place.
         (None, Stage::Planned) if is_excluded || entry.is_some_and(|it| it.hosts.contains(&me)) => {
             Duty::Erase
         }
@@ -117,3 +120,6 @@ fn without_record(directory: DirectoryId, me: PeerId, key: &str, entry: &Entry) 
         freeze: entry.freeze,
     })
 }
+
+#[cfg(test)]
+mod tests;
