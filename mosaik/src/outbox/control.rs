@@ -82,6 +82,8 @@ fn change(queue: &mut dyn Queue, ctx: &Ctx, change: Change) -> bool {
         Change::Confirm(to) => {
             return ledger.head.receiver == to && ledger.head.former.take().is_some();
         }
+        // A link orders this once a majority of the receiver's voters have applied the position.
+        // Its stamp covers all earlier messages, so a position of another history drops nothing.
         Change::Drop(position) => {
             let Some(count) = ledger.applied(position).filter(|_| !ledger.head.is_held()) else {
                 return false;

@@ -605,6 +605,7 @@ async fn compact(
     if log.sizes(|log| compaction.snapshot(log, before, applied)) || machine.owes_checkpoint() {
         machine.checkpoint().await?;
     }
+    // Only entries that the stored snapshot covers are purged, so a restart does not need them.
     let after = covered();
     let Some(upto) = log.sizes(|log| compaction.purge(log, after)) else {
         return Ok(());

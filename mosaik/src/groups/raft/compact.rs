@@ -37,6 +37,7 @@ pub(super) async fn compact(
         if is_due && server.core.snapshot().await.is_err() {
             return;
         }
+        // The current snapshot covers these entries, so neither a restart nor a follower needs them.
         if let Some(upto) = purge
             && server.core.purge(upto).await.is_err()
         {

@@ -252,6 +252,7 @@ impl RaftLogStorage<Types> for RaftLog {
         let appending = (!self.is_volatile()).then(|| self.disk.begin());
         let done = move |result: Result<(), WriteError>| {
             drop(appending);
+            // Raft acknowledges the entries on this call, which durable storage makes only after its sync.
             callback.io_completed(result.map_err(write_error));
         };
         self.log.append(records, done).await.map_err(write_error)
@@ -259,6 +260,7 @@ impl RaftLogStorage<Types> for RaftLog {
 
     async fn truncate_after(&mut self, last: Option<RaftLogId>) -> io::Result<()> {
         let last: Option<LogId> = last.as_ref().map(types::log_id);
+        // Raft truncates only entries that conflict with a leader's log, and those were never committed.
         self.write(Op::Truncate(last)).await
     }
 

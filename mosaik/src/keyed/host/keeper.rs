@@ -180,9 +180,11 @@ impl Keeper {
                     .await?
                     == Progress::IsRemoved
                 {
+                    // No export is needed: the key's leader has a quorum, and has confirmed that this node is no member.
                     self.erase(record, Exit::Stop).await?;
                 }
             }
+            // This member has never served. Others may have, so the erasure waits for an export.
             (Duty::Rest, Some(record)) if self.is_abandoned() => {
                 self.erase(record, Exit::Save).await?
             }

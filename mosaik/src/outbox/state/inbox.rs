@@ -65,6 +65,7 @@ impl Inbox {
     /// Moves a link past a batch, and returns whether to apply its messages. Late, repeated and overlapping batches change nothing.
     pub(crate) fn accept(&mut self, envelope: &Envelope) -> bool {
         let mut link = self.links.get(&envelope.link).cloned().unwrap_or_default();
+        // The position acknowledges all messages through it, so it moves only with the batch that follows it.
         if link.position != envelope.after || link.block.is_some() {
             return false;
         }

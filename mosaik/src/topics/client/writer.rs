@@ -59,6 +59,7 @@ impl Writer {
                 .await?
             {
                 Ok(_) if is_probing => is_probing = false,
+                // The command is committed, so a majority has synced the batch in its log.
                 Ok(appended) => return Ok(appended),
                 Err(Declined::Full(why)) => {
                     self.was_full.store(true, Relaxed);

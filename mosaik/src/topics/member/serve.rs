@@ -116,6 +116,7 @@ async fn synced(keeper: &Keeper, ids: &[SegmentId]) -> Synced {
         () = rt::sleep(LONG_POLL) => {}
     }
     let member = keeper.group.joined().shared.status().borrow().me;
+    // The leader erases datums on this answer. A file is held only after it and its directory are synced.
     let count = ids.iter().take_while(|it| keeper.holds(it)).count();
     Synced {
         member,

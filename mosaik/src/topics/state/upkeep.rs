@@ -72,6 +72,7 @@ impl Command for Upkeep {
                 if membership != ctx.membership_index() || !log.sealed().any(|it| it == through) {
                     return false;
                 }
+                // A majority of these very voters has synced these very datums: see `leader/release.rs`.
                 log.cut_tail(through.end.offset);
                 log.stall = None;
             }

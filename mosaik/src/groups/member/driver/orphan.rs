@@ -41,6 +41,7 @@ pub(super) async fn settle(
     }
     // The file of a retired node already forbids a founding, and an operator can remove that file.
     let held = logged.or(noted_charter(log)).filter(|_| !is_retired);
+    // No quorum counts on a log outside the membership, and `held` keeps this node from founding an empty group.
     log.write(erasure(rt::random_u64(), held))
         .await
         .map_err(DriverExit::storage)?;

@@ -382,6 +382,7 @@ impl Driver {
         self.data_loss.count_lost_commands();
         self.publish_status();
         if replica.node().is_none() {
+            // The state is saved, and no quorum counts on a replica without Raft.
             return self.replace_boot(Some(charter_id)).await;
         }
         // The log stays until a leader with a quorum of other voters removes this incarnation.
@@ -415,6 +416,7 @@ impl Driver {
             Output::StopRaft(charter_id) => {
                 info!(%charter_id, "left the charter, stopping Raft");
                 self.stop_charter(charter_id).await;
+                // Founding stops only a charter that this member never saw established, or that has yielded without commands.
                 self.host.erase_keeping_boot().await?;
             }
             Output::Join { .. } if self.host.dormant().is_some() => {}
@@ -512,6 +514,7 @@ impl Driver {
             self.retire(true).await?;
         } else if member.writer() || self.data_loss.is_excluded() {
             info!("removed from the membership, rejoining");
+            // After the removal, no quorum counts on this log.
             self.replace_boot(self.host.log_charter()).await?;
         }
         Ok(())
@@ -680,6 +683,7 @@ impl Driver {
             Some(RecoveryRequest::Resume(charter)) => self.start_raft(charter, None).await?,
             Some(RecoveryRequest::Join(descendant)) => {
                 (self.rivals, self.arbiter) = Default::default();
+                // The descendant is established from its founder's whole log, and replaces this history.
                 self.replace_boot(Some(descendant)).await?;
                 self.recovery.answer(&self.host, None);
             }

@@ -62,6 +62,7 @@ pub(super) async fn raft(
     let node = Box::pin(tasks.scope(started)).await;
     let node = node.map_err(DriverExit::halted)?;
     if is_new && charter.founders.contains(&parts.me) {
+        // All founders have accepted this charter, so each writes the same first entry: see `proto/founding`.
         let founders = tasks.scope(node.initialize(charter.founders.clone()));
         if let Err(error) = founders.await {
             warn!(%error, "cannot initialize the log");
