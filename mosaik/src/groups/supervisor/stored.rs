@@ -1,6 +1,6 @@
 //! Reaches the logs in a node's data directory, including those of groups that have no running member.
 
-use std::{sync::Arc, time::Duration};
+use std::{io, path::Path, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use tokio::sync::oneshot;
@@ -40,10 +40,9 @@ impl DataDirectory for Node {
                 return Stored::default();
             }
             // In a simulation, only the node's own tasks see its disk.
-            let (tasks, (answer, answered)) = (self.tasks.clone(), oneshot::channel());
-            tasks.spawn(async move {
-                let listed = rt::timeout(TIMEOUT, list(self)).await;
-                let listed = listed.unwrap_or_else(|_| Err(OPENING.into()));
+            let (answer, answered) = oneshot::channel();
+            self.tasks.clone().spawn(async move {
+                let listed = in_time(list(&self)).await;
                 // The caller may have been cancelled.
                 drop(answer.send(listed));
             });
@@ -63,7 +62,7 @@ pub(crate) fn find_unjoined(node: Arc<Node>) {
     lock(&node.state).unjoined = Unjoined::UNKNOWN;
     node.tasks.clone().spawn(async move {
         loop {
-            match list(node.clone()).await {
+            match list(&node).await {
                 Ok(stored) => return lock(&node.state).unjoined.on_listed(stored),
                 Err(why) => lock(&node.state).unjoined.on_failure(why),
             }
@@ -74,8 +73,7 @@ pub(crate) fn find_unjoined(node: Arc<Node>) {
 
 /// Records that the program has left a group before its member could start. Peers may still count on the stored vote.
 pub(super) async fn note_left(node: &Arc<Node>, group: GroupId) {
-    let noted = rt::timeout(TIMEOUT, mark_left(node, group)).await;
-    if let Err(why) = noted.unwrap_or_else(|_| Err(OPENING.into())) {
+    if let Err(why) = in_time(mark_left(node, group)).await {
         warn!(why, "{UNRECORDED_DEPARTURE}");
     }
 }
@@ -84,18 +82,14 @@ async fn mark_left(node: &Arc<Node>, group: GroupId) -> Result<(), String> {
     let Some(storage) = open(node).await? else {
         return Ok(());
     };
-    let states = storage.states().await.map_err(|error| error.to_string())?;
-    let is_expected =
-        |state: &GroupState| is_member(state) && !state.metadata.contains_key(&LEFT_KEY);
-    if !states
-        .iter()
-        .any(|(id, state)| *id == group && is_expected(state))
-    {
+    let Some(state) = state_of(&storage, group).await? else {
+        return Ok(());
+    };
+    let has_left = state.metadata.contains_key(&LEFT_KEY);
+    if has_left || !is_member(&state) {
         return Ok(());
     }
-    let mark = log_metadata::leaves(true);
-    let written = async { storage.open_group(group).await?.write(vec![mark]).await };
-    written.await.map_err(|error| error.to_string())
+    write(&storage, group, log_metadata::leaves(true)).await
 }
 
 /// Whether the disk has the log of a member of this group.
@@ -103,34 +97,28 @@ pub(crate) async fn has_member(node: &Arc<Node>, group: GroupId) -> Result<bool,
     let Some(storage) = open(node).await? else {
         return Ok(false);
     };
-    let state = storage.state(group).await.map_err(|it| it.to_string())?;
-    Ok(state.is_some_and(|it| is_member(&it) || it.last.or(it.purged).is_some()))
+    let Some(state) = state_of(&storage, group).await? else {
+        return Ok(false);
+    };
+    let has_had_entries = state.last.is_some() || state.purged.is_some();
+    Ok(is_member(&state) || has_had_entries)
 }
 
 /// Erases the log and the files of a group whose member has ended, and forgets that member's failure.
+///
+/// The caller must hold an export of the state, or a leader's word that this node is no member.
 pub(crate) async fn erase(node: &Arc<Node>, group: GroupId) -> Result<(), String> {
     node.peer_table.set_stopped(group, None);
     if let Some(storage) = open(node).await? {
-        let erasure = vec![Op::Erase {
-            boot: rt::random_u64(),
-        }];
-        let written = async { storage.open_group(group).await?.write(erasure).await };
-        written.await.map_err(|error| error.to_string())?;
+        // A new incarnation keeps a later member from passing for the voter that had this log.
+        let boot = rt::random_u64();
+        write(&storage, group, Op::Erase { boot }).await?;
     }
-    if let Some(dir) = node.config.dir.as_ref().map(|it| it.join(SNAPSHOTS)) {
-        let remove = move || {
-            fs::create_dir_all(&dir)?;
-            let (mut files, prefix) = (fs::list(&dir)?, format!("{group}."));
-            files.retain(|it| {
-                it.file_name()
-                    .is_some_and(|it| it.to_string_lossy().starts_with(&prefix))
-            });
-            files.iter().try_for_each(|it| fs::remove(it))?;
-            fs::sync_dir(&dir)
-        };
-        rt::blocking(remove)
-            .await
-            .map_err(|error| error.to_string())?;
+    // The log goes first, so that a crash leaves no log that points to a missing snapshot.
+    if let Some(dir) = &node.config.dir {
+        let snapshots = dir.join(SNAPSHOTS);
+        let removed = rt::blocking(move || remove_files(&snapshots, group)).await;
+        removed.map_err(|error| error.to_string())?;
     }
     lock(&node.failed).remove(&(group, Side::Member));
     lock(&node.keys).sweep();
@@ -139,58 +127,89 @@ pub(crate) async fn erase(node: &Arc<Node>, group: GroupId) -> Result<(), String
     Ok(())
 }
 
+fn remove_files(dir: &Path, group: GroupId) -> io::Result<()> {
+    fs::create_dir_all(dir)?;
+    let prefix = format!("{group}.");
+    for path in fs::list(dir)? {
+        let name = path.file_name().unwrap_or_default();
+        if name.to_string_lossy().starts_with(&prefix) {
+            fs::remove(&path)?;
+        }
+    }
+    fs::sync_dir(dir)
+}
+
+async fn list(node: &Arc<Node>) -> Result<Stored, String> {
+    let mut stored = Stored::default();
+    let Some(storage) = open(node).await? else {
+        return Ok(stored);
+    };
+    for (group, state) in storage.states().await.map_err(|error| error.to_string())? {
+        if let Some(charter) = charter_id(&state.metadata) {
+            stored.charters.push((group, *charter.as_bytes()));
+        }
+        if !is_member(&state) {
+            continue;
+        }
+        let name = state.metadata.get(&NAME_KEY);
+        let name = name.map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+        match state.metadata.get(&LEFT_KEY).map(|mark| &mark[..]) {
+            None => stored.groups.push((group, name)),
+            // The member has left, and no peer counts on its vote.
+            Some([0]) => {}
+            Some(_) => stored.left.push((group, name)),
+        }
+    }
+    if let Some(marker) = &*node.marker.borrow() {
+        stored.gap = Some(format!(
+            "the list of its groups was lost with its damaged logs; once all its groups are online, remove {}",
+            marker.display()
+        ));
+    }
+    Ok(stored)
+}
+
 /// Opens the storage, unless the directory holds no logs.
 async fn open(node: &Arc<Node>) -> Result<Option<Storage>, String> {
-    if !has_logs(node).await? {
+    let Some(dir) = node.config.dir.clone() else {
+        return Ok(None);
+    };
+    let has_logs = rt::blocking(move || aside::has_logs(&dir)).await;
+    if !has_logs.map_err(|error| error.to_string())? {
         return Ok(None);
     }
+    // The node keeps trying to open its disk, but this caller gets the first failure.
     let (failed, mut failure) = watch::channel(String::new());
+    let opened = node.disk(|_, why, _| drop(failed.send_replace(why)));
     tokio::select! {
         biased;
-        storage = node.disk(|_, why, _| drop(failed.send_replace(why))) => Ok(Some(storage.ok_or(SHUT_DOWN)?)),
+        storage = opened => Ok(Some(storage.ok_or(SHUT_DOWN)?)),
         _ = failure.changed() => Err(failure.borrow().clone()),
     }
 }
 
-async fn list(node: Arc<Node>) -> Result<Stored, String> {
-    let Some(storage) = open(&node).await? else {
-        return Ok(Stored::default());
-    };
-    let states = storage.states().await.map_err(|error| error.to_string())?;
-    let (mut groups, mut left) = (Vec::new(), Vec::new());
-    for (group, state) in states.iter().filter(|(_, state)| is_member(state)) {
-        let name = state.metadata.get(&NAME_KEY);
-        let name = name.map(|it| String::from_utf8_lossy(it).into_owned());
-        match state.metadata.get(&LEFT_KEY).map(|it| &it[..]) {
-            None => groups.push((*group, name)),
-            Some([0]) => {}
-            Some(_) => left.push((*group, name)),
-        }
-    }
-    let marker = node.marker.borrow().clone();
-    let charters = (states.iter())
-        .filter_map(|(group, state)| Some((*group, *charter_id(&state.metadata)?.as_bytes())));
-    Ok(Stored {
-        charters: charters.collect(),
-        groups, left,
-        gap: marker.map(|marker| {
-            format!(
-                "the list of its groups was lost with its damaged logs; once all its groups are online, remove {}",
-                marker.display()
-            )
-        }),
-    })
+async fn in_time<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    rt::timeout(TIMEOUT, work).await.map_err(|_| OPENING)?
 }
 
-async fn has_logs(node: &Node) -> Result<bool, String> {
-    let dir = node.config.dir.clone();
-    let found = rt::blocking(move || dir.map_or(Ok(false), |dir| aside::has_logs(&dir))).await;
-    found.map_err(|error| error.to_string())
+async fn state_of(storage: &Storage, group: GroupId) -> Result<Option<GroupState>, String> {
+    let state = storage.state(group).await;
+    state.map_err(|error| error.to_string())
+}
+
+async fn write(storage: &Storage, group: GroupId, op: Op) -> Result<(), String> {
+    let written = async { storage.open_group(group).await?.write(vec![op]).await };
+    written.await.map_err(|error| error.to_string())
 }
 
 /// Whether a charter may list the owner of this log.
 fn is_member(state: &GroupState) -> bool {
-    let record = state.metadata.get(&FOUNDING_KEY);
-    let record = record.map(|bytes| wire::decode::<Record>(bytes).ok());
-    record.is_some_and(|decoded| decoded.is_none_or(|it| it.is_bound()))
+    let Some(bytes) = state.metadata.get(&FOUNDING_KEY) else {
+        return false;
+    };
+    match wire::decode::<Record>(bytes) {
+        Ok(record) => record.is_bound(),
+        // An unreadable record does not rule a vote out.
+        Err(_) => true,
+    }
 }
