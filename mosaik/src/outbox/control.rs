@@ -91,6 +91,8 @@ fn change(queue: &mut dyn Queue, ctx: &Ctx, change: Change) -> bool {
             (ledger.head.dropped, ledger.head.first_inherited) = (position, None);
             (0..count).for_each(|_| queue.remove(0));
         }
+        // The leader orders this after the effects have succeeded, and an operator to give messages up.
+        // A position has a stamp, so a late or repeated order removes no other message.
         Change::Remove(positions) => {
             let mut has_any = false;
             for position in positions {

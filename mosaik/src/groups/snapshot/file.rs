@@ -207,6 +207,7 @@ impl SnapshotFile {
 
 impl Drop for SnapshotFile {
     fn drop(&mut self) {
+        // The store holds its current file until the pointer to the next is synced, so no start needs this file.
         StaleFiles::add(&self.stale_files, &self.path);
         StaleFiles::add(&self.stale_files, &events::path(&self.path));
     }

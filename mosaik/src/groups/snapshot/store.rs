@@ -108,6 +108,7 @@ impl SnapshotStore {
                 None => None,
             };
             let kept = current.as_ref().and_then(|held| held.snapshot.path());
+            // Only the stored pointer makes a file part of the state, and its file was verified above. No start reads the others.
             remove_others(&dir, group, kept).map_err(|error| io_error(&dir, &error))?;
             let state = State {
                 current,

@@ -160,6 +160,7 @@ impl Keeper {
             (Duty::Commit(change), _) => _ = host.access.change(change).await?,
             (Duty::Found, Some(record)) => {
                 let shared = self.member(record).joined().shared.clone();
+                // The member's driver reads this in `Host::may_found`. `news` repeats the turn once the member leads.
                 shared.wish(|it| it.seat.gate = Gate::MayFound);
                 if shared.status().borrow().leads_quorum() {
                     host.access

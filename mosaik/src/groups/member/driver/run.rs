@@ -440,6 +440,7 @@ impl Driver {
                 self.stop_charter(charter_id).await;
                 match self.host.make_dormant() {
                     true => self.memory = Memory::after_leaving(&self.host),
+                    // The log is of no charter that this writer remembers, and that charter has lost, or has no announcer left.
                     false => self.replace_boot(self.host.kept()).await?,
                 }
             }
@@ -547,6 +548,7 @@ impl Driver {
             None => {
                 self.stop_replica().await;
                 member.stop_writing();
+                // The leader has released this writer, or no charter has bound it. So no quorum counts on this log.
                 self.replace_boot(self.host.kept()).await?;
             }
         }
@@ -634,6 +636,7 @@ impl Driver {
             }
             self.host.forget().await?;
             self.rivals = Rivals::default();
+            // An operator has ordered this loss, and the arbiter has accepted the order.
             self.replace_boot(None).await?;
             // An operator that has disconnected can check the group's status later.
             let _ = operator.send(Ok(()));
@@ -650,6 +653,7 @@ impl Driver {
             .advance(&mut self.host, &mut self.recovery, has_stranger)
             .await?
         {
+            // The dormant log is outside the membership. Unless its own charter still runs, it has been through `export`.
             Some(MemoryRequest::Join(charter_id)) => self.replace_boot(charter_id).await?,
             Some(MemoryRequest::Refound(charter, unfenced)) => {
                 self.stop_replica().await;
@@ -797,6 +801,7 @@ impl Driver {
             Some(Request::StartRaft(charter)) => self.start_raft(charter, None).await,
             Some(Request::Follow(charter)) => self.follow(charter).await,
             Some(Request::Observe(charter)) => self.observe(charter).await,
+            // Only an observer or a learner that was never admitted asks for this. Neither has a vote.
             Some(Request::Rejoin(charter_id)) => self.replace_boot(Some(charter_id)).await,
             Some(Request::Rebuild(charter, reason)) => {
                 self.host.count_rebuild(&reason)?;
@@ -855,6 +860,8 @@ impl Driver {
     /// Joins an established charter as a new member. Data from a rolled-back disk is erased first.
     async fn join(&mut self, charter: Charter, fresh_boot: bool) -> Result<(), DriverExit> {
         if fresh_boot || self.data_loss.is_excluded() {
+            // The charter may count on promises that this log does not hold. A new incarnation has made none, and
+            // copies the state from the established members.
             self.replace_boot(self.host.kept()).await?;
         } else if self.founding.may_join(&self.host, &charter) {
             self.follow(charter).await?;
