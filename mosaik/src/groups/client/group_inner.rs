@@ -58,7 +58,7 @@ pub(crate) struct GroupInner {
     discovery: OnceLock<Discovery>,
     /// Whether calls fail at once while there is no quorum.
     fail_fast: OnceLock<bool>,
-    awaits_restore: AtomicBool,
+    holds_calls: AtomicBool,
     /// The time of the last warning about a wait, and whether that warning included a cause.
     reported: Mutex<Option<(Instant, bool)>>,
     charter_requests: CharterRequests,
@@ -202,7 +202,7 @@ impl GroupInner {
             wishes: watch::Sender::default(),
             discovery: OnceLock::new(),
             fail_fast: OnceLock::new(),
-            awaits_restore: AtomicBool::new(false),
+            holds_calls: AtomicBool::new(false),
             reported: Mutex::default(),
             charter_requests: CharterRequests::default(),
             founding_delay: FoundingDelay::new(),
@@ -267,14 +267,14 @@ impl GroupInner {
         &self.reported
     }
 
-    /// Whether this member holds back its calls until a restore. The status may name another obstacle.
-    pub(crate) fn awaits_restore(&self) -> bool {
-        self.awaits_restore.load(Ordering::Acquire)
+    /// Whether this member holds back its calls while it is empty and may not serve. The status may name another obstacle.
+    pub(crate) fn holds_calls(&self) -> bool {
+        self.holds_calls.load(Ordering::Acquire)
     }
 
     /// Returns the previous value.
-    pub(crate) fn set_awaits_restore(&self, waits: bool) -> bool {
-        self.awaits_restore.swap(waits, Ordering::AcqRel)
+    pub(crate) fn set_holds_calls(&self, waits: bool) -> bool {
+        self.holds_calls.swap(waits, Ordering::AcqRel)
     }
 
     /// Whether calls fail immediately in this status instead of waiting.

@@ -61,7 +61,7 @@ pub(crate) struct GroupStatus {
     /// Whether this member has yet to apply entries that were committed when it joined.
     pub(crate) joining: bool,
     /// Whether this member of a key would be online, if its directory had confirmed the founding, or ended a freeze.
-    pub(crate) awaits_directory: bool,
+    pub(crate) awaits_placer: bool,
     /// Whether this writer could replace a missing voter, and has never been ready.
     pub(crate) awaits_vote: bool,
     /// Set while this member of a topic is online, but may lack segments.
@@ -375,7 +375,7 @@ impl GroupStatus {
     /// Whether only a restore or the directory of a key holds this member back.
     pub(crate) fn is_gated(&self) -> bool {
         self.awaits_restore()
-            || (self.awaits_directory && self.unavailable == Some(Unavailable::NotFounded))
+            || (self.awaits_placer && self.unavailable == Some(Unavailable::NotFounded))
     }
 
     /// Whether this member leads a group that works. Raft keeps a leader that has lost its quorum.

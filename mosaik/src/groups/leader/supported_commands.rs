@@ -35,7 +35,7 @@ pub(crate) struct SupportedCommands {
     has_gaps: AtomicBool,
     gaps: Mutex<Arc<Gaps>>,
     is_paused: AtomicBool,
-    awaits_restore: AtomicBool,
+    is_barred: AtomicBool,
     changes: AtomicU64,
 }
 
@@ -69,7 +69,7 @@ impl SupportedCommands {
             has_gaps: AtomicBool::new(false),
             gaps: Mutex::default(),
             is_paused: AtomicBool::new(false),
-            awaits_restore: AtomicBool::new(false),
+            is_barred: AtomicBool::new(false),
             changes: AtomicU64::new(0),
         }
     }
@@ -93,8 +93,8 @@ impl SupportedCommands {
     }
 
     /// While set, refuses commands and timers as a pause does.
-    pub(crate) fn set_awaits_restore(&self, waits: bool) {
-        if self.awaits_restore.swap(waits, Ordering::AcqRel) != waits {
+    pub(crate) fn set_barred(&self, is_barred: bool) {
+        if self.is_barred.swap(is_barred, Ordering::AcqRel) != is_barred {
             self.changes.fetch_add(1, Ordering::AcqRel);
         }
     }
@@ -137,7 +137,7 @@ impl SupportedCommands {
 
     /// Whether commands and timers are refused for now.
     pub(crate) fn is_closed(&self) -> bool {
-        self.is_paused.load(Ordering::Acquire) || self.awaits_restore.load(Ordering::Acquire)
+        self.is_paused.load(Ordering::Acquire) || self.is_barred.load(Ordering::Acquire)
     }
 
     fn change(&self) -> u64 {

@@ -221,7 +221,7 @@ impl Gateway {
         }
         // A superseded state is still readable locally, but lacks commands that another charter
         // acknowledged.
-        if self.route().is_none() || shared.awaits_restore() {
+        if self.route().is_none() || shared.holds_calls() {
             return Err(later());
         }
         let version = shared.progress().get().unwrap_or(0);

@@ -86,7 +86,7 @@ pub(crate) struct ReplicaParts {
     pub(crate) alarm: Arc<AlarmState>,
     pub(crate) may_fire_fairly: MayFireFairly,
     /// Whether commands and timers are refused until the driver has seen the state.
-    pub(crate) awaits_restore: bool,
+    pub(crate) is_barred: bool,
 }
 
 /// The components that exist only while Raft runs.
@@ -101,7 +101,7 @@ impl Replica {
     /// Creates a replica. Without `node`, the replica only follows another member's log.
     pub(crate) fn new(parts: ReplicaParts, node: Option<Node>, tasks: &Tasks) -> Arc<Self> {
         let gate = Arc::new(SupportedCommands::new(parts.me.peer, parts.checker.clone()));
-        gate.set_awaits_restore(parts.awaits_restore);
+        gate.set_barred(parts.is_barred);
         let raft = node.map(|node| {
             let reading = node.clone();
             let round = move || read_index(reading.clone());

@@ -392,8 +392,9 @@ pub(crate) struct Stance {
     pub(crate) ended: Option<(CharterId, u64)>,
     /// The round trip to a majority, if it has lengthened the writer's timeouts.
     pub(crate) distance: Duration,
-    /// Whether the writer's state is empty, and awaits a restore. The member of a key also sets this while it awaits the directory.
-    pub(crate) awaits_restore: bool,
+    /// Whether the writer may not serve. Without a seat, it is empty and awaits a restore. With a seat, it is empty behind its
+    /// gate, or in doubt.
+    pub(crate) is_withheld: bool,
     /// Whether the writer stores a topic, and may lack segments.
     pub(crate) is_incomplete: bool,
 }

@@ -76,7 +76,7 @@ fn reinstate(peer_table: &PeerTable, name: &str) -> Result<(), &'static str> {
         return Ok(());
     }
     let status = member.shared().status().borrow().clone();
-    let is_empty = matches!(status.phase, Phase::Founding(_)) || member.shared().awaits_restore();
+    let is_empty = matches!(status.phase, Phase::Founding(_)) || member.shared().holds_calls();
     if !status.online && !is_empty {
         return Err("is offline, and keeps its copy until the group has a leader");
     }

@@ -74,7 +74,7 @@ impl CatchUp {
         // A turn that took too long has published an obstacle too.
         let was_blocked = || {
             let status = host.shared().status().borrow();
-            status.unavailable.is_some() && !status.is_gated() && !status.awaits_directory
+            status.unavailable.is_some() && !status.is_gated() && !status.awaits_placer
         };
         if was_available && (!is_available || was_blocked()) {
             self.begin_again(host.shared(), &host.parts().tasks);

@@ -14,7 +14,7 @@ pub(super) fn is_awaited(host: &Host) -> bool {
     if let Some(seat) = host.shared().seat() {
         return seat.gate != Gate::Open;
     }
-    let is_shared = (host.member().stances().iter()).any(|(_, it)| it.awaits_restore);
+    let is_shared = (host.member().stances().iter()).any(|(_, it)| it.is_withheld);
     host.peer_table()
         .restore_mode()
         .holds(host.group(), is_shared)
@@ -32,7 +32,7 @@ fn is_in_doubt(host: &Host) -> bool {
     };
     let leader = host.leader().and_then(|it| host.member().stance_of(&it));
     let has_commands = host.replica().is_some_and(|it| it.has_commands());
-    seat.is_in_doubt || (has_commands && leader.is_some_and(|it| it.awaits_restore))
+    seat.is_in_doubt || (has_commands && leader.is_some_and(|it| it.is_withheld))
 }
 
 /// Holds back this node's calls and proposals, or lets them pass.
@@ -41,9 +41,9 @@ pub(super) fn update(host: &Host, catch_up: &mut CatchUp) {
     let is_empty = replica.is_none_or(|it| !it.has_commands());
     let waits = is_empty && is_awaited(host);
     if let Some(replica) = replica {
-        replica.gate().set_awaits_restore(waits || is_frozen(host));
+        replica.gate().set_barred(waits || is_frozen(host));
     }
-    let has_waited = host.shared().set_awaits_restore(waits);
+    let has_waited = host.shared().set_holds_calls(waits);
     if has_waited && !waits && is_empty {
         // The lift may have overtaken the import, and the empty state must not come online then.
         catch_up.renew(host);
@@ -53,7 +53,7 @@ pub(super) fn update(host: &Host, catch_up: &mut CatchUp) {
 /// Takes a waiting member offline. Any other obstacle goes first, because it also hinders the restore.
 pub(super) fn describe(host: &Host, status: &mut GroupStatus) {
     if status.online && is_in_doubt(host) {
-        status.awaits_directory = true;
+        status.awaits_placer = true;
         let why = "a deletion has stopped this key's commands, and the key's directory is offline or lost";
         (status.online, status.unavailable) = (false, Some(Unavailable::NoProgress(why.into())));
     }
@@ -63,14 +63,14 @@ pub(super) fn describe(host: &Host, status: &mut GroupStatus) {
             status.unavailable,
             Some(Unavailable::NoLeader | Unavailable::NoProgress(_))
         );
-    if host.shared().awaits_restore() && (status.online || has_waiting_source) {
+    if host.shared().holds_calls() && (status.online || has_waiting_source) {
         (status.online, status.unavailable) = (false, Some(Unavailable::AwaitsRestore));
         if host
             .shared()
             .seat()
             .is_some_and(|it| it.gate != Gate::AwaitsImport)
         {
-            (status.awaits_directory, status.unavailable) = (true, Some(Unavailable::NotFounded));
+            (status.awaits_placer, status.unavailable) = (true, Some(Unavailable::NotFounded));
         }
     }
 }

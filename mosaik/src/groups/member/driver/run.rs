@@ -753,7 +753,7 @@ impl Driver {
             defers_to: self.recovery.defers_to(host),
             ended: self.tokens.ended(),
             distance: self.measured.stretch().distance(),
-            awaits_restore: host.shared().awaits_restore()
+            is_withheld: host.shared().holds_calls()
                 || host.shared().seat().is_some_and(|it| it.is_in_doubt),
             is_incomplete: host.shared().incomplete().is_some(),
         };

@@ -325,11 +325,11 @@ impl Running {
     fn may_have_to_wait(&self, member: &LocalMember, leader: &MemberId) -> bool {
         member.writer()
             && !self.replica.has_commands()
-            && !member.shared().awaits_restore()
+            && !member.shared().holds_calls()
             && member
                 .peer_session(leader)
                 .is_some_and(|it| it.writer && it.conn.knows_stance())
-            && member.stance_of(leader).is_none_or(|it| it.awaits_restore)
+            && member.stance_of(leader).is_none_or(|it| it.is_withheld)
     }
 
     /// Returns the end of the charter once, when this member should act on it.

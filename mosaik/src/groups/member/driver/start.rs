@@ -136,7 +136,7 @@ fn open_machine(
         clocks: host.peer_table().clocks().clone(),
         alarm: host.shared().alarm.clone(),
         may_fire_fairly: Box::new(move || member.upgrade().is_some_and(|it| it.all_know_stance())),
-        awaits_restore: restore::is_awaited(host) || restore::is_frozen(host),
+        is_barred: restore::is_awaited(host) || restore::is_frozen(host),
     };
     Ok((machine, parts, review))
 }
