@@ -39,10 +39,7 @@ use crate::{
     schema::{Schema, SchemaError},
     tickets::TicketValidator,
 };
-pub use crate::{
-    groups::layer::{Layer, key_of},
-    outbox::declare as outbox,
-};
+pub use crate::{groups::layer::Layer, key::key_of, outbox::declare as outbox};
 
 /// Builds the topic declaration of `T`.
 pub fn declaration<T: 'static>(

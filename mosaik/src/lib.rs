@@ -91,6 +91,7 @@ pub mod fuzz;
 pub mod groups;
 mod id;
 pub mod insight;
+mod key;
 pub mod keyed;
 mod mesh;
 mod metrics;

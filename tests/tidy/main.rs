@@ -20,7 +20,7 @@ use scanner::{Target, code, functions, paths, shipped, tokens, use_tree};
 /// The modules of `mosaik/src` that each module may use. Higher layers may use lower layers:
 /// `id, wire ← rt ← transport ← discovery ← tickets, schema ← declare ← mesh ← {streams, groups, services}`,
 /// `groups ← collections`, and `network` on top. `id` uses `wire` to encode tickets. All modules may use `compact`.
-const DIRECTION: [(&str, &str); 27] = [
+const DIRECTION: [(&str, &str); 28] = [
     ("compact", ""),
     ("wire", ""),
     ("id", "wire"),
@@ -50,7 +50,8 @@ const DIRECTION: [(&str, &str); 27] = [
         "collections",
         "id wire rt transport discovery tickets schema declare groups metrics",
     ),
-    ("outbox", "id wire rt schema groups status"),
+    ("key", "id groups"),
+    ("outbox", "id wire rt schema groups key status"),
     ("explain", "id discovery streams groups services"),
     (
         "insight",
@@ -66,9 +67,9 @@ const DIRECTION: [(&str, &str); 27] = [
     ),
     (
         "keyed",
-        "id wire rt discovery schema declare groups outbox status",
+        "id wire rt discovery schema declare groups key outbox insight status",
     ),
-    ("testing", "id rt groups collections outbox topics"),
+    ("testing", "id rt groups key collections outbox topics"),
     ("sim", "id rt transport network"),
     (
         "cli",
@@ -76,7 +77,7 @@ const DIRECTION: [(&str, &str); 27] = [
     ),
     (
         "__private",
-        "discovery tickets schema declare groups services collections outbox topics network",
+        "discovery tickets schema declare groups services collections key outbox topics network",
     ),
 ];
 
@@ -97,6 +98,35 @@ const GROUP_LAYERS: [&str; 12] = [
 ];
 /// A route may end in the member of its own node, so these files of `groups/client` use `member`.
 const ROUTES: [&str; 2] = ["route", "via_member"];
+
+/// The words of the layers above `groups`. A bare "key" is also a group's secret, so only its compounds count.
+const HIGHER_WORDS: [&str; 8] = [
+    "keyed",
+    "family",
+    "is_key",
+    "key_since",
+    "unknownkey",
+    "segment",
+    "topic",
+    "outbox",
+];
+/// The places in `groups` that keep such a word: each a file, and a part of the line.
+const RELEASED_WORDS: [(&str, &str); 12] = [
+    // Names in the API, on the wire, and in the log.
+    ("api/caller.rs", "GroupError::UnknownKey"),
+    ("common/error.rs", "UnknownKey(String)"),
+    ("api/declared.rs", "IS_KEYED"),
+    ("machine/layer.rs", "\"outbox."),
+    ("schema/settings.rs", "outbox = field"),
+    // Sentences for people.
+    ("admin/export.rs", "durable topic"),
+    ("api/handle.rs", "a keyed group"),
+    ("common/error.rs", "a full outbox"),
+    ("common/status.rs", " segment"),
+    ("member/comparison/alarm.rs", " outbox"),
+    ("proto/membership/steer.rs", "lacks segments"),
+    ("schema/settings.rs", "its outbox"),
+];
 
 /// The folders and files of `streams`, from the top down, under the same rule as `GROUP_LAYERS`.
 const STREAM_LAYERS: [&str; 10] = [
@@ -224,6 +254,45 @@ fn folders_of_groups_use_only_lower_folders() {
         let is_route = file[1] == "client" && ROUTES.contains(&file[file.len() - 1].as_str());
         is_route && used[1] == "member"
     });
+}
+
+#[test]
+fn groups_name_no_higher_layer() {
+    let mut wrong =
+        Violations::new("add a hook in the words of `groups`; see `groups/common/hooks.rs`");
+    let mut unused = BTreeSet::from(RELEASED_WORDS);
+    for file in rust_files(&["mosaik/src/groups"]) {
+        if module_path(&file)
+            .iter()
+            .any(|part| part.ends_with("tests"))
+        {
+            continue;
+        }
+        let source = read(&file);
+        let lines = source.lines().take_while(|line| *line != "mod tests {");
+        for (at, line) in lines.enumerate() {
+            // A comment may give a layer as an example.
+            if line.trim_start().starts_with("//") {
+                continue;
+            }
+            let text = line.replace("Hasher::new_keyed", "").to_lowercase();
+            let Some(word) = HIGHER_WORDS.iter().find(|word| text.contains(**word)) else {
+                continue;
+            };
+            match RELEASED_WORDS
+                .iter()
+                .find(|(path, part)| file.ends_with(path) && line.contains(part))
+            {
+                Some(released) => _ = unused.remove(released),
+                None => wrong.add(&file, at + 1, &format!("`{word}`")),
+            }
+        }
+    }
+    wrong.check();
+    assert!(
+        unused.is_empty(),
+        "remove from `RELEASED_WORDS`: {unused:?}"
+    );
 }
 
 #[test]

@@ -93,7 +93,7 @@ pub(crate) use api::caller::{append, append_arguments, decode_all};
 pub(crate) use common::options::{Names, setters};
 pub(crate) use member::peers::{OperatorSecret, RestoreConfig, RestoreRecord, SecretMismatch};
 pub(crate) use message::peer::MAX_ZONE;
-pub(crate) use supervisor::{facts::NodeFacts, node::Config};
+pub(crate) use supervisor::node::{Config, Placement};
 
 pub(crate) use api::group_client::dynamic::DynamicClient;
 #[cfg(feature = "cli")]
@@ -122,17 +122,14 @@ pub(crate) mod turns {
     };
 }
 
-/// The parts of a group on which outboxes, durable topics and keyed groups are built.
+/// The parts of a group on which higher layers are built.
 pub(crate) mod layer {
+    pub use super::machine::layer::Layer;
     pub(crate) use super::{
         admin::line::{Line, LineError},
-        api::{
-            caller::Caller,
-            key::{check_key, key_text, parse_key},
-            layer_task::LayerTask,
-        },
+        api::{caller::Caller, layer_task::LayerTask},
         common::{
-            companion::{Companion, KeyCheck},
+            hooks::{Locator, Placer, Reporter, Responder},
             right::Right,
             seat::{Exit, Gate},
         },
@@ -143,8 +140,22 @@ pub(crate) mod layer {
         proto::membership::Membership,
         schema::{Setting, SettingId, Settings},
     };
-    pub use super::{
-        api::key::{KeySource, KeyedGroup, key_of},
-        machine::layer::Layer,
+}
+
+/// The facts from which a higher layer renders the status of a node.
+pub(crate) mod facts {
+    pub(crate) use super::{
+        client::group_inner::{CloseReason, GroupInner},
+        common::status::{
+            AWAITS_FILES, AWAITS_VOTE, GroupStatus, LOW_TOKENS, NO_ROOM, PeerRefusal, Phase,
+            SnapshotFailure, TAKES_RESTORE, YOUNGER,
+        },
+        leader::alarm::Looping,
+        proto::session::MAX_SESSIONS,
+        supervisor::{
+            facts::{GroupFacts, NodeFacts, lag},
+            node::Side,
+            unjoined::Unjoined,
+        },
     };
 }

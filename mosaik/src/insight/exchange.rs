@@ -71,7 +71,7 @@ async fn answer(insight: &Insight, halves: Halves) -> Result<(), LinkError> {
         }
         Question::Explanation => Ok(insight.explain().to_string()),
         Question::Inventory => {
-            let inventory = Inventory::take(&insight.sources.groups, &insight.sightings).await;
+            let inventory = Inventory::take(&insight.sources, &insight.sightings).await;
             serde_json::to_string(&inventory).map_err(|error| error.to_string())
         }
     };
@@ -122,9 +122,13 @@ pub(crate) async fn explanation(
 /// Fetches a peer's evidence of groups.
 #[cfg(feature = "cli")]
 pub(crate) async fn inventory_of(insight: &Insight, entry: &Entry) -> Result<Inventory, Silence> {
+    ask_inventory(&insight.sources.mesh, entry).await
+}
+
+pub(super) async fn ask_inventory(mesh: &Mesh, entry: &Entry) -> Result<Inventory, Silence> {
     /// A node waits up to ten seconds for its logs.
     const LIMIT: Duration = Duration::from_secs(12);
-    let text = ask(&insight.sources.mesh, entry, Question::Inventory, LIMIT).await?;
+    let text = ask(mesh, entry, Question::Inventory, LIMIT).await?;
     serde_json::from_str(&text).map_err(failed)
 }
 

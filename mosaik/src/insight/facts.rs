@@ -2,13 +2,21 @@
 //!
 //! Streams and services gather their own facts.
 
-use std::{collections::BTreeSet, path::PathBuf, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    path::PathBuf,
+    sync::{Arc, Mutex},
+};
 
-use super::{readiness::Readiness, setup::Doubt};
+use super::{
+    groups::{facts::AllGroups, key_ledger::KeyLedger},
+    readiness::Readiness,
+    setup::Doubt,
+};
 use crate::{
     compact::VecMap,
     discovery::{DiscoveryStatus, Entry, RestoreStage},
-    groups::{self, Groups},
+    groups::Groups,
     id::{NetworkId, PeerAddr, PeerId},
     mesh::Mesh,
     services::Services,
@@ -37,6 +45,7 @@ pub(crate) struct Sources {
     pub(crate) mesh: Mesh,
     pub(crate) streams: Streams,
     pub(crate) groups: Groups,
+    pub(crate) keys: Arc<Mutex<KeyLedger>>,
     pub(crate) services: Services,
 }
 
@@ -59,13 +68,13 @@ pub(super) struct Facts {
     pub(super) is_drained: bool,
     /// Stays set once the drain has finished.
     pub(super) is_draining: bool,
-    pub(super) groups: groups::NodeFacts,
+    pub(super) groups: AllGroups,
 }
 
 impl Sources {
     pub(super) fn facts(&self) -> Facts {
         let (discovery, peer_table) = (&self.mesh.discovery, self.groups.peer_table());
-        let groups = self.groups.facts();
+        let groups = AllGroups::of(&self.groups, &self.keys);
         let addr = self.endpoint.addr().borrow().clone();
         Facts {
             entry: discovery.me(),
@@ -88,7 +97,7 @@ impl Sources {
     /// The names of the members of all groups, and of the peers in `problems`.
     pub(super) fn names(&self, facts: &Facts, problems: &[Problem]) -> Vec<NamedPeer> {
         let names = self.mesh.discovery.names();
-        let mut peers: BTreeSet<_> = facts.groups.members().map(|it| it.peer).collect();
+        let mut peers: BTreeSet<_> = facts.groups.node.members().map(|it| it.peer).collect();
         peers.extend(
             problems
                 .iter()

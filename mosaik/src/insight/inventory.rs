@@ -4,9 +4,9 @@ use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
+use super::{facts::Sources, groups::facts::AllGroups};
 use crate::{
     discovery::{Catalog, Discovery, check_name},
-    groups::Groups,
     id::{GroupId, PeerId, keyed},
     rt::{self, Instant, lock},
     status::KeyedNames,
@@ -36,9 +36,10 @@ pub(crate) struct Inventory {
 }
 
 impl Inventory {
-    pub(super) async fn take(groups: &Groups, sightings: &Mutex<Sightings>) -> Self {
+    pub(super) async fn take(sources: &Sources, sightings: &Mutex<Sightings>) -> Self {
+        let groups = &sources.groups;
         let stored = groups.peer_table().own_writers().stored().await;
-        let facts = groups.facts();
+        let facts = AllGroups::of(groups, &sources.keys);
         let held = facts.report().groups;
         let names =
             KeyedNames::of(&facts.keyed(&held, &mut Vec::new())).without_plain(held.values());

@@ -22,6 +22,7 @@ mod exchange;
 mod facade;
 mod facts;
 mod families;
+mod groups;
 #[cfg(feature = "http")]
 pub(crate) mod http;
 mod inventory;
@@ -46,6 +47,7 @@ pub use crate::status::{
 pub(crate) use driver::start;
 pub(crate) use exchange::survey;
 pub(crate) use facts::Sources;
+pub(crate) use groups::{facts::KeyHost, placement::KeyPlacement};
 pub(crate) use node::{Insight, default_name};
 pub use readiness::Readiness;
 pub(crate) use setup::Doubt;

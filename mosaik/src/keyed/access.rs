@@ -75,7 +75,7 @@ impl Access {
         directory
             .caller()
             .shared
-            .is_link
+            .is_internal
             .store(true, Ordering::Release);
         Self {
             groups,

@@ -21,12 +21,13 @@ use crate::{
     compact::{Order, VecMap},
     groups::{
         Application, GroupBuilder, GroupClient, Refusal,
-        layer::{Caller, KeyCheck, KeyedGroup, key_text, parse_key},
+        layer::{Caller, Locator},
     },
     id::{
         PeerId,
         keyed::{self, MAX_KEYS},
     },
+    key::{KeyedGroup, key_text, parse_key},
     rt::{self, Backoff, Instant, lock, watch},
 };
 
@@ -60,7 +61,7 @@ impl<M: Application + KeyedGroup> GroupBuilder<M> {
     }
 
     fn open_keyed(mut self, hosts: bool) -> Keyed<M> {
-        self.options.is_keyed.0 = true;
+        self.options.is_placed.0 = true;
         let kind = Kind {
             state: TypeId::of::<M>(),
             join: |groups, name, options| {
@@ -204,15 +205,14 @@ impl Shared {
         if clients.len() > MAX_KEYS {
             clients.retain(|_, it| it.shared.is_led());
         }
-        let client = (self.kind.connect)(&access.groups, access.name(&key), access.options.clone());
-        client.shared.key_check.get_or_init(|| {
-            Box::new(Lookup {
-                shared: Arc::downgrade(self),
-                key: key.clone(),
-                asked_at: Mutex::default(),
-                hosts: watch::Sender::new(Vec::new()),
-            })
-        });
+        let mut options = access.options.clone();
+        options.locator.0 = Some(Arc::new(Lookup {
+            shared: Arc::downgrade(self),
+            key: key.clone(),
+            asked_at: Mutex::default(),
+            hosts: watch::Sender::new(Vec::new()),
+        }));
+        let client = (self.kind.connect)(&access.groups, access.name(&key), options);
         clients.insert(key, client.clone());
         client
     }
@@ -260,7 +260,7 @@ impl Lookup {
     }
 }
 
-impl KeyCheck for Lookup {
+impl Locator for Lookup {
     fn hosts(&self) -> &watch::Sender<Vec<PeerId>> {
         &self.hosts
     }

@@ -46,4 +46,4 @@ pub use handle::Keyed;
 pub use operator::{KeyInfo, Operator};
 pub use proto::directory::KeyPhase;
 
-pub use crate::groups::layer::{KeySource, KeyedGroup};
+pub use crate::key::{KeySource, KeyedGroup};

@@ -17,8 +17,9 @@ use super::{
     },
 };
 use crate::{
-    groups::{Groups, Options, layer::check_key},
+    groups::{Groups, Options},
     id::{PeerId, keyed},
+    key::check_key,
     outbox::Undelivered,
     rt::{self, Backoff},
 };

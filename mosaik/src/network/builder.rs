@@ -675,7 +675,15 @@ impl Builder {
         let tcp = TcpCarrier::new(&endpoint, self.tcp.then_some(self.tcp_port));
         let services = Services::start(mesh(&services_pool), services_connections, tcp.clone());
         let streams = Streams::start(mesh(&streams_pool), streams_connections, tcp.clone());
-        let groups = Groups::start(groups_config, mesh(&groups_pool), groups_connections, tcp);
+        let placement = insight::KeyPlacement::new(status_mesh.clone());
+        let keys = placement.ledger.clone();
+        let groups = Groups::start(
+            groups_config,
+            mesh(&groups_pool),
+            groups_connections,
+            tcp,
+            placement,
+        );
         if self.spread || self.zone.is_some() {
             groups.peer_table().spreading().enable(self.zone.as_deref());
         }
@@ -697,6 +705,7 @@ impl Builder {
             mesh: status_mesh,
             streams: streams.clone(),
             groups: groups.clone(),
+            keys,
             services: services.clone(),
         });
         insight::start(&insight, status_connections, simulated);

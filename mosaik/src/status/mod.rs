@@ -6,6 +6,7 @@ mod calls;
 mod health;
 mod keyed;
 mod latency;
+mod layers;
 mod node;
 mod outbox;
 pub(crate) mod peer_text;
@@ -17,6 +18,7 @@ pub use health::{Alert, Health, Kind, Problem, Severity, Subject};
 pub(crate) use keyed::{KeyedNames, line_name};
 pub use latency::Latency;
 pub(crate) use latency::Stopwatch;
+pub(crate) use layers::LayerStatus;
 pub use node::{
     Calls, Channel, Client, Consumer, Disk, Group, KeyCounts, Link, Missing, NamedPeer, Obstacle,
     Producer, Recent, Role, Route, Server, Share, Status, Voter,

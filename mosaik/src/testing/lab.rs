@@ -13,10 +13,10 @@ use crate::{
     compact::VecMap,
     groups::{
         DeclaredGroup, Emits, Group, GroupClient, Leadable, Resources, decode_all,
-        layer::{KeyedGroup, key_text},
         solo::{Inputs, LEADER, MAX_TIME, SoloGroup, SoloGroups},
     },
     id::{PeerId, keyed::group_name},
+    key::{KeyedGroup, key_text},
     rt::lock,
 };
 

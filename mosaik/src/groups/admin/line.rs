@@ -1,4 +1,4 @@
-//! A stream of requests to the [`Companion`] of one member, one request at a time.
+//! A stream of requests to the [`Responder`] of one member, one request at a time.
 //!
 //! Both ends prove the group's key and check its tickets, as a client and its member do.
 
@@ -14,8 +14,8 @@ use crate::{
     groups::{
         api::handle::Groups,
         common::{
-            companion::Companion,
             error::Refusal,
+            hooks::Responder,
             options::{self, Options},
         },
         member::{local_member::LocalMember, peers::PeerConnection},
@@ -35,7 +35,7 @@ const TRANSFER: Duration = Duration::from_secs(600);
 type Proof = [u8; 32];
 
 pub(crate) enum Line {
-    Local(Weak<dyn Companion>),
+    Local(Weak<dyn Responder>),
     Remote(Box<Frames>),
 }
 
@@ -60,9 +60,9 @@ impl Groups {
     ) -> Result<Line, LineError> {
         let key = options::derived(options.key.as_deref());
         if let Some(member) = self.own_member(group, peer) {
-            let companion = member.shared().companion.get().ok_or(Unanswered::NoPart)?;
+            let responder = member.shared().responder.get().ok_or(Unanswered::NoPart)?;
             return (*member.key() == key)
-                .then(|| Line::Local(companion.clone()))
+                .then(|| Line::Local(responder.clone()))
                 .ok_or(LineError::Refused(Refusal::Key));
         }
         let greeted = ask(self.peer_table(), peer, TIMEOUT, async |conn| {
@@ -93,9 +93,9 @@ impl Line {
     /// Not cancel-safe.
     pub(crate) async fn ask(&mut self, request: Bytes) -> Result<Bytes, LineError> {
         let answer = match self {
-            Self::Local(companion) => {
-                let companion = companion.upgrade().ok_or(Unanswered::NoPart)?;
-                companion
+            Self::Local(responder) => {
+                let responder = responder.upgrade().ok_or(Unanswered::NoPart)?;
+                responder
                     .answer(request)
                     .await
                     .map(Bytes::from)
@@ -123,7 +123,7 @@ pub(super) async fn serve(
         *member.key(),
         member.client_tickets().clone(),
     );
-    let Some(companion) = member.shared().companion.get().cloned() else {
+    let Some(responder) = member.shared().responder.get().cloned() else {
         return refuse(halves, CloseCode::NotFound);
     };
     let (weak, name) = (Arc::downgrade(&member), member.shared().name().to_owned());
@@ -146,12 +146,12 @@ pub(super) async fn serve(
     let mut frames = Frames::new(conn.clone(), link.into_halves());
     loop {
         let request = frames.next().await?;
-        let Some(companion) = companion.upgrade() else {
+        let Some(responder) = responder.upgrade() else {
             return Ok(());
         };
         let is_member = || weak.upgrade().is_some_and(|it| it.is_member(conn));
         if conn.operator.is_missing()
-            && let Some(refusal) = companion.refusal(&request, is_member())?
+            && let Some(refusal) = responder.refusal(&request, is_member())?
         {
             conn.operator.log.lacks_secret(&name, "copy a file");
             within(TRANSFER, frames.send(refusal.into())).await?;
@@ -159,7 +159,7 @@ pub(super) async fn serve(
         }
         let answer = tokio::select! {
             biased;
-            answer = companion.answer(request) => answer?,
+            answer = responder.answer(request) => answer?,
             // The caller sends nothing while it waits, so it has left.
             ended = frames.next() => return ended.map(drop),
         };

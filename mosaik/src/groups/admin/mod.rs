@@ -9,7 +9,7 @@
 //! - [`recover`] asks a member to recover from a lost quorum.
 //! - [`export`] and [`import`] transfer a state, and [`lift`] ends the wait for a restore.
 //! - [`steer`] moves a lead, retires a member, and drains a node.
-//! - [`line`](mod@line) carries the requests of durable topics.
+//! - [`line`](mod@line) carries the requests of higher layers.
 //! - [`serve`] is the member's side of all these requests.
 
 mod ask;

@@ -157,7 +157,7 @@ impl Caller {
             connected,
             permit,
         } = self;
-        if let Some(solo) = shared.solo.get() {
+        if let Some(solo) = &shared.solo {
             check_len(&commands)?;
             return finish.finish(check_events(&solo.submit(count, commands)?)?);
         }
@@ -196,7 +196,7 @@ impl Caller {
                 let cause = shared.obstacle().map(|obstacle| obstacle.to_string());
                 Err(GroupError::Timeout(pending.because(cause)))
             }
-            Err(GaveUp::UnknownKey) => Err(GroupError::UnknownKey(shared.name().into())),
+            Err(GaveUp::Absent) => Err(GroupError::UnknownKey(shared.name().into())),
             Err(GaveUp::Late) => Err(unsent(&shared, began, pending_command.waits_for_room())),
         };
         metrics::command_ended(timing.end(conclude(&span, result.as_ref().err())));
@@ -206,7 +206,7 @@ impl Caller {
     /// Waits until the local replica can serve a linearizable read. Returns the number of entries that the
     /// state must hold for that read.
     pub(crate) async fn read(&self) -> Result<u64, GroupError> {
-        if self.shared.solo.get().is_some() {
+        if self.shared.solo.is_some() {
             return Ok(0);
         }
         let began = rt::now();
@@ -255,7 +255,7 @@ impl Caller {
     }
 
     pub(super) async fn answer(&self, query: &Bytes) -> Result<Bytes, GroupError> {
-        if let Some(solo) = self.shared.solo.get() {
+        if let Some(solo) = &self.shared.solo {
             let (answer, cursor) = solo.query(query)?;
             if let Some(cursor) = cursor.filter(|_| with_cursor::is_wanted(self.shared.id())) {
                 with_cursor::record(cursor);
@@ -277,7 +277,7 @@ impl Caller {
                 Err(Unanswered::Panicked(message)) => Err(GroupError::QueryPanicked(message)),
                 Err(Unanswered::Encoding(why)) => Err(GroupError::Encoding(why)),
             }),
-            Err(GaveUp::UnknownKey) => Err(GroupError::UnknownKey(self.shared.name().into())),
+            Err(GaveUp::Absent) => Err(GroupError::UnknownKey(self.shared.name().into())),
             Err(GaveUp::Late) => Err(unanswered(&self.shared, began)),
         };
         metrics::query_ended(timing.end(verdict(result.as_ref().err())));
@@ -390,10 +390,10 @@ fn verdict(error: Option<&GroupError>) -> Verdict {
 /// Why a call has stopped waiting.
 enum GaveUp {
     Late,
-    UnknownKey,
+    Absent,
 }
 
-/// Waits for the first part of the timeout. While the client of a key has no route, it asks whether the key exists.
+/// Waits for the first part of the timeout. While a client has no route, it asks its locator whether the group exists.
 async fn wait_for<F: Future + Unpin>(
     shared: &GroupInner,
     mut answer: F,
@@ -404,12 +404,12 @@ async fn wait_for<F: Future + Unpin>(
         if let Poll::Ready(answer) = Pin::new(&mut answer).poll(cx) {
             return Poll::Ready(Ok(answer));
         }
-        match shared.key_check.get().filter(|_| !shared.is_led()) {
+        match shared.locator.as_ref().filter(|_| !shared.is_led()) {
             Some(check) => unknown
                 .get_or_insert_with(|| check.unknown())
                 .as_mut()
                 .poll(cx)
-                .map(|()| Err(GaveUp::UnknownKey)),
+                .map(|()| Err(GaveUp::Absent)),
             None => Poll::Pending,
         }
     });

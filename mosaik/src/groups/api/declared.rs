@@ -73,13 +73,13 @@ impl Groups {
         &self,
         declaration: GroupDecl,
         options: fn() -> Options,
-        is_keyed: bool,
+        is_placed: bool,
     ) -> GroupBuilder<()> {
         let name = declaration.name.to_owned();
         let registered = declare::register_instance(Declaration::Group(declaration));
         let refused = registered.err();
         let mut options = options();
-        options.is_keyed.0 = is_keyed;
+        options.is_placed.0 = is_placed;
         GroupBuilder {
             groups: self.clone(),
             name,

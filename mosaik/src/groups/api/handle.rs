@@ -31,7 +31,7 @@ use crate::{
         supervisor::{
             facts::NodeFacts,
             member_task::{MemberTask, check_new_name},
-            node::{Config, JoinedGroup, Node, Side},
+            node::{Config, JoinedGroup, Node, Placement, Side},
             stored,
         },
     },
@@ -53,6 +53,7 @@ impl Groups {
         mesh: Mesh,
         connections: mpsc::Receiver<Connection>,
         tcp: TcpCarrier,
+        placement: Arc<dyn Placement>,
     ) -> Self {
         let peer_table = PeerTable::start(
             mesh,
@@ -63,7 +64,7 @@ impl Groups {
             config.operator_secret.clone(),
         );
         Self {
-            inner: Node::new(config, peer_table, admin::is_led),
+            inner: Node::new(config, peer_table, admin::is_led, placement),
         }
     }
 
@@ -253,7 +254,7 @@ impl Groups {
             Ok(tasks) => tasks.unwrap_or_default(),
             Err(why) => return self.refused(of, &name, options, why),
         };
-        program.keyed_name = options.generation.map(|_| name.as_str().into());
+        program.seated_name = options.generation.map(|_| name.as_str().into());
         let (local, hosted) = host(of, &program);
         let dialer = Some(self.inner.dialer(&program, &resolved));
         let shared = self.inner.host(&name, program, &resolved);
@@ -340,8 +341,8 @@ impl Groups {
             durable: Durability::IfPossible,
             ..options.clone()
         };
-        // A keyed group keeps its clients itself.
-        let purpose = (!options.is_keyed.0).then(|| Purpose {
+        // The layer that places a group keeps its clients itself.
+        let purpose = (!options.is_placed.0).then(|| Purpose {
             group: GroupId::from_name(name),
             program: of.id,
             // Each handle has its own timeout.
@@ -498,7 +499,7 @@ impl GroupBuilder<()> {
     fn enter(self, of: &'static StateType, writer: bool) -> JoinedGroup {
         match self.refused {
             Some(why) => self.groups.refused(of, &self.name, self.options, why),
-            None if self.options.is_keyed.0 && self.options.generation.is_none() => {
+            None if self.options.is_placed.0 && self.options.generation.is_none() => {
                 let why =
                     "the directory opens the members of a keyed group; call `host_keys` or `keyed`";
                 self.groups.refused(

@@ -1,11 +1,14 @@
-//! The operations on a node that keyed groups need beside the public ones.
+//! The operations on a node that higher layers need beside the public ones.
 
 use std::{any::Any, sync::Arc};
 
 use super::handle::Groups;
 use crate::{
-    groups::supervisor::stored,
-    id::{GroupId, keyed},
+    groups::{
+        client::group_inner::GroupInner,
+        supervisor::{node::Placement, stored},
+    },
+    id::GroupId,
     rt::lock,
 };
 
@@ -14,15 +17,29 @@ impl Groups {
         self.inner.config.founders
     }
 
-    /// The number of keys that this node hosts for keyed groups of other names.
-    pub(crate) fn keys_beside(&self, family: &str) -> usize {
+    pub(crate) fn placement(&self) -> &dyn Placement {
+        &*self.inner.placement
+    }
+
+    /// The number of members that other placers have put on this node.
+    pub(crate) fn seats_beside(&self, placer: GroupId) -> usize {
         let state = lock(&self.inner.state);
-        let keys = state
+        let placers = state
             .joined
             .values()
-            .filter(|it| it.options.generation.is_some());
-        keys.filter(|it| keyed::split(it.shared.name()).is_some_and(|(of, _)| of != family))
-            .count()
+            .filter_map(|member| member.shared.placer());
+        placers.filter(|other| other.group != placer).count()
+    }
+
+    /// The running members, and then the handles that have failed.
+    pub(crate) fn joined_or_failed(&self) -> Vec<Arc<GroupInner>> {
+        let mut all: Vec<_> = lock(&self.inner.state)
+            .joined
+            .values()
+            .map(|member| member.shared.clone())
+            .collect();
+        all.extend(lock(&self.inner.failed).values().cloned());
+        all
     }
 
     /// Whether this node has a member of the group, or a member's log.
@@ -31,7 +48,7 @@ impl Groups {
             || stored::has_member(&self.inner, GroupId::from_name(name)).await?)
     }
 
-    /// Succeeds if this node leads a key whose gate is closed, and all earlier proposals are applied.
+    /// Succeeds if this node leads a group whose gate is closed, and all earlier proposals are applied.
     pub(crate) async fn flush_frozen(&self, group: GroupId) -> Option<()> {
         let replica = self
             .peer_table()
@@ -46,6 +63,14 @@ impl Groups {
     /// Erases the log and the files of a group whose member has ended.
     pub(crate) async fn erase(&self, name: &str) -> Result<(), String> {
         stored::erase(&self.inner, GroupId::from_name(name)).await
+    }
+
+    /// The values of one type that `singleton` has made.
+    pub(crate) fn singletons<T: Any + Send + Sync>(&self) -> Vec<Arc<T>> {
+        let all = lock(&self.inner.singletons);
+        all.iter()
+            .filter_map(|value| value.upgrade()?.downcast().ok())
+            .collect()
     }
 
     /// Returns the node's value that `fits`, or else makes one that lives until the node stops.

@@ -1,6 +1,6 @@
 //! Runs the leader tasks of a layer while their type applies the commands.
 //!
-//! Until a switch, that is the `previous` type. Its outboxes must drain even if the new type lacks them.
+//! Until a switch, that is the `previous` type. Its tasks must finish their work even if the new type lacks them.
 
 use std::{
     any::{Any, TypeId},
@@ -13,6 +13,7 @@ use tokio::sync::RwLock;
 use super::group::Group;
 use crate::groups::{
     client::{route::LeaderRoute, session::current_route},
+    common::error::Refusal,
     machine::{StateType, layer::Look},
     schema::Runs,
     supervisor::{resources::Resources, turn::Hold},
@@ -36,24 +37,20 @@ pub(super) struct Scheduled {
 }
 
 impl Scheduled {
-    pub(super) fn all(of: &StateType) -> Vec<Self> {
-        let previous = (of.program.previous)().and_then(|it| (it.state.layer)());
-        Self::of([previous, (of.layer)()].map(|layer| Some(layer?.tasks())))
-    }
-
-    fn of(lists: [Option<Box<dyn Any>>; 2]) -> Vec<Self> {
-        let (mut all, previous) = (Vec::new(), Arc::<RwLock<()>>::default());
-        for (runs, list) in [Runs::Previous, Runs::Current].into_iter().zip(lists) {
-            let tasks = list
-                .and_then(|it| it.downcast::<Vec<LayerTask>>().ok())
-                .unwrap_or_default();
+    pub(super) fn all(of: &StateType) -> Result<Vec<Self>, Refusal> {
+        let old_layer = (of.program.previous)().and_then(|previous| (previous.state.layer)());
+        let previous = Arc::<RwLock<()>>::default();
+        let mut all = Vec::new();
+        for (runs, layer) in [(Runs::Previous, old_layer), (Runs::Current, (of.layer)())] {
+            let Some(layer) = layer else { continue };
+            let tasks: Vec<LayerTask> = unerase(layer.tasks())?;
             all.extend(tasks.into_iter().map(|task| Self {
                 task,
                 runs,
                 previous: previous.clone(),
             }));
         }
-        all
+        Ok(all)
     }
 
     pub(super) fn run(
@@ -90,6 +87,18 @@ impl Scheduled {
             }
             Ok(())
         })
+    }
+}
+
+/// Recovers a list of tasks, whose type `machine` cannot name. `()` stands for no tasks.
+pub(super) fn unerase<T: 'static>(list: Box<dyn Any>) -> Result<Vec<T>, Refusal> {
+    match list.downcast() {
+        Ok(tasks) => Ok(*tasks),
+        Err(other) if other.is::<()>() => Ok(Vec::new()),
+        // Without its tasks, a member would look healthy and leave their work undone.
+        Err(_) => Err(Refusal::BadOptions(
+            "the leader tasks have an unknown type; declare them with `#[lead]`".into(),
+        )),
     }
 }
 

@@ -13,7 +13,7 @@ use futures::{FutureExt as _, future::BoxFuture};
 use super::{
     follow::{Emits, Follower},
     group::Group,
-    layer_task::Scheduled,
+    layer_task::{Scheduled, unerase},
     transfer,
 };
 use crate::groups::{
@@ -38,7 +38,7 @@ use crate::groups::{
 pub struct Lead<M: Leadable> {
     handle: M::Handle,
     /// The group without its state, which keeps the auto traits of a `Lead` those of its handle.
-    pub(super) group: Group<()>,
+    pub(crate) group: Group<()>,
     pub(crate) hold: Hold,
 }
 
@@ -221,9 +221,8 @@ impl LeadTask {
 
     /// Returns the tasks that a state declares. Fails if one of them lacks a resource.
     pub(super) fn all(of: &StateType, resources: &Resources) -> Result<Vec<Self>, Refusal> {
-        let tasks = (of.lead_tasks)().downcast::<Vec<Self>>();
-        let mut tasks = tasks.map_or_else(|_| Vec::new(), |tasks| *tasks);
-        tasks.extend(Scheduled::all(of).into_iter().map(Self::of_layer));
+        let mut tasks: Vec<Self> = unerase((of.lead_tasks)())?;
+        tasks.extend(Scheduled::all(of)?.into_iter().map(Self::of_layer));
         for Self { name, needs, .. } in &tasks {
             if let Some((_, missing)) = needs.iter().find(|(id, _)| !resources.has(*id)) {
                 return Err(Refusal::BadOptions(format!(

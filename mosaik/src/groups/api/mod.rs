@@ -12,7 +12,6 @@ pub(crate) mod group;
 pub(crate) mod group_client;
 pub(crate) mod handle;
 mod hosted;
-pub(crate) mod key;
 pub(crate) mod layer_task;
 pub(crate) mod lead;
 mod read;

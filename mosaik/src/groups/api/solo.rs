@@ -9,7 +9,7 @@ use super::group::Group;
 use crate::{
     compact::VecMap,
     groups::{
-        client::group_inner::GroupInner,
+        client::group_inner::{GroupInner, Setup},
         common::status::Phase,
         machine::{
             AnyLocal, Application, Program, StateType, host,
@@ -61,8 +61,8 @@ impl SoloGroups {
 
     /// Founds a group, unless it exists. Panics if the type is invalid, or is not the group's type.
     #[track_caller]
-    pub(crate) fn open<M: Application>(&self, name: &str, is_key: bool) -> Group<M> {
-        Group::typed(self.open_erased(StateType::of::<M>(), type_name::<M>(), name, is_key))
+    pub(crate) fn open<M: Application>(&self, name: &str, has_seat: bool) -> Group<M> {
+        Group::typed(self.open_erased(StateType::of::<M>(), type_name::<M>(), name, has_seat))
     }
 
     #[track_caller]
@@ -71,12 +71,12 @@ impl SoloGroups {
         of: &'static StateType,
         type_name: &str,
         name: &str,
-        is_key: bool,
+        has_seat: bool,
     ) -> JoinedGroup {
         let mut groups = lock(&self.groups);
         if !groups.contains_key(name) {
             let revision = lock(&self.revisions).get(&of.program.id).copied();
-            match SoloGroup::found(of, name, is_key, revision, self.inputs.clone()) {
+            match SoloGroup::found(of, name, has_seat, revision, self.inputs.clone()) {
                 Ok(group) => groups.insert(name.into(), Arc::new(group)),
                 Err(why) => panic!("the group `{name}` is refused: {why}"),
             };
@@ -110,16 +110,21 @@ impl SoloGroup {
     fn found(
         of: &'static StateType,
         name: &str,
-        is_key: bool,
+        has_seat: bool,
         revision: Option<u32>,
         inputs: Arc<Mutex<Inputs>>,
     ) -> Result<Self, String> {
-        let keyed_name = is_key.then(|| Arc::<str>::from(name));
-        let (program, local, machines) = empty(of, keyed_name.clone(), revision)?;
-        let shared =
-            GroupInner::hosting(name, LEADER, program, Vec::new(), &Tasks::without_runtime());
-        let separate = Box::new(move || empty(of, keyed_name.clone(), revision).map(|it| it.2));
-        let solo = Solo::found(name, inputs, shared.progress().clone(), machines, separate)?;
+        let seated_name = has_seat.then(|| Arc::<str>::from(name));
+        let (program, local, machines) = empty(of, seated_name.clone(), revision)?;
+        let separate = Box::new(move || empty(of, seated_name.clone(), revision).map(|it| it.2));
+        let mut setup = Setup {
+            program,
+            ..Setup::default()
+        };
+        let solo = Solo::found(name, inputs, setup.progress.clone(), machines, separate)?;
+        let solo = Arc::new(solo);
+        setup.solo = Some(solo.clone());
+        let shared = GroupInner::hosting(name, LEADER, setup, &Tasks::without_runtime());
         shared.status().send_modify(|status| {
             let me = Some(MemberId {
                 peer: LEADER,
@@ -128,7 +133,6 @@ impl SoloGroup {
             (status.me, status.leader, status.term) = (me, me, Some(TERM));
             (status.phase, status.online) = (Phase::Voter, true);
         });
-        let solo = shared.solo.get_or_init(|| Arc::new(solo)).clone();
         let joined = JoinedGroup {
             shared,
             options: Arc::default(),
@@ -187,11 +191,11 @@ impl SoloGroup {
 
 fn empty(
     of: &'static StateType,
-    keyed_name: Option<Arc<str>>,
+    seated_name: Option<Arc<str>>,
     revision: Option<u32>,
 ) -> Result<(Program, AnyLocal, Machines), String> {
     let (mut program, _) = Program::of_type(of.program).map_err(|why| why.to_string())?;
-    program.keyed_name = keyed_name;
+    program.seated_name = seated_name;
     if let Some(revision) = revision {
         let schemas = program.schemas();
         schemas.set_base(schemas.current_at(revision)?);

@@ -19,9 +19,9 @@ use crate::{
     discovery::Discovery,
     groups::{
         common::{
-            companion::{Companion, KeyCheck},
             error::{GroupError, RecoverError, Refusal, Unavailable, Unsupported},
             event,
+            hooks::{Locator, Placer, Reporter, Responder},
             seat::Seat,
             status::{GroupStatus, Incomplete, Phase},
             task_failures::TaskRecords,
@@ -35,7 +35,7 @@ use crate::{
     },
     id::{GroupId, PeerId},
     rt::{self, Instant, Tasks, watch},
-    status::{Calls, OutboxStatus, Problem, Tally},
+    status::{Calls, LayerStatus, Tally},
     transport::CONNECTION_IDLE,
 };
 
@@ -55,9 +55,9 @@ pub(crate) struct GroupInner {
     asked: watch::Sender<RecoveryRequests>,
     wishes: watch::Sender<Wishes>,
     /// Used to find out why the group is unavailable.
-    discovery: OnceLock<Discovery>,
+    discovery: Option<Discovery>,
     /// Whether calls fail at once while there is no quorum.
-    fail_fast: OnceLock<bool>,
+    fail_fast: bool,
     holds_calls: AtomicBool,
     /// The time of the last warning about a wait, and whether that warning included a cause.
     reported: Mutex<Option<(Instant, bool)>>,
@@ -69,21 +69,34 @@ pub(crate) struct GroupInner {
     /// The number of open steps of all leader tasks.
     pub(crate) leader_steps: watch::Sender<usize>,
     pub(crate) alarm: Arc<AlarmState>,
-    /// The outboxes and their problems, while this member leads.
-    pub(crate) outboxes: Mutex<(Vec<OutboxStatus>, Vec<Problem>)>,
-    /// Whether this client delivers the messages of an outbox. The node's status and readiness leave such a client out.
-    pub(crate) is_link: AtomicBool,
+    /// Whether this client works for a higher layer. The node's status and readiness leave such a client out.
+    pub(crate) is_internal: AtomicBool,
     /// Whether this client has no handle, and so no part in any report of the node.
     pub(crate) is_unused: AtomicBool,
-    pub(crate) companion: OnceLock<Weak<dyn Companion>>,
-    /// Set on the member of a key.
-    pub(crate) generation: OnceLock<u128>,
-    /// The time at which the member or the client of a key was made.
-    pub(crate) key_since: OnceLock<Instant>,
-    /// Set on the client of a key.
-    pub(crate) key_check: OnceLock<Box<dyn KeyCheck>>,
+    /// Set after the join, because a responder holds a handle of its member.
+    pub(crate) responder: OnceLock<Weak<dyn Responder>>,
+    reporters: Mutex<Vec<Weak<dyn Reporter>>>,
+    has_seat: bool,
+    /// Set on the member or a client of a placed group, with the time at which it was made.
+    placed: Option<(Placer, Instant)>,
+    pub(crate) locator: Option<Arc<dyn Locator>>,
     /// Set on a group without a node. All calls then go there.
-    pub(crate) solo: OnceLock<Arc<Solo>>,
+    pub(crate) solo: Option<Arc<Solo>>,
+}
+
+/// The parts of a [`GroupInner`] that its maker chooses.
+#[derive(Default)]
+pub(crate) struct Setup {
+    pub(crate) program: Program,
+    /// Founding waits for these peers and sources.
+    pub(crate) awaited: Vec<Awaited>,
+    pub(crate) progress: Arc<AppliedIndex>,
+    pub(crate) discovery: Option<Discovery>,
+    pub(crate) fail_fast: bool,
+    pub(crate) has_seat: bool,
+    pub(crate) placer: Option<Placer>,
+    pub(crate) locator: Option<Arc<dyn Locator>>,
+    pub(crate) solo: Option<Arc<Solo>>,
 }
 
 impl fmt::Debug for GroupInner {
@@ -161,17 +174,15 @@ impl CloseReason {
 impl GroupInner {
     /// Creates a group without a driver.
     pub(crate) fn new(name: &str, peer: PeerId, awaited: Vec<Awaited>, tasks: &Tasks) -> Arc<Self> {
-        Self::hosting(name, peer, Program::default(), awaited, tasks)
+        let setup = Setup {
+            awaited,
+            ..Setup::default()
+        };
+        Self::hosting(name, peer, setup, tasks)
     }
 
-    /// Creates a group that `peer` is about to join with `program`. Founding waits for `awaited`.
-    pub(crate) fn hosting(
-        name: &str,
-        peer: PeerId,
-        program: Program,
-        awaited: Vec<Awaited>,
-        tasks: &Tasks,
-    ) -> Arc<Self> {
+    /// Creates a group that `peer` is about to join or call.
+    pub(crate) fn hosting(name: &str, peer: PeerId, setup: Setup, tasks: &Tasks) -> Arc<Self> {
         let route = watch::Sender::new(Ok(None::<LeaderRoute>));
         let routes = route.subscribe();
         let round = move || {
@@ -187,9 +198,9 @@ impl GroupInner {
             id: GroupId::from_name(name),
             name: name.into(),
             peer,
-            program,
-            awaited,
-            progress: Arc::default(),
+            program: setup.program,
+            awaited: setup.awaited,
+            progress: setup.progress,
             client: ClientSession::default(),
             reads: match tasks.has_runtime() {
                 true => Reads::start(round, tasks),
@@ -200,8 +211,8 @@ impl GroupInner {
             status: watch::Sender::default(),
             asked: watch::Sender::default(),
             wishes: watch::Sender::default(),
-            discovery: OnceLock::new(),
-            fail_fast: OnceLock::new(),
+            discovery: setup.discovery,
+            fail_fast: setup.fail_fast,
             holds_calls: AtomicBool::new(false),
             reported: Mutex::default(),
             charter_requests: CharterRequests::default(),
@@ -211,35 +222,52 @@ impl GroupInner {
             task_records: Mutex::default(),
             leader_steps: watch::Sender::default(),
             alarm: Arc::default(),
-            outboxes: Mutex::default(),
-            is_link: AtomicBool::new(false),
+            reporters: Mutex::default(),
+            is_internal: AtomicBool::new(false),
             is_unused: AtomicBool::new(false),
-            companion: OnceLock::new(),
-            generation: OnceLock::new(),
-            key_since: OnceLock::new(),
-            key_check: OnceLock::new(),
-            solo: OnceLock::new(),
+            responder: OnceLock::new(),
+            has_seat: setup.has_seat,
+            placed: setup.placer.map(|placer| (placer, rt::now())),
+            locator: setup.locator,
+            solo: setup.solo,
         })
     }
 
-    /// Sets the `discovery` that is used to explain failures. If `fail_fast` is set, calls fail
-    /// immediately while there is no quorum.
-    pub(crate) fn explained_by(&self, discovery: &Discovery, fail_fast: bool) {
-        self.discovery.get_or_init(|| discovery.clone());
-        self.fail_fast.get_or_init(|| fail_fast);
-    }
-
     pub(crate) fn discovery(&self) -> Option<&Discovery> {
-        self.discovery.get()
+        self.discovery.as_ref()
     }
 
     pub(crate) fn wishes(&self) -> &watch::Sender<Wishes> {
         &self.wishes
     }
 
-    /// The host's orders, if this is the member of a key.
+    /// Adds a part to this member's status, for as long as the reporter lives.
+    pub(crate) fn add_reporter(&self, reporter: Weak<dyn Reporter>) {
+        let mut reporters = rt::lock(&self.reporters);
+        reporters.retain(|known| known.strong_count() > 0);
+        reporters.push(reporter);
+    }
+
+    pub(crate) fn layer_status(&self) -> LayerStatus {
+        let reporters = rt::lock(&self.reporters).clone();
+        let mut status = LayerStatus::default();
+        for reporter in reporters.iter().filter_map(Weak::upgrade) {
+            reporter.report(&mut status);
+        }
+        status
+    }
+
+    pub(crate) fn placer(&self) -> Option<Placer> {
+        self.placed.map(|(placer, _)| placer)
+    }
+
+    pub(crate) fn placed_at(&self) -> Option<Instant> {
+        self.placed.map(|(_, at)| at)
+    }
+
+    /// The host's orders, if this is the member of a placed group.
     pub(crate) fn seat(&self) -> Option<Seat> {
-        self.generation.get().map(|_| self.wishes.borrow().seat)
+        self.has_seat.then(|| self.wishes.borrow().seat)
     }
 
     /// Why this member is incomplete. A member of a group without files never is.
@@ -292,7 +320,7 @@ impl GroupInner {
 
     /// Whether calls fail at once while there is no quorum.
     pub(crate) fn is_fail_fast(&self) -> bool {
-        self.fail_fast.get().copied().unwrap_or_default()
+        self.fail_fast
     }
 
     pub(crate) fn id(&self) -> GroupId {

@@ -70,7 +70,7 @@ impl LeaderClient {
         has_greeted: Arc<AtomicBool>,
         tasks: &Tasks,
     ) -> Self {
-        let (requests, mut outbox) = Requests::new(BACKLOG);
+        let (requests, mut outgoing) = Requests::new(BACKLOG);
         let client = Self {
             requests,
             member: Arc::new(FarEnd {
@@ -88,7 +88,7 @@ impl LeaderClient {
             let result = tokio::select! {
                 biased;
                 result = receive(rx, &table, &status_updates) => result,
-                result = outbox.write(&mut half, awaits_item) => result,
+                result = outgoing.write(&mut half, awaits_item) => result,
             };
             debug!(?result, "stream to the leader closed");
             member.is_disowned.store(

@@ -135,10 +135,8 @@ impl GroupInner {
 
     /// A node that takes part in a group with a similar name, and that name.
     fn similar_group(&self) -> Option<(PeerId, String)> {
-        // The names of keys are similar by design.
-        let discovery = self
-            .discovery()
-            .filter(|_| self.key_since.get().is_none())?;
+        // The names of placed groups are similar by design.
+        let discovery = self.discovery().filter(|_| self.placer().is_none())?;
         discovery.find(|entry| {
             let mut groups = entry.groups().iter();
             let similar = groups.find(|group| is_similar(self.name(), &group.name));

@@ -1,8 +1,8 @@
 //! The public types that all parts of a group use: its options, status, events and errors.
 
-pub(crate) mod companion;
 pub(crate) mod error;
 pub(crate) mod event;
+pub(crate) mod hooks;
 pub(crate) mod note;
 pub(crate) mod options;
 pub(crate) mod pending;

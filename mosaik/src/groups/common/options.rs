@@ -115,10 +115,11 @@ pub struct Options {
     pub ignore_stored_types: bool,
     /// Whether a setter has set `evict_after`, perhaps to its default.
     pub(crate) declares_evict_after: Uncompared,
-    /// Set on the member of a key. Members of two generations refuse each other.
+    /// Set on a member with a seat. Members of two generations refuse each other.
     pub(crate) generation: Option<u128>,
-    /// Whether the type declares `per`.
-    pub(crate) is_keyed: Uncompared,
+    /// Whether only a placer may open the members.
+    pub(crate) is_placed: Uncompared,
+    pub(crate) locator: Uncompared<Option<std::sync::Arc<dyn super::hooks::Locator>>>,
 }
 
 impl fmt::Debug for Options {
@@ -145,11 +146,13 @@ impl fmt::Debug for Options {
     }
 }
 
-/// A flag that does not make two sets of options unequal.
-#[derive(Clone, Copy, Debug, Eq)]
-pub(crate) struct Uncompared(pub(crate) bool);
+/// A value that does not make two sets of options unequal.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Uncompared<T = bool>(pub(crate) T);
 
-impl PartialEq for Uncompared {
+impl<T> Eq for Uncompared<T> {}
+
+impl<T> PartialEq for Uncompared<T> {
     fn eq(&self, _: &Self) -> bool {
         true
     }
@@ -176,7 +179,8 @@ impl Default for Options {
             ignore_stored_types: false,
             declares_evict_after: Uncompared(false),
             generation: None,
-            is_keyed: Uncompared(false),
+            is_placed: Uncompared(false),
+            locator: Uncompared(None),
         }
     }
 }

@@ -1,14 +1,14 @@
-//! The orders of a host to the member of one key.
+//! The orders of a host to the member of a placed group.
 
 /// Only a member with a generation reads these orders.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Seat {
     pub(crate) gate: Gate,
-    /// Whether a drain or a removal waits for the host to move the key away.
+    /// Whether a drain or a removal waits for the host to move the member away.
     pub(crate) is_evicted: bool,
-    /// Keeps commands and timers out of the log, while a deletion checks the outboxes.
+    /// Keeps commands and timers out of the log, while the placer prepares a deletion.
     pub(crate) is_frozen: bool,
-    /// Whether the key is frozen, and the directory that could end the freeze is offline.
+    /// Whether the member is frozen, and the placer that could end the freeze is offline.
     pub(crate) is_in_doubt: bool,
     /// Stops the member at once.
     pub(crate) exit: Option<Exit>,

@@ -14,7 +14,7 @@ use crate::{
         timing::Timing,
     },
     id::{GroupId, MemberId, PeerId, PeerNames},
-    status::{OutboxStatus, TopicStatus},
+    status::LayerStatus,
 };
 
 /// Begins the note of a member whose disk is too full for a snapshot.
@@ -60,11 +60,11 @@ pub(crate) struct GroupStatus {
     pub(crate) behind: u64,
     /// Whether this member has yet to apply entries that were committed when it joined.
     pub(crate) joining: bool,
-    /// Whether this member of a key would be online, if its directory had confirmed the founding, or ended a freeze.
+    /// Whether this member would be online, if its placer had confirmed the founding, or ended a freeze.
     pub(crate) awaits_placer: bool,
     /// Whether this writer could replace a missing voter, and has never been ready.
     pub(crate) awaits_vote: bool,
-    /// Set while this member of a topic is online, but may lack segments.
+    /// Set while this member is online, but may lack files.
     pub(crate) incomplete: Option<Incomplete>,
     /// Whether this member is `incomplete`, and has not been complete since its start.
     pub(crate) awaits_files: bool,
@@ -125,10 +125,10 @@ pub(crate) struct GroupStatus {
     pub(crate) timer_panics: (u32, TimerPanic),
 }
 
-/// A member of a topic may lack segments that another member has.
+/// A member may lack files that another member has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Incomplete {
-    /// The number of those segments, once they are counted.
+    /// The number of those files, once they are counted.
     pub(crate) missing: Option<usize>,
 }
 
@@ -282,8 +282,7 @@ pub struct GroupExplanation {
     pub(crate) obstacle: Option<Obstacle>,
     pub(crate) status: GroupStatus,
     pub(crate) tasks: Vec<TaskFailures>,
-    pub(crate) outboxes: Vec<OutboxStatus>,
-    pub(crate) topic: Option<TopicStatus>,
+    pub(crate) layers: LayerStatus,
     pub(crate) names: PeerNames,
 }
 
@@ -338,10 +337,7 @@ impl GroupExplanation {
         for failures in &self.tasks {
             writeln!(f, "  {failures}")?;
         }
-        self.topic.iter().try_for_each(|it| it.explain(f))?;
-        for outbox in &self.outboxes {
-            writeln!(f, "  {outbox}")?;
-        }
+        self.layers.explain(f)?;
         status.notes(f)
     }
 
@@ -372,7 +368,7 @@ impl GroupStatus {
         self.online || (self.is_gated() && self.leader.is_some())
     }
 
-    /// Whether only a restore or the directory of a key holds this member back.
+    /// Whether only a restore or a placer holds this member back.
     pub(crate) fn is_gated(&self) -> bool {
         self.awaits_restore()
             || (self.awaits_placer && self.unavailable == Some(Unavailable::NotFounded))

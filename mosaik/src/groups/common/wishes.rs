@@ -12,7 +12,7 @@ pub(crate) struct Wishes {
     pub(crate) is_failing: bool,
     /// The leader and the term that the last explicit transfer has led to.
     pub(crate) pinned: Option<(PeerId, u64)>,
-    /// The number of segments that the member of a topic has yet to fetch. `None` until it has compared its files with a current state.
+    /// The number of files that the member has yet to fetch. `None` until it has compared its files with a current state.
     pub(crate) missing_files: Option<usize>,
     pub(crate) seat: super::seat::Seat,
 }

@@ -622,7 +622,7 @@ impl Applier {
             emitter: None,
             timers: None,
             settings: None,
-            keyed_name: None,
+            seated_name: None,
             lost_event: Default::default(),
         }
     }

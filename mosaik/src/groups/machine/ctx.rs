@@ -44,7 +44,7 @@ pub struct Ctx {
     pub(super) emitter: Option<Arc<Emitter>>,
     pub(super) timers: Option<Arc<Scope>>,
     pub(super) settings: Option<Arc<Settings>>,
-    pub(super) keyed_name: Option<Arc<str>>,
+    pub(super) seated_name: Option<Arc<str>>,
     /// Why the first lost event of the command is lost.
     pub(super) lost_event: OnceCell<String>,
 }
@@ -203,9 +203,9 @@ impl Ctx {
         (self.index, self.item, self.command)
     }
 
-    /// The group's name, if the group belongs to a key.
-    pub(crate) fn keyed_name(&self) -> Option<&str> {
-        self.keyed_name.as_deref()
+    /// The group's name, if the member has a seat.
+    pub(crate) fn seated_name(&self) -> Option<&str> {
+        self.seated_name.as_deref()
     }
 
     pub(crate) fn settings(&self) -> Option<&Settings> {
@@ -236,7 +236,7 @@ impl Ctx {
             emitter: self.emitter.clone(),
             timers: self.timers.clone(),
             settings: self.settings.clone(),
-            keyed_name: self.keyed_name.clone(),
+            seated_name: self.seated_name.clone(),
             lost_event: OnceCell::new(),
             ..*self
         }
@@ -265,7 +265,7 @@ impl Ctx {
             emitter: None,
             timers: None,
             settings: None,
-            keyed_name: None,
+            seated_name: None,
             lost_event: Default::default(),
         }
     }
@@ -303,7 +303,7 @@ mod tests {
             emitter: None,
             timers: None,
             settings: None,
-            keyed_name: None,
+            seated_name: None,
             lost_event: Default::default(),
         };
         ctx.begin_command(command);

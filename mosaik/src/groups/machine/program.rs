@@ -41,8 +41,8 @@ pub(crate) struct Program {
     /// See [`Interface::keeps_files`].
     pub(crate) keeps_files: bool,
     pub(crate) guarded: Vec<GuardedCommand>,
-    /// The group's name, if the group belongs to a key.
-    pub(crate) keyed_name: Option<Arc<str>>,
+    /// The group's name, if the member has a seat.
+    pub(crate) seated_name: Option<Arc<str>>,
     announced: Arc<Announced>,
     names: VecMap<u64, Cow<'static, str>>,
     rules: Arc<Rules>,
@@ -118,7 +118,7 @@ impl Program {
             previous_rules: previous.unwrap_or(current).0.rules().clone(),
             schemas: Arc::new(Selector::new(schema, old)),
             served: None,
-            keyed_name: None,
+            seated_name: None,
         };
         Ok((program, interface.fingerprint()?))
     }

@@ -48,7 +48,7 @@ pub(crate) fn host(
     let current = ErasedMachine::of(of, program.rules().clone());
     let mut local = current.local.clone();
     let schemas = program.schemas().clone();
-    let (emitters, keyed_name) = (program.emitters.clone(), program.keyed_name.clone());
+    let (emitters, seated_name) = (program.emitters.clone(), program.seated_name.clone());
     let previous = (of.program.previous)().map(|previous| {
         let old_rules = program.previous_rules().clone();
         let rules = program.rules().clone();
@@ -65,7 +65,7 @@ pub(crate) fn host(
             Box::new(current.clone()),
             previous.clone(),
             timers.clone(),
-            keyed_name.clone(),
+            seated_name.clone(),
         )
     })
 }
@@ -78,7 +78,7 @@ struct Translating {
     previous: Option<(Box<dyn Machine>, Arc<PreviousState>)>,
     /// `None` if neither type has timer methods.
     timers: Option<Arc<SharedTimers>>,
-    keyed_name: Option<Arc<str>>,
+    seated_name: Option<Arc<str>>,
 }
 
 /// Commands in the program's types, and their method numbers if they were converted.
@@ -91,7 +91,7 @@ impl Translating {
         current: Box<dyn Machine>,
         previous: Option<Arc<PreviousState>>,
         timers: Option<Arc<SharedTimers>>,
-        keyed_name: Option<Arc<str>>,
+        seated_name: Option<Arc<str>>,
     ) -> Box<dyn Machine> {
         Box::new(Self {
             emitters,
@@ -99,7 +99,7 @@ impl Translating {
             current,
             previous: previous.map(|state| (state.machine(), state)),
             timers,
-            keyed_name,
+            seated_name,
         })
     }
 
@@ -145,7 +145,7 @@ impl Translating {
             emitter: self.emitters[usize::from(selection.runs == Ok(Runs::Previous))].clone(),
             timers: self.timers.clone().map(scope),
             settings: selection.settings.clone(),
-            keyed_name: self.keyed_name.clone(),
+            seated_name: self.seated_name.clone(),
             ..ctx.of_first_command()
         }
     }
@@ -366,7 +366,7 @@ impl Machine for Translating {
             self.current.share(),
             self.previous.as_ref().map(|(_, state)| state.clone()),
             self.timers.clone(),
-            self.keyed_name.clone(),
+            self.seated_name.clone(),
         )
     }
 

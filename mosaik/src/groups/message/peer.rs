@@ -55,7 +55,7 @@ pub(crate) enum Header {
     EarlyValues { group: GroupId, after: Option<u64> },
     /// A request for the queries and the event of a member's program. mosaik 0.1.1 drops this stream.
     Interface { group: GroupId },
-    /// Requests to the member of a durable topic.
+    /// Requests to the responder of a member.
     Line { group: GroupId },
     /// The sender's proof of the operator's secret, if it has one. Versions without that secret drop this stream.
     Operator { proof: Option<[u8; 32]> },
@@ -395,7 +395,7 @@ pub(crate) struct Stance {
     /// Whether the writer may not serve. Without a seat, it is empty and awaits a restore. With a seat, it is empty behind its
     /// gate, or in doubt.
     pub(crate) is_withheld: bool,
-    /// Whether the writer stores a topic, and may lack segments.
+    /// Whether the writer may lack files.
     pub(crate) is_incomplete: bool,
 }
 

@@ -82,7 +82,7 @@ impl Drop for Connected {
         shared.is_unused.store(true, Ordering::Release);
         let is_reusable = self.client.purpose.is_some()
             && !self.has_events.load(Ordering::Relaxed)
-            && !shared.is_link.load(Ordering::Acquire)
+            && !shared.is_internal.load(Ordering::Acquire)
             && shared.is_led();
         if is_reusable && let Some(kept) = self.kept.upgrade() {
             kept.keep(self.client.clone());

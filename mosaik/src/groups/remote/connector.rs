@@ -212,9 +212,9 @@ impl ConnectorState {
         Some(until)
     }
 
-    /// Tells the pin of a key's client the hosts that the directory names, and subscribes to them.
+    /// Tells the pin of a client the hosts that its locator names, and subscribes to them.
     fn follow_hosts(&mut self, shared: &GroupInner) -> Option<watch::Receiver<Vec<PeerId>>> {
-        let hosts = shared.key_check.get()?.hosts().subscribe();
+        let hosts = shared.locator.as_ref()?.hosts().subscribe();
         self.pinned.as_mut()?.on_hosts(&hosts.borrow());
         Some(hosts)
     }

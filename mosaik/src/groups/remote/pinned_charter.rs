@@ -44,7 +44,7 @@ impl PinnedCharter {
         *self.lost.get_or_insert(now) + KEEPS_CHARTER
     }
 
-    /// Counts the present hosts of a key among the former holders. A key that is created again can have other hosts.
+    /// Counts the present hosts of a placed group among the former holders. A group that is created again can have other hosts.
     pub(crate) fn on_hosts(&mut self, hosts: &[PeerId]) {
         self.holders.extend(hosts.iter().copied());
     }

@@ -56,7 +56,7 @@ impl Setting {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SettingId(u64);
 
-/// For each outbox that has dropped a message before its switch, the first and the last index of such commands.
+/// For each field that has dropped a message before its switch, the first and the last index of such commands.
 pub(crate) type EarlySends = VecMap<&'static str, (u64, u64)>;
 
 /// The settings of the running type that are in effect, with the values that the group's schema gives them.
@@ -90,12 +90,12 @@ impl Settings {
         self.written.get(&id)
     }
 
-    /// Records that the entry at `index` has sent to an outbox that the group lacks.
-    pub(crate) fn note_early_send(&self, outbox: &'static str, index: u64) {
+    /// Records that the entry at `index` has sent to a field that the group lacks.
+    pub(crate) fn note_early_send(&self, field: &'static str, index: u64) {
         let mut all = lock(&self.early_sends);
-        let (_, last) = all.entry(outbox).or_insert_with(|| {
+        let (_, last) = all.entry(field).or_insert_with(|| {
             tracing::warn!(
-                outbox,
+                outbox = field,
                 index,
                 "a message is dropped, because the group gets its outbox only at the switch"
             );

@@ -1,85 +1,33 @@
 //! Selects the [facts](super::facts) that `explain()` shows.
 
-use super::facts::{GroupFacts, NodeFacts};
+use super::facts::GroupFacts;
 use crate::{
-    compact::{Order as _, VecSet},
     discovery::Discovery,
     groups::{
         client::group_inner::GroupInner,
         common::status::{GroupExplanation, Phase},
     },
     id::PeerNames,
-    status::KeyedNames,
 };
-
-/// The most keys of one keyed group that are explained.
-const MAX_KEYS: usize = 5;
-
-impl NodeFacts {
-    /// Describes every group, in a form that other nodes may read. Of the keys, only a few with problems appear.
-    ///
-    /// Also returns a summary of each keyed group.
-    pub(crate) fn into_explanations(self) -> (Vec<GroupExplanation>, Vec<String>) {
-        let mut report = self.report();
-        let lines = self.keyed(&report.groups, &mut report.problems);
-        report.problems.order();
-        let names = KeyedNames::of(&lines).without_plain(report.groups.values());
-        let mut shown = Vec::new();
-        let mut summaries = Vec::new();
-        for line in &lines {
-            let problems = report
-                .problems
-                .iter()
-                .filter(|it| names.line(&it.subject.name) == line.name);
-            let (own, of_keys): (Vec<_>, Vec<_>) =
-                problems.partition(|it| it.subject.name == line.name);
-            let (mut seen, keys) = (VecSet::new(), line.keys.unwrap_or_default());
-            let troubled: Vec<_> = of_keys
-                .iter()
-                .map(|it| &it.subject.name)
-                .filter(|it| seen.insert(*it))
-                .collect();
-            summaries.push(format!(
-                "keyed group {}: hosts {keys}, leads {}; {} key(s) with problems",
-                line.name,
-                keys.led,
-                troubled.len()
-            ));
-            summaries.extend(
-                own.iter()
-                    .map(|it| format!("  {}; {}", it.cause, it.remedy)),
-            );
-            shown.extend(troubled.into_iter().take(MAX_KEYS));
-        }
-        // Online clients are left out, as they have nothing to report.
-        let clients = self.clients.into_iter().filter(|it| !it.status.online);
-        let explained = self
-            .joined
-            .into_iter()
-            .chain(clients)
-            .filter(|it| it.family().is_none() || shown.contains(&&it.name))
-            .map(|facts| render(facts, PeerNames::default()).without_task_errors());
-        (explained.collect(), summaries)
-    }
-}
 
 /// Describes one group to the program that holds its handle.
 pub(crate) fn of_handle(shared: &GroupInner) -> GroupExplanation {
     let names = shared.discovery().map(Discovery::names).unwrap_or_default();
-    render(GroupFacts::of_handle(shared), names)
+    GroupFacts::of_handle(shared).explain(names)
 }
 
-fn render(facts: GroupFacts, names: PeerNames) -> GroupExplanation {
-    let is_over = matches!(facts.status.phase, Phase::Ended(_) | Phase::Superseded);
-    GroupExplanation {
-        name: facts.name,
-        id: facts.id,
-        names,
-        version: facts.version,
-        obstacle: facts.obstacle.filter(|_| !is_over),
-        status: facts.status,
-        outboxes: facts.outboxes,
-        topic: facts.topic,
-        tasks: facts.tasks.failing.into_values().collect(),
+impl GroupFacts {
+    pub(crate) fn explain(self, names: PeerNames) -> GroupExplanation {
+        let is_over = matches!(self.status.phase, Phase::Ended(_) | Phase::Superseded);
+        GroupExplanation {
+            name: self.name,
+            id: self.id,
+            names,
+            version: self.version,
+            obstacle: self.obstacle.filter(|_| !is_over),
+            status: self.status,
+            layers: self.layers,
+            tasks: self.tasks.failing.into_values().collect(),
+        }
     }
 }

@@ -5,13 +5,12 @@
 
 use std::{
     path::PathBuf,
-    sync::{Arc, Mutex, atomic::Ordering::Relaxed},
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
 use super::{
     disk::Disk,
-    key_ledger::KeyLedger,
     node::{Node, Side},
     unjoined::Unjoined,
 };
@@ -29,28 +28,26 @@ use crate::{
         proto::{founding::charter::CharterId, upgrade::Wait},
         schema::EarlySends,
     },
-    id::{GroupId, MemberId, keyed},
+    id::{GroupId, MemberId},
     rt::lock,
-    status::{Calls, Latency, OutboxStatus, Problem, TopicStatus},
+    status::{Calls, Latency, LayerStatus},
 };
 
 /// The facts about all groups of a node, and about their storage.
 #[derive(Debug)]
 pub(crate) struct NodeFacts {
-    pub(super) joined: Vec<GroupFacts>,
+    pub(crate) joined: Vec<GroupFacts>,
     /// The members and clients that were refused or have stopped for good.
-    pub(super) failed: Vec<(Side, GroupFacts)>,
-    /// Leaves out the clients of keys that are online.
-    pub(super) clients: Vec<GroupFacts>,
-    pub(super) hosts: Vec<HostFacts>,
-    pub(super) keys: Arc<Mutex<KeyLedger>>,
-    pub(super) unjoined: Unjoined,
+    pub(crate) failed: Vec<(Side, GroupFacts)>,
+    /// Leaves out the clients of placed groups that are online.
+    pub(crate) clients: Vec<GroupFacts>,
+    pub(crate) unjoined: Unjoined,
     /// The marker that damaged logs have left behind.
-    pub(super) marker: Option<PathBuf>,
+    pub(crate) marker: Option<PathBuf>,
     /// The number of failures of the disk other than a lack of space, and the latest failure.
-    pub(super) disk_failures: (u32, String),
+    pub(crate) disk_failures: (u32, String),
     /// Shows which unjoined groups run on other nodes.
-    pub(super) catalog: Catalog,
+    pub(crate) catalog: Catalog,
     /// The time that each commit to disk took, since the storage was last opened.
     pub(crate) syncs: Latency,
 }
@@ -65,8 +62,6 @@ impl NodeFacts {
     }
 
     pub(crate) fn of(node: &Node) -> Self {
-        // Read first, so that a host that has opened its keys comes with all their members.
-        let hosts = HostFacts::all(node);
         let joined: Vec<_> = lock(&node.state)
             .joined
             .values()
@@ -84,8 +79,8 @@ impl NodeFacts {
             .iter()
             .map(|((_, side), shared)| (*side, GroupFacts::of_handle(shared)));
         let mut clients = node.clients();
-        clients.retain(|it| !it.is_link.load(Relaxed));
-        clients.retain(|it| it.key_since.get().is_none() || !it.status().borrow().online);
+        clients.retain(|it| !it.is_internal.load(Relaxed));
+        clients.retain(|it| it.placer().is_none() || !it.status().borrow().online);
         let syncs = match &*node.durable.borrow() {
             Disk::Open(storage) => storage.syncs(),
             Disk::Opening | Disk::OpenFailed { .. } => Latency::default(),
@@ -95,8 +90,6 @@ impl NodeFacts {
         let disk_failures = node.disk_failures.borrow().clone();
         Self {
             joined,
-            hosts,
-            keys: node.keys.clone(),
             failed: failed.collect(),
             clients: clients.iter().map(|it| GroupFacts::of_handle(it)).collect(),
             unjoined,
@@ -108,55 +101,6 @@ impl NodeFacts {
     }
 }
 
-/// The facts about this node as a host of one keyed group.
-#[derive(Debug)]
-pub(super) struct HostFacts {
-    pub(super) family: String,
-    pub(super) directory: GroupId,
-    /// Whether the directory's member had caught up before `waits` was read.
-    pub(super) is_current: bool,
-    /// Whether the host has been ready.
-    pub(super) has_started: bool,
-    /// Why a starting host is not ready, whatever its members do.
-    pub(super) waits: Option<String>,
-    pub(super) problems: Vec<Problem>,
-}
-
-impl HostFacts {
-    fn all(node: &Node) -> Vec<Self> {
-        let mut members: Vec<_> = lock(&node.state)
-            .joined
-            .values()
-            .map(|it| it.shared.clone())
-            .collect();
-        members.extend(lock(&node.failed).values().cloned());
-        members.iter().filter_map(|it| Self::of(node, it)).collect()
-    }
-
-    fn of(node: &Node, directory: &GroupInner) -> Option<Self> {
-        let family = keyed::family_of_directory(directory.name())?;
-        let host = directory.companion.get()?.upgrade()?;
-        let has_started = lock(&node.keys).started.contains(family);
-        let is_current = directory.status().borrow().works();
-        let waits = if host.is_starting() {
-            Some("it has not opened its keys yet".into())
-        } else if is_current && !has_started {
-            host.awaited_key()
-                .map(|name| format!("`{name}` has yet to replace a missing member"))
-        } else {
-            None
-        };
-        Some(Self {
-            family: family.into(),
-            directory: directory.id(),
-            is_current,
-            has_started,
-            waits,
-            problems: host.problems(),
-        })
-    }
-}
-
 /// The facts about one member or client.
 #[derive(Debug)]
 pub(crate) struct GroupFacts {
@@ -164,8 +108,8 @@ pub(crate) struct GroupFacts {
     pub(crate) id: GroupId,
     pub(crate) status: GroupStatus,
     pub(crate) closed: Option<CloseReason>,
-    /// Set on the member or the client of a key: the time since it was made.
-    pub(super) key_age: Option<Duration>,
+    /// Set on the member or the client of a placed group: the time since it was made.
+    pub(crate) placed_for: Option<Duration>,
     /// The index of the last applied entry. On a client, the latest index that the client has seen.
     pub(crate) version: Option<u64>,
     /// Why the group is not online, if a reason is known.
@@ -173,9 +117,7 @@ pub(crate) struct GroupFacts {
     pub(crate) tasks: TaskRecords,
     pub(crate) timer_lateness: Latency,
     pub(crate) timer_loop: Option<Looping>,
-    pub(crate) outboxes: Vec<OutboxStatus>,
-    pub(crate) outbox_problems: Vec<Problem>,
-    pub(crate) topic: Option<TopicStatus>,
+    pub(crate) layers: LayerStatus,
     pub(crate) early_sends: EarlySends,
     pub(crate) commands: Calls,
     pub(crate) queries: Calls,
@@ -204,7 +146,6 @@ impl GroupFacts {
         let obstacle = (!status.online).then(|| shared.obstacle()).flatten();
         let tasks = lock(&shared.task_records).clone();
         let timer_loop = *lock(&shared.alarm.looping);
-        let (outboxes, outbox_problems) = lock(&shared.outboxes).clone();
         let (commands, queries) = shared.calls();
         let voters = status.membership.iter().flat_map(|it| &it.voters);
         let zone_of = |it: MemberId| member?.standing_of(&it.peer)?.zone;
@@ -218,15 +159,13 @@ impl GroupFacts {
             id: shared.id(),
             status,
             closed,
-            key_age: shared.key_since.get().map(|it| it.elapsed()),
+            placed_for: shared.placed_at().map(|it| it.elapsed()),
             version: shared.progress().get(),
             obstacle,
             tasks,
             timer_lateness: shared.alarm.lateness.read(),
             timer_loop,
-            outboxes,
-            outbox_problems,
-            topic: shared.companion.get().and_then(|it| it.upgrade()?.status()),
+            layers: shared.layer_status(),
             early_sends: shared.program().schemas().early_sends(),
             commands,
             queries,
@@ -234,11 +173,6 @@ impl GroupFacts {
             spans_zones,
             replica: replica.map(|replica| ReplicaFacts::of(shared, &replica)),
         }
-    }
-
-    /// The keyed group of a key.
-    pub(super) fn family(&self) -> Option<&str> {
-        Some(self.key_age.and(keyed::split(&self.name))?.0)
     }
 
     /// The replication progress, if this member runs Raft.

@@ -13,7 +13,6 @@ use tracing::{Instrument as _, info_span, warn};
 
 use super::{
     disk::{Disk, DiskKeeper, REOPEN},
-    key_ledger::KeyLedger,
     resources::Resources,
     unjoined::Unjoined,
 };
@@ -21,11 +20,12 @@ use crate::{
     compact::VecMap,
     groups::{
         client::{
-            group_inner::{CloseReason, GroupInner},
+            group_inner::{CloseReason, GroupInner, Setup},
             session::ClientSession,
         },
         common::{
             error::Unavailable,
+            hooks::Placer,
             options::{Names, Options, ResolvedOptions},
             status::{GroupStatus, Phase},
         },
@@ -74,6 +74,24 @@ pub(crate) struct Config {
     pub(crate) rendezvous: bool,
 }
 
+/// The hooks of the layer that places groups on nodes.
+pub(crate) trait Placement: Send + Sync {
+    /// The placer of a group whose options say that it is placed.
+    fn placer_of(&self, name: &str) -> Option<Placer>;
+
+    /// Runs for each new member or client that has a placer.
+    fn on_open(&self, shared: &Arc<GroupInner>);
+
+    /// Runs after the log of a placed member was erased.
+    fn on_erase(&self);
+
+    /// Whether a drained host certainly keeps its member of this group.
+    fn outlasts_drain(&self, name: &str) -> bool;
+
+    /// Whether the group is placed, and its former host no longer lists it. The leader or the seal has the last word.
+    fn has_moved_off<'a>(&'a self, host: PeerId, name: &'a str) -> BoxFuture<'a, bool>;
+}
+
 /// Asks the members of the named group whether it has a leader with a quorum.
 pub(crate) type IsLed = fn(&PeerTable, String) -> BoxFuture<'_, bool>;
 
@@ -84,10 +102,10 @@ pub(crate) struct Node {
     pub(crate) peer: PeerId,
     pub(crate) tasks: Tasks,
     pub(crate) state: Mutex<State>,
-    pub(super) keys: Arc<Mutex<KeyLedger>>,
+    pub(crate) placement: Arc<dyn Placement>,
     kept: Arc<KeptClients>,
     /// The members and clients that were refused or have stopped for good, until the program makes another.
-    pub(super) failed: Mutex<VecMap<(GroupId, Side), Arc<GroupInner>>>,
+    pub(crate) failed: Mutex<VecMap<(GroupId, Side), Arc<GroupInner>>>,
     /// Notified once the handle of a failed member shows the reason.
     pub(crate) has_failed: watch::Sender<()>,
     /// The node that leader tasks get, whose type belongs to a higher layer.
@@ -184,7 +202,12 @@ impl State {
 }
 
 impl Node {
-    pub(crate) fn new(config: Config, peer_table: PeerTable, is_led: IsLed) -> Arc<Self> {
+    pub(crate) fn new(
+        config: Config,
+        peer_table: PeerTable,
+        is_led: IsLed,
+        placement: Arc<dyn Placement>,
+    ) -> Arc<Self> {
         let (peer, tasks) = (peer_table.mesh().me, peer_table.mesh().tasks.clone());
         let node = Arc::new(Self {
             config,
@@ -200,7 +223,7 @@ impl Node {
             stop_turns: CancellationToken::new(),
             tasks,
             state: Mutex::default(),
-            keys: Arc::new(Mutex::new(KeyLedger::new())),
+            placement,
             failed: Mutex::default(),
             is_led,
             durable: watch::Sender::new(Disk::Opening),
@@ -235,19 +258,37 @@ impl Node {
         } else {
             Vec::new()
         };
-        let (peer, tasks) = (self.peer, &self.tasks);
-        let shared = GroupInner::hosting(name, peer, program, awaited, tasks);
-        shared.explained_by(self.peer_table.discovery(), resolved.options.fail_fast);
+        let setup = Setup {
+            program,
+            awaited,
+            has_seat: generation.is_some(),
+            placer: generation.and_then(|_| self.placement.placer_of(name)),
+            ..self.setup(&resolved.options)
+        };
+        let shared = self.open(name, setup, &self.tasks);
         shared
             .status()
             .send_modify(|it| it.durable = resolved.durable);
-        if let Some(generation) = generation {
-            shared.generation.get_or_init(|| generation);
-            lock(&self.keys).add(&shared);
-        }
         // The member before this one may have stopped.
         self.peer_table.set_sickness(shared.id(), None);
         lock(&self.failed).remove(&(shared.id(), Side::Member));
+        shared
+    }
+
+    fn setup(&self, options: &Options) -> Setup {
+        Setup {
+            discovery: Some(self.peer_table.discovery().clone()),
+            fail_fast: options.fail_fast,
+            locator: options.locator.0.clone(),
+            ..Setup::default()
+        }
+    }
+
+    fn open(&self, name: &str, setup: Setup, tasks: &Tasks) -> Arc<GroupInner> {
+        let shared = GroupInner::hosting(name, self.peer, setup, tasks);
+        if shared.placer().is_some() {
+            self.placement.on_open(&shared);
+        }
         shared
     }
 
@@ -262,7 +303,7 @@ impl Node {
         loop {
             for ((_, side), shared) in &*lock(&self.failed) {
                 let is_refused = matches!(&*shared.routes().borrow(), Err(CloseReason::Refused(_)));
-                // One key must not stop the node with all its other keys.
+                // One placed group must not stop the node with all the others.
                 if *side == Side::Member
                     && is_refused
                     && shared.seat().is_none()
@@ -302,12 +343,14 @@ impl Node {
     ) -> Arc<Connected> {
         let tasks = self.tasks.child();
         let dialer = self.dialer(&program, &resolved);
-        let shared = GroupInner::hosting(name, self.peer, program, Vec::new(), &tasks);
-        shared.explained_by(self.peer_table.discovery(), resolved.options.fail_fast);
+        let is_placed = resolved.options.is_placed.0;
+        let setup = Setup {
+            program,
+            placer: self.placement.placer_of(name).filter(|_| is_placed),
+            ..self.setup(&resolved.options)
+        };
+        let shared = self.open(name, setup, &tasks);
         lock(&self.failed).remove(&(shared.id(), Side::Client));
-        if resolved.options.is_keyed.0 {
-            lock(&self.keys).add(&shared);
-        }
         let stopping = {
             let mut state = lock(&self.state);
             state.clients.retain(|client| client.strong_count() > 0);

@@ -121,7 +121,7 @@ pub(crate) async fn erase(node: &Arc<Node>, group: GroupId) -> Result<(), String
         removed.map_err(|error| error.to_string())?;
     }
     lock(&node.failed).remove(&(group, Side::Member));
-    lock(&node.keys).sweep();
+    node.placement.on_erase();
     node.peer_table.set_sickness(group, None);
     node.peer_table.own_writers().remove(&group);
     Ok(())

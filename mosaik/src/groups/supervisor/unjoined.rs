@@ -22,8 +22,8 @@ pub(crate) enum Unjoined {
 #[derive(Clone, Debug)]
 pub(crate) struct UnjoinedLog {
     /// A log from before 0.1.2 has no name.
-    pub(super) name: Option<String>,
-    pub(super) charter: Option<[u8; 16]>,
+    pub(crate) name: Option<String>,
+    pub(crate) charter: Option<[u8; 16]>,
 }
 
 impl Default for Unjoined {

@@ -16,9 +16,11 @@ use crate::{
     discovery,
     groups::{
         Group, Groups, Options,
-        layer::{Caller, Companion},
+        facts::GroupInner,
+        layer::{Caller, Responder},
     },
     id::{GroupId, PeerId, keyed::MAX_HOSTED},
+    insight::KeyHost,
     keyed::{
         access::{Access, Answer, Question, SILENCE},
         proto::{
@@ -142,14 +144,14 @@ impl Host {
             groups.flush_frozen(member.id()).await?;
         }
         let client = (self.kind.connect)(groups, member.name().into(), options.clone());
-        client.shared.is_link.store(true, Ordering::Release);
+        client.shared.is_internal.store(true, Ordering::Release);
         outbox::undelivered(&client).await.ok()
     }
 
     async fn describe(&self, key: String, counts_messages: bool) -> Answer {
         // `self` owns the sender, so the channel stays open.
         drop(self.changes.subscribe().wait_for(|is_open| *is_open).await);
-        let Access { groups, family, .. } = &*self.access;
+        let Access { groups, .. } = &*self.access;
         let objection = match self.held(&key).record {
             Some(_) => Ok(None),
             None => self.objection(&key).await,
@@ -199,7 +201,7 @@ impl Host {
                     .spreading()
                     .zone()
                     .map(|it| it.to_string()),
-                load: groups.keys_beside(family),
+                load: groups.seats_beside(self.directory.id()),
                 is_willing: !is_unfit && others.is_empty() && objection == Ok(None),
             },
             founders: self.founders,
@@ -212,7 +214,7 @@ impl Host {
     }
 }
 
-impl Companion for Host {
+impl Responder for Host {
     fn answer(&self, request: Bytes) -> BoxFuture<'_, Result<Vec<u8>, EncodeError>> {
         Box::pin(async move {
             match wire::decode_first(&request) {
@@ -228,6 +230,12 @@ impl Companion for Host {
             }
         })
     }
+}
+
+impl KeyHost for Host {
+    fn family_of(&self, member: &Arc<GroupInner>) -> Option<&str> {
+        Arc::ptr_eq(member, &self.directory.joined().shared).then_some(&self.access.family)
+    }
 
     fn is_starting(&self) -> bool {
         !*self.changes.borrow()
@@ -236,7 +244,7 @@ impl Companion for Host {
     /// A new host may have taken the place of any absent host. A deployment must not stop the next host before the keys have moved.
     fn awaited_key(&self) -> Option<String> {
         let (peers, me) = (self.access.groups.peer_table(), self.access.me());
-        let load = self.access.groups.keys_beside(&self.access.family) + lock(&self.keys).len();
+        let load = self.access.groups.seats_beside(self.directory.id()) + lock(&self.keys).len();
         let may_replace = self.is_new.get() == Some(&true) && load < MAX_HOSTED;
         let (entries, catalog) = (
             self.directory.look(|it| it.entries.clone()),

@@ -15,8 +15,9 @@ use super::{
 };
 use crate::{
     compact::VecMap,
-    groups::{Durability, Refusal, layer::Companion},
+    groups::{Durability, Refusal, layer::Responder},
     id::keyed,
+    insight::KeyHost,
     keyed::{
         access::Access,
         error::KeyError,
@@ -46,7 +47,7 @@ pub(crate) fn start(access: Arc<Access>, kind: Kind, refused: Option<Refusal>) {
     let mut builder = groups
         .of::<Directory>(keyed::directory_name(family))
         .options(options.clone());
-    (builder.refused, builder.options.is_keyed.0) = (refused, false);
+    (builder.refused, builder.options.is_placed.0) = (refused, false);
     let directory = builder
         .durable(Durability::Required)
         .voters(options.voters.max(founders | 1))
@@ -70,8 +71,9 @@ pub(crate) fn start(access: Arc<Access>, kind: Kind, refused: Option<Refusal>) {
         changes: watch::Sender::new(false),
         problems: Mutex::default(),
     });
-    let companion: Weak<dyn Companion> = Arc::<Host>::downgrade(&host);
-    if shared.companion.set(companion).is_ok() {
+    let responder: Weak<dyn Responder> = Arc::<Host>::downgrade(&host);
+    if shared.responder.set(responder).is_ok() {
+        groups.singleton::<Arc<dyn KeyHost>>(|_| false, || host.clone());
         shared.tasks().spawn(async move {
             let damaged = open_stored(&host).await;
             futures::join!(follow(&host), oversee(&host, damaged), thaw(&host));

@@ -17,9 +17,10 @@ use crate::{
     compact::VecMap,
     groups::{
         Application, Ctx, GroupError, append_arguments, decode_all,
-        layer::{Caller, KeyedGroup, Layer, Setting},
+        layer::{Caller, Layer, Setting},
         number,
     },
+    key::KeyedGroup,
     outbox::{
         fields::{Address, Delivery, Field, Fields, OutboxField, Receiver, Target},
         hooks::{Command, Hooks, Orders},

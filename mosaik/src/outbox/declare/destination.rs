@@ -45,7 +45,7 @@ pub(super) fn locate<R: Application + DeclaredGroup>(
         builder = resources.declared::<Destination<R>>().0(sender, builder);
     } else if let Some(options) = groups.joined_options(&joined) {
         builder.options = options;
-        builder.options.is_keyed.0 = R::IS_KEYED;
+        builder.options.is_placed.0 = R::IS_KEYED;
     }
     (
         builder.name.clone(),

@@ -10,7 +10,7 @@ use super::{
     ledger::Head,
     queue::{Outbox, Queue},
 };
-use crate::groups::{Ctx, layer::key_text};
+use crate::{groups::Ctx, key::key_text};
 
 /// Messages for the keys of a [keyed group](crate::keyed). Declare it directly in the state, with `#[outbox(to = …)]`.
 ///

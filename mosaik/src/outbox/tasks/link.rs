@@ -74,7 +74,7 @@ impl Link<'_> {
                 until_present(outbox, groups, &to).await;
             }
             let caller = connect(to);
-            caller.shared.is_link.store(true, Relaxed);
+            caller.shared.is_internal.store(true, Relaxed);
             let id = (turn.group.name().into(), outbox.name.clone());
             let link = Link {
                 outbox,

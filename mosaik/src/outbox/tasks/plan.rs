@@ -66,7 +66,7 @@ async fn run(turn: Turn, at: usize) {
             let outbox = &turn.outbox(at).await;
             if turn.fields.outboxes[at].lanes.is_some() {
                 lanes::to_keys(outbox, receiver).await;
-            } else if turn.group.joined().shared.generation.get().is_some() {
+            } else if turn.group.joined().shared.seat().is_some() {
                 lanes::from_key(outbox, receiver).await;
             } else {
                 Link::run(outbox, receiver).await;

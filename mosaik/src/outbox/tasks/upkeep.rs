@@ -1,18 +1,22 @@
 //! Publishes the report, lets holds lapse, and tells senders when the group is full.
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use tracing::{debug, warn};
 
 use super::{report::Report, turn::Turn};
 use crate::{
     compact::VecMap,
-    groups::Groups,
+    groups::{Groups, layer::Reporter},
     outbox::{
         fields::Target,
         message::{Holding, LEASE, Order},
     },
     rt::{self, lock},
+    status::{LayerStatus, OutboxStatus, Problem},
 };
 
 /// The least time between two reports.
@@ -25,7 +29,10 @@ pub(super) async fn run(turn: &Turn) {
     let Some(groups) = Groups::of_member(&turn.group) else {
         return;
     };
-    let (group, published) = (turn.group.name(), Published(turn));
+    let group = turn.group.name();
+    let published = Arc::new(Published::default());
+    let reporter = Arc::downgrade(&published);
+    turn.group.joined().shared.add_reporter(reporter);
     let receivers = Vec::from_iter(turn.fields.outboxes.iter().map(|it| match &it.target {
         Target::Group(receiver) => Some((receiver.locate)(&groups, &turn.resources, group).0),
         Target::Effect(_) => None,
@@ -36,7 +43,7 @@ pub(super) async fn run(turn: &Turn) {
         let report = turn
             .until(|state| Some(Report::of(turn, state, &receivers, &troubles)))
             .await;
-        published.set(&report);
+        *lock(&published.0) = (report.outboxes.clone(), report.problems.clone());
         // A lease runs from the time at which this leader has first seen it.
         leases.retain(|lease, _| report.leases.contains(lease));
         let mut orders = Vec::from_iter(report.new_refusal.clone().map(Order::Refuse));
@@ -61,18 +68,14 @@ pub(super) async fn run(turn: &Turn) {
     }
 }
 
-/// Withdraws the report at the end of the turn.
-struct Published<'a>(&'a Turn);
+/// The latest outboxes and their problems. The end of the turn drops them from the status.
+#[derive(Default)]
+struct Published(Mutex<(Vec<OutboxStatus>, Vec<Problem>)>);
 
-impl Published<'_> {
-    fn set(&self, report: &Report) {
-        *lock(&self.0.group.joined().shared.outboxes) =
-            (report.outboxes.clone(), report.problems.clone());
-    }
-}
-
-impl Drop for Published<'_> {
-    fn drop(&mut self) {
-        self.set(&Report::default());
+impl Reporter for Published {
+    fn report(&self, status: &mut LayerStatus) {
+        let (outboxes, problems) = lock(&self.0).clone();
+        status.outboxes = outboxes;
+        status.problems.extend(problems);
     }
 }

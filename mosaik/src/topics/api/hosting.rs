@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use futures::{FutureExt as _, future::BoxFuture};
 
 use crate::{
-    groups::{Group, Lead, layer::Companion},
+    groups::{Group, Lead, layer::Responder},
     topics::{
         client::access::Access,
         leader::{feeder, release, retention},
@@ -32,10 +32,12 @@ pub(super) fn start(group: &Group<Log>, access: Access, limits: Limits) {
     let id = data_encoding::HEXLOWER.encode(&group.id().as_bytes()[..8]);
     let dir = data_dir.join(FOLDER).join(format!("{readable}-{id}"));
     let keeper = Arc::new(Keeper::new(group.clone(), access, dir, limits));
-    let companion: Weak<dyn Companion> = Arc::<Keeper>::downgrade(&keeper);
-    if group.joined().shared.companion.set(companion).is_err() {
+    let responder: Weak<dyn Responder> = Arc::<Keeper>::downgrade(&keeper);
+    if group.joined().shared.responder.set(responder).is_err() {
         return;
     }
+    let reporter = Arc::downgrade(&keeper);
+    group.joined().shared.add_reporter(reporter);
     lead(&keeper, "`topic.retention`", move |keeper, lead| {
         async move { retention::run(&keeper, &lead.caller(), limits).await }.boxed()
     });

@@ -8,9 +8,12 @@ use serde::Serialize;
 
 use super::{keeper::Keeper, pages, report};
 use crate::{
-    groups::{Refusal, layer::Companion},
+    groups::{
+        Refusal,
+        layer::{Reporter, Responder},
+    },
     rt,
-    status::TopicStatus,
+    status::LayerStatus,
     topics::{
         error::ReadError,
         message::{Failure, LONG_POLL, Request, Synced},
@@ -23,11 +26,13 @@ use crate::{
 /// After this time, a member with a hanging disk lets the caller try another member.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-impl Companion for Keeper {
-    fn status(&self) -> Option<TopicStatus> {
-        report::status(self)
+impl Reporter for Keeper {
+    fn report(&self, status: &mut LayerStatus) {
+        status.topic = report::status(self);
     }
+}
 
+impl Responder for Keeper {
     fn refusal(&self, request: &[u8], is_member: bool) -> Result<Option<Vec<u8>>, EncodeError> {
         match wire::decode(request) {
             // Members repair their files from each other.

@@ -25,7 +25,7 @@ use crate::{
         proto::membership::Goal,
         supervisor::control::TaskControl,
     },
-    id::{GroupId, PeerId, keyed},
+    id::{GroupId, PeerId},
 };
 
 /// A group after a transfer, a removal or a drain.
@@ -218,7 +218,7 @@ impl Groups {
         let keys: Vec<_> = keys.map(options::derived).collect();
         let mut drained: Vec<Steered> = Vec::new();
         let mut has_key = false;
-        let mut directory: Option<(String, [u8; 32])> = None;
+        let mut lasting: Option<(String, [u8; 32])> = None;
         loop {
             let trials = names.into_iter().map(|name| self.find_key(at, name, &keys));
             let found: Keys = all(trials.collect()).await?;
@@ -227,14 +227,14 @@ impl Groups {
                 .map(|(name, key)| concluded(name, self.order_at(at, name, *key, Order::Drain)));
             drained.extend(all::<_, Vec<_>>(retirements.collect()).await?);
             self.check_no_vote(at).await?;
-            // The members of keys have ended, and the member of their directory has not.
-            directory = directory.or_else(|| {
+            // The seal needs a running member, and the placed members have ended.
+            lasting = lasting.or_else(|| {
                 found
                     .clone()
                     .into_iter()
-                    .find(|(name, _)| keyed::family_of_directory(name).is_some())
+                    .find(|(name, _)| self.placement().outlasts_drain(name))
             });
-            let first = directory
+            let first = lasting
                 .as_ref()
                 .map(|(name, key)| (name, key))
                 .or(found.first_key_value());
@@ -311,7 +311,7 @@ impl Groups {
                 match self.order_at(at, name, *key, Order::Undo).await {
                     Err(Failure::Refused(Refusal::Key)) => {}
                     Err(Failure::Refused(why @ Refusal::Ticket { .. })) => refusal = why,
-                    Err(_) if self.has_moved_off(at, name) => break,
+                    Err(_) if self.placement().has_moved_off(at, name).await => break,
                     answer => return Ok(answer),
                 }
             }
@@ -319,7 +319,7 @@ impl Groups {
         Ok(Err(Failure::Refused(refusal)))
     }
 
-    /// Retires from the group of a key that has enough other hosts.
+    /// Retires from a placed group that has enough other hosts.
     pub(crate) async fn give_up(&self, name: &str) -> Result<Steered, SteerError> {
         concluded(name, super::retire::give_up(self.peer_table(), name, false)).await
     }
@@ -467,17 +467,6 @@ impl Groups {
         })
     }
 
-    /// Whether the group is a key that its former host no longer lists. The leader or the seal has the last word.
-    fn has_moved_off(&self, at: PeerId, name: &str) -> bool {
-        let entry = self.peer_table().mesh().entry(&at);
-        entry
-            .zip(keyed::split(name))
-            .is_some_and(|(entry, (family, _))| {
-                entry.group(keyed::directory_name(family).into()).is_some()
-                    && entry.group(name.into()).is_none()
-            })
-    }
-
     /// Repeats an order while another node is busy or not reached.
     async fn order_at(&self, at: PeerId, name: &str, key: [u8; 32], order: Order) -> Answer {
         let pursuit = Pursuit::new(self.peer_table(), name, at);
@@ -485,7 +474,7 @@ impl Groups {
             let answer = pursuit.send(&key, at, order, LONGEST + TIMEOUT).await;
             if matches!(answer, Err(Failure::NotYet(_)))
                 && order != Order::Seal
-                && self.has_moved_off(at, name)
+                && self.placement().has_moved_off(at, name).await
             {
                 if order == Order::Undo {
                     return answer;

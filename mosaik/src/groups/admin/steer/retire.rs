@@ -25,6 +25,7 @@ use crate::{
         client::group_inner::GroupInner,
         common::{
             error::Unavailable,
+            hooks::Placer,
             status::{GroupStatus, Phase},
         },
         member::{
@@ -33,7 +34,7 @@ use crate::{
         },
         proto::membership::Goal,
     },
-    id::{GroupId, keyed},
+    id::GroupId,
 };
 
 /// Executes the order of an operator that has proved the key of the member's group.
@@ -62,7 +63,7 @@ pub(in crate::groups::admin) fn execute<'a>(
     })
 }
 
-/// Like `retire`, as a part of a drain that can be undone. A key stays with its new host.
+/// Like `retire`, as a part of a drain that can be undone. A placed group stays with its new host.
 pub(super) async fn drain(peer_table: &PeerTable, name: &str) -> Answer {
     if seated(peer_table, name).is_none() {
         peer_table
@@ -75,32 +76,33 @@ pub(super) async fn drain(peer_table: &PeerTable, name: &str) -> Answer {
 /// Makes this node an observer of the group. A trial only asks whether the leader would agree.
 pub(super) async fn retire(peer_table: &PeerTable, name: &str, is_trial: bool) -> Answer {
     match seated(peer_table, name) {
-        Some(shared) => evict(peer_table, &shared, is_trial).await,
+        Some((shared, placer)) => evict(peer_table, &shared, placer, is_trial).await,
         None => give_up(peer_table, name, is_trial).await,
     }
 }
 
 /// This node's member of the group, if a host has placed it here.
-fn seated(peer_table: &PeerTable, name: &str) -> Option<Arc<GroupInner>> {
+fn seated(peer_table: &PeerTable, name: &str) -> Option<(Arc<GroupInner>, Placer)> {
     let member = peer_table.local_member(&GroupId::from_name(name))?;
-    member.shared().seat().map(|_| member.shared().clone())
+    Some((member.shared().clone(), member.shared().placer()?))
 }
 
-/// Has the host move a key to another node, and waits until the member has ended.
-async fn evict(peer_table: &PeerTable, shared: &GroupInner, is_trial: bool) -> Answer {
+/// Has the host move its member to another node, and waits until the member has ended.
+async fn evict(
+    peer_table: &PeerTable,
+    shared: &GroupInner,
+    placer: Placer,
+    is_trial: bool,
+) -> Answer {
     let status = || shared.status().borrow().clone();
-    let family = keyed::split(shared.name()).unwrap_or_default().0;
-    let directory = GroupId::from_name(&keyed::directory_name(family));
     let others = peer_table
         .catalog()
         .iter()
-        .filter(|peer| peer.group(directory).is_some_and(|offer| offer.writer))
+        .filter(|peer| peer.group(placer.group).is_some_and(|offer| offer.writer))
         .count();
     let need = status().founders;
     if others < need {
-        return Err(Failure::Impossible(format!(
-            "the key needs {need} host(s), and {others} would remain; start another host first"
-        )));
+        return Err(Failure::Impossible((placer.too_few_hosts)(need, others)));
     }
     let mut last = outcome(&status());
     if is_trial {
@@ -108,9 +110,7 @@ async fn evict(peer_table: &PeerTable, shared: &GroupInner, is_trial: bool) -> A
     }
     shared.wish(|it| it.seat.is_evicted = true);
     let pursuit = Pursuit::new(peer_table, shared.name(), shared.peer());
-    let waits = Err(Failure::not_yet(
-        "the key is still moving to another host; `mosaik status` names any obstacle",
-    ));
+    let waits = Err(Failure::not_yet(placer.moving));
     let is_seated = || shared.seat().is_some_and(|seat| seat.exit.is_none());
     while is_seated() || shared.routes().borrow().is_ok() {
         // A member that ends forgets its leader, which the answer should name.
@@ -127,7 +127,7 @@ async fn evict(peer_table: &PeerTable, shared: &GroupInner, is_trial: bool) -> A
     Ok(last)
 }
 
-/// Like `retire`, but a key does not wait for a new host.
+/// Like `retire`, but a placed group does not wait for a new host.
 pub(super) async fn give_up(peer_table: &PeerTable, name: &str, is_trial: bool) -> Answer {
     let mut retirement = Retirement {
         peer_table,

@@ -1,4 +1,4 @@
-//! Keeps a new writer unready until the missing voters are replaced, and until it has the segments of its topic.
+//! Keeps a new writer unready until the missing voters are replaced, and until it has its files.
 //!
 //! A deployment stops the next node once the last is ready. Without the wait, the second stop would end the quorum.
 //! That also holds if the leader promotes another learner, so each new writer that could vote waits.
@@ -34,7 +34,7 @@ impl Promotion {
         }
     }
 
-    /// Adds to a status whether this writer waits for a vote or for segments.
+    /// Adds to a status whether this writer waits for a vote or for files.
     pub(super) fn describe(&mut self, host: &Host, status: &mut GroupStatus) {
         if status.online {
             status.incomplete = host.shared().incomplete();

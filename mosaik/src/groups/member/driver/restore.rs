@@ -1,4 +1,4 @@
-//! Keeps an empty group out of service while it awaits a restore, or the directory of its key.
+//! Keeps an empty group out of service while it awaits a restore, or its placer.
 //!
 //! Raft runs as usual, so the group elects leaders, changes its members and takes imports.
 
@@ -20,12 +20,12 @@ pub(super) fn is_awaited(host: &Host) -> bool {
         .holds(host.group(), is_shared)
 }
 
-/// Whether a key takes no commands, although it is not empty.
+/// Whether a placed group takes no commands, although it is not empty.
 pub(super) fn is_frozen(host: &Host) -> bool {
     host.shared().seat().is_some_and(|it| it.is_frozen)
 }
 
-/// Whether this member of a key, or its leader, is frozen while the key's directory is offline or lost.
+/// Whether this member or its leader is frozen while their placer is offline or lost.
 fn is_in_doubt(host: &Host) -> bool {
     let Some(seat) = host.shared().seat() else {
         return false;
@@ -52,10 +52,13 @@ pub(super) fn update(host: &Host, catch_up: &mut CatchUp) {
 
 /// Takes a waiting member offline. Any other obstacle goes first, because it also hinders the restore.
 pub(super) fn describe(host: &Host, status: &mut GroupStatus) {
-    if status.online && is_in_doubt(host) {
+    if let Some(placer) = host.shared().placer()
+        && status.online
+        && is_in_doubt(host)
+    {
         status.awaits_placer = true;
-        let why = "a deletion has stopped this key's commands, and the key's directory is offline or lost";
-        (status.online, status.unavailable) = (false, Some(Unavailable::NoProgress(why.into())));
+        status.online = false;
+        status.unavailable = Some(Unavailable::NoProgress(placer.in_doubt.into()));
     }
     // A waiting source names no leader, which keeps the observers of all versions offline.
     let has_waiting_source = matches!(status.phase, Phase::Following { .. })

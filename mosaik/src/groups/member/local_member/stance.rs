@@ -76,7 +76,7 @@ impl LocalMember {
         }
     }
 
-    /// Whether another member is known to have all segments, if the group is a topic.
+    /// Whether another member is known to have all files, if the group keeps files.
     pub(crate) fn is_complete(&self, member: &MemberId) -> bool {
         !self.shared().program().keeps_files
             || self.stance_of(member).is_some_and(|it| !it.is_incomplete)

@@ -275,7 +275,7 @@ fn change_voters(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
         ready.clear();
     }
     replace(&mut removable, &mut ready, &mut draft);
-    // A learner without the segments is better than a voter that is gone, but no reason to grow.
+    // A learner without the files is better than a voter that is gone, but no reason to grow.
     let incomplete = ready.extract_if(.., |it| !view.is_complete(it));
     reasons.extend(incomplete.map(Reason::IncompleteLearner));
     let replaced = draft.clone();

@@ -28,11 +28,11 @@ pub(crate) enum Reason {
     /// Nothing has been replicated to a learner yet.
     #[error("{0} is not caught up: nothing replicated yet")]
     NothingReplicated(MemberId),
-    /// A learner lacks segments, and no voter is gone.
-    #[error("{0} stays a learner until it has fetched the topic's segments")]
+    /// A learner lacks files, and no voter is gone.
+    #[error("{0} stays a learner until it has fetched the group's files")]
     IncompleteLearner(MemberId),
-    /// There are too many voters, but one that would stay lacks segments.
-    #[error("no voter is removed until {0} has fetched the topic's segments")]
+    /// There are too many voters, but one that would stay lacks files.
+    #[error("no voter is removed until {0} has fetched the group's files")]
     IncompleteVoter(MemberId),
     /// A learner has not responded recently.
     #[error("{member} has not answered for {}", Whole(*silent_for))]

@@ -131,7 +131,7 @@ fn hand_over(view: &View, live: &BTreeSet<MemberId>, to: MemberId) -> Result<Cou
 
 /// Removes every incarnation of a peer. A learner takes the vote if one is ready.
 ///
-/// A peer that `runs` stays until the remaining voters have the segments.
+/// A peer that `runs` stays until the remaining voters have the files.
 fn remove(
     view: &View,
     live: &BTreeSet<MemberId>,

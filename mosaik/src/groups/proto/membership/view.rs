@@ -148,7 +148,7 @@ pub(crate) struct Facts {
     pub(crate) site: Option<Site>,
     /// Whether the member has been live and caught up for [`STEADY_AFTER`](super::STEADY_AFTER).
     pub(crate) is_steady: bool,
-    /// Whether the member has the segments of its topic. Always set in other groups.
+    /// Whether the member has all files beside its state. Always set in a group without files.
     pub(crate) is_complete: bool,
 }
 
@@ -318,7 +318,7 @@ impl View {
         self.facts.get(member).is_none_or(|facts| facts.is_complete)
     }
 
-    /// One of `voters` that answers, but lacks segments. A member that leaves may have the last copy of those.
+    /// One of `voters` that answers, but lacks files. A member that leaves may have the last copy of those.
     pub(crate) fn incomplete_among(&self, voters: &BTreeSet<MemberId>) -> Option<MemberId> {
         (voters.iter().copied()).find(|it| self.answers(it) && !self.is_complete(it))
     }

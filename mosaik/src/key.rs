@@ -5,12 +5,10 @@ use std::any::type_name;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
-use super::{
-    declared::DeclaredGroup,
-    group_client::GroupClient,
-    lead::{Lead, Leadable},
+use crate::{
+    groups::{Ctx, DeclaredGroup, GroupClient, Lead, Leadable},
+    id::keyed,
 };
-use crate::{groups::machine::Ctx, id::keyed};
 
 /// The longest text of a key, in bytes.
 pub(crate) const MAX_KEY: usize = 128;
@@ -36,7 +34,7 @@ pub trait KeySource {
 
 impl KeySource for Ctx {
     fn name_of_group(ctx: &Self) -> &str {
-        ctx.keyed_name().unwrap_or_default()
+        ctx.seated_name().unwrap_or_default()
     }
 }
 

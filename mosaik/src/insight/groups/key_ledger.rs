@@ -4,7 +4,7 @@ use std::sync::{Arc, atomic::Ordering::Acquire};
 
 use crate::{
     compact::{VecMap, VecSet},
-    groups::client::group_inner::{CloseReason, GroupInner},
+    groups::facts::{CloseReason, GroupInner},
     id::keyed,
     rt::{self, Instant, lock},
     status::Group,
@@ -32,11 +32,8 @@ impl KeyLedger {
 
     /// Adds the member or a client of a key.
     pub(super) fn add(&mut self, shared: &Arc<GroupInner>) {
-        if keyed::split(shared.name()).is_some() {
-            self.sweep();
-            shared.key_since.get_or_init(rt::now);
-            self.open.push(shared.clone());
-        }
+        self.sweep();
+        self.open.push(shared.clone());
     }
 
     /// Releases the handles that have ended.
@@ -57,7 +54,8 @@ impl KeyLedger {
 }
 
 fn count(totals: &mut VecMap<String, Group>, shared: &GroupInner) {
-    let Some((family, _)) = keyed::split(shared.name()).filter(|_| !shared.is_link.load(Acquire))
+    let Some((family, _)) =
+        keyed::split(shared.name()).filter(|_| !shared.is_internal.load(Acquire))
     else {
         return;
     };

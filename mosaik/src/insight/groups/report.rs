@@ -2,25 +2,18 @@
 
 use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
-use super::{
-    facts::{GroupFacts, NodeFacts, lag},
-    node::Side,
-    unjoined::Unjoined,
-};
+use super::facts::AllGroups;
 use crate::{
     compact::VecMap,
     discovery::check_name,
     groups::{
-        client::group_inner::CloseReason,
-        common::{
-            error::{Refusal, Unavailable},
-            status::{
-                AWAITS_FILES, AWAITS_VOTE, GroupStatus, LOW_TOKENS, NO_ROOM, PeerRefusal, Phase,
-                SnapshotFailure, TAKES_RESTORE, YOUNGER,
-            },
+        Refusal, Unavailable,
+        facts::{
+            AWAITS_FILES, AWAITS_VOTE, CloseReason, GroupFacts, GroupStatus, LOW_TOKENS, Looping,
+            MAX_SESSIONS, NO_ROOM, NodeFacts, PeerRefusal, Phase, Side, SnapshotFailure,
+            TAKES_RESTORE, Unjoined, YOUNGER, lag,
         },
-        leader::alarm::Looping,
-        proto::{membership::Membership, session::MAX_SESSIONS},
+        layer::Membership,
     },
     id::{MemberId, PeerId},
     status::{Alert, Group, Kind, Missing, Obstacle, Problem, Role, Severity, Subject, Voter},
@@ -70,20 +63,20 @@ enum Weight {
     Slight,
 }
 
-impl NodeFacts {
+impl AllGroups {
     /// The groups as the node's status shows them.
     pub(crate) fn report(&self) -> Report {
         let mut report = Report::default();
-        for facts in &self.joined {
+        for facts in &self.node.joined {
             report.problems.extend(crowded_zone(facts));
             report.add(facts, Side::Member, self.weight(facts));
         }
-        for (side, facts) in &self.failed {
+        for (side, facts) in &self.node.failed {
             report.add(facts, *side, self.weight(facts));
         }
-        for facts in &self.clients {
+        for facts in &self.node.clients {
             // A key that no host announces may not exist. If it does, the directory's leader reports it.
-            if facts.family().is_none() || self.catalog.has_holder(facts.id) {
+            if facts.family().is_none() || self.node.catalog.has_holder(facts.id) {
                 report.add(facts, Side::Client, self.weight(facts));
             }
         }
@@ -99,7 +92,7 @@ impl NodeFacts {
                 report.spared.extend(failed.into_iter().cloned());
             }
         }
-        report.add_unjoined(self);
+        report.add_unjoined(&self.node);
         report
     }
 
@@ -113,7 +106,7 @@ impl NodeFacts {
 
     /// The risk of a disk that has failed, and works again.
     pub(crate) fn disk_incident(&self, node: &Subject) -> Option<Problem> {
-        let (count, latest) = &self.disk_failures;
+        let (count, latest) = &self.node.disk_failures;
         (*count > 0).then(|| {
             let cause = format!("the disk has failed {count} time(s): {latest}");
             node.risk(cause, "check the disk").raising(Alert::Incident)
@@ -224,7 +217,7 @@ impl Report {
         let subject = Subject::new(Kind::Group, &group.name);
         if let Some(why) = disk_failure(status) {
             self.without_disk.insert(group.name.clone(), why.clone());
-        } else if facts.closed.is_some() || facts.key_age.is_none_or(|age| age >= SETTLING) {
+        } else if facts.closed.is_some() || facts.placed_for.is_none_or(|age| age >= SETTLING) {
             let found = offline(&subject, status, &group)
                 .into_iter()
                 .chain(reservations(&subject, status, weight));
@@ -248,7 +241,7 @@ impl Report {
         for failures in facts.tasks.failing.values() {
             self.problems.extend(failures.problem(&subject));
         }
-        self.problems.extend(facts.outbox_problems.iter().cloned());
+        self.problems.extend(facts.layers.problems.iter().cloned());
         self.incidents.extend(incidents(&subject, facts));
         if facts
             .replica
@@ -331,8 +324,8 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
         timer_lateness: facts.timer_lateness.clone(),
         task_turns: facts.tasks.turns,
         task_failures: facts.tasks.failures,
-        outboxes: facts.outboxes.clone(),
-        topic: facts.topic.clone(),
+        outboxes: facts.layers.outboxes.clone(),
+        topic: facts.layers.topic.clone(),
         workers: Vec::new(),
         running_tasks: facts.tasks.running,
         snapshot_bytes: replica.map_or(0, |it| it.snapshot_bytes),

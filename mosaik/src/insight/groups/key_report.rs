@@ -5,10 +5,13 @@
 
 use std::time::Duration;
 
-use super::facts::{GroupFacts, HostFacts, NodeFacts};
+use super::facts::{AllGroups, HostFacts};
 use crate::{
     compact::VecMap,
-    groups::common::{error::Unavailable, status::Phase},
+    groups::{
+        Unavailable,
+        facts::{GroupFacts, Phase},
+    },
     id::{GroupId, keyed},
     rt::lock,
     status::{
@@ -19,7 +22,7 @@ use crate::{
 /// For this long after the node's start, the catalog may lack the other hosts of a key.
 const DISCOVERY: Duration = Duration::from_secs(5);
 
-impl NodeFacts {
+impl AllGroups {
     pub(super) fn host_problems(&self, host: &HostFacts) -> Vec<Problem> {
         let subject = Subject::new(Kind::Group, &line_name(&host.family));
         let mut found = host.problems.clone();
@@ -44,7 +47,11 @@ impl NodeFacts {
         &'a self,
         host: &'a HostFacts,
     ) -> impl Iterator<Item = &'a GroupFacts> {
-        let all = self.joined.iter().chain(self.failed.iter().map(|it| &it.1));
+        let all = self
+            .node
+            .joined
+            .iter()
+            .chain(self.node.failed.iter().map(|it| &it.1));
         all.filter(|it| it.id == host.directory || it.family() == Some(&host.family))
     }
 
@@ -71,7 +78,7 @@ impl NodeFacts {
 
     /// Whether enough members run for a quorum, even if this node is not connected to them.
     fn may_be_led(&self, member: &GroupFacts) -> bool {
-        let (status, holders) = (&member.status, self.catalog.holders(member.id));
+        let (status, holders) = (&member.status, self.node.catalog.holders(member.id));
         let counts_itself = match (&status.unavailable, &status.phase) {
             (
                 Some(Unavailable::NoQuorum {
@@ -115,7 +122,11 @@ impl NodeFacts {
                 false => Role::Client,
             };
             if line.role == Role::Client
-                && self.catalog.iter().all(|it| it.group(directory).is_none())
+                && self
+                    .node
+                    .catalog
+                    .iter()
+                    .all(|it| it.group(directory).is_none())
             {
                 let fault =
                     Subject::new(Kind::Group, &line.name).fault("no host runs", "start the hosts");
@@ -135,7 +146,7 @@ impl NodeFacts {
                     && it.status.phase == Phase::Opening
                     && it.status.unavailable.is_some()
             };
-            line.is_online = outage.is_none() && !self.joined.iter().any(has_no_disk);
+            line.is_online = outage.is_none() && !self.node.joined.iter().any(has_no_disk);
         }
         lines.into_values().collect()
     }

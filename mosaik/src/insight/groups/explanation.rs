@@ -1,0 +1,61 @@
+//! Selects the groups that the `explain()` of a node shows.
+
+use super::facts::AllGroups;
+use crate::{
+    compact::{Order as _, VecSet},
+    groups::GroupExplanation,
+    id::PeerNames,
+    status::KeyedNames,
+};
+
+/// The most keys of one keyed group that are explained.
+const MAX_KEYS: usize = 5;
+
+impl AllGroups {
+    /// Describes every group, in a form that other nodes may read. Of the keys, only a few with problems appear.
+    ///
+    /// Also returns a summary of each keyed group.
+    pub(crate) fn into_explanations(self) -> (Vec<GroupExplanation>, Vec<String>) {
+        let mut report = self.report();
+        let lines = self.keyed(&report.groups, &mut report.problems);
+        report.problems.order();
+        let names = KeyedNames::of(&lines).without_plain(report.groups.values());
+        let mut shown = Vec::new();
+        let mut summaries = Vec::new();
+        for line in &lines {
+            let problems = report
+                .problems
+                .iter()
+                .filter(|it| names.line(&it.subject.name) == line.name);
+            let (own, of_keys): (Vec<_>, Vec<_>) =
+                problems.partition(|it| it.subject.name == line.name);
+            let (mut seen, keys) = (VecSet::new(), line.keys.unwrap_or_default());
+            let troubled: Vec<_> = of_keys
+                .iter()
+                .map(|it| &it.subject.name)
+                .filter(|it| seen.insert(*it))
+                .collect();
+            summaries.push(format!(
+                "keyed group {}: hosts {keys}, leads {}; {} key(s) with problems",
+                line.name,
+                keys.led,
+                troubled.len()
+            ));
+            summaries.extend(
+                own.iter()
+                    .map(|it| format!("  {}; {}", it.cause, it.remedy)),
+            );
+            shown.extend(troubled.into_iter().take(MAX_KEYS));
+        }
+        // Online clients are left out, as they have nothing to report.
+        let clients = self.node.clients.into_iter().filter(|it| !it.status.online);
+        let explained = self
+            .node
+            .joined
+            .into_iter()
+            .chain(clients)
+            .filter(|it| it.family().is_none() || shown.contains(&&it.name))
+            .map(|facts| facts.explain(PeerNames::default()).without_task_errors());
+        (explained.collect(), summaries)
+    }
+}

@@ -1,0 +1,105 @@
+//! Joins the facts about a node's groups with those that its hosts of keys report.
+
+use std::sync::{Arc, Mutex};
+
+use super::key_ledger::KeyLedger;
+use crate::{
+    groups::{
+        Groups,
+        facts::{GroupFacts, GroupInner, NodeFacts},
+    },
+    id::{GroupId, keyed},
+    rt::lock,
+    status::Problem,
+};
+
+/// A node's host of one keyed group. Each is a [singleton](Groups::singleton) of the type `Arc<dyn KeyHost>`.
+pub(crate) trait KeyHost: Send + Sync {
+    /// The keyed group, if `member` is this host's member of the directory.
+    fn family_of(&self, member: &Arc<GroupInner>) -> Option<&str>;
+
+    fn problems(&self) -> Vec<Problem>;
+
+    /// Whether the host has yet to open the members of its stored keys.
+    fn is_starting(&self) -> bool;
+
+    /// A key that has a quorum, and lacks a member for which a starting host must wait.
+    fn awaited_key(&self) -> Option<String>;
+}
+
+#[derive(Debug)]
+pub(crate) struct AllGroups {
+    pub(crate) node: NodeFacts,
+    pub(super) hosts: Vec<HostFacts>,
+    pub(super) keys: Arc<Mutex<KeyLedger>>,
+}
+
+impl AllGroups {
+    pub(crate) fn of(groups: &Groups, keys: &Arc<Mutex<KeyLedger>>) -> Self {
+        // Read first, so that a host that has opened its keys comes with all their members.
+        let running = groups.singletons::<Arc<dyn KeyHost>>();
+        let mut hosts = Vec::new();
+        for member in groups.joined_or_failed() {
+            hosts.extend(
+                running
+                    .iter()
+                    .find_map(|host| HostFacts::of(host, &member, keys)),
+            );
+        }
+        Self {
+            node: groups.facts(),
+            hosts,
+            keys: keys.clone(),
+        }
+    }
+}
+
+impl GroupFacts {
+    /// The keyed group of a key.
+    pub(super) fn family(&self) -> Option<&str> {
+        let (family, _) = self.placed_for.and(keyed::split(&self.name))?;
+        Some(family)
+    }
+}
+
+/// The facts about this node as a host of one keyed group.
+#[derive(Debug)]
+pub(super) struct HostFacts {
+    pub(super) family: String,
+    pub(super) directory: GroupId,
+    /// Whether the directory's member had caught up before `waits` was read.
+    pub(super) is_current: bool,
+    /// Whether the host has been ready.
+    pub(super) has_started: bool,
+    /// Why a starting host is not ready, whatever its members do.
+    pub(super) waits: Option<String>,
+    pub(super) problems: Vec<Problem>,
+}
+
+impl HostFacts {
+    fn of(
+        host: &Arc<dyn KeyHost>,
+        directory: &Arc<GroupInner>,
+        keys: &Mutex<KeyLedger>,
+    ) -> Option<Self> {
+        let family = host.family_of(directory)?;
+        let has_started = lock(keys).started.contains(family);
+        let is_current = directory.status().borrow().works();
+        let waits = if host.is_starting() {
+            Some("it has not opened its keys yet".into())
+        } else if is_current && !has_started {
+            host.awaited_key()
+                .map(|name| format!("`{name}` has yet to replace a missing member"))
+        } else {
+            None
+        };
+        Some(Self {
+            family: family.into(),
+            directory: directory.id(),
+            is_current,
+            has_started,
+            waits,
+            problems: host.problems(),
+        })
+    }
+}

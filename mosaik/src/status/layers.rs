@@ -1,0 +1,22 @@
+//! The parts of a member's status that the layers above `groups` fill.
+
+use std::fmt;
+
+use super::{health::Problem, outbox::OutboxStatus, topic::TopicStatus};
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LayerStatus {
+    pub(crate) topic: Option<TopicStatus>,
+    pub(crate) outboxes: Vec<OutboxStatus>,
+    pub(crate) problems: Vec<Problem>,
+}
+
+impl LayerStatus {
+    pub(crate) fn explain(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.topic.iter().try_for_each(|it| it.explain(f))?;
+        for outbox in &self.outboxes {
+            writeln!(f, "  {outbox}")?;
+        }
+        Ok(())
+    }
+}
