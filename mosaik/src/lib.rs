@@ -96,6 +96,7 @@ pub mod keyed;
 mod mesh;
 mod metrics;
 mod network;
+mod operator;
 pub mod outbox;
 mod rt;
 mod schema;

@@ -20,7 +20,7 @@ use scanner::{Target, code, functions, paths, shipped, tokens, use_tree};
 /// The modules of `mosaik/src` that each module may use. Higher layers may use lower layers:
 /// `id, wire ← rt ← transport ← discovery ← tickets, schema ← declare ← mesh ← {streams, groups, services}`,
 /// `groups ← collections`, and `network` on top. `id` uses `wire` to encode tickets. All modules may use `compact`.
-const DIRECTION: [(&str, &str); 28] = [
+const DIRECTION: [(&str, &str); 29] = [
     ("compact", ""),
     ("wire", ""),
     ("id", "wire"),
@@ -51,7 +51,8 @@ const DIRECTION: [(&str, &str); 28] = [
         "id wire rt transport discovery tickets schema declare groups metrics",
     ),
     ("key", "id groups"),
-    ("outbox", "id wire rt schema groups key status"),
+    ("operator", "rt groups"),
+    ("outbox", "id wire rt schema groups key operator status"),
     ("explain", "id discovery streams groups services"),
     (
         "insight",
@@ -63,11 +64,11 @@ const DIRECTION: [(&str, &str); 28] = [
     ),
     (
         "topics",
-        "id wire rt discovery schema declare streams groups outbox status network",
+        "id wire rt discovery schema declare streams groups operator outbox status network",
     ),
     (
         "keyed",
-        "id wire rt discovery schema declare groups key outbox insight status",
+        "id wire rt discovery schema declare groups key operator outbox insight status",
     ),
     ("testing", "id rt groups key collections outbox topics"),
     ("sim", "id rt transport network"),

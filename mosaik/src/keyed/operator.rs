@@ -20,6 +20,7 @@ use crate::{
     groups::{Groups, Options},
     id::{PeerId, keyed},
     key::check_key,
+    operator::Patience,
     outbox::Undelivered,
     rt::{self, Backoff},
 };
@@ -396,22 +397,18 @@ impl Operator {
         &self,
         attempt: &(dyn Fn() -> BoxFuture<'a, Result<(), KeyError>> + Sync),
     ) -> Result<(), KeyError> {
-        let (began, mut pause) = (rt::now(), POLL);
+        let patience = Patience::new(self.0.options.command_timeout);
+        let mut poll = POLL;
         loop {
-            match attempt().await {
-                Err(error)
-                    if error.is_transient() && began.elapsed() < self.0.options.command_timeout =>
-                {
-                    let is_refused = matches!(error, KeyError::Held | KeyError::TooFewHosts { .. });
-                    rt::sleep(if is_refused {
-                        rt::jitter(AFTER_REFUSAL)
-                    } else {
-                        pause.step()
-                    })
-                    .await
-                }
+            let error = match attempt().await {
+                Err(error) if error.is_transient() => error,
                 result => return result,
-            }
+            };
+            let pause = match error {
+                KeyError::Held | KeyError::TooFewHosts { .. } => rt::jitter(AFTER_REFUSAL),
+                _ => poll.step(),
+            };
+            patience.wait_or(pause, error).await?;
         }
     }
 }

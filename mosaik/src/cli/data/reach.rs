@@ -14,7 +14,7 @@ use crate::{
         signal::{End, Interrupt},
     },
     compact::Order as _,
-    groups::{DynamicClient, GroupError, GroupSchema, Refusal, Unavailable},
+    groups::{DynamicClient, GroupError, GroupSchema, Options, Refusal, Unavailable},
     id::{GroupId, PeerId},
     network::Network,
     services::DynamicMethod,
@@ -53,11 +53,12 @@ pub(super) async fn connect(
         is_group(network, name),
         "no live peer takes part in a group `{name}`"
     );
-    let (groups, key) = (
-        network.groups().clone(),
-        common.key.get().map(str::to_owned),
-    );
-    let connected = DynamicClient::connect(groups, name, key, common.timeout).await;
+    let options = Options {
+        key: common.key.get().map(str::to_owned),
+        command_timeout: common.timeout,
+        ..Options::default()
+    };
+    let connected = DynamicClient::connect(network.groups().clone(), name, options).await;
     connected.map_err(|error| match error {
         GroupError::Unavailable(Unavailable::Refused {
             why: Refusal::Machine,

@@ -1,12 +1,11 @@
 //! Calls the added command and queries of a group whose types this program lacks.
 
-use std::time::Duration;
-
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::view::OperatorError;
 use crate::{
-    groups::{DynamicClient, GroupError, GroupSchema, Groups, decode_all, number},
+    groups::{DynamicClient, GroupError, GroupSchema, decode_all, number},
+    operator::Reach,
     outbox::message::{LIST, Listing, ORDER, Order},
     wire,
 };
@@ -49,19 +48,15 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) async fn open(
-        groups: Groups,
-        group: &str,
-        key: Option<String>,
-        timeout: Duration,
-    ) -> Result<Self, OperatorError> {
+    pub(super) async fn open(reach: &Reach, group: &str) -> Result<Self, OperatorError> {
         let failed = |error| OperatorError::Group {
             group: group.into(),
             error,
         };
-        let (client, schema) = DynamicClient::connect(groups, group, key, timeout)
-            .await
-            .map_err(failed)?;
+        let (client, schema) =
+            DynamicClient::connect(reach.groups.clone(), group, reach.options(group))
+                .await
+                .map_err(failed)?;
         let fields = FieldKinds::of(&schema);
         Ok(Self {
             group: group.into(),

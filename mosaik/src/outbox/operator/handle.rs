@@ -18,6 +18,7 @@ use super::{
 use crate::{
     compact::{VecMap, VecSet},
     groups::Groups,
+    operator::Reach,
     outbox::{
         message::{Change, Holding, Listed, Order, Page, READ, RECEIPT, Read, TO_KEYS},
         presence::{ABSENT, is_absent},
@@ -34,16 +35,13 @@ use crate::{
 /// The number of receivers that are asked at a time.
 const MAX_ASKED: usize = 32;
 
-type KeyOf = dyn Fn(&str) -> Option<String> + Send + Sync;
 type Result<T> = std::result::Result<T, OperatorError>;
 
 /// A client of the outboxes of all groups. It keeps its connections, so make a new operator after a restore or a switch.
 ///
 /// Each method takes the name of the sending group, and fails with an [`OperatorError`].
 pub struct Operator {
-    pub(super) groups: Groups,
-    key_of: Box<KeyOf>,
-    timeout: Duration,
+    pub(super) reach: Reach,
     connections: Mutex<VecMap<String, Arc<Connection>>>,
     /// The tasks that keep holds, and the pins of topics.
     pub(crate) keepers: TaskTracker,
@@ -53,9 +51,7 @@ impl Operator {
     /// Creates an operator for groups without keys, which waits 10 s for each answer.
     pub fn new(groups: &Groups) -> Self {
         Self {
-            groups: groups.clone(),
-            key_of: Box::new(|_| None),
-            timeout: Duration::from_secs(10),
+            reach: Reach::new(groups),
             connections: Mutex::default(),
             keepers: TaskTracker::new(),
         }
@@ -63,17 +59,16 @@ impl Operator {
 
     /// Sets the function that gives the key for a group's name.
     #[must_use]
-    pub fn keys(self, key_of: impl Fn(&str) -> Option<String> + Send + Sync + 'static) -> Self {
-        Self {
-            key_of: Box::new(key_of),
-            ..self
-        }
+    pub fn keys(mut self, key_of: impl Fn(&str) -> Option<String> + Send + Sync + 'static) -> Self {
+        self.reach.key_of = Arc::new(key_of);
+        self
     }
 
     /// Sets the time to wait for each answer.
     #[must_use]
-    pub fn timeout(self, timeout: Duration) -> Self {
-        Self { timeout, ..self }
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.reach.timeout = timeout;
+        self
     }
 
     /// The outboxes of a group. Their receivers are asked too.
@@ -255,12 +250,7 @@ impl Operator {
         if let Some(known) = lock(&self.connections).get(group) {
             return Ok(known.clone());
         }
-        let opening = Connection::open(
-            self.groups.clone(),
-            group,
-            (self.key_of)(group),
-            self.timeout,
-        );
+        let opening = Connection::open(&self.reach, group);
         let connection = Arc::new(Box::pin(opening).await?);
         lock(&self.connections).insert(group.into(), connection.clone());
         Ok(connection)
@@ -269,7 +259,7 @@ impl Operator {
     /// Whether this is a lane, and no live node has its key.
     fn lacks_key(&self, view: &OutboxView) -> bool {
         let to = split_lane(&view.name).1.and(view.to.as_ref());
-        to.is_some_and(|to| is_absent(&self.groups, to))
+        to.is_some_and(|to| is_absent(&self.reach.groups, to))
     }
 
     async fn find(&self, group: &str, outbox: &str) -> Result<(OutboxView, Position)> {

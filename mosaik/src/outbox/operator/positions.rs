@@ -193,8 +193,9 @@ impl Operator {
 
     /// Whether a group is a key that no live node has, as after its deletion.
     fn is_gone(&self, group: &str, whole: &[&str]) -> bool {
-        split(group)
-            .is_some_and(|(family, _)| is_absent(&self.groups, group) && whole.contains(&family))
+        split(group).is_some_and(|(family, _)| {
+            is_absent(&self.reach.groups, group) && whole.contains(&family)
+        })
     }
 
     async fn link(

@@ -7,6 +7,7 @@ use super::view::{MemberView, OperatorError};
 use crate::{
     groups::GroupError,
     id::PeerId,
+    operator::Patience,
     rt,
     topics::{
         client::access::{Access, RETRY, call},
@@ -29,7 +30,8 @@ impl Connection {
         &self,
         request: &Request,
     ) -> Result<T, OperatorError> {
-        let (mut retry, began) = (RETRY, rt::now());
+        let patience = Patience::new(self.0.caller.timeout);
+        let mut retry = RETRY;
         loop {
             self.0.check_open().map_err(refused)?;
             let mut answers: FuturesUnordered<_> = self
@@ -46,16 +48,14 @@ impl Connection {
                     Err(Failure::Unavailable(why)) => obstacle = obstacle.or(Some(why)),
                 }
             }
-            let is_late = began.elapsed() >= self.0.caller.timeout;
-            match (refusal, obstacle) {
-                (Some(refusal), obstacle) if is_late || obstacle.is_none() => return Err(refusal),
-                (_, why) if is_late => {
-                    return Err(OperatorError::Unavailable(
-                        why.unwrap_or_else(|| "no live peer stores it".into()),
-                    ));
-                }
-                _ => rt::sleep(retry.delay()).await,
-            }
+            let error = match (refusal, obstacle) {
+                (Some(refusal), None) => return Err(refusal),
+                // A member that is unavailable may yet give an answer.
+                (Some(refusal), Some(_)) => refusal,
+                (None, Some(why)) => OperatorError::Unavailable(why),
+                (None, None) => OperatorError::Unavailable("no live peer stores it".into()),
+            };
+            patience.wait_or(retry.delay(), error).await?;
         }
     }
 

@@ -14,7 +14,8 @@ use super::{
     },
 };
 use crate::{
-    groups::{Groups, Options},
+    groups::Groups,
+    operator::Reach,
     streams::Key,
     topics::{
         api::builder::{connect, group_builder},
@@ -25,41 +26,33 @@ use crate::{
     },
 };
 
-const TIMEOUT: Duration = Duration::from_secs(10);
-
-type Keys = dyn Fn(&str) -> Option<String> + Send + Sync;
-
 /// Inspects and mends durable topics by their names, without their types.
 ///
 /// Each call needs the topic's quorum, and sees all earlier changes. No call asks for a confirmation.
 #[derive(Clone)]
 pub struct Operator {
-    groups: Groups,
-    keys: Arc<Keys>,
-    timeout: Duration,
+    reach: Reach,
 }
 
 impl Operator {
     /// Creates an operator for topics whose groups have no key.
     pub fn new(groups: &Groups) -> Self {
         Self {
-            groups: groups.clone(),
-            keys: Arc::new(|_| None),
-            timeout: TIMEOUT,
+            reach: Reach::new(groups),
         }
     }
 
     /// Sets the function that returns the key of a topic's group, given the topic's name.
     #[must_use]
     pub fn keys(mut self, keys: impl Fn(&str) -> Option<String> + Send + Sync + 'static) -> Self {
-        self.keys = Arc::new(keys);
+        self.reach.key_of = Arc::new(keys);
         self
     }
 
     /// How long to wait for each answer. Default: 10 s.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout;
+        self.reach.timeout = timeout;
         self
     }
 
@@ -280,19 +273,15 @@ impl Operator {
     }
 
     fn open(&self, topic: &str) -> Connection {
-        let options = Options {
-            key: (self.keys)(topic),
-            command_timeout: self.timeout,
-            ..Options::default()
-        };
-        Connection(connect(group_builder(&self.groups, topic, options)))
+        let options = self.reach.options(topic);
+        Connection(connect(group_builder(&self.reach.groups, topic, options)))
     }
 }
 
 impl fmt::Debug for Operator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Operator")
-            .field("timeout", &self.timeout)
+            .field("timeout", &self.reach.timeout)
             .finish_non_exhaustive()
     }
 }

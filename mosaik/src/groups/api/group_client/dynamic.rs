@@ -44,14 +44,9 @@ impl DynamicClient {
     pub(crate) async fn connect(
         groups: Groups,
         name: &str,
-        key: Option<String>,
-        command_timeout: Duration,
+        options: Options,
     ) -> Result<(Self, Arc<GroupSchema>), GroupError> {
-        let options = Options {
-            key,
-            command_timeout,
-            ..Options::default()
-        };
+        let command_timeout = options.command_timeout;
         let client = Self::start(groups, name, options, Arc::default())?;
         let (shared, began) = (&client.caller.shared, rt::now());
         let mut routes = shared.routes();
