@@ -119,7 +119,7 @@ pub struct Options {
     pub(crate) generation: Option<u128>,
     /// Whether only a placer may open the members.
     pub(crate) is_placed: Uncompared,
-    pub(crate) locator: Uncompared<Option<std::sync::Arc<dyn super::hooks::Locator>>>,
+    pub(crate) locator: Uncompared<Option<Arc<dyn super::hooks::Locator>>>,
 }
 
 impl fmt::Debug for Options {
