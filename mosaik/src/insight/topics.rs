@@ -1,5 +1,7 @@
 //! Finds the problems of durable topics. The leader reports on the state, and each member on its own files.
 
+use std::collections::BTreeSet;
+
 use super::problems;
 use crate::{
     discovery::{self, Entry},
@@ -10,11 +12,17 @@ use crate::{
 };
 
 /// Also moves the feeds from the volatile topics to their groups, since the rules of volatile topics do not hold for feeds.
-pub(super) fn judge(status: &mut Status, entries: &[Entry]) -> Vec<Problem> {
+pub(super) fn judge(
+    status: &mut Status,
+    feeds: &BTreeSet<String>,
+    entries: &[Entry],
+) -> Vec<Problem> {
     let mut found = Vec::new();
     for group in &mut status.groups {
         let subject = Subject::new(Kind::Group, &group.name);
-        let is_feed = |topic: &str| split_feed(topic).is_some_and(|it| it.0 == subject.name);
+        let is_feed = |topic: &str| {
+            feeds.contains(topic) && split_feed(topic).is_some_and(|it| it.0 == subject.name)
+        };
         let feeds: Vec<_> = status
             .producers
             .extract_if(.., |it| is_feed(&it.topic))

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::health::Severity;
 
 /// Splits the name of a feed into the topic's group and the share. A feed is the volatile topic that carries a durable share's jobs.
+///
+/// A plain topic may have such a name too. Only a node with a handle knows the kind.
 pub(crate) fn split_feed(name: &str) -> Option<(&str, &str)> {
     name.rsplit_once('#').filter(|_| name.starts_with("topic:"))
 }

@@ -9,7 +9,7 @@ use super::{
     node::Node,
     producer::topic_producer::TopicProducer,
 };
-use crate::{id::PeerNames, status::split_feed};
+use crate::id::PeerNames;
 
 /// A report on one producer, consumer or worker, returned by `explain()`.
 ///
@@ -59,9 +59,7 @@ pub(crate) struct StreamsExplanation {
 impl StreamsExplanation {
     pub(super) fn new(mut facts: Facts) -> Self {
         // The feed of a former leader keeps nothing.
-        facts
-            .producers
-            .retain(|it| !it.is_closing || split_feed(&it.topic).is_none());
+        facts.producers.retain(|it| !it.is_closing || !it.is_feed);
         let producers = facts.producers.iter().map(|it| &it.waits);
         let consumers = facts.consumers.iter().map(|it| &it.waits);
         let waits = producers.chain(consumers).flatten();
@@ -150,9 +148,9 @@ fn notes(f: &mut fmt::Formatter<'_>, producer: &ProducerFacts) -> fmt::Result {
         } else if share.failing_workers > 0 {
             write!(f, ", of which {} fail most jobs", share.failing_workers)?;
         }
-        match split_feed(&producer.topic) {
-            Some(_) => writeln!(f, ", {open} of the stored jobs in flight")?,
-            None => writeln!(f, ", {open} open job(s), {abandoned} abandoned")?,
+        match producer.is_feed {
+            true => writeln!(f, ", {open} of the stored jobs in flight")?,
+            false => writeln!(f, ", {open} open job(s), {abandoned} abandoned")?,
         }
         if let Some(failure) = &share.failure {
             let (keys, blocked) = (share.failing_keys, share.blocked);

@@ -60,6 +60,7 @@ impl Facts {
 #[derive(Clone, Debug)]
 pub(super) struct ProducerFacts {
     pub(super) topic: String,
+    pub(super) is_feed: bool,
     /// Why the topic's type is not compared.
     pub(super) unchecked: Option<String>,
     pub(super) waits: Option<Missing>,
@@ -86,6 +87,7 @@ impl ProducerFacts {
         let (topic, state) = (producer.topic(), producer.state());
         Self {
             topic: topic.name.clone(),
+            is_feed: topic.options.is_feed,
             unchecked: topic.unchecked.as_ref().map(ToString::to_string),
             waits,
             online_when: topic.options.online_when,
@@ -106,6 +108,7 @@ impl ProducerFacts {
 #[derive(Clone, Debug)]
 pub(super) struct ConsumerFacts {
     pub(super) topic: String,
+    pub(super) is_feed: bool,
     pub(super) share: Option<String>,
     /// Why the topic's type is not compared.
     pub(super) unchecked: Option<String>,
@@ -127,6 +130,7 @@ impl ConsumerFacts {
         let (topic, totals) = (queue.topic(), &queue.totals);
         Self {
             topic: topic.name.clone(),
+            is_feed: topic.options.is_feed,
             share: queue.share().map(Into::into),
             unchecked: topic.unchecked.as_ref().map(ToString::to_string),
             waits: node.why_consumer_waits(queue),

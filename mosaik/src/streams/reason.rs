@@ -103,7 +103,9 @@ impl Node {
             let cause = format!("the producers of `{name}` are not connected yet");
             return Some(Missing::new(Obstacle::Route, cause));
         }
-        if let Some((group, share)) = split_feed(name) {
+        if receive_queue.topic().options.is_feed
+            && let Some((group, share)) = split_feed(name)
+        {
             let cause = format!("no leader of `{group}` feeds the share `{share}`");
             return Some(Missing::new(Obstacle::Absent, cause));
         }

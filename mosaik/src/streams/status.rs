@@ -19,6 +19,8 @@ pub(crate) struct Report {
     pub(crate) consumers: BTreeMap<(String, Option<String>), Consumer>,
     /// The topics for which this node has refused a handle of its own program, each with the reason.
     pub(crate) refused: Vec<(String, String)>,
+    /// The topics that carry the jobs of durable shares.
+    pub(crate) feeds: BTreeSet<String>,
     /// The peers with which a subscription uses TCP.
     pub(crate) over_tcp: BTreeSet<PeerId>,
 }
@@ -30,9 +32,15 @@ impl Report {
             ..Self::default()
         };
         for producer in facts.producers {
+            if producer.is_feed {
+                report.feeds.insert(producer.topic.clone());
+            }
             report.add_producer(producer);
         }
         for consumer in facts.consumers.into_iter().filter(|it| !it.is_closed) {
+            if consumer.is_feed {
+                report.feeds.insert(consumer.topic.clone());
+            }
             report.add_consumer(consumer);
         }
         report

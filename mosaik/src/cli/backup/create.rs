@@ -115,7 +115,8 @@ async fn save_all(
                 saved.insert(group, export);
             }
             let exports;
-            (exports, links) = together::save(saver, operator, &linked, holds).await?;
+            (exports, links) =
+                together::save(saver, operator, &linked, holds, &search.plain).await?;
             saved.extend(exports.into_iter().map(|it| (it.group.clone(), Some(it))));
         } else {
             break;

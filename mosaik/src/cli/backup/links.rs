@@ -87,18 +87,25 @@ impl Links {
     }
 
     /// The saved groups that may receive from a sender.
-    pub(super) fn receivers(&self, sender: &str) -> impl Iterator<Item = &String> {
+    pub(super) fn receivers(&self, sender: &str, keys: &[&str]) -> impl Iterator<Item = &String> {
         let links = Vec::from_iter(self.outboxes.iter().filter(|it| it.from == sender));
-        self.inboxes
-            .iter()
-            .filter(move |inbox| links.iter().any(|it| it.may_reach(inbox)))
+        self.inboxes.iter().filter(move |inbox| {
+            links
+                .iter()
+                .any(|it| it.may_reach(inbox, keys.contains(&inbox.as_str())))
+        })
     }
 
     /// The links of a sender that may lead to a receiver.
-    pub(super) fn between(&self, sender: &str, receiver: &str) -> impl Iterator<Item = &SavedLink> {
+    pub(super) fn between(
+        &self,
+        sender: &str,
+        receiver: &str,
+        keys: &[&str],
+    ) -> impl Iterator<Item = &SavedLink> {
         self.outboxes
             .iter()
-            .filter(move |it| it.from == sender && it.may_reach(receiver))
+            .filter(move |it| it.from == sender && it.may_reach(receiver, keys.contains(&receiver)))
     }
 }
 

@@ -43,6 +43,7 @@ pub(super) struct Release<'a> {
     pub(super) operator: &'a Operator,
     pub(super) access: &'a Access,
     pub(super) links: &'a Links,
+    pub(super) keys: &'a [&'a str],
     /// The groups of this run, also those that an earlier run has imported.
     pub(super) restored: VecSet<&'a String>,
     /// Whether the other groups are to start empty.
@@ -140,7 +141,7 @@ impl Release<'_> {
         let is_concerned = self.is_last
             || self
                 .links
-                .receivers(sender)
+                .receivers(sender, self.keys)
                 .any(|it| self.restored.contains(&it));
         let is_asked =
             self.restored.contains(&sender) || is_concerned && self.is_online(sender).await;
@@ -149,7 +150,7 @@ impl Release<'_> {
         }
         for receiver in self
             .links
-            .receivers(sender)
+            .receivers(sender, self.keys)
             .filter(|it| !self.is_last && !self.restored.contains(it))
         {
             if self.must_wait(sender, receiver).await? {
@@ -166,7 +167,7 @@ impl Release<'_> {
         if !self.is_online(receiver).await {
             return Ok(true);
         }
-        for link in self.links.between(sender, receiver) {
+        for link in self.links.between(sender, receiver, self.keys) {
             if self.operator.spoils_restore(link, receiver).await? {
                 return Ok(true);
             }

@@ -78,11 +78,17 @@ pub(super) async fn run(args: Restore, interrupt: &Interrupt) -> anyhow::Result<
     let builder = args.target.watcher.builder()?;
     let work = async |network: &Network, operator: &Operator| {
         settled(network).await;
+        let keys = manifest
+            .groups
+            .iter()
+            .filter(|saved| saved.as_key().is_some());
+        let keys = Vec::from_iter(keys.map(|saved| saved.group.as_str()));
         let restorer = Restorer {
             deleted: RefCell::default(),
             network,
             operator,
             links: &manifest.links,
+            keys: &keys,
             args,
             dir,
             groups: &groups,
@@ -203,6 +209,8 @@ struct Restorer<'a> {
     network: &'a Network,
     operator: &'a Operator,
     links: &'a Links,
+    /// The groups of the backup that may be keys.
+    keys: &'a [&'a str],
     args: &'a Restore,
     dir: &'a Path,
     groups: &'a [Saved],
@@ -378,6 +386,7 @@ impl Restorer<'_> {
             operator: self.operator,
             access: &self.export_access,
             links: self.links,
+            keys: self.keys,
             restored: self
                 .groups
                 .iter()
@@ -527,6 +536,7 @@ impl Restorer<'_> {
                 self.operator,
                 &live.linked,
                 Vec::new(),
+                &Default::default(),
             ))
             .await?
             .0
@@ -534,8 +544,14 @@ impl Restorer<'_> {
                 rt::fs::remove(&dir.join(&early.file))?;
             }
         }
-        let (mut saved, links) =
-            together::save(saver, self.operator, &live.linked, Vec::new()).await?;
+        let (mut saved, links) = together::save(
+            saver,
+            self.operator,
+            &live.linked,
+            Vec::new(),
+            &Default::default(),
+        )
+        .await?;
         for (name, _) in &live.others {
             saved.push(saver.save(name).await?);
         }

@@ -50,7 +50,7 @@ pub(super) struct Search<'a> {
     /// The groups whose kind is still open, each with the strongest hint.
     undecided: VecMap<String, Hint>,
     /// The plain groups that are named like keys.
-    plain: BTreeSet<String>,
+    pub(super) plain: BTreeSet<String>,
     pub(super) gaps: Gaps,
 }
 

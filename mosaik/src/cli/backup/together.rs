@@ -3,7 +3,10 @@
 //! Each group with an inbox counts as linked, because its first message may be in flight. So does each durable topic.
 //! Its files are pinned before the holds, and copied after them.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use anyhow::{Context as _, bail};
 use futures::{
@@ -32,7 +35,7 @@ use crate::{
     },
     compact::VecMap,
     groups::Exporting,
-    id::PeerId,
+    id::{PeerId, keyed},
     outbox::operator::{Ends, Operator},
     rt, status,
     topics::backup::{Courier, is_topic},
@@ -43,12 +46,13 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// The most captures of one group. Only a delivery from before the holds makes a further capture necessary.
 const MAX_CAPTURES: usize = 8;
 
-/// The holds of `keys` end with the captures too.
+/// The holds of `keys` end with the captures too. The groups in `plain` are only named like keys.
 pub(super) async fn save(
     saver: Saver<'_>,
     operator: &Operator,
     groups: &[String],
     mut keys: Vec<Hold>,
+    plain: &BTreeSet<String>,
 ) -> anyhow::Result<(Vec<Saved>, Links)> {
     let (mut members, mut links) = (VecMap::new(), Links::default());
     let found = join_all(groups.iter().map(|group| prepare(saver, operator, group))).await;
@@ -82,6 +86,7 @@ pub(super) async fn save(
                 ..saver
             },
             operator,
+            plain,
             groups: members.keys().copied().collect(),
             reports: survey.as_ref().map(|it| it.groups()).unwrap_or_default(),
             released: CancellationToken::new(),
@@ -167,6 +172,7 @@ struct Cut<'a> {
     saver: Saver<'a>,
     operator: &'a Operator,
     groups: Vec<&'a str>,
+    plain: &'a BTreeSet<String>,
     /// Only a leader knows the receiver of an unused outbox.
     reports: BTreeMap<&'a str, &'a status::Group>,
     released: CancellationToken,
@@ -208,7 +214,11 @@ impl Cut<'_> {
                 all.insert(*group, ends);
             }
             let whole = Vec::from_iter(keys.iter().map(|it| it.family.as_str()));
-            links.outboxes = self.operator.links(&all, &whole).await?;
+            let is_key = |group: &str| {
+                !self.plain.contains(group)
+                    && keyed::split(group).is_some_and(|(family, _)| whole.contains(&family))
+            };
+            links.outboxes = self.operator.links(&all, &is_key).await?;
             holds.release().await?;
             try_join_all(keys.into_iter().map(Hold::release)).await?;
             let (count, millis) = (all.len(), (rt::now() - began).as_millis());

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{handle::Operator, view::OperatorError};
 use crate::{
     compact::VecMap,
-    id::keyed::{group_name, split},
+    id::keyed::group_name,
     outbox::{
         message::{Listing, RECEIPT, TO_KEYS},
         presence::is_absent,
@@ -55,10 +55,11 @@ pub(crate) struct Applied {
 }
 
 impl SavedLink {
-    pub(crate) fn may_reach(&self, group: &str) -> bool {
-        self.to
-            .as_ref()
-            .map_or(!self.has_lanes || split(group).is_some(), |to| to == group)
+    pub(crate) fn may_reach(&self, group: &str, is_key: bool) -> bool {
+        match &self.to {
+            Some(to) => to == group,
+            None => is_key || !self.has_lanes,
+        }
     }
 
     /// Whether both ends were captured, and the sender has the receiver's position.
@@ -143,12 +144,14 @@ impl Operator {
         })
     }
 
-    /// Pairs the ends of these groups, which must still be held. The backup has all keys of the keyed groups `whole`.
+    /// Pairs the ends of these groups, which must still be held. `is_key` accepts the keys of the keyed groups that are saved whole.
     pub(crate) async fn links(
         &self,
         groups: &VecMap<&str, Ends>,
-        whole: &[&str],
+        is_key: &(dyn Fn(&str) -> bool + Sync),
     ) -> Result<Vec<SavedLink>, OperatorError> {
+        // No live node has a key after its deletion.
+        let is_gone = |group: &str| is_key(group) && is_absent(&self.reach.groups, group);
         let sent = groups
             .iter()
             .flat_map(|(from, ends)| ends.heads().map(|head| self.link(from, head, groups)));
@@ -159,13 +162,13 @@ impl Operator {
             let (_, key) = split_lane(&it.outbox);
             it.receiver.is_some()
                 || key.is_none()
-                || !it.to.as_ref().is_some_and(|to| self.is_gone(to, whole))
+                || !it.to.as_ref().is_some_and(|to| is_gone(to))
                 || backlog() != Some(0)
         });
         for (to, ends) in groups {
             for ((from, outbox), progress) in &ends.listing.inbox {
                 let sender = match (groups.get(from.as_str()), split_lane(outbox)) {
-                    (None, _) if !self.is_gone(from, whole) => None,
+                    (None, _) if !is_gone(from) => None,
                     // The sender has gone back to a time before this lane.
                     (Some(it), (trunk, Some(_)))
                         if it.backlog(trunk).is_some() && it.backlog(outbox).is_none() =>
@@ -189,13 +192,6 @@ impl Operator {
             }
         }
         Ok(links)
-    }
-
-    /// Whether a group is a key that no live node has, as after its deletion.
-    fn is_gone(&self, group: &str, whole: &[&str]) -> bool {
-        split(group).is_some_and(|(family, _)| {
-            is_absent(&self.reach.groups, group) && whole.contains(&family)
-        })
     }
 
     async fn link(

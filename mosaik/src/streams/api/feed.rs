@@ -40,7 +40,10 @@ impl Streams {
         token: u64,
     ) -> Result<Feed, String> {
         let guard = self.node.guard(Topic {
-            options,
+            options: TopicOptions {
+                is_feed: true,
+                ..options
+            },
             fence: Some(token),
             ..Topic::undeclared::<T>(topic)?
         });

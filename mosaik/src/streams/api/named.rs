@@ -55,6 +55,11 @@ impl<T> NamedTopic<T> {
         self
     }
 
+    pub(crate) fn of_feed(mut self) -> Self {
+        self.options.is_feed = true;
+        self
+    }
+
     /// Sets [`TopicOptions::stall`].
     #[must_use]
     pub fn stall(mut self, limit: Duration) -> Self {

@@ -61,6 +61,7 @@ impl<T> DurableWorkerBuilder<T> {
     ) -> Self {
         let topic = streams.topic(feed_name(access.caller.shared.name(), &share));
         let volatile = topic
+            .of_feed()
             .with_tickets(access.options.all_tickets())
             .consumer_require(access.is_member())
             .consumer_builder()

@@ -372,3 +372,16 @@ fn volatile_topic_of_the_same_name_is_a_fault() {
         site.until_sound().await;
     });
 }
+
+#[test]
+fn plain_topic_with_the_name_of_a_feed_stays_a_topic() {
+    with_topic::<Kept>(1, async |site, _| {
+        let node = &site.nodes[0];
+        let name = "topic:health.kept#plain";
+        let _consumer = node.streams().topic::<u64>(name).consume();
+        let status = node.status();
+        assert_eq!(status.groups[0].workers, []);
+        assert_eq!(status.consumers[0].topic, name);
+        assert!(!node.explain().to_string().contains("feeds the share"));
+    });
+}
