@@ -134,6 +134,8 @@ mod book {
     mod command_line {}
     #[doc = include_str!("../../book/src/metrics.md")]
     mod metrics {}
+    #[doc = include_str!("../../book/src/problems.md")]
+    mod problems {}
     #[doc = include_str!("../../book/src/performance.md")]
     mod performance {}
     #[doc = include_str!("../../book/src/changing-types.md")]

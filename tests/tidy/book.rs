@@ -11,7 +11,7 @@ use crate::{Violations, files_below, read, root, tracked};
 const CHAPTER_WORDS: usize = 1_200;
 const GUIDE_WORDS: usize = 18_000;
 const TUTORIAL_WORDS: usize = 3_000;
-const BOOK_WORDS: usize = 68_000;
+const BOOK_WORDS: usize = 68_700;
 const README_WORDS: usize = 700;
 
 /// A file of the macros, the start of a list of options in it, and the section of `attributes.md` for these options.
@@ -106,6 +106,19 @@ fn book_lists_every_event() {
         }
     }
     wrong.check();
+}
+
+#[test]
+fn book_lists_exactly_the_problem_codes() {
+    let source = read(&root().join("mosaik/src/status/code.rs"));
+    let declared = between(&source, "\ncodes! {", "}")
+        .lines()
+        .filter_map(|line| line.split('"').nth(1));
+    let book = read(&page("problems.md"));
+    let listed = book
+        .lines()
+        .filter_map(|line| line.strip_prefix("| `")?.split('`').next());
+    assert_eq!(Vec::from_iter(declared), Vec::from_iter(listed));
 }
 
 fn page(name: &str) -> PathBuf {

@@ -457,6 +457,35 @@ fn only_borders_search_sentences() {
 }
 
 #[test]
+fn no_name_is_formatted_into_a_command() {
+    let mut wrong =
+        Violations::new("call `suggest` with a literal template, which quotes the names");
+    for file in rust_files(&["mosaik/src"]) {
+        if file.ends_with("status/suggestion.rs") || file.ends_with("cli/suggestion_tests.rs") {
+            continue;
+        }
+        let source = read(&file);
+        for opening in ["`mosaik ", "\"mosaik ", "run mosaik ", " suggest("] {
+            for (at, _) in source.match_indices(opening) {
+                let rest = &source[at + opening.len()..];
+                let words = rest.split(['`', '"']).next().unwrap_or_default();
+                let is_wrong = match opening {
+                    " suggest(" => !words.trim().is_empty(),
+                    // A command that ends with a space is continued by other code.
+                    _ => words.contains('{') || words.ends_with(' '),
+                };
+                let before = &source[..=at];
+                let line = before.lines().last().unwrap_or_default();
+                if is_wrong && !line.trim_start().starts_with("//") {
+                    wrong.add(&file, before.lines().count(), words);
+                }
+            }
+        }
+    }
+    wrong.check();
+}
+
+#[test]
 fn every_channel_is_bounded() {
     let mut wrong = Violations::new("give the channel a named, documented bound");
     for file in rust_files(&["mosaik", "mosaik-macros", "examples"]) {

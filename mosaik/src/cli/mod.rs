@@ -57,6 +57,8 @@ mod status;
 mod steer;
 mod stored;
 mod subscribe;
+#[cfg(all(test, unix))]
+mod suggestion_tests;
 mod timers;
 mod topic;
 mod ui;

@@ -9,7 +9,7 @@ use std::{
 use anyhow::Context as _;
 
 use super::names;
-use crate::status::text::needs_escape;
+use crate::status::text::{escaped, needs_escape};
 
 /// The size of the output buffer, in bytes.
 const BUFFER: usize = 64 * 1024;
@@ -111,7 +111,7 @@ fn sanitized(text: &str) -> String {
 /// Escapes control characters, so that text from a peer is safe to print to a terminal.
 pub(super) fn printable(text: &str) -> Cow<'_, str> {
     if text.contains(needs_escape) {
-        text.escape_debug().to_string().into()
+        escaped(text).into()
     } else {
         text.into()
     }

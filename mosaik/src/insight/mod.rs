@@ -40,9 +40,9 @@ mod tests;
 mod topics;
 
 pub use crate::status::{
-    Alert, Calls, Channel, Client, Consumer, Disk, Group, Health, KeyCounts, Kind, Latency, Link,
-    Missing, NamedPeer, Obstacle, OutboxFlow, OutboxStatus, Problem, Producer, Recent, Role, Route,
-    Server, Severity, Share, Status, Subject, TopicFiles, TopicReader, TopicStatus, Voter,
+    Alert, Calls, Channel, Client, Code, Consumer, Disk, Group, Health, KeyCounts, Kind, Latency,
+    Link, Missing, NamedPeer, Obstacle, OutboxFlow, OutboxStatus, Problem, Producer, Recent, Role,
+    Route, Server, Severity, Share, Status, Subject, TopicFiles, TopicReader, TopicStatus, Voter,
 };
 pub(crate) use driver::start;
 pub(crate) use exchange::survey;

@@ -1,8 +1,8 @@
 //! Finds the problems of topics, services and disks in a status.
 
 use crate::status::{
-    Alert, Channel, Consumer, Disk, Kind, Missing, Obstacle, Problem, Producer, Share, Status,
-    Subject,
+    Alert, Channel, Code, Consumer, Disk, Kind, Missing, Obstacle, Problem, Producer, Share,
+    Status, Subject,
 };
 
 /// A disk is nearly full if less than this part of it is free, in per cent, and also less than `AMPLE_BYTES`.
@@ -25,7 +25,7 @@ pub(super) fn of_handles(status: &Status) -> Vec<Problem> {
             client
                 .waits
                 .iter()
-                .map(|waits| service.fault(&waits.cause, remedy(waits))),
+                .map(|waits| service.fault(Code::NoServer, &waits.cause, remedy(waits))),
         );
     }
     found
@@ -40,8 +40,11 @@ pub(super) fn abandoned_jobs(status: &Status) -> Vec<Problem> {
                 "share `{}` has abandoned {} job(s)",
                 share.name, share.abandoned
             );
-            let risk = Subject::new(Kind::Topic, &producer.topic)
-                .risk(cause, "see the logs of the workers");
+            let risk = Subject::new(Kind::Topic, &producer.topic).risk(
+                Code::JobsAbandoned,
+                cause,
+                "see the logs of the workers",
+            );
             found.push(risk.raising(Alert::JobsAbandoned));
         }
     }
@@ -53,7 +56,7 @@ fn of_producer(producer: &Producer, found: &mut Vec<Problem>) {
     match &producer.waits {
         // Two topics can have similar names on purpose. If the name is a mistake, the consumer reports a fault.
         Some(waits) if waits.obstacle == Obstacle::Name || may_pass(waits) => {
-            let risk = topic.risk(&waits.cause, remedy(waits));
+            let risk = topic.risk(Code::NoCounterpart, &waits.cause, remedy(waits));
             found.push(risk.raising(Alert::NoConsumer));
         }
         Some(waits) => found.push(of_missing(&topic, waits)),
@@ -68,18 +71,18 @@ fn of_producer(producer: &Producer, found: &mut Vec<Problem>) {
             "the consumer on {} lags, and holds the producer back",
             channel.peer.short()
         );
-        found.push(topic.risk(cause, FASTER));
+        found.push(topic.risk(Code::ConsumerLags, cause, FASTER));
     }
     for share in &producer.shares {
         let name = &share.name;
         if share.is_unattended || (share.workers == 0 && share.open > 0) {
             let cause = format!("no worker takes the jobs of share `{name}`");
-            found.push(topic.fault(cause, "start a worker, or remove the share"));
+            found.push(topic.fault(Code::NoWorker, cause, "start a worker, or remove the share"));
         } else if let Some(risk) = of_failing_workers(&topic, share) {
             found.push(risk);
         } else if share.holds_back && !share.is_full_of_failures {
             let cause = format!("the workers of share `{name}` lag, and hold the producer back");
-            found.push(topic.risk(cause, "start further workers"));
+            found.push(topic.risk(Code::ConsumerLags, cause, "start further workers"));
         }
         found.extend(of_failing_keys(&topic, share));
     }
@@ -88,7 +91,7 @@ fn of_producer(producer: &Producer, found: &mut Vec<Problem>) {
 pub(super) fn of_failing_workers(topic: &Subject, share: &Share) -> Option<Problem> {
     let (name, count) = (&share.name, share.failing_workers);
     let cause = format!("{count} worker(s) of share `{name}` fail most jobs");
-    (count > 0).then(|| topic.risk(cause, "see the logs of the workers"))
+    (count > 0).then(|| topic.risk(Code::JobsFail, cause, "see the logs of the workers"))
 }
 
 /// A failing job that delays no other job is no problem before it is abandoned.
@@ -105,10 +108,11 @@ pub(super) fn of_failing_keys(topic: &Subject, share: &Share) -> Option<Problem>
         "see the logs of the workers; mend the failure, or end such jobs with `never_retry`";
     match stops_all {
         true => Some(topic.risk(
+            Code::JobsFail,
             format!("{cause}; they fill the share beside its `reserve_bytes`, and hold the producer back"),
             remedy,
         )),
-        false => (blocked > 0).then(|| topic.risk(cause, remedy)),
+        false => (blocked > 0).then(|| topic.risk(Code::JobsFail, cause, remedy)),
     }
 }
 
@@ -118,7 +122,7 @@ fn of_consumer(consumer: &Consumer, found: &mut Vec<Problem>) {
         Some(waits) => {
             let has_lost_producer = consumer.datums > 0 && waits.obstacle == Obstacle::Absent;
             let problem = match has_lost_producer {
-                true => topic.fault(&waits.cause, remedy(waits)),
+                true => topic.fault(Code::NoCounterpart, &waits.cause, remedy(waits)),
                 false => of_missing(&topic, waits),
             };
             found.push(problem.raising(Alert::NoProducer));
@@ -130,7 +134,11 @@ fn of_consumer(consumer: &Consumer, found: &mut Vec<Problem>) {
             "the consumer lags: it has not caught up for over {} s",
             Consumer::LAGGING_MS / 1000
         );
-        found.push(topic.risk(cause, FASTER).raising(Alert::ConsumerLags));
+        found.push(
+            topic
+                .risk(Code::ConsumerLags, cause, FASTER)
+                .raising(Alert::ConsumerLags),
+        );
     }
 }
 
@@ -143,8 +151,8 @@ fn of_channels(topic: &Subject, channels: &[Channel], found: &mut Vec<Problem>) 
 
 pub(super) fn of_missing(topic: &Subject, missing: &Missing) -> Problem {
     match may_pass(missing) {
-        true => topic.risk(&missing.cause, remedy(missing)),
-        false => topic.fault(&missing.cause, remedy(missing)),
+        true => topic.risk(Code::NoCounterpart, &missing.cause, remedy(missing)),
+        false => topic.fault(Code::NoCounterpart, &missing.cause, remedy(missing)),
     }
 }
 
@@ -160,13 +168,17 @@ fn remedy(missing: &Missing) -> &'static str {
         Obstacle::Type => Obstacle::TYPE_REMEDY,
         Obstacle::Ticket => "give the node the ticket or tag that it lacks",
         Obstacle::Route => "if this lasts, check the other node and the network",
-        Obstacle::Other => "`mosaik explain` has the details",
+        Obstacle::Other => "`mosaik explain NODE` has the details",
     }
 }
 
 pub(super) fn of_disk(node: &Subject, disk: &Disk) -> Option<Problem> {
     let is_low = disk.free_bytes < (disk.total_bytes / 100 * LOW_PERCENT).min(AMPLE_BYTES);
     let cause = format!("the disk is nearly full: less than {LOW_PERCENT} % are free");
-    let risk = node.risk(cause, "free some space, or enlarge the disk");
+    let risk = node.risk(
+        Code::DiskNearlyFull,
+        cause,
+        "free some space, or enlarge the disk",
+    );
     is_low.then(|| risk.raising(Alert::DiskNearlyFull))
 }

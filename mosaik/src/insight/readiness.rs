@@ -7,7 +7,7 @@ use std::{
 
 use crate::{
     rt::{lock, watch},
-    status::{Kind, Problem, Subject},
+    status::{Code, Kind, Problem, Subject},
 };
 
 /// Adds conditions to a node's readiness, and leaves groups out of it. Returned by
@@ -70,7 +70,8 @@ impl Readiness {
         }
         let unmet = |condition| {
             let cause = format!("the program's condition `{condition}` does not hold");
-            node.fault(cause, "see the program's log").blocking()
+            node.fault(Code::ConditionUnmet, cause, "see the program's log")
+                .blocking()
         };
         problems.extend(rules.unmet.iter().map(unmet));
     }

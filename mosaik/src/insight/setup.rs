@@ -5,7 +5,7 @@ use std::fmt;
 use crate::{
     declare,
     discovery::Discovery,
-    status::{Kind, Problem, Subject},
+    status::{Code, Kind, Problem, Subject},
 };
 
 /// A setting that probably does not have the intended meaning. The texts never hold its value.
@@ -22,21 +22,27 @@ impl fmt::Display for Doubt {
 }
 
 pub(super) fn problems(node: &Subject, doubts: &[Doubt], discovery: &Discovery) -> Vec<Problem> {
-    let doubts = doubts.iter().map(|it| node.risk(&it.cause, it.remedy));
+    let doubts = doubts
+        .iter()
+        .map(|it| node.risk(Code::DoubtfulSetting, &it.cause, it.remedy));
     let tags = declare::own_mistaken_tags(discovery).map(|(group, cause)| {
         Subject::new(Kind::Group, group).risk(
+            Code::DoubtfulSetting,
             cause,
             "start the group's nodes, or correct the tag and restart this node",
         )
     });
     let remedy = "give the node fewer topics, groups, tags or tickets";
-    let left_out = discovery.left_out().map(|cause| node.fault(cause, remedy));
+    let left_out = discovery
+        .left_out()
+        .map(|cause| node.fault(Code::NotAnnounced, cause, remedy));
     let misnamed = discovery.misnamed_groups().into_iter().map(|it| {
         let cause = format!(
             "the name {:?} cannot be announced, so other nodes do not find this group",
             it.name
         );
         node.risk(
+            Code::NotAnnounced,
             cause,
             "copy its data to a group whose name has at most 512 bytes and no control character",
         )

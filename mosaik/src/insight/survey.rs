@@ -8,7 +8,8 @@ use crate::{
     compact::{VecMap, VecSet},
     id::{PeerId, PeerNames, keyed},
     status::{
-        Alert, Group, KeyedNames, Kind, Problem, Role, Severity, Status, Subject, Voter, peer_text,
+        Alert, Code, Group, KeyedNames, Kind, Problem, Role, Severity, Status, Subject, Voter,
+        peer_text,
     },
 };
 
@@ -123,14 +124,31 @@ impl Survey {
             let own = own.filter(|it| !self.follows_from_disks(node, it));
             reported.extend(own.chain(node.silence_problem()).map(|it| (it, node.peer)));
         }
-        // A node of an earlier version reports the same problem without its alert.
-        let with_alert = reported.iter().filter(|(it, _)| it.alert != Alert::General);
-        let alerts: VecMap<_, _> = with_alert
-            .map(|(it, _)| (it.clone().raising(Alert::General), it.alert))
-            .collect();
-        for (mut problem, peer) in reported {
-            problem.alert = alerts.get(&problem).copied().unwrap_or(problem.alert);
-            found.entry(problem).or_default().push(peer);
+        // A node of an earlier version reports the same problem with other advice, and without its code or alert.
+        let identity = |it: &Problem| {
+            (
+                it.severity,
+                it.subject.clone(),
+                it.cause.clone(),
+                it.blocks_readiness,
+            )
+        };
+        let detail = |it: &Problem| (it.code != Code::Unknown, it.alert != Alert::General);
+        let mut fullest = VecMap::new();
+        for (problem, _) in &reported {
+            let known = fullest.entry(identity(problem)).or_insert(problem);
+            if detail(problem) > detail(known) {
+                *known = problem;
+            }
+        }
+        for (own, peer) in &reported {
+            let other = fullest[&identity(own)];
+            let problem = if detail(other) > detail(own) {
+                other
+            } else {
+                own
+            };
+            found.entry(problem.clone()).or_default().push(*peer);
         }
         let keyed = self.keyed_names();
         let has_failed_disk = self
@@ -148,17 +166,13 @@ impl Survey {
                 found.insert(fault, holders.map(|node| node.peer).collect());
             }
         }
-        let names: Vec<_> = self
+        let names: VecMap<_, _> = self
             .statuses()
-            .map(|(node, _)| (node.peer.short(), &node.name))
+            .map(|(node, _)| (node.peer.short(), node.name.clone()))
             .collect();
         let remembered = self.names();
         let finding = |(mut problem, nodes): (Problem, _)| {
-            for (id, name) in &names {
-                if problem.cause.contains(id) {
-                    problem.cause = problem.cause.replace(id, name);
-                }
-            }
+            problem.cause = PeerNames::replace_ids(&problem.cause, &|id| names.get(id).cloned());
             problem.cause = remembered.apply(&problem.cause);
             Finding { problem, nodes }
         };
@@ -262,13 +276,18 @@ impl Survey {
             let (working, all) = (self.working_voters(group), group.voters.len());
             let cause = format!("no quorum: only {working} of {all} voters answer");
             (all > 0 && working <= all / 2)
-                .then(|| subject.fault(cause, "bring the missing voters back"))
+                .then(|| subject.fault(Code::NoQuorum, cause, "bring the missing voters back"))
         } else {
             // A member whose disk has failed reports only its disk.
             let is_known =
                 (reported.keys()).any(|it| it.subject == subject && it.severity == Severity::Fault);
-            (!is_known)
-                .then(|| subject.fault("no member is online", "see the problems of its nodes"))
+            (!is_known).then(|| {
+                subject.fault(
+                    Code::GroupOffline,
+                    "no member is online",
+                    "see the problems of its nodes",
+                )
+            })
         };
         Some(fault?.raising(Alert::GroupOffline))
     }
@@ -321,6 +340,7 @@ impl Node {
         let silence = self.silence.as_ref().filter(|_| !self.is_alive())?;
         let node = Subject::new(Kind::Node, &self.name);
         Some(node.fault(
+            Code::NodeSilent,
             silence.to_string(),
             "check its process, its load and its network",
         ))

@@ -44,12 +44,21 @@ fn shared_problem_appears_once_with_names() {
     let mut survey = members();
     let cause = format!("voter {} is missing", peer(3).short());
     for node in &mut survey.nodes[..2] {
-        let problem = Subject::new(Kind::Group, "bank").risk(&cause, "wait");
+        let problem = Subject::new(Kind::Group, "bank").risk(
+            crate::status::Code::VoterMissing,
+            &cause,
+            "wait",
+        );
         node.status.as_mut().unwrap().health.problems.push(problem);
     }
+    // A released node has no code, and other advice.
+    let released = &mut survey.nodes[0].status.as_mut().unwrap().health.problems[0];
+    released.code = serde_json::from_str("\"of_another_version\"").unwrap();
+    released.remedy = "hope".into();
     let [found] = &survey.problems()[..] else {
         panic!("{:?}", survey.problems())
     };
+    assert_eq!(serde_json::json!(found.problem)["code"], "voter_missing");
     assert_eq!(found.problem.cause, "voter node-3 is missing");
     assert_eq!(found.nodes, [peer(1), peer(2)]);
 }

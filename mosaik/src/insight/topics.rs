@@ -6,8 +6,8 @@ use super::problems;
 use crate::{
     discovery::{self, Entry},
     status::{
-        Alert, Consumer, Kind, Obstacle, Problem, Role, Share, Status, Subject, TopicFiles,
-        TopicReader, TopicStatus, split_feed,
+        Alert, Code, Consumer, Kind, Obstacle, Problem, Role, Share, Status, Subject, TopicFiles,
+        TopicReader, TopicStatus, split_feed, suggest, suggestion::Suggestion,
     },
 };
 
@@ -81,10 +81,22 @@ pub(super) fn judge(
 /// A cause counts its files, so that a further file is a further incident.
 pub(super) fn damaged_files(status: &Status) -> impl Iterator<Item = Problem> {
     status.groups.iter().filter_map(|group| {
-        let count = group.topic.as_ref().map(|it| it.files.damaged).filter(|it| *it > 0)?;
+        let count = group
+            .topic
+            .as_ref()
+            .map(|it| it.files.damaged)
+            .filter(|it| *it > 0)?;
         let cause = format!("{count} segment file(s) were found damaged or gone");
-        let remedy = "check the disk; the member fetches such files by itself, and `mosaik topic verify` rereads all";
-        Some(Subject::new(Kind::Group, &group.name).risk(cause, remedy).raising(Alert::Incident))
+        let subject = Subject::new(Kind::Group, &group.name);
+        let verify = suggest("topic verify {}", &[subject.topic()]);
+        let remedy = &format!(
+            "check the disk; the member fetches such files by itself, and {verify} rereads all"
+        );
+        Some(
+            subject
+                .risk(Code::FileDamaged, cause, remedy)
+                .raising(Alert::Incident),
+        )
     })
 }
 
@@ -92,6 +104,7 @@ fn of_worker(subject: &Subject, worker: &Consumer) -> Option<Problem> {
     let (waits, share) = (worker.waits.as_ref()?, worker.share.as_ref()?);
     Some(match waits.obstacle {
         Obstacle::Absent | Obstacle::Route => subject.risk(
+            Code::NoCounterpart,
             format!("a worker of share `{share}` is not connected to the leader"),
             "if this lasts, check the leader's node and the network",
         ),
@@ -101,10 +114,15 @@ fn of_worker(subject: &Subject, worker: &Consumer) -> Option<Problem> {
 
 fn of_files(subject: &Subject, files: &TopicFiles, found: &mut Vec<Problem>) {
     if let Some(why) = &files.trouble {
-        let remedy = "free, enlarge or mend the disk, or keep less with `mosaik topic limits`";
+        let limits = limits(subject);
+        let remedy = &format!("free, enlarge or mend the disk, or keep less with {limits}");
         found.push(
             subject
-                .risk(format!("a member cannot write segments: {why}"), remedy)
+                .risk(
+                    Code::SegmentsUnwritable,
+                    format!("a member cannot write segments: {why}"),
+                    remedy,
+                )
                 .raising(Alert::SegmentsMissing),
         );
     } else if files.missing > files.nowhere {
@@ -112,16 +130,30 @@ fn of_files(subject: &Subject, files: &TopicFiles, found: &mut Vec<Problem>) {
             "a member lacks {} segment(s)",
             files.missing - files.nowhere
         );
-        let remedy = "keep all other members running until it has fetched them; `mosaik topic show` has the progress";
-        found.push(subject.risk(cause, remedy).raising(Alert::SegmentsMissing));
+        let show = suggest("topic show {}", &[subject.topic()]);
+        let remedy = &format!(
+            "keep all other members running until it has fetched them; {show} has the progress"
+        );
+        found.push(
+            subject
+                .risk(Code::SegmentsMissing, cause, remedy)
+                .raising(Alert::SegmentsMissing),
+        );
     }
     if files.nowhere > 0 {
         let cause = format!(
             "{} segment(s) are on no member, so readers stop there",
             files.nowhere
         );
-        let remedy = "`mosaik topic verify` names them; put the files back from a backup, or run `mosaik topic accept-loss`";
-        found.push(subject.fault(cause, remedy).raising(Alert::DatumsLost));
+        let verify = suggest("topic verify {}", &[subject.topic()]);
+        let accept = suggest("topic accept-loss {}", &[subject.topic()]);
+        let remedy =
+            &format!("{verify} names them; put the files back from a backup, or run {accept}");
+        found.push(
+            subject
+                .fault(Code::SegmentsLost, cause, remedy)
+                .raising(Alert::DatumsLost),
+        );
     }
     if files.foreign > 0 {
         let cause = format!(
@@ -129,24 +161,32 @@ fn of_files(subject: &Subject, files: &TopicFiles, found: &mut Vec<Problem>) {
             files.foreign
         );
         let remedy = "they may hold an earlier history: restore that from a backup, or move them out of `topics` in the data directory";
-        found.push(subject.risk(cause, remedy));
+        found.push(subject.risk(Code::SegmentsForeign, cause, remedy));
     }
 }
 
 fn of_topic(subject: &Subject, topic: &TopicStatus, entries: &[Entry], found: &mut Vec<Problem>) {
     if let Some(why) = &topic.stall {
+        let limits = limits(subject);
         let remedy =
-            "free, enlarge or mend the members' disks, or keep less with `mosaik topic limits`";
+            &format!("free, enlarge or mend the members' disks, or keep less with {limits}");
         found.push(
             subject
-                .fault(format!("it refuses datums, because {why}"), remedy)
+                .fault(
+                    Code::TopicFull,
+                    format!("it refuses datums, because {why}"),
+                    remedy,
+                )
                 .raising(Alert::TopicFull),
         );
     }
     if let Some(why) = &topic.throttle {
+        let show = suggest("topic show {}", &[subject.topic()]);
+
         found.push(subject.risk(
+            Code::TopicThrottled,
             format!("producers wait, because {why}"),
-            "send less, or check the members and limits with `mosaik topic show`",
+            &format!("send less, or check the members and limits with {show}"),
         ));
     }
     // The command may try both kinds of topic.
@@ -162,6 +202,7 @@ fn of_topic(subject: &Subject, topic: &TopicStatus, entries: &[Entry], found: &m
             topic.name
         );
         found.push(subject.fault(
+            Code::TopicKindsDiffer,
             cause,
             "declare the topic with `retain` in all programs, or rename one of the two",
         ));
@@ -174,20 +215,34 @@ fn of_lag(
     drops_oldest: bool,
     fills: bool,
 ) -> Option<Problem> {
-    let remedy = match reader.is_share {
-        true => {
-            "start or mend its workers, raise the limit with `mosaik topic limits`, or remove the share with `mosaik topic forget`"
-        }
-        false => {
-            "let it read and commit, raise the limit with `mosaik topic limits`, or give its datums up with `mosaik topic seek` or `forget`"
-        }
+    // More bytes do not help a reader that lags only by age.
+    let limits = match fills || reader.lags_by_bytes {
+        true => limits(subject),
+        false => suggest("topic limits --retain TIME {}", &[subject.topic()]),
+    };
+    let forget = forget(subject, reader);
+    let seek = suggest(
+        "topic seek --latest {} {}",
+        &[subject.topic(), &reader.name],
+    );
+    let remedy = &match reader.is_share {
+        true => format!(
+            "start or mend its workers, raise the limit with {limits}, or remove the share with {forget}"
+        ),
+        false => format!(
+            "let it read and commit, raise the limit with {limits}, or give its datums up with {seek} or {forget}"
+        ),
     };
     if fills {
         let cause = format!(
             "it is full and refuses datums, because {reader} still needs offset {}",
             reader.offset + 1
         );
-        return Some(subject.fault(cause, remedy).raising(Alert::TopicFull));
+        return Some(
+            subject
+                .fault(Code::TopicFull, cause, remedy)
+                .raising(Alert::TopicFull),
+        );
     }
     let needs = match (reader.lags_by_bytes, reader.lags_by_age, drops_oldest) {
         (true, _, _) => "over half of `retain_bytes`",
@@ -202,20 +257,34 @@ fn of_lag(
     };
     Some(
         subject
-            .risk(format!("{reader} {result}: it still needs {needs}"), remedy)
+            .risk(
+                Code::ReaderLags,
+                format!("{reader} {result}: it still needs {needs}"),
+                remedy,
+            )
             .raising(Alert::TopicLags),
     )
 }
 
 fn of_loss(subject: &Subject, reader: &TopicReader) -> Option<Problem> {
+    let limits = limits(subject);
+    let forget = forget(subject, reader);
+    let seek = suggest(
+        "topic seek --after OFFSET {} {}",
+        &[subject.topic(), &reader.name],
+    );
     let (things, remedy) = match reader.is_share {
         true if reader.has_missed_lately => (
             "job(s)",
-            "make up for those jobs; start further workers, or keep more with `mosaik topic limits`; this fault ends after an hour",
+            format!(
+                "make up for those jobs; start further workers, or keep more with {limits}; this fault ends after an hour"
+            ),
         ),
         false if reader.missed > 0 => (
             "datum(s)",
-            "make up for those datums; move it past the gap with `mosaik topic seek`, or remove it with `mosaik topic forget`",
+            format!(
+                "make up for those datums; move it past the gap with {seek}, or remove it with {forget}"
+            ),
         ),
         _ => return None,
     };
@@ -223,17 +292,30 @@ fn of_loss(subject: &Subject, reader: &TopicReader) -> Option<Problem> {
         "{reader} has missed {} {things}, which were dropped or lost",
         reader.missed
     );
-    Some(subject.fault(cause, remedy).raising(Alert::DatumsLost))
+    Some(
+        subject
+            .fault(Code::DatumsMissed, cause, &remedy)
+            .raising(Alert::DatumsLost),
+    )
 }
 
 fn of_letters(subject: &Subject, share: &TopicReader) -> Option<Problem> {
-    let remedy = "read them with `mosaik topic letters`, and then `requeue` or `discard` them";
+    let letters = suggest("topic letters {} {}", &[subject.topic(), &share.name]);
+    let requeue = suggest("topic requeue --all {} {}", &[subject.topic(), &share.name]);
+    let discard = suggest("topic discard --all {} {}", &[subject.topic(), &share.name]);
+    let remedy = &format!("read them with {letters}, and then run {requeue} or {discard}");
     let cause = format!("{share} has {} dead letter(s)", share.dead_letters);
     (share.dead_letters > 0).then(|| match share.is_paused {
         true => subject
-            .fault(format!("{cause}, so it is paused"), remedy)
+            .fault(
+                Code::DeadLetters,
+                format!("{cause}, so it is paused"),
+                remedy,
+            )
             .raising(Alert::ShareStuck),
-        false => subject.risk(cause, remedy).raising(Alert::DeadLetters),
+        false => subject
+            .risk(Code::DeadLetters, cause, remedy)
+            .raising(Alert::DeadLetters),
     })
 }
 
@@ -252,12 +334,29 @@ fn of_workers(
         })
     };
     if share.backlog > 0 && (feed.is_unattended || (feed.workers == 0 && !is_announced())) {
-        let remedy = "start a worker, or remove the share with `mosaik topic forget`";
+        let forget = forget(subject, share);
+        let remedy = &format!("start a worker, or remove the share with {forget}");
         return Some(
             subject
-                .fault(format!("no worker takes the jobs of {share}"), remedy)
+                .fault(
+                    Code::NoWorker,
+                    format!("no worker takes the jobs of {share}"),
+                    remedy,
+                )
                 .raising(Alert::ShareStuck),
         );
     }
     problems::of_failing_workers(subject, feed).or_else(|| problems::of_failing_keys(subject, feed))
+}
+
+fn limits(subject: &Subject) -> Suggestion {
+    suggest("topic limits --retain-bytes SIZE {}", &[subject.topic()])
+}
+
+fn forget(subject: &Subject, reader: &TopicReader) -> Suggestion {
+    let names = [&reader.name, subject.topic()];
+    match reader.is_share {
+        true => suggest("topic forget --share={} {}", &names),
+        false => suggest("topic forget --consumer={} {}", &names),
+    }
 }

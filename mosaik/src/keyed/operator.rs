@@ -23,6 +23,7 @@ use crate::{
     operator::Patience,
     outbox::Undelivered,
     rt::{self, Backoff},
+    status::suggest,
 };
 
 /// The pause after a refusal, which has cost the directory a log entry.
@@ -276,7 +277,11 @@ impl Operator {
         {
             _ if found.is_deleted && !needs_import => return Err(KeyError::Deleted),
             Some((KeyPhase::Founded, _)) => {
-                return wait_if(needs_import && !self.0.is_announced(key), HOSTS_GONE);
+                let delete = suggest("keyed delete --force {}", &[&self.0.name(key)]);
+                let why = format!(
+                    "no running host holds the key; if its hosts are gone for good, run {delete} first"
+                );
+                return wait_if(needs_import && !self.0.is_announced(key), &why);
             }
             Some((KeyPhase::Restored, _)) if !needs_import => return Ok(()),
 
@@ -358,7 +363,10 @@ impl Operator {
             step(Step::Delete(keeps_messages.then(rt::random_u64))).await?;
             target.get_or_init(|| generation);
         }
-        wait_if(true, ERASING)
+        let forget = suggest("keyed forget {}", &[&self.0.name(key)]);
+        Err(KeyError::Unconfirmed(format!(
+            "most hosts have yet to erase the key; if they are gone for good, run {forget}"
+        )))
     }
 
     /// Returns answers with a count that the leader has made after the hosts had stored the freeze.
@@ -412,10 +420,6 @@ impl Operator {
         }
     }
 }
-
-const HOSTS_GONE: &str = "no running host holds the key; if its hosts are gone for good, run `mosaik keyed delete --force` first";
-const ERASING: &str =
-    "most hosts have yet to erase the key; if they are gone for good, run `mosaik keyed forget`";
 
 /// A host that misses the freeze could take the lead after the count, and accept a command that sends a message.
 fn check_present(entry: &Entry, answers: &[Answer]) -> Result<(), KeyError> {

@@ -21,7 +21,7 @@ pub(super) fn load_or_create(dir: &Path) -> Result<SecretKey, (PathBuf, io::Erro
             let bytes = <[u8; 32]>::try_from(bytes).map_err(|bytes| {
                 let len = bytes.len();
                 let text =
-                    format!("a secret key has 32 bytes, this file {len}; restore or remove it");
+                    format!("a secret key has 32 bytes, this file {len}; restore or remove it; without it, the node gets a new id, and is a stranger to its groups");
                 (path, io::Error::new(io::ErrorKind::InvalidData, text))
             })?;
             Ok(SecretKey::from_bytes(bytes))

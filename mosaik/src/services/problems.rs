@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     compact::VecMap,
-    status::{Kind, Problem, Subject},
+    status::{Code, Kind, Problem, Subject},
 };
 
 /// The number of methods that a problem names.
@@ -25,12 +25,17 @@ pub(super) fn of_server(server: &ServerFacts) -> Vec<Problem> {
         None => of_methods(&server.service, &server.methods),
         Some(reason) if server.is_refused => {
             let cause = format!("a server was refused: {reason}");
-            vec![Subject::new(Kind::Service, &server.service).fault(cause, "correct the program")]
+            vec![Subject::new(Kind::Service, &server.service).fault(
+                Code::HandleRefused,
+                cause,
+                "correct the program",
+            )]
         }
         Some(_) if server.is_paused => {
             let mut found = of_methods(&server.service, &server.methods);
             let subject = Subject::new(Kind::Service, &server.service);
             found.push(subject.risk(
+                Code::ServerPaused,
                 "a server is paused",
                 "resume or close it; if `resume` has failed, the log has the reason",
             ));
@@ -64,8 +69,8 @@ pub(super) fn of_methods(service: &str, methods: &[MethodFacts]) -> Vec<Problem>
             server.short()
         );
         match extent {
-            Extent::All => subject.fault(cause, remedy),
-            Extent::Part => subject.risk(format!("some {cause}"), remedy),
+            Extent::All => subject.fault(Code::CallsFail, cause, remedy),
+            Extent::Part => subject.risk(Code::CallsFail, format!("some {cause}"), remedy),
         }
     });
     let unknown = methods.iter().filter_map(|it| of_unknown(&subject, it));
@@ -77,6 +82,7 @@ fn of_unknown(service: &Subject, facts: &MethodFacts) -> Option<Problem> {
     (!names.is_empty()).then(|| {
         let (method, names, server) = (facts.method, names.join(", "), facts.server.short());
         service.risk(
+            Code::ArgumentsUnknown,
             format!(
                 "calls of `{method}` have arguments that server {server} does not know: {names}"
             ),

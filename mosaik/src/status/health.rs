@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::text::escaped;
+use super::{code::Code, text::escaped};
 
 /// Whether a node should get work, and what is wrong with it. Returned by [`Network::health`](crate::Network::health).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +35,8 @@ pub struct Problem {
     pub blocks_readiness: bool,
     /// The alert rule that reports the problem.
     pub alert: Alert,
+    /// The kind of the problem. Unlike the texts, it is stable.
+    pub code: Code,
 }
 
 /// The alert rule of the book that reports a [`Problem`]. The rule's name is `Mosaik`, followed by the variant's name.
@@ -148,14 +150,19 @@ impl Subject {
         }
     }
 
-    pub(crate) fn fault(&self, cause: impl Into<String>, remedy: &str) -> Problem {
+    /// The name that `mosaik topic` takes, given that this is the group of a durable topic.
+    pub(crate) fn topic(&self) -> &str {
+        self.name.strip_prefix("topic:").unwrap_or(&self.name)
+    }
+
+    pub(crate) fn fault(&self, code: Code, cause: impl Into<String>, remedy: &str) -> Problem {
         Problem {
             severity: Severity::Fault,
-            ..self.risk(cause, remedy)
+            ..self.risk(code, cause, remedy)
         }
     }
 
-    pub(crate) fn risk(&self, cause: impl Into<String>, remedy: &str) -> Problem {
+    pub(crate) fn risk(&self, code: Code, cause: impl Into<String>, remedy: &str) -> Problem {
         Problem {
             severity: Severity::Risk,
             subject: self.clone(),
@@ -163,6 +170,7 @@ impl Subject {
             remedy: remedy.into(),
             blocks_readiness: false,
             alert: Alert::General,
+            code,
         }
     }
 }

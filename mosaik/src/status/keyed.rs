@@ -2,6 +2,7 @@
 
 use super::{
     calls::Tally,
+    code::Code,
     health::{Alert, Kind, Problem, Subject},
     node::{Group, KeyCounts, Role, Status},
     outbox::OutboxStatus,
@@ -64,11 +65,12 @@ impl KeyedNames {
         for it in problems {
             let line = self.line(&it.subject.name);
             if it.subject.kind == Kind::Group && line != it.subject.name {
-                // These two alerts stand for many kinds of problems.
-                let remedy =
-                    matches!(it.alert, Alert::General | Alert::Incident).then(|| it.remedy.clone());
+                // These two alerts stand for many kinds of problems. Without a code, only the remedy tells the kind.
+                let remedy = (it.code == Code::Unknown).then(|| it.remedy.clone());
+                let kind = matches!(it.alert, Alert::General | Alert::Incident)
+                    .then_some((it.code, remedy));
                 kinds
-                    .entry((line, it.severity, it.alert, it.blocks_readiness, remedy))
+                    .entry((line, it.severity, it.alert, it.blocks_readiness, kind))
                     .or_default()
                     .push(it);
             }

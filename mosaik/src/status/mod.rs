@@ -3,6 +3,7 @@
 //! A status travels as JSON. A new field needs a default, because nodes of other versions do not send it.
 
 mod calls;
+mod code;
 mod health;
 mod keyed;
 mod latency;
@@ -10,10 +11,12 @@ mod layers;
 mod node;
 mod outbox;
 pub(crate) mod peer_text;
+pub(crate) mod suggestion;
 pub(crate) mod text;
 mod topic;
 
 pub(crate) use calls::{Counts, Tally, Timing, Verdict};
+pub use code::Code;
 pub use health::{Alert, Health, Kind, Problem, Severity, Subject};
 pub(crate) use keyed::{KeyedNames, line_name};
 pub use latency::Latency;
@@ -24,5 +27,6 @@ pub use node::{
     Producer, Recent, Role, Route, Server, Share, Status, Voter,
 };
 pub use outbox::{OutboxFlow, OutboxStatus};
+pub(crate) use suggestion::suggest;
 pub(crate) use topic::split_feed;
 pub use topic::{TopicFiles, TopicReader, TopicStatus};

@@ -21,6 +21,7 @@ use crate::{
     network::Network,
     outbox::operator::Operator,
     rt::{self, Tasks},
+    status::suggest,
 };
 
 /// The hold of a killed command lapses after this time.
@@ -157,7 +158,8 @@ pub(super) async fn check_hosted(
                 && !is_hosted(network, &group);
             ensure!(
                 !is_away,
-                "no running host holds `{group}`; if its hosts are gone for good, run `mosaik keyed delete --force {group}` first"
+                "no running host holds `{group}`; if its hosts are gone for good, run {} first",
+                suggest("keyed delete --force {}", &[&group])
             );
         }
     }

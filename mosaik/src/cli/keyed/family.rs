@@ -16,6 +16,7 @@ use crate::{
     keyed::{KeyError, Operator, kinds::is_directory},
     network::Network,
     rt,
+    status::suggest,
 };
 
 /// The number of keys on which a command works at a time.
@@ -194,12 +195,13 @@ pub(in crate::cli) async fn check_name(network: &Network, group: &str) -> anyhow
     if has_nodes(network, group) || !Box::pin(is_keyed(network, family)).await {
         return Ok(());
     }
+    let list = suggest("keyed list {}", &[family]);
     let (group, family) = (printable(group), printable(family));
     let problem = match group == family {
         true => format!("`{family}` is a keyed group, so name one key, as in `{family}/KEY`"),
         false => format!("the key `{group}` does not exist, or all its hosts are down"),
     };
-    bail!("{problem}; `mosaik keyed list {family}` lists the keys")
+    bail!("{problem}; {list} lists the keys")
 }
 
 /// Begins a line about `group`, if the given name stands for several groups.

@@ -19,7 +19,7 @@ use crate::{
     network::Network,
     outbox::operator::{Condition, Operator, OutboxView, split_lane},
     rt,
-    status::{OutboxFlow, OutboxStatus, text::escaped},
+    status::{Code, OutboxFlow, OutboxStatus, Problem, text::escaped},
 };
 
 /// The number of groups that are asked at a time.
@@ -59,6 +59,13 @@ pub(super) async fn run(
     );
     let reports = survey.groups();
     let reported = |name: &str| reports.get(name).map_or(&[][..], |it| &it.outboxes);
+    // A leader whose restart has changed its results runs no outbox, so only its health has the reason.
+    let difference = |name: &str| {
+        let leader = reports.get(name)?.leader?;
+        let (_, status) = survey.statuses().find(|(node, _)| node.peer == leader)?;
+        let mut problems = status.health.problems.iter();
+        problems.find(|it| it.code == Code::ReplicasDiffer && it.subject.name == name)
+    };
     let offered = survey.nodes.iter().flat_map(|it| &it.offers.groups);
     let names: VecSet<&str> = match only {
         Some(name) => [name].into_iter().collect(),
@@ -85,7 +92,7 @@ pub(super) async fn run(
             Ok(views) => rows.extend(
                 views
                     .into_iter()
-                    .map(|it| Row::new(name, it, reported(name))),
+                    .map(|it| Row::new(name, it, reported(name), difference(name))),
             ),
             Err(error) => {
                 note(escaped(&error.to_string()));
@@ -112,7 +119,12 @@ pub(super) async fn run(
 }
 
 impl<'a> Row<'a> {
-    fn new(group: &'a str, view: OutboxView, reported: &[OutboxStatus]) -> Self {
+    fn new(
+        group: &'a str,
+        view: OutboxView,
+        reported: &[OutboxStatus],
+        difference: Option<&Problem>,
+    ) -> Self {
         let (name, key) = split_lane(&view.name);
         let status = reported
             .iter()
@@ -124,7 +136,10 @@ impl<'a> Row<'a> {
             .and(status)
             .map(|all| of_lane(&view, age.unwrap_or_default(), all));
         let status = lane.as_ref().or(status);
-        let (flow, cause) = judge(&view.condition, status);
+        let (flow, mut cause) = judge(&view.condition, status);
+        if let (None, Some(cause), Some(problem)) = (status, &mut cause, difference) {
+            *cause = format!("{cause}; {}; {}", problem.cause, problem.remedy);
+        }
         Self {
             group,
             to: status.and_then(|it| it.to.clone()).or(view.to),

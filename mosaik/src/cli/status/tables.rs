@@ -101,9 +101,10 @@ pub(super) fn problem_lines(
             problem.severity, problem.subject, problem.cause
         )),
         escaped(&format!(
-            "       on {}: {}",
+            "       on {}: {} [{}]",
             names.join(", "),
-            problem.remedy
+            problem.remedy,
+            problem.code
         )),
     ]
 }

@@ -29,7 +29,11 @@ fn survey(seconds: u64) -> Survey {
         it.groups.push(bank(1));
         it.health
             .problems
-            .push(Subject::new(Kind::Topic, HOSTILE).fault("nobody reads", "start a consumer"));
+            .push(Subject::new(Kind::Topic, HOSTILE).fault(
+                crate::status::Code::NoCounterpart,
+                "nobody reads",
+                "start a consumer",
+            ));
     });
     let mut nodes = vec![
         first,
@@ -81,8 +85,13 @@ fn top_sorts_by_urgency_rate_and_lag() {
 #[test]
 fn top_shows_whole_problems_at_any_width() {
     let cause = format!("{}{}", "a long cause ".repeat(12), "語".repeat(70));
-    let problems =
-        (0..9).map(|n| Subject::new(Kind::Topic, "t").fault(format!("{cause}{n}"), "act"));
+    let problems = (0..9).map(|n| {
+        Subject::new(Kind::Topic, "t").fault(
+            crate::status::Code::NoCounterpart,
+            format!("{cause}{n}"),
+            "act",
+        )
+    });
     let nodes = vec![node(1, |it| it.health.problems.extend(problems))];
     let mut screen = Screen::default();
     screen.update(Survey { nodes });
@@ -198,7 +207,11 @@ fn thousand_keys_fold_into_one_line() {
                     outboxes: vec![outbox],
                     ..bank(number)
                 };
-                let risk = Subject::new(Kind::Group, &key.name).risk("weak", "wait");
+                let risk = Subject::new(Kind::Group, &key.name).risk(
+                    crate::status::Code::VoterMissing,
+                    "weak",
+                    "wait",
+                );
                 status
                     .health
                     .problems
@@ -228,4 +241,17 @@ fn thousand_keys_fold_into_one_line() {
         assert!(lines.iter().any(|it| it.starts_with(start)), "{lines:#?}");
     }
     assert_eq!(survey.needed_for(survey.nodes[0].peer).len(), 1);
+}
+
+#[test]
+fn wrapping_never_breaks_a_command() {
+    let text = "or else run `mosaik keyed forget 'a/b c'` now";
+    for width in 30..60 {
+        let lines = super::top::wrapped(text, width);
+        let has = |part| lines.iter().any(|line| line.contains(part));
+        assert!(
+            has("`mosaik keyed forget 'a/b c'`") || (has("`mosaik status`") && !has("keyed")),
+            "{lines:?}"
+        );
+    }
 }

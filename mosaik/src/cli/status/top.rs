@@ -26,6 +26,7 @@ use crate::{
     insight::{Finding, Severity, Survey},
     network::Network,
     rt,
+    status::suggestion::commands_in,
 };
 
 /// How often the keyboard is read.
@@ -223,8 +224,8 @@ impl Screen {
     }
 }
 
-/// Breaks a text at spaces. A word that is wider than a line is broken anywhere.
-fn wrapped(text: &str, width: usize) -> Vec<String> {
+/// Breaks a text at spaces. A word that is wider than a line is broken anywhere, but a command never is.
+pub(super) fn wrapped(text: &str, width: usize) -> Vec<String> {
     let (mut lines, mut line) = (Vec::new(), String::new());
     let mut add = |piece: &str| {
         if line.len() > INDENT.len()
@@ -234,8 +235,13 @@ fn wrapped(text: &str, width: usize) -> Vec<String> {
         }
         line += piece;
     };
-    for word in text.split_inclusive(' ') {
+    let mut rest = text;
+    while let Some(word) = rest.split_inclusive(' ').next() {
+        let command = commands_in(rest).next().filter(|it| it.start < word.len());
+        let word = command.as_ref().map_or(word, |it| &rest[..it.end]);
+        rest = &rest[word.len()..];
         match INDENT.len() + tables::width(word) > width {
+            true if command.is_some() => add("(see `mosaik status`)"),
             true => word.split_inclusive(|_: char| true).for_each(&mut add),
             false => add(word),
         }

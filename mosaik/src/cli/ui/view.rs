@@ -15,7 +15,7 @@ use crate::{
     compact::VecMap,
     id::PeerId,
     insight::{Finding, Node, Survey},
-    status::{Group, Obstacle, Role, Severity},
+    status::{Code, Group, Obstacle, Role, Severity},
 };
 
 /// The most rows in a table.
@@ -86,6 +86,7 @@ impl Viewer {
     fn problem(&self, Finding { problem, nodes }: &Finding, survey: &Survey) -> Value {
         json!({
             "severity": problem.severity,
+            "code": problem.code,
             "subject": problem.subject,
             "cause": self.tracker.with_names(&problem.cause),
             "remedy": self.tracker.with_names(&problem.remedy),
@@ -105,7 +106,7 @@ impl Viewer {
                 "start the nodes, or check this machine's connection to them",
             ),
         };
-        json!({ "severity": Severity::Fault, "subject": { "kind": "network", "name": "" }, "cause": cause, "remedy": remedy, "nodes": [] })
+        json!({ "severity": Severity::Fault, "code": Code::NodeSilent, "subject": { "kind": "network", "name": "" }, "cause": cause, "remedy": remedy, "nodes": [] })
     }
 
     /// The rows of voters that are no longer in the catalog, or of the last nodes before an outage.

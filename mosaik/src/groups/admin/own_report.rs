@@ -11,6 +11,7 @@ use crate::{
         supervisor::facts::{GroupFacts, lag},
     },
     id::{GroupId, MemberId},
+    status::suggestion::shorten,
 };
 
 /// Maximum number of members in a report.
@@ -150,7 +151,7 @@ fn notes(status: &GroupStatus) -> Vec<String> {
         notes.push(format!("and {more} more"));
     }
     for note in &mut notes {
-        note.truncate(note.floor_char_boundary(MAX_NOTE));
+        shorten(note, MAX_NOTE);
     }
     notes
 }

@@ -8,6 +8,7 @@ use super::ask::Unanswered;
 use crate::{
     groups::common::note::Note,
     id::{GroupId, PeerId},
+    status::text::escaped,
 };
 
 /// The status of a group as its members report it, returned by
@@ -180,9 +181,7 @@ impl MemberReport {
     /// Escapes terminal control characters in the notes.
     pub(super) fn printable(mut self) -> Self {
         for note in &mut self.notes {
-            if note.contains(char::is_control) {
-                *note = note.escape_debug().to_string();
-            }
+            *note = escaped(note);
         }
         self
     }

@@ -5,7 +5,7 @@ use std::fmt;
 use crate::{
     compact::VecMap,
     rt::{self, Instant},
-    status::{Alert, Problem, Subject},
+    status::{Alert, Code, Problem, Subject, suggest},
 };
 
 /// After this many failures in a row, a task keeps failing.
@@ -69,8 +69,9 @@ impl TaskFailures {
 
     pub(crate) fn problem(&self, group: &Subject) -> Option<Problem> {
         const REMEDY: &str = "the node's log has the error";
+        let transfer = suggest("group transfer {}", &[&group.name]);
         let remedy = match moves_lead(self.blamed) {
-            true => "the node's log has the error, and `mosaik group transfer` tries another voter",
+            true => &format!("{REMEDY}; if this node still leads and others vote, run {transfer}"),
             false => REMEDY,
         };
         let has_turn = match self.retry {
@@ -80,9 +81,17 @@ impl TaskFailures {
         };
         Some(match self.keeps_failing() && has_turn {
             true => group
-                .fault(format!("{} keeps failing", self.task), remedy)
+                .fault(
+                    Code::TaskFailed,
+                    format!("{} keeps failing", self.task),
+                    remedy,
+                )
                 .raising(Alert::TaskFails),
-            false => group.risk(format!("{} has failed", self.task), REMEDY),
+            false => group.risk(
+                Code::TaskFailed,
+                format!("{} has failed", self.task),
+                REMEDY,
+            ),
         })
     }
 }

@@ -15,7 +15,7 @@ use crate::{
     id::{GroupId, keyed},
     rt::lock,
     status::{
-        Alert, Group, KeyedNames, Kind, Missing, Obstacle, Problem, Role, Subject, line_name,
+        Alert, Code, Group, KeyedNames, Kind, Missing, Obstacle, Problem, Role, Subject, line_name,
     },
 };
 
@@ -32,7 +32,7 @@ impl AllGroups {
                     let cause = format!("this host is starting: {why}");
                     found.push(
                         subject
-                            .risk(cause, "keep the other hosts running")
+                            .risk(Code::KeyPending, cause, "keep the other hosts running")
                             .blocking(),
                     );
                 }
@@ -128,8 +128,11 @@ impl AllGroups {
                     .iter()
                     .all(|it| it.group(directory).is_none())
             {
-                let fault =
-                    Subject::new(Kind::Group, &line.name).fault("no host runs", "start the hosts");
+                let fault = Subject::new(Kind::Group, &line.name).fault(
+                    Code::GroupOffline,
+                    "no host runs",
+                    "start the hosts",
+                );
                 problems.push(fault.raising(Alert::GroupOffline));
             }
             let outage = problems

@@ -16,7 +16,10 @@ use crate::{
         layer::Membership,
     },
     id::{MemberId, PeerId},
-    status::{Alert, Group, Kind, Missing, Obstacle, Problem, Role, Severity, Subject, Voter},
+    status::{
+        Alert, Code, Group, Kind, Missing, Obstacle, Problem, Role, Severity, Subject, Voter,
+        suggest,
+    },
 };
 
 /// Maximum number of groups without members that a status lists from the disk.
@@ -109,7 +112,8 @@ impl AllGroups {
         let (count, latest) = &self.node.disk_failures;
         (*count > 0).then(|| {
             let cause = format!("the disk has failed {count} time(s): {latest}");
-            node.risk(cause, "check the disk").raising(Alert::Incident)
+            node.risk(Code::DiskFailed, cause, "check the disk")
+                .raising(Alert::Incident)
         })
     }
 }
@@ -132,7 +136,9 @@ impl Report {
                 .without_disk
                 .keys()
                 .all(|name| is_ignored(name) || self.spared.contains(name)),
-            ..node.fault(cause, MEND_DISK).raising(Alert::DiskFailed)
+            ..node
+                .fault(Code::DiskFailed, cause, MEND_DISK)
+                .raising(Alert::DiskFailed)
         })
     }
 
@@ -141,7 +147,11 @@ impl Report {
         let (count, names) = (self.without_room.len(), listed(self.without_room.iter()));
         let cause =
             format!("the disk has {NO_ROOM} of {count} group(s) ({names}), so their logs grow");
-        let risk = node.risk(cause, "free some space, or enlarge the disk");
+        let risk = node.risk(
+            Code::DiskNearlyFull,
+            cause,
+            "free some space, or enlarge the disk",
+        );
         (count > 0).then(|| risk.raising(Alert::DiskNearlyFull))
     }
 
@@ -149,14 +159,17 @@ impl Report {
     fn unlisted(&self, node: &Subject) -> Option<Problem> {
         Some(match self.unlisted.as_ref()? {
             Unlisted::Opening => node.risk(
+                Code::NodeStarting,
                 "the logs in the data directory are still being opened",
                 "if this lasts, check the disk",
             ),
             Unlisted::Failed(why) => node.fault(
+                Code::DiskFailed,
                 format!("the logs in the data directory cannot be listed: {why}"),
                 "check the disk; damaged logs heal once the program joins its groups and their other voters run",
             ).raising(Alert::DiskFailed),
             Unlisted::Lost(marker) => node.risk(
+                Code::FileDamaged,
                 "the list of its groups was lost with its damaged logs",
                 &format!(
                     "once all its groups are online, remove {}",
@@ -184,13 +197,13 @@ impl Report {
             let subject = Subject::new(Kind::Group, &log.name.unwrap_or_else(|| id.short()));
             if running.is_empty() {
                 let cause = "its log is in the data directory, but no member runs with that log";
-                return Some(subject.fault(cause, JOIN_OR_LEAVE));
+                return Some(subject.fault(Code::LogUnjoined, cause, JOIN_OR_LEAVE));
             }
             // A recovery also changes the charter, so the log may just be old.
             let cause =
                 "its log is in the data directory, but the members run with another charter";
             let differs = log.charter.is_some_and(|it| !running.contains(&it));
-            differs.then(|| subject.risk(cause, JOIN_OR_LEAVE))
+            differs.then(|| subject.risk(Code::LogUnjoined, cause, JOIN_OR_LEAVE))
         });
         let (faults, risks): (Vec<_>, _) = problems.partition(|it| it.severity == Severity::Fault);
         self.problems
@@ -205,7 +218,8 @@ impl Report {
             }
             SnapshotFailure::State(_) => "correct the program, or remove the value with a command",
         };
-        self.problems.push(group.risk(failure.to_string(), remedy));
+        self.problems
+            .push(group.risk(Code::SnapshotFailed, failure.to_string(), remedy));
     }
 
     /// Adds a member or a client. Of several handles of one group, the first gives the role.
@@ -226,8 +240,16 @@ impl Report {
                 self.problems.push(problem);
             }
             if status.is_younger {
-                let remedy = "export the charter that shall not continue, and end it with `mosaik group end`";
-                let mut fault = subject.fault(YOUNGER, remedy);
+                let end = suggest("group end --charter ID {}", &[&subject.name]);
+                // A topic has no export, and a backup refuses two charters.
+                let save = if group.topic.is_some() {
+                    "copy a data directory of"
+                } else {
+                    "export"
+                };
+                let remedy =
+                    &format!("{save} the charter that shall not continue, and end it with {end}");
+                let mut fault = subject.fault(Code::FoundedTwice, YOUNGER, remedy);
                 fault.blocks_readiness = weight != Weight::Slight;
                 self.problems.push(fault);
             }
@@ -251,7 +273,7 @@ impl Report {
             // The failure's own text can hold the application's data.
             let cause = "the switch to the new types has failed";
             self.problems
-                .push(subject.risk(cause, "`mosaik group show` tells why"));
+                .push(subject.risk(Code::SwitchFailed, cause, &details(&subject)));
         }
         match self.groups.get_mut(&group.name) {
             _ if side == Side::Client && facts.family().is_some() => {}
@@ -378,13 +400,17 @@ fn disk_failure(status: &GroupStatus) -> Option<&String> {
 
 fn offline(subject: &Subject, status: &GroupStatus, group: &Group) -> Option<Problem> {
     let waits = group.waits.as_ref()?;
-    let alert = match status.unavailable {
-        Some(Unavailable::CommandsLost(_)) => Alert::CommandsLost,
-        None if group.is_catching_up && group.role != Role::Ended => Alert::MemberLags,
-        _ => Alert::GroupOffline,
+    let (code, alert) = match status.unavailable {
+        Some(Unavailable::CommandsLost(_)) => (Code::CommandsLost, Alert::CommandsLost),
+        Some(Unavailable::AwaitsRestore) => (Code::AwaitsRestore, Alert::GroupOffline),
+        Some(Unavailable::NoQuorum { .. }) => (Code::NoQuorum, Alert::GroupOffline),
+        None if group.is_catching_up && group.role != Role::Ended => {
+            (Code::MemberLags, Alert::MemberLags)
+        }
+        _ => (Code::GroupOffline, Alert::GroupOffline),
     };
     let obstacle = check_name(&group.name).map_or(Obstacle::Name, |_| waits.obstacle);
-    let fault = subject.fault(&waits.cause, remedy(status, obstacle));
+    let fault = subject.fault(code, &waits.cause, &remedy(status, group, obstacle));
     Some(fault.raising(alert).blocking())
 }
 
@@ -432,18 +458,31 @@ fn refusal(why: &Refusal) -> Obstacle {
     }
 }
 
-fn remedy(status: &GroupStatus, obstacle: Obstacle) -> &'static str {
-    match (&status.unavailable, obstacle) {
+fn details(group: &Subject) -> String {
+    let show = suggest("group show {}", &[&group.name]);
+    format!("{show} has the details")
+}
+
+fn remedy(status: &GroupStatus, group: &Group, obstacle: Obstacle) -> String {
+    let show = suggest("group show {}", &[&group.name]);
+    let recover = suggest("group recover --at PEER {}", &[&group.name]);
+    let end = suggest("group end --charter ID {}", &[&group.name]);
+    let remedy: &str = match (&status.unavailable, obstacle) {
+        // Lifting the wait of the nodes opens no key.
+        (Some(Unavailable::AwaitsRestore), _) if group.is_key == Some(true) => {
+            let delete = suggest("keyed delete --force {}", &[&group.name]);
+            return format!("finish `mosaik restore DIR`, or give the key up with {delete}");
+        }
         (Some(Unavailable::AwaitsRestore), _) => TAKES_RESTORE,
         (Some(Unavailable::Storage { .. }), _) => MEND_DISK,
         (Some(Unavailable::NoQuorum { .. }), _) if !status.refusals.is_empty() => {
-            "members refuse each other, so check their tickets, keys and types with `mosaik explain`"
+            "members refuse each other, so check their tickets, keys and types with `mosaik explain NODE`"
         }
         (Some(Unavailable::NoQuorum { .. }), _) => {
-            "bring the missing voters back, or see `mosaik group recover` if they are lost"
+            &format!("bring the missing voters back, or see {recover} if they are lost")
         }
         _ if status.held.is_some() || status.is_held_elsewhere => {
-            "bring the voters back, or see `mosaik group recover` and `mosaik group end` if they are lost"
+            &format!("bring the voters back, or see {recover} and {end} if they are lost")
         }
         _ if status.awaits_named_founders && status.refusals.is_empty() => {
             "start the nodes that found the group, and give all nodes the same `founded_by`"
@@ -452,37 +491,50 @@ fn remedy(status: &GroupStatus, obstacle: Obstacle) -> &'static str {
         (_, Obstacle::Name) => "correct the name",
         (_, Obstacle::Type) => Obstacle::TYPE_REMEDY,
         (_, Obstacle::Ticket) => "give the node the group's key and a valid ticket",
-        _ => "if this lasts, ask the members with `mosaik group show`",
-    }
+        _ => &format!("if this lasts, ask the members with {show}"),
+    };
+    remedy.into()
 }
 
 /// The reasons not to rely on a member that is online.
 fn reservations(subject: &Subject, status: &GroupStatus, weight: Weight) -> Vec<Problem> {
     let mut found = Vec::new();
     if status.awaits_vote && weight != Weight::Slight {
+        let remove = suggest("group remove {} ID", &[&subject.name]);
         let remedy =
-            "wait for `evict_after`, bring the voter back, or retire it with `mosaik group remove`";
-        found.push(subject.risk(AWAITS_VOTE, remedy).blocking());
+            &format!("wait for `evict_after`, bring the voter back, or retire it with {remove}");
+        found.push(
+            subject
+                .risk(Code::AwaitsVote, AWAITS_VOTE, remedy)
+                .blocking(),
+        );
     }
     if status.awaits_files {
-        let remedy = "keep the other members running; `mosaik topic show` shows the progress";
-        found.push(subject.risk(AWAITS_FILES, remedy).blocking());
+        let show = suggest("topic show {}", &[subject.topic()]);
+        let remedy = &format!("keep the other members running; {show} shows the progress");
+        found.push(
+            subject
+                .risk(Code::SegmentsMissing, AWAITS_FILES, remedy)
+                .blocking(),
+        );
     }
     if let Some(difference) = &status.open_difference {
         let cause = format!("replicas differ: {difference}");
-        let fault = subject.fault(cause, "compare the members with `mosaik group verify`");
+        let verify = suggest("group verify {}", &[&subject.name]);
+        let repair = suggest("group repair --from PEER {}", &[&subject.name]);
+        let remedy = format!("compare the members with {verify}; {repair} chooses a state");
+        let fault = subject.fault(Code::ReplicasDiffer, cause, &remedy);
         found.push(fault.raising(Alert::ReplicasDiffer));
     }
     if status.has_low_tokens {
         let remedy = "run mosaik 0.1.3 or later on all writers, and bring back or remove missing members; the tokens then rise";
-        found.push(subject.fault(LOW_TOKENS, remedy));
+        found.push(subject.fault(Code::TokensLow, LOW_TOKENS, remedy));
     }
     found
 }
 
 /// The problems that do not take the group offline. All members use the same words, so that a survey lists each once.
 fn risks(subject: &Subject, status: &GroupStatus, group: &Group) -> Vec<Problem> {
-    const SHOW: &str = "`mosaik group show` has the details";
     let mut found = Vec::new();
     let missing = group.voters.iter().filter(|voter| voter.missing.is_some());
     let missing: Vec<_> = missing.map(|voter| voter.peer.short()).collect();
@@ -497,13 +549,27 @@ fn risks(subject: &Subject, status: &GroupStatus, group: &Group) -> Vec<Problem>
             missing.join(" and voter ")
         );
         // A successor with the same name may have taken the vote by the time that the operator acts.
-        let remedy = "bring it back, or retire it with `mosaik group remove` and its id; `mosaik group show` has the reason";
-        found.push(subject.risk(cause, remedy).raising(match group.spare {
-            Some(0) => Alert::NoVoterToSpare,
-            _ => Alert::VoterMissing,
-        }));
+        let remove = suggest("group remove {} {}", &[&subject.name, &missing[0]]);
+        let otherwise = match group.is_key {
+            // The directory chooses the members of a key.
+            Some(true) => "run a further host, which takes the key after `evict_after`",
+            _ => &format!("retire it with {remove}"),
+        };
+        let remedy = &format!("bring it back, or {otherwise}; {}", details(subject));
+        found.push(
+            subject
+                .risk(Code::VoterMissing, cause, remedy)
+                .raising(match group.spare {
+                    Some(0) => Alert::NoVoterToSpare,
+                    _ => Alert::VoterMissing,
+                }),
+        );
     } else if group.spare == Some(0) && group.voters.len() < status.founders {
-        let risk = subject.risk(spare, "start further members, until three vote");
+        let risk = subject.risk(
+            Code::TooFewVoters,
+            spare,
+            "start further members, until three vote",
+        );
         found.push(risk.raising(Alert::NoVoterToSpare));
     }
     found.extend(filling_sessions(subject, group.sessions));
@@ -511,13 +577,13 @@ fn risks(subject: &Subject, status: &GroupStatus, group: &Group) -> Vec<Problem>
         status
             .clock
             .iter()
-            .map(|note| subject.risk(note, "correct the machine's clock")),
+            .map(|note| subject.risk(Code::ClockWrong, note, "correct the machine's clock")),
     );
     found.extend(
         status
             .conflicts
             .iter()
-            .map(|other| subject.fault(other.to_string(), SHOW)),
+            .map(|other| subject.fault(Code::FoundedTwice, other.to_string(), &details(subject))),
     );
     found
 }
@@ -528,22 +594,24 @@ fn filling_sessions(subject: &Subject, open: u64) -> Option<Problem> {
     let limit = MAX_SESSIONS as u64;
     if open >= limit {
         let cause = format!("all {limit} sessions are open, so new callers get `Busy`");
-        return Some(subject.fault(cause, REMEDY));
+        return Some(subject.fault(Code::SessionsFilling, cause, REMEDY));
     }
     (open >= limit / 4).then(|| {
         let cause = format!("at least a quarter of its {limit} sessions are open");
-        subject.risk(cause, REMEDY)
+        subject.risk(Code::SessionsFilling, cause, REMEDY)
     })
 }
 
 fn timer_loop(subject: &Subject, Looping { method, starves }: Looping) -> Problem {
     let cause = format!("the timer `{method}` keeps being set to a time that has passed");
+    let timers = suggest("group timers {}", &[&subject.name]);
     match starves {
         true => subject.fault(
+            Code::TimerLoop,
             format!("{cause}, so no later timer fires"),
             "bring back or remove missing members, and run mosaik 0.1.3 or later on all members and observers",
         ),
-        false => subject.risk(cause, "find its key with `mosaik group timers`, and let the program cancel it or set a later time"),
+        false => subject.risk(Code::TimerLoop, cause, &format!("find its key with {timers}, and let the program cancel it or set a later time")),
     }
 }
 
@@ -554,6 +622,7 @@ fn crowded_zone(facts: &GroupFacts) -> Option<Problem> {
     let (held, zone) = zones.iter().map(count).max()?;
     (facts.spans_zones && all > 1 && held > all / 2).then(|| {
         Subject::new(Kind::Group, &facts.name).risk(
+            Code::ZoneCrowded,
             format!(
                 "zone `{}` holds {held} of {all} voters, so its loss stops the group",
                 zone.escape_debug()
@@ -570,27 +639,37 @@ fn incidents(subject: &Subject, facts: &GroupFacts) -> Vec<Problem> {
         && status.open_difference.is_none()
     {
         let cause = format!("replicas have differed {count} time(s): {latest}");
+        let verify = suggest("group verify {}", &[&subject.name]);
         let remedy =
-            "make the commands deterministic, and compare the members with `mosaik group verify`";
-        found.push(subject.fault(cause, remedy).raising(Alert::ReplicasDiffer));
+            &format!("make the commands deterministic, and compare the members with {verify}");
+        found.push(
+            subject
+                .fault(Code::ReplicasDiffered, cause, remedy)
+                .raising(Alert::ReplicasDiffer),
+        );
     }
     if let (count @ 1.., latest) = &status.lost_commands {
         let cause = format!("commands were lost {count} time(s): {latest}");
-        let fault = subject.fault(cause, "check the application's data");
+        let fault = subject.fault(Code::CommandsLost, cause, "check the application's data");
         found.push(fault.raising(Alert::CommandsLost));
     }
     for (outbox, (first, last)) in &facts.early_sends {
         let cause = format!(
             "the outbox `{outbox}` has dropped the messages of versions {first} to {last}, because it opens only at the switch"
         );
-        let remedy = "switch with `mosaik group upgrade`, and make up for those messages; a command can ask `Outbox::is_open` first";
-        found.push(subject.fault(cause, remedy));
+        let upgrade = suggest("group upgrade {}", &[&subject.name]);
+        let remedy = &format!(
+            "finish the deployment, switch with {upgrade}, and make up for those messages; a command can ask `Outbox::is_open` first"
+        );
+        found.push(subject.fault(Code::MessagesDropped, cause, remedy));
     }
-    let mut add =
-        |cause: String, remedy| found.push(subject.risk(cause, remedy).raising(Alert::Incident));
+    let mut add = |code, cause: String, remedy| {
+        found.push(subject.risk(code, cause, remedy).raising(Alert::Incident))
+    };
     if let (count @ 1.., latest) = &status.timer_panics {
         let method = &latest.method;
         add(
+            Code::TimerPanicked,
             format!("{count} timer(s) have panicked, and were dropped; the latest is `{method}`"),
             "find the keys and the panics in the node's log, and set those timers again",
         );
@@ -599,6 +678,7 @@ fn incidents(subject: &Subject, facts: &GroupFacts) -> Vec<Problem> {
     let count = status.damaged_snapshots.saturating_add(rewritten);
     if count > 0 && !matches!(status.unavailable, Some(Unavailable::Storage { .. })) {
         add(
+            Code::FileDamaged,
             format!("a snapshot was found damaged {count} time(s)"),
             "check the disk",
         );
@@ -608,7 +688,7 @@ fn incidents(subject: &Subject, facts: &GroupFacts) -> Vec<Problem> {
             "recovery {} could not fence all former voters, which may still acknowledge commands",
             status.refounded
         );
-        add(cause, "keep those nodes stopped");
+        add(Code::VotersUnfenced, cause, "keep those nodes stopped");
     }
     found
 }

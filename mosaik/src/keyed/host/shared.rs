@@ -31,7 +31,7 @@ use crate::{
     },
     outbox::{self, Undelivered},
     rt::{self, lock, watch},
-    status::{self, Alert, Problem, Severity, Subject, line_name},
+    status::{self, Alert, Code, Problem, Severity, Subject, line_name, suggest},
     wire::{self, EncodeError},
 };
 
@@ -39,8 +39,6 @@ use crate::{
 const STAYS_LISTED: Duration = Duration::from_secs(8);
 /// The most problems that a host lists.
 const MAX_PROBLEMS: usize = 16;
-/// The remedy for a problem that usually ends by itself.
-pub(super) const WATCH: &str = "if this lasts, see `mosaik keyed list` and the node's log";
 
 /// The functions that need the program's types.
 #[derive(Clone, Copy)]
@@ -91,14 +89,19 @@ impl Host {
     }
 
     /// A problem that needs an operator.
-    pub(super) fn fault(&self, cause: String, remedy: &str) -> Problem {
+    pub(super) fn fault(&self, code: Code, cause: String, remedy: &str) -> Problem {
         self.subject()
-            .fault(cause, remedy)
+            .fault(code, cause, remedy)
             .raising(Alert::KeysStuck)
     }
 
-    pub(super) fn risk(&self, cause: String, remedy: &str) -> Problem {
-        self.subject().risk(cause, remedy)
+    pub(super) fn risk(&self, code: Code, cause: String, remedy: &str) -> Problem {
+        self.subject().risk(code, cause, remedy)
+    }
+
+    pub(super) fn watch_advice(&self) -> String {
+        let list = suggest("keyed list {}", &[&self.access.family]);
+        format!("if this lasts, see {list} and the node's log")
     }
 
     fn subject(&self) -> Subject {
@@ -120,12 +123,14 @@ impl Host {
         members
             .filter(|member| strangers.iter().any(|it| differs(it, member.id())))
             .map(|member| {
+                let end = suggest("group end --charter ID {}", &[self.directory.name()]);
                 self.fault(
+                    Code::FoundedTwice,
                     format!(
                         "`{}` has a second history under another directory",
                         member.name()
                     ),
-                    "end one charter of the directory with `mosaik group end`",
+                    &format!("end one charter of the directory with {end}"),
                 )
             })
             .collect()
@@ -280,20 +285,24 @@ impl KeyHost for Host {
                 let cause = format!(
                     "this node has set another history of `{name}` aside, and saved it in `groups/exports`"
                 );
-                problems.push(self.fault(cause, "`mosaik keyed forget` ends that"));
+                let forget = suggest("keyed forget {}", &[&name]);
+                let remedy = format!("{forget} erases that history, and keeps the export");
+                problems.push(self.fault(Code::KeySetAside, cause, &remedy));
             }
-            problems.extend(
-                held.failure
-                    .as_ref()
-                    .map(|why| self.risk(format!("`{}`: {why}", self.access.name(key)), WATCH)),
-            );
+            problems.extend(held.failure.as_ref().map(|why| {
+                self.risk(
+                    Code::KeyPending,
+                    format!("`{}`: {why}", self.access.name(key)),
+                    &self.watch_advice(),
+                )
+            }));
         }
         if problems.len() > MAX_PROBLEMS {
             let more = problems.split_off(MAX_PROBLEMS - 1);
             let cause = format!("{} more keys have problems", more.len());
             problems.push(match more.iter().any(|it| it.severity == Severity::Fault) {
-                true => self.fault(cause, WATCH),
-                false => self.risk(cause, WATCH),
+                true => self.fault(Code::MoreKeys, cause, &self.watch_advice()),
+                false => self.risk(Code::MoreKeys, cause, &self.watch_advice()),
             });
         }
         problems

@@ -11,7 +11,7 @@ use tracing::{debug, warn};
 use super::{
     keeper::Keeper,
     records::Records,
-    shared::{Host, Kind, WATCH},
+    shared::{Host, Kind},
 };
 use crate::{
     compact::VecMap,
@@ -24,7 +24,7 @@ use crate::{
         proto::directory::{Directory, Generation, KeyPhase, Step},
     },
     rt::{self, Instant, fs, lock, watch},
-    status::Problem,
+    status::{Code, Problem, suggest},
 };
 
 const TICK: Duration = Duration::from_secs(1);
@@ -95,6 +95,7 @@ async fn open_stored(host: &Arc<Host>) -> Vec<std::path::PathBuf> {
             Err(error) => {
                 warn!(%error, "the records of the keys cannot be read");
                 *lock(&host.problems) = vec![host.fault(
+                    Code::DiskFailed,
                     format!("the folder `keyed` in the data directory cannot be read: {error}"),
                     "check the disk, and the permissions of the folder",
                 )];
@@ -158,6 +159,7 @@ async fn oversee(host: &Host, mut damaged: Vec<std::path::PathBuf>) {
         damaged.retain(|path| fs::exists(path).unwrap_or(true));
         let mut problems = Vec::from_iter(damaged.iter().map(|path| {
             host.fault(
+                Code::FileDamaged,
                 format!(
                     "{} is damaged, so this node cannot host that key",
                     path.display()
@@ -168,9 +170,11 @@ async fn oversee(host: &Host, mut damaged: Vec<std::path::PathBuf>) {
         let mut silent = Vec::new();
         if host.directory.is_leader() && host.directory.is_online() {
             if host.directory.look(Directory::check_whole).is_err() {
+                let adopt = suggest("keyed adopt {}", &[&host.access.family]);
                 problems.push(host.fault(
+                    Code::KeysForeign,
                     "a host has keys of another directory".into(),
-                    "start all hosts, and run `mosaik keyed adopt`",
+                    &format!("start all hosts, and run {adopt}"),
                 ));
             }
             silent = host.directory.look(|it| {
@@ -229,22 +233,27 @@ async fn thaw(host: &Host) {
 
 fn describe(host: &Host, key: &str, phase: KeyPhase) -> Problem {
     let name = host.access.name(key);
-    match phase {
-        KeyPhase::Planned => host.risk(
+    let delete = suggest("keyed delete --force {}", &[&name]);
+    let forget = suggest("keyed forget {}", &[&name]);
+    match phase { KeyPhase::Planned => host.risk(
+            Code::KeyPending,
             format!("`{name}` is planned, but its hosts have not founded it yet"),
-            WATCH,
+            &host.watch_advice(),
         ),
         KeyPhase::Founded => host.fault(
+            Code::KeyUnhosted,
             format!("no running host holds `{name}`"),
-            "bring its hosts back, or restore it from a backup",
+            &format!("bring its hosts back; if they are gone for good, run {delete}, and then restore it from a backup"),
         ),
         KeyPhase::Restored => host.fault(
+            Code::KeyUnhosted,
             format!("`{name}` is in the restored directory, but no running host holds it"),
-            "bring its hosts back, finish the restore, or run `mosaik keyed delete --force`",
+            &format!("bring its hosts back, finish the restore, or run {delete}"),
         ),
         KeyPhase::Deleting => host.risk(
+            Code::KeyNotErased,
             format!("`{name}` is deleted, but most of its hosts have not erased it"),
-            "if they are gone for good, run `mosaik keyed forget`",
+            &format!("if they are gone for good, run {forget}"),
         ),
     }
 }

@@ -24,7 +24,7 @@ use crate::{
     rt::{self, lock},
 };
 
-const OVERSIZED: &str = "deploy an effect with a smaller output, which then runs again; `mosaik outbox skip` gives its `then` up";
+const OVERSIZED: &str = "deploy an effect with a smaller output, which then runs again";
 
 pub(super) struct Effects<'a> {
     outbox: &'a OwnOutbox<'a>,

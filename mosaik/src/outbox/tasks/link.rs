@@ -39,8 +39,7 @@ const DROP_DELAY: Duration = Duration::from_millis(50);
 const POLL: Duration = Duration::from_millis(500);
 /// The interval at which an idle link asks, because an import can replace the receiver's state unnoticed.
 const IDLE_POLL: Duration = Duration::from_secs(1);
-const OVERSIZED: &str =
-    "`mosaik outbox show` has its number, and `skip` gives it up; send such data in parts";
+const OVERSIZED: &str = "send such data in parts";
 const UNCONFIRMED: &str = "no majority of the receiver's voters confirms the delivered messages; see `mosaik group verify`";
 
 pub(super) struct Link<'a> {

@@ -7,7 +7,7 @@ use crate::{
     id::keyed::group_name,
     outbox::state::{lanes::lane_name, ledger::Lease, queue::Queue},
     rt,
-    status::{Alert, Kind, OutboxFlow, OutboxStatus, Problem, Subject},
+    status::{Alert, Code, Kind, OutboxFlow, OutboxStatus, Problem, Subject, suggest},
 };
 
 /// A failing outbox is a fault once its oldest message has this age, in milliseconds. An election takes less.
@@ -76,10 +76,15 @@ impl Report {
             report.leases.extend(&head.holds);
         }
         if is_full {
+            let list = suggest("outbox list {}", &[&subject.name]);
             let cause = "its outboxes are full, so it refuses commands as `Busy`";
             report.problems.push(
                 subject
-                    .fault(cause, "`mosaik outbox list` shows the backlogs")
+                    .fault(
+                        Code::OutboxFull,
+                        cause,
+                        &format!("{list} shows the backlogs"),
+                    )
                     .raising(Alert::OutboxFull),
             );
         }
@@ -159,7 +164,10 @@ impl Report {
                 all.name,
                 problems.count() + 1
             ),
-            remedy: "`mosaik outbox list` shows all lanes".into(),
+            remedy: format!(
+                "{} shows all lanes",
+                suggest("outbox list {}", &[&subject.name])
+            ),
             ..next
         }));
     }
@@ -210,49 +218,70 @@ fn problem(
     trouble: Option<&Trouble>,
     is_restoring: bool,
 ) -> Option<Problem> {
-    use Alert::{OutboxDown, OutboxLags, OutboxStuck};
     let age = outbox.oldest_millis;
-    let (alert, remedy) = match trouble {
+    if !is_restoring && trouble.is_none() && age < SLOW {
+        return None;
+    }
+    let names = [subject.name.as_str(), &outbox.name];
+    let show = suggest("outbox show {} {}", &names);
+    let retry = suggest("outbox retry {} {}", &names);
+    let resume = suggest("outbox resume {} {}", &names);
+    let skip = suggest("outbox skip {} {} NUMBER", &names);
+    let skip_all = suggest("outbox skip --through {} {} NUMBER", &names);
+    let (code, remedy) = match trouble {
         _ if is_restoring => (
-            OutboxDown,
-            "finish `mosaik restore`, or run `mosaik outbox resume`",
+            Code::OutboxHeld,
+            format!("finish `mosaik restore DIR`, or run {resume}"),
         ),
-        None if age < SLOW => return None,
-        None if outbox.flow == OutboxFlow::Held => {
-            (OutboxLags, "wait for the backup, or interrupt it")
-        }
+        None if outbox.flow == OutboxFlow::Held => (
+            Code::OutboxHeld,
+            "wait for the backup, or interrupt it".into(),
+        ),
         None => (
-            OutboxLags,
-            "send less, or speed up the receiver or the effect",
+            Code::OutboxLags,
+            "send less, or speed up the receiver or the effect".into(),
         ),
         Some(Trouble::Waiting(_)) => (
-            OutboxStuck,
-            "restore both groups from one backup, or run `mosaik outbox resume`",
+            Code::OutboxWaits,
+            format!("restore both groups from one backup, or run {resume}"),
         ),
         Some(Trouble::Blocked(_)) => (
-            OutboxStuck,
-            "`mosaik outbox show` prints the message; correct the program on all nodes and `retry`, or `skip`",
+            Code::OutboxBlocked,
+            format!(
+                "{show} prints the message; correct the program on all nodes and run {retry}, or run {skip}"
+            ),
         ),
-        Some(Trouble::Stuck { remedy, .. }) => (OutboxStuck, *remedy),
+        Some(Trouble::Stuck { remedy, .. }) => (
+            Code::OutboxStuck,
+            format!("{remedy}; {show} has the message's number, and {skip} gives it up"),
+        ),
         _ if age < FAILING && age > 0 || outbox.backlog == 0 => return None,
         Some(Trouble::Absent) => (
-            OutboxDown,
-            "create the key, or start its hosts; `mosaik outbox skip --through` gives the messages up",
+            Code::OutboxDown,
+            format!("create the key, or start its hosts; {skip_all} gives the messages up"),
         ),
-        Some(Trouble::Refused(_)) => (OutboxDown, "mend the outboxes of those groups"),
+        Some(Trouble::Refused(_)) => (Code::OutboxDown, "mend the outboxes of those groups".into()),
         Some(Trouble::Down(_)) if outbox.to.is_some() => (
-            OutboxDown,
-            "start or update the receiver; the delivery then continues by itself",
+            Code::OutboxDown,
+            "start or update the receiver; the delivery then continues by itself".into(),
         ),
         Some(Trouble::Down(_)) => (
-            OutboxDown,
-            "the leader's log has the error; the effect is retried, and `mosaik outbox skip` gives a message up",
+            Code::OutboxDown,
+            format!(
+                "the leader's log has the error; the effect is retried, and {skip} gives a message up"
+            ),
         ),
+    };
+    let alert = match code {
+        Code::OutboxHeld if is_restoring => Alert::OutboxDown,
+        Code::OutboxHeld | Code::OutboxLags => Alert::OutboxLags,
+        Code::OutboxDown => Alert::OutboxDown,
+        _ => Alert::OutboxStuck,
     };
     let cause = format!("its {outbox}");
     let problem = match alert {
-        OutboxLags => subject.risk(cause, remedy),
-        _ => subject.fault(cause, remedy),
+        Alert::OutboxLags => subject.risk(code, cause, &remedy),
+        _ => subject.fault(code, cause, &remedy),
     };
     Some(problem.raising(alert))
 }
@@ -261,11 +290,13 @@ fn crowded(subject: &Subject, table: &str, room: u64, keys: u64) -> Option<Probl
     let remedy = "deploy a greater `limit` or a shorter window in `#[remember]`";
     match room {
         0 => Some(subject.fault(
+            Code::TableFilling,
             format!("its table `{table}` has {keys} keys, so it refuses new keys as `Busy`"),
             remedy,
         )),
         _ => (room < keys / 10).then(|| {
             subject.risk(
+                Code::TableFilling,
                 format!("its table `{table}` has over 90 % of its {keys} keys"),
                 remedy,
             )

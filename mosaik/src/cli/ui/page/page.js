@@ -108,11 +108,11 @@ function drawHeader() {
 }
 
 function drawProblems() {
-  const row = ({ severity, subject, cause, remedy, nodes }) => {
+  const row = ({ severity, subject, cause, remedy, code, nodes }) => {
     const reporters = nodes.filter((name) => name !== subject.name || subject.kind !== "node");
     const seen = reporters.length ? ` · on ${some(reporters)}` : "";
     const text = [subject.kind, subject.name && " ", html("b", {}, subject.name), ": ", prose(cause), " "];
-    const advice = html("small", {}, "→ ", prose(remedy), seen);
+    const advice = html("small", {}, "→ ", prose(remedy), seen, ` [${code}]`);
     return html("div", { class: `problem ${severity}` }, marked("", severity, severity), html("p", {}, text, advice));
   };
   const more = view.problems.length - FIRST_PROBLEMS;

@@ -13,6 +13,7 @@ use crate::{
         },
     },
     id::MemberId,
+    status::suggest,
 };
 
 /// A replica that has caught up stays online while it lags by fewer entries than this.
@@ -149,9 +150,8 @@ fn waits_for_charter(host: &Host) -> Option<String> {
     followed.no_quorum?;
     let (charter, source) = (running.charter().charter_id, followed.source?);
     Some(format!(
-        "charter {charter}, held by {source}, has no quorum as far as that member knows; `mosaik group show {}` \
-         asks all members",
-        host.shared().name()
+        "charter {charter}, held by {source}, has no quorum as far as that member knows; {} asks all members",
+        suggest("group show {}", &[host.shared().name()])
     ))
 }
 

@@ -58,6 +58,7 @@ use crate::{
     },
     id::MemberId,
     rt::{self, Instant, watch},
+    status::suggest,
 };
 
 /// How often a survivor repeats its report.
@@ -752,14 +753,14 @@ fn step(
 
 /// Describes the wait of a charter that has yielded to `other`.
 fn why_yields(host: &Host, rivals: &Rivals, ours: CharterId, other: CharterId) -> String {
-    let name = host.shared().name();
+    let show = suggest("group show {}", &[host.shared().name()]);
     let has = match rivals.serves(other) {
         true => "has a quorum",
         false => "had a quorum when it was last seen",
     };
     format!(
         "charter {other} of the group {has}, and this one, {ours}, has none as far as this member knows. An \
-         operator must choose between them; `mosaik group show {name}` asks all members"
+         operator must choose between them; {show} asks all members"
     )
 }
 
