@@ -1,9 +1,13 @@
 //! `mosaik restore` into a network that awaits it, and the safeguards of `--replace`.
 
-use mosaik::*;
+use mosaik::{insight::Code, *};
 use mosaik_tests::{extends, machines::Counter, within};
 
-use crate::{site::Site, terminal::World};
+use crate::{
+    remedies::{advised, until_green},
+    site::Site,
+    terminal::World,
+};
 
 /// A network of one node.
 struct Counters {
@@ -92,7 +96,9 @@ async fn waiting_network_is_lifted_without_a_backup() {
         "awaits a restore",
     );
     site.check(&["restore"], 2, "<DIR>");
-    site.check(&["restore", "--lift"], 0, "no longer awaits");
+    let lift = advised(&site.nodes, Code::AwaitsRestore, "restore --lift").await;
+    site.check(&Vec::from_iter(lift.split(' ')), 0, "no longer awaits");
+    until_green(&site.nodes, &[]).await;
     assert_eq!(site.add("counts", 1).await, 1);
 }
 

@@ -7,11 +7,16 @@ use std::{
 
 use mosaik::{
     Ctx,
+    insight::Code,
     outbox::{EffectKey, Outbox},
 };
 use mosaik_tests::{until, within};
 
-use crate::{site::Site, terminal::World};
+use crate::{
+    remedies::{advised, until_green},
+    site::Site,
+    terminal::World,
+};
 
 /// A change of this value stands for a build that behaves differently.
 static FIRST_PAID: AtomicU64 = AtomicU64::new(0);
@@ -62,7 +67,11 @@ async fn contradicted_state_is_taken_only_on_request() {
 
     let dir = site.path("backup");
     let peer = network.local().id();
-    let repair = format!("group repair bills --from {peer}");
+    let repair = advised(&site.nodes, Code::ReplicasDiffer, "group repair")
+        .await
+        .replace("PEER", &peer.to_string());
+    let (listed, ..) = crate::operating::run(site.command(&["outbox", "list"])).await;
+    assert!(listed.concat().contains("runs no outbox"), "{listed:?}");
     for (line, code, words) in [
         (
             format!("backup {dir} --timeout 2s"),
@@ -88,6 +97,7 @@ async fn contradicted_state_is_taken_only_on_request() {
     }
     settle(&bills, 3).await;
     assert_eq!(PAYMENTS.load(SeqCst), 4);
+    until_green(&site.nodes, &[Code::ReplicasDiffered]).await;
 
     check(
         &site,

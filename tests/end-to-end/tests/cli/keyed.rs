@@ -5,12 +5,14 @@ use std::{cell::Cell, time::Duration};
 use futures::{StreamExt as _, future::join_all, stream};
 use mosaik::{
     Builder, Ctx,
+    insight::Code,
     keyed::Keyed,
     outbox::{Inbox, KeyedOutbox},
 };
 use mosaik_tests::{extends, loopback, within};
 
 use crate::{
+    remedies::{advised, until_green},
     site::Site,
     terminal::{Mosaik, World},
     value,
@@ -270,7 +272,7 @@ async fn moved_key_is_lost_with_its_host_and_restored() {
         builder.data_dir(site.path(name)).build().await.unwrap()
     };
     // The third host keeps the directory's quorum.
-    let (other, _third) = (host("other").await, host("third").await);
+    let (other, third) = (host("other").await, host("third").await);
     let [from, to] = [&site.nodes[0], &other].map(|it| it.local().id());
     site.check(
         &format!("keyed move purse/1 --from {from} --to {to}"),
@@ -299,15 +301,20 @@ async fn moved_key_is_lost_with_its_host_and_restored() {
             .map(|(line, text)| site.check(line, 1, text)),
     )
     .await;
-    site.check(
-        "keyed delete purse/1 --force --timeout 5s",
-        1,
-        "keyed forget",
-    )
-    .await;
+    let left = [site.nodes[0].clone(), third];
+    let delete = advised(&left, Code::KeyUnhosted, "keyed delete").await;
+    site.check(&format!("{delete} --timeout 5s"), 1, "keyed forget")
+        .await;
+    let forget = advised(&left, Code::KeyNotErased, "keyed forget").await;
+    site.check(&forget, 0, "forgotten").await;
     site.check(&restore, 0, "purse/1: restored").await;
     purses.get(0).pay(1, 1).await.unwrap();
     assert_eq!(site.balances(2).await, [-6, 6]);
+    let remove = advised(&left, Code::VoterMissing, "group remove").await;
+    site.check(&remove, 0, "voters").await;
+    let resume = advised(&left, Code::OutboxHeld, "outbox resume").await;
+    site.check(&resume, 0, "the hold has ended").await;
+    until_green(&left, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

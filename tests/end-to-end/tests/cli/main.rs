@@ -18,6 +18,7 @@ mod operating;
 mod outboxes;
 mod page;
 mod peer_names;
+mod remedies;
 mod schemas;
 mod site;
 mod stalls;

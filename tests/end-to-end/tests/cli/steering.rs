@@ -13,12 +13,18 @@ use futures::future::{join, join_all};
 use mosaik::{
     Group, Network, PeerId,
     groups::{Durability, GroupBuilder, Preference, SteerError, Steered},
+    insight::Code,
     sim::{self, Conditions, Host},
 };
 use mosaik_tests::{Simulation, groups::rests, loopback, machines::Counter, until, within};
 use tokio::task::JoinHandle;
 
-use crate::{operating::run, terminal::World, value};
+use crate::{
+    operating::run,
+    remedies::{advised, until_green},
+    terminal::World,
+    value,
+};
 
 const KEY: &str = "sesame";
 
@@ -581,4 +587,26 @@ fn node_is_draining_before_it_loses_its_vote() {
 fn is_draining(network: &Network) -> bool {
     let health = network.health();
     !health.is_ready && format!("{health:?}").contains("draining")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn remedies_undo_a_drain_and_recover_a_quorum() {
+    let world = World::new("remedies");
+    let members = start(&world, 3).await;
+    let nodes = Vec::from_iter(members.iter().map(|it| it.network.clone()));
+    let follow = async |line: String| {
+        let args = Vec::from_iter(line.split(' ').chain(["--key", KEY]));
+        check(&world, &members[0], &args, 0).await;
+    };
+    follow(format!("drain {}", members[2].id())).await;
+    follow(advised(&nodes, Code::NodeDrained, "drain --undo").await).await;
+    until_green(&nodes, &[]).await;
+
+    for node in &nodes[1..] {
+        within(node.shutdown()).await;
+    }
+    let recover = advised(&nodes[..1], Code::NoQuorum, "group recover").await;
+    follow(recover.replace("PEER", &members[0].id().to_string()) + " --yes").await;
+    until_green(&nodes[..1], &[Code::TooFewVoters, Code::VotersUnfenced]).await;
 }

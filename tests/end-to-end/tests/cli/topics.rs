@@ -2,12 +2,13 @@
 
 use std::{fs, ops::RangeInclusive, path::PathBuf};
 
-use mosaik::streams::Job;
+use mosaik::{insight::Code, streams::Job};
 use mosaik_tests::{extends, until, within};
 use serde_json::{Value, json};
 use tokio::task::block_in_place;
 
 use crate::{
+    remedies::{advised, until_green},
     site::Site,
     terminal::{Mosaik, World},
     value,
@@ -125,7 +126,8 @@ async fn named_sub_continues_and_holds_retention() {
         "topic forget trades --consumer audit",
         &format!("its {stored} unread"),
     );
-    site.ok("topic forget trades --consumer audit --yes");
+    site.ok(&(advised(&site.nodes, Code::TopicFull, "topic forget").await + " --yes"));
+    until_green(&site.nodes, &[]).await;
     site.run("pub trades --key a", &lines(1..=1000), 0, "");
     site.fails("sub trades --after 5", "retention has dropped");
 }
@@ -162,7 +164,21 @@ async fn dead_letters_are_requeued_or_discarded() {
         "topic forget trades --share settlers",
         "1 open job(s), 1 dead letter(s)",
     );
-    site.ok("topic forget trades --share settlers --yes");
+    job.ack();
+    assert_eq!(
+        site.ok(&advised(&site.nodes, Code::DeadLetters, "topic letters").await)
+            .len(),
+        1
+    );
+    site.ok(&advised(&site.nodes, Code::DeadLetters, "topic requeue").await);
+    until_green(&site.nodes, &[]).await;
+    Job::control(&within(worker.recv()).await.unwrap()).never_retry("no funds");
+    site.ok(&(advised(&site.nodes, Code::DeadLetters, "topic discard").await + " --yes"));
+    until_green(&site.nodes, &[]).await;
+    drop(worker);
+    site.send("a", 4).await;
+    site.ok(&(advised(&site.nodes, Code::NoWorker, "topic forget").await + " --yes"));
+    until_green(&site.nodes, &[]).await;
     site.fails("topic letters trades settlers", "has no share");
 }
 
@@ -196,16 +212,41 @@ async fn loss_is_accepted_only_without_any_copy() {
     site.fails("topic verify trades", "damaged or absent");
     site.fails("topic accept-loss trades", "offsets 1 to 1 ");
     assert_eq!(
-        site.ok("topic accept-loss trades --yes"),
+        site.ok(&(advised(&site.nodes, Code::SegmentsLost, "topic accept-loss").await + " --yes")),
         [json!({ "lost": [{ "start": 1, "end": 1 }] })]
     );
     site.fails("sub trades --to-end", "through offset 1 are lost");
     assert_eq!(site.ok("sub trades --to-end --skip-gaps")[0]["cents"], 2);
+    site.ok(&advised(&site.nodes, Code::FileDamaged, "topic verify").await);
+    until_green(&site.nodes, &[Code::FileDamaged]).await;
     within(site.nodes[2].shutdown()).await;
     site.fails(
         "topic accept-loss trades --yes --timeout 3s",
         "may have the files",
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn remedies_end_the_lag_and_the_loss_of_a_consumer() {
+    let site = Trades::new(1).await;
+    site.send("a", 0).await;
+    site.ok("sub trades --name audit --count 1");
+    let send = async |count| {
+        for cents in 0..count {
+            site.send(&"a".repeat(70_000), cents).await;
+        }
+    };
+    for (start, size) in [("topic seek", ""), ("topic limits", "2MiB")] {
+        send(9).await;
+        let command = advised(&site.nodes, Code::ReaderLags, start).await;
+        site.ok(&(command.replace("SIZE", size) + " --yes"));
+        until_green(&site.nodes, &[]).await;
+    }
+    site.ok("topic limits trades --lag drop-oldest --retain-bytes 256KiB --yes");
+    let seek = advised(&site.nodes, Code::DatumsMissed, "topic seek").await;
+    site.ok(&(seek.replace("OFFSET", "19") + " --yes"));
+    until_green(&site.nodes, &[]).await;
 }
 
 /// The members of the topic.

@@ -10,14 +10,14 @@ use std::{
 
 use futures::future::join_all;
 use mosaik::{
-    insight::OutboxFlow,
+    insight::{Code, OutboxFlow},
     outbox::{Inbox, operator::Condition},
 };
 use mosaik_tests::within;
 use serde::{Deserialize, Serialize, Serializer, ser::Error as _};
 
 use super::{Banks, Said, WAIT};
-use crate::operating::run;
+use crate::{operating::run, remedies::until_green};
 
 impl Banks {
     /// Runs a command while all banks pay.
@@ -123,8 +123,9 @@ async fn partial_restore_holds_until_the_receivers_run() {
         .await
         .has("stay held until `b2`");
     assert_eq!(new.settled().await, [-9, 10, -1]);
-    new.run(0, &["outbox", "resume", "b1", "wires"]).await;
+    new.follow(Code::OutboxHeld, "outbox resume b1", "").await;
     assert_eq!(new.condition("b1").await, Condition::Open);
+    until_green(&new.nodes, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,14 +4,14 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use mosaik::{
     Ctx,
-    insight::OutboxFlow,
+    insight::{Code, OutboxFlow},
     outbox::{EffectKey, Outbox},
 };
 use mosaik_tests::within;
 use serde_json::json;
 
 use super::{Banks, IS_FIXED, POISON};
-use crate::status::get;
+use crate::{remedies::until_green, status::get};
 
 #[mosaik::group(name = "mailer")]
 #[derive(Default)]
@@ -103,10 +103,11 @@ async fn blocked_link_is_shown_skipped_and_retried() {
     site.until_outbox("b0", |it| it.to_string().contains("message 3 has"))
         .await;
     IS_FIXED.store(true, Relaxed);
-    site.run(0, &["outbox", "retry", "b0", "wires"])
+    site.follow(Code::OutboxBlocked, "outbox retry", "")
         .await
         .has("message 3 runs again");
     assert_eq!(site.settled().await, [-5 - 2 * POISON, 5 + POISON]);
+    until_green(&site.nodes, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -139,6 +140,7 @@ async fn failing_effect_is_down_and_is_no_link() {
         .await
         .has(&u128::MAX.to_string());
     site.until_outbox("mailer", |it| it.backlog == 0).await;
+    until_green(&site.nodes, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -190,8 +192,9 @@ async fn sender_restored_alone_resumes_at_the_proposal() {
     site.run(1, &["outbox", "resume", "b0", "wires"])
         .await
         .has("at 3 if none was applied, at 4 if all were, or in between");
-    site.run(0, &["outbox", "resume", "b0", "wires", "3"])
+    site.follow(Code::OutboxWaits, "outbox resume", "3")
         .await
         .has("drops 1");
     assert_eq!(site.settled().await, [-1011, 1111]);
+    until_green(&site.nodes, &[]).await;
 }

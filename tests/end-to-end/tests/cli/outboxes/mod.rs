@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use mosaik::{
     Ctx,
-    insight::{OutboxFlow, OutboxStatus},
+    insight::{Code, OutboxFlow, OutboxStatus},
     outbox::{Destination, Inbox, Outbox, operator::Operator},
 };
 use mosaik_tests::{Wait, extends, within};
@@ -17,6 +17,7 @@ use serde_json::Value;
 
 use crate::{
     operating::run,
+    remedies::advised,
     site::Site,
     terminal::{Mosaik, World},
     value,
@@ -148,6 +149,13 @@ impl Banks {
 
     async fn run(&self, expected: i32, args: &[&str]) -> Said {
         Said::of(self.start(args), expected).await
+    }
+
+    /// Runs the command that health suggests. `number` fills its placeholder, or else follows it.
+    async fn follow(&self, code: Code, start: &str, number: &str) -> Said {
+        let command = advised(&self.nodes, code, start).await;
+        let line = format!("{} {number}", command.trim_end_matches("NUMBER"));
+        self.run(0, &Vec::from_iter(line.split_whitespace())).await
     }
 
     async fn pay(&self, at: usize, amount: i64) {

@@ -4,11 +4,13 @@ use std::sync::Mutex;
 
 use mosaik::{
     Ctx,
+    insight::Code,
     outbox::{EffectKey, Inbox, Outbox},
 };
 use mosaik_tests::within;
 
 use super::{Banks, WAIT};
+use crate::remedies::until_green;
 
 const HUGE: usize = 17 << 20;
 /// The effect blocks its thread on this lock.
@@ -77,7 +79,7 @@ async fn huge_values_and_blocking_effects_are_named() {
         within(printer.copy(size)).await.unwrap();
     }
     until_problem("next message is too large").await;
-    site.run(0, &["outbox", "skip", "printer", "copies", "1"])
+    site.follow(Code::OutboxStuck, "outbox skip printer copies", "1")
         .await
         .has("too large to print");
     until_problem("blocks its thread").await;
@@ -85,4 +87,7 @@ async fn huge_values_and_blocking_effects_are_named() {
     until_problem("the result of message 1: ").await;
     WAIT.until_async(async || printer.filed().await.unwrap() == 3)
         .await;
+    site.follow(Code::OutboxStuck, "outbox skip printer jobs", "1")
+        .await;
+    until_green(&site.nodes, &[]).await;
 }
