@@ -724,7 +724,7 @@ pub(super) struct Node {
     )]
     pub(super) secret_key: Option<SecretKey>,
     /// File that holds the secret key
-    #[arg(long, value_name = "FILE", conflicts_with = "secret_key", env = "MOSAIK_SECRET_KEY_FILE", hide_env_values = true, value_parser = Credential::<SecretKey>(|path| parse_secret_key(&read_secret(path)?)))]
+    #[arg(long, value_name = "FILE", env = "MOSAIK_SECRET_KEY_FILE", hide_env_values = true, value_parser = Credential::<SecretKey>(|path| parse_secret_key(&read_secret(path)?)))]
     pub(super) secret_key_file: Option<SecretKey>,
     /// Access ticket to carry, for groups that ask for one: a JSON Web Token, or `CLASS=TICKET`; may be repeated
     #[arg(

@@ -2,7 +2,7 @@
 
 use std::{fmt, net::SocketAddr, time::Duration};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 
 use super::{
     admission,
@@ -53,6 +53,12 @@ pub(super) fn builder(network: &str, node: &Node, index: u16) -> anyhow::Result<
     }
     for secret in node.also_accepted.iter().chain(&node.also_accepted_files) {
         builder = builder.also_accept_secret(secret);
+    }
+    if let (Some(key), Some(in_file)) = (&node.secret_key, &node.secret_key_file) {
+        ensure!(
+            key.to_bytes() == in_file.to_bytes(),
+            "the secret key differs from the key in the file; give only one of them"
+        );
     }
     if let Some(key) = node.secret_key.as_ref().or(node.secret_key_file.as_ref()) {
         builder = builder.secret_key(key.clone());

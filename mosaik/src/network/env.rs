@@ -1,6 +1,6 @@
 //! The `MOSAIK_*` variables, which override a builder's options.
 
-use std::{ffi::OsString, net::SocketAddr, path::Path};
+use std::{ffi::OsString, net::SocketAddr};
 
 use tracing::warn;
 
@@ -113,6 +113,7 @@ pub(super) fn apply(builder: &mut Builder, all: &[(OsString, OsString)]) -> Resu
         var(name).is_some_and(|value| !variables::counts_as_unset(name, &value.to_string_lossy()))
     };
     let sealed = sealed_variables(builder);
+    let attested = builder.is_attested().then(|| builder.clone());
     for &(variable, setter) in VARIABLES {
         let Some(value) = var(variable) else { continue };
         if sealed.contains(&variable) && is_set(variable) {
@@ -134,6 +135,9 @@ pub(super) fn apply(builder: &mut Builder, all: &[(OsString, OsString)]) -> Resu
             Some(text) if variables::counts_as_unset(variable, text) => continue,
             Some(text) => match variable.strip_suffix("_FILE") {
                 Some(direct) if is_set(direct) => {
+                    if var(direct).is_some_and(|value| repeats(variable, text, value)) {
+                        continue;
+                    }
                     Err(format!("{direct} is set too; unset one of them"))
                 }
                 Some(_) => read_secret(text).and_then(|secret| take(&secret)),
@@ -142,6 +146,12 @@ pub(super) fn apply(builder: &mut Builder, all: &[(OsString, OsString)]) -> Resu
         };
         let doubt = applied.map_err(|reason| BuildError::Variable { variable, reason })?;
         builder.doubts.extend(doubt);
+    }
+    if attested.is_some_and(|program| is_overridden(&program, builder)) {
+        builder.doubts.push(Doubt {
+cause: "a variable changes the shared secrets or the data directory of an attested node, and its host can set variables".into(),
+remedy: "give these values in the program, and call `env` only if you trust the host",
+});
     }
     for doubt in &builder.doubts {
         warn!("{doubt}");
@@ -155,6 +165,20 @@ pub(super) fn apply(builder: &mut Builder, all: &[(OsString, OsString)]) -> Resu
     Ok(())
 }
 
+/// Whether a file only repeats its direct variable. Versions up to 0.1.3 ignore these files, so a script may copy one into the variable.
+fn repeats(variable: &str, path: &str, direct: &OsString) -> bool {
+    [ALSO_ACCEPTED_FILE, KEY_FILE, TICKET_FILE].contains(&variable)
+        && read_secret(path).is_ok_and(|text| plain(&text) == plain(&direct.to_string_lossy()))
+}
+
+/// Whether the variables have changed secrets or a directory that the program has chosen.
+fn is_overridden(program: &Builder, now: &Builder) -> bool {
+    let admits_others =
+        now.shared_secret != program.shared_secret || now.also_accepted != program.also_accepted;
+    let has_moved = program.data_dir.is_some() && now.data_dir != program.data_dir;
+    has_moved || (program.has_secret() && admits_others)
+}
+
 /// The variables that an attested node ignores. Call this function before any variable has changed the builder.
 fn sealed_variables(program: &Builder) -> Vec<&'static str> {
     if !program.is_attested() {
@@ -162,10 +186,6 @@ fn sealed_variables(program: &Builder) -> Vec<&'static str> {
     }
     // Peers see a node's tickets, so the host could publish any file of the guest.
     let mut sealed = vec![TICKET_FILE];
-    if program.has_secret() {
-        // A further accepted secret would admit the host just as well.
-        sealed.extend([SECRET, SECRET_FILE, ALSO_ACCEPTED, ALSO_ACCEPTED_FILE]);
-    }
     if program.operator_secret.is_some() {
         sealed.extend([OPERATOR, OPERATOR_FILE]);
     }
@@ -214,11 +234,6 @@ fn set_data_dir(builder: &mut Builder, text: &str) -> Result<(), String> {
         let flaw = "holds a `~`, a `$`, a quote or a comment, which counts as part of the directory's name";
         (meant, needs_shell.then_some(flaw))
     };
-    let own_dir = builder.data_dir.as_deref();
-    if builder.is_attested() && own_dir.is_some_and(|own| own != Path::new(dir)) {
-        // The host could move the key off the sealed disk. To ignore the variable could hide the node's data.
-        return Err("an attested node uses only its program's directory; move any data there, and unset the variable".into());
-    }
     let remedy = match dir != meant && matches!(datadir::is_used(meant.as_ref()), Ok(true)) {
         true => {
             "the intended directory holds a node too: stop the node, choose one directory, move the other aside, and overwrite nothing"
@@ -566,13 +581,14 @@ mod tests {
             let by_file = format!("{direct}_FILE");
             let expected = with(new(), &[(&direct, &text)]).unwrap();
             check(new(), &format!("{name}_FILE"), path, expected);
-            assert!(with(new(), &[(&direct, &text), (&by_file, path)]).is_err());
+            assert!(with(new(), &[(&direct, &text), (&by_file, path)]).is_ok());
+            assert!(with(new(), &[(&direct, &"2".repeat(64)), (&by_file, path)]).is_err());
         }
     }
 
     #[cfg(feature = "tdx")]
     #[test]
-    fn attested_node_keeps_its_programs_secrets_and_directory() {
+    fn attested_node_keeps_its_operator_secret_and_warns_of_other_overrides() {
         use crate::tickets::tdx::{Attester, QuoteSource};
 
         struct NoQuotes;
@@ -584,15 +600,7 @@ mod tests {
         }
 
         let open = || new().attest(Attester::new(NoQuotes)).data_dir("sealed");
-        for name in [
-            SECRET,
-            SECRET_FILE,
-            ALSO_ACCEPTED,
-            ALSO_ACCEPTED_FILE,
-            OPERATOR,
-            OPERATOR_FILE,
-            TICKET_FILE,
-        ] {
+        for name in [OPERATOR, OPERATOR_FILE, TICKET_FILE] {
             let program = open().shared_secret("shared").operator_secret("operator");
             let guest = with(program, &[(name, "host")]).unwrap();
             assert!(guest.doubts[0].cause.contains(name));
@@ -600,9 +608,15 @@ mod tests {
             assert_eq!(guest.shared_secret.unwrap().0, "shared");
             assert_eq!(&*guest.operator_secret.unwrap().0, "operator");
         }
-        assert!(with(open(), &[(SECRET, "host")]).unwrap().has_secret());
-        assert!(with(open(), &[(DATA_DIR, "sealed")]).is_ok());
-        assert!(with(open(), &[(DATA_DIR, "plain")]).is_err());
+        let obeyed = |name| {
+            let guest = with(open().shared_secret("shared"), &[(name, "host")]).unwrap();
+            assert!(guest.doubts[0].cause.contains("attested"));
+            guest
+        };
+        assert_eq!(obeyed(SECRET).shared_secret.unwrap().0, "host");
+        assert_eq!(obeyed(ALSO_ACCEPTED).also_accepted[0].0, "host");
+        assert_eq!(obeyed(DATA_DIR).data_dir, Some("host".into()));
+        check(open(), "DATA_DIR", "sealed", open());
     }
 
     #[test]
