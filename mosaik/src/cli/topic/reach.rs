@@ -1,6 +1,6 @@
 //! Finds out whether the topic of `pub` or `sub` is durable, and gets the key of its group.
 
-use std::cell::Cell;
+use std::{cell::Cell, pin::pin};
 
 use anyhow::ensure;
 use clap::{Args, FromArgMatches as _};
@@ -12,6 +12,7 @@ use crate::{
         secrets::GroupKey,
         variables::{Credential, doubts, without_blanks},
     },
+    discovery::Catalog,
     id::GroupId,
     network::{Network, values::read_secret},
     topics::{
@@ -66,10 +67,18 @@ pub(in crate::cli) async fn unless_durable<T>(
     volatile: impl AsyncFnOnce(&Cell<bool>) -> anyhow::Result<T>,
 ) -> anyhow::Result<Option<T>> {
     let has_begun = Cell::new(false);
-    tokio::select! {
-        biased;
-        () = stored(network, topic) => {}
-        end = volatile(&has_begun) => return end.map(Some),
+    let mut volatile = pin!(volatile(&has_begun));
+    let mut catalogs = network.discovery().watch();
+    loop {
+        let catalog = tokio::select! {
+            biased;
+            Some(catalog) = catalogs.next() => catalog,
+            end = &mut volatile => return end.map(Some),
+        };
+        // The command rests meanwhile, or it could succeed with nothing stored.
+        if is_stored(network, &catalog, topic).await {
+            break;
+        }
     }
     ensure!(
         !has_begun.get(),
@@ -80,17 +89,20 @@ pub(in crate::cli) async fn unless_durable<T>(
 }
 
 async fn stored(network: &Network, topic: &str) {
-    let group = format!("{GROUP_PREFIX}{topic}");
-    let id = GroupId::from_name(&group);
     let mut catalogs = network.discovery().watch();
     while let Some(catalog) = catalogs.next().await {
-        if catalog.iter().any(|it| it.group(id).is_some())
-            && is_topic(network.groups(), &group).await != Some(false)
-        {
+        if is_stored(network, &catalog, topic).await {
             return;
         }
     }
     std::future::pending().await
+}
+
+async fn is_stored(network: &Network, catalog: &Catalog, topic: &str) -> bool {
+    let group = format!("{GROUP_PREFIX}{topic}");
+    let id = GroupId::from_name(&group);
+    catalog.iter().any(|it| it.group(id).is_some())
+        && Box::pin(is_topic(network.groups(), &group)).await != Some(false)
 }
 
 /// The variables are read this late, so that a mistake in them does not concern a volatile topic.
