@@ -117,3 +117,16 @@ fn when_certain(group: &Group<()>, look: Arc<Look>) -> Arc<Look> {
         });
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_task_list_is_refused() {
+        assert_eq!(unerase::<u8>(Box::new(vec![7_u8])).unwrap(), [7]);
+        assert!(unerase::<u8>(Box::new(())).unwrap().is_empty());
+        let other = unerase::<u8>(Box::new(vec![7_u16]));
+        assert!(matches!(other, Err(Refusal::BadOptions(_))));
+    }
+}

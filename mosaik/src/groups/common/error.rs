@@ -518,3 +518,13 @@ impl fmt::Display for LeaderName {
 pub(crate) fn peers<'a>(members: impl IntoIterator<Item = &'a MemberId>) -> Vec<PeerId> {
     members.into_iter().map(|member| member.peer).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_operator_secret_keeps_its_released_text() {
+        assert_eq!(NO_OPERATOR, "the operator's secret is missing or wrong");
+    }
+}

@@ -157,3 +157,13 @@ impl Comparison {
         (verified, is_complete)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_state_keeps_its_released_text() {
+        assert_eq!(OTHER_STATE, "runs a program with another type of state");
+    }
+}
