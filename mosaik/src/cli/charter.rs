@@ -18,7 +18,7 @@ use crate::{groups::GroupReport, network::Network};
 const WARNING: &str = "\
 if the charter has a quorum, it accepts no more commands once it has ended; its state can be read and exported. If it
 has no quorum, every member that answers erases its replica and joins the other charter: export the state first if you
-need it.";
+need it. A durable topic has no export, so copy a member's data directory instead.";
 
 pub(super) async fn end(args: End, interrupt: &Interrupt) -> anyhow::Result<Ended> {
     note(format_args!("warning: {WARNING}"));

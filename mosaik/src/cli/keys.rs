@@ -60,17 +60,9 @@ impl Keys {
             self.discovery.get()?.catalog(),
             GroupId::from_name(&directory_name(family)),
         );
-        let members = || {
-            catalog
-                .iter()
-                .filter(|entry| entry.group(GroupId::from_name(group)).is_some())
-        };
-        // Only a host of the directory can hold a key.
-        let is_of_family = match members().next() {
-            Some(_) => members().any(|entry| entry.group(id).is_some()),
-            None => catalog.iter().any(|entry| entry.group(id).is_some()),
-        };
-        self.named.get(family).filter(|_| is_of_family)
+        self.named
+            .get(family)
+            .filter(|_| catalog.iter().any(|it| it.group(id).is_some()))
     }
 }
 

@@ -24,8 +24,13 @@ const MAX_SIGHTINGS: usize = 16_384;
 pub(crate) struct Inventory {
     /// The groups for which the program has a handle, such as a client that waits. A directory stands for its keys.
     pub(crate) used: Vec<String>,
+    /// The groups whose handles show that they are no keys.
+    #[serde(default)]
+    pub(crate) plain: Vec<String>,
     /// The groups with a member's log in the data directory. A log from before 0.1.2 has no name.
     pub(crate) stored: Vec<(GroupId, Option<String>)>,
+    /// Those of `stored` that have a host's record. Versions up to 0.1.3 do not say.
+    pub(crate) stored_keys: Option<Vec<String>>,
     /// The groups whose last member has stopped since this node's start.
     pub(crate) vanished: Vec<String>,
     /// Like `vanished`, for the groups that may be keys. Only their directory knows.
@@ -39,6 +44,8 @@ impl Inventory {
     pub(super) async fn take(sources: &Sources, sightings: &Mutex<Sightings>) -> Self {
         let groups = &sources.groups;
         let stored = groups.peer_table().own_writers().stored().await;
+        let names = stored.groups.iter().filter_map(|(_, name)| name.clone());
+        let stored_keys = recorded_keys(sources, names.collect()).await;
         let facts = AllGroups::of(groups, &sources.keys);
         let held = facts.report().groups;
         let names =
@@ -55,18 +62,34 @@ impl Inventory {
             .chain(directories);
         // A group with a bad name exists only if it is stored.
         let used = used.filter(|it| check_name(it).is_ok()).collect();
+        let plain = held.values().filter(|group| group.is_key == Some(false));
         let mut sightings = lock(sightings);
         sightings.read(&groups.peer_table().catalog());
         let is_full = sightings.0.len() >= MAX_SIGHTINGS;
         let full = is_full.then(|| format!("it remembers only {MAX_SIGHTINGS} groups"));
         Self {
             used,
+            plain: plain.map(|group| group.name.clone()).collect(),
+            stored_keys,
             stored: stored.groups,
             vanished: sightings.vanished(),
             vanished_from_hosts: sightings.stopped(true),
             gap: stored.gap.or(full),
         }
     }
+}
+
+/// Reads the disk, because the node may no longer be a host, or not yet.
+async fn recorded_keys(sources: &Sources, names: Vec<String>) -> Option<Vec<String>> {
+    let dir = sources.data_dir.clone()?;
+    let has_record = move |name: &String| {
+        keyed::split(name).is_some_and(|(family, key)| {
+            let path = keyed::record_path(&keyed::records_dir(&dir, family), key);
+            // In doubt the log may be that of a plain group, which a backup then demands.
+            matches!(rt::fs::exists(&path), Ok(true))
+        })
+    };
+    Some(rt::blocking(move || names.into_iter().filter(has_record).collect()).await)
 }
 
 /// The founded groups that the catalog has listed, by name.

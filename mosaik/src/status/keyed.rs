@@ -38,13 +38,17 @@ impl KeyedNames {
         }
     }
 
-    /// Leaves out the groups that their nodes report as plain.
+    /// Leaves out the groups that a node reports as plain, and none as a key.
     pub(crate) fn without_plain<'a>(mut self, groups: impl IntoIterator<Item = &'a Group>) -> Self {
+        let mut keys = VecSet::new();
         for group in groups {
-            if group.is_key == Some(false) && self.family(&group.name).is_some() {
+            if group.is_key == Some(true) {
+                keys.insert(&group.name);
+            } else if group.is_key == Some(false) && self.family(&group.name).is_some() {
                 self.plain.insert(group.name.clone());
             }
         }
+        self.plain.retain(|name| !keys.contains(&name));
         self
     }
 
@@ -178,5 +182,29 @@ impl OutboxStatus {
         self.backlog = self.backlog.saturating_add(other.backlog);
         self.backlog_bytes = self.backlog_bytes.saturating_add(other.backlog_bytes);
         self.oldest_millis = self.oldest_millis.max(other.oldest_millis);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn report_of_a_key_outweighs_that_of_a_plain_handle() {
+        let group = |is_key| Group {
+            name: "market/7".into(),
+            is_key,
+            ..Group::default()
+        };
+        for (reports, family) in [
+            ([Some(false), Some(true)], Some("market")),
+            ([Some(true), Some(false)], Some("market")),
+            ([None, None], Some("market")),
+            ([None, Some(false)], None),
+        ] {
+            let groups = reports.map(group);
+            let names = KeyedNames::of(&groups).without_plain(&groups);
+            assert_eq!(names.family("market/7"), family, "{reports:?}");
+        }
     }
 }

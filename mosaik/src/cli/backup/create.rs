@@ -147,9 +147,10 @@ async fn hold_keys(
             async { anyhow::Ok((Hold::take(&family, operator).await?, family.groups().await?)) };
         groups.push(directory_name(name));
         match Box::pin(held).await.with_context(|| family.unlisted()) {
-            Ok((hold, keys)) => {
+            Ok((hold, named)) => {
                 holds.push(hold);
-                groups.extend(keys);
+                groups.extend(named.keys);
+                search.plain.extend(named.plain);
             }
             Err(error) if matches!(saver.stale, Stale::All) => {
                 warn(&format!("{error:#}"));

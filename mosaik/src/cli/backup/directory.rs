@@ -12,7 +12,7 @@ use std::{
 
 use anyhow::{Context as _, bail, ensure};
 
-use super::manifest::{MANIFEST, Manifest, SEGMENTS};
+use super::manifest::{MANIFEST, Manifest, PLAIN, SEGMENTS};
 use crate::{cli::output::note, rt::fs};
 
 const MARKER: &str = "manifest.json.unfinished";
@@ -59,6 +59,10 @@ impl Directory {
 
     /// Writes the manifest. All exports must be on disk already.
     pub(super) fn finish(mut self, manifest: &Manifest) -> io::Result<()> {
+        for saved in manifest.groups.iter().filter(|saved| saved.plain) {
+            File::create(self.path.join(saved.file.clone() + PLAIN))?;
+            fs::sync_dir(&self.path)?;
+        }
         let text = serde_json::to_string_pretty(manifest)? + "\n";
         self.marker.set_len(0)?;
         self.marker.write_all(text.as_bytes())?;
@@ -117,10 +121,10 @@ fn check_unused(path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether a file has the name of a backup's export, of a draft of that export, or of its folder of segments.
+/// Whether a file has the name of a backup's export, of a draft or mark of that export, or of its folder of segments.
 fn is_export(file: &Path) -> bool {
     let name = file.file_name().unwrap_or_default().to_string_lossy();
-    let Some((stem, draft)) = name.split_once(".export") else {
+    let Some((stem, draft)) = name.trim_end_matches(PLAIN).split_once(".export") else {
         return false;
     };
     let digest = stem.rsplit_once('-').map_or("", |(_, digest)| digest);

@@ -30,6 +30,8 @@ use crate::{
 pub(super) const MANIFEST: &str = "manifest.json";
 /// The extension that a topic's folder adds to the name of its export.
 pub(super) const SEGMENTS: &str = "segments";
+/// An empty file with this addition to the name of an export marks a plain group.
+pub(super) const PLAIN: &str = ".plain";
 /// The format that this version writes and reads.
 const FORMAT: u32 = 1;
 /// The characters of a group's name that its file name keeps.
@@ -69,8 +71,8 @@ pub(super) struct Saved {
     /// Whether a replay had changed acknowledged results. Earlier versions refuse this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) contradicted: bool,
-    /// Set on a plain group that is named like a key or a directory. Earlier versions refuse this field, and so never found such a key.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    /// Set on a plain group that is named like a key or a directory. Earlier versions refuse unknown fields, so a [`PLAIN`] file stores it.
+    #[serde(skip)]
     pub(super) plain: bool,
     /// The encoded schema of the state in Base64, if the group had yet to switch to its program's types.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -176,10 +178,14 @@ impl Manifest {
             }
             read => read.with_context(|| format!("cannot read {}", path.display()))?,
         };
-        Self::parse(without_bom(&bytes)).map_err(|why| {
+        let mut manifest = Self::parse(without_bom(&bytes)).map_err(|why| {
             let why = why.to_string();
             anyhow!("{} cannot be used: {}", path.display(), printable(&why))
-        })
+        })?;
+        for saved in &mut manifest.groups {
+            saved.plain = fs::exists(dir.join(saved.file.clone() + PLAIN))?;
+        }
+        Ok(manifest)
     }
 
     fn parse(bytes: &[u8]) -> anyhow::Result<Self> {

@@ -529,6 +529,8 @@ impl Restorer<'_> {
             earlier: Some(self.dir),
             topics: &[],
         };
+        let plain = self.groups.iter().filter(|saved| saved.plain);
+        let plain = plain.map(|saved| saved.group.clone()).collect();
         // Segments can take long. A first pass fetches them, so that the saved states are those just before the imports.
         if self.groups.iter().any(|it| it.segments.is_some()) {
             for early in Box::pin(together::save(
@@ -536,7 +538,7 @@ impl Restorer<'_> {
                 self.operator,
                 &live.linked,
                 Vec::new(),
-                &Default::default(),
+                &plain,
             ))
             .await?
             .0
@@ -544,16 +546,13 @@ impl Restorer<'_> {
                 rt::fs::remove(&dir.join(&early.file))?;
             }
         }
-        let (mut saved, links) = together::save(
-            saver,
-            self.operator,
-            &live.linked,
-            Vec::new(),
-            &Default::default(),
-        )
-        .await?;
+        let (mut saved, links) =
+            together::save(saver, self.operator, &live.linked, Vec::new(), &plain).await?;
         for (name, _) in &live.others {
             saved.push(saver.save(name).await?);
+        }
+        for saved in &mut saved {
+            saved.plain = plain.contains(&saved.group);
         }
         saved.order_by(|a, b| a.group.cmp(&b.group));
         let network = self.args.target.watcher.network();

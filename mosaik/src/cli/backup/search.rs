@@ -57,11 +57,11 @@ pub(super) struct Search<'a> {
 /// A node's knowledge of a group that is named like a key. A later variant weighs more.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Hint {
-    /// This node has seen the group on a host that has stopped.
-    SeenOnHost(PeerId),
-    /// A node has the group's log, or the operator has named the group.
+    /// This node knows of the group, but not of its kind.
+    Seen(PeerId),
+    /// The group has had a member that is no host, or the operator has named it.
     Exists,
-    /// The group has had a plain handle, or a member that is no host.
+    /// A node has a plain handle.
     Plain,
 }
 
@@ -166,7 +166,7 @@ impl<'a> Search<'a> {
                 self.undecided.insert(group, hint);
                 continue;
             }
-            // A running member of a plain group would have reported its handle.
+            // `Family::groups` decides on the other running groups.
             if hint != Hint::Plain && self.announced.contains_key(&GroupId::from_name(&group)) {
                 continue;
             }
@@ -176,7 +176,7 @@ impl<'a> Search<'a> {
                     self.plain.insert(group);
                 }
                 // A forgotten key looks the same, and must not stop all later backups.
-                (Hint::SeenOnHost(witness), Some(Listing::Unknown)) => {
+                (Hint::Seen(witness), Some(Listing::Unknown)) => {
                     let why = self.gaps.unchecked.entry(witness.short()).or_default();
                     let separator = if why.is_empty() { "" } else { "; " };
                     why.extend([
@@ -301,18 +301,22 @@ impl<'a> Search<'a> {
 
     /// Returns why the inventory may lack groups.
     fn add(&mut self, witness: PeerId, inventory: Inventory) -> Option<String> {
-        for group in inventory.used.iter().chain(&inventory.vanished) {
+        for group in &inventory.plain {
             self.hint(group, Hint::Plain);
         }
-        for group in &inventory.vanished_from_hosts {
-            self.hint(group, Hint::SeenOnHost(witness));
-        }
-        for group in inventory
-            .stored
-            .iter()
-            .filter_map(|(_, name)| name.as_ref())
-        {
+        for group in &inventory.vanished {
             self.hint(group, Hint::Exists);
+        }
+        // An operator's client of a key counts as used too.
+        for group in inventory.used.iter().chain(&inventory.vanished_from_hosts) {
+            self.hint(group, Hint::Seen(witness));
+        }
+        for group in inventory.stored.iter().flat_map(|(_, name)| name) {
+            match &inventory.stored_keys {
+                Some(keys) if keys.contains(group) => {}
+                Some(_) => self.hint(group, Hint::Exists),
+                None => self.hint(group, Hint::Seen(witness)),
+            }
         }
         let named = |names: Vec<String>| -> Vec<_> {
             let named = |name: String| (GroupId::from_name(&name), Some(name));

@@ -137,7 +137,9 @@ async fn pin_topics<'a>(
 ) -> anyhow::Result<VecMap<&'a str, Courier>> {
     let mut couriers = VecMap::new();
     for group in groups {
-        if is_topic(saver.network.groups(), group).await == Some(true) {
+        // A topic that passed for a plain group would be saved without its files.
+        let answer = is_topic(saver.network.groups(), group).await;
+        if answer.with_context(|| format!("no member of `{}` answers", printable(group)))? {
             let mut courier = saver.access.courier(saver.network, group);
             if !links.unheld.contains(group) {
                 let pinned = Box::pin(courier.pin(&operator.keepers)).await;

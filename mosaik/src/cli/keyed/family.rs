@@ -13,7 +13,10 @@ use crate::{
         keyed::{directory_name, group_name, split},
     },
     insight,
-    keyed::{KeyError, Operator, kinds::is_directory},
+    keyed::{
+        KeyError, Operator,
+        kinds::{Listing, is_directory, listing},
+    },
     network::Network,
     rt,
     status::suggest,
@@ -29,6 +32,15 @@ pub(in crate::cli) struct Family<'a> {
     network: &'a Network,
     pub(in crate::cli) name: &'a str,
     pub(in crate::cli) operator: Operator,
+}
+
+/// The groups that are named like the keys of one keyed group.
+#[derive(Default)]
+pub(in crate::cli) struct Named {
+    /// The keys that exist, with or without hosts.
+    pub(in crate::cli) keys: BTreeSet<String>,
+    /// The announced groups for which the directory does not account.
+    pub(in crate::cli) plain: BTreeSet<String>,
 }
 
 impl<'a> Family<'a> {
@@ -50,27 +62,28 @@ impl<'a> Family<'a> {
         }
     }
 
-    /// The groups of the keys that exist, with or without hosts.
-    pub(in crate::cli) async fn groups(&self) -> Result<BTreeSet<String>, KeyError> {
-        let (mut groups, mut unlisted) = (BTreeSet::new(), self.announced());
+    pub(in crate::cli) async fn groups(&self) -> Result<Named, KeyError> {
+        let mut groups = Named::default();
+        let mut unlisted = self.announced();
         for info in self.operator.list().await? {
             let group = group_name(self.name, &info.key);
             unlisted.remove(&group);
             if info.exists {
-                groups.insert(group);
+                groups.keys.insert(group);
             }
         }
-        // An older directory has yet to adopt such a key. But the catalog may also lag behind a deletion.
         for group in unlisted {
-            if self
-                .network
-                .groups()
-                .report(&group)
-                .await
-                .is_ok_and(|it| it.has_leader_with_quorum())
-                && !is_plain(self.network, &group).await
+            let report = self.network.groups().report(&group).await;
+            if is_plain(self.network, &group).await {
+                groups.plain.insert(group);
+            } else if report.is_ok_and(|it| it.has_leader_with_quorum()) {
+                // An older directory has yet to adopt this key.
+                groups.keys.insert(group);
+            } else if let Some((_, key)) = split(&group)
+                && matches!(listing(&self.operator, key).await?, Listing::Unknown)
             {
-                groups.insert(group);
+                // No deletion explains the silence, so a backup must not pass over this group.
+                groups.plain.insert(group);
             }
         }
         Ok(groups)
@@ -123,7 +136,7 @@ impl<'a> Family<'a> {
         if !results.is_empty()
             && let Ok(Ok(left)) = rt::timeout(2 * POLL, self.groups()).await
         {
-            results.retain(|(group, _)| left.contains(*group) || split(group).is_none());
+            results.retain(|(group, _)| left.keys.contains(*group) || split(group).is_none());
         }
         for (group, result) in &results {
             if let Err(error) = result {
@@ -140,13 +153,13 @@ impl<'a> Family<'a> {
         Ok(())
     }
 
-    /// Like [`groups`](Self::groups), with an error for the user.
+    /// The groups of the keys, or an error for the user.
     pub(in crate::cli) async fn listed(&self) -> anyhow::Result<BTreeSet<String>> {
-        self.groups().await.with_context(|| self.unlisted())
+        Ok(self.groups().await.with_context(|| self.unlisted())?.keys)
     }
 
     async fn is_deleted(&self, group: &str) -> bool {
-        split(group).is_some() && self.groups().await.is_ok_and(|it| !it.contains(group))
+        split(group).is_some() && self.listed().await.is_ok_and(|it| !it.contains(group))
     }
 }
 

@@ -8,7 +8,7 @@ use crate::{
     compact::{Order as _, VecMap, VecSet},
     id::PeerId,
     insight::{Calls, Finding, Kind, Node, Offers, Role, Severity, Silence, Status, Survey},
-    status::{KeyedNames, split_feed, text::escaped},
+    status::{KeyedNames, text::escaped},
 };
 
 /// The number of nodes that a problem names.
@@ -272,26 +272,11 @@ impl View<'_> {
             ];
             self.row(Kind::Topic, name, cells, (rate, sum([lag, unread, jobs])))
         };
-        let groups = self.now.groups();
-        // A status lists its feeds under their groups. Of a silent node, only the names are known.
-        let is_plain = |name: &str| {
-            self.now.statuses().any(|(_, status)| {
-                status
-                    .producers
-                    .iter()
-                    .any(|producer| producer.topic == name)
-                    || status
-                        .consumers
-                        .iter()
-                        .any(|consumer| consumer.topic == name)
-            })
-        };
+        let feeds = self.now.feeds();
         let names = self
             .offered(|it| &it.produces)
             .chain(self.offered(|it| &it.consumes))
-            .filter(|name| {
-                split_feed(name).is_none_or(|it| !groups.contains_key(it.0)) || is_plain(name)
-            });
+            .filter(|name| !feeds.contains(*name));
         let headers = [
             "TOPIC",
             "STATE",

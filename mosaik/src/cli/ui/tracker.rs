@@ -5,10 +5,10 @@ use std::collections::{BTreeSet, VecDeque};
 use serde::Serialize;
 
 use crate::{
-    compact::VecMap,
+    compact::{VecMap, VecSet},
     id::{PeerId, PeerNames, keyed::family_of_directory},
     insight::{Node, Survey},
-    status::{Calls, Consumer, KeyedNames, Kind, Missing, Role, Status, line_name, split_feed},
+    status::{Calls, Consumer, KeyedNames, Kind, Missing, Role, Status, line_name},
 };
 
 /// The number of statuses that a rate spans.
@@ -22,6 +22,7 @@ pub(super) struct Tracker {
     nodes: VecMap<PeerId, Known>,
     /// The live nodes and the voters of the latest survey.
     present: BTreeSet<PeerId>,
+    feeds: VecSet<String>,
 }
 
 /// A node that has answered at least once.
@@ -70,6 +71,7 @@ pub(super) struct Reading {
 impl Tracker {
     /// Adds a survey, and gives its silent nodes their last known names.
     pub(super) fn update(&mut self, survey: &mut Survey) {
+        self.feeds = survey.feeds();
         let groups = survey.groups();
         let voters = groups.values().flat_map(|group| &group.voters);
         let mut present: BTreeSet<_> = voters.map(|voter| voter.peer).collect();
@@ -122,7 +124,7 @@ impl Tracker {
             ]
             .into_iter()
             .flat_map(|(verb, names)| names.iter().map(move |name| (verb, name.clone())))
-            .filter(|(_, name)| split_feed(name).is_none())
+            .filter(|(_, name)| !self.feeds.contains(name))
             .map(|(verb, name)| match verb {
                 Verb::Replicates => (verb, hub_name(&keyed, &name)),
                 _ => (verb, name),

@@ -110,6 +110,8 @@ pub(crate) struct GroupFacts {
     pub(crate) closed: Option<CloseReason>,
     /// Set on the member or the client of a placed group: the time since it was made.
     pub(crate) placed_for: Option<Duration>,
+    /// Whether this client knows the group only by its name.
+    pub(crate) is_dynamic: bool,
     /// The index of the last applied entry. On a client, the latest index that the client has seen.
     pub(crate) version: Option<u64>,
     /// Why the group is not online, if a reason is known.
@@ -160,6 +162,7 @@ impl GroupFacts {
             status,
             closed,
             placed_for: shared.placed_at().map(|it| it.elapsed()),
+            is_dynamic: shared.program().is_dynamic(),
             version: shared.progress().get(),
             obstacle,
             tasks,

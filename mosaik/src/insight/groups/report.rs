@@ -354,7 +354,17 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
         commands: facts.commands.clone(),
         queries: facts.queries.clone(),
         keys: None,
-        is_key: Some(facts.family().is_some()),
+        is_key: is_key(facts),
+    }
+}
+
+fn is_key(facts: &GroupFacts) -> Option<bool> {
+    // Such a handle looks the same for a key and for a plain group.
+    let is_unsure = facts.is_dynamic || matches!(facts.closed, Some(CloseReason::Refused(_)));
+    match facts.family() {
+        Some(_) => Some(true),
+        None if is_unsure => None,
+        None => Some(false),
     }
 }
 

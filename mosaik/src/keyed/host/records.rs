@@ -6,15 +6,11 @@ use std::{
 };
 
 use crate::{
-    id::GroupId,
+    id::keyed::{RECORD, record_path, records_dir},
     keyed::proto::duty::Record,
     rt::{self, fs},
     wire,
 };
-
-/// The folder in the data directory that has a folder for each keyed group.
-const FOLDER: &str = "keyed";
-const EXTENSION: &str = "key";
 
 #[derive(Clone, Debug)]
 pub(super) struct Records(PathBuf);
@@ -24,7 +20,7 @@ pub(super) type Loaded = Result<(String, Record), PathBuf>;
 
 impl Records {
     pub(super) fn new(data_dir: &Path, family: &str) -> Self {
-        Self(data_dir.join(FOLDER).join(file_name(family)))
+        Self(records_dir(data_dir, family))
     }
 
     pub(super) async fn load(&self) -> io::Result<Vec<Loaded>> {
@@ -33,7 +29,7 @@ impl Records {
             fs::create_dir_all(&dir)?;
             let files = fs::list(&dir)?
                 .into_iter()
-                .filter(|it| it.extension().is_some_and(|it| it == EXTENSION));
+                .filter(|it| it.extension().is_some_and(|it| it == RECORD));
             files
                 .map(|path| Ok(decode(&fs::read(&path)?).ok_or(path)))
                 .collect()
@@ -43,10 +39,8 @@ impl Records {
 
     /// Replaces or removes the record, and syncs the change.
     pub(super) async fn set(&self, key: &str, record: Option<Record>) -> io::Result<()> {
-        let (dir, path) = (
-            self.0.clone(),
-            self.0.join(file_name(key)).with_extension(EXTENSION),
-        );
+        let dir = self.0.clone();
+        let path = record_path(&dir, key);
         let body = record
             .map(|it| wire::encode(&(key, it)))
             .transpose()
@@ -67,12 +61,4 @@ impl Records {
 fn decode(bytes: &[u8]) -> Option<(String, Record)> {
     let (digest, body) = bytes.split_first_chunk::<32>()?;
     (blake3::hash(body) == *digest).then(|| wire::decode(body).ok())?
-}
-
-fn file_name(text: &str) -> String {
-    format!(
-        "{}-{}",
-        text.replace(|it: char| !it.is_ascii_alphanumeric(), "-"),
-        GroupId::from_name(text)
-    )
 }
