@@ -405,11 +405,19 @@ async fn plain_group_named_like_a_key_or_topic_stays_plain() {
     let restore = format!("restore {} purse --replace --no-save", host.path("all"));
     host.check(&restore, 0, "`purse/1` is restored").await;
     assert_eq!(till.add(0).await.unwrap(), 6);
-    let restore = format!(
-        "restore {} purse/Till --replace --no-save",
-        host.path("all")
-    );
-    host.check(&restore, 0, "`purse/Till` is restored").await;
+    let restore = format!("restore {} purse/Till --replace", host.path("all"));
+    let said = host.check(&restore, 0, "`purse/Till` is restored").await;
+    let (_, safety) = said
+        .lines()
+        .find_map(|line| line.split_once("are saved in "))
+        .unwrap();
+    let mut files = std::fs::read_dir(safety)
+        .unwrap()
+        .map(|it| it.unwrap().path());
+    assert!(files.any(|path| path.extension().is_some_and(|it| it == "plain")));
+    // Released commands refuse an unknown field.
+    let manifest = std::fs::read_to_string(host.path("all/manifest.json")).unwrap();
+    assert!(!manifest.contains("\"plain\""), "{manifest}");
     assert_eq!(till.add(0).await.unwrap(), 5);
 
     let builder = host.durable();
@@ -425,6 +433,62 @@ async fn plain_group_named_like_a_key_or_topic_stays_plain() {
         &format!("backup {} --timeout 3s", host.path("gap")),
         1,
         "`purse/Bank`",
+    )
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn remedies_give_up_an_unrestored_key_and_messages_to_an_absent_key() {
+    let host = KeyHost::new(|it| it.tags(["purses"])).await;
+    let purses = Purse::keyed(&host.nodes[0]);
+    purses.create(0).await.unwrap();
+    for amount in [1, 2] {
+        purses.get(0).pay(9, amount).await.unwrap();
+    }
+    purses.operator().prepare_import("1").await.unwrap();
+    let delete = advised(&host.nodes, Code::AwaitsRestore, "keyed delete").await;
+    host.check(&delete, 0, "deleted").await;
+    let skip = advised(&host.nodes, Code::OutboxDown, "outbox skip --through").await;
+    host.check(&skip.replace("NUMBER", "2"), 0, "given up")
+        .await;
+    until_green(&host.nodes, &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn key_on_a_former_host_does_not_block_a_backup() {
+    let mut host = KeyHost::new(|it| it.tags(["purses"])).await;
+    let dir = host.path("former");
+    let builder = loopback(&host.world.network).data_dir(&dir);
+    let builder = builder.bootstrap([host.nodes[0].local().addr()]);
+    let purses = Purse::keyed(&host.nodes[0]);
+    purses.create(1).await.unwrap();
+    let former = builder.clone().tags(["purses"]).build().await.unwrap();
+    // The third host keeps the directory's quorum.
+    let third = host.durable().tags(["purses"]);
+    host.site.add_node(third).await;
+    let [from, to] = [&host.nodes[0], &former].map(|it| it.local().id());
+    host.check(
+        &format!("keyed move purse/1 --from {from} --to {to}"),
+        0,
+        "moved",
+    )
+    .await;
+    former.shutdown().await;
+    purses.keys().await.unwrap();
+    host.check(
+        "keyed delete --force purse/1 --timeout 5s",
+        1,
+        "keyed forget",
+    )
+    .await;
+    host.check("keyed forget purse/1", 0, "forgotten").await;
+    host.site.add_node(builder).await;
+    host.check(
+        &format!("backup {} --timeout 5s", host.path("all")),
+        0,
+        "1 group(s)",
     )
     .await;
 }

@@ -610,3 +610,21 @@ async fn remedies_undo_a_drain_and_recover_a_quorum() {
     follow(recover.replace("PEER", &members[0].id().to_string()) + " --yes").await;
     until_green(&nodes[..1], &[Code::TooFewVoters, Code::VotersUnfenced]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn remedy_gives_a_new_member_the_vote_of_a_missing_voter() {
+    let world = World::new("awaits vote");
+    let mut members = start(&world, 5).await;
+    let gone = members.remove(4);
+    within(gone.network.shutdown()).await;
+    let builder = loopback(&world.network).bootstrap([members[0].network.local().addr()]);
+    let builder = builder.data_dir(world.runtime.path().join("new"));
+    let new = [builder.build().await.unwrap()];
+    let _member = counts(&new[0]).join();
+    let remove = advised(&new, Code::AwaitsVote, "group remove").await;
+    let line = remove.replace("ID", &gone.id().to_string());
+    let args = Vec::from_iter(line.split(' ').chain(["--key", KEY]));
+    check(&world, &members[0], &args, 0).await;
+    until_green(&new, &[]).await;
+}

@@ -243,6 +243,10 @@ async fn remedies_end_the_lag_and_the_loss_of_a_consumer() {
         site.ok(&(command.replace("SIZE", size) + " --yes"));
         until_green(&site.nodes, &[]).await;
     }
+    site.ok("topic limits trades --retain 1s --yes");
+    let longer = advised(&site.nodes, Code::ReaderLags, "topic limits --retain TIME").await;
+    site.ok(&(longer.replace("TIME", "7d") + " --yes"));
+    until_green(&site.nodes, &[]).await;
     site.ok("topic limits trades --lag drop-oldest --retain-bytes 256KiB --yes");
     let seek = advised(&site.nodes, Code::DatumsMissed, "topic seek").await;
     site.ok(&(seek.replace("OFFSET", "19") + " --yes"));
