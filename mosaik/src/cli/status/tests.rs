@@ -181,7 +181,7 @@ fn status_prints_problems_first_and_no_control_character() {
     assert!(!text.contains(|c: char| c.is_control() && c != '\n'));
     let lines: Vec<_> = text.lines().map(words).collect();
     assert!(lines[2].starts_with("fault topic"), "{text}");
-    assert_eq!(lines[3], "on node-1: start a consumer");
+    assert_eq!(lines[3], "on node-1: start a consumer [no_counterpart]");
     assert!(
         lines.contains(&"… and 1 more; `--all` prints them".into()),
         "{text}"
