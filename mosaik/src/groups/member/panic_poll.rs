@@ -27,7 +27,7 @@ use crate::{
         },
         storage::GroupLog,
     },
-    id::MemberId,
+    id::{MemberId, PeerId},
     rt::{self, join_all, lock},
     transport::{CloseCode, Halves, Link, LinkError, within},
     wire,
@@ -111,13 +111,21 @@ impl PanicPoll {
     }
 
     /// Records which members with another build are connected now.
-    pub(crate) fn set_connected(&self, connected: Vec<OtherBuild>) {
+    pub(crate) fn set_connected(
+        &self,
+        connected: Vec<OtherBuild>,
+        has_said_goodbye: &dyn Fn(&PeerId) -> bool,
+    ) {
         let recorder = self.recorder();
-        if connected.is_empty() && recorder.panics(|panics| panics.other_builds.all().is_empty()) {
+        let mut departed = recorder.panics(|panics| {
+            Vec::from_iter(panics.other_builds.all().iter().map(|other| other.peer))
+        });
+        if connected.is_empty() && departed.is_empty() {
             return;
         }
+        departed.retain(has_said_goodbye);
         let log_end = log_end(&self.log);
-        recorder.review_panics(|panics| panics.set_connected(connected, log_end));
+        recorder.review_panics(|panics| panics.set_connected(connected, log_end, &departed));
     }
 
     /// Runs until the replica stops, or its storage fails.
@@ -212,6 +220,13 @@ impl PanicPoll {
         }
         loop {
             if let Some(verdict) = round.verdict(awaited.is_empty()) {
+                if let Some(other) = round.unheard().next().filter(|_| verdict == Verdict::Store) {
+                    warn!(
+                        index = question.place.index,
+                        peer = %other.peer.short(),
+                        "a panic counts without the result of a member's former build, which may have acknowledged the command"
+                    );
+                }
                 return Some(verdict);
             }
             if awaited.is_empty() {

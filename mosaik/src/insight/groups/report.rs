@@ -650,8 +650,9 @@ fn incidents(subject: &Subject, facts: &GroupFacts) -> Vec<Problem> {
     {
         let cause = format!("replicas have differed {count} time(s): {latest}");
         let verify = suggest("group verify {}", &[&subject.name]);
-        let remedy =
-            &format!("make the commands deterministic, and compare the members with {verify}");
+        let remedy = &format!(
+            "finish any deployment, or else make the commands deterministic; compare the members with {verify}"
+        );
         found.push(
             subject
                 .fault(Code::ReplicasDiffered, cause, remedy)

@@ -141,8 +141,8 @@ pub(super) fn describe_overruled(overruled: &Overruled) -> String {
 pub(super) fn describe_awaited(peer: PeerId) -> String {
     format!(
         "a command has panicked on this member, and {} may have acknowledged it with another build. Start that \
-         member, or give its build to any other member. `mosaik group repair` accepts the panic instead, and gives \
-         up any such success",
+         build again, on any member. A repair from a waiting member accepts the panic instead, and gives up any such \
+         success: see `mosaik group repair`",
         peer.short()
     )
 }

@@ -28,6 +28,10 @@ impl Builds {
         let mut connected = host.member().other_builds();
         connected.retain(|(member, _)| is_member(member));
         let connected = connected.into_iter().map(|(_, other)| other).collect();
-        running.replica().panics().set_connected(connected);
+        let has_said_goodbye = |peer: &_| host.member().has_said_goodbye(peer);
+        running
+            .replica()
+            .panics()
+            .set_connected(connected, &has_said_goodbye);
     }
 }

@@ -9,7 +9,7 @@ use crate::{
         message::peer::Control,
         proto::panics::{Build, OtherBuild},
     },
-    id::MemberId,
+    id::{MemberId, PeerId},
     rt::Instant,
 };
 
@@ -53,6 +53,11 @@ impl LocalMember {
         connected
     }
 
+    /// Whether a writer's last session has ended in order.
+    pub(crate) fn has_said_goodbye(&self, peer: &PeerId) -> bool {
+        !self.core().attendances.is_expected(peer)
+    }
+
     /// `age` is the time since the start of the peer's node. With tickets, the session may open only after this message.
     pub(super) fn record_build(&self, conn: &PeerConnection, build: Build, age: Duration) {
         let peer = conn.connection.peer();
@@ -62,7 +67,8 @@ impl LocalMember {
             let other = OtherBuild {
                 peer,
                 build,
-                is_expected: self.resolved.durable || age < self.build.since.elapsed(),
+                is_durable: self.resolved.durable,
+                is_needed: age < self.build.since.elapsed(),
                 end: None,
             };
             core.other_builds

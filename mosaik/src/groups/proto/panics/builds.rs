@@ -13,9 +13,11 @@ pub(crate) struct Build(pub(crate) [u8; 8]);
 pub(crate) struct OtherBuild {
     pub(crate) peer: PeerId,
     pub(crate) build: Build,
-    /// Whether a verdict waits for the member even after its eviction. A disk can return, and a deployment brings
-    /// the later of two builds back. The earlier build of a volatile group is gone with its last process.
-    pub(crate) is_expected: bool,
+    /// Whether only this build can give the member's result. That holds if the member has started after the reporting
+    /// member, as a member with a fix does. An earlier build is gone after a deployment, so no verdict can wait for it.
+    pub(crate) is_needed: bool,
+    /// Whether the member has a disk, and so can return after its eviction.
+    pub(crate) is_durable: bool,
     /// The length of the reporting member's log when the two lost contact. `None` while they are connected.
     pub(crate) end: Option<u64>,
 }
@@ -39,21 +41,26 @@ impl OtherBuilds {
         Self(stored)
     }
 
-    /// Records which members are connected now. The first `decided` entries have final results. Returns whether the list has changed.
+    /// Records which members are connected now. The first `decided` entries have final results.
+    /// The `departed` members have said goodbye. Returns whether the list has changed.
     pub(crate) fn update(
         &mut self,
         connected: Vec<OtherBuild>,
         log_end: u64,
         decided: u64,
+        departed: &[PeerId],
     ) -> bool {
         let before = std::mem::replace(&mut self.0, connected);
         for known in &before {
             let end = known.end.unwrap_or(log_end);
             match self.0.iter_mut().find(|other| other.is(known)) {
                 // A restart of the member does not make its build the later build.
-                Some(other) => other.is_expected = known.is_expected,
+                Some(other) => other.is_needed = known.is_needed,
                 None if end > decided => self.0.push(OtherBuild {
                     end: Some(end),
+                    // A member that stops in order has answered all questions, and its snapshot has its results.
+                    is_needed: known.is_needed
+                        && !(known.end.is_none() && departed.contains(&known.peer)),
                     ..*known
                 }),
                 None => {}

@@ -191,9 +191,17 @@ impl Panics {
     }
 
     /// Records which members with another build are connected now. The local log has `log_end` entries.
-    pub(crate) fn set_connected(&mut self, connected: Vec<OtherBuild>, log_end: u64) {
+    pub(crate) fn set_connected(
+        &mut self,
+        connected: Vec<OtherBuild>,
+        log_end: u64,
+        departed: &[PeerId],
+    ) {
         let decided = self.doubted().unwrap_or(self.next);
-        self.version += u64::from(self.other_builds.update(connected, log_end, decided));
+        self.version += u64::from(
+            self.other_builds
+                .update(connected, log_end, decided, departed),
+        );
     }
 
     /// Records the member whose result a round about `place` lacks.

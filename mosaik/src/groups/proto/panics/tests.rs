@@ -24,11 +24,12 @@ fn reply(answer: Answer, build: Build) -> Reply {
 }
 
 /// A connected member with the new build.
-fn other(number: u8, is_expected: bool) -> OtherBuild {
+fn other(number: u8, is_needed: bool) -> OtherBuild {
     OtherBuild {
         peer: member(number).peer,
         build: NEW,
-        is_expected,
+        is_needed,
+        is_durable: false,
         end: None,
     }
 }
@@ -129,6 +130,7 @@ fn verdict_needs_the_result_of_each_other_build() {
             Some(reply(Past, OLD)),
             Some(Verdict::Overrule(vec![member(2)])),
         ),
+        (other(2, true), Some(reply(Panicked, OLD)), None),
         (other(9, false), None, stored.clone()),
         (other(9, true), Some(reply(Panicked, OLD)), None),
         (other(9, true), Some(reply(Panicked, NEW)), stored.clone()),
@@ -151,19 +153,30 @@ fn verdict_needs_the_result_of_each_other_build() {
 #[test]
 fn other_build_counts_for_undecided_entries_from_before_its_loss() {
     let mut builds = OtherBuilds::default();
-    assert!(builds.update(vec![other(1, true)], 3, 3));
-    assert!(!builds.update(vec![other(1, false)], 5, 5));
+    assert!(builds.update(vec![other(1, true)], 3, 3, &[]));
+    assert!(!builds.update(vec![other(1, false)], 5, 5, &[]));
     assert_eq!(builds.at(99), [other(1, true)]);
     let recalled = OtherBuilds::recall(builds.all().to_vec(), 8);
-    assert!(builds.update(Vec::new(), 8, 7));
+    assert!(builds.update(Vec::new(), 8, 7, &[]));
     assert_eq!(builds.all(), recalled.all());
-    assert!(!builds.update(Vec::new(), 20, 7));
+    assert!(!builds.update(Vec::new(), 20, 7, &[]));
     assert_eq!(builds.at(7).len(), 1);
     assert_eq!(builds.at(8), []);
-    assert!(builds.update(Vec::new(), 20, 8));
+    assert!(builds.update(Vec::new(), 20, 8, &[]));
     assert_eq!(builds.all(), []);
     assert!(builds.learn(other(1, true), 7) && !builds.learn(other(1, true), 7));
     assert_eq!(builds.all(), recalled.all());
+}
+
+#[test]
+fn build_is_not_needed_after_a_goodbye() {
+    let mut builds = OtherBuilds::default();
+    builds.update(vec![other(1, true), other(2, true)], 3, 3, &[]);
+    builds.update(Vec::new(), 8, 7, &[member(1).peer]);
+    // A later run of the second member says nothing about the lost run.
+    builds.update(Vec::new(), 9, 7, &[member(2).peer]);
+    let needed = Vec::from_iter(builds.at(7).iter().map(|other| other.is_needed));
+    assert_eq!(needed, [false, true]);
 }
 
 #[test]

@@ -119,7 +119,9 @@ impl Round<'_> {
     pub(crate) fn awaited(&self) -> Option<OtherBuild> {
         let members = self.membership.members();
         let can_return = |other: &OtherBuild| {
-            other.is_expected || members.iter().any(|member| member.peer == other.peer)
+            other.is_needed
+                || other.is_durable
+                || members.iter().any(|member| member.peer == other.peer)
         };
         self.unheard()
             .find(|other| !self.has_result_of(other) && can_return(other))
@@ -127,7 +129,7 @@ impl Round<'_> {
     }
 
     /// The members that may have answered the entry, with a build that is not known to panic there.
-    fn unheard(&self) -> impl Iterator<Item = &OtherBuild> {
+    pub(crate) fn unheard(&self) -> impl Iterator<Item = &OtherBuild> {
         let panics = |build: Build| {
             self.replies.values().any(|reply| match reply.answer {
                 Answer::Panicked => reply.build == Some(build),
@@ -148,9 +150,10 @@ impl Round<'_> {
             .filter(|(member, _)| member.peer == other.peer);
         replies.any(|(_, reply)| match reply.answer {
             Answer::Behind => false,
-            // After a rollback, the stored digests of a success contradict the replay.
-            Answer::Abstains => reply.build == Some(other.build),
-            _ => true,
+            _ if reply.build == Some(other.build) => true,
+            // The stored digests of a success contradict the replay of another build.
+            Answer::Abstains => false,
+            _ => !other.is_needed,
         })
     }
 

@@ -33,8 +33,20 @@ fn success_outlasts_a_restart_of_the_other_members() {
         for at in [1, 2] {
             office.launch(at, buggy::join).await;
         }
-        until_waiting(&office).await;
+        until_waiting(&office, &[1, 2]).await;
         office.start(0, fixed::join).await;
+        office.check().await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn success_outlasts_a_rollback_of_its_member() {
+    FOUR.run(async |world| {
+        let office = after_lost_success(world).await;
+        office.launch(0, buggy::join).await;
+        until_waiting(&office, &[0, 1, 2]).await;
+        office.deploy(&[0], Stop::Orderly, fixed::join).await;
         office.check().await;
     });
 }
@@ -94,14 +106,16 @@ async fn after_lost_success(world: &World) -> Arc<Office> {
     office.work(0).await;
     assert_eq!(office.settle(0, 0).await, Some(true));
     office.stop(0, Stop::Kill).await;
-    until_waiting(&office).await;
+    until_waiting(&office, &[1, 2]).await;
     office
 }
 
-async fn until_waiting(office: &Office) {
+async fn until_waiting(office: &Office, hosts: &[usize]) {
     let cause = format!("{} may have acknowledged it", office.host(0).peer().short());
     let waits = |at| office.node(at).is_some() && office.faults(at).concat().contains(&cause);
     office
-        .until("faults that name the member", || waits(1) && waits(2))
+        .until("faults that name the member", || {
+            hosts.iter().copied().all(waits)
+        })
         .await;
 }
