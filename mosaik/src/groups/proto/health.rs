@@ -249,7 +249,7 @@ impl Monitor {
             let fault = is_silent.then_some(Fault::Silent).or(slowness);
             let is_unconfirmed = *member == me
                 && facts.confirmed.is_some()
-                && has_passed(track.contact + lease * BEHIND_AFTER);
+                && has_passed(track.contact + lease * STALLED_AFTER);
             let fault = fault.or(is_unconfirmed.then_some(Fault::Stalled));
             failing.extend(fault.map(|fault| (*member, fault)));
         }
@@ -304,11 +304,13 @@ impl Track {
 
     fn update(&mut self, member: &MemberId, facts: &Facts<'_>, lease: Duration) {
         let position = if *member == facts.me {
-            // While entries are pending, the pace shows whether the leader commits.
-            let is_idle = facts.applied >= facts.last && facts.applied == self.position;
-            self.contact = self
-                .contact
-                .max(facts.confirmed.filter(|_| is_idle).unwrap_or(facts.now));
+            self.contact = self.contact.max(facts.confirmed.unwrap_or(facts.now));
+            // While entries are pending, the pace shows whether the leader commits. A late commit does not show that
+            // Raft takes new entries, so a confirmation must follow within one lease.
+            if facts.applied < facts.last || facts.applied != self.position {
+                let spent = lease * (STALLED_AFTER - 1);
+                self.contact = self.contact.max(facts.now.saturating_sub(spent));
+            }
             facts.applied
         } else {
             let contact = (facts.contact)(member).unwrap_or_default();
@@ -552,6 +554,21 @@ mod tests {
                 .lacks_majority
         };
         assert_eq!([lacks(60_999), lacks(61_000)], [false, true]);
+    }
+
+    #[test]
+    fn late_commit_does_not_stand_for_a_confirmation() {
+        let mut monitor = Monitor::default();
+        for (now, applied, is_out) in [
+            (0, 5, false),
+            (1200, 9, false),
+            (1449, 9, false),
+            (1450, 9, true),
+        ] {
+            let members = [(100, applied), (now, applied), (now, applied)];
+            let verdict = judge(&mut monitor, 1, now, members).verdict;
+            assert_eq!(verdict.obstacle(n(1), n(1)).is_some(), is_out, "{now}");
+        }
     }
 
     /// The followers answer, but too late for Raft. The leader's own time stands for its last confirmation.
