@@ -1,5 +1,7 @@
 //! Keeps the records of [panics](crate::groups::proto::panics) in the metadata of a log.
 
+use std::ops::Range;
+
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::FatalError;
@@ -7,11 +9,12 @@ use crate::{
     groups::{
         proto::{
             founding::charter::CharterId,
-            panics::{OtherBuild, Panic},
+            log_id::LogId,
+            panics::{Panic, Run, Runs},
         },
         storage::{
             GroupLog, Op,
-            log_metadata::{OTHER_BUILDS_KEY, PANICS_KEY},
+            log_metadata::{PANICS_KEY, RUNS_KEY},
         },
     },
     wire,
@@ -39,37 +42,78 @@ pub(crate) fn write(charter_id: CharterId, mut panics: Vec<Panic>) -> Result<Op,
     write_list(PANICS_KEY, charter_id, &panics)
 }
 
-/// Like [`read`], for the members with other builds.
-pub(crate) fn read_builds(
+/// Like [`read`], for the runs that may have answered entries.
+pub(crate) fn read_runs(log: &GroupLog, charter_id: CharterId) -> Result<Runs, FatalError> {
+    read_list(log, RUNS_KEY, charter_id)
+}
+
+/// Like [`write()`], for the runs.
+pub(crate) fn write_runs(charter_id: CharterId, runs: &Runs) -> Result<Op, FatalError> {
+    write_list(RUNS_KEY, charter_id, runs)
+}
+
+/// Returns the write that must precede the start of a replica, if there is one.
+///
+/// # Errors
+/// Fails if the stored runs cannot be decoded.
+pub(crate) fn begin_run(
     log: &GroupLog,
     charter_id: CharterId,
-) -> Result<Vec<OtherBuild>, FatalError> {
-    read_list(log, OTHER_BUILDS_KEY, charter_id)
+    own: Option<Run>,
+) -> Result<Option<Op>, FatalError> {
+    let stored = read_runs(log, charter_id)?;
+    let mut runs = stored.clone();
+    // No other build ever reads a volatile log.
+    runs.begin(own.filter(|_| !log.is_volatile()), entries(log));
+    (runs != stored)
+        .then(|| write_runs(charter_id, &runs))
+        .transpose()
 }
 
-/// Like [`write()`], for the members with other builds.
-pub(crate) fn write_builds(charter_id: CharterId, builds: &[OtherBuild]) -> Result<Op, FatalError> {
-    write_list(OTHER_BUILDS_KEY, charter_id, builds)
+/// Stores that the local run has stopped in order, with final results for `answered` entries.
+///
+/// # Errors
+/// Fails if the runs cannot be read or written.
+pub(crate) async fn stop_run(
+    log: &GroupLog,
+    charter_id: CharterId,
+    own: Run,
+    answered: u64,
+) -> Result<(), FatalError> {
+    let mut runs = read_runs(log, charter_id)?;
+    if !runs.stop(own, answered) {
+        return Ok(());
+    }
+    let written = log.write(vec![write_runs(charter_id, &runs)?]).await;
+    written.map_err(|error| FatalError::Log {
+        reason: error.to_string(),
+    })
 }
 
-fn read_list<T: DeserializeOwned>(
+/// The indices of the entries that a log holds.
+pub(crate) fn entries(log: &GroupLog) -> Range<u64> {
+    let (purged, last) = log.ends();
+    LogId::behind(purged)..LogId::behind(last.or(purged))
+}
+
+fn read_list<T: Default + DeserializeOwned>(
     log: &GroupLog,
     key: u8,
     charter_id: CharterId,
-) -> Result<Vec<T>, FatalError> {
+) -> Result<T, FatalError> {
     let Some(bytes) = log.metadata(key) else {
-        return Ok(Vec::new());
+        return Ok(T::default());
     };
-    match wire::decode_first::<(CharterId, Vec<T>)>(&bytes) {
+    match wire::decode_first::<(CharterId, T)>(&bytes) {
         Ok(((owner, list), _)) if owner == charter_id => Ok(list),
-        Ok(_) => Ok(Vec::new()),
+        Ok(_) => Ok(T::default()),
         Err(error) => Err(FatalError::Log {
             reason: format!("its records of panics are invalid: {error}"),
         }),
     }
 }
 
-fn write_list<T: Serialize>(key: u8, charter_id: CharterId, list: &[T]) -> Result<Op, FatalError> {
+fn write_list<T: Serialize>(key: u8, charter_id: CharterId, list: &T) -> Result<Op, FatalError> {
     let bytes = wire::encode(&(charter_id, list)).map_err(|error| FatalError::Log {
         reason: format!("its records of panics cannot be encoded: {error}"),
     })?;

@@ -19,7 +19,7 @@ use std::{
 };
 
 use attendance::Attendances;
-pub(crate) use builds::OwnBuild;
+use builds::AnnouncedRun;
 use charters::Claimed;
 pub(crate) use steering::{GoalOrder, Progress};
 use ticket_admission::JoinRequest;
@@ -56,7 +56,7 @@ use crate::{
             health::Health,
             log_id::LogId,
             membership::{Death, Preference},
-            panics::OtherBuild,
+            panics::{End, Run},
             quiesce,
             rollback::{DiskState, DurabilityRecord, Extent, Rollback},
             timing::Timing,
@@ -94,7 +94,7 @@ const MAX_REMEMBERED: usize = 1024;
 pub(crate) struct LocalMember {
     shared: Arc<GroupInner>,
     resolved: ResolvedOptions,
-    build: OwnBuild,
+    run: Run,
     core: Mutex<MemberState>,
     news: Notify,
     /// The running replica, which serves incoming streams.
@@ -160,8 +160,10 @@ struct MemberState {
     stance: Arc<Stance>,
     /// The last stance of each peer, with the id of its connection.
     stances: VecMap<PeerId, (u64, Arc<Stance>)>,
-    /// The peers that have announced another build, each with its connection.
-    other_builds: VecMap<PeerId, (Connection, OtherBuild)>,
+    /// The peers that have announced another build.
+    other_runs: VecMap<PeerId, AnnouncedRun>,
+    /// The stops of such peers that the driver has yet to take.
+    stopped_runs: VecDeque<(Run, End)>,
 }
 
 /// Receives the result of an ordered switch.
@@ -251,7 +253,7 @@ impl LocalMember {
         me: MemberId,
         record: Option<Record>,
         found: Option<DiskState>,
-        build: OwnBuild,
+        run: Run,
     ) -> Arc<Self> {
         let core = MemberState {
             me,
@@ -285,12 +287,13 @@ impl LocalMember {
             standings: VecMap::new(),
             stance: Arc::default(),
             stances: VecMap::new(),
-            other_builds: VecMap::new(),
+            other_runs: VecMap::new(),
+            stopped_runs: VecDeque::new(),
         };
         let local_member = Self {
             shared,
             resolved,
-            build,
+            run,
             core: Mutex::new(core),
             news: Notify::new(),
             serving: watch::Sender::new(None),

@@ -21,13 +21,12 @@ use crate::{
             founding::charter::CharterId,
             log_id::LogId,
             panics::{
-                Answer, Build, OtherBuild, OtherBuilds, Panic, Panics, Place, Question, Reply,
-                Round, Verdict,
+                Answer, Build, End, Panic, Panics, Place, Question, Reply, Round, Run, Verdict,
             },
         },
         storage::GroupLog,
     },
-    id::{MemberId, PeerId},
+    id::MemberId,
     rt::{self, join_all, lock},
     transport::{CloseCode, Halves, Link, LinkError, within},
     wire,
@@ -81,7 +80,7 @@ impl PanicPoll {
     /// Call this before the replica applies an entry.
     ///
     /// # Errors
-    /// Fails if the stored builds cannot be decoded.
+    /// Fails if the stored runs cannot be decoded.
     pub(crate) fn new(
         me: MemberId,
         build: Build,
@@ -92,11 +91,10 @@ impl PanicPoll {
     ) -> Result<Arc<Self>, FatalError> {
         let replay_end = LogId::behind(log.committed());
         let recorder = comparison.recorder();
-        let builds = stored_panics::read_builds(&log, charter_id)?;
-        let builds = OtherBuilds::recall(builds, log_end(&log));
+        let runs = stored_panics::read_runs(&log, charter_id)?;
         recorder.change_panics(|panics| {
             panics.ask_members(replay_end);
-            panics.other_builds = builds;
+            panics.runs = runs;
         });
         Ok(Arc::new(Self {
             me,
@@ -110,22 +108,14 @@ impl PanicPoll {
         }))
     }
 
-    /// Records which members with another build are connected now.
-    pub(crate) fn set_connected(
-        &self,
-        connected: Vec<OtherBuild>,
-        has_said_goodbye: &dyn Fn(&PeerId) -> bool,
-    ) {
+    /// Takes the runs with another build that are connected now or have just stopped.
+    pub(crate) fn update_runs(&self, announced: &[(Run, End)]) {
         let recorder = self.recorder();
-        let mut departed = recorder.panics(|panics| {
-            Vec::from_iter(panics.other_builds.all().iter().map(|other| other.peer))
-        });
-        if connected.is_empty() && departed.is_empty() {
+        if announced.is_empty() && recorder.panics(|panics| panics.runs.have_all_stopped()) {
             return;
         }
-        departed.retain(has_said_goodbye);
-        let log_end = log_end(&self.log);
-        recorder.review_panics(|panics| panics.set_connected(connected, log_end, &departed));
+        let log_end = stored_panics::entries(&self.log).end;
+        recorder.review_panics(|panics| panics.update_runs(announced, log_end));
     }
 
     /// Runs until the replica stops, or its storage fails.
@@ -220,13 +210,6 @@ impl PanicPoll {
         }
         loop {
             if let Some(verdict) = round.verdict(awaited.is_empty()) {
-                if let Some(other) = round.unheard().next().filter(|_| verdict == Verdict::Store) {
-                    warn!(
-                        index = question.place.index,
-                        peer = %other.peer.short(),
-                        "a panic counts without the result of a member's former build, which may have acknowledged the command"
-                    );
-                }
                 return Some(verdict);
             }
             if awaited.is_empty() {
@@ -329,12 +312,12 @@ impl PanicPoll {
     }
 
     fn reply(&self, question: &Question, answer: Answer) -> Reply {
-        let others = |panics: &Panics| panics.other_builds.at(question.place.index);
-        Reply {
+        self.recorder().panics(|panics| Reply {
             answer,
             build: Some(self.build),
-            others: self.recorder().panics(others),
-        }
+            others: panics.runs.at(question.place.index),
+            stopped: panics.runs.stopped_before(question.place.index),
+        })
     }
 
     /// Waits until the records are on disk.
@@ -349,8 +332,8 @@ impl PanicPoll {
         }
         let encode = |panics: &Panics| -> Result<_, FatalError> {
             let records = stored_panics::write(self.charter_id, panics.shared(None))?;
-            let builds = stored_panics::write_builds(self.charter_id, panics.other_builds.all())?;
-            Ok((panics.version(), vec![records, builds]))
+            let runs = stored_panics::write_runs(self.charter_id, &panics.runs)?;
+            Ok((panics.version(), vec![records, runs]))
         };
         let (version, writes) = recorder.panics(encode).map_err(|error| {
             tracing::error!(%error, "the records of panics were not stored");
@@ -368,11 +351,6 @@ impl PanicPoll {
     fn recorder(&self) -> &Recorder {
         self.comparison.recorder()
     }
-}
-
-fn log_end(log: &GroupLog) -> u64 {
-    let (purged, last) = log.ends();
-    LogId::behind(last.or(purged))
 }
 
 impl fmt::Debug for PanicPoll {

@@ -16,7 +16,7 @@ use crate::{
             health::Health,
             log_id::LogId,
             membership::Preference,
-            panics::Build,
+            panics::{Build, End},
             quiesce,
             rollback::{DiskState, Rollback},
             versions::Announced,
@@ -247,12 +247,13 @@ pub(crate) enum Control {
     Standing { group: GroupId, standing: Standing },
     /// Answers each presence, and follows each change. Needs a receiver that has sent [`Control::KNOWS_STANCE`].
     Stance { group: GroupId, stance: Arc<Stance> },
-    /// The sender answers calls. Needs a receiver that has sent [`Control::KNOWS_PANICS`].
+    /// The sender answers calls, or has stopped. Needs a receiver that has sent [`Control::KNOWS_PANICS`].
     Build {
         group: GroupId,
         build: Build,
-        /// The time since the start of the sender's node.
-        age: Duration,
+        /// See [`Run::started`](crate::groups::proto::panics::Run::started).
+        started: u64,
+        end: End,
     },
 }
 

@@ -38,8 +38,8 @@ pub(crate) const HELD_KEY: u8 = 26;
 pub(crate) const PANICS_KEY: u8 = 32;
 /// The index of an entry that the state contradicts, if a snapshot may replace that entry.
 pub(crate) const CONTRADICTED_KEY: u8 = 33;
-/// The members that may have answered entries with another build.
-pub(crate) const OTHER_BUILDS_KEY: u8 = 34;
+/// The builds that may have answered entries.
+pub(crate) const RUNS_KEY: u8 = 35;
 
 /// Returns the id of the charter that the log belongs to, if recorded.
 pub(crate) fn charter_id(metadata: &VecMap<u8, Bytes>) -> Option<CharterId> {
@@ -111,7 +111,7 @@ mod tests {
             HELD_KEY,
             PANICS_KEY,
             CONTRADICTED_KEY,
-            OTHER_BUILDS_KEY,
+            RUNS_KEY,
         ];
         assert_eq!(
             std::collections::BTreeSet::from(metadata).len(),

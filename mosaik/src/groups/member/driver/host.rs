@@ -18,13 +18,8 @@ use crate::{
     groups::{
         client::group_inner::GroupInner,
         common::options::ResolvedOptions,
-        machine::FatalError,
-        member::{
-            local_member::{LocalMember, OwnBuild},
-            peers::PeerTable,
-            replica::Replica,
-            stopped::Stopped,
-        },
+        machine::{FatalError, stored_panics},
+        member::{local_member::LocalMember, peers::PeerTable, replica::Replica, stopped::Stopped},
         message::peer::{Control, LeaveReason},
         proto::{
             founding::{
@@ -34,7 +29,7 @@ use crate::{
             },
             health::Health,
             membership::Membership,
-            panics::Build,
+            panics::{Build, Run},
             rollback::{DiskState, Extent},
         },
         raft::{Node, RaftMachine, Status},
@@ -247,11 +242,12 @@ impl Host {
         };
         let (shared, resolved) = (parts.shared.clone(), parts.resolved.clone());
         let found = resolved.durable.then(|| found(&state));
-        let build = OwnBuild {
-            id: build,
-            since: parts.peer_table.started(),
+        let run = Run {
+            peer: me.peer,
+            build,
+            started: rt::unix_millis(),
         };
-        let member = LocalMember::new(shared, resolved, parts.writer, me, record, found, build);
+        let member = LocalMember::new(shared, resolved, parts.writer, me, record, found, run);
         let host = Self {
             parts,
             member,
@@ -491,10 +487,17 @@ impl Host {
         Ok(())
     }
 
-    /// Records the group and the charter of the log, and the kernel's boot id, before a replica starts.
-    pub(super) async fn name_log(&mut self, charter_id: CharterId) -> Result<(), DriverExit> {
+    /// Records the group and the charter of the log, and the kernel's boot id, before a replica starts. `run` is
+    /// `None` for an observer, which decides no result.
+    pub(super) async fn name_log(
+        &mut self,
+        charter_id: CharterId,
+        run: Option<Run>,
+    ) -> Result<(), DriverExit> {
         let name = charter_id.as_bytes().to_vec().into();
         let mut ops = vec![Op::SetMetadata(log_metadata::CHARTER_KEY, Some(name))];
+        let runs = stored_panics::begin_run(&self.log, charter_id, run);
+        ops.extend(runs.map_err(DriverExit::halted)?);
         if self.parts.resolved.durable {
             let group = self.shared().name().to_owned().into();
             ops.push(Op::SetMetadata(log_metadata::NAME_KEY, Some(group)));

@@ -332,13 +332,18 @@ impl Driver {
             leave::plan_last_snapshot(&self.host);
         }
         self.stop_replica().await;
+        self.builds.announce_stop(&self.host);
         match ending {
             DriverExit::Asked => {
                 leave::announce_departure(&self.host, known).await;
                 leave::renew_empty_log(&self.host).await;
                 leave::note_left(&self.host, keeps_vote).await;
                 leave::save_for_host(&mut self.host).await;
-                power_cut::note_clean_stop(self.host.log()).await;
+                // The two writes share one sync.
+                futures::join!(
+                    power_cut::note_clean_stop(self.host.log()),
+                    self.builds.store_stop(&self.host)
+                );
             }
             DriverExit::Reinstated => leave::announce_restart(&self.host),
             DriverExit::Halted(_) => self.host.offer_export().await,
@@ -828,7 +833,8 @@ impl Driver {
         if recovers.is_some() {
             self.host.descend(&charter, Vec::new()).await?;
         }
-        self.host.name_log(charter.charter_id).await?;
+        let run = self.host.member().run();
+        self.host.name_log(charter.charter_id, Some(run)).await?;
         let store = match self.host.open_store(charter.charter_id).await {
             Err(error @ OpenError::Damaged { .. }) => {
                 self.repair.on_damaged_snapshot(charter, &error);
@@ -873,7 +879,7 @@ impl Driver {
     async fn follow(&mut self, charter: Charter) -> Result<(), DriverExit> {
         info!(charter_id = %charter.charter_id, "joining the charter");
         self.stop_replica().await;
-        self.host.name_log(charter.charter_id).await?;
+        self.host.name_log(charter.charter_id, None).await?;
         self.host.remember(&charter).await?;
         let store = self.host.open_store(charter.charter_id).await;
         let store = store.map_err(DriverExit::halted)?;
@@ -910,7 +916,11 @@ impl Driver {
         self.host.stop_serving();
         // Wake the quiesced members, which may have to elect another leader.
         self.quiesce(Event::Activity);
+        let replica = self.host.replica().cloned();
         self.host.stop_replica().await;
+        if let Some(replica) = replica {
+            self.builds.note_stopped(&replica);
+        }
         self.quiescence = None;
     }
 

@@ -154,7 +154,7 @@ fn panic_poll(
     let comparison = review.comparison().clone();
     PanicPoll::new(
         host.me(),
-        host.member().build(),
+        host.member().run().build,
         charter_id,
         host.log().clone(),
         comparison,

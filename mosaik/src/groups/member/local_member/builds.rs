@@ -1,79 +1,89 @@
-//! The exchange of [builds](Build) between the members of a group.
-
-use std::time::Duration;
+//! The exchange of [runs](Run) and their builds between the members of a group.
 
 use super::{LocalMember, MAX_REMEMBERED};
 use crate::{
     groups::{
         member::peers::PeerConnection,
         message::peer::Control,
-        proto::panics::{Build, OtherBuild},
+        proto::panics::{Build, End, Run},
     },
-    id::{MemberId, PeerId},
-    rt::Instant,
+    id::MemberId,
+    transport::Connection,
 };
 
-/// The build of the local member.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct OwnBuild {
-    pub(crate) id: Build,
-    /// The start of the node. The members of a new key all start together, whatever their builds.
-    pub(crate) since: Instant,
+/// A peer's last announcement of another build.
+#[derive(Debug)]
+pub(super) struct AnnouncedRun {
+    connection: Connection,
+    run: Run,
+}
+
+impl AnnouncedRun {
+    pub(super) fn is_on(&self, connection: &Connection) -> bool {
+        self.connection.stable_id() == connection.stable_id()
+    }
 }
 
 impl LocalMember {
-    pub(crate) fn build(&self) -> Build {
-        self.build.id
+    pub(crate) fn run(&self) -> Run {
+        self.run
     }
 
-    /// Notifies the other writers that this member answers calls, and with which build.
-    pub(crate) fn send_build(&self) {
+    /// Notifies the other writers that this member answers calls with its build, or has stopped.
+    pub(crate) fn send_run(&self, end: End) {
         for session in self.core().peer_sessions.values() {
             if session.conn.knows_panics() && session.writer {
                 session.conn.send(Control::Build {
                     group: self.group(),
-                    build: self.build.id,
-                    age: self.build.since.elapsed(),
+                    build: self.run.build,
+                    started: self.run.started,
+                    end,
                 });
             }
         }
     }
 
-    /// The connected peers that answer calls with another build.
-    pub(crate) fn other_builds(&self) -> Vec<(MemberId, OtherBuild)> {
-        let core = self.core();
+    /// Returns the connected members with another build, and the runs that have stopped since the last call.
+    pub(crate) fn take_other_runs(&self, is_member: impl Fn(&MemberId) -> bool) -> Vec<(Run, End)> {
+        let mut core = self.core();
+        let mut runs = Vec::from(std::mem::take(&mut core.stopped_runs));
         let mut connected = Vec::new();
-        for (connection, other) in core.other_builds.values() {
-            if let Some(session) = core.peer_sessions.get(&other.peer)
+        for AnnouncedRun { connection, run } in core.other_runs.values() {
+            if let Some(session) = core.peer_sessions.get(&run.peer)
                 && session.conn.is_on(connection)
             {
-                connected.push((session.member, *other));
+                connected.push((session.member, *run));
             }
         }
-        connected
+        drop(core);
+        connected.retain(|(member, _)| is_member(member));
+        runs.extend(connected.into_iter().map(|(_, run)| (run, End::Open)));
+        runs
     }
 
-    /// Whether a writer's last session has ended in order.
-    pub(crate) fn has_said_goodbye(&self, peer: &PeerId) -> bool {
-        !self.core().attendances.is_expected(peer)
-    }
-
-    /// `age` is the time since the start of the peer's node. With tickets, the session may open only after this message.
-    pub(super) fn record_build(&self, conn: &PeerConnection, build: Build, age: Duration) {
-        let peer = conn.connection.peer();
+    /// With tickets, the session may open only after this message.
+    pub(super) fn record_run(&self, conn: &PeerConnection, build: Build, started: u64, end: End) {
+        let connection = conn.connection.clone();
+        let peer = connection.peer();
+        let run = Run {
+            peer,
+            build,
+            started,
+        };
         let mut core = self.core();
-        core.other_builds.remove(&peer);
-        if build != self.build.id && core.other_builds.len() < MAX_REMEMBERED {
-            let other = OtherBuild {
-                peer,
-                build,
-                is_durable: self.resolved.durable,
-                is_needed: age < self.build.since.elapsed(),
-                end: None,
-            };
-            core.other_builds
-                .insert(peer, (conn.connection.clone(), other));
-            self.news.notify_one();
+        core.other_runs.remove(&peer);
+        if build == self.run.build {
+            return;
         }
+        if end != End::Open {
+            if core.stopped_runs.len() == MAX_REMEMBERED {
+                core.stopped_runs.pop_front();
+            }
+            core.stopped_runs.push_back((run, end));
+        } else if core.other_runs.len() < MAX_REMEMBERED {
+            core.other_runs
+                .insert(peer, AnnouncedRun { connection, run });
+        }
+        self.news.notify_one();
     }
 }

@@ -69,7 +69,12 @@ impl LocalMember {
             }
             Control::Standing { standing, .. } => self.record_standing(peer, standing),
             Control::Stance { stance, .. } => self.record_stance(conn, stance),
-            Control::Build { build, age, .. } => self.record_build(conn, build, age),
+            Control::Build {
+                build,
+                started,
+                end,
+                ..
+            } => self.record_run(conn, build, started, end),
             // The peer table holds the reason.
             Control::Sick { .. } => {
                 self.core().notices.push_back(Notice::PeersChanged);
@@ -226,7 +231,7 @@ impl LocalMember {
         let mut core = self.core();
         core.strangers.remove(&peer);
         core.remove_join_request(peer, boot);
-        core.other_builds.remove(&peer);
+        core.other_runs.remove(&peer);
         core.attendances.departed(&peer);
         let disk_rollback = core.rolled_back_peers.get(&peer);
         if disk_rollback.is_some_and(|(known, _)| *known == member) {
@@ -282,8 +287,8 @@ impl LocalMember {
         let on = |conn: &PeerConnection| conn.is_on(connection);
         core.strangers
             .retain(|_, (_, known)| known.stable_id() != connection.stable_id());
-        core.other_builds
-            .retain(|_, (known, _)| known.stable_id() != connection.stable_id());
+        core.other_runs
+            .retain(|_, announced| !announced.is_on(connection));
         core.doubted
             .retain(|_, (known, _)| known.stable_id() != connection.stable_id());
         if core

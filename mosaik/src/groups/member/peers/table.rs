@@ -85,7 +85,6 @@ struct Inner {
     opened: watch::Sender<u64>,
     beats: NodeHeartbeats,
     clocks: Clocks,
-    started: rt::Instant,
     writers: Writers,
     spreading: Spreading,
     restore_mode: Arc<RestoreMode>,
@@ -131,7 +130,6 @@ impl PeerTable {
             opened: watch::Sender::new(0),
             beats: NodeHeartbeats::default(),
             clocks: Clocks::default(),
-            started: rt::now(),
             writers: Writers::default(),
             spreading: Spreading::default(),
             restore_mode: RestoreMode::start(
@@ -238,11 +236,6 @@ impl PeerTable {
 
     pub(crate) fn clocks(&self) -> &Clocks {
         &self.inner.clocks
-    }
-
-    /// When the node has started.
-    pub(crate) fn started(&self) -> rt::Instant {
-        self.inner.started
     }
 
     /// The groups in which this node may vote.

@@ -1,97 +1,161 @@
-//! The members with another build, and the entries that each of them may have answered.
+//! The runs of other builds, and the entries that each run may have answered.
+//!
+//! All encodings are part of the protocol and of the disk format.
 
 use serde::{Deserialize, Serialize};
 
 use crate::id::PeerId;
 
+/// The number of peers whose last orderly stop is kept. Another member may have missed such a stop.
+const KEPT_STOPS: usize = 8;
+
 /// Identifies the code that runs a group's commands. A deterministic command has one result in one build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Build(pub(crate) [u8; 8]);
 
-/// A member that has served with another build. The encoding is part of the protocol and of the disk format.
+/// One member from its start to its stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct OtherBuild {
+pub(crate) struct Run {
     pub(crate) peer: PeerId,
     pub(crate) build: Build,
-    /// Whether only this build can give the member's result. That holds if the member has started after the reporting
-    /// member, as a member with a fix does. An earlier build is gone after a deployment, so no verdict can wait for it.
-    pub(crate) is_needed: bool,
-    /// Whether the member has a disk, and so can return after its eviction.
-    pub(crate) is_durable: bool,
-    /// The length of the reporting member's log when the two lost contact. `None` while they are connected.
-    pub(crate) end: Option<u64>,
+    /// The member's wall clock at its start, in milliseconds. It only tells runs apart.
+    pub(crate) started: u64,
 }
 
-impl OtherBuild {
-    fn is(&self, other: &Self) -> bool {
-        self.peer == other.peer && self.build == other.build
-    }
-}
-
-/// The other builds that one replica knows. The list is empty while all members run one build.
-#[derive(Debug, Default)]
-pub(crate) struct OtherBuilds(Vec<OtherBuild>);
-
-impl OtherBuilds {
-    /// Takes the list of an earlier run, whose connections have ended with a log of `log_end` entries.
-    pub(crate) fn recall(mut stored: Vec<OtherBuild>, log_end: u64) -> Self {
-        for other in &mut stored {
-            other.end.get_or_insert(log_end);
-        }
-        Self(stored)
-    }
-
-    /// Records which members are connected now. The first `decided` entries have final results.
-    /// The `departed` members have said goodbye. Returns whether the list has changed.
-    pub(crate) fn update(
-        &mut self,
-        connected: Vec<OtherBuild>,
-        log_end: u64,
-        decided: u64,
-        departed: &[PeerId],
-    ) -> bool {
-        let before = std::mem::replace(&mut self.0, connected);
-        for known in &before {
-            let end = known.end.unwrap_or(log_end);
-            match self.0.iter_mut().find(|other| other.is(known)) {
-                // A restart of the member does not make its build the later build.
-                Some(other) => other.is_needed = known.is_needed,
-                None if end > decided => self.0.push(OtherBuild {
-                    end: Some(end),
-                    // A member that stops in order has answered all questions, and its snapshot has its results.
-                    is_needed: known.is_needed
-                        && !(known.end.is_none() && departed.contains(&known.peer)),
-                    ..*known
-                }),
-                None => {}
-            }
-        }
-        before != self.0
-    }
-
-    /// Takes over a peer's knowledge that a member may have answered the entry at `index`. Returns whether that is new.
-    pub(crate) fn learn(&mut self, other: OtherBuild, index: u64) -> bool {
-        if self.at(index).iter().any(|known| known.is(&other)) {
-            return false;
-        }
-        self.0.retain(|known| !known.is(&other));
-        self.0.push(OtherBuild {
-            end: Some(index + 1),
-            ..other
-        });
-        true
-    }
-
-    /// The members that may have answered the entry at `index`.
+/// The limit of the entries that a run may have answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum End {
+    /// The run continues.
+    Open,
+    /// The contact has ended while the local log had this many entries.
     ///
     /// A leader commits an entry through a majority, and a follower gets it from the leader. So a member that
     /// has answered an entry was connected to a holder of that entry.
-    pub(crate) fn at(&self, index: u64) -> Vec<OtherBuild> {
-        let covers = |other: &OtherBuild| other.end.is_none_or(|end| index < end);
-        self.0.iter().copied().filter(covers).collect()
+    Lost(u64),
+    /// The run has stopped in order, with final results for this many entries.
+    Stopped(u64),
+}
+
+impl End {
+    fn covers(self, index: u64) -> bool {
+        match self {
+            Self::Open => true,
+            Self::Lost(end) | Self::Stopped(end) => index < end,
+        }
     }
 
-    pub(crate) fn all(&self) -> &[OtherBuild] {
-        &self.0
+    fn is_stop(self) -> bool {
+        matches!(self, Self::Stopped(_))
+    }
+
+    fn lose(&mut self, log_end: u64) {
+        if *self == Self::Open {
+            *self = Self::Lost(log_end);
+        }
+    }
+}
+
+/// The runs that one replica knows.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Runs {
+    /// The run that writes this log.
+    own: Option<(Run, End)>,
+    /// The earlier runs on this log, and the runs of peers with another build. Oldest first.
+    others: Vec<(Run, End)>,
+}
+
+impl Runs {
+    /// Prepares the stored runs for a replica that starts with these entries.
+    pub(crate) fn begin(&mut self, own: Option<Run>, entries: std::ops::Range<u64>) {
+        let earlier = std::mem::replace(&mut self.own, own.map(|run| (run, End::Open)));
+        if let Some((run, end)) = earlier.filter(|(run, _)| Some(*run) != own) {
+            if end == End::Open {
+                // This run covers the whole log, so a crash loop leaves one record.
+                self.others
+                    .retain(|(known, _)| known.peer != run.peer || known.build != run.build);
+            }
+            self.others.push((run, end));
+        }
+        for (_, end) in &mut self.others {
+            end.lose(entries.end);
+        }
+        self.forget(entries.start);
+    }
+
+    /// Records the orderly stop of the local member. Returns false if the log is not that run's.
+    pub(crate) fn stop(&mut self, own: Run, answered: u64) -> bool {
+        let is_own = self.own.is_some_and(|(run, _)| run == own);
+        if is_own {
+            self.own = Some((own, End::Stopped(answered)));
+        }
+        is_own
+    }
+
+    /// Takes the runs that are connected now or have just stopped. Returns whether the disk must learn of a change.
+    pub(crate) fn update(&mut self, announced: &[(Run, End)], log_end: u64) -> bool {
+        let mut has_changed = false;
+        for (known, end) in &mut self.others {
+            let before = *end;
+            match announced.iter().find(|(run, _)| run == known) {
+                Some((_, announced_end)) => *end = *announced_end,
+                None => end.lose(log_end),
+            }
+            has_changed |= *end != before;
+        }
+        for (run, end) in announced {
+            // An unknown run that stops may belong to another charter.
+            if *end == End::Open && self.others.iter().all(|(known, _)| known != run) {
+                self.others.push((*run, *end));
+                has_changed = true;
+            }
+        }
+        has_changed
+    }
+
+    /// Drops the runs that bear only on the first `decided` entries.
+    pub(crate) fn forget(&mut self, decided: u64) {
+        for at in (0..self.others.len()).rev() {
+            let (run, end) = self.others[at];
+            let mut later_stops = self.others[at + 1..]
+                .iter()
+                .filter(|(_, end)| end.is_stop());
+            let is_kept_stop = end.is_stop()
+                && later_stops.clone().count() < KEPT_STOPS
+                && later_stops.all(|(later, _)| later.peer != run.peer);
+            if !end.covers(decided) && !is_kept_stop {
+                self.others.remove(at);
+            }
+        }
+    }
+
+    /// Takes over a peer's knowledge that a run may have answered the entry at `index`. Returns whether that is new.
+    pub(crate) fn learn(&mut self, run: Run, index: u64) -> bool {
+        let learned = End::Lost(index + 1);
+        match self.others.iter_mut().find(|(known, _)| *known == run) {
+            Some((_, end)) if end.is_stop() || end.covers(index) => return false,
+            Some((_, end)) => *end = learned,
+            None => self.others.push((run, learned)),
+        }
+        true
+    }
+
+    /// The runs that may have answered the entry at `index`.
+    pub(crate) fn at(&self, index: u64) -> Vec<Run> {
+        self.with_end(&|end| end.covers(index))
+    }
+
+    /// The runs that have certainly not answered the entry at `index`.
+    pub(crate) fn stopped_before(&self, index: u64) -> Vec<Run> {
+        self.with_end(&|end| end.is_stop() && !end.covers(index))
+    }
+
+    /// Whether only an announcement can change a record.
+    pub(crate) fn have_all_stopped(&self) -> bool {
+        self.others.iter().all(|(_, end)| end.is_stop())
+    }
+
+    fn with_end(&self, is_wanted: &dyn Fn(End) -> bool) -> Vec<Run> {
+        let wanted = self.others.iter().filter(|(_, end)| is_wanted(*end));
+        wanted.map(|(run, _)| *run).collect()
     }
 }

@@ -10,6 +10,7 @@
 //! A success needs no round, so a member with a corrected build may have acknowledged the command already.
 //! Its success *overrules* an unsettled panic, and the other members copy its state.
 //! So the first round also needs the result of each other build that may have answered, even if its members are away.
+//! That includes a member's own earlier build, because a new build can bring a panic as well as fix one.
 //!
 //! A member that was away gets the records before any entry, and so never runs the failed command.
 
@@ -19,6 +20,6 @@ mod records;
 mod tests;
 mod verdict;
 
-pub(crate) use builds::{Build, OtherBuild, OtherBuilds};
+pub(crate) use builds::{Build, End, Run, Runs};
 pub(crate) use records::{Overruled, Panic, Panics, Place, Question};
 pub(crate) use verdict::{Answer, Reply, Round, Verdict};

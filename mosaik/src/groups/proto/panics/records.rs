@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    builds::{OtherBuild, OtherBuilds},
+    builds::{End, Run, Runs},
     verdict::{Answer, Verdict},
 };
 use crate::id::{MemberId, PeerId};
@@ -68,7 +68,7 @@ pub(crate) struct Panics {
     /// A comparison or an operator has confirmed the entries before this index.
     confirmed: u64,
     overruled: Option<Overruled>,
-    pub(crate) other_builds: OtherBuilds,
+    pub(crate) runs: Runs,
     /// The member whose result the last round has lacked.
     pub(crate) awaited: Option<PeerId>,
 }
@@ -190,25 +190,22 @@ impl Panics {
         self.passed = replay_end;
     }
 
-    /// Records which members with another build are connected now. The local log has `log_end` entries.
-    pub(crate) fn set_connected(
-        &mut self,
-        connected: Vec<OtherBuild>,
-        log_end: u64,
-        departed: &[PeerId],
-    ) {
-        let decided = self.doubted().unwrap_or(self.next);
-        self.version += u64::from(
-            self.other_builds
-                .update(connected, log_end, decided, departed),
-        );
+    /// Takes the runs that are connected now or have just stopped. The local log has `log_end` entries.
+    pub(crate) fn update_runs(&mut self, announced: &[(Run, End)], log_end: u64) {
+        self.version += u64::from(self.runs.update(announced, log_end));
+        self.runs.forget(self.decided());
+    }
+
+    /// The number of entries whose results are final on this replica.
+    pub(crate) fn decided(&self) -> u64 {
+        self.doubted().unwrap_or(self.next)
     }
 
     /// Records the member whose result a round about `place` lacks.
-    pub(crate) fn set_awaited(&mut self, place: Place, awaited: Option<OtherBuild>) {
-        self.awaited = awaited.map(|other| other.peer);
+    pub(crate) fn set_awaited(&mut self, place: Place, awaited: Option<Run>) {
+        self.awaited = awaited.map(|run| run.peer);
         // The only peer that knows of this member may be absent in the next round.
-        let is_new = awaited.is_some_and(|other| self.other_builds.learn(other, place.index));
+        let is_new = awaited.is_some_and(|run| self.runs.learn(run, place.index));
         self.version += u64::from(is_new);
     }
 

@@ -20,17 +20,16 @@ fn reply(answer: Answer, build: Build) -> Reply {
         answer,
         build: Some(build),
         others: Vec::new(),
+        stopped: Vec::new(),
     }
 }
 
-/// A connected member with the new build.
-fn other(number: u8, is_needed: bool) -> OtherBuild {
-    OtherBuild {
+/// A run with the new build.
+fn run(number: u8, started: u64) -> Run {
+    Run {
         peer: member(number).peer,
         build: NEW,
-        is_needed,
-        is_durable: false,
-        end: None,
+        started,
     }
 }
 
@@ -114,30 +113,29 @@ fn answers_of_three_voters_give_verdict() {
 fn verdict_needs_the_result_of_each_other_build() {
     let membership = three_voters();
     let stored = Some(Verdict::Store);
+    let overruled = Some(Verdict::Overrule(vec![member(2)]));
+    let knows_stop = |started| Reply {
+        stopped: vec![run(2, started)],
+        ..reply(Behind, OLD)
+    };
     // Member 9 has been removed.
     for (other, third, expected) in [
-        (other(2, false), None, None),
-        (other(2, false), Some(reply(Behind, NEW)), None),
-        (other(2, false), Some(reply(Panicked, OLD)), stored.clone()),
-        (
-            other(2, false),
-            Some(reply(Past, OLD)),
-            Some(Verdict::Overrule(vec![member(2)])),
-        ),
-        (other(2, false), Some(reply(Abstains, OLD)), None),
-        (
-            other(9, true),
-            Some(reply(Past, OLD)),
-            Some(Verdict::Overrule(vec![member(2)])),
-        ),
-        (other(2, true), Some(reply(Panicked, OLD)), None),
-        (other(9, false), None, stored.clone()),
-        (other(9, true), Some(reply(Panicked, OLD)), None),
-        (other(9, true), Some(reply(Panicked, NEW)), stored.clone()),
-        (other(9, true), Some(reply(Stored, OLD)), stored),
+        (2, None, None),
+        (2, Some(reply(Behind, NEW)), None),
+        (2, Some(reply(Abstains, NEW)), stored.clone()),
+        (2, Some(reply(Abstains, OLD)), None),
+        (2, Some(reply(Panicked, OLD)), None),
+        (2, Some(reply(Past, OLD)), overruled.clone()),
+        (2, Some(knows_stop(0)), stored.clone()),
+        (2, Some(knows_stop(1)), None),
+        (9, None, None),
+        (9, Some(reply(Past, OLD)), overruled),
+        (9, Some(reply(Panicked, OLD)), None),
+        (9, Some(reply(Panicked, NEW)), stored.clone()),
+        (9, Some(reply(Stored, OLD)), stored),
     ] {
         let witness = Reply {
-            others: vec![other],
+            others: vec![run(other, 0)],
             ..reply(Panicked, OLD)
         };
         let replies = [reply(Panicked, OLD), witness].into_iter().chain(third);
@@ -151,32 +149,50 @@ fn verdict_needs_the_result_of_each_other_build() {
 }
 
 #[test]
-fn other_build_counts_for_undecided_entries_from_before_its_loss() {
-    let mut builds = OtherBuilds::default();
-    assert!(builds.update(vec![other(1, true)], 3, 3, &[]));
-    assert!(!builds.update(vec![other(1, false)], 5, 5, &[]));
-    assert_eq!(builds.at(99), [other(1, true)]);
-    let recalled = OtherBuilds::recall(builds.all().to_vec(), 8);
-    assert!(builds.update(Vec::new(), 8, 7, &[]));
-    assert_eq!(builds.all(), recalled.all());
-    assert!(!builds.update(Vec::new(), 20, 7, &[]));
-    assert_eq!(builds.at(7).len(), 1);
-    assert_eq!(builds.at(8), []);
-    assert!(builds.update(Vec::new(), 20, 8, &[]));
-    assert_eq!(builds.all(), []);
-    assert!(builds.learn(other(1, true), 7) && !builds.learn(other(1, true), 7));
-    assert_eq!(builds.all(), recalled.all());
+fn lost_run_counts_for_earlier_undecided_entries() {
+    let mut runs = Runs::default();
+    let lost = run(1, 0);
+    assert!(runs.update(&[(lost, End::Open)], 3));
+    assert!(!runs.update(&[(lost, End::Open)], 5));
+    assert_eq!(runs.at(99), [lost]);
+    let mut recalled = runs.clone();
+    recalled.begin(None, 0..8);
+    assert!(runs.update(&[], 8) && !runs.update(&[], 20));
+    runs.forget(7);
+    assert_eq!(runs, recalled);
+    assert_eq!(runs.at(7), [lost]);
+    assert_eq!(runs.at(8), []);
+    runs.forget(8);
+    assert_eq!(runs, Runs::default());
+    assert!(runs.learn(lost, 7) && !runs.learn(lost, 7));
+    assert_eq!(runs, recalled);
 }
 
 #[test]
-fn build_is_not_needed_after_a_goodbye() {
-    let mut builds = OtherBuilds::default();
-    builds.update(vec![other(1, true), other(2, true)], 3, 3, &[]);
-    builds.update(Vec::new(), 8, 7, &[member(1).peer]);
-    // A later run of the second member says nothing about the lost run.
-    builds.update(Vec::new(), 9, 7, &[member(2).peer]);
-    let needed = Vec::from_iter(builds.at(7).iter().map(|other| other.is_needed));
-    assert_eq!(needed, [false, true]);
+fn stop_clears_only_its_own_run() {
+    let mut runs = Runs::default();
+    let [killed, stopped] = [0, 1].map(|started| run(1, started));
+    runs.update(&[(killed, End::Open)], 3);
+    runs.update(&[(stopped, End::Open)], 8);
+    runs.update(&[(stopped, End::Stopped(5))], 9);
+    assert_eq!(runs.at(4), [killed, stopped]);
+    runs.forget(5);
+    assert!(!runs.learn(stopped, 5));
+    assert_eq!(runs.at(5), [killed]);
+    assert_eq!(runs.stopped_before(5), [stopped]);
+}
+
+#[test]
+fn restarts_leave_one_earlier_run() {
+    for is_orderly in [false, true] {
+        let mut runs = Runs::default();
+        for started in 0..20 {
+            runs.begin(Some(run(0, started)), started..started + 1);
+            assert!(!is_orderly || runs.stop(run(0, started), started));
+        }
+        assert_eq!(runs.at(0), [run(0, 18)]);
+        assert_eq!(runs.at(19).is_empty(), is_orderly);
+    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::builds::{Build, OtherBuild};
+use super::builds::{Build, Run};
 use crate::{compact::VecMap, groups::proto::membership::Membership, id::MemberId};
 
 /// One member's knowledge of a panic. The encoding is part of the protocol.
@@ -32,8 +32,10 @@ pub(crate) struct Reply {
     pub(crate) answer: Answer,
     /// `None` for a version before 0.1.4.
     pub(crate) build: Option<Build>,
-    /// The members that may have answered the entry with another build.
-    pub(crate) others: Vec<OtherBuild>,
+    /// The runs that may have answered the entry with another build.
+    pub(crate) others: Vec<Run>,
+    /// The runs that have stopped in order before the entry.
+    pub(crate) stopped: Vec<Run>,
 }
 
 impl Reply {
@@ -42,6 +44,7 @@ impl Reply {
         answer: Answer::Unaware,
         build: None,
         others: Vec::new(),
+        stopped: Vec::new(),
     };
 }
 
@@ -115,21 +118,13 @@ impl Round<'_> {
         })
     }
 
-    /// A member that may have acknowledged a success, and whose result the round lacks.
-    pub(crate) fn awaited(&self) -> Option<OtherBuild> {
-        let members = self.membership.members();
-        let can_return = |other: &OtherBuild| {
-            other.is_needed
-                || other.is_durable
-                || members.iter().any(|member| member.peer == other.peer)
-        };
-        self.unheard()
-            .find(|other| !self.has_result_of(other) && can_return(other))
-            .copied()
+    /// A run that may have acknowledged a success, and whose result the round lacks.
+    pub(crate) fn awaited(&self) -> Option<Run> {
+        self.unheard().find(|run| !self.has_result_of(run)).copied()
     }
 
-    /// The members that may have answered the entry, with a build that is not known to panic there.
-    pub(crate) fn unheard(&self) -> impl Iterator<Item = &OtherBuild> {
+    /// The runs that may have answered the entry, with a build that is not known to panic there.
+    fn unheard(&self) -> impl Iterator<Item = &Run> {
         let panics = |build: Build| {
             self.replies.values().any(|reply| match reply.answer {
                 Answer::Panicked => reply.build == Some(build),
@@ -138,22 +133,21 @@ impl Round<'_> {
                 _ => false,
             })
         };
+        let has_stopped = |run: &Run| {
+            self.replies
+                .values()
+                .any(|reply| reply.stopped.contains(run))
+        };
         let others = self.replies.values().flat_map(|reply| &reply.others);
-        others.filter(move |other| !panics(other.build))
+        others.filter(move |run| !panics(run.build) && !has_stopped(run))
     }
 
-    /// The member may have another incarnation and another build by now.
-    fn has_result_of(&self, other: &OtherBuild) -> bool {
-        let mut replies = self
-            .replies
-            .iter()
-            .filter(|(member, _)| member.peer == other.peer);
-        replies.any(|(_, reply)| match reply.answer {
-            Answer::Behind => false,
-            _ if reply.build == Some(other.build) => true,
-            // The stored digests of a success contradict the replay of another build.
-            Answer::Abstains => false,
-            _ => !other.is_needed,
+    /// A member that has another build by now cannot tell the result of this run.
+    fn has_result_of(&self, run: &Run) -> bool {
+        self.replies.iter().any(|(member, reply)| {
+            member.peer == run.peer
+                && reply.build == Some(run.build)
+                && reply.answer != Answer::Behind
         })
     }
 

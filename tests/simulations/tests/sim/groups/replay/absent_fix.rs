@@ -1,12 +1,13 @@
-//! The only member with a fix acknowledges a call, and is lost before the other members can ask it.
+//! A build acknowledges a call, and is lost before a build that panics there can ask it.
 
-use std::{sync::Arc, time::Duration};
+use std::{cell::Cell, sync::Arc, time::Duration};
 
+use futures::future::join_all;
 use mosaik::sim::World;
 use mosaik_tests::{Observed as _, Simulation};
 
 use super::{
-    builds::{buggy, fixed},
+    builds::{buggy, changed, fixed},
     office::{Office, Stop},
 };
 
@@ -47,6 +48,63 @@ fn success_outlasts_a_rollback_of_its_member() {
         office.launch(0, buggy::join).await;
         until_waiting(&office, &[0, 1, 2]).await;
         office.deploy(&[0], Stop::Orderly, fixed::join).await;
+        office.check().await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn success_of_the_last_old_member_outlasts_its_upgrade() {
+    FOUR.run(async |world| {
+        let office = Office::open(world, fixed::join).await;
+        for at in [1, 2] {
+            office.deploy(&[at], Stop::Orderly, buggy::join).await;
+        }
+        lose_success(&office).await;
+        office.launch(0, buggy::join).await;
+        until_waiting(&office, &[0, 1, 2]).await;
+        office.deploy(&[0], Stop::Orderly, fixed::join).await;
+        office.check().await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn last_success_outlasts_a_bad_build_after_a_kill_of_all() {
+    FOUR.run(async |world| {
+        let office = Office::open(world, fixed::join).await;
+        office.work(0).await;
+        assert_eq!(office.settle(0, 0).await, Some(true));
+        join_all((0..3).map(|at| office.stop(at, Stop::Kill))).await;
+        join_all((0..3).map(|at| office.launch(at, buggy::join))).await;
+        until_faults(&office, &[0, 1, 2], "may have acknowledged it").await;
+        office.deploy(&[0, 1, 2], Stop::Kill, fixed::join).await;
+        office.check_healthy().await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn orderly_deployment_amid_panics_awaits_nobody() {
+    FOUR.run(async |world| {
+        let office = Office::open(world, buggy::join).await;
+        let is_over = Cell::new(false);
+        let fail = async |at| {
+            while !is_over.get() {
+                assert_ne!(office.settle(at, 0).await, Some(true));
+                world.sleep(Duration::from_millis(10)).await;
+            }
+        };
+        let deploy = async {
+            // Both builds have the panic, and no call succeeds meanwhile.
+            for at in 0..3 {
+                office.deploy(&[at], Stop::Orderly, changed::join).await;
+            }
+            office.deploy(&[0, 1, 2], Stop::Orderly, buggy::join).await;
+            is_over.set(true);
+        };
+        futures::join!(deploy, join_all((0..3).map(&fail)));
+        office.work(0).await;
         office.check().await;
     });
 }
@@ -101,18 +159,27 @@ fn panic_does_not_wait_for_a_member_that_cannot_have_succeeded() {
 async fn after_lost_success(world: &World) -> Arc<Office> {
     let office = Office::open(world, buggy::join).await;
     office.deploy(&[0], Stop::Orderly, fixed::join).await;
+    lose_success(&office).await;
+    office
+}
+
+/// Lets the first member acknowledge a call that panics on the other members, and kills it.
+async fn lose_success(office: &Office) {
     office.work(0).await;
     office.give_lead(0).await;
     office.work(0).await;
     assert_eq!(office.settle(0, 0).await, Some(true));
     office.stop(0, Stop::Kill).await;
-    until_waiting(&office, &[1, 2]).await;
-    office
+    until_waiting(office, &[1, 2]).await;
 }
 
 async fn until_waiting(office: &Office, hosts: &[usize]) {
     let cause = format!("{} may have acknowledged it", office.host(0).peer().short());
-    let waits = |at| office.node(at).is_some() && office.faults(at).concat().contains(&cause);
+    until_faults(office, hosts, &cause).await;
+}
+
+async fn until_faults(office: &Office, hosts: &[usize], cause: &str) {
+    let waits = |at| office.node(at).is_some() && office.faults(at).concat().contains(cause);
     office
         .until("faults that name the member", || {
             hosts.iter().copied().all(waits)
