@@ -70,26 +70,6 @@ pub(crate) fn begin_run(
         .transpose()
 }
 
-/// Stores that the local run has stopped in order, with final results for `answered` entries.
-///
-/// # Errors
-/// Fails if the runs cannot be read or written.
-pub(crate) async fn stop_run(
-    log: &GroupLog,
-    charter_id: CharterId,
-    own: Run,
-    answered: u64,
-) -> Result<(), FatalError> {
-    let mut runs = read_runs(log, charter_id)?;
-    if !runs.stop(own, answered) {
-        return Ok(());
-    }
-    let written = log.write(vec![write_runs(charter_id, &runs)?]).await;
-    written.map_err(|error| FatalError::Log {
-        reason: error.to_string(),
-    })
-}
-
 /// The indices of the entries that a log holds.
 pub(crate) fn entries(log: &GroupLog) -> Range<u64> {
     let (purged, last) = log.ends();

@@ -160,7 +160,7 @@ struct MemberState {
     stance: Arc<Stance>,
     /// The last stance of each peer, with the id of its connection.
     stances: VecMap<PeerId, (u64, Arc<Stance>)>,
-    /// The peers that have announced another build.
+    /// The peers that have announced their runs.
     other_runs: VecMap<PeerId, AnnouncedRun>,
     /// The stops of such peers that the driver has yet to take.
     stopped_runs: VecDeque<(Run, End)>,

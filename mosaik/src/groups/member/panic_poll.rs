@@ -108,14 +108,11 @@ impl PanicPoll {
         }))
     }
 
-    /// Takes the runs with another build that are connected now or have just stopped.
+    /// Takes the runs that are connected now or have just stopped.
     pub(crate) fn update_runs(&self, announced: &[(Run, End)]) {
-        let recorder = self.recorder();
-        if announced.is_empty() && recorder.panics(|panics| panics.runs.have_all_stopped()) {
-            return;
-        }
         let log_end = stored_panics::entries(&self.log).end;
-        recorder.review_panics(|panics| panics.update_runs(announced, log_end));
+        self.recorder()
+            .review_panics(|panics| panics.update_runs(announced, log_end));
     }
 
     /// Runs until the replica stops, or its storage fails.

@@ -26,8 +26,9 @@ use crate::{
     groups::{
         machine::{
             Applier, FatalError, ItemReply, Machine, Superseded, applied_index,
-            local_results::LocalResult, replay,
+            local_results::LocalResult, replay, stored_panics,
         },
+        proto::panics::Build,
         snapshot::{format::Snapshot, image::Image, store::SnapshotStore},
         storage::{GroupLog, LogId, Op, Record, log_metadata},
     },
@@ -321,12 +322,22 @@ impl RaftMachine {
         founders: &BTreeSet<MemberId>,
         store: &SnapshotStore,
         mut also: Vec<Op>,
+        build: Build,
     ) -> io::Result<()> {
         // No result is final until this method completes.
         self.replay(u64::MAX).await?;
         let taken = self.applier.recorder().take();
-        if taken.stray_completion > taken.imported {
-            also.push(log_metadata::contradicts(taken.stray_completion));
+        // No member is left to ask about a panic, so an operator must learn that a success may be undone.
+        let mut runs = stored_panics::read_runs(&self.log, self.store.charter_id())
+            .map_err(io::Error::other)?;
+        runs.begin(None, stored_panics::entries(&self.log));
+        let unheard = self
+            .applier
+            .recorder()
+            .panics(|panics| panics.first_unheard(&runs, build));
+        let contradicted = taken.stray_completion.max(unheard);
+        if contradicted > taken.imported {
+            also.push(log_metadata::contradicts(contradicted));
         }
         let founders = types::founders(founders).map_err(io::Error::other)?;
         self.applier.found(store.charter_id(), founders);

@@ -1,12 +1,14 @@
 //! Announces and stores this member's run, and passes the runs of its peers to the poll about panics.
 
-use super::host::Host;
+use std::collections::BTreeSet;
+
+use super::{host::Host, parts::DriverExit};
 use crate::groups::{
     machine::stored_panics,
     member::replica::Replica,
     proto::{
         founding::charter::CharterId,
-        panics::{End, Panics},
+        panics::{End, Runs},
     },
 };
 
@@ -14,8 +16,16 @@ use crate::groups::{
 #[derive(Debug, Default)]
 pub(super) struct Builds {
     is_announced: bool,
-    /// The last charter, and the number of its entries that the stopped replicas have answered.
-    answered: Option<(CharterId, u64)>,
+    stopped: Option<Box<Stopped>>,
+}
+
+/// The knowledge of this run's stopped replicas about their last charter.
+#[derive(Debug)]
+struct Stopped {
+    charter_id: CharterId,
+    /// The number of entries with final results.
+    answered: u64,
+    runs: Runs,
 }
 
 impl Builds {
@@ -31,40 +41,68 @@ impl Builds {
             host.member().send_run(End::Open);
             self.is_announced = true;
         }
-        let is_member = |member: &_| {
-            host.membership()
-                .is_some_and(|membership| membership.members().contains(member))
-        };
-        let announced = host.member().take_other_runs(is_member);
+        let membership = host.membership();
+        let members = membership
+            .map(|membership| membership.members())
+            .unwrap_or_default();
+        let announced = host.member().take_other_runs(&members);
         running.replica().panics().update_runs(&announced);
     }
 
     /// Records how far a replica has answered. The replica must have stopped.
     pub(super) fn note_stopped(&mut self, replica: &Replica) {
         let charter_id = replica.charter_id();
-        let decided = replica.comparison().recorder().panics(Panics::decided);
-        let earlier = match self.answered {
-            Some((known, answered)) if known == charter_id => answered,
-            _ => 0,
-        };
-        self.answered = Some((charter_id, decided.max(earlier)));
+        let earlier = self
+            .stopped
+            .take()
+            .filter(|stopped| stopped.charter_id == charter_id);
+        let answered = earlier.map_or(0, |stopped| stopped.answered);
+        let stopped = replica.comparison().recorder().panics(|panics| Stopped {
+            charter_id,
+            answered: panics.decided().max(answered),
+            runs: panics.runs.clone(),
+        });
+        self.stopped = Some(Box::new(stopped));
     }
 
-    /// Notifies the peers that later panics need not wait for this run.
+    /// Notifies the peers that later panics need not wait for this run. Raft must not run again.
     pub(super) fn announce_stop(&self, host: &Host) {
-        if let Some((_, answered)) = self.answered {
-            host.member().send_run(End::Stopped(answered));
+        if let Some(stopped) = &self.stopped {
+            host.member().send_run(End::Stopped(stopped.answered));
         }
     }
 
     /// Stores the same fact for the next build on this disk.
     pub(super) async fn store_stop(&self, host: &Host) {
-        let Some((charter_id, answered)) = self.answered else {
-            return;
-        };
-        let run = host.member().run();
-        if let Err(error) = stored_panics::stop_run(host.log(), charter_id, run, answered).await {
-            tracing::debug!(%error, "the stop is not recorded, so the next build takes it for a kill");
+        if let Err(error) = self.write_stop(host).await {
+            tracing::debug!(
+                ?error,
+                "the stop is not recorded, so the next build takes it for a kill"
+            );
         }
+    }
+
+    async fn write_stop(&self, host: &Host) -> Result<(), DriverExit> {
+        let log = host.log();
+        let Some(charter_id) = host.log_charter() else {
+            return Ok(());
+        };
+        let (mut runs, answered) = match &self.stopped {
+            Some(stopped) if stopped.charter_id == charter_id => {
+                (stopped.runs.clone(), stopped.answered)
+            }
+            // No replica has started on this log.
+            _ => (
+                stored_panics::read_runs(log, charter_id).map_err(DriverExit::halted)?,
+                0,
+            ),
+        };
+        if !runs.stop(host.member().run(), answered) {
+            return Ok(());
+        }
+        let last_stops = host.member().take_other_runs(&BTreeSet::new());
+        runs.update(&last_stops, stored_panics::entries(log).end);
+        let write = stored_panics::write_runs(charter_id, &runs).map_err(DriverExit::halted)?;
+        log.write(vec![write]).await.map_err(DriverExit::storage)
     }
 }

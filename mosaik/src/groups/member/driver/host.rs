@@ -632,7 +632,12 @@ impl Host {
                 None => self.memory_store(charter.charter_id),
             };
             // The log changes in one write, so another attempt or the next driver can start over.
-            let descended = machine.descend(&charter.founders, &store, also.clone());
+            let descended = machine.descend(
+                &charter.founders,
+                &store,
+                also.clone(),
+                self.member.run().build,
+            );
             match descended.await {
                 Err(error) if rt::is_transient(&error) => rt::sleep(backoff.delay()).await,
                 Err(error) if is_full(error.kind()) => return Err(DriverExit::storage(error)),

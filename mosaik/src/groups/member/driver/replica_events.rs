@@ -67,7 +67,8 @@ impl ReplicaEvents {
     /// Waits for the next event. This method is cancel safe.
     pub(crate) async fn next(&mut self) {
         // Use cloned receivers, which check the current value before they wait.
-        let (mut raft_status, mut facts) = (self.raft().cloned(), self.facts.clone());
+        let mut raft_status = self.raft().cloned();
+        let mut facts = self.facts.clone();
         let (known_raft, known_machine) = &self.known;
         let raft_status = async {
             match &mut raft_status {

@@ -346,7 +346,10 @@ impl Driver {
                 );
             }
             DriverExit::Reinstated => leave::announce_restart(&self.host),
-            DriverExit::Halted(_) => self.host.offer_export().await,
+            DriverExit::Halted(_) => {
+                self.builds.store_stop(&self.host).await;
+                self.host.offer_export().await;
+            }
             DriverExit::Storage(_) | DriverExit::Refused(_) => {}
         }
     }
@@ -546,12 +549,15 @@ impl Driver {
                 self.host.peer_table().present_again(&member);
                 self.host.secure_snapshot().await;
                 self.stop_replica().await;
+                self.builds.announce_stop(&self.host);
+                self.builds.store_stop(&self.host).await;
                 let snapshot = replica.store().current().map(|it| it.header().last);
                 self.host.keep_committed_log(snapshot).await?;
                 self.follow(charter).await?;
             }
             None => {
                 self.stop_replica().await;
+                self.builds.announce_stop(&self.host);
                 member.stop_writing();
                 // The leader has released this writer, or no charter has bound it. So no quorum counts on this log.
                 self.replace_boot(self.host.kept()).await?;

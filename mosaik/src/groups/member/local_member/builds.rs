@@ -1,5 +1,7 @@
 //! The exchange of [runs](Run) and their builds between the members of a group.
 
+use std::collections::BTreeSet;
+
 use super::{LocalMember, MAX_REMEMBERED};
 use crate::{
     groups::{
@@ -11,7 +13,7 @@ use crate::{
     transport::Connection,
 };
 
-/// A peer's last announcement of another build.
+/// A peer's last announcement of its run.
 #[derive(Debug)]
 pub(super) struct AnnouncedRun {
     connection: Connection,
@@ -43,21 +45,18 @@ impl LocalMember {
         }
     }
 
-    /// Returns the connected members with another build, and the runs that have stopped since the last call.
-    pub(crate) fn take_other_runs(&self, is_member: impl Fn(&MemberId) -> bool) -> Vec<(Run, End)> {
+    /// Returns the runs of the connected members, and the runs that have stopped since the last call.
+    pub(crate) fn take_other_runs(&self, members: &BTreeSet<MemberId>) -> Vec<(Run, End)> {
         let mut core = self.core();
         let mut runs = Vec::from(std::mem::take(&mut core.stopped_runs));
-        let mut connected = Vec::new();
         for AnnouncedRun { connection, run } in core.other_runs.values() {
             if let Some(session) = core.peer_sessions.get(&run.peer)
                 && session.conn.is_on(connection)
+                && members.contains(&session.member)
             {
-                connected.push((session.member, *run));
+                runs.push((*run, End::Open));
             }
         }
-        drop(core);
-        connected.retain(|(member, _)| is_member(member));
-        runs.extend(connected.into_iter().map(|(_, run)| (run, End::Open)));
         runs
     }
 
@@ -72,7 +71,8 @@ impl LocalMember {
         };
         let mut core = self.core();
         core.other_runs.remove(&peer);
-        if build == self.run.build {
+        // Only the next build on this disk can need a run of this build.
+        if build == self.run.build && !self.resolved.durable {
             return;
         }
         if end != End::Open {

@@ -1,4 +1,4 @@
-//! The runs of other builds, and the entries that each run may have answered.
+//! The runs of the members, and the entries that each run may have answered.
 //!
 //! All encodings are part of the protocol and of the disk format.
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::PeerId;
 
-/// The number of peers whose last orderly stop is kept. Another member may have missed such a stop.
+/// The number of orderly stops that outlast their entries. Another member may have missed such a stop.
 const KEPT_STOPS: usize = 8;
 
 /// Identifies the code that runs a group's commands. A deterministic command has one result in one build.
@@ -60,7 +60,7 @@ impl End {
 pub(crate) struct Runs {
     /// The run that writes this log.
     own: Option<(Run, End)>,
-    /// The earlier runs on this log, and the runs of peers with another build. Oldest first.
+    /// The earlier runs on this log, and the runs of peers. Oldest first.
     others: Vec<(Run, End)>,
 }
 
@@ -93,6 +93,8 @@ impl Runs {
 
     /// Takes the runs that are connected now or have just stopped. Returns whether the disk must learn of a change.
     pub(crate) fn update(&mut self, announced: &[(Run, End)], log_end: u64) -> bool {
+        // Until an orderly stop, the stored own run stands for all runs of its build.
+        let own_build = self.own.map(|(run, _)| run.build);
         let mut has_changed = false;
         for (known, end) in &mut self.others {
             let before = *end;
@@ -100,13 +102,13 @@ impl Runs {
                 Some((_, announced_end)) => *end = *announced_end,
                 None => end.lose(log_end),
             }
-            has_changed |= *end != before;
+            has_changed |= *end != before && Some(known.build) != own_build;
         }
         for (run, end) in announced {
             // An unknown run that stops may belong to another charter.
             if *end == End::Open && self.others.iter().all(|(known, _)| known != run) {
                 self.others.push((*run, *end));
-                has_changed = true;
+                has_changed |= Some(run.build) != own_build;
             }
         }
         has_changed
@@ -114,18 +116,11 @@ impl Runs {
 
     /// Drops the runs that bear only on the first `decided` entries.
     pub(crate) fn forget(&mut self, decided: u64) {
-        for at in (0..self.others.len()).rev() {
-            let (run, end) = self.others[at];
-            let mut later_stops = self.others[at + 1..]
-                .iter()
-                .filter(|(_, end)| end.is_stop());
-            let is_kept_stop = end.is_stop()
-                && later_stops.clone().count() < KEPT_STOPS
-                && later_stops.all(|(later, _)| later.peer != run.peer);
-            if !end.covers(decided) && !is_kept_stop {
-                self.others.remove(at);
-            }
-        }
+        let mut later_stops = self.others.iter().filter(|(_, end)| end.is_stop()).count();
+        self.others.retain(|(_, end)| {
+            later_stops -= usize::from(end.is_stop());
+            end.covers(decided) || (end.is_stop() && later_stops < KEPT_STOPS)
+        });
     }
 
     /// Takes over a peer's knowledge that a run may have answered the entry at `index`. Returns whether that is new.
@@ -147,11 +142,6 @@ impl Runs {
     /// The runs that have certainly not answered the entry at `index`.
     pub(crate) fn stopped_before(&self, index: u64) -> Vec<Run> {
         self.with_end(&|end| end.is_stop() && !end.covers(index))
-    }
-
-    /// Whether only an announcement can change a record.
-    pub(crate) fn have_all_stopped(&self) -> bool {
-        self.others.iter().all(|(_, end)| end.is_stop())
     }
 
     fn with_end(&self, is_wanted: &dyn Fn(End) -> bool) -> Vec<Run> {

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    builds::{End, Run, Runs},
+    builds::{Build, End, Run, Runs},
     verdict::{Answer, Verdict},
 };
 use crate::id::{MemberId, PeerId};
@@ -199,6 +199,16 @@ impl Panics {
     /// The number of entries whose results are final on this replica.
     pub(crate) fn decided(&self) -> u64 {
         self.doubted().unwrap_or(self.next)
+    }
+
+    /// The first entry with a panic that has no record, and that a run of another build may have answered.
+    pub(crate) fn first_unheard(&self, runs: &Runs, own: Build) -> Option<u64> {
+        let unrecorded = self
+            .records
+            .iter()
+            .filter(|record| record.stage == Stage::Private);
+        let mut indices = unrecorded.map(|record| record.place.index);
+        indices.find(|index| runs.at(*index).iter().any(|run| run.build != own))
     }
 
     /// Records the member whose result a round about `place` lacks.

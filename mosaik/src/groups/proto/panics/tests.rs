@@ -183,16 +183,32 @@ fn stop_clears_only_its_own_run() {
 }
 
 #[test]
-fn restarts_leave_one_earlier_run() {
+fn restarts_leave_few_earlier_runs() {
     for is_orderly in [false, true] {
         let mut runs = Runs::default();
         for started in 0..20 {
             runs.begin(Some(run(0, started)), started..started + 1);
             assert!(!is_orderly || runs.stop(run(0, started), started));
         }
-        assert_eq!(runs.at(0), [run(0, 18)]);
+        assert_eq!(runs.at(0).len(), if is_orderly { 8 } else { 1 });
+        assert_eq!(runs.at(17), [run(0, 18)]);
         assert_eq!(runs.at(19).is_empty(), is_orderly);
     }
+}
+
+#[test]
+fn peer_of_the_same_build_outlasts_an_orderly_stop() {
+    let mut runs = Runs::default();
+    runs.begin(Some(run(0, 0)), 0..0);
+    assert!(!runs.update(&[(run(1, 0), End::Open)], 3));
+    assert!(runs.stop(run(0, 0), PLACE.index));
+    runs.begin(None, 0..PLACE.index + 1);
+    assert_eq!(runs.at(PLACE.index), [run(1, 0)]);
+    // A recovery replays the log, and has nobody to ask.
+    let mut panics = Panics::default();
+    panics.raise(PLACE, String::new());
+    assert_eq!(panics.first_unheard(&runs, OLD), Some(PLACE.index));
+    assert_eq!(panics.first_unheard(&runs, NEW), None);
 }
 
 #[test]

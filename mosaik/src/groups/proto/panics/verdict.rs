@@ -32,7 +32,7 @@ pub(crate) struct Reply {
     pub(crate) answer: Answer,
     /// `None` for a version before 0.1.4.
     pub(crate) build: Option<Build>,
-    /// The runs that may have answered the entry with another build.
+    /// The runs that may have answered the entry.
     pub(crate) others: Vec<Run>,
     /// The runs that have stopped in order before the entry.
     pub(crate) stopped: Vec<Run>,
@@ -126,12 +126,15 @@ impl Round<'_> {
     /// The runs that may have answered the entry, with a build that is not known to panic there.
     fn unheard(&self) -> impl Iterator<Item = &Run> {
         let panics = |build: Build| {
-            self.replies.values().any(|reply| match reply.answer {
-                Answer::Panicked => reply.build == Some(build),
-                // A first round has had the results of all builds.
-                Answer::Stored => true,
-                _ => false,
-            })
+            self.replies
+                .iter()
+                .any(|(member, reply)| match reply.answer {
+                    Answer::Panicked => reply.build == Some(build),
+                    // A first round has had the results of all builds.
+                    Answer::Stored => true,
+                    // The asker has the panic, even if it abstains.
+                    _ => *member == self.me && reply.build == Some(build),
+                })
         };
         let has_stopped = |run: &Run| {
             self.replies

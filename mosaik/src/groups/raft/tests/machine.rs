@@ -661,7 +661,15 @@ async fn local_waiter_gets_only_committed_results() {
     let store = SnapshotStore::memory(GroupId::from_name("g"), CharterId::from_bytes([4; 16]));
     let founders = BTreeSet::from([me()]);
     let machine = descends.machine;
-    machine.descend(&founders, &store, vec![]).await.unwrap();
+    machine
+        .descend(
+            &founders,
+            &store,
+            vec![],
+            crate::groups::proto::panics::Build([0; 8]),
+        )
+        .await
+        .unwrap();
     assert_eq!(store.current().unwrap().header().last.index, 1);
     assert!(expected.now_or_never().is_none());
 }

@@ -142,6 +142,24 @@ fn repair_gives_the_success_up() {
 
 #[test]
 #[ignore = "long"]
+fn recovery_without_the_fix_is_a_fault() {
+    FOUR.run(async |world| {
+        let office = after_lost_success(world).await;
+        office.stop(2, Stop::Kill).await;
+        let (network, _) = office.node(1).unwrap();
+        let recovers = async || {
+            let recovery = network
+                .groups()
+                .recover_at("invoices", office.host(1).peer(), None);
+            Box::pin(recovery).await.is_ok()
+        };
+        office.until_async("a recovery", recovers).await;
+        until_faults(&office, &[1], "a build that behaves differently").await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
 fn panic_does_not_wait_for_a_member_that_cannot_have_succeeded() {
     FOUR.run(async |world| {
         let office = Office::open(world, buggy::join).await;
