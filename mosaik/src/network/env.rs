@@ -588,7 +588,7 @@ mod tests {
 
     #[cfg(feature = "tdx")]
     #[test]
-    fn attested_node_keeps_its_operator_secret_and_warns_of_other_overrides() {
+    fn attested_node_keeps_its_operator_secret() {
         use crate::tickets::tdx::{Attester, QuoteSource};
 
         struct NoQuotes;

@@ -317,7 +317,7 @@ fn dead_letter_outlives_its_datum_until_it_is_acknowledged() {
 }
 
 #[test]
-fn accepted_loss_needs_a_release_and_counts_for_later_shares() {
+fn accepted_loss_counts_for_later_shares() {
     let mut log = two_segments();
     let loss = Order::AcceptLoss(log.segments[0].id);
     assert!(apply(&mut log, loss.clone()).is_err());

@@ -32,7 +32,7 @@ fn poll_of(counts: &[usize]) -> Poll {
 }
 
 #[test]
-fn release_needs_a_majority_and_waits_for_the_rest_unless_pressed() {
+fn majority_suffices_only_if_pressed() {
     for (counts, calm, pressed) in [
         (vec![], 0, 0),
         (vec![3], 0, 0),
@@ -73,7 +73,7 @@ fn only_a_troubled_majority_stalls() {
 }
 
 #[test]
-fn release_passes_a_troubled_member_and_names_its_membership() {
+fn release_passes_a_troubled_member() {
     let sealed = [1, 2, 3].map(|first| SegmentId {
         first,
         end: TopicPosition::default(),
