@@ -48,7 +48,8 @@ pub(crate) fn host(
     let current = ErasedMachine::of(of, program.rules().clone());
     let mut local = current.local.clone();
     let schemas = program.schemas().clone();
-    let (emitters, seated_name) = (program.emitters.clone(), program.seated_name.clone());
+    let emitters = program.emitters.clone();
+    let seated_name = program.seated_name.clone();
     let previous = (of.program.previous)().map(|previous| {
         let old_rules = program.previous_rules().clone();
         let rules = program.rules().clone();
@@ -183,7 +184,8 @@ impl Translating {
     fn restorer(
         &mut self,
     ) -> impl FnOnce(&Selection, &[u8]) -> Result<(), RestoreError> + Send + use<> {
-        let (restore, timers) = (self.state_restorer(), self.timers.clone());
+        let restore = self.state_restorer();
+        let timers = self.timers.clone();
         move |selection, bytes| {
             let (state, pending) = split_timers(selection, bytes)?;
             restore(selection, state)?;
@@ -426,7 +428,8 @@ impl Machine for Translating {
     }
 
     fn timers(&self) -> Option<TimerStatus> {
-        let (timers, selection) = (self.timers.as_ref()?, self.schemas.get());
+        let timers = self.timers.as_ref()?;
+        let selection = self.schemas.get();
         let pending = lock(&timers.pending);
         Some(TimerStatus {
             pending: pending.len(),
@@ -535,12 +538,14 @@ impl Machine for Translating {
     }
 
     fn restore(&mut self) -> Restore {
-        let (restore, selection) = (self.restorer(), self.schemas.get());
+        let restore = self.restorer();
+        let selection = self.schemas.get();
         Box::new(move |bytes| restore(&selection, bytes))
     }
 
     fn restore_in(&mut self) -> RestoreIn {
-        let (restore, schemas) = (self.restorer(), self.schemas.clone());
+        let restore = self.restorer();
+        let schemas = self.schemas.clone();
         Box::new(move |state, bytes| {
             restore(&schemas.preview(&schemas.get().base, state), bytes)?;
             schemas.set_state(state);
@@ -573,7 +578,8 @@ impl Machine for Translating {
     }
 
     fn lacks_room(&self, count: u32, commands: &[u8], now: &dyn Fn() -> u64) -> bool {
-        let (selection, mut lacks) = (self.schemas.get(), false);
+        let selection = self.schemas.get();
+        let mut lacks = false;
         if let (Some((layer, state)), Some(settings)) =
             (self.machine(&selection).layer(), &selection.settings)
         {
