@@ -54,6 +54,16 @@ fn append_call(
 }
 
 impl Caller {
+    /// Encodes the number of a command or a query, followed by its arguments.
+    pub(crate) fn encode_call(
+        &self,
+        number: u64,
+        arguments: &dyn Encodable,
+    ) -> Result<Bytes, GroupError> {
+        let bytes = Vec::with_capacity(SHORT_CALL);
+        append_call(self.rules(), bytes, number, arguments).map(Bytes::from)
+    }
+
     /// Encodes one command.
     fn call(self, number: u64, arguments: &dyn Encodable) -> Call {
         self.call_if(number, arguments, &|_| Ok(()))
@@ -66,14 +76,7 @@ impl Caller {
         arguments: &dyn Encodable,
         may: &dyn Fn(usize) -> Result<(), GroupError>,
     ) -> Call {
-        let command = append_call(
-            self.rules(),
-            Vec::with_capacity(SHORT_CALL),
-            number,
-            arguments,
-        )
-        .map(Bytes::from);
-        let commands = command.and_then(|command| {
+        let commands = self.encode_call(number, arguments).and_then(|command| {
             may(command.len() - size_of_val(&number))?;
             Ok(command)
         });
@@ -96,13 +99,7 @@ impl Caller {
 
     /// Encodes a query at once. The future returns the encoded answer.
     fn ask(self, number: u64, arguments: &dyn Encodable) -> Answer {
-        let query = append_call(
-            self.rules(),
-            Vec::with_capacity(SHORT_CALL),
-            number,
-            arguments,
-        )
-        .map(Bytes::from);
+        let query = self.encode_call(number, arguments);
         Box::pin(async move { self.answer(&query?).await })
     }
 

@@ -6,6 +6,7 @@ use std::{
     marker::PhantomData,
 };
 
+use bytes::Bytes;
 use futures::FutureExt as _;
 
 use super::{
@@ -16,7 +17,7 @@ use super::{
 use crate::{
     compact::VecMap,
     groups::{
-        Application, Ctx, GroupError, append_arguments, decode_all,
+        Application, Ctx, GroupError, decode_all,
         layer::{Caller, Layer, Setting},
         number,
     },
@@ -308,13 +309,12 @@ fn receiver<R: Receives<T, COMMAND>, T: Value, const COMMAND: u64>() -> Receiver
         deliver: |caller, envelope, queue, indices| {
             let outbox = cast::<Outbox<T>>(queue);
             let messages: Vec<_> = indices.map(|at| outbox.get(at)).collect();
-            let start = COMMAND.to_le_bytes().to_vec();
-            let command = append_arguments(caller.rules(), start, COMMAND, &(envelope, messages));
+            let command = caller.encode_call(COMMAND, &(envelope, messages));
             submit(caller, command)
         },
     }
 }
 
-fn submit(caller: Caller, command: Result<Vec<u8>, GroupError>) -> Delivery {
-    async move { caller.run(1, command?.into(), decode_all).await }.boxed()
+fn submit(caller: Caller, command: Result<Bytes, GroupError>) -> Delivery {
+    async move { caller.run(1, command?, decode_all).await }.boxed()
 }

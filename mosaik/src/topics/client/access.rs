@@ -12,7 +12,7 @@ use crate::{
     compact::Order as _,
     discovery::Entry,
     groups::{
-        GroupClient, GroupError, Groups, Options, Refusal, append_arguments, decode_all,
+        GroupClient, GroupError, Groups, Options, Refusal, decode_all,
         layer::{Caller, Line, LineError},
         number,
     },
@@ -156,14 +156,8 @@ pub(crate) async fn call<C: Command>(
     caller: &Caller,
     command: &C,
 ) -> Result<C::Output, GroupError> {
-    let number = const { number(C::NAME) };
-    let bytes = append_arguments(
-        caller.rules(),
-        number.to_le_bytes().to_vec(),
-        number,
-        command,
-    )?;
-    Box::pin(caller.clone().run(1, bytes.into(), decode_all)).await
+    let bytes = caller.encode_call(const { number(C::NAME) }, command)?;
+    Box::pin(caller.clone().run(1, bytes, decode_all)).await
 }
 
 /// Applies a command, however long the group is unavailable.
