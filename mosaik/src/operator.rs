@@ -1,9 +1,17 @@
 //! How the operators of topics, outboxes and keyed groups reach a group, and how long they try.
+//!
+//! Each operator connects through a [`Reach`]. A call through the group waits for that `command_timeout` by itself. Any other
+//! operation repeats with [`Patience`] for the same time, and fails with the error of its last attempt.
 
 use std::{sync::Arc, time::Duration};
 
 use crate::{
-    groups::{Groups, Options},
+    discovery::Catalog,
+    groups::{
+        GroupBuilder, Groups, Options,
+        layer::{Line, LineError},
+    },
+    id::{GroupId, PeerId},
     rt::{self, Instant},
 };
 
@@ -11,13 +19,13 @@ type KeyOf = dyn Fn(&str) -> Option<String> + Send + Sync;
 
 /// The settings of an operator that calls groups by their names.
 #[derive(Clone)]
-pub(crate) struct Reach {
+pub(crate) struct Settings {
     pub(crate) groups: Groups,
     pub(crate) key_of: Arc<KeyOf>,
     pub(crate) timeout: Duration,
 }
 
-impl Reach {
+impl Settings {
     pub(crate) fn new(groups: &Groups) -> Self {
         Self {
             groups: groups.clone(),
@@ -26,11 +34,51 @@ impl Reach {
         }
     }
 
-    pub(crate) fn options(&self, name: &str) -> Options {
-        Options {
-            key: (self.key_of)(name),
-            command_timeout: self.timeout,
-            ..Options::default()
+    pub(crate) fn reach(&self, name: &str) -> Reach {
+        Reach::new(&self.groups, (self.key_of)(name), self.timeout)
+    }
+}
+
+/// A node, with its key, tickets and timeout for one group.
+#[derive(Clone)]
+pub(crate) struct Reach {
+    pub(crate) groups: Groups,
+    pub(crate) options: Options,
+}
+
+impl Reach {
+    pub(crate) fn new(groups: &Groups, key: Option<String>, command_timeout: Duration) -> Self {
+        Self {
+            groups: groups.clone(),
+            options: Options {
+                key,
+                command_timeout,
+                ..Options::default()
+            },
+        }
+    }
+
+    pub(crate) fn of<M>(builder: &GroupBuilder<M>) -> Self {
+        Self {
+            groups: builder.groups.clone(),
+            options: builder.options.clone(),
+        }
+    }
+
+    pub(crate) fn catalog(&self) -> Catalog {
+        self.groups.peer_table().catalog()
+    }
+
+    /// Connects to one member, for requests beside the log.
+    pub(crate) async fn line(&self, group: GroupId, peer: PeerId) -> Result<Line, LineError> {
+        Box::pin(self.groups.line(group, peer, &self.options)).await
+    }
+
+    /// Starts the time of one operation.
+    pub(crate) fn patience(&self) -> Patience {
+        Patience {
+            began: rt::now(),
+            timeout: self.options.command_timeout,
         }
     }
 }
@@ -42,13 +90,6 @@ pub(crate) struct Patience {
 }
 
 impl Patience {
-    pub(crate) fn new(timeout: Duration) -> Self {
-        Self {
-            began: rt::now(),
-            timeout,
-        }
-    }
-
     /// Pauses before the next attempt. If the time is over, fails with the last attempt's `error`.
     pub(crate) async fn wait_or<E>(&self, pause: Duration, error: E) -> Result<(), E> {
         if self.began.elapsed() >= self.timeout {

@@ -51,7 +51,7 @@ const DIRECTION: [(&str, &str); 29] = [
         "id wire rt transport discovery tickets schema declare groups metrics",
     ),
     ("key", "id groups"),
-    ("operator", "rt groups"),
+    ("operator", "id rt discovery groups"),
     ("outbox", "id wire rt schema groups key operator status"),
     ("explain", "id discovery streams groups services"),
     (

@@ -50,6 +50,18 @@ impl Catalog {
             .all(|entry| entry.is_command() && entry.topics().next().is_none())
     }
 
+    /// The peers that announce the group, with or without a state.
+    pub(crate) fn participants(&self, group: GroupId) -> impl Iterator<Item = PeerId> {
+        self.iter()
+            .filter_map(move |entry| entry.group(group).map(|_| entry.peer()))
+    }
+
+    /// The charter of each holder of the group.
+    pub(crate) fn charters(&self, group: GroupId) -> impl Iterator<Item = [u8; 16]> {
+        self.iter()
+            .filter_map(move |entry| entry.group(group)?.charter)
+    }
+
     /// The peers that announce a state of the group.
     pub(crate) fn holders(&self, group: GroupId) -> impl Iterator<Item = PeerId> {
         self.iter()

@@ -23,8 +23,9 @@ use super::{
 };
 use crate::{
     compact::{VecMap, VecSet},
-    groups::{GroupBuilder, GroupClient, Groups, Options, layer::CharterId, number},
+    groups::{GroupBuilder, GroupClient, layer::CharterId, number},
     id::{GroupId, PeerId, keyed},
+    operator::Reach,
     outbox::Undelivered,
     rt::{self, Instant, lock},
     wire,
@@ -36,9 +37,8 @@ pub(super) const SILENCE: Duration = Duration::from_secs(2);
 const MAX_SURVEYS: usize = 16;
 
 pub(super) struct Access {
-    pub(super) groups: Groups,
+    pub(super) reach: Reach,
     pub(super) family: String,
-    pub(super) options: Options,
     directory: GroupClient<Directory>,
     surveys: Semaphore,
     /// When each host has last let a survey wait. The surveys that have queued meanwhile skip that host.
@@ -69,7 +69,7 @@ pub(super) struct Answer {
 
 impl Access {
     pub(super) fn new(family: &str, directory: GroupBuilder<Directory>) -> Self {
-        let (groups, options) = (directory.groups.clone(), directory.options.clone());
+        let reach = Reach::of(&directory);
         let directory = directory.connect();
         // Existing keys work without the directory, so readiness must not wait for this client.
         directory
@@ -78,9 +78,8 @@ impl Access {
             .is_internal
             .store(true, Ordering::Release);
         Self {
-            groups,
+            reach,
             family: family.into(),
-            options,
             directory,
             surveys: Semaphore::new(MAX_SURVEYS),
             silent: Mutex::default(),
@@ -88,7 +87,7 @@ impl Access {
     }
 
     pub(super) fn me(&self) -> PeerId {
-        self.groups.peer_table().mesh().me
+        self.reach.groups.peer_table().mesh().me
     }
 
     pub(super) fn name(&self, key: &str) -> String {
@@ -129,10 +128,9 @@ impl Access {
     }
 
     pub(super) async fn list(&self) -> Result<Vec<(String, Entry)>, KeyError> {
-        let (catalog, id) = (self.groups.peer_table().catalog(), self.directory.id());
+        let catalog = self.reach.catalog();
         let charters: Vec<_> = catalog
-            .iter()
-            .filter_map(|it| it.group(id)?.charter)
+            .charters(self.directory.id())
             .chain(self.directory.caller().charter().map(|it| *it.as_bytes()))
             .collect();
         if charters.windows(2).all(|it| it[0] == it[1]) {
@@ -155,10 +153,8 @@ impl Access {
 
     /// Whether a live node announces that it holds the founded key.
     pub(super) fn is_announced(&self, key: &str) -> bool {
-        let (peers, id) = (
-            self.groups.peer_table(),
-            GroupId::from_name(&self.name(key)),
-        );
+        let peers = self.reach.groups.peer_table();
+        let id = GroupId::from_name(&self.name(key));
         peers
             .local_member(&id)
             .is_some_and(|it| it.announced_charter().is_some())
@@ -167,7 +163,7 @@ impl Access {
 
     /// Whether the catalog lists a host that could join the entry's hosts.
     pub(super) fn has_spare(&self, entry: &Entry) -> bool {
-        let catalog = self.groups.peer_table().catalog();
+        let catalog = self.reach.catalog();
         let hosts = catalog
             .iter()
             .filter(|it| it.group(self.directory.id()).is_some_and(|it| it.writer));
@@ -181,13 +177,9 @@ impl Access {
     pub(super) async fn survey(&self, key: &str, counts_messages: bool) -> Vec<Answer> {
         let queued = rt::now();
         let _turn = self.surveys.acquire().await;
-        let (peers, id) = (self.groups.peer_table(), self.directory.id());
-        let mut hosts: Vec<_> = peers
-            .catalog()
-            .iter()
-            .filter(|it| it.group(id).is_some())
-            .map(|it| it.peer())
-            .collect();
+        let peers = self.reach.groups.peer_table();
+        let id = self.directory.id();
+        let mut hosts: Vec<_> = peers.catalog().participants(id).collect();
         hosts.extend(peers.local_member(&id).map(|_| self.me()));
         lock(&self.silent).retain(|host, _| hosts.contains(host));
         hosts.retain(|host| lock(&self.silent).get(host).is_none_or(|at| *at <= queued));
@@ -221,11 +213,8 @@ impl Access {
     async fn ask(&self, host: PeerId, question: &Question) -> Option<Answer> {
         let question = Bytes::from(wire::encode(question).ok()?);
         let asked = async {
-            self.groups
-                .line(self.directory.id(), host, &self.options)
-                .await?
-                .ask(question)
-                .await
+            let mut line = self.reach.line(self.directory.id(), host).await?;
+            line.ask(question).await
         };
         let answer = Box::pin(asked).await.inspect_err(
             |error| tracing::debug!(?error, host = %host.short(), "a host does not answer"),

@@ -28,6 +28,7 @@ use crate::{
         keyed::{self, MAX_KEYS},
     },
     key::{KeyedGroup, key_text, parse_key},
+    operator::Reach,
     rt::{self, Backoff, Instant, lock, watch},
 };
 
@@ -165,15 +166,12 @@ impl Shared {
                     .into(),
             );
         }
-        let (groups, options, refused) = (
-            directory.groups.clone(),
-            directory.options.clone(),
-            directory.refused.clone(),
-        );
+        let Reach { groups, options } = Reach::of(&directory);
+        let refused = directory.refused.clone();
         let fits = |it: &Self| {
             it.kind.state == kind.state
                 && it.operator.0.family == family
-                && it.operator.0.options == options
+                && it.operator.0.reach.options == options
         };
         let shared = groups.singleton(fits, || Self {
             operator: Operator(Arc::new(Access::new(family, directory))),
@@ -191,9 +189,9 @@ impl Shared {
         let key = match key {
             Ok(key) => key,
             Err(why) => {
-                return access.groups.failing_client(
+                return access.reach.groups.failing_client(
                     &access.name(""),
-                    access.options.command_timeout,
+                    access.reach.options.command_timeout,
                     Refusal::BadOptions(why),
                 );
             }
@@ -205,14 +203,14 @@ impl Shared {
         if clients.len() > MAX_KEYS {
             clients.retain(|_, it| it.shared.is_led());
         }
-        let mut options = access.options.clone();
+        let mut options = access.reach.options.clone();
         options.locator.0 = Some(Arc::new(Lookup {
             shared: Arc::downgrade(self),
             key: key.clone(),
             asked_at: Mutex::default(),
             hosts: watch::Sender::new(Vec::new()),
         }));
-        let client = (self.kind.connect)(&access.groups, access.name(&key), options);
+        let client = (self.kind.connect)(&access.reach.groups, access.name(&key), options);
         clients.insert(key, client.clone());
         client
     }

@@ -20,7 +20,6 @@ use crate::{
     groups::{Groups, Options},
     id::{PeerId, keyed},
     key::check_key,
-    operator::Patience,
     outbox::Undelivered,
     rt::{self, Backoff},
     status::suggest,
@@ -210,7 +209,7 @@ impl Operator {
     /// Asks the key's own members. The directory omits a member whose disk was wiped, or that has yet to claim the key
     /// after a restore.
     async fn check_left(&self, key: &str, peer: PeerId) -> Result<(), KeyError> {
-        let report = self.0.groups.report(self.0.name(key)).await;
+        let report = self.0.reach.groups.report(self.0.name(key)).await;
         let report = report.map_err(|error| KeyError::Unconfirmed(error.to_string()))?;
         wait_if(
             !report.confirms_removal(peer),
@@ -405,7 +404,7 @@ impl Operator {
         &self,
         attempt: &(dyn Fn() -> BoxFuture<'a, Result<(), KeyError>> + Sync),
     ) -> Result<(), KeyError> {
-        let patience = Patience::new(self.0.options.command_timeout);
+        let patience = self.0.reach.patience();
         let mut poll = POLL;
         loop {
             let error = match attempt().await {

@@ -20,7 +20,7 @@ use tracing::{Span, debug, warn};
 
 pub(crate) use super::state::log::{Segment, SegmentId};
 use super::{
-    api::builder::{connect, group_builder},
+    api::builder::reach_topic,
     client::access::{Access, Host, RETRY, call},
     machine::GROUP_PREFIX,
     message::{Page, Read, Request, Start, Synced},
@@ -31,8 +31,9 @@ use super::{
     },
 };
 use crate::{
-    groups::{Export, Groups, Options, number},
+    groups::{Export, Groups, number},
     id::{GroupId, PeerId},
+    operator::Reach,
     rt::{self, Tasks, fs},
     wire,
 };
@@ -106,14 +107,11 @@ pub(crate) struct Courier {
 
 impl Courier {
     pub(crate) fn new(groups: &Groups, group: &str, key: Option<&str>, timeout: Duration) -> Self {
-        let options = Options {
-            key: key.map(Into::into),
-            command_timeout: timeout.max(Duration::from_secs(1)),
-            ..Options::default()
-        };
+        let timeout = timeout.max(Duration::from_secs(1));
+        let reach = Reach::new(groups, key.map(Into::into), timeout);
         let topic = group.strip_prefix(GROUP_PREFIX).unwrap_or(group);
         Self {
-            access: connect(group_builder(groups, topic, options)),
+            access: reach_topic(reach, topic),
             host: None,
             pin: None,
         }
@@ -147,10 +145,10 @@ impl Courier {
             }
         };
         // Just after its first use, a topic still declines orders.
-        let (began, mut retry) = (rt::now(), RETRY);
+        let patience = self.access.reach.patience();
+        let mut retry = RETRY;
         while let Err(why) = call(&self.access.caller, &Order::Pin(id)).await? {
-            ensure!(began.elapsed() < self.access.caller.timeout, why);
-            rt::sleep(retry.delay()).await;
+            patience.wait_or(retry.delay(), anyhow!(why)).await?;
         }
         Ok(())
     }
@@ -181,7 +179,8 @@ impl Courier {
             self.host = Some(host);
             return Ok(answer);
         }
-        let (began, mut retry) = (rt::now(), RETRY);
+        let patience = self.access.reach.patience();
+        let mut retry = RETRY;
         loop {
             let mut why = anyhow!("no member is known");
             for peer in self.access.hosts() {
@@ -193,10 +192,7 @@ impl Courier {
                     Err(error) => why = error.context(format!("member {}", peer.short())),
                 }
             }
-            if began.elapsed() >= self.access.caller.timeout {
-                return Err(why);
-            }
-            rt::sleep(retry.delay()).await;
+            patience.wait_or(retry.delay(), why).await?;
         }
     }
 

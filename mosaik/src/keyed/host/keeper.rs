@@ -199,7 +199,7 @@ impl Keeper {
     fn is_known_as_founded(&self, member: &Group<()>) -> bool {
         let (charter, catalog) = (
             member.caller().charter().map(|it| *it.as_bytes()),
-            self.host.access.groups.peer_table().catalog(),
+            self.host.access.reach.catalog(),
         );
         member.is_online()
             || (charter.is_some()
@@ -254,7 +254,7 @@ impl Keeper {
             .is_some_and(|it| it.gate != gate)
         {
             member.joined().shared.wish(|it| it.seat.gate = gate);
-            self.host.access.groups.peer_table().announce();
+            self.host.access.reach.groups.peer_table().announce();
         }
         self.publish();
         Some(member)
@@ -264,11 +264,11 @@ impl Keeper {
         self.is_saved = false;
         let access = &self.host.access;
         let join = || {
-            let mut options = access.options.clone();
+            let mut options = access.reach.options.clone();
             (options.founders, options.voters) =
                 (Some(record.terms.founders), record.terms.founders | 1);
             (options.durable, options.generation) = (Durability::Required, Some(record.generation));
-            (self.host.kind.join)(&access.groups, access.name(&self.key), options)
+            (self.host.kind.join)(&access.reach.groups, access.name(&self.key), options)
         };
         self.held.member.get_or_insert_with(join).clone()
     }
@@ -295,6 +295,7 @@ impl Keeper {
         self.stop(record, exit).await?;
         let access = &self.host.access;
         access
+            .reach
             .groups
             .erase(&access.name(&self.key))
             .await

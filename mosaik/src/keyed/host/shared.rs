@@ -29,6 +29,7 @@ use crate::{
             placement::Candidate,
         },
     },
+    operator::Reach,
     outbox::{self, Undelivered},
     rt::{self, lock, watch},
     status::{self, Alert, Code, Problem, Severity, Subject, line_name, suggest},
@@ -84,7 +85,8 @@ impl Host {
                 "{key:?} does not have the type of the keys on {me}"
             )));
         }
-        let is_stray = self.access.groups.holds(&name).await? && self.held(key).record.is_none();
+        let is_stray =
+            self.access.reach.groups.holds(&name).await? && self.held(key).record.is_none();
         Ok(is_stray.then(|| format!("{me} has a group `{name}` that it does not know as a key; give the keyed group another name, or replace that node")))
     }
 
@@ -110,7 +112,7 @@ impl Host {
 
     /// The members of two generations never meet, so only the catalog shows a key that serves under two directories.
     fn doubled_keys(&self) -> Vec<Problem> {
-        let discovery = &self.access.groups.peer_table().mesh().discovery;
+        let discovery = &self.access.reach.groups.peer_table().mesh().discovery;
         let (catalog, me) = (discovery.catalog(), discovery.me());
         let differs = |peer: &discovery::Entry, id| {
             let [own, other] = [&me, peer].map(|it| it.group(id)?.charter);
@@ -142,9 +144,7 @@ impl Host {
 
     /// Without a count, the key is not deleted. The count of a frozen key is final.
     async fn count_messages(&self, member: &Group<()>, record: Record) -> Option<Undelivered> {
-        let Access {
-            groups, options, ..
-        } = &*self.access;
+        let Reach { groups, options } = &self.access.reach;
         if record.freeze.is_some() {
             groups.flush_frozen(member.id()).await?;
         }
@@ -156,7 +156,7 @@ impl Host {
     async fn describe(&self, key: String, counts_messages: bool) -> Answer {
         // `self` owns the sender, so the channel stays open.
         drop(self.changes.subscribe().wait_for(|is_open| *is_open).await);
-        let Access { groups, .. } = &*self.access;
+        let groups = &self.access.reach.groups;
         let objection = match self.held(&key).record {
             Some(_) => Ok(None),
             None => self.objection(&key).await,
@@ -248,13 +248,12 @@ impl KeyHost for Host {
 
     /// A new host may have taken the place of any absent host. A deployment must not stop the next host before the keys have moved.
     fn awaited_key(&self) -> Option<String> {
-        let (peers, me) = (self.access.groups.peer_table(), self.access.me());
-        let load = self.access.groups.seats_beside(self.directory.id()) + lock(&self.keys).len();
+        let groups = &self.access.reach.groups;
+        let me = self.access.me();
+        let load = groups.seats_beside(self.directory.id()) + lock(&self.keys).len();
         let may_replace = self.is_new.get() == Some(&true) && load < MAX_HOSTED;
-        let (entries, catalog) = (
-            self.directory.look(|it| it.entries.clone()),
-            peers.catalog(),
-        );
+        let entries = self.directory.look(|directory| directory.entries.clone());
+        let catalog = self.access.reach.catalog();
         let mut founded = entries
             .iter()
             .filter(|(_, it)| it.phase == KeyPhase::Founded);

@@ -40,7 +40,7 @@ impl Steward {
         let (me, shared) = (host.access.me(), &member.joined().shared);
         let (status, catalog) = (
             shared.status().borrow().clone(),
-            host.access.groups.peer_table().catalog(),
+            host.access.reach.catalog(),
         );
         let members = member.members();
         let is_absent = |peer: &&PeerId| {
@@ -89,7 +89,7 @@ impl Steward {
         let overdue = self
             .absent
             .iter()
-            .filter(|(_, since)| since.elapsed() >= host.access.options.evict_after);
+            .filter(|(_, since)| since.elapsed() >= host.access.reach.options.evict_after);
         overdue
             .map(|(place, _)| *place)
             .min_by_key(|place| place.is_some_and(|it| !entry.hosts.contains(&it)))
@@ -107,8 +107,9 @@ impl Steward {
             Some(Some(old)) if !entry.hosts.contains(&old) => {
                 if check_successors(host, member, entry, old).await? {
                     access
+                        .reach
                         .groups
-                        .remove(member.name(), old, access.options.key.as_deref())
+                        .remove(member.name(), old, access.reach.options.key.as_deref())
                         .await?;
                 }
                 access.step(key, entry.generation, Step::Left(old)).await?;
@@ -120,7 +121,7 @@ impl Steward {
             None if !entry.hosts.contains(&me) => {
                 let is_member = check_successors(host, member, entry, me).await?;
                 if is_member || member.joined().shared.routes().borrow().is_ok() {
-                    access.groups.give_up(member.name()).await?;
+                    access.reach.groups.give_up(member.name()).await?;
                 }
                 return Ok(Progress::IsRemoved);
             }
@@ -151,7 +152,7 @@ async fn check_successors(
     entry: &Entry,
     old: PeerId,
 ) -> anyhow::Result<bool> {
-    let report = host.access.groups.report(member.name()).await?;
+    let report = host.access.reach.groups.report(member.name()).await?;
     ensure!(
         report.charters().len() <= 1,
         "it has several charters, so it cannot move"

@@ -23,6 +23,7 @@ use crate::{
         error::KeyError,
         proto::directory::{Directory, Generation, KeyPhase, Step},
     },
+    operator::Reach,
     rt::{self, Instant, fs, lock, watch},
     status::{Code, Problem, suggest},
 };
@@ -37,12 +38,8 @@ const STUCK: Duration = Duration::from_secs(60);
 
 /// Does nothing if this node is a host already. A refusal shows on the directory's member.
 pub(crate) fn start(access: Arc<Access>, kind: Kind, refused: Option<Refusal>) {
-    let Access {
-        groups,
-        family,
-        options,
-        ..
-    } = &*access;
+    let Reach { groups, options } = &access.reach;
+    let family = &access.family;
     let founders = options.founders.unwrap_or(groups.default_founders());
     let mut builder = groups
         .of::<Directory>(keyed::directory_name(family))

@@ -10,6 +10,8 @@ use crate::{
     wire,
 };
 
+type Answer = Result<bytes::Bytes, GroupError>;
+
 /// The kinds of fields that a group's schema has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FieldKinds {
@@ -48,19 +50,13 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) async fn open(reach: &Reach, group: &str) -> Result<Self, OperatorError> {
-        let failed = |error| OperatorError::Group {
-            group: group.into(),
-            error,
-        };
-        let (client, schema) =
-            DynamicClient::connect(reach.groups.clone(), group, reach.options(group))
-                .await
-                .map_err(failed)?;
+    pub(super) async fn open(reach: Reach, group: &str) -> Result<Self, OperatorError> {
+        let connected = DynamicClient::connect(reach.groups, group, reach.options).await;
+        let (client, schema) = connected.map_err(failed(group))?;
         let fields = FieldKinds::of(&schema);
         Ok(Self {
             group: group.into(),
-            client: client.with_types(schema).map_err(failed)?,
+            client: client.with_types(schema).map_err(failed(group))?,
             fields,
         })
     }
@@ -83,27 +79,25 @@ impl Connection {
                 self.group
             )));
         }
-        let answer = self
-            .client
-            .query(Some(number(query)), &encoded(arguments))
-            .await;
-        answer
-            .and_then(|it| decode_all(&it))
-            .map_err(|error| self.failed(error))
+        let arguments = encoded(arguments);
+        self.decoded(self.client.query(Some(number(query)), &arguments).await)
     }
 
     pub(super) async fn order(&self, order: Order) -> Result<bool, OperatorError> {
         let output = Box::pin(self.client.command(Some(number(ORDER)), &encoded(&order))).await;
-        output
-            .and_then(|it| decode_all(&it))
-            .map_err(|error| self.failed(error))
+        self.decoded(output)
     }
 
-    fn failed(&self, error: GroupError) -> OperatorError {
-        OperatorError::Group {
-            group: self.group.clone(),
-            error,
-        }
+    fn decoded<T: DeserializeOwned>(&self, answer: Answer) -> Result<T, OperatorError> {
+        let value = answer.and_then(|bytes| decode_all(&bytes));
+        value.map_err(failed(&self.group))
+    }
+}
+
+fn failed(group: &str) -> impl FnOnce(GroupError) -> OperatorError {
+    move |error| OperatorError::Group {
+        group: group.into(),
+        error,
     }
 }
 

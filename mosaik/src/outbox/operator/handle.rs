@@ -18,7 +18,7 @@ use super::{
 use crate::{
     compact::{VecMap, VecSet},
     groups::Groups,
-    operator::Reach,
+    operator::Settings,
     outbox::{
         message::{Change, Holding, Listed, Order, Page, READ, RECEIPT, Read, TO_KEYS},
         presence::{ABSENT, is_absent},
@@ -41,7 +41,7 @@ type Result<T> = std::result::Result<T, OperatorError>;
 ///
 /// Each method takes the name of the sending group, and fails with an [`OperatorError`].
 pub struct Operator {
-    pub(super) reach: Reach,
+    pub(super) settings: Settings,
     connections: Mutex<VecMap<String, Arc<Connection>>>,
     /// The tasks that keep holds, and the pins of topics.
     pub(crate) keepers: TaskTracker,
@@ -51,7 +51,7 @@ impl Operator {
     /// Creates an operator for groups without keys, which waits 10 s for each answer.
     pub fn new(groups: &Groups) -> Self {
         Self {
-            reach: Reach::new(groups),
+            settings: Settings::new(groups),
             connections: Mutex::default(),
             keepers: TaskTracker::new(),
         }
@@ -60,14 +60,14 @@ impl Operator {
     /// Sets the function that gives the key for a group's name.
     #[must_use]
     pub fn keys(mut self, key_of: impl Fn(&str) -> Option<String> + Send + Sync + 'static) -> Self {
-        self.reach.key_of = Arc::new(key_of);
+        self.settings.key_of = Arc::new(key_of);
         self
     }
 
     /// Sets the time to wait for each answer.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.reach.timeout = timeout;
+        self.settings.timeout = timeout;
         self
     }
 
@@ -250,7 +250,7 @@ impl Operator {
         if let Some(known) = lock(&self.connections).get(group) {
             return Ok(known.clone());
         }
-        let opening = Connection::open(&self.reach, group);
+        let opening = Connection::open(self.settings.reach(group), group);
         let connection = Arc::new(Box::pin(opening).await?);
         lock(&self.connections).insert(group.into(), connection.clone());
         Ok(connection)
@@ -259,7 +259,7 @@ impl Operator {
     /// Whether this is a lane, and no live node has its key.
     fn lacks_key(&self, view: &OutboxView) -> bool {
         let to = split_lane(&view.name).1.and(view.to.as_ref());
-        to.is_some_and(|to| is_absent(&self.reach.groups, to))
+        to.is_some_and(|to| is_absent(&self.settings.groups, to))
     }
 
     async fn find(&self, group: &str, outbox: &str) -> Result<(OutboxView, Position)> {

@@ -151,7 +151,7 @@ impl Operator {
         is_key: &(dyn Fn(&str) -> bool + Sync),
     ) -> Result<Vec<SavedLink>, OperatorError> {
         // No live node has a key after its deletion.
-        let is_gone = |group: &str| is_key(group) && is_absent(&self.reach.groups, group);
+        let is_gone = |group: &str| is_key(group) && is_absent(&self.settings.groups, group);
         let sent = groups
             .iter()
             .flat_map(|(from, ends)| ends.heads().map(|head| self.link(from, head, groups)));

@@ -17,6 +17,7 @@ use crate::{
     },
     id::PeerId,
     network::Network,
+    operator::Reach,
     streams::Streams,
     topics::{
         client::{access::Access, codec::Codec},
@@ -191,17 +192,17 @@ pub(crate) fn group_builder(groups: &Groups, topic: &str, options: Options) -> G
     }
 }
 
+pub(crate) fn reach_topic(reach: Reach, topic: &str) -> Access {
+    connect(group_builder(&reach.groups, topic, reach.options))
+}
+
 /// Uses this node's member if its options are the same, and else a client.
-pub(crate) fn connect(builder: GroupBuilder<Log>) -> Access {
-    let (groups, options) = (builder.groups.clone(), builder.options.clone());
-    let own = groups
-        .joined_caller(&builder.name, &options)
-        .filter(|_| builder.refused.is_none());
-    Access {
-        caller: own.unwrap_or_else(|| builder.connect().caller()),
-        groups,
-        options,
-    }
+fn connect(builder: GroupBuilder<Log>) -> Access {
+    let reach = Reach::of(&builder);
+    let own = reach.groups.joined_caller(&builder.name, &reach.options);
+    let own = own.filter(|_| builder.refused.is_none());
+    let caller = own.unwrap_or_else(|| builder.connect().caller());
+    Access { reach, caller }
 }
 
 /// This node's part in storing a topic. Dropping the handle changes nothing.
@@ -210,17 +211,10 @@ pub struct TopicMember(Group<()>);
 
 impl TopicMember {
     fn start(builder: GroupBuilder<Log>, limits: Limits) -> Self {
-        let (groups, options) = (builder.groups.clone(), builder.options.clone());
+        let reach = Reach::of(&builder);
         let group = builder.join();
-        hosting::start(
-            &group,
-            Access {
-                groups,
-                caller: group.caller(),
-                options,
-            },
-            limits,
-        );
+        let caller = group.caller();
+        hosting::start(&group, Access { reach, caller }, limits);
         Self(group.without_state())
     }
 

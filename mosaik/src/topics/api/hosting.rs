@@ -20,6 +20,7 @@ const FOLDER: &str = "topics";
 /// Does nothing if the member is refused, or has its tasks already.
 pub(super) fn start(group: &Group<Log>, access: Access, limits: Limits) {
     let Some(data_dir) = access
+        .reach
         .groups
         .data_dir()
         .filter(|_| access.check_open().is_ok())

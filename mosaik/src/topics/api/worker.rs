@@ -62,7 +62,7 @@ impl<T> DurableWorkerBuilder<T> {
         let topic = streams.topic(feed_name(access.caller.shared.name(), &share));
         let volatile = topic
             .of_feed()
-            .with_tickets(access.options.all_tickets())
+            .with_tickets(access.reach.options.all_tickets())
             .consumer_require(access.is_member())
             .consumer_builder()
             .share(&share);

@@ -12,11 +12,12 @@ use crate::{
     compact::Order as _,
     discovery::Entry,
     groups::{
-        GroupClient, GroupError, Groups, Options, Refusal, decode_all,
+        GroupClient, GroupError, Refusal, decode_all,
         layer::{Caller, Line, LineError},
         number,
     },
     id::PeerId,
+    operator::Reach,
     rt::{self, Backoff},
     topics::{
         error::ReadError,
@@ -32,10 +33,9 @@ pub(crate) const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Durati
 
 #[derive(Clone)]
 pub(crate) struct Access {
-    pub(crate) groups: Groups,
+    pub(crate) reach: Reach,
     /// This node's member, or a client.
     pub(crate) caller: Caller,
-    pub(crate) options: Options,
 }
 
 impl Access {
@@ -74,7 +74,7 @@ impl Access {
     /// Makes each use of an open handle fail.
     pub(crate) fn refuse(&mut self, why: &str) {
         if self.check_open().is_ok() {
-            self.caller = self.groups.refused_client(
+            self.caller = self.reach.groups.refused_client(
                 self.caller.shared.name(),
                 self.caller.timeout,
                 Refusal::BadOptions(why.into()),
@@ -94,35 +94,24 @@ impl Access {
 
     /// The nodes that may have files of the topic: this node, then the members in random order, then the rest.
     pub(crate) fn hosts(&self) -> Vec<PeerId> {
-        let (shared, members) = (&self.caller.shared, self.group().members());
-        let catalog = self.groups.peer_table().catalog();
-        let others = catalog
-            .iter()
-            .filter(|it| it.group(shared.id()).is_some())
-            .map(|it| it.peer());
-        let ranked = others.map(|peer| {
-            (
-                members.iter().all(|it| it.peer != peer),
-                rt::random_u64(),
-                peer,
-            )
+        let shared = &self.caller.shared;
+        let members = self.group().members();
+        let catalog = self.reach.catalog();
+        let ranked = catalog.participants(shared.id()).map(|peer| {
+            let is_outsider = members.iter().all(|member| member.peer != peer);
+            (is_outsider, rt::random_u64(), peer)
         });
         let mut ranked: Vec<_> = ranked.collect();
         ranked.order();
-        let own = self
-            .groups
-            .joined_options(shared.name())
-            .map(|_| shared.peer());
+        let joined = self.reach.groups.joined_options(shared.name());
+        let own = joined.map(|_| shared.peer());
         own.into_iter()
             .chain(ranked.into_iter().map(|it| it.2))
             .collect()
     }
 
     pub(crate) async fn dial(&self, peer: PeerId) -> Result<Host, Failure> {
-        let line = self
-            .groups
-            .line(self.caller.shared.id(), peer, &self.options);
-        Ok(Host(Box::pin(line).await?))
+        Ok(Host(self.reach.line(self.caller.shared.id(), peer).await?))
     }
 }
 

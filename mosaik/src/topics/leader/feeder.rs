@@ -99,7 +99,7 @@ struct Feeder<'a> {
 impl<'a> Feeder<'a> {
     fn new(keeper: &'a Keeper, lead: &'a Lead<Log>, name: String, id: u64) -> anyhow::Result<Self> {
         let mut options = TopicOptions {
-            tickets: keeper.access.options.tickets.clone(),
+            tickets: keeper.access.reach.options.tickets.clone(),
             online_when: 0,
             ..TopicOptions::DEFAULT
         };

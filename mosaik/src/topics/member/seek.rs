@@ -180,7 +180,7 @@ async fn has_current_sender(keeper: &Keeper, sender: &str, link: u64) -> bool {
     let delivered = keeper
         .look(|log| log.senders.get(&link).map(|it| it.to_be_bytes()))
         .await;
-    let discovery = &keeper.access.groups.peer_table().mesh().discovery;
+    let discovery = &keeper.access.reach.groups.peer_table().mesh().discovery;
     let (catalog, sender) = (discovery.catalog(), GroupId::from_name(sender));
     let mut announced = catalog
         .iter()

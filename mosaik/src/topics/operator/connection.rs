@@ -7,11 +7,10 @@ use super::view::{MemberView, OperatorError};
 use crate::{
     groups::GroupError,
     id::PeerId,
-    operator::Patience,
     rt,
     topics::{
         client::access::{Access, RETRY, call},
-        error::ReadError,
+        error::{AppendError, ReadError},
         message::{Failure, Request},
         state::order::Order,
         summary::Summary,
@@ -30,7 +29,7 @@ impl Connection {
         &self,
         request: &Request,
     ) -> Result<T, OperatorError> {
-        let patience = Patience::new(self.0.caller.timeout);
+        let patience = self.0.reach.patience();
         let mut retry = RETRY;
         loop {
             self.0.check_open().map_err(refused)?;
@@ -64,10 +63,8 @@ impl Connection {
         peer: PeerId,
         request: &Request,
     ) -> Result<T, Failure> {
-        let (asked, limit) = (
-            async { self.0.dial(peer).await?.ask(request).await },
-            self.0.caller.timeout,
-        );
+        let asked = async { self.0.dial(peer).await?.ask(request).await };
+        let limit = self.0.caller.timeout;
         let answer = rt::timeout(limit, Box::pin(asked)).await;
         answer.map_err(|_| Failure::Unavailable(format!("no answer came within {limit:?}")))?
     }
@@ -90,18 +87,18 @@ impl Connection {
     }
 
     pub(super) async fn order(&self, order: Order) -> Result<u64, OperatorError> {
-        match call(&self.0.caller, &order).await {
-            Ok(outcome) => outcome.map_err(OperatorError::Refused),
-            Err(error) if error.is_transient() => {
-                Err(OperatorError::Unavailable(error.to_string()))
-            }
-            Err(
-                error @ (GroupError::Refused(_)
-                | GroupError::Unavailable(_)
-                | GroupError::Unsupported(_)),
-            ) => Err(OperatorError::Refused(error.to_string())),
-            Err(error) => Err(OperatorError::InDoubt(error.to_string())),
-        }
+        let outcome = call(&self.0.caller, &order).await.map_err(failed)?;
+        outcome.map_err(OperatorError::Refused)
+    }
+}
+
+/// An order may have taken effect in the same cases as an append.
+fn failed(error: GroupError) -> OperatorError {
+    let why = error.to_string();
+    match AppendError::of_group(error) {
+        AppendError::Unavailable(_) => OperatorError::Unavailable(why),
+        AppendError::Refused(_) => OperatorError::Refused(why),
+        _ => OperatorError::InDoubt(why),
     }
 }
 

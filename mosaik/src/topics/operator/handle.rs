@@ -15,10 +15,10 @@ use super::{
 };
 use crate::{
     groups::Groups,
-    operator::Reach,
+    operator::Settings,
     streams::Key,
     topics::{
-        api::builder::{connect, group_builder},
+        api::builder::reach_topic,
         client::cursor::Cursor,
         message::{Page, Read, Request},
         state::{order::Order, position::TopicPosition},
@@ -31,28 +31,28 @@ use crate::{
 /// Each call needs the topic's quorum, and sees all earlier changes. No call asks for a confirmation.
 #[derive(Clone)]
 pub struct Operator {
-    reach: Reach,
+    settings: Settings,
 }
 
 impl Operator {
     /// Creates an operator for topics whose groups have no key.
     pub fn new(groups: &Groups) -> Self {
         Self {
-            reach: Reach::new(groups),
+            settings: Settings::new(groups),
         }
     }
 
     /// Sets the function that returns the key of a topic's group, given the topic's name.
     #[must_use]
     pub fn keys(mut self, keys: impl Fn(&str) -> Option<String> + Send + Sync + 'static) -> Self {
-        self.reach.key_of = Arc::new(keys);
+        self.settings.key_of = Arc::new(keys);
         self
     }
 
     /// How long to wait for each answer. Default: 10 s.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.reach.timeout = timeout;
+        self.settings.timeout = timeout;
         self
     }
 
@@ -273,15 +273,14 @@ impl Operator {
     }
 
     fn open(&self, topic: &str) -> Connection {
-        let options = self.reach.options(topic);
-        Connection(connect(group_builder(&self.reach.groups, topic, options)))
+        Connection(reach_topic(self.settings.reach(topic), topic))
     }
 }
 
 impl fmt::Debug for Operator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Operator")
-            .field("timeout", &self.reach.timeout)
+            .field("timeout", &self.settings.timeout)
             .finish_non_exhaustive()
     }
 }
