@@ -60,9 +60,9 @@ impl Groups {
     ) -> Result<Line, LineError> {
         let key = options::derived(options.key.as_deref());
         if let Some(member) = self.own_member(group, peer) {
-            let responder = member.shared().responder.get().ok_or(Unanswered::NoPart)?;
+            let responder = member.shared().responder().ok_or(Unanswered::NoPart)?;
             return (*member.key() == key)
-                .then(|| Line::Local(responder.clone()))
+                .then_some(Line::Local(responder))
                 .ok_or(LineError::Refused(Refusal::Key));
         }
         let greeted = ask(self.peer_table(), peer, TIMEOUT, async |conn| {
@@ -123,7 +123,7 @@ pub(super) async fn serve(
         *member.key(),
         member.client_tickets().clone(),
     );
-    let Some(responder) = member.shared().responder.get().cloned() else {
+    let Some(responder) = member.shared().responder() else {
         return refuse(halves, CloseCode::NotFound);
     };
     let (weak, name) = (Arc::downgrade(&member), member.shared().name().to_owned());

@@ -3,7 +3,7 @@
 use std::{
     fmt,
     sync::{
-        Arc, Mutex, OnceLock, Weak,
+        Arc, Mutex, Weak,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -73,8 +73,7 @@ pub(crate) struct GroupInner {
     pub(crate) is_internal: AtomicBool,
     /// Whether this client has no handle, and so no part in any report of the node.
     pub(crate) is_unused: AtomicBool,
-    /// Set after the join, because a responder holds a handle of its member.
-    pub(crate) responder: OnceLock<Weak<dyn Responder>>,
+    responder: Option<Weak<dyn Responder>>,
     reporters: Mutex<Vec<Weak<dyn Reporter>>>,
     has_seat: bool,
     /// Set on the member or a client of a placed group, with the time at which it was made.
@@ -93,6 +92,7 @@ pub(crate) struct Setup {
     pub(crate) progress: Arc<AppliedIndex>,
     pub(crate) discovery: Option<Discovery>,
     pub(crate) fail_fast: bool,
+    pub(crate) responder: Option<Weak<dyn Responder>>,
     pub(crate) has_seat: bool,
     pub(crate) placer: Option<Placer>,
     pub(crate) locator: Option<Arc<dyn Locator>>,
@@ -225,7 +225,7 @@ impl GroupInner {
             reporters: Mutex::default(),
             is_internal: AtomicBool::new(false),
             is_unused: AtomicBool::new(false),
-            responder: OnceLock::new(),
+            responder: setup.responder,
             has_seat: setup.has_seat,
             placed: setup.placer.map(|placer| (placer, rt::now())),
             locator: setup.locator,
@@ -239,6 +239,18 @@ impl GroupInner {
 
     pub(crate) fn wishes(&self) -> &watch::Sender<Wishes> {
         &self.wishes
+    }
+
+    /// Returns `None` also while the responder is being made, and after its end.
+    pub(crate) fn responder(&self) -> Option<Weak<dyn Responder>> {
+        let responder = self.responder.clone()?;
+        (responder.strong_count() > 0).then_some(responder)
+    }
+
+    /// Whether this member is open, and was made with this responder. A repeated join returns the earlier member.
+    pub(crate) fn is_answered_by(&self, responder: &dyn Responder) -> bool {
+        let is_same = |own: &Weak<dyn Responder>| std::ptr::addr_eq(own.as_ptr(), responder);
+        self.responder.as_ref().is_some_and(is_same) && self.route.borrow().is_ok()
     }
 
     /// Adds a part to this member's status, for as long as the reporter lives.

@@ -120,6 +120,8 @@ pub struct Options {
     /// Whether only a placer may open the members.
     pub(crate) is_placed: Uncompared,
     pub(crate) locator: Uncompared<Option<Arc<dyn super::hooks::Locator>>>,
+    /// Weak, because a responder holds a handle of its member.
+    pub(crate) responder: Uncompared<Option<std::sync::Weak<dyn super::hooks::Responder>>>,
 }
 
 impl fmt::Debug for Options {
@@ -181,6 +183,7 @@ impl Default for Options {
             generation: None,
             is_placed: Uncompared(false),
             locator: Uncompared(None),
+            responder: Uncompared(None),
         }
     }
 }

@@ -261,6 +261,7 @@ impl Node {
         let setup = Setup {
             program,
             awaited,
+            responder: resolved.options.responder.0.clone(),
             has_seat: generation.is_some(),
             placer: generation.and_then(|_| self.placement.placer_of(name)),
             ..self.setup(&resolved.options)

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     compact::VecMap,
-    groups::{Durability, Refusal, layer::Responder},
+    groups::{Durability, Refusal},
     id::keyed,
     insight::KeyHost,
     keyed::{
@@ -43,33 +43,32 @@ pub(crate) fn start(access: Arc<Access>, kind: Kind, refused: Option<Refusal>) {
     let founders = options.founders.unwrap_or(groups.default_founders());
     let mut builder = groups
         .of::<Directory>(keyed::directory_name(family))
-        .options(options.clone());
-    (builder.refused, builder.options.is_placed.0) = (refused, false);
-    let directory = builder
+        .options(options.clone())
         .durable(Durability::Required)
-        .voters(options.voters.max(founders | 1))
-        .join();
-    let shared = directory.joined().shared.clone();
-    let Some(data_dir) = groups
-        .data_dir()
-        .filter(|_| shared.routes().borrow().is_ok())
-    else {
-        return;
+        .voters(options.voters.max(founders | 1));
+    builder.refused = refused;
+    builder.options.is_placed.0 = false;
+    let Some(data_dir) = groups.data_dir() else {
+        // The member is refused, and the node's status says why.
+        return drop(builder.join());
     };
-    let host = Arc::new(Host {
-        records: Records::new(data_dir, family),
-        access: access.clone(),
-        kind,
-        began: rt::now(),
-        founders,
-        directory,
-        is_new: Default::default(),
-        keys: Mutex::default(),
-        changes: watch::Sender::new(false),
-        problems: Mutex::default(),
+    let host = Arc::new_cyclic(|host: &Weak<Host>| {
+        builder.options.responder.0 = Some(host.clone());
+        Host {
+            directory: builder.join(),
+            records: Records::new(data_dir, family),
+            access: access.clone(),
+            kind,
+            began: rt::now(),
+            founders,
+            is_new: Default::default(),
+            keys: Mutex::default(),
+            changes: watch::Sender::new(false),
+            problems: Mutex::default(),
+        }
     });
-    let responder: Weak<dyn Responder> = Arc::<Host>::downgrade(&host);
-    if shared.responder.set(responder).is_ok() {
+    let shared = host.directory.joined().shared.clone();
+    if shared.is_answered_by(&*host) {
         groups.singleton::<Arc<dyn KeyHost>>(|_| false, || host.clone());
         shared.tasks().spawn(async move {
             let damaged = open_stored(&host).await;

@@ -102,7 +102,7 @@ impl<T: DurableTopic> TopicBuilder<T> {
     /// Makes this node store the topic, as the option `join` does. The node takes part until it stops.
     pub fn join(self) -> TopicMember {
         let (builder, _) = self.group();
-        TopicMember::start(builder, self.limits)
+        TopicMember(hosting::join(builder, self.limits))
     }
 
     /// Creates a producer. Clone it to share its batches.
@@ -210,14 +210,6 @@ fn connect(builder: GroupBuilder<Log>) -> Access {
 pub struct TopicMember(Group<()>);
 
 impl TopicMember {
-    fn start(builder: GroupBuilder<Log>, limits: Limits) -> Self {
-        let reach = Reach::of(&builder);
-        let group = builder.join();
-        let caller = group.caller();
-        hosting::start(&group, Access { reach, caller }, limits);
-        Self(group.without_state())
-    }
-
     /// Builds conditions that wait for a state of the topic's group.
     pub fn when(&self) -> When {
         self.0.when()

@@ -5,7 +5,8 @@ use std::sync::{Arc, Weak};
 use futures::{FutureExt as _, future::BoxFuture};
 
 use crate::{
-    groups::{Group, Lead, layer::Responder},
+    groups::{Group, GroupBuilder, Lead},
+    operator::Reach,
     topics::{
         client::access::Access,
         leader::{feeder, release, retention},
@@ -17,28 +18,35 @@ use crate::{
 /// The folder in the data directory that has a folder for each topic.
 const FOLDER: &str = "topics";
 
-/// Does nothing if the member is refused, or has its tasks already.
-pub(super) fn start(group: &Group<Log>, access: Access, limits: Limits) {
-    let Some(data_dir) = access
-        .reach
-        .groups
-        .data_dir()
-        .filter(|_| access.check_open().is_ok())
-    else {
-        return;
+/// Starts no task if the member is refused, or has its tasks already.
+pub(super) fn join(mut builder: GroupBuilder<Log>, limits: Limits) -> Group<()> {
+    let Some(folder) = builder.groups.data_dir().map(|dir| dir.join(FOLDER)) else {
+        // The member is refused, and says why.
+        return builder.join().without_state();
     };
-    let readable = access
-        .topic()
-        .replace(|it: char| !it.is_ascii_alphanumeric(), "-");
-    let id = data_encoding::HEXLOWER.encode(&group.id().as_bytes()[..8]);
-    let dir = data_dir.join(FOLDER).join(format!("{readable}-{id}"));
-    let keeper = Arc::new(Keeper::new(group.clone(), access, dir, limits));
-    let responder: Weak<dyn Responder> = Arc::<Keeper>::downgrade(&keeper);
-    if group.joined().shared.responder.set(responder).is_err() {
-        return;
+    let keeper = Arc::new_cyclic(|keeper: &Weak<Keeper>| {
+        let reach = Reach::of(&builder);
+        builder.options.responder.0 = Some(keeper.clone());
+        let group = builder.join();
+        let caller = group.caller();
+        let access = Access { reach, caller };
+        let readable = access
+            .topic()
+            .replace(|it: char| !it.is_ascii_alphanumeric(), "-");
+        let id = data_encoding::HEXLOWER.encode(&group.id().as_bytes()[..8]);
+        let dir = folder.join(format!("{readable}-{id}"));
+        Keeper::new(group, access, dir, limits)
+    });
+    let group = keeper.group.without_state();
+    if group.joined().shared.is_answered_by(&*keeper) {
+        start(keeper, limits);
     }
+    group
+}
+
+fn start(keeper: Arc<Keeper>, limits: Limits) {
     let reporter = Arc::downgrade(&keeper);
-    group.joined().shared.add_reporter(reporter);
+    keeper.group.joined().shared.add_reporter(reporter);
     lead(&keeper, "`topic.retention`", move |keeper, lead| {
         async move { retention::run(&keeper, &lead.caller(), limits).await }.boxed()
     });
@@ -48,7 +56,7 @@ pub(super) fn start(group: &Group<Log>, access: Access, limits: Limits) {
     lead(&keeper, "`topic.shares`", |keeper, lead| {
         async move { feeder::run(&keeper, &lead).await }.boxed()
     });
-    let tasks = group.tasks().child();
+    let tasks = keeper.group.tasks().child();
     tasks.clone().spawn(async move {
         tokio::select! {
             biased;
