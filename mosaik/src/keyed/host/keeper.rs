@@ -7,8 +7,8 @@ use futures::future::OptionFuture;
 use tracing::{Instrument, info, info_span, warn};
 
 use super::{
-    shared::{Held, Host},
-    steward::{Progress, Steward, is_evicted},
+    shared::{Held, Host, is_evicted},
+    steward::{Progress, Steward},
 };
 use crate::{
     groups::{

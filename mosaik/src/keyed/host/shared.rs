@@ -184,10 +184,9 @@ impl Host {
             || groups.is_draining()
             || !groups.peer_table().own_writers().has(&self.directory.id())
             || record.is_some_and(|it| it.stage == Stage::SetAside)
-            || member.as_ref().is_some_and(|it| {
-                it.joined().shared.seat().is_some_and(|it| it.is_evicted)
-                    || it.joined().shared.routes().borrow().is_err()
-            });
+            || member
+                .as_ref()
+                .is_some_and(|it| is_evicted(it) || it.joined().shared.routes().borrow().is_err());
         let messages = match member
             .filter(|it| counts_messages && it.is_leader())
             .zip(record)
@@ -306,4 +305,9 @@ impl KeyHost for Host {
         }
         problems
     }
+}
+
+pub(super) fn is_evicted(member: &Group<()>) -> bool {
+    let seat = member.joined().shared.seat();
+    seat.is_some_and(|seat| seat.is_evicted)
 }
