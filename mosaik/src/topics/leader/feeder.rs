@@ -23,6 +23,7 @@ use crate::{
     declare::TopicOptions,
     discovery::Entry,
     groups::Lead,
+    id::PeerId,
     rt::{self, lock},
     streams::{AbandonReason, Feed, JobResult},
     topics::{
@@ -162,10 +163,8 @@ impl<'a> Feeder<'a> {
     }
 
     async fn keep_feeding(&self) -> anyhow::Result<()> {
-        let (mut pages, mut read) = (
-            jobs::of_share(self.keeper, &self.name).boxed(),
-            VecDeque::new(),
-        );
+        let mut pages = jobs::of_share(self.keeper, &self.name).boxed();
+        let mut read = VecDeque::new();
         let (mut jobs, mut singly_until) = (VecDeque::new(), None);
         // The first jobs show whether this turn makes progress.
         while singly_until.is_none_or(|until| rt::now() < until) {
@@ -184,11 +183,7 @@ impl<'a> Feeder<'a> {
         }
         let progress = async {
             self.watched_result().await;
-            self.commit(Results {
-                takeovers: Some(0),
-                ..Results::default()
-            })
-            .await
+            self.set_takeovers(0).await
         };
         let rest = async {
             loop {
@@ -212,80 +207,44 @@ impl<'a> Feeder<'a> {
             let is_empty = read.is_empty();
             tokio::select! {
                 biased;
-                jobs = self.keeper.until(|log| self.choose(self.share(log)?, read)) => return jobs,
+                jobs = self.keeper.until(|log| choose(self.share(log)?, &mut lock(&self.letters), read)) => return jobs,
                 Some(page) = pages.next(), if is_empty => *read = page,
             }
         }
     }
 
-    /// Takes the next jobs with their failures: queued dead letters, or else open jobs from `read`.
-    fn choose(
-        &self,
-        share: &Share,
-        read: &mut VecDeque<StoredJob>,
-    ) -> Option<VecDeque<(StoredJob, u32)>> {
-        let mut fed = lock(&self.letters);
-        let queued = share
-            .queued
-            .iter()
-            .filter(|it| fed.insert(**it))
-            .take(CHUNK);
-        let mut jobs: Vec<_> = queued
-            .filter_map(|it| Some(share.letters.get(it)?.job.clone()))
-            .collect();
-        if jobs.is_empty() {
-            if read.is_empty() || share.is_paused() {
-                return None;
-            }
-            jobs.extend(
-                read.drain(..CHUNK.min(read.len()))
-                    .filter(|it| share.finished_from(it.offset - 1) < it.offset),
-            );
-        }
-        let counted = |job: StoredJob| {
-            let failures = share.failures.get(&job.offset).copied().unwrap_or(0);
-            (job, failures)
-        };
-        Some(jobs.into_iter().map(counted).collect())
-    }
-
     /// Counts this turn, and returns whether to deliver singly.
     async fn take_over(&self) -> anyhow::Result<bool> {
-        let facts = |log: &Log| {
-            self.share(log)
-                .map(|it| (it.takeovers, it.workers.contains(&self.keeper.group.peer())))
-        };
-        let (takeovers, has_worker) = self.keeper.until(facts).await;
-        self.commit(Results {
-            takeovers: Some(takeovers.saturating_add(1)),
-            ..Results::default()
-        })
-        .await?;
-        let is_suspicious = has_worker && takeovers >= SUSPICIOUS;
-        if is_suspicious {
+        let me = self.keeper.group.peer();
+        let facts = |share: &Share| (share.takeovers, is_suspicious(share, me));
+        let (takeovers, is_singly) = self.keeper.until(|log| self.share(log).map(facts)).await;
+        self.set_takeovers(takeovers.saturating_add(1)).await?;
+        if is_singly {
             warn!(
                 topic = self.keeper.access.topic(),
                 share = self.name,
                 "a job may have killed the last leaders; delivering singly"
             );
         }
-        Ok(is_suspicious)
+        Ok(is_singly)
+    }
+
+    async fn set_takeovers(&self, count: u32) -> anyhow::Result<()> {
+        self.commit(Results {
+            takeovers: Some(count),
+            ..Results::default()
+        })
+        .await
     }
 
     async fn try_alone(&self, job: StoredJob, failures: u32) -> anyhow::Result<()> {
-        if failures >= self.keeper.until(|log| Some(self.share(log)?.tries)).await {
-            return self
-                .commit(Results {
-                    dead: vec![letter(job, failures, &AbandonReason::WorkerDied)],
-                    ..Results::default()
-                })
-                .await;
+        let tries = self.keeper.until(|log| Some(self.share(log)?.tries)).await;
+        let results = before_try(&job, failures, tries);
+        let is_dead = !results.dead.is_empty();
+        self.commit(results).await?;
+        if is_dead {
+            return Ok(());
         }
-        self.commit(Results {
-            failed: vec![(job.offset, failures + 1)],
-            ..Results::default()
-        })
-        .await?;
         self.watched.send_replace(Some(job.offset));
         *lock(&self.unproven) = Some((job.offset, failures));
         self.push(&job, failures).await?;
@@ -293,9 +252,8 @@ impl<'a> Feeder<'a> {
         while rt::timeout(RECHECK, self.watched_result()).await.is_err()
             && self.feed.has_held_jobs()
         {}
-        let refund = self.refund();
         self.commit(Results {
-            failed: refund,
+            failed: self.refund(),
             ..Results::default()
         })
         .await
@@ -365,11 +323,8 @@ impl<'a> Feeder<'a> {
                 JobResult::Failed(failures) => results.failed.push((offset, failures)),
                 JobResult::Abandoned(job) if job.reason.is_of_worker() => {
                     bytes += job.payload().len() + LETTER_COST;
-                    results.dead.push(letter(
-                        wire::decode(job.payload())?,
-                        job.failures,
-                        &job.reason,
-                    ));
+                    let stored = wire::decode(job.payload())?;
+                    results.dead.push(letter(stored, job.failures, &job.reason));
                 }
                 // The job stays open, and the next turn feeds it again.
                 JobResult::Abandoned(job) => bail!(
@@ -383,11 +338,7 @@ impl<'a> Feeder<'a> {
                 self.commit(std::mem::take(&mut results)).await?;
             }
         }
-        done.order();
-        results.done = done
-            .chunk_by(|a, b| a + 1 == *b)
-            .map(|run| (run[0], run[run.len() - 1]))
-            .collect();
+        results.done = runs(done);
         self.commit(results).await?;
         if has_watched {
             self.watched.send_replace(None);
@@ -400,15 +351,10 @@ impl<'a> Feeder<'a> {
             return Ok(());
         }
         let dead = results.dead.iter().map(|it| (it.job.offset, it.job.offset));
-        let (ended, jobs): (Vec<_>, _) = (
-            results.done.iter().copied().chain(dead).collect(),
-            results.dead.len(),
-        );
-        insist(
-            &self.lead.caller(),
-            &Upkeep::Settle(self.name.clone(), self.id, results),
-        )
-        .await?;
+        let ended: Vec<_> = results.done.iter().copied().chain(dead).collect();
+        let jobs = results.dead.len();
+        let settle = Upkeep::Settle(self.name.clone(), self.id, results);
+        insist(&self.lead.caller(), &settle).await?;
         if jobs > 0 {
             warn!(
                 topic = self.keeper.access.topic(),
@@ -425,11 +371,161 @@ impl<'a> Feeder<'a> {
     }
 }
 
+/// Takes the next jobs with their failures: queued dead letters that are not in `fed`, or else open jobs from `read`.
+fn choose(
+    share: &Share,
+    fed: &mut BTreeSet<u64>,
+    read: &mut VecDeque<StoredJob>,
+) -> Option<VecDeque<(StoredJob, u32)>> {
+    let queued = share
+        .queued
+        .iter()
+        .filter(|it| fed.insert(**it))
+        .take(CHUNK);
+    let mut jobs: Vec<_> = queued
+        .filter_map(|it| Some(share.letters.get(it)?.job.clone()))
+        .collect();
+    if jobs.is_empty() {
+        if read.is_empty() || share.is_paused() {
+            return None;
+        }
+        jobs.extend(
+            read.drain(..CHUNK.min(read.len()))
+                .filter(|it| share.finished_from(it.offset - 1) < it.offset),
+        );
+    }
+    let counted = |job: StoredJob| {
+        let failures = share.failures.get(&job.offset).copied().unwrap_or(0);
+        (job, failures)
+    };
+    Some(jobs.into_iter().map(counted).collect())
+}
+
+/// Whether a job may have killed the last leaders, and could kill this leader too.
+fn is_suspicious(share: &Share, leader: PeerId) -> bool {
+    share.takeovers >= SUSPICIOUS && share.workers.contains(&leader)
+}
+
+/// The results to commit before a job is delivered singly. The try counts in advance, because the job may kill this leader.
+fn before_try(job: &StoredJob, failures: u32, tries: u32) -> Results {
+    let mut results = Results::default();
+    if failures < tries {
+        results.failed.push((job.offset, failures + 1));
+    } else {
+        let dead = letter(job.clone(), failures, &AbandonReason::WorkerDied);
+        results.dead.push(dead);
+    }
+    results
+}
+
+/// The first and the last of each run of consecutive offsets.
+fn runs(mut offsets: Vec<u64>) -> Vec<(u64, u64)> {
+    offsets.order();
+    let runs = offsets.chunk_by(|offset, next| offset + 1 == *next);
+    runs.map(|run| (run[0], run[run.len() - 1])).collect()
+}
+
 fn letter(job: StoredJob, failures: u32, reason: &AbandonReason) -> Letter {
     Letter {
         job,
         failures,
         reason: reason.to_string(),
         time: rt::unix_millis(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{groups::Ctx, topics::state::log::Command as _};
+
+    fn job(offset: u64) -> StoredJob {
+        StoredJob {
+            offset,
+            layout: 0,
+            key: None,
+            payload: bytes::Bytes::new(),
+        }
+    }
+
+    /// Job 1 is a dead letter of this size, job 3 is done, and job 4 has failed twice.
+    fn share(letter_bytes: usize) -> Share {
+        let mut dead = letter(job(1), 5, &AbandonReason::WorkerDied);
+        dead.job.payload = vec![0_u8; letter_bytes].into();
+        let results = Results {
+            failed: vec![(4, 2)],
+            done: vec![(3, 3)],
+            dead: vec![dead],
+            takeovers: None,
+        };
+        let mut log = Log::default();
+        log.shares.insert("mail".into(), Share::default());
+        log.end.offset = 4;
+        assert!(Upkeep::Settle("mail".into(), 0, results).apply(&mut log, &Ctx::example()));
+        log.shares.remove("mail").unwrap()
+    }
+
+    #[test]
+    fn queued_letters_come_first_and_once() {
+        let pausing = 16 << 20;
+        for (letter_bytes, is_queued, expected) in [
+            (0, false, vec![vec![(2, 0), (4, 2)]]),
+            (0, true, vec![vec![(1, 0)], vec![(2, 0), (4, 2)]]),
+            (pausing, false, vec![]),
+            (pausing, true, vec![vec![(1, 0)]]),
+        ] {
+            let mut share = share(letter_bytes);
+            share.queued.extend(is_queued.then_some(1_u64));
+            let mut fed = BTreeSet::new();
+            let mut read: VecDeque<_> = (1..=4).map(job).collect();
+            let brief = |(job, failures): (StoredJob, u32)| (job.offset, failures);
+            let chosen: Vec<Vec<_>> = std::iter::from_fn(|| choose(&share, &mut fed, &mut read))
+                .take(3)
+                .map(|jobs| jobs.into_iter().map(brief).collect())
+                .collect();
+            assert_eq!(chosen, expected, "{letter_bytes} {is_queued}");
+        }
+    }
+
+    #[test]
+    fn only_a_leader_with_a_worker_is_suspicious() {
+        let worker = PeerId::from_bytes([1; 32]);
+        let other = PeerId::from_bytes([2; 32]);
+        let mut share = share(0);
+        share.workers.push_back(worker);
+        for (takeovers, leader, expected) in [
+            (1, worker, false),
+            (2, worker, true),
+            (3, worker, true),
+            (2, other, false),
+        ] {
+            share.takeovers = takeovers;
+            assert_eq!(is_suspicious(&share, leader), expected, "{takeovers}");
+        }
+    }
+
+    #[test]
+    fn single_try_counts_in_advance() {
+        for (failures, failed, dead) in [
+            (0, vec![(7, 1)], 0),
+            (2, vec![(7, 3)], 0),
+            (3, vec![], 1),
+            (4, vec![], 1),
+        ] {
+            let results = before_try(&job(7), failures, 3);
+            assert_eq!(results.failed, failed, "{failures}");
+            assert_eq!(results.dead.len(), dead, "{failures}");
+        }
+    }
+
+    #[test]
+    fn runs_cover_no_open_job() {
+        for (done, expected) in [
+            (vec![], vec![]),
+            (vec![3, 1, 2], vec![(1, 3)]),
+            (vec![6, 1, 4, 3], vec![(1, 1), (3, 4), (6, 6)]),
+        ] {
+            assert_eq!(runs(done), expected);
+        }
     }
 }
