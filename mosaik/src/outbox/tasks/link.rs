@@ -3,7 +3,7 @@
 //! A *round* begins with a query for the receiver's position, because a command would make an empty receiver refuse its restore.
 //! The round ends as soon as that position is in doubt: at an error, a hold, or a change of the receiver's leader.
 
-use std::{convert::Infallible, sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{convert::Infallible, ops::Range, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use futures::FutureExt as _;
 use tracing::warn;
@@ -17,11 +17,12 @@ use crate::{
     },
     id::{GroupId, keyed::group_name},
     outbox::{
-        fields::{Delivery, Receiver},
+        fields::Receiver,
         message::{Change, ORDER, Order, RECEIPT, culprit},
         presence::is_absent,
         state::{
             inbox::{Envelope, LinkId, Receipt},
+            ledger::Ledger,
             position::{Block, Position},
             queue::Queue,
         },
@@ -152,12 +153,8 @@ impl Link<'_> {
             return Ok(());
         }
         let applied = watch::Sender::new(receipt.progress.position);
-        if self
-            .outbox
-            .read(|it| it.ledger().applied(receipt.progress.position))
-            .await
-            .is_none()
-        {
+        let fits = |queue: &dyn Queue| queue.ledger().applied(receipt.progress.position).is_some();
+        if !self.outbox.read(fits).await {
             return self.misfit(&receipt).await;
         }
         self.drop_through(receipt.progress.position).await?;
@@ -176,10 +173,8 @@ impl Link<'_> {
 
     /// Tells operators where the messages go, and which messages precede a recovery.
     async fn address(&self) -> Result<(), Stop> {
-        let (charter, to) = (
-            self.outbox.turn.group.caller().charter(),
-            self.client.name(),
-        );
+        let charter = self.outbox.turn.group.caller().charter();
+        let to = self.client.name();
         let read = || self.outbox.read(|it| it.ledger().head.clone());
         let mut head = read().await;
         if head.receiver != to || charter.is_some_and(|it| !head.is_in(*it.as_bytes())) {
@@ -228,11 +223,8 @@ impl Link<'_> {
                 return Ok(());
             };
             applied.send_replace(after);
-            if let Some(block) = &receipt.progress.block {
-                return Err(Stop::Troubled(Trouble::Blocked(block.number)));
-            }
-            if count > 0 && receipt.refuses(&self.id.0) {
-                return Err(Stop::Troubled(Trouble::Refused(receipt.refusal)));
+            if let Some(trouble) = obstacle(&receipt, &self.id.0, count) {
+                return Err(Stop::Troubled(trouble));
             }
             if count == 0 || has_delivered {
                 self.outbox.post(None);
@@ -267,13 +259,24 @@ impl Link<'_> {
 
     /// Delivers as many messages as the receiver can apply. Returns `None` if the outbox is held, or has moved on.
     async fn deliver(&self, after: Position) -> Result<Option<Receipt>, GroupError> {
-        let (mut most, mut block) = (MAX_BATCH, None);
+        let mut most = MAX_BATCH;
+        let mut block: Option<Block> = None;
         loop {
-            let Some((first, count, sent)) = self
-                .outbox
-                .read(|it| self.batch(it, after, most, block.clone()))
-                .await
-            else {
+            let send = |queue: &dyn Queue| {
+                let ledger = queue.ledger();
+                let (indices, last) = batch(ledger, after, most, |at| queue.size_of(at))?;
+                let envelope = Envelope {
+                    link: self.id.clone(),
+                    after,
+                    first: ledger.marks[indices.start].position,
+                    last,
+                    block: block.clone(),
+                };
+                let count = indices.len();
+                let sent = (self.receiver.deliver)(self.client.caller(), &envelope, queue, indices);
+                Some((envelope.first.number, count, sent))
+            };
+            let Some((first, count, sent)) = self.outbox.read(send).await else {
                 return Ok(None);
             };
             let answer = match sent.await {
@@ -289,67 +292,15 @@ impl Link<'_> {
                 Ok(receipt) => return Ok(Some(receipt)),
                 Err(error) => error,
             };
-            let group = &self.id.0;
-            match (culprit(&error, first), &error) {
-                (Some(found), _) if (first..first + count as u64).contains(&found.number) => {
-                    warn!(
-                        group,
-                        outbox = self.id.1,
-                        found.number,
-                        found.panic,
-                        "the receiver has panicked"
-                    );
-                    (most, block) = ((found.number - first) as usize, Some(found));
-                }
-                (
-                    _,
-                    GroupError::Unsupported(_)
-                    | GroupError::TooLarge { .. }
-                    | GroupError::Encoding(_),
-                ) if count > 1 => {
-                    (most, block) = (count / 2, None);
-                }
-                _ => return Err(error),
+            (most, block) = shorten(&error, first, count).ok_or(error)?;
+            if let Some(found) = &block {
+                let (group, outbox) = &self.id;
+                warn!(
+                    group,
+                    outbox, found.number, found.panic, "the receiver has panicked"
+                );
             }
         }
-    }
-
-    /// Returns the number of the first message, the count, and the delivery.
-    fn batch(
-        &self,
-        queue: &dyn Queue,
-        after: Position,
-        most: usize,
-        block: Option<Block>,
-    ) -> Option<(u64, usize, Delivery)> {
-        let (ledger, mut bytes) = (queue.ledger(), 0);
-        let start = ledger.applied(after).filter(|_| !ledger.head.is_held())?;
-        let has_room = |at: &usize| {
-            let has_room = bytes < BATCH_BYTES;
-            bytes += queue.size_of(*at);
-            has_room
-        };
-        let indices = start
-            ..start
-                + (start..ledger.marks.len())
-                    .take(most)
-                    .take_while(has_room)
-                    .count();
-        let envelope = Envelope {
-            link: self.id.clone(),
-            after,
-            first: ledger.marks.get(start)?.position,
-            last: indices
-                .clone()
-                .next_back()
-                .map_or(after, |at| ledger.marks[at].position),
-            block,
-        };
-        Some((
-            envelope.first.number,
-            indices.len(),
-            (self.receiver.deliver)(self.client.caller(), &envelope, queue, indices),
-        ))
     }
 
     async fn keep_dropping(&self, applied: &watch::Sender<Position>) -> Result<Infallible, Stop> {
@@ -364,18 +315,11 @@ impl Link<'_> {
 
     /// Drops messages if a majority of the receiver's voters have applied them. A receipt comes from one member, which may be outvoted.
     async fn drop_through(&self, position: Position) -> Result<(), Stop> {
-        if self
-            .outbox
-            .read(|it| it.ledger().find(position))
-            .await
-            .is_some()
-        {
+        let is_queued = |queue: &dyn Queue| queue.ledger().find(position).is_some();
+        if self.outbox.read(is_queued).await {
             let question = (self.id.clone(), position);
-            if !self
-                .client
-                .ask::<_, bool>(number(REACHED), &question)
-                .await?
-            {
+            let is_confirmed: bool = self.client.ask(number(REACHED), &question).await?;
+            if !is_confirmed {
                 return Err(Stop::Troubled(Trouble::Down(UNCONFIRMED.into())));
             }
             self.outbox.change(Change::Drop(position)).await?;
@@ -388,22 +332,15 @@ impl Link<'_> {
         let (own, from) = (self.outbox.turn.group.caller(), receipt.progress.position);
         // A deposed leader sees an old state.
         own.read().await?;
-        let view = |it: &dyn Queue| {
-            (
-                it.ledger().applied(from),
-                it.ledger().head.clone(),
-                it.ledger().marks.front().copied(),
-            )
+        let view = |queue: &dyn Queue| {
+            let ledger = queue.ledger();
+            let is_unheard = is_unheard(ledger, receipt);
+            (ledger.applied(from), ledger.head.clone(), is_unheard)
         };
-        let (None, head, oldest) = self.outbox.read(view).await else {
+        let (None, head, is_unheard) = self.outbox.read(view).await else {
             return Ok(());
         };
-        let is_unheard = oldest.is_some_and(|it| {
-            it.position.number == 1 && !receipt.progress.origins.contains(&it.position.stamp)
-        });
-        let sender_is_new = is_unheard
-            && !head.is_imported
-            && self.is_sole_volatile(own.shared.id(), own.charter());
+        let sender_is_new = is_unheard && self.is_sole_volatile(own.shared.id(), own.charter());
         let receiver_is_new = receipt.is_blank
             && self.is_sole_volatile(self.client.id(), self.client.caller().charter());
         if !sender_is_new && !receiver_is_new {
@@ -429,11 +366,60 @@ impl Link<'_> {
     /// Whether a charter has its log in memory, and no known node holds a rival.
     fn is_sole_volatile(&self, group: GroupId, charter: Option<CharterId>) -> bool {
         let catalog = self.groups.peer_table().catalog();
-        let mut held = catalog
-            .iter()
-            .filter_map(|entry| entry.group(group)?.charter);
+        let mut held = catalog.charters(group);
         charter.is_some_and(|own| own.is_in_memory() && held.all(|it| it == *own.as_bytes()))
     }
+}
+
+/// Why the receiver takes no message now. A refusal matters only to a sender with a backlog.
+fn obstacle(receipt: &Receipt, sender: &str, backlog: usize) -> Option<Trouble> {
+    if let Some(block) = &receipt.progress.block {
+        return Some(Trouble::Blocked(block.number));
+    }
+    (backlog > 0 && receipt.refuses(sender)).then(|| Trouble::Refused(receipt.refusal.clone()))
+}
+
+/// The indices of the next messages, and the receiver's position after them. An empty batch only reports a panic.
+///
+/// Returns `None` if the outbox is held, or no queued message follows `after`.
+fn batch(
+    ledger: &Ledger,
+    after: Position,
+    most: usize,
+    size_at: impl Fn(usize) -> usize,
+) -> Option<(Range<usize>, Position)> {
+    let start = ledger.applied(after).filter(|_| !ledger.head.is_held())?;
+    let mut end = start;
+    let mut last = after;
+    let mut bytes = 0;
+    while end < ledger.marks.len() && end - start < most && bytes < BATCH_BYTES {
+        bytes += size_at(end);
+        last = ledger.marks[end].position;
+        end += 1;
+    }
+    (start < ledger.marks.len()).then_some((start..end, last))
+}
+
+/// After a failed batch, the most messages of the next attempt, and the panic that follows them. `None` if no shorter batch helps.
+fn shorten(error: &GroupError, first: u64, count: usize) -> Option<(usize, Option<Block>)> {
+    let numbers = first..first + count as u64;
+    match error {
+        // These errors name no message, so halving finds the messages that can pass.
+        GroupError::Unsupported(_) | GroupError::TooLarge { .. } | GroupError::Encoding(_) => {
+            (count > 1).then_some((count / 2, None))
+        }
+        _ => {
+            let found = culprit(error, first).filter(|block| numbers.contains(&block.number))?;
+            Some(((found.number - first) as usize, Some(found)))
+        }
+    }
+}
+
+/// Whether the sender has begun empty, and the receiver has applied no message of that history.
+fn is_unheard(ledger: &Ledger, receipt: &Receipt) -> bool {
+    let oldest = ledger.marks.front().map(|mark| mark.position);
+    let first = oldest.filter(|oldest| oldest.number == 1 && !ledger.head.is_imported);
+    first.is_some_and(|first| !receipt.progress.origins.contains(&first.stamp))
 }
 
 /// Waits for the key of a lane. A short wait is no trouble, because the news of a new key takes a moment.
@@ -444,5 +430,124 @@ async fn until_present(outbox: &OwnOutbox<'_>, groups: &Groups, to: &str) {
             outbox.post(Some(Trouble::Absent));
         }
         rt::sleep(retry.delay().min(POLL)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::outbox::state::{inbox::Progress, ledger::Mark};
+
+    fn position(number: u64) -> Position {
+        Position {
+            number,
+            stamp: number.into(),
+        }
+    }
+
+    /// Has sent five messages.
+    fn ledger(dropped: u64) -> Ledger {
+        let mark = |number| Mark {
+            position: position(number),
+            sent: 0,
+        };
+        let mut ledger = Ledger::default();
+        ledger.marks.extend((dropped + 1..=5).map(mark));
+        ledger.head.dropped = position(dropped);
+        ledger
+    }
+
+    fn block(number: u64) -> Block {
+        Block {
+            number,
+            panic: "no".into(),
+        }
+    }
+
+    #[test]
+    fn refusal_stops_only_another_groups_backlog() {
+        let refused = Trouble::Refused(vec!["full".into()]);
+        for (blocked, sender, backlog, expected) in [
+            (None, "other", 1, Some(refused)),
+            (None, "other", 0, None),
+            (None, "full", 1, None),
+            (Some(7), "other", 1, Some(Trouble::Blocked(7))),
+            (Some(7), "full", 0, Some(Trouble::Blocked(7))),
+        ] {
+            let receipt = Receipt {
+                progress: Progress {
+                    block: blocked.map(block),
+                    ..Progress::default()
+                },
+                refusal: vec!["full".into()],
+                is_blank: false,
+            };
+            assert_eq!(
+                obstacle(&receipt, sender, backlog),
+                expected,
+                "{sender} {backlog}"
+            );
+        }
+    }
+
+    #[test]
+    fn batch_follows_the_receiver_within_its_limits() {
+        let mut ledger = ledger(1);
+        for (after, most, size, expected) in [
+            (1, 9, 1, Some((0..4, position(5)))),
+            (2, 2, 1, Some((1..3, position(4)))),
+            (2, 0, 1, Some((1..1, position(2)))),
+            (1, 9, BATCH_BYTES / 2, Some((0..2, position(3)))),
+            (1, 9, BATCH_BYTES * 2, Some((0..1, position(2)))),
+            (0, 9, 1, None),
+            (5, 9, 1, None),
+            (6, 9, 1, None),
+        ] {
+            let found = batch(&ledger, position(after), most, |_| size);
+            assert_eq!(found, expected, "{after} {most} {size}");
+        }
+        ledger.head.is_restoring = true;
+        assert_eq!(batch(&ledger, position(1), 9, |_| 1), None);
+    }
+
+    #[test]
+    fn failed_batch_shrinks_towards_its_cause() {
+        let panicked = |text: &str| GroupError::Panicked {
+            command: 0,
+            message: text.into(),
+        };
+        for (error, count, expected) in [
+            (panicked("message 12: no"), 3, Some((2, Some(block(12))))),
+            (panicked("message 13: no"), 3, None),
+            (panicked("message 9: no"), 3, None),
+            (panicked("no"), 3, Some((0, Some(block(10))))),
+            (panicked("no"), 0, None),
+            (GroupError::Encoding("no".into()), 5, Some((2, None))),
+            (GroupError::Encoding("no".into()), 1, None),
+            (GroupError::Busy, 5, None),
+        ] {
+            assert_eq!(shorten(&error, 10, count), expected, "{error} {count}");
+        }
+    }
+
+    #[test]
+    fn only_a_new_history_is_unheard() {
+        for (dropped, is_imported, origin, expected) in [
+            (0, false, 9, true),
+            (0, false, 1, false),
+            (0, true, 9, false),
+            (1, false, 9, false),
+            (5, false, 9, false),
+        ] {
+            let mut ledger = ledger(dropped);
+            ledger.head.is_imported = is_imported;
+            let mut receipt = Receipt::default();
+            receipt.progress.origins.push(origin);
+            assert_eq!(
+                is_unheard(&ledger, &receipt),
+                expected,
+                "{dropped} {is_imported} {origin}"
+            );
+        }
     }
 }
