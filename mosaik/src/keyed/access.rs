@@ -243,10 +243,8 @@ impl Access {
             return Err(KeyError::Invalid(why));
         }
         self.meet(&answers).await?;
-        let is_held = |record: Record| {
-            record.stage == Stage::Founded || (record.stage == Stage::SetAside && !needs_import)
-        };
-        if self.is_announced(key) || answers.iter().filter_map(|it| it.record).any(is_held) {
+        let is_set_aside = !needs_import && has_record(&answers, Stage::SetAside);
+        if self.is_announced(key) || has_record(&answers, Stage::Founded) || is_set_aside {
             return Err(KeyError::Unconfirmed(
                 "a node holds the key, and the directory has not adopted it yet".into(),
             ));
@@ -301,4 +299,10 @@ impl Access {
         self.step(key, generation, Step::Replace(old, candidates))
             .await
     }
+}
+
+/// Whether any host has the key in this stage.
+pub(super) fn has_record(answers: &[Answer], stage: Stage) -> bool {
+    let mut records = answers.iter().filter_map(|answer| answer.record);
+    records.any(|record| record.stage == stage)
 }

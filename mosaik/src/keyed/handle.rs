@@ -75,18 +75,15 @@ impl<M: Application + KeyedGroup> GroupBuilder<M> {
                 parse_key::<M::Key>(text).is_some_and(|key| key_text(&key).as_deref() == Ok(text))
             },
         };
-        let unfit = hosts
-            .then(|| {
-                self.groups
-                    .check_member::<M>(&self.name, &self.options)
-                    .err()
-            })
-            .flatten();
+        if hosts {
+            let unfit = self.groups.check_member::<M>(&self.name, &self.options);
+            self.refused = self.refused.or(unfit.err());
+        }
         let mut directory = self
             .groups
             .of(keyed::directory_name(&self.name))
             .options(self.options);
-        directory.refused = self.refused.or(unfit);
+        directory.refused = self.refused;
         Keyed(
             Shared::open(&self.name, directory, kind, hosts),
             PhantomData,

@@ -9,7 +9,7 @@ use std::{
 use futures::{FutureExt, future::BoxFuture};
 
 use super::{
-    access::{Access, Answer, SILENCE},
+    access::{Access, Answer, SILENCE, has_record},
     error::KeyError,
     proto::{
         directory::{Change, Entry, Generation, KeyPhase, Step},
@@ -202,10 +202,6 @@ impl Operator {
         Ok(self.0.change(Change::Hold { id, millis }).await? > 0)
     }
 
-    async fn entry(&self, key: &str) -> Result<Entry, KeyError> {
-        self.0.find(key).await?.entry.ok_or(KeyError::Unknown)
-    }
-
     /// Asks the key's own members. The directory omits a member whose disk was wiped, or that has yet to claim the key
     /// after a restore.
     async fn check_left(&self, key: &str, peer: PeerId) -> Result<(), KeyError> {
@@ -320,13 +316,8 @@ impl Operator {
                 target.get_or_init(|| None);
             }
             let answers = self.0.survey(key, false).await;
-            wait_if(
-                answers
-                    .iter()
-                    .filter_map(|it| it.record)
-                    .any(|it| it.stage == Stage::Founded),
-                "a host still holds the key",
-            )?;
+            let is_held = has_record(&answers, Stage::Founded);
+            wait_if(is_held, "a host still holds the key")?;
             return is_deleted.then_some(()).ok_or(KeyError::Unknown);
         };
         let generation = Some(entry.generation);
@@ -371,7 +362,7 @@ impl Operator {
     /// Returns answers with a count that the leader has made after the hosts had stored the freeze.
     async fn frozen(&self, key: &str, id: u64, needs_all: bool) -> Result<Vec<Answer>, KeyError> {
         // A host that is added later begins frozen.
-        let entry = self.entry(key).await?;
+        let entry = self.0.find(key).await?.entry.ok_or(KeyError::Unknown)?;
         let (began, mut pause, mut is_frozen) = (rt::now(), POLL, false);
         loop {
             let answers = self.0.survey(key, is_frozen).await;
@@ -434,22 +425,15 @@ fn check_present(entry: &Entry, answers: &[Answer]) -> Result<(), KeyError> {
 
 /// Returns whether the key has outboxes.
 fn check_empty(answers: &[Answer]) -> Result<bool, KeyError> {
-    match answers
-        .iter()
-        .filter_map(|it| it.messages)
-        .max_by_key(|it| it.count)
-    {
-        Some(Undelivered {
-            count: 0,
-            has_outboxes,
-        }) => Ok(has_outboxes),
-        Some(Undelivered { count, .. }) => Err(KeyError::Undelivered(format!(
+    let counts = answers.iter().filter_map(|answer| answer.messages);
+    let why = match counts.max_by_key(|messages| messages.count) {
+        Some(messages) if messages.count == 0 => return Ok(messages.has_outboxes),
+        Some(Undelivered { count, .. }) => format!(
             "{count} message(s) wait in its outboxes; if callers keep adding messages, stop those callers first"
-        ))),
-        None => Err(KeyError::Undelivered(
-            "it has no leader that could check its outboxes".into(),
-        )),
-    }
+        ),
+        None => "it has no leader that could check its outboxes".into(),
+    };
+    Err(KeyError::Undelivered(why))
 }
 
 fn wait_if(is_pending: bool, why: &str) -> Result<(), KeyError> {

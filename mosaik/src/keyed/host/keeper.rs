@@ -130,11 +130,7 @@ impl Keeper {
             && self.is_planned()
             && self.is_known_as_founded(member)
         {
-            self.store(Record {
-                stage: Stage::Founded,
-                ..record
-            })
-            .await?;
+            self.store_founded(record).await?;
         }
         match (self.local_duty(), &self.held.member) {
             (Duty::Rest, _) if !self.host.directory.is_online() => {
@@ -166,11 +162,7 @@ impl Keeper {
                     host.access
                         .step(&self.key, record.generation, Step::Founded)
                         .await?;
-                    self.store(Record {
-                        stage: Stage::Founded,
-                        ..record
-                    })
-                    .await?;
+                    self.store_founded(record).await?;
                 }
             }
             (Duty::Serve(entry), Some(record)) => {
@@ -197,16 +189,16 @@ impl Keeper {
 
     /// A member comes online, and a host announces a charter, only after the directory has committed `Founded`.
     fn is_known_as_founded(&self, member: &Group<()>) -> bool {
-        let (charter, catalog) = (
-            member.caller().charter().map(|it| *it.as_bytes()),
-            self.host.access.reach.catalog(),
-        );
+        let charter = member.caller().charter();
+        let catalog = self.host.access.reach.catalog();
+        let mut announced = catalog.charters(member.id());
         member.is_online()
-            || (charter.is_some()
-                && catalog.iter().any(|it| {
-                    it.group(member.id())
-                        .is_some_and(|it| it.charter == charter)
-                }))
+            || charter.is_some_and(|own| announced.any(|other| other == *own.as_bytes()))
+    }
+
+    async fn store_founded(&mut self, mut record: Record) -> anyhow::Result<()> {
+        record.stage = Stage::Founded;
+        self.store(record).await
     }
 
     async fn store(&mut self, record: Record) -> anyhow::Result<()> {
@@ -238,22 +230,15 @@ impl Keeper {
         self.publish();
         let record = self.held.record.filter(|it| it.stage != Stage::SetAside)?;
         let member = self.member(record);
-        member
-            .joined()
-            .shared
-            .wish(|it| it.seat.is_frozen = record.freeze.is_some());
+        let shared = &member.joined().shared;
+        shared.wish(|it| it.seat.is_frozen = record.freeze.is_some());
         let gate = match record.stage {
             Stage::Founded if record.terms.needs_import => Gate::AwaitsImport,
             Stage::Founded => Gate::Open,
             _ => Gate::Closed,
         };
-        if member
-            .joined()
-            .shared
-            .seat()
-            .is_some_and(|it| it.gate != gate)
-        {
-            member.joined().shared.wish(|it| it.seat.gate = gate);
+        if shared.seat().is_some_and(|it| it.gate != gate) {
+            shared.wish(|it| it.seat.gate = gate);
             self.host.access.reach.groups.peer_table().announce();
         }
         self.publish();
@@ -293,13 +278,9 @@ impl Keeper {
 
     async fn erase(&mut self, record: Record, exit: Exit) -> anyhow::Result<()> {
         self.stop(record, exit).await?;
-        let access = &self.host.access;
-        access
-            .reach
-            .groups
-            .erase(&access.name(&self.key))
-            .await
-            .map_err(|why| anyhow!("its log cannot be erased: {why}"))?;
+        let name = self.host.access.name(&self.key);
+        let erased = self.host.access.reach.groups.erase(&name).await;
+        erased.map_err(|why| anyhow!("its log cannot be erased: {why}"))?;
         self.host
             .records
             .set(&self.key, None)

@@ -153,20 +153,20 @@ impl Host {
         outbox::undelivered(&client).await.ok()
     }
 
-    async fn describe(&self, key: String, counts_messages: bool) -> Answer {
+    async fn describe(&self, question: Question) -> Answer {
+        let key = &question.key;
         // `self` owns the sender, so the channel stays open.
         drop(self.changes.subscribe().wait_for(|is_open| *is_open).await);
         let groups = &self.access.reach.groups;
-        let objection = match self.held(&key).record {
+        let objection = match self.held(key).record {
             Some(_) => Ok(None),
-            None => self.objection(&key).await,
+            None => self.objection(key).await,
         };
         let Held {
             record,
             member,
             failure,
-            ..
-        } = self.held(&key);
+        } = self.held(key);
         // The member of a deleted key has stopped, even if its state cannot be saved.
         let is_stuck = failure.is_some()
             && member.is_none()
@@ -188,7 +188,7 @@ impl Host {
                 .as_ref()
                 .is_some_and(|it| is_evicted(it) || it.joined().shared.routes().borrow().is_err());
         let messages = match member
-            .filter(|it| counts_messages && it.is_leader())
+            .filter(|it| question.counts_messages && it.is_leader())
             .zip(record)
         {
             Some((member, record)) => rt::timeout(SILENCE, self.count_messages(&member, record))
@@ -222,13 +222,7 @@ impl Responder for Host {
     fn answer(&self, request: Bytes) -> BoxFuture<'_, Result<Vec<u8>, EncodeError>> {
         Box::pin(async move {
             match wire::decode_first(&request) {
-                Ok((
-                    Question {
-                        key,
-                        counts_messages,
-                    },
-                    _,
-                )) => wire::encode(&self.describe(key, counts_messages).await),
+                Ok((question, _)) => wire::encode(&self.describe(question).await),
                 // The caller takes this host for silent.
                 Err(_) => Ok(Vec::new()),
             }

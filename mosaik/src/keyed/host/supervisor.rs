@@ -21,7 +21,7 @@ use crate::{
     keyed::{
         access::Access,
         error::KeyError,
-        proto::directory::{Directory, Generation, KeyPhase, Step},
+        proto::directory::{Directory, Entry, Generation, KeyPhase, Step},
     },
     operator::Reach,
     rt::{self, Instant, fs, lock, watch},
@@ -109,14 +109,8 @@ async fn follow(host: &Arc<Host>) {
         // A task that has just ended may have missed a change.
         let now = (version, is_online, lock(&host.keys).len());
         if seen.replace(now) != Some(now) {
-            let listed: Vec<_> = host.directory.look(|it| {
-                it.entries
-                    .iter()
-                    .filter(|(_, entry)| entry.lists(me))
-                    .map(|(key, _)| key.clone())
-                    .collect()
-            });
-            for key in listed {
+            let listed = select(host, |entry| entry.lists(me).then_some(()));
+            for (key, ..) in listed {
                 if !lock(&host.keys).contains_key(&key) {
                     Keeper::start(host, key, None);
                 }
@@ -173,12 +167,7 @@ async fn oversee(host: &Host, mut damaged: Vec<std::path::PathBuf>) {
                     &format!("start all hosts, and run {adopt}"),
                 ));
             }
-            silent = host.directory.look(|it| {
-                it.entries
-                    .iter()
-                    .map(|(key, it)| (key.clone(), it.generation, it.phase))
-                    .collect()
-            });
+            silent = select(host, |entry| Some(entry.phase));
             silent.retain(|(key, _, phase)| {
                 *phase != KeyPhase::Founded || !host.access.is_announced(key)
             });
@@ -209,12 +198,7 @@ async fn oversee(host: &Host, mut damaged: Vec<std::path::PathBuf>) {
 async fn thaw(host: &Host) {
     let mut before = Vec::new();
     loop {
-        let frozen: Vec<_> = host.directory.look(|it| {
-            it.entries
-                .iter()
-                .filter_map(|(key, it)| Some((key.clone(), it.generation, it.freeze?)))
-                .collect()
-        });
+        let frozen = select(host, |entry| entry.freeze);
         for (key, generation, id) in frozen.iter().filter(|it| before.contains(*it)) {
             if host.directory.is_leader()
                 && let Err(error) = host.access.step(key, *generation, Step::Thaw(*id)).await
@@ -225,6 +209,15 @@ async fn thaw(host: &Host) {
         before = frozen;
         rt::sleep(FROZEN).await;
     }
+}
+
+/// The keys of which `pick` returns a fact, in this node's replica of the directory.
+fn select<T>(host: &Host, pick: impl Fn(&Entry) -> Option<T>) -> Vec<(String, Generation, T)> {
+    let row = |(key, entry): (&String, &Entry)| {
+        pick(entry).map(|fact| (key.clone(), entry.generation, fact))
+    };
+    host.directory
+        .look(|directory| directory.entries.iter().filter_map(row).collect())
 }
 
 fn describe(host: &Host, key: &str, phase: KeyPhase) -> Problem {
