@@ -98,11 +98,7 @@ fn change(queue: &mut dyn Queue, ctx: &Ctx, change: Change) -> bool {
             for position in positions {
                 if let Some(at) = queue.ledger().find(position) {
                     queue.remove(at);
-                    queue
-                        .ledger_mut()
-                        .head
-                        .block
-                        .take_if(|it| it.number == position.number);
+                    queue.ledger_mut().head.unblock(position.number);
                     has_any = true;
                 }
             }
@@ -121,13 +117,7 @@ fn change(queue: &mut dyn Queue, ctx: &Ctx, change: Change) -> bool {
                 }
             }
         }
-        Change::Retry(number) => {
-            return ledger
-                .head
-                .block
-                .take_if(|it| it.number == number)
-                .is_some();
-        }
+        Change::Retry(number) => return ledger.head.unblock(number),
     }
     true
 }

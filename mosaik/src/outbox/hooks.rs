@@ -90,16 +90,13 @@ impl Command for Orders {
 
 impl Layer for Hooks {
     fn declare(&self, interface: &mut Interface) {
-        let Fields {
-            outboxes,
-            inbox,
-            tables,
-        } = &self.fields;
-        outboxes
-            .iter()
-            .for_each(|it| interface.setting(&it.field.setting));
-        inbox.iter().for_each(|it| interface.setting(&it.setting));
-        tables.iter().for_each(|it| interface.setting(&it.setting));
+        let fields = &self.fields;
+        let outboxes = fields.outboxes.iter().map(|outbox| &outbox.field.setting);
+        let inbox = fields.inbox.iter().map(|inbox| &inbox.setting);
+        let tables = fields.tables.iter().map(|table| &table.setting);
+        for setting in outboxes.chain(inbox).chain(tables) {
+            interface.setting(setting);
+        }
         self.commands.values().for_each(|it| it.declare(interface));
         interface.query::<(LinkId,), Receipt>(RECEIPT);
         interface.query::<(LinkId,), Receipt>(GLANCE);
@@ -204,14 +201,6 @@ impl Layer for Hooks {
 
     fn contents(&self, state: &dyn Any) -> Vec<Content> {
         let mut contents = Vec::new();
-        let mut add = |field, worth, what, facts| {
-            contents.push(Content {
-                field,
-                what,
-                facts,
-                worth,
-            })
-        };
         let outboxes = self.fields.outboxes.iter();
         for (outbox, (_, queue)) in outboxes.flat_map(|it| repeat(it).zip(it.queues(state))) {
             let (field, ledger) = (outbox.field.label.name, queue.ledger());
@@ -226,32 +215,31 @@ impl Layer for Hooks {
                 0 => (Worth::WhileDeclared, "the position".into()),
                 count => (Worth::Always, format!("{count} message(s)")),
             };
-            add(
+            contents.push(Content {
                 field,
-                worth,
-                format!("{what} of the outbox `{field}`"),
+                what: format!("{what} of the outbox `{field}`"),
                 facts,
-            );
+                worth,
+            });
         }
         if let Some(inbox) = &self.fields.inbox {
             for ((group, outbox), progress) in &inbox.of(state).links {
-                let what = format!("the inbox's position for `{outbox}` of `{group}`");
-                add(
-                    inbox.label.name,
-                    Worth::Always,
-                    what,
-                    format!("{progress:?}"),
-                );
+                contents.push(Content {
+                    field: inbox.label.name,
+                    what: format!("the inbox's position for `{outbox}` of `{group}`"),
+                    facts: format!("{progress:?}"),
+                    worth: Worth::Always,
+                });
             }
         }
         for table in &self.fields.tables {
             if let (field, count @ 1..) = (table.label.name, table.of(state).keys()) {
-                add(
+                contents.push(Content {
                     field,
-                    Worth::Always,
-                    format!("{count} key(s) of `{field}`"),
-                    count.to_string(),
-                );
+                    what: format!("{count} key(s) of `{field}`"),
+                    facts: count.to_string(),
+                    worth: Worth::Always,
+                });
             }
         }
         contents

@@ -127,6 +127,17 @@ pub(super) type Page = Option<(Head, Vec<(Mark, String)>)>;
 /// A message and the encoded output of its effect.
 pub(super) type Done = (Position, Vec<u8>);
 
+/// The error completes a sentence about the effect.
+pub(super) fn pair_outputs(job: Vec<Position>, outputs: Vec<Vec<u8>>) -> Result<Vec<Done>, String> {
+    let count = job.len();
+    match outputs.len() {
+        got if got == count => Ok(job.into_iter().zip(outputs).collect()),
+        got => Err(format!(
+            "has returned {got} output(s) for {count} message(s)"
+        )),
+    }
+}
+
 /// Encodes the arguments of a `then` command, which are a `(String, Vec<(Position, Output)>)`.
 pub(super) fn then_arguments(outbox: &str, done: &[Done]) -> Result<Vec<u8>, GroupError> {
     let unencodable = |error: wire::EncodeError| GroupError::Encoding(error.to_string());

@@ -6,10 +6,8 @@ pub(super) const ABSENT: &str = "the key is unknown or deleted, or all its hosts
 
 /// Whether no live node announces a history of the group.
 pub(super) fn is_absent(groups: &Groups, group: &str) -> bool {
-    let (discovery, id) = (
-        &groups.peer_table().mesh().discovery,
-        GroupId::from_name(group),
-    );
+    let discovery = &groups.peer_table().mesh().discovery;
+    let id = GroupId::from_name(group);
     discovery
         .me()
         .group(id)

@@ -8,7 +8,7 @@ use super::{
     declare::{Value, output_schema},
     fields::{Address, Effect, OutboxField, Receiver, Target},
     hooks::Hooks,
-    message::{Change, Done, ORDER, Order, then_arguments},
+    message::{Change, Done, ORDER, Order, pair_outputs, then_arguments},
     state::{
         inbox::Envelope,
         lanes::{lane_name, split_lane},
@@ -143,15 +143,9 @@ impl SoloOutbox {
             let marks = queue.ledger().marks.iter().take(effect.batch);
             let (indices, positions): (Vec<_>, Vec<_>) =
                 marks.map(|it| it.position).enumerate().unzip();
-            (
-                positions,
-                (effect.start)(
-                    queue,
-                    &indices,
-                    resources.clone(),
-                    self.sender.group.caller(),
-                ),
-            )
+            let caller = self.sender.group.caller();
+            let running = (effect.start)(queue, &indices, resources.clone(), caller);
+            (positions, running)
         });
         // An effect that does not wait needs no runtime.
         let outputs = match tokio::runtime::Handle::try_current() {
@@ -161,14 +155,7 @@ impl SoloOutbox {
             Err(_) => running.await,
         };
         let outputs = outputs.map_err(|why| format!("its effect fails: {why}"))?;
-        let count = positions.len();
-        if outputs.len() != count {
-            return Err(format!(
-                "its effect has returned {} output(s) for {count} message(s)",
-                outputs.len()
-            ));
-        }
-        Ok(positions.into_iter().zip(outputs).collect())
+        pair_outputs(positions, outputs).map_err(|why| format!("its effect {why}"))
     }
 
     /// Finishes the oldest message as if its effect had returned `output`.

@@ -160,7 +160,7 @@ impl<M: 'static> Declaration<M> {
         limit: usize,
         receiver: Receiver,
     ) {
-        self.outbox("outbox", field, limit, Target::Group(receiver));
+        self.outbox(field, limit, Target::Group(receiver));
     }
 
     /// Adds `#[outbox(run = …)]`.
@@ -171,12 +171,7 @@ impl<M: 'static> Declaration<M> {
         pace: Pace,
         run: Run<T, ()>,
     ) {
-        self.outbox(
-            "effect",
-            field,
-            limit,
-            Target::Effect(run.erased(pace, None)),
-        );
+        self.outbox(field, limit, Target::Effect(run.erased(pace, None)));
     }
 
     /// Adds `#[outbox(run = …, then = …)]`. `name` is the name of the added command.
@@ -189,19 +184,10 @@ impl<M: 'static> Declaration<M> {
         name: &'static str,
         then: impl Then<M, T, O, Form>,
     ) {
-        self.add(
-            name,
-            Finish {
-                name,
-                then: Box::new(then),
-            },
-        );
-        self.outbox(
-            "effect",
-            field,
-            limit,
-            Target::Effect(run.erased(pace, Some(number(name)))),
-        );
+        let then = Box::new(then);
+        self.add(name, Finish { name, then });
+        let effect = run.erased(pace, Some(number(name)));
+        self.outbox(field, limit, Target::Effect(effect));
     }
 
     /// Adds `#[inbox]`.
@@ -270,13 +256,11 @@ impl<M: 'static> Declaration<M> {
         );
     }
 
-    fn outbox<T: Value>(
-        &mut self,
-        kind: &str,
-        field: Access<M, Outbox<T>>,
-        limit: usize,
-        target: Target,
-    ) {
+    fn outbox<T: Value>(&mut self, field: Access<M, Outbox<T>>, limit: usize, target: Target) {
+        let kind = match target {
+            Target::Group(_) => "outbox",
+            Target::Effect(_) => "effect",
+        };
         let field = field.erased::<dyn Queue>(kind, Vec::new(), |it| it, |it| it);
         self.fields.outboxes.push(OutboxField {
             field,

@@ -271,17 +271,13 @@ impl Operator {
                     .number
                     .saturating_sub(it.position.number.saturating_sub(1))
             });
-            return self
-                .examine(
-                    group,
-                    Listed {
-                        head,
-                        is_link: true,
-                        backlog,
-                        oldest,
-                    },
-                )
-                .await;
+            let listed = Listed {
+                head,
+                is_link: true,
+                backlog,
+                oldest,
+            };
+            return self.examine(group, listed).await;
         }
         let all = self.connect(group).await?.list().await?.outboxes;
         let listed = all
@@ -371,15 +367,9 @@ impl Operator {
             .to
             .as_ref()
             .ok_or_else(|| unfit(view, "has no receiver yet"))?;
-        self.order(
-            receiver,
-            Order::Relocate {
-                link: (group.into(), view.name.clone()),
-                from,
-                to,
-            },
-        )
-        .await
+        let link = (group.into(), view.name.clone());
+        let order = Order::Relocate { link, from, to };
+        self.order(receiver, order).await
     }
 
     async fn order(&self, group: &str, order: Order) -> Result<()> {

@@ -97,6 +97,11 @@ impl Ledger {
         (self.marks.get(at)?.position == position).then_some(at)
     }
 
+    /// The stored output of a message's effect.
+    pub(crate) fn output(&self, position: Position) -> Option<&Kept> {
+        self.kept.iter().find(|kept| kept.position == position)
+    }
+
     /// Whether this number was never sent, or is queued under another stamp.
     pub(crate) fn is_stray(&self, position: Position) -> bool {
         let queued = self.marks.get(self.count_before(position.number));
@@ -189,6 +194,11 @@ impl Head {
     /// Returns whether the hold was there.
     pub(crate) fn release(&mut self, id: u64) -> bool {
         self.holds.extract_if(.., |it| it.id == id).count() > 0
+    }
+
+    /// Returns whether this message was blocked.
+    pub(crate) fn unblock(&mut self, number: u64) -> bool {
+        self.block.take_if(|block| block.number == number).is_some()
     }
 
     /// Says why a receiver's position does not fit.

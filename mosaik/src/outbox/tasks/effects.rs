@@ -14,7 +14,7 @@ use crate::{
     groups::{GroupError, turns::caught},
     outbox::{
         fields::{Effect, Then},
-        message::{Change, Done, culprit, then_arguments},
+        message::{Change, Done, culprit, pair_outputs, then_arguments},
         state::{
             ledger::{Kept, Ledger},
             position::{Block, Position},
@@ -63,7 +63,7 @@ impl<'a> Effects<'a> {
 
     /// The oldest messages that no job has. Either all of them have a stored output, or none.
     fn next_job(&self, ledger: &Ledger, taken: &BTreeSet<u64>) -> Option<Vec<Position>> {
-        let is_kept = |position: &Position| ledger.kept.iter().any(|it| it.position == *position);
+        let is_kept = |position: &Position| ledger.output(*position).is_some();
         let free = ledger
             .marks
             .iter()
@@ -121,13 +121,7 @@ impl<'a> Effects<'a> {
             let left = job.iter().filter(|_| ledger.head.block.is_none());
             let (positions, indices): (Vec<_>, Vec<_>) =
                 left.filter_map(|it| Some((*it, ledger.find(*it)?))).unzip();
-            let kept = positions.iter().map(|position| {
-                ledger
-                    .kept
-                    .iter()
-                    .find(|it| it.position == *position)
-                    .cloned()
-            });
+            let kept = positions.iter().map(|at| ledger.output(*at).cloned());
             let revive = self.effect.then.as_ref().map(|it| it.revive);
             let outputs = match kept.collect::<Option<Vec<_>>>() {
                 Some(kept) => async move {
@@ -149,14 +143,7 @@ impl<'a> Effects<'a> {
         let outputs = caught(outputs.map(Ok))
             .await
             .map_err(|panic| panic.to_string())??;
-        if outputs.len() != positions.len() {
-            return Err(format!(
-                "it has returned {} output(s) for {} message(s)",
-                outputs.len(),
-                positions.len()
-            ));
-        }
-        Ok(positions.into_iter().zip(outputs).collect())
+        pair_outputs(positions, outputs).map_err(|why| format!("it {why}"))
     }
 
     /// Retries until the group has all outputs. The effect does not run again meanwhile.
@@ -224,13 +211,8 @@ impl<'a> Effects<'a> {
     /// Returns `false` if the outbox is blocked.
     async fn run_then(&self, then: &Then, done: &[Done]) -> Result<bool, GroupError> {
         let arguments = then_arguments(&self.outbox.name, done)?;
-        match self
-            .outbox
-            .turn
-            .group
-            .call_encoded(then.command, &arguments)
-            .await
-        {
+        let group = &self.outbox.turn.group;
+        match group.call_encoded(then.command, &arguments).await {
             Err(GroupError::Timeout(pending)) => pending.outcome().await,
             result => result,
         }

@@ -37,20 +37,16 @@ pub(in crate::outbox) fn plan(fields: &'static Fields) -> Vec<LayerTask> {
             },
             body: Box::new(move |group, hold, mut resources, look| {
                 resources.insert(hold.clone());
-                let (board, control) = (board.clone(), Hold::control(&hold));
-                run(
-                    Turn {
-                        fields,
-                        board,
-                        attempts: attempts.clone(),
-                        group,
-                        control,
-                        resources,
-                        look,
-                    },
-                    at,
-                )
-                .boxed()
+                let turn = Turn {
+                    fields,
+                    board: board.clone(),
+                    attempts: attempts.clone(),
+                    group,
+                    control: Hold::control(&hold),
+                    resources,
+                    look,
+                };
+                run(turn, at).boxed()
             }),
         }
     };

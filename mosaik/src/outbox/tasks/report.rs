@@ -38,10 +38,8 @@ impl Report {
         troubles: &Troubles,
     ) -> Self {
         let (fields, now, mut report) = (turn.fields, rt::unix_millis(), Self::default());
-        let (subject, is_full) = (
-            Subject::new(Kind::Group, turn.group.name()),
-            fields.is_full(state),
-        );
+        let subject = Subject::new(Kind::Group, turn.group.name());
+        let is_full = fields.is_full(state);
         let mut refusal = BTreeSet::new();
         for (at, outbox) in fields.outboxes.iter().enumerate() {
             let queue = outbox.field.of(state);
@@ -101,15 +99,8 @@ impl Report {
         refusal: BTreeSet<String>,
     ) {
         let (fields, now) = (turn.fields, rt::unix_millis());
-        let settings = turn
-            .group
-            .joined()
-            .shared
-            .program()
-            .schemas()
-            .get()
-            .settings
-            .clone();
+        let program = turn.group.joined().shared.program();
+        let settings = program.schemas().get().settings.clone();
         for table in &fields.tables {
             if let Some(window) = table.window(settings.as_deref(), now) {
                 self.problems.extend(crowded(
