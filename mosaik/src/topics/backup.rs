@@ -220,10 +220,8 @@ impl Courier {
 
     /// Fails unless a member still has all these segments. Reads only the first file.
     pub(crate) async fn confirm(&self, peer: PeerId, segments: &[Segment]) -> anyhow::Result<()> {
-        let (mut host, ids) = (
-            self.access.dial(peer).await?,
-            Vec::from_iter(segments.iter().map(|it| it.id)),
-        );
+        let mut host = self.access.dial(peer).await?;
+        let ids = Vec::from_iter(segments.iter().map(|segment| segment.id));
         // `Verify` waits for a deletion that began while a pin had lapsed.
         if let Some(first) = ids.first() {
             ensure!(

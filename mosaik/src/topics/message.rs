@@ -1,6 +1,9 @@
 //! The requests that a member answers beside the log. Each answer is a `Result` with a [`Failure`].
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -77,6 +80,13 @@ pub(crate) enum Start {
     Since(u64),
     /// After a mark of an outbox in the named group.
     Mark(String, OutboxMark),
+}
+
+impl Start {
+    pub(crate) fn since(time: SystemTime) -> Self {
+        let age = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+        Self::Since(age.as_millis().try_into().unwrap_or(u64::MAX))
+    }
 }
 
 /// The selected datums between two positions.

@@ -56,12 +56,7 @@ impl Summary {
             end: log.end,
             bytes: log.bytes,
             segments: log.segments.len(),
-            lost: log
-                .segments
-                .iter()
-                .filter(|it| it.is_lost)
-                .map(|it| it.id)
-                .collect(),
+            lost: log.lost().collect(),
             stall: log.stall.clone(),
             layouts: log.layouts.values().cloned().collect(),
             consumers: log

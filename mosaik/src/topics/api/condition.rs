@@ -17,10 +17,8 @@ impl TopicWhen {
     /// Waits until the topic is online, and the handle has its start and its name. The handle then misses no datum that is sent
     /// later. If the handle is refused, this never completes, and `recv` returns the error.
     pub fn online(&self) -> impl Future<Output = ()> + Send + use<> {
-        let Self {
-            group,
-            mut has_place,
-        } = self.clone();
+        let group = self.group.clone();
+        let mut has_place = self.has_place.clone();
         async move {
             if has_place.wait_for(|it| *it).await.is_err() {
                 pending::<()>().await;
@@ -31,10 +29,8 @@ impl TopicWhen {
 
     /// Waits until the topic is not online, or the handle has no place in it.
     pub fn offline(&self) -> impl Future<Output = ()> + Send + use<> {
-        let Self {
-            group,
-            mut has_place,
-        } = self.clone();
+        let group = self.group.clone();
+        let mut has_place = self.has_place.clone();
         async move {
             tokio::select! {
                 biased;

@@ -75,11 +75,7 @@ impl<T> DurableConsumerBuilder<T> {
 
     /// Begins with the first datum that was stored at `time` or later, by the clock of the topic's group.
     pub fn since(mut self, time: SystemTime) -> Self {
-        let millis = time
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default()
-            .as_millis();
-        self.start = Start::Since(millis.try_into().unwrap_or(u64::MAX));
+        self.start = Start::since(time);
         self
     }
 
@@ -277,15 +273,11 @@ impl<T> DurableConsumer<T> {
 
     /// Describes the topic's group, and what the consumer is waiting for.
     pub fn explain(&self) -> String {
-        let obstacle = self
-            .cursor
-            .obstacle()
-            .map(|why| format!("  the consumer waits: {why}\n"));
-        format!(
-            "{}{}",
-            self.cursor.access.group().explain(),
-            obstacle.unwrap_or_default()
-        )
+        let group = self.cursor.access.group().explain();
+        match self.cursor.obstacle() {
+            Some(why) => format!("{group}  the consumer waits: {why}\n"),
+            None => group.to_string(),
+        }
     }
 
     /// The name of the topic.

@@ -169,12 +169,10 @@ impl<T: DeserializeOwned> DurableWorker<T> {
     fn poll_recv(&mut self, cx: &mut Context<'_>) -> Poll<Result<Job<T>, ReadError>> {
         loop {
             let job = ready!(self.intake.poll_job(cx))?;
-            match (
-                self.intake.codec.decode(job.layout, &job.payload),
-                job.offset,
-            ) {
-                (Ok(datum), offset) => return Poll::Ready(Ok(Job::stored(job, datum, offset))),
-                (Err(why), _) => self.intake.return_unreadable(job, &why),
+            let offset = job.offset;
+            match self.intake.codec.decode(job.layout, &job.payload) {
+                Ok(datum) => return Poll::Ready(Ok(Job::stored(job, datum, offset))),
+                Err(why) => self.intake.return_unreadable(job, &why),
             }
         }
     }
@@ -205,17 +203,12 @@ impl<T> DurableWorker<T> {
 
     /// Describes the topic's group, and the worker's connection to its leader.
     pub fn explain(&self) -> String {
-        let Intake {
-            access,
-            ended,
-            volatile,
-            ..
-        } = &self.intake;
-        let own = ended
-            .as_ref()
-            .map(|why| format!("  the worker has ended: {why}\n"));
-        let own = own.or_else(|| Some(volatile.as_ref()?.explain().to_string()));
-        format!("{}{}", access.group().explain(), own.unwrap_or_default())
+        let group = self.intake.access.group().explain();
+        match (&self.intake.ended, &self.intake.volatile) {
+            (Some(why), _) => format!("{group}  the worker has ended: {why}\n"),
+            (None, Some(volatile)) => format!("{group}{}", volatile.explain()),
+            (None, None) => group.to_string(),
+        }
     }
 
     /// The name of the topic.

@@ -163,21 +163,13 @@ impl Batcher {
         batch
     }
 
-    async fn send(
-        &self,
-        Batch {
-            records,
-            once,
-            done,
-            ..
-        }: Batch,
-    ) {
+    async fn send(&self, batch: Batch) {
         let mut appended = pin!(self.writer.append(Append {
-            records: records.into(),
-            once,
+            records: batch.records.into(),
+            once: batch.once,
             ..Append::default()
         }));
-        let mut done = Some(done);
+        let mut done = Some(batch.done);
         let mut answer = |outcome: Outcome| {
             if let Err(error) = &outcome {
                 self.fail_waiting(error);

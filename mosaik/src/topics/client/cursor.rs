@@ -197,24 +197,18 @@ impl Cursor {
             position == it || (position.offset < it.offset && position.instance == it.instance)
         };
         let is_received = self.position.is_some_and(is_reached);
-        let (holder, caller, committed) = (
-            self.holder.clone(),
-            self.access.caller.clone(),
-            self.committed.clone(),
-        );
+        let holder = self.holder.clone();
+        let caller = self.access.caller.clone();
+        let committed = self.committed.clone();
         Box::pin(async move {
             let (name, holder) = holder.ok_or(CommitError::Unnamed)?;
             is_received.then_some(()).ok_or(CommitError::NotReceived)?;
-            match call(
-                &caller,
-                &Commit {
-                    name,
-                    holder,
-                    position,
-                },
-            )
-            .await
-            {
+            let commit = Commit {
+                name,
+                holder,
+                position,
+            };
+            match call(&caller, &commit).await {
                 Ok(true) => Ok(_ = committed.fetch_max(position.offset, Relaxed)),
                 Ok(false) => Err(CommitError::Replaced),
                 Err(error) => Err(CommitError::Unavailable(error.to_string())),

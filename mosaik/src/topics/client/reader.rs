@@ -142,10 +142,8 @@ impl Reader {
                 .unwrap_or_default(),
         );
         let request = Request::Read(self.read.clone());
-        let (mut failure, mut peers) = (
-            Failure::unavailable("no node is known to store the topic"),
-            None,
-        );
+        let mut failure = Failure::unavailable("no node is known to store the topic");
+        let mut peers = None;
         loop {
             let host = match self.host.take() {
                 Some(host) => Ok(host),

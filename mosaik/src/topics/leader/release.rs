@@ -62,12 +62,8 @@ pub(crate) async fn run(keeper: &Keeper, lead: &Caller) -> anyhow::Result<()> {
 async fn round(keeper: &Keeper, membership: Membership, sealed: &[SegmentId]) -> Upkeep {
     let request = &Request::Synced(sealed.to_vec());
     let ask = |member: MemberId| async move {
-        keeper
-            .access
-            .dial(member.peer)
-            .await?
-            .ask::<Synced>(request)
-            .await
+        let mut host = keeper.access.dial(member.peer).await?;
+        host.ask::<Synced>(request).await
     };
     let mut asked: FuturesUnordered<_> = membership.members().iter().copied().map(ask).collect();
     let mut poll = Poll {

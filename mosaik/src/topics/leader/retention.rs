@@ -6,7 +6,7 @@ use crate::{
     topics::{
         client::access::insist,
         member::keeper::Keeper,
-        state::{limits::Limits, upkeep::Upkeep},
+        state::{limits::Limits, log::Log, upkeep::Upkeep},
     },
 };
 
@@ -18,22 +18,13 @@ pub(crate) async fn run(keeper: &Keeper, lead: &Caller, program: Limits) -> anyh
         insist(lead, &Upkeep::Declare(program)).await?;
     }
     loop {
-        let (limits, began) = (
-            keeper
-                .until(|log| log.needs_ticks().then_some(log.limits))
-                .await,
-            rt::now(),
-        );
+        let ticking = |log: &Log| log.needs_ticks().then_some(log.limits);
+        let limits = keeper.until(ticking).await;
+        let began = rt::now();
         // An operator's new limits apply at once.
-        _ = rt::timeout(
-            limits.tick(),
-            keeper.until(|log| (log.limits != limits).then_some(())),
-        )
-        .await;
-        insist(
-            lead,
-            &Upkeep::Tick(began.elapsed().min(limits.tick()).as_millis() as u64),
-        )
-        .await?;
+        let changed = keeper.until(|log| (log.limits != limits).then_some(()));
+        _ = rt::timeout(limits.tick(), changed).await;
+        let passed = began.elapsed().min(limits.tick());
+        insist(lead, &Upkeep::Tick(passed.as_millis() as u64)).await?;
     }
 }

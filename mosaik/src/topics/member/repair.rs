@@ -21,16 +21,8 @@ use crate::{
 
 pub(crate) async fn run(keeper: &Keeper) {
     // An empty replica lacks nothing, so the replica must catch up first. The keeper keeps the channel open.
-    drop(
-        keeper
-            .group
-            .joined()
-            .shared
-            .status()
-            .subscribe()
-            .wait_for(|it| it.works())
-            .await,
-    );
+    let mut status = keeper.group.joined().shared.status().subscribe();
+    drop(status.wait_for(|status| status.works()).await);
     let range = |log: &Log| (log.start, log.released());
     loop {
         let seen = keeper.look(range).await;

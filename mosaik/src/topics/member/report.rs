@@ -110,10 +110,8 @@ fn readers(log: &Log) -> Vec<TopicReader> {
         ..TopicReader::default()
     };
     let lost: Vec<_> = log
-        .segments
-        .iter()
-        .filter(|it| it.is_lost)
-        .map(|it| (it.id.first - 1, it.id.end.offset))
+        .lost()
+        .map(|id| (id.first - 1, id.end.offset))
         .chain([(0, log.start.offset)])
         .collect();
     let mut consumers: Vec<_> = log

@@ -208,10 +208,9 @@ async fn successor(
     let in_tail = |log: &Log| {
         log.tail.iter().rev().find_map(find).ok_or_else(|| {
             let lost = log
-                .segments
-                .iter()
-                .find(|it| it.is_lost)
-                .map(|it| ReadError::Lost { through: it.id.end });
+                .lost()
+                .next()
+                .map(|id| ReadError::Lost { through: id.end });
             let gap = (log.start.offset > 0)
                 .then_some(ReadError::Dropped { through: log.start })
                 .or(lost);

@@ -102,13 +102,9 @@ impl Operator {
         from: TopicLimits,
         to: TopicLimits,
     ) -> Result<(), OperatorError> {
-        self.open(topic)
-            .order(Order::SetLimits {
-                from: from.stored(),
-                to: to.stored(),
-            })
-            .await
-            .map(drop)
+        let from = from.stored();
+        let to = to.stored();
+        self.change(topic, Order::SetLimits { from, to }).await
     }
 
     /// Removes a named consumer, so that retention no longer waits for it.
@@ -116,10 +112,7 @@ impl Operator {
     /// # Errors
     /// Fails if the topic has no such consumer.
     pub async fn forget_consumer(&self, topic: &str, name: &str) -> Result<(), OperatorError> {
-        self.open(topic)
-            .order(Order::ForgetConsumer(name.into()))
-            .await
-            .map(drop)
+        self.change(topic, Order::ForgetConsumer(name.into())).await
     }
 
     /// Removes a share with its open jobs and dead letters.
@@ -127,10 +120,7 @@ impl Operator {
     /// # Errors
     /// Fails if the topic has no such share.
     pub async fn forget_share(&self, topic: &str, name: &str) -> Result<(), OperatorError> {
-        self.open(topic)
-            .order(Order::ForgetShare(name.into()))
-            .await
-            .map(drop)
+        self.change(topic, Order::ForgetShare(name.into())).await
     }
 
     /// Returns the position of the last datum before a place.
@@ -156,10 +146,7 @@ impl Operator {
     /// Fails if the topic has no such consumer, or as [`locate`](Self::locate) does.
     pub async fn seek(&self, topic: &str, name: &str, place: Place) -> Result<(), OperatorError> {
         let position = self.locate(topic, place).await?;
-        self.open(topic)
-            .order(Order::Seek(name.into(), position))
-            .await
-            .map(drop)
+        self.change(topic, Order::Seek(name.into(), position)).await
     }
 
     /// Returns up to `limit` dead letters from the offset `from` on, except those that are queued again.
@@ -270,6 +257,10 @@ impl Operator {
     ) -> Cursor {
         let keys = (!keys.is_empty()).then(|| keys.iter().map(|it| Key::of(it)).collect());
         Cursor::open(self.open(topic).0, place.start(), keys, name)
+    }
+
+    async fn change(&self, topic: &str, order: Order) -> Result<(), OperatorError> {
+        self.open(topic).order(order).await.map(drop)
     }
 
     fn open(&self, topic: &str) -> Connection {

@@ -1,10 +1,6 @@
 //! The arguments and results of an operator's calls. Each range holds the offsets of one segment.
 
-use std::{
-    fmt::Display,
-    ops::RangeInclusive,
-    time::{SystemTime, UNIX_EPOCH},
-};
+use std::{fmt::Display, ops::RangeInclusive, time::SystemTime};
 
 use serde::{Serialize, Serializer};
 
@@ -199,12 +195,6 @@ pub enum OperatorError {
 impl TopicView {
     pub(super) fn new(topic: &str, summary: Summary) -> Self {
         let Summary { start, end, .. } = summary;
-        let Limits {
-            retain_millis,
-            retain_bytes,
-            remember_millis,
-            keeps_unread,
-        } = summary.limits;
         let consumers = summary
             .consumers
             .into_iter()
@@ -220,17 +210,15 @@ impl TopicView {
             missed: it.missed,
             is_paused: it.is_paused,
         });
-        let schemas = summary.layouts.iter().map(|(layout, last)| {
-            (
-                *last,
-                layout.has_key,
-                layout
-                    .decode()
-                    .map_or_else(|why| why, |it| it.schema.to_string()),
-            )
+        let schemas = summary.layouts.iter().map(|(layout, last)| SchemaView {
+            last_offset: *last,
+            has_key: layout.has_key,
+            definition: layout
+                .decode()
+                .map_or_else(|why| why, |full| full.schema.to_string()),
         });
         let mut schemas: Vec<_> = schemas.collect();
-        schemas.order();
+        schemas.order_by_key(|view| (view.last_offset, view.has_key, view.definition.clone()));
         Self {
             topic: topic.into(),
             start,
@@ -241,21 +229,14 @@ impl TopicView {
             lost: offsets(&summary.lost),
             stall: summary.stall,
             limits: TopicLimits {
-                retain_millis,
-                retain_bytes,
-                remember_millis,
-                keeps_unread,
+                retain_millis: summary.limits.retain_millis,
+                retain_bytes: summary.limits.retain_bytes,
+                remember_millis: summary.limits.remember_millis,
+                keeps_unread: summary.limits.keeps_unread,
             },
             consumers: consumers.collect(),
             shares: shares.collect(),
-            schemas: schemas
-                .into_iter()
-                .map(|(last_offset, has_key, definition)| SchemaView {
-                    last_offset,
-                    has_key,
-                    definition,
-                })
-                .collect(),
+            schemas,
         }
     }
 }
@@ -291,10 +272,7 @@ impl Place {
             Self::Latest => Start::Latest,
             Self::After(position) => Start::After(position),
             Self::AfterOffset(offset) => Start::AfterOffset(offset),
-            Self::Since(time) => Start::Since(
-                time.duration_since(UNIX_EPOCH)
-                    .map_or(0, |it| it.as_millis().try_into().unwrap_or(u64::MAX)),
-            ),
+            Self::Since(time) => Start::since(time),
         }
     }
 }

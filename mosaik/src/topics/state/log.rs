@@ -123,6 +123,12 @@ impl Log {
             .filter(|it| !it.is_lost)
     }
 
+    /// The segments whose loss an operator has accepted.
+    pub(crate) fn lost(&self) -> impl Iterator<Item = SegmentId> {
+        let lost = self.segments.iter().filter(|segment| segment.is_lost);
+        lost.map(|segment| segment.id)
+    }
+
     /// The segments with a datum after `offset`.
     pub(crate) fn segments_after(&self, offset: u64) -> impl Iterator<Item = &Segment> {
         self.segments.range(self.count_through(offset)..)
