@@ -5,7 +5,7 @@ use std::fmt;
 use crate::{
     discovery::{BootstrapStatus, DiscoveryStatus, RendezvousStatus},
     groups::GroupExplanation,
-    id::{NetworkId, PeerAddr, PeerNames},
+    id::{NetworkId, PeerAddr, PeerNames, Sentence},
     services::ServiceExplanation,
     streams::StreamsExplanation,
 };
@@ -38,12 +38,6 @@ pub struct Explanation {
 
 impl fmt::Display for Explanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.names.write(f, &|f| self.with_ids(f))
-    }
-}
-
-impl Explanation {
-    fn with_ids(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for cause in self.causes() {
             writeln!(f, "{cause}")?;
         }
@@ -69,7 +63,9 @@ impl Explanation {
         }
         (self.services.iter()).try_for_each(|service| write!(f, "{service}"))
     }
+}
 
+impl Explanation {
     /// The reasons why groups, streams and services are waiting, without duplicates.
     fn causes(&self) -> Vec<String> {
         if self.stopped {
@@ -85,7 +81,8 @@ impl Explanation {
             }
         }
         if causes.is_empty() && self.discovery.peers == 0 {
-            causes.extend(self.discovery.fault(|_| true));
+            let fault = self.discovery.fault(|_| true);
+            causes.extend(fault.map(|text| self.names.apply(&Sentence::decode(&text))));
         }
         causes
     }
@@ -106,7 +103,7 @@ impl Explanation {
         }
         for (peer, bootstrap) in &discovery.bootstrap {
             let state = describe(bootstrap);
-            writeln!(f, "  bootstrap {}: {state}", peer.short())?;
+            writeln!(f, "  bootstrap {}: {state}", self.names.label(*peer))?;
         }
         match &discovery.rendezvous {
             RendezvousStatus::Off => writeln!(f, "  host-local rendezvous: off")?,
@@ -124,17 +121,17 @@ impl Explanation {
             | RendezvousStatus::Failed(_) => {}
         }
         for source in &discovery.sources {
-            writeln!(f, "  {source}")?;
+            writeln!(f, "  {}", self.names.append_to(&source.to_string()))?;
         }
         for unreached in &discovery.unreached {
-            let (peer, error) = (unreached.peer.short(), &unreached.error);
+            let (peer, error) = (self.names.label(unreached.peer), &unreached.error);
             writeln!(f, "  found {peer}, which cannot be reached: {error}")?;
         }
         if let Some(rival) = &discovery.rival {
-            writeln!(f, "  {}", rival.text)?;
+            writeln!(f, "  {}", self.names.apply(&Sentence::decode(&rival.text)))?;
         }
         for refusal in &discovery.refusals {
-            let (peer, reason) = (refusal.peer.short(), &refusal.reason);
+            let (peer, reason) = (self.names.label(refusal.peer), &refusal.reason);
             match refusal.count {
                 1 => writeln!(f, "  refused {peer}: {reason}")?,
                 count => writeln!(f, "  refused {peer} {count} times: {reason}")?,

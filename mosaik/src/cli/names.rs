@@ -6,10 +6,9 @@ use anyhow::Context as _;
 
 use super::signal::End;
 use crate::{
-    compact::VecSet,
     discovery::Discovery,
     groups::GroupReport,
-    id::{PeerId, PeerNames},
+    id::{PeerId, PeerNames, Sentence},
     network::{Builder, Network},
 };
 
@@ -46,7 +45,9 @@ pub(super) async fn learn_members(network: &Network, reports: &[GroupReport]) {
 /// Asks for the names of the unknown nodes that a command's error mentions.
 pub(super) async fn learn_blamed(network: &Network, end: &anyhow::Result<End>) {
     if let Err(error) = end
-        && known().mentioned(&format!("{error:#}")).contains(&None)
+        && known()
+            .mentioned(&Sentence::decode(&format!("{error:#}")))
+            .contains(&None)
     {
         network.survey(ANSWER_TIME).await;
     }
@@ -55,14 +56,7 @@ pub(super) async fn learn_blamed(network: &Network, end: &anyhow::Result<End>) {
 /// Ends each line with the names of the nodes that it mentions. Scripts search the sentences, so those stay.
 pub(super) fn after_lines(text: &str) -> String {
     let names = known();
-    let lines = text.split('\n').map(|line| {
-        let peers: VecSet<_> = names.mentioned(line).into_iter().flatten().collect();
-        let labels: Vec<_> = peers.iter().map(|it| names.label(*it)).collect();
-        match labels.is_empty() {
-            true => line.to_owned(),
-            false => format!("{line} [{}]", labels.join(", ")),
-        }
-    });
+    let lines = text.split('\n').map(|line| names.append_to(line));
     lines.collect::<Vec<_>>().join("\n")
 }
 
@@ -72,7 +66,7 @@ pub(super) fn below_ids(text: &str) -> String {
     for line in text.split('\n') {
         let is_note = line.starts_with("    ");
         lines.push(if is_note {
-            after_lines(line)
+            names.append_to(line)
         } else {
             line.to_owned()
         });

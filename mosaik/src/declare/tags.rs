@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 
 use crate::{
     discovery::{Discovery, Entry, is_similar_tag},
-    id::GroupId,
+    id::{GroupId, Sentence},
 };
 
 /// The tags in the options of one declaration.
@@ -22,7 +22,7 @@ pub(crate) fn register_tags(all: fn() -> Vec<GroupTags>) {
 }
 
 /// If no node has joined the group, names a node whose tag resembles a tag that joins it.
-pub(crate) fn mistaken_tag(discovery: &Discovery, group: &str) -> Option<String> {
+pub(crate) fn mistaken_tag(discovery: &Discovery, group: &str) -> Option<Sentence> {
     let mut named = declared().filter(|it| it.group == group && !it.is_held(discovery));
     named.find_map(|it| Some(discovery.find(|entry| it.mistake(entry))?.1))
 }
@@ -30,7 +30,7 @@ pub(crate) fn mistaken_tag(discovery: &Discovery, group: &str) -> Option<String>
 /// The groups that no node has joined, and for which a tag of this node seems meant, each with a description.
 pub(crate) fn own_mistaken_tags(
     discovery: &Discovery,
-) -> impl Iterator<Item = (&'static str, String)> {
+) -> impl Iterator<Item = (&'static str, Sentence)> {
     declared().filter_map(|it| {
         let mistake = it.mistake(&discovery.me())?;
         (!it.is_held(discovery)).then_some((it.group, mistake))
@@ -48,7 +48,7 @@ impl GroupTags {
         writer.is_some()
     }
 
-    fn mistake(&self, entry: &Entry) -> Option<String> {
+    fn mistake(&self, entry: &Entry) -> Option<Sentence> {
         if self.join.iter().any(|tag| entry.has_tag(tag)) {
             return None;
         }
@@ -56,10 +56,10 @@ impl GroupTags {
             |tag: &str| declared().any(|it| it.join.contains(&tag) || it.observe.contains(&tag));
         entry.tags().find_map(|tag| {
             let needed = self.join.iter().find(|it| is_similar_tag(tag, it))?;
-            let (group, peer) = (self.group, entry.peer().short());
-            (!is_declared(tag)).then(|| {
-                format!("no node holds `{group}`, which needs the tag `{needed}`, but {peer} has the tag `{tag}`")
-            })
+            let group = self.group;
+            let need = format!("no node holds `{group}`, which needs the tag `{needed}`, but ");
+            let mistake = format!(" has the tag `{tag}`");
+            (!is_declared(tag)).then(|| Sentence::about(&need, entry.peer(), &mistake))
         })
     }
 }

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 pub use addr::{ParseAddrError, PeerAddr, Ticket};
 pub(crate) use addr::{is_private, unquoted};
-pub(crate) use names::PeerNames;
+pub(crate) use names::{Labeller, PeerNames, Sentence};
 pub use network::ParseNetworkIdError;
 pub(crate) use secret::{Redacted, SecretText};
 

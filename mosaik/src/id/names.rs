@@ -1,11 +1,104 @@
 //! Puts the names of peers into texts.
 //!
-//! Protocols and errors know only ids. So a text gets its names where it leaves the library. Peers of all versions send
-//! finished texts, so `bare_ids` is the one reader of the ids in them.
+//! Protocols and errors know only ids. A [`Sentence`] records where they stand, and gets its names where it leaves the library.
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use super::{PeerId, SHORT_LEN};
+use crate::compact::VecSet;
+
+/// Returns the replacement for a short id, if its peer is known.
+pub(crate) type Labeller<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+/// A text that knows where it mentions peers. A converted string mentions none, so a user's text never changes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Sentence {
+    pub(crate) text: String,
+    /// The byte offset of each short id, in ascending order.
+    pub(crate) id_offsets: Vec<usize>,
+}
+
+impl<T: Into<String>> From<T> for Sentence {
+    fn from(text: T) -> Self {
+        Self {
+            text: text.into(),
+            id_offsets: Vec::new(),
+        }
+    }
+}
+
+impl Sentence {
+    pub(crate) fn about(before: &str, peer: PeerId, after: &str) -> Self {
+        Self {
+            text: format!("{before}{}{after}", peer.short()),
+            id_offsets: vec![before.len()],
+        }
+    }
+
+    /// Reads a text that a released type or message holds as a plain string. Only this function searches for ids.
+    ///
+    /// It leaves out the ids in labels, paths, options and backticks. A user's text elsewhere could pass for an id.
+    pub(crate) fn decode(text: &str) -> Self {
+        let is_id = |&at: &usize| {
+            let (before, rest) = text.split_at(at);
+            let Some((word, after)) = rest.split_at_checked(SHORT_LEN) else {
+                return false;
+            };
+            let is_option = |word: &str| word.trim_start_matches('`').starts_with("--");
+            let is_quoted = || before.matches('`').count() % 2 == 1 && after.contains('`');
+            word.bytes().all(|byte| byte.is_ascii_hexdigit())
+                && !after.starts_with(|next: char| next.is_alphanumeric() || next == '#')
+                && !before.rsplit(' ').nth(1).is_some_and(is_option)
+                && !is_quoted()
+        };
+        let gaps = text.match_indices([' ', '\n', '(', '[']);
+        let starts = [0].into_iter().chain(gaps.map(|(at, _)| at + 1));
+        Self {
+            text: text.into(),
+            id_offsets: starts.filter(is_id).collect(),
+        }
+    }
+
+    /// Joins the two fields of a status. Versions up to 0.1.3 send no offsets.
+    pub(crate) fn from_fields(text: &str, id_offsets: Option<&[usize]>) -> Self {
+        match id_offsets {
+            Some(offsets) => Self {
+                text: text.into(),
+                id_offsets: offsets.to_vec(),
+            },
+            None => Self::decode(text),
+        }
+    }
+
+    pub(crate) fn then(mut self, next: impl Into<Self>) -> Self {
+        let next: Self = next.into();
+        let shift = |at: &usize| at.saturating_add(self.text.len());
+        self.id_offsets.extend(next.id_offsets.iter().map(shift));
+        self.text.push_str(&next.text);
+        self
+    }
+
+    /// Replaces each short id that has a label.
+    pub(crate) fn render(&self, label: Labeller<'_>) -> String {
+        let mut named = String::new();
+        let mut copied = 0;
+        for (at, id) in self.ids() {
+            if let Some(before) = self.text.get(copied..at)
+                && let Some(label) = label(id)
+            {
+                named.extend([before, label.as_str()]);
+                copied = at + id.len();
+            }
+        }
+        named + &self.text[copied..]
+    }
+
+    fn ids(&self) -> impl Iterator<Item = (usize, &str)> {
+        // The offsets may come from a peer.
+        let offsets = self.id_offsets.iter();
+        offsets.filter_map(move |&at| Some((at, self.text.get(at..)?.get(..SHORT_LEN)?)))
+    }
+}
 
 /// The names of some peers, by their short ids. Cheap to clone.
 #[derive(Clone, Default)]
@@ -31,49 +124,33 @@ impl PeerNames {
 
     /// Returns `name#id`, or only the short id of an unknown peer.
     pub(crate) fn label(&self, peer: PeerId) -> String {
-        self.apply(&peer.short())
+        self.apply(&Sentence::about("", peer, ""))
     }
 
-    /// Turns each known short id in `text` into `name#id`. Names need not be unique, so the id stays.
-    pub(crate) fn apply(&self, text: &str) -> String {
-        Self::replace_ids(text, &|id| {
-            self.0.get(id).map(|(_, name)| format!("{name}#{id}"))
-        })
+    /// Returns `name#id` for a known short id. Names need not be unique, so the id stays.
+    pub(crate) fn label_of(&self, id: &str) -> Option<String> {
+        self.0.get(id).map(|(_, name)| format!("{name}#{id}"))
     }
 
-    /// Replaces each short id in `text` that has a label.
-    pub(crate) fn replace_ids(text: &str, label: &dyn Fn(&str) -> Option<String>) -> String {
-        let mut named = String::new();
-        let mut copied = 0;
-        for (at, id) in bare_ids(text) {
-            if let Some(label) = label(id) {
-                named.extend([&text[copied..at], &label]);
-                copied = at + id.len();
-            }
+    pub(crate) fn apply(&self, sentence: &Sentence) -> String {
+        sentence.render(&|id| self.label_of(id))
+    }
+
+    /// Ends a finished line with the labels of its peers. The line itself stays, so it may hold a user's text.
+    pub(crate) fn append_to(&self, line: &str) -> String {
+        let mentioned = self.mentioned(&Sentence::decode(line));
+        let peers: VecSet<_> = mentioned.into_iter().flatten().collect();
+        let labels: Vec<_> = peers.iter().map(|peer| self.label(*peer)).collect();
+        match labels.is_empty() {
+            true => line.to_owned(),
+            false => format!("{line} [{}]", labels.join(", ")),
         }
-        named + &text[copied..]
     }
 
-    /// Writes a text with names.
-    pub(crate) fn write(
-        &self,
-        f: &mut fmt::Formatter<'_>,
-        text: &dyn Fn(&mut fmt::Formatter<'_>) -> fmt::Result,
-    ) -> fmt::Result {
-        struct Text<'a>(&'a dyn Fn(&mut fmt::Formatter<'_>) -> fmt::Result);
-        impl fmt::Display for Text<'_> {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                self.0(f)
-            }
-        }
-        f.write_str(&self.apply(&Text(text).to_string()))
-    }
-
-    /// One item for each short id in `text`: its peer, or `None` if the id is unknown.
-    pub(crate) fn mentioned(&self, text: &str) -> Vec<Option<PeerId>> {
-        bare_ids(text)
-            .map(|(_, id)| self.0.get(id).map(|(peer, _)| *peer))
-            .collect()
+    /// One item for each short id: its peer, or `None` if the id is unknown.
+    pub(crate) fn mentioned(&self, sentence: &Sentence) -> Vec<Option<PeerId>> {
+        let known = sentence.ids().map(|(_, id)| self.0.get(id));
+        known.map(|named| named.map(|(peer, _)| *peer)).collect()
     }
 }
 
@@ -83,33 +160,35 @@ impl fmt::Debug for PeerNames {
     }
 }
 
-/// The short ids that stand as words, with their offsets. Leaves out the ids in labels, paths, options and backticks.
-fn bare_ids(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    let starts = text
-        .match_indices([' ', '\n', '(', '['])
-        .map(|(at, _)| at + 1);
-    [0].into_iter().chain(starts).filter_map(move |at| {
-        let (id, rest) = text[at..].split_at_checked(SHORT_LEN)?;
-        let is_id = id.bytes().all(|it| it.is_ascii_hexdigit())
-            && !rest.starts_with(|it: char| it.is_alphanumeric() || it == '#');
-        let is_option = || {
-            text[..at]
-                .rsplit(' ')
-                .nth(1)
-                .is_some_and(|it| it.trim_start_matches('`').starts_with("--"))
-        };
-        // Backticks hold a user's name or a command, and neither may change.
-        let is_quoted = || text[..at].matches('`').count() % 2 == 1 && rest.contains('`');
-        (is_id && !is_option() && !is_quoted()).then_some((at, id))
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn only_bare_known_ids_get_names() {
+    fn only_mentions_get_names() {
+        let peer = PeerId::from_bytes([0xab; 32]);
+        let mut names = PeerNames::default();
+        names.insert(peer, "a");
+        let mention = Sentence::about(" on ", peer, ": panic at ababababab");
+        assert_eq!(
+            names.apply(&Sentence::from("`é` ababababab `").then(mention)),
+            "`é` ababababab ` on a#ababababab: panic at ababababab"
+        );
+        assert_eq!(
+            names.append_to("ababababab lags"),
+            "ababababab lags [a#ababababab]"
+        );
+    }
+
+    #[test]
+    fn wrong_offsets_are_skipped() {
+        let sent = Sentence::from_fields("é ababababab", Some(&[1, 3, 3, 0, 9, usize::MAX]));
+        let joined = Sentence::from("> ").then(sent);
+        assert_eq!(joined.render(&|_| Some("a".into())), "> é a");
+    }
+
+    #[test]
+    fn released_text_mentions_only_bare_ids() {
         let mut names = PeerNames::default();
         names.insert(PeerId::from_bytes([0xab; 32]), "zü\n");
         for (text, expected) in [
@@ -123,8 +202,8 @@ mod tests {
             ("run `recover --at ID`", "run `recover --at ID`"),
         ] {
             let [text, expected] = [text, expected].map(|it| it.replace("ID", "ababababab"));
-            assert_eq!(names.apply(&text), expected);
-            assert_eq!(names.apply(&expected), expected);
+            assert_eq!(names.apply(&Sentence::decode(&text)), expected);
+            assert_eq!(names.apply(&Sentence::decode(&expected)), expected);
         }
     }
 }

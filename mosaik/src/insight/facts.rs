@@ -101,7 +101,7 @@ impl Sources {
         peers.extend(
             problems
                 .iter()
-                .flat_map(|it| names.mentioned(&it.cause))
+                .flat_map(|it| names.mentioned(&it.sentence()))
                 .flatten(),
         );
         let named = |peer| {

@@ -1,5 +1,6 @@
 //! Finds the problems of topics, services and disks in a status.
 
+use crate::id::Sentence;
 use crate::status::{
     Alert, Channel, Code, Consumer, Disk, Kind, Missing, Obstacle, Problem, Producer, Share,
     Status, Subject,
@@ -25,7 +26,7 @@ pub(super) fn of_handles(status: &Status) -> Vec<Problem> {
             client
                 .waits
                 .iter()
-                .map(|waits| service.fault(Code::NoServer, &waits.cause, remedy(waits))),
+                .map(|waits| service.fault(Code::NoServer, waits.sentence(), remedy(waits))),
         );
     }
     found
@@ -56,7 +57,7 @@ fn of_producer(producer: &Producer, found: &mut Vec<Problem>) {
     match &producer.waits {
         // Two topics can have similar names on purpose. If the name is a mistake, the consumer reports a fault.
         Some(waits) if waits.obstacle == Obstacle::Name || may_pass(waits) => {
-            let risk = topic.risk(Code::NoCounterpart, &waits.cause, remedy(waits));
+            let risk = topic.risk(Code::NoCounterpart, waits.sentence(), remedy(waits));
             found.push(risk.raising(Alert::NoConsumer));
         }
         Some(waits) => found.push(of_missing(&topic, waits)),
@@ -67,10 +68,8 @@ fn of_producer(producer: &Producer, found: &mut Vec<Problem>) {
         .iter()
         .filter(|it| it.holds_back && it.is_connected)
     {
-        let cause = format!(
-            "the consumer on {} lags, and holds the producer back",
-            channel.peer.short()
-        );
+        let fault = " lags, and holds the producer back";
+        let cause = Sentence::about("the consumer on ", channel.peer, fault);
         found.push(topic.risk(Code::ConsumerLags, cause, FASTER));
     }
     for share in &producer.shares {
@@ -122,7 +121,7 @@ fn of_consumer(consumer: &Consumer, found: &mut Vec<Problem>) {
         Some(waits) => {
             let has_lost_producer = consumer.datums > 0 && waits.obstacle == Obstacle::Absent;
             let problem = match has_lost_producer {
-                true => topic.fault(Code::NoCounterpart, &waits.cause, remedy(waits)),
+                true => topic.fault(Code::NoCounterpart, waits.sentence(), remedy(waits)),
                 false => of_missing(&topic, waits),
             };
             found.push(problem.raising(Alert::NoProducer));
@@ -151,8 +150,8 @@ fn of_channels(topic: &Subject, channels: &[Channel], found: &mut Vec<Problem>) 
 
 pub(super) fn of_missing(topic: &Subject, missing: &Missing) -> Problem {
     match may_pass(missing) {
-        true => topic.risk(Code::NoCounterpart, &missing.cause, remedy(missing)),
-        false => topic.fault(Code::NoCounterpart, &missing.cause, remedy(missing)),
+        true => topic.risk(Code::NoCounterpart, missing.sentence(), remedy(missing)),
+        false => topic.fault(Code::NoCounterpart, missing.sentence(), remedy(missing)),
     }
 }
 

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::{
     compact::{VecMap, VecSet},
-    id::{PeerId, PeerNames, keyed},
+    id::{Labeller, PeerId, PeerNames, keyed},
     status::{
         Alert, Code, Group, KeyedNames, Kind, Problem, Role, Severity, Status, Subject, Voter,
         peer_text,
@@ -117,6 +117,11 @@ impl Survey {
     /// The problems of all nodes, the faults first. A problem that several nodes report appears once.
     /// So does a kind of problem that more than three keys of a keyed group have.
     pub fn problems(&self) -> Vec<Finding> {
+        self.problems_with(&|_| None)
+    }
+
+    /// Like [`problems`](Self::problems). `fallback` names the peers that no node remembers.
+    pub(crate) fn problems_with(&self, fallback: Labeller<'_>) -> Vec<Finding> {
         let mut found: BTreeMap<Problem, Vec<PeerId>> = BTreeMap::new();
         let mut reported = Vec::new();
         for node in &self.nodes {
@@ -172,8 +177,10 @@ impl Survey {
             .collect();
         let remembered = self.names();
         let finding = |(mut problem, nodes): (Problem, _)| {
-            problem.cause = PeerNames::replace_ids(&problem.cause, &|id| names.get(id).cloned());
-            problem.cause = remembered.apply(&problem.cause);
+            problem.name_peers(&|id| {
+                let known = names.get(id).cloned().or_else(|| remembered.label_of(id));
+                known.or_else(|| fallback(id))
+            });
             Finding { problem, nodes }
         };
         fold(&keyed, found).into_iter().map(finding).collect()

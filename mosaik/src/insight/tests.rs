@@ -6,6 +6,7 @@ use super::{
     problems,
     samples::{bank, node, peer, producer},
 };
+use crate::id::Sentence;
 
 fn status(edit: impl FnOnce(&mut Status)) -> Status {
     node(1, edit).status.unwrap()
@@ -42,11 +43,11 @@ fn node_may_stop_only_if_a_majority_answers_without_it() {
 #[test]
 fn shared_problem_appears_once_with_names() {
     let mut survey = members();
-    let cause = format!("voter {} is missing", peer(3).short());
+    let cause = Sentence::about("voter ", peer(3), " is missing");
     for node in &mut survey.nodes[..2] {
         let problem = Subject::new(Kind::Group, "bank").risk(
             crate::status::Code::VoterMissing,
-            &cause,
+            cause.clone(),
             "wait",
         );
         node.status.as_mut().unwrap().health.problems.push(problem);
@@ -55,12 +56,32 @@ fn shared_problem_appears_once_with_names() {
     let released = &mut survey.nodes[0].status.as_mut().unwrap().health.problems[0];
     released.code = serde_json::from_str("\"of_another_version\"").unwrap();
     released.remedy = "hope".into();
+    released.id_offsets = None;
     let [found] = &survey.problems()[..] else {
         panic!("{:?}", survey.problems())
     };
     assert_eq!(serde_json::json!(found.problem)["code"], "voter_missing");
     assert_eq!(found.problem.cause, "voter node-3 is missing");
     assert_eq!(found.nodes, [peer(1), peer(2)]);
+}
+
+#[test]
+fn cause_is_searched_for_ids_only_without_offsets() {
+    let cause = Sentence::about("0303030303 fails on ", peer(3), "");
+    let problem = Subject::default().risk(crate::status::Code::CallsFail, cause, "");
+    let own = serde_json::json!(problem);
+    assert_eq!(own["cause"], "0303030303 fails on 0303030303");
+    assert_eq!(own["id_offsets"], serde_json::json!([20]));
+    let released = serde_json::json!({ "cause": "voter 0303030303 is missing" });
+    for (sent, expected) in [
+        (own, "0303030303 fails on node-3"),
+        (released, "voter node-3 is missing"),
+    ] {
+        let mut survey = members();
+        let health = &mut survey.nodes[0].status.as_mut().unwrap().health;
+        health.problems.push(serde_json::from_value(sent).unwrap());
+        assert_eq!(survey.problems()[0].problem.cause, expected);
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::problems;
 use crate::{
     discovery::{self, Entry},
+    id::Sentence,
     status::{
         Alert, Code, Consumer, Kind, Obstacle, Problem, Role, Share, Status, Subject, TopicFiles,
         TopicReader, TopicStatus, split_feed, suggest, suggestion::Suggestion,
@@ -196,14 +197,13 @@ fn of_topic(subject: &Subject, topic: &TopicStatus, entries: &[Entry], found: &m
         .map(|it| it.peer())
         .min()
     {
-        let cause = format!(
-            "{} uses `{}` as a volatile topic, which exchanges no datums with the durable topic",
-            peer.short(),
+        let fault = format!(
+            " uses `{}` as a volatile topic, which exchanges no datums with the durable topic",
             topic.name
         );
         found.push(subject.fault(
             Code::TopicKindsDiffer,
-            cause,
+            Sentence::about("", peer, &fault),
             "declare the topic with `retain` in all programs, or rename one of the two",
         ));
     }

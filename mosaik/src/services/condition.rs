@@ -103,7 +103,8 @@ impl Watched for When {
 
     fn report(&self) {
         if let Some(of) = self.of.upgrade() {
-            warn!("still waiting: {}", of.explain().to_string().trim_end());
+            let text = of.explain(&Default::default()).to_string();
+            warn!("still waiting: {}", text.trim_end());
         }
     }
 }

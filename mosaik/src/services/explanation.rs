@@ -22,14 +22,7 @@ impl ServiceExplanation {
         self.cause.clone()
     }
 
-    pub(super) fn with_names(mut self, names: &PeerNames) -> Self {
-        for text in self.lines.iter_mut().chain(&mut self.cause) {
-            *text = names.apply(text);
-        }
-        self
-    }
-
-    pub(super) fn of_server(server: ServerFacts) -> Self {
+    pub(super) fn of_server(server: ServerFacts, names: &PeerNames) -> Self {
         let ServerFacts {
             service,
             closed,
@@ -46,19 +39,24 @@ impl ServiceExplanation {
             lines: vec![format!(
                 "{clients} client(s), {running} running call(s), {queued} queued call(s), {streams} open stream(s)"
             )],
-        }.with_problems(&service, &methods)
+        }.with_problems(&service, &methods, names)
     }
 
-    fn with_problems(mut self, service: &str, methods: &[MethodFacts]) -> Self {
-        let found = problems::of_methods(service, methods);
-        self.lines.extend(found.into_iter().map(|it| it.cause));
+    fn with_problems(mut self, service: &str, methods: &[MethodFacts], names: &PeerNames) -> Self {
+        for problem in problems::of_methods(service, methods) {
+            self.lines.push(names.apply(&problem.sentence()));
+        }
         self
     }
 
-    pub(super) fn of_client(client: ClientFacts, asked: &VecMap<String, Vec<MethodFacts>>) -> Self {
+    pub(super) fn of_client(
+        client: ClientFacts,
+        asked: &VecMap<String, Vec<MethodFacts>>,
+        names: &PeerNames,
+    ) -> Self {
         let mut lines = Vec::new();
         for (peer, route) in client.routes {
-            let peer = peer.short();
+            let peer = names.label(peer);
             match route {
                 RouteFacts::Connecting => lines.push(format!("{peer}: connecting")),
                 RouteFacts::NotAsked(why) => lines.push(format!("{peer}: not asked: {why}")),
@@ -78,12 +76,13 @@ impl ServiceExplanation {
         }
         Self {
             heading: format!("client of `{}`", client.service),
-            cause: client.waits.map(|it| it.cause),
+            cause: client.waits.map(|why| names.apply(&why.sentence())),
             lines,
         }
         .with_problems(
             &client.service,
             asked.get(&client.service).map_or(&[], Vec::as_slice),
+            names,
         )
     }
 }
@@ -100,5 +99,5 @@ impl fmt::Display for ServiceExplanation {
 
 /// A client or a server, as conditions see it.
 pub(super) trait Explained: fmt::Debug + Send + Sync {
-    fn explain(&self) -> ServiceExplanation;
+    fn explain(&self, names: &PeerNames) -> ServiceExplanation;
 }

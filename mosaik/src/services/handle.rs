@@ -98,11 +98,14 @@ impl Services {
 
     pub(crate) fn explain(&self) -> Vec<ServiceExplanation> {
         let (servers, clients) = self.0.facts();
-        let servers = servers.into_iter().map(ServiceExplanation::of_server);
+        let names = self.0.mesh.discovery.names();
+        let servers = servers
+            .into_iter()
+            .map(|server| ServiceExplanation::of_server(server, &names));
         let asked = self.0.asked();
         let clients = clients
             .into_iter()
-            .map(|it| ServiceExplanation::of_client(it, &asked));
+            .map(|it| ServiceExplanation::of_client(it, &asked, &names));
         servers.chain(clients).collect()
     }
 
@@ -470,9 +473,7 @@ impl Serving {
 
     /// Reports the server's load, or the reason why it is offline.
     pub fn explain(&self) -> ServiceExplanation {
-        self.server
-            .explain()
-            .with_names(&self.node.mesh.discovery.names())
+        self.server.explain(&self.node.mesh.discovery.names())
     }
 }
 

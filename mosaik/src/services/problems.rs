@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     compact::VecMap,
+    id::Sentence,
     status::{Code, Kind, Problem, Subject},
 };
 
@@ -63,14 +64,13 @@ pub(super) fn of_methods(service: &str, methods: &[MethodFacts]) -> Vec<Problem>
     let subject = Subject::new(Kind::Service, service);
     let problems = found.iter().map(|((server, extent, trouble), methods)| {
         let [noun, verb, remedy] = words(*trouble);
-        let cause = format!(
-            "{noun} of {} {verb} at server {}",
-            listed(methods),
-            server.short()
-        );
+        let fault = format!("{noun} of {} {verb} at server ", listed(methods));
+        let cause = Sentence::about(&fault, *server, "");
         match extent {
             Extent::All => subject.fault(Code::CallsFail, cause, remedy),
-            Extent::Part => subject.risk(Code::CallsFail, format!("some {cause}"), remedy),
+            Extent::Part => {
+                subject.risk(Code::CallsFail, Sentence::from("some ").then(cause), remedy)
+            }
         }
     });
     let unknown = methods.iter().filter_map(|it| of_unknown(&subject, it));
@@ -80,12 +80,11 @@ pub(super) fn of_methods(service: &str, methods: &[MethodFacts]) -> Vec<Problem>
 fn of_unknown(service: &Subject, facts: &MethodFacts) -> Option<Problem> {
     let names: Vec<_> = facts.unknown.iter().map(|it| format!("`{it}`")).collect();
     (!names.is_empty()).then(|| {
-        let (method, names, server) = (facts.method, names.join(", "), facts.server.short());
+        let calls = format!("calls of `{}` have arguments that server ", facts.method);
+        let fault = format!(" does not know: {}", names.join(", "));
         service.risk(
             Code::ArgumentsUnknown,
-            format!(
-                "calls of `{method}` have arguments that server {server} does not know: {names}"
-            ),
+            Sentence::about(&calls, facts.server, &fault),
             "finish the deployment; a renamed argument keeps its old name with `#[serde(rename)]`",
         )
     })

@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{code::Code, text::escaped};
+use crate::id::{Labeller, Sentence};
 
 /// Whether a node should get work, and what is wrong with it. Returned by [`Network::health`](crate::Network::health).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +38,9 @@ pub struct Problem {
     pub alert: Alert,
     /// The kind of the problem. Unlike the texts, it is stable.
     pub code: Code,
+    /// Where `cause` has short ids. Versions up to 0.1.3 send none, and a cause with names has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) id_offsets: Option<Vec<usize>>,
 }
 
 /// The alert rule of the book that reports a [`Problem`]. The rule's name is `Mosaik`, followed by the variant's name.
@@ -155,18 +159,20 @@ impl Subject {
         self.name.strip_prefix("topic:").unwrap_or(&self.name)
     }
 
-    pub(crate) fn fault(&self, code: Code, cause: impl Into<String>, remedy: &str) -> Problem {
+    pub(crate) fn fault(&self, code: Code, cause: impl Into<Sentence>, remedy: &str) -> Problem {
         Problem {
             severity: Severity::Fault,
             ..self.risk(code, cause, remedy)
         }
     }
 
-    pub(crate) fn risk(&self, code: Code, cause: impl Into<String>, remedy: &str) -> Problem {
+    pub(crate) fn risk(&self, code: Code, cause: impl Into<Sentence>, remedy: &str) -> Problem {
+        let cause: Sentence = cause.into();
         Problem {
             severity: Severity::Risk,
             subject: self.clone(),
-            cause: cause.into(),
+            cause: cause.text,
+            id_offsets: Some(cause.id_offsets),
             remedy: remedy.into(),
             blocks_readiness: false,
             alert: Alert::General,
@@ -176,6 +182,15 @@ impl Subject {
 }
 
 impl Problem {
+    pub(crate) fn sentence(&self) -> Sentence {
+        Sentence::from_fields(&self.cause, self.id_offsets.as_deref())
+    }
+
+    pub(crate) fn name_peers(&mut self, label: Labeller<'_>) {
+        self.cause = self.sentence().render(label);
+        self.id_offsets = None;
+    }
+
     /// Gives the problem to a rule of its own.
     pub(crate) fn raising(self, alert: Alert) -> Self {
         Self { alert, ..self }

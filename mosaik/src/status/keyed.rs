@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     compact::{VecMap, VecSet},
-    id::keyed,
+    id::{Sentence, keyed},
 };
 
 /// If more keys have one kind of problem, their problems fold.
@@ -90,13 +90,13 @@ impl KeyedNames {
             let named = Vec::from_iter(keys.iter().copied().take(MAX_NAMED)).join("`, `");
             let more = if keys.len() > MAX_NAMED { ", …" } else { "" };
             let first = Problem::clone(alike[0]);
+            let count = keys.len();
+            let example = &first.subject.name;
+            let summary = format!("{count} keys (`{named}`{more}), such as `{example}`: ");
+            let cause = Sentence::from(summary).then(first.sentence());
             let folded = Problem {
-                cause: format!(
-                    "{} keys (`{named}`{more}), such as `{}`: {}",
-                    keys.len(),
-                    first.subject.name,
-                    first.cause
-                ),
+                cause: cause.text,
+                id_offsets: Some(cause.id_offsets),
                 subject: Subject::new(Kind::Group, &line),
                 ..first
             };

@@ -16,7 +16,7 @@ use crate::id::PeerNames;
 /// If the handle is not online, the first line of the `Display` output gives the reason. The other lines
 /// show the handle's channels. The format is meant for humans and may change.
 #[derive(Clone, Debug)]
-pub struct StreamExplanation(StreamsExplanation, PeerNames);
+pub struct StreamExplanation(StreamsExplanation);
 
 impl StreamExplanation {
     pub(super) fn of_producer(node: &Node, producer: &TopicProducer) -> Self {
@@ -28,23 +28,21 @@ impl StreamExplanation {
     }
 
     fn new(node: &Node, facts: Facts) -> Self {
-        let mut text = StreamsExplanation::new(facts);
+        let mut text = StreamsExplanation::new(node, facts);
         // After a shutdown, no other reason matters.
         if node.tasks().is_cancelled() {
             text.waits = vec!["the network is shut down".into()];
         }
-        Self(text, node.discovery().names())
+        Self(text)
     }
 }
 
 impl fmt::Display for StreamExplanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.1.write(f, &|f| {
-            for why in &self.0.waits {
-                writeln!(f, "{why}")?;
-            }
-            self.0.fmt(f)
-        })
+        for why in &self.0.waits {
+            writeln!(f, "{why}")?;
+        }
+        self.0.fmt(f)
     }
 }
 
@@ -52,19 +50,25 @@ impl fmt::Display for StreamExplanation {
 #[derive(Clone, Debug)]
 pub(crate) struct StreamsExplanation {
     facts: Facts,
+    names: PeerNames,
     /// Why producers and consumers wait.
     pub(crate) waits: Vec<String>,
 }
 
 impl StreamsExplanation {
-    pub(super) fn new(mut facts: Facts) -> Self {
+    pub(super) fn new(node: &Node, mut facts: Facts) -> Self {
+        let names = node.discovery().names();
         // The feed of a former leader keeps nothing.
         facts.producers.retain(|it| !it.is_closing || !it.is_feed);
         let producers = facts.producers.iter().map(|it| &it.waits);
         let consumers = facts.consumers.iter().map(|it| &it.waits);
         let waits = producers.chain(consumers).flatten();
-        let waits = waits.map(|why| why.cause.clone()).collect();
-        Self { facts, waits }
+        let waits = waits.map(|why| names.apply(&why.sentence())).collect();
+        Self {
+            facts,
+            names,
+            waits,
+        }
     }
 }
 
@@ -85,6 +89,7 @@ impl fmt::Display for StreamsExplanation {
             writeln!(f, "producer of `{}`: {state}", producer.topic)?;
             describe(
                 f,
+                &self.names,
                 producer.unchecked.as_ref(),
                 &producer.channels,
                 "datum(s) behind",
@@ -105,6 +110,7 @@ impl fmt::Display for StreamsExplanation {
             }
             describe(
                 f,
+                &self.names,
                 consumer.unchecked.as_ref(),
                 &consumer.channels,
                 "byte(s) not read yet",
@@ -120,8 +126,9 @@ impl fmt::Display for StreamsExplanation {
             writeln!(f, "the latest topics are not announced: {reason}")?;
         }
         for refused in &self.facts.refusals {
-            let (topic, peer, reason) = (&refused.topic, refused.peer.short(), &refused.reason);
-            writeln!(f, "refused {peer} on `{topic}`: {reason}")?;
+            let peer = self.names.label(refused.peer);
+            let topic = &refused.topic;
+            writeln!(f, "refused {peer} on `{topic}`: {}", refused.reason)?;
         }
         Ok(())
     }
@@ -170,6 +177,7 @@ fn connected(channels: &[ChannelInfo]) -> usize {
 
 fn describe(
     f: &mut fmt::Formatter<'_>,
+    names: &PeerNames,
     unchecked: Option<&String>,
     channels: &[ChannelInfo],
     behind: &str,
@@ -187,7 +195,7 @@ fn describe(
             }
             ChannelState::Refused(reason) => format!("refused: {reason}"),
         };
-        let (peer, datums, lag) = (channel.peer.short(), channel.datums, channel.lag);
+        let (peer, datums, lag) = (names.label(channel.peer), channel.datums, channel.lag);
         writeln!(f, "  {peer}: {state}, {datums} datum(s), {lag} {behind}")?;
     }
     Ok(())

@@ -9,7 +9,7 @@ use std::{
 };
 
 use crate::{
-    id::PeerId,
+    id::{PeerId, Sentence},
     status::{Missing, Obstacle},
     transport::CloseCode,
 };
@@ -64,10 +64,8 @@ impl ChannelState {
             ),
             Self::Refused(reason) => (refusal, format!("was refused: {reason}")),
         };
-        Some(Missing::new(
-            obstacle,
-            format!("the subscription with {} {what}", peer.short()),
-        ))
+        let cause = Sentence::about("the subscription with ", peer, &format!(" {what}"));
+        Some(Missing::new(obstacle, cause))
     }
 }
 

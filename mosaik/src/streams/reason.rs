@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     discovery::{Role, is_similar},
-    id::PeerId,
+    id::Sentence,
     rt::Patience,
     status::{Missing, Obstacle, split_feed},
 };
@@ -49,8 +49,9 @@ impl Node {
             .refusal_on(name)
             .filter(|r| self.mesh().is_live(&r.peer))
         {
-            let (peer, reason) = (refused.peer.short(), refused.reason);
-            let cause = format!("the consumer of `{name}` on {peer} was refused: {reason}");
+            let subject = format!("the consumer of `{name}` on ");
+            let fault = format!(" was refused: {}", refused.reason);
+            let cause = Sentence::about(&subject, refused.peer, &fault);
             return Some(Missing::new(refused.obstacle, cause));
         }
         let (have, need) = (
@@ -92,10 +93,8 @@ impl Node {
                 _ => None,
             });
         if let Some((peer, reason)) = refused {
-            let cause = format!(
-                "the subscription of `{name}` to {} was refused: {reason}",
-                peer.short()
-            );
+            let subject = format!("the subscription of `{name}` to ");
+            let cause = Sentence::about(&subject, *peer, &format!(" was refused: {reason}"));
             return Some(Missing::new(receive_queue.obstacle(peer), cause));
         }
         // The channel of a dead producer stays until the program has read to its end.
@@ -130,16 +129,19 @@ impl Node {
         } else {
             "produces"
         };
-        let cause = suggest_topic(nobody, peer, does, &other);
+        let hint = format!(
+            " {does} `{other}`; if the two are one topic, declare it on both sides with the same `name = \"…\"`"
+        );
+        let cause = Sentence::about(&format!("{nobody}, but "), peer, &hint);
         Some(Missing {
-            obstacle: Obstacle::Name,
-            cause,
             similar: Some(other),
+            ..Missing::new(Obstacle::Name, cause)
         })
     }
 
     fn alone(&self) -> Option<Missing> {
-        Some(Missing::new(Obstacle::Absent, self.discovery().alone()?))
+        let cause = Sentence::decode(&self.discovery().alone()?);
+        Some(Missing::new(Obstacle::Absent, cause))
     }
 
     /// Logs one warning for each long period without a producer. Runs until dropped.
@@ -217,13 +219,4 @@ impl WatchedHandle {
 fn unannounced(name: &str, reason: &str) -> Missing {
     let cause = format!("`{name}` is possibly not announced, so peers may not find it: {reason}");
     Missing::new(Obstacle::Other, cause)
-}
-
-/// Suggests the topic that the user probably meant.
-fn suggest_topic(nobody: &str, peer: PeerId, does: &str, other: &str) -> String {
-    format!(
-        "{nobody}, but {} {does} `{other}`; if the two are one topic, declare it on both sides with the same \
-         `name = \"…\"`",
-        peer.short()
-    )
 }

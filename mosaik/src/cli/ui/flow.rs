@@ -227,7 +227,8 @@ impl Folder<'_> {
             };
         };
         edge.missing.get_or_insert_with(|| Missing {
-            cause: self.tracker.with_names(&missing.cause),
+            cause: missing.sentence().render(&|id| self.tracker.label_of(id)),
+            id_offsets: None,
             ..missing.clone()
         });
         let reported = worst(self.problems, edge.verb.kind(), |name, nodes| {
@@ -333,11 +334,7 @@ impl Edge {
         let is_stopped = !matches!(outbox.flow, OutboxFlow::Flowing | OutboxFlow::Held);
         Self {
             lag: outbox.backlog,
-            missing: is_stopped.then(|| Missing {
-                obstacle: Obstacle::Other,
-                cause: outbox.to_string(),
-                similar: None,
-            }),
+            missing: is_stopped.then(|| Missing::new(Obstacle::Other, outbox.to_string())),
             state: match outbox.severity {
                 Some(Severity::Fault) => State::Fault,
                 None if !is_stopped => State::Ok,

@@ -100,13 +100,12 @@ impl Tracker {
             .map_or_else(|| self.remembered.label(peer), |known| known.name.clone())
     }
 
-    /// Replaces the short ids of known nodes with their names.
-    pub(super) fn with_names(&self, text: &str) -> String {
-        let text = PeerNames::replace_ids(text, &|id| {
-            let (_, known) = self.nodes.iter().find(|(peer, _)| peer.short() == id)?;
-            Some(known.name.clone())
-        });
-        self.remembered.apply(&text)
+    /// The name of the node with this short id.
+    pub(super) fn label_of(&self, id: &str) -> Option<String> {
+        match self.nodes.iter().find(|(peer, _)| peer.short() == id) {
+            Some((_, known)) => Some(known.name.clone()),
+            None => self.remembered.label_of(id),
+        }
     }
 
     /// A silent node has empty readings, for the handles in its last status or else for its offers.

@@ -51,7 +51,7 @@ impl Viewer {
             );
         }
 
-        let problems = survey.problems();
+        let problems = survey.problems_with(&|id| self.tracker.label_of(id));
         let topics = stored::topics(&survey, &problems);
         let flow = Flow::new(&survey, &self.tracker, &problems);
         let groups = survey.lines();
@@ -59,7 +59,7 @@ impl Viewer {
         let rows: Vec<_> = live.chain(self.gone_rows(&survey, &groups)).collect();
         let problems: Vec<_> = problems
             .iter()
-            .map(|it| self.problem(it, &survey))
+            .map(|it| Self::problem(it, &survey))
             .chain(survey.nodes.is_empty().then(|| self.outage()))
             .collect();
         let columns = groups.iter().map(|(name, group)| {
@@ -83,13 +83,13 @@ impl Viewer {
         }))
     }
 
-    fn problem(&self, Finding { problem, nodes }: &Finding, survey: &Survey) -> Value {
+    fn problem(Finding { problem, nodes }: &Finding, survey: &Survey) -> Value {
         json!({
             "severity": problem.severity,
             "code": problem.code,
             "subject": problem.subject,
-            "cause": self.tracker.with_names(&problem.cause),
-            "remedy": self.tracker.with_names(&problem.remedy),
+            "cause": problem.cause,
+            "remedy": problem.remedy,
             "nodes": nodes.iter().map(|peer| survey.name_of(*peer)).collect::<Vec<_>>(),
         })
     }

@@ -123,7 +123,10 @@ fn notes(status: &GroupStatus) -> Vec<String> {
     }
     notes.extend(status.sickness.iter().map(|why| Note::Sick.encode(why)));
     notes.extend(status.incomplete.map(Incomplete::note));
-    let unavailable = status.unavailable.as_ref().map(|why| status.describe(why));
+    let unavailable = status
+        .unavailable
+        .as_ref()
+        .map(|why| status.describe(why).text);
     notes.extend(unavailable.map(|why| format!("not available: {why}")));
     if status.awaits_restore() && status.works() {
         notes.push(Note::AwaitsRestore.encode(""));
@@ -144,7 +147,7 @@ fn notes(status: &GroupStatus) -> Vec<String> {
         notes.push(format!("rebuilt from its log {} times", status.rebuilds));
     }
     let refused = status.refusals.iter();
-    notes.extend(refused.map(|(peer, refusal)| refusal.describe(peer)));
+    notes.extend(refused.map(|(peer, refusal)| refusal.describe(peer).text));
     let more = notes.len().saturating_sub(MAX_NOTES - 1);
     if more > 1 {
         notes.truncate(MAX_NOTES - 1);

@@ -12,7 +12,7 @@ use crate::{
             status::{GroupStatus, Obstacle, Phase},
         },
     },
-    id::PeerId,
+    id::{PeerId, Sentence},
     rt::{self, Instant},
 };
 
@@ -94,7 +94,7 @@ impl GroupInner {
         status: &GroupStatus,
         reason: &Unavailable,
         similar: &mut Option<String>,
-    ) -> Option<String> {
+    ) -> Option<Sentence> {
         let is_unknown = matches!(reason, Unavailable::NotFounded | Unavailable::NoMember);
         let is_leaderless = matches!(reason, Unavailable::NoLeader | Unavailable::NoQuorum { .. });
         if !is_unknown && !is_leaderless {
@@ -105,7 +105,7 @@ impl GroupInner {
         let is_known = catalog.iter().any(|entry| entry.group(self.id()).is_some());
         let is_concerned = |peer: &PeerId| concerns(status, reason, peer);
         if !is_known && let Some(fault) = discovery.fault(is_concerned) {
-            return Some(fault);
+            return Some(Sentence::decode(&fault));
         }
         if is_leaderless {
             return None;
@@ -117,20 +117,19 @@ impl GroupInner {
             return Some(mistake);
         }
         if !is_known && let Some((peer, name)) = self.similar_group() {
-            *similar = Some(name.clone());
-            return Some(format!(
-                "no other live peer takes part in `{}`, but {} takes part in `{name}`; if the two are one group, give both \
-                 the same name",
-                self.name(),
-                peer.short()
-            ));
+            let nobody = format!("no other live peer takes part in `{}`, but ", self.name());
+            let hint = format!(
+                " takes part in `{name}`; if the two are one group, give both the same name"
+            );
+            *similar = Some(name);
+            return Some(Sentence::about(&nobody, peer, &hint));
         }
         let founding = match &status.phase {
             Phase::Founding(waits) => Some(waits.clone()),
             _ => None,
         };
         let causes: Vec<String> = founding.into_iter().chain(discovery.alone()).collect();
-        (!causes.is_empty()).then(|| causes.join("; "))
+        (!causes.is_empty()).then(|| Sentence::decode(&causes.join("; ")))
     }
 
     /// A node that takes part in a group with a similar name, and that name.

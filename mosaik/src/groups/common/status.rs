@@ -13,7 +13,7 @@ use crate::{
         membership::Membership,
         timing::Timing,
     },
-    id::{GroupId, MemberId, PeerId, PeerNames},
+    id::{GroupId, MemberId, PeerId, PeerNames, Sentence},
     status::LayerStatus,
 };
 
@@ -192,10 +192,10 @@ pub(crate) enum PeerRefusal {
 }
 
 impl PeerRefusal {
-    pub(crate) fn describe(&self, peer: &PeerId) -> String {
+    pub(crate) fn describe(&self, peer: &PeerId) -> Sentence {
         match self {
-            Self::Sent(why) => format!("refused {}: {why}", peer.short()),
-            Self::Received(why) => format!("refused by {}: {why}", peer.short()),
+            Self::Sent(why) => Sentence::about("refused ", *peer, &format!(": {why}")),
+            Self::Received(why) => Sentence::about("refused by ", *peer, &format!(": {why}")),
         }
     }
 }
@@ -206,7 +206,7 @@ pub(crate) struct Obstacle {
     /// The reason as errors report it.
     pub(crate) reason: Unavailable,
     /// The underlying cause, if known. Released variants of [`Unavailable`] have no field for it.
-    pub(crate) cause: Option<String>,
+    pub(crate) cause: Option<Sentence>,
     /// The group that may have been meant, if that mistake is the cause.
     pub(crate) similar: Option<String>,
 }
@@ -214,7 +214,7 @@ pub(crate) struct Obstacle {
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.cause {
-            Some(cause) => write!(f, "{}: {cause}", self.reason),
+            Some(cause) => write!(f, "{}: {}", self.reason, cause.text),
             None => write!(f, "{}", self.reason),
         }
     }
@@ -288,12 +288,7 @@ pub struct GroupExplanation {
 
 impl fmt::Display for GroupExplanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.names.write(f, &|f| self.with_ids(f))
-    }
-}
-
-impl GroupExplanation {
-    fn with_ids(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names = &self.names;
         let status = &self.status;
         let state = if status.online {
             "online"
@@ -305,11 +300,10 @@ impl GroupExplanation {
             write!(f, ", version {version}")?;
         }
         writeln!(f)?;
-        status.phase(f)?;
+        status.phase(f, names)?;
         if let Some(obstacle) = &self.obstacle {
-            let cause = obstacle.cause.iter().map(|cause| format!(": {cause}"));
-            let (reason, cause) = (status.describe(&obstacle.reason), cause.collect::<String>());
-            writeln!(f, "  not available: {reason}{cause}")?;
+            let why = names.apply(&status.describe_fully(obstacle));
+            writeln!(f, "  not available: {why}")?;
         }
         if let Some(why) = status
             .sickness
@@ -319,10 +313,11 @@ impl GroupExplanation {
             writeln!(f, "  has restarted its replica after: {why}")?;
         }
         if let Some(recovery) = &status.recovery {
+            let recovery = names.apply(&Sentence::decode(recovery));
             writeln!(f, "  recovery: {recovery}")?;
         }
-        status.led(f)?;
-        status.membership(f)?;
+        status.led(f, names)?;
+        status.membership(f, names)?;
         if status.behind > 0 {
             writeln!(f, "  catching up: {} entries behind", status.behind)?;
         } else if status.joining && status.unavailable.is_none() {
@@ -338,9 +333,11 @@ impl GroupExplanation {
             writeln!(f, "  {failures}")?;
         }
         self.layers.explain(f)?;
-        status.notes(f)
+        status.notes(f, names)
     }
+}
 
+impl GroupExplanation {
     /// Removes the errors of the program's tasks, for a text that other nodes may read.
     pub(crate) fn without_task_errors(mut self) -> Self {
         self.tasks.iter_mut().for_each(|task| task.error = None);
@@ -350,11 +347,8 @@ impl GroupExplanation {
     /// Why the group is not available. If the underlying cause is known, returns only that cause.
     pub(crate) fn cause(&self) -> Option<String> {
         let Obstacle { reason, cause, .. } = self.obstacle.as_ref()?;
-        Some(
-            cause
-                .clone()
-                .unwrap_or_else(|| self.status.describe(reason)),
-        )
+        let reason = self.status.describe(reason);
+        Some(self.names.apply(cause.as_ref().unwrap_or(&reason)))
     }
 }
 
@@ -406,16 +400,32 @@ impl GroupStatus {
 
     /// Describes why the group is not available. The released variant `NoLeader` also stands for a leader
     /// that is known, but not connected.
-    pub(crate) fn describe(&self, reason: &Unavailable) -> String {
+    pub(crate) fn describe(&self, reason: &Unavailable) -> Sentence {
+        let text = reason.to_string();
         match (reason, self.leader) {
             (Unavailable::NoLeader, Some(leader)) => {
-                format!("the leader {} cannot be reached", leader.peer.short())
+                Sentence::about("the leader ", leader.peer, " cannot be reached")
             }
-            _ => reason.to_string(),
+            // These reasons quote paths, validators and panics.
+            (Unavailable::Refused { by, why }, _) => {
+                Sentence::about("", *by, &format!(" refuses this client: {why}"))
+            }
+            (Unavailable::Storage { .. } | Unavailable::Ticket { .. }, _) => text.into(),
+            (Unavailable::NoProgress(_), _) if self.phase == Phase::Opening => text.into(),
+            _ => Sentence::decode(&text),
         }
     }
 
-    fn notes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    /// Like [`describe`](Self::describe), with the underlying cause.
+    pub(crate) fn describe_fully(&self, obstacle: &Obstacle) -> Sentence {
+        let reason = self.describe(&obstacle.reason);
+        match &obstacle.cause {
+            Some(cause) => reason.then(": ").then(cause.clone()),
+            None => reason,
+        }
+    }
+
+    fn notes(&self, f: &mut fmt::Formatter<'_>, names: &PeerNames) -> fmt::Result {
         let snapshot_failure = self.snapshot_failure.as_ref().map(ToString::to_string);
         for note in self.clock.iter().chain(&snapshot_failure) {
             writeln!(f, "  {note}")?;
@@ -434,16 +444,18 @@ impl GroupStatus {
             writeln!(f, "  timing: {timing}")?;
         }
         for reason in &self.membership_notes {
-            writeln!(f, "  {reason}")?;
+            // A note is a finished text of a released message, and may quote a panic.
+            writeln!(f, "  {}", names.append_to(reason))?;
         }
         for (peer, why) in &self.missing {
-            writeln!(f, "  voter {}: {why}", peer.short())?;
+            writeln!(f, "  voter {}: {why}", names.label(*peer))?;
         }
         for (peer, refusal) in &self.refusals {
-            writeln!(f, "  {}", refusal.describe(peer))?;
+            writeln!(f, "  {}", names.apply(&refusal.describe(peer)))?;
         }
         for other in &self.conflicts {
-            writeln!(f, "  {other}")?;
+            let note = Sentence::decode(&other.to_string());
+            writeln!(f, "  {}", names.apply(&note))?;
         }
         if self.rebuilds > 0 {
             writeln!(f, "  rebuilt from its log {} times", self.rebuilds)?;
@@ -461,36 +473,38 @@ impl GroupStatus {
         Ok(())
     }
 
-    fn membership(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn membership(&self, f: &mut fmt::Formatter<'_>, names: &PeerNames) -> fmt::Result {
         let Some(membership) = &self.membership else {
             return Ok(());
         };
         write!(f, "  voters:")?;
         for voter in &membership.voters {
-            write!(f, " {voter}")?;
+            write!(f, " {}", names.label(voter.peer))?;
         }
         for learner in &membership.learners {
-            write!(f, " ({learner})")?;
+            write!(f, " ({})", names.label(learner.peer))?;
         }
         writeln!(f)
     }
 
-    fn led(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn led(&self, f: &mut fmt::Formatter<'_>, names: &PeerNames) -> fmt::Result {
         let Some(leader) = self.leader else {
             return Ok(());
         };
-        write!(f, "  leader: {leader}")?;
+        write!(f, "  leader: {}", names.label(leader.peer))?;
         match self.term {
             Some(term) => writeln!(f, ", term {term}"),
             None => writeln!(f),
         }
     }
 
-    fn phase(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn phase(&self, f: &mut fmt::Formatter<'_>, names: &PeerNames) -> fmt::Result {
         match &self.phase {
             Phase::Opening if self.unavailable.is_some() => writeln!(f, "  waits for its storage")?,
             Phase::Opening => writeln!(f, "  opening its log")?,
-            Phase::Founding(waits) => writeln!(f, "  founding: {waits}")?,
+            Phase::Founding(waits) => {
+                writeln!(f, "  founding: {}", names.apply(&Sentence::decode(waits)))?
+            }
             Phase::Following { source: None } => {
                 writeln!(
                     f,
@@ -499,14 +513,19 @@ impl GroupStatus {
             }
             Phase::Following {
                 source: Some(source),
-            } => writeln!(f, "  follows {source}, outside the membership")?,
+            } => {
+                let source = names.label(source.peer);
+                writeln!(f, "  follows {source}, outside the membership")?;
+            }
             Phase::Voter => writeln!(f, "  this member votes")?,
             Phase::Learner => writeln!(f, "  this member is a learner, and does not vote")?,
             Phase::Connecting => writeln!(
                 f,
                 "  a client: no member that holds the state can be reached yet"
             )?,
-            Phase::Client(member) => writeln!(f, "  a client, served by {member}")?,
+            Phase::Client(member) => {
+                writeln!(f, "  a client, served by {}", names.label(member.peer))?
+            }
             Phase::RolledBack => writeln!(f, "  rolled back: waiting to be readmitted")?,
             Phase::Superseded => writeln!(
                 f,

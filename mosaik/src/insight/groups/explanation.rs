@@ -15,7 +15,10 @@ impl AllGroups {
     /// Describes every group, in a form that other nodes may read. Of the keys, only a few with problems appear.
     ///
     /// Also returns a summary of each keyed group.
-    pub(crate) fn into_explanations(self) -> (Vec<GroupExplanation>, Vec<String>) {
+    pub(crate) fn into_explanations(
+        self,
+        peers: &PeerNames,
+    ) -> (Vec<GroupExplanation>, Vec<String>) {
         let mut report = self.report();
         let lines = self.keyed(&report.groups, &mut report.problems);
         report.problems.order();
@@ -55,7 +58,7 @@ impl AllGroups {
             .into_iter()
             .chain(clients)
             .filter(|it| it.family().is_none() || shown.contains(&&it.name))
-            .map(|facts| facts.explain(PeerNames::default()).without_task_errors());
+            .map(|facts| facts.explain(peers.clone()).without_task_errors());
         (explained.collect(), summaries)
     }
 }

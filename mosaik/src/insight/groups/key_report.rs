@@ -12,7 +12,7 @@ use crate::{
         Unavailable,
         facts::{GroupFacts, Phase},
     },
-    id::{GroupId, keyed},
+    id::{GroupId, Sentence, keyed},
     rt::lock,
     status::{
         Alert, Code, Group, KeyedNames, Kind, Missing, Obstacle, Problem, Role, Subject, line_name,
@@ -139,10 +139,8 @@ impl AllGroups {
                 .iter()
                 .find(|it| it.alert == Alert::GroupOffline && is_own(&it.subject.name));
             line.waits = outage.map(|it| {
-                Missing::new(
-                    Obstacle::Other,
-                    format!("`{}`: {}", it.subject.name, it.cause),
-                )
+                let key = Sentence::from(format!("`{}`: ", it.subject.name));
+                Missing::new(Obstacle::Other, key.then(it.sentence()))
             });
             let has_no_disk = |it: &GroupFacts| {
                 it.family() == Some(family)

@@ -15,7 +15,7 @@ use crate::{
         },
         layer::Membership,
     },
-    id::{MemberId, PeerId},
+    id::{MemberId, PeerId, Sentence},
     status::{
         Alert, Code, Group, Kind, Missing, Obstacle, Problem, Role, Severity, Subject, Voter,
         suggest,
@@ -420,7 +420,7 @@ fn offline(subject: &Subject, status: &GroupStatus, group: &Group) -> Option<Pro
         _ => (Code::GroupOffline, Alert::GroupOffline),
     };
     let obstacle = check_name(&group.name).map_or(Obstacle::Name, |_| waits.obstacle);
-    let fault = subject.fault(code, &waits.cause, &remedy(status, group, obstacle));
+    let fault = subject.fault(code, waits.sentence(), &remedy(status, group, obstacle));
     Some(fault.raising(alert).blocking())
 }
 
@@ -435,13 +435,11 @@ fn waits(facts: &GroupFacts) -> Missing {
     let Some(found) = &facts.obstacle else {
         return Missing::new(Obstacle::Other, "the node is catching up");
     };
-    let mut missing = Missing::new(Obstacle::Other, status.describe(&found.reason));
+    let mut cause = status.describe_fully(found);
     if matches!(found.reason, Unavailable::NoQuorum { .. }) {
-        missing.cause.insert_str(0, "no quorum: ");
+        cause = Sentence::from("no quorum: ").then(cause);
     }
-    missing
-        .cause
-        .extend(found.cause.iter().map(|cause| format!(": {cause}")));
+    let mut missing = Missing::new(Obstacle::Other, cause);
     missing.obstacle = match (&found.reason, status.refusals.first()) {
         (Unavailable::Ticket { .. } | Unavailable::NotAdmitted(_), _) => Obstacle::Ticket,
         (Unavailable::NoQuorum { .. } | Unavailable::NoLeader, _) => Obstacle::Route,
@@ -529,7 +527,7 @@ fn reservations(subject: &Subject, status: &GroupStatus, weight: Weight) -> Vec<
         );
     }
     if let Some(difference) = &status.open_difference {
-        let cause = format!("replicas differ: {difference}");
+        let cause = Sentence::from("replicas differ: ").then(Sentence::decode(difference));
         let verify = suggest("group verify {}", &[&subject.name]);
         let repair = suggest("group repair --from PEER {}", &[&subject.name]);
         let remedy = format!("compare the members with {verify}; {repair} chooses a state");
@@ -547,19 +545,20 @@ fn reservations(subject: &Subject, status: &GroupStatus, weight: Weight) -> Vec<
 fn risks(subject: &Subject, status: &GroupStatus, group: &Group) -> Vec<Problem> {
     let mut found = Vec::new();
     let missing = group.voters.iter().filter(|voter| voter.missing.is_some());
-    let missing: Vec<_> = missing.map(|voter| voter.peer.short()).collect();
+    let missing: Vec<_> = missing.map(|voter| voter.peer).collect();
     let spare = match group.spare {
         Some(0) => "no voter is left to spare".into(),
         Some(spare) => format!("{spare} more may fail"),
         None => String::new(),
     };
     if group.spare.is_some() && !missing.is_empty() {
-        let cause = format!(
-            "voter {} is missing, and {spare}",
-            missing.join(" and voter ")
-        );
+        let mut voters = Sentence::about("voter ", missing[0], "");
+        for peer in &missing[1..] {
+            voters = voters.then(Sentence::about(" and voter ", *peer, ""));
+        }
+        let cause = voters.then(format!(" is missing, and {spare}"));
         // A successor with the same name may have taken the vote by the time that the operator acts.
-        let remove = suggest("group remove {} {}", &[&subject.name, &missing[0]]);
+        let remove = suggest("group remove {} {}", &[&subject.name, &missing[0].short()]);
         let otherwise = match group.is_key {
             // The directory chooses the members of a key.
             Some(true) => "run a further host, which takes the key after `evict_after`",
@@ -583,18 +582,14 @@ fn risks(subject: &Subject, status: &GroupStatus, group: &Group) -> Vec<Problem>
         found.push(risk.raising(Alert::NoVoterToSpare));
     }
     found.extend(filling_sessions(subject, group.sessions));
-    found.extend(
-        status
-            .clock
-            .iter()
-            .map(|note| subject.risk(Code::ClockWrong, note, "correct the machine's clock")),
-    );
-    found.extend(
-        status
-            .conflicts
-            .iter()
-            .map(|other| subject.fault(Code::FoundedTwice, other.to_string(), &details(subject))),
-    );
+    if let Some(note) = &status.clock {
+        let cause = Sentence::decode(note);
+        found.push(subject.risk(Code::ClockWrong, cause, "correct the machine's clock"));
+    }
+    for other in &status.conflicts {
+        let cause = Sentence::decode(&other.to_string());
+        found.push(subject.fault(Code::FoundedTwice, cause, &details(subject)));
+    }
     found
 }
 
@@ -648,7 +643,7 @@ fn incidents(subject: &Subject, facts: &GroupFacts) -> Vec<Problem> {
     if let (count @ 1.., latest) = &status.harmful_differences
         && status.open_difference.is_none()
     {
-        let cause = format!("replicas have differed {count} time(s): {latest}");
+        let cause = Sentence::decode(&format!("replicas have differed {count} time(s): {latest}"));
         let verify = suggest("group verify {}", &[&subject.name]);
         let remedy = &format!(
             "finish any deployment, or else make the commands deterministic; compare the members with {verify}"
@@ -660,7 +655,7 @@ fn incidents(subject: &Subject, facts: &GroupFacts) -> Vec<Problem> {
         );
     }
     if let (count @ 1.., latest) = &status.lost_commands {
-        let cause = format!("commands were lost {count} time(s): {latest}");
+        let cause = Sentence::decode(&format!("commands were lost {count} time(s): {latest}"));
         let fault = subject.fault(Code::CommandsLost, cause, "check the application's data");
         found.push(fault.raising(Alert::CommandsLost));
     }

@@ -358,9 +358,7 @@ impl<M> Client<M> {
     /// Reports the state of each server, and the reason why the client is offline.
     pub fn explain(&self) -> ServiceExplanation {
         let routes = &self.lease.0;
-        routes
-            .explain()
-            .with_names(&routes.node.mesh.discovery.names())
+        routes.explain(&routes.node.mesh.discovery.names())
     }
 
     pub(crate) fn cast<N>(&self) -> Client<N> {

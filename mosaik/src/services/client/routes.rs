@@ -12,7 +12,7 @@ use super::session::Session;
 use crate::{
     compact::VecMap,
     discovery::is_similar,
-    id::PeerId,
+    id::{PeerId, PeerNames, Sentence},
     rt::{self, Instant, Tasks, lock, watch},
     services::{
         condition::Status,
@@ -271,22 +271,21 @@ impl Routes {
         let mut wanted = routes.iter().filter(|(peer, _)| is_wanted(peer));
         let obstacle = wanted
             .clone()
-            .find_map(|(peer, route)| Some((peer.short(), route.obstacle(method)?)));
-        let (obstacle, cause) = match (obstacle, target) {
-            _ if self.tasks.is_cancelled() => (Obstacle::Other, SHUT_DOWN.into()),
-            (Some((peer, (obstacle, why))), _) => (obstacle, format!("{peer} is not asked: {why}")),
-            _ if wanted.next().is_some() => (Obstacle::Other, "no further server is ready".into()),
-            (_, Target::Peer(peer)) if self.node.mesh.is_live(&peer) => {
-                let (peer, name) = (peer.short(), &self.config.name);
-                (Obstacle::Absent, format!("{peer} does not serve `{name}`"))
+            .find_map(|(peer, route)| Some((*peer, route.obstacle(method)?)));
+        let (obstacle, peer, fault) = match (obstacle, target) {
+            _ if self.tasks.is_cancelled() => return Missing::new(Obstacle::Other, SHUT_DOWN),
+            (Some((peer, (obstacle, why))), _) => (obstacle, peer, format!(" is not asked: {why}")),
+            _ if wanted.next().is_some() => {
+                return Missing::new(Obstacle::Other, "no further server is ready");
             }
-            (_, Target::Peer(peer)) => (
-                Obstacle::Absent,
-                format!("{} is not in the catalog", peer.short()),
-            ),
+            (_, Target::Peer(peer)) if self.node.mesh.is_live(&peer) => {
+                let name = &self.config.name;
+                (Obstacle::Absent, peer, format!(" does not serve `{name}`"))
+            }
+            (_, Target::Peer(peer)) => (Obstacle::Absent, peer, " is not in the catalog".into()),
             _ => return self.why_not_offered(),
         };
-        Missing::new(obstacle, cause)
+        Missing::new(obstacle, Sentence::about("", peer, &fault))
     }
 
     fn why_not_offered(&self) -> Missing {
@@ -298,23 +297,22 @@ impl Routes {
                     .map(String::from)
             })
         };
-        let unserved = |other: Option<&(PeerId, String)>| {
-            let hint = other.map(|(peer, other)| format!("; {} serves `{other}`", peer.short()));
-            format!("no node serves `{name}`{}", hint.unwrap_or_default())
-        };
-        match other(&|it| is_similar(it, name)) {
-            Some(similar) => Missing {
-                obstacle: Obstacle::Name,
-                cause: unserved(Some(&similar)),
-                similar: Some(similar.1),
+        let similar = other(&|it| is_similar(it, name));
+        if similar.is_none()
+            && let Some(why) = discovery.alone()
+        {
+            return Missing::new(Obstacle::Absent, Sentence::decode(&why));
+        }
+        let mut cause = Sentence::from(format!("no node serves `{name}`"));
+        if let Some((peer, served)) = similar.clone().or_else(|| other(&|_| true)) {
+            cause = cause.then(Sentence::about("; ", peer, &format!(" serves `{served}`")));
+        }
+        match similar {
+            Some((_, meant)) => Missing {
+                similar: Some(meant),
+                ..Missing::new(Obstacle::Name, cause)
             },
-            None => {
-                let cause = discovery.alone();
-                Missing::new(
-                    Obstacle::Absent,
-                    cause.unwrap_or_else(|| unserved(other(&|_| true).as_ref())),
-                )
-            }
+            None => Missing::new(Obstacle::Absent, cause),
         }
     }
 
@@ -331,8 +329,10 @@ impl Routes {
         let (at, method) =
             methods.find(|(at, _)| routes.values().all(|it| it.obstacle(*at).is_some()))?;
         let why = self.why_none(at, Target::Any);
-        let cause = format!("`{name}.{method}` has no server: {}", why.cause);
-        Some(Missing { cause, ..why })
+        let subject = Sentence::from(format!("`{name}.{method}` has no server: "));
+        let mut missing = Missing::new(why.obstacle, subject.then(why.sentence()));
+        missing.similar = why.similar;
+        Some(missing)
     }
 }
 
@@ -352,8 +352,8 @@ impl Calling for Routes {
 }
 
 impl Explained for Routes {
-    fn explain(&self) -> ServiceExplanation {
-        ServiceExplanation::of_client(self.facts(), &self.node.asked())
+    fn explain(&self, names: &PeerNames) -> ServiceExplanation {
+        ServiceExplanation::of_client(self.facts(), &self.node.asked(), names)
     }
 }
 

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     compact::Order as _,
-    id::PeerId,
+    id::{PeerId, PeerNames},
     rt::{self, Instant, Tasks, lock, watch},
     services::{
         condition::Status,
@@ -382,7 +382,7 @@ fn sample(caller: &Caller, ending: &Ending, now: Instant) -> Option<Sample> {
 }
 
 impl Explained for Server {
-    fn explain(&self) -> ServiceExplanation {
-        ServiceExplanation::of_server(self.facts())
+    fn explain(&self, names: &PeerNames) -> ServiceExplanation {
+        ServiceExplanation::of_server(self.facts(), names)
     }
 }

@@ -43,7 +43,7 @@ impl Streams {
     }
 
     pub(crate) fn explain(&self) -> StreamsExplanation {
-        StreamsExplanation::new(Facts::of_node(&self.node))
+        StreamsExplanation::new(&self.node, Facts::of_node(&self.node))
     }
 
     /// The producers and consumers as a node's status shows them.
