@@ -14,7 +14,7 @@ use super::proto::{
 };
 #[cfg(test)]
 use crate::id::SecretKey;
-use crate::id::{GroupId, NetworkId, PeerAddr, PeerId, TopicId};
+use crate::id::{GroupId, GroupKind, NetworkId, PeerAddr, PeerId, TopicId};
 
 /// A peer as its verified, signed entry describes it. Clones are cheap.
 #[derive(Clone)]
@@ -187,6 +187,16 @@ impl Entry {
     /// Returns the peer's description of `group`, or `None` if the peer does not take part in it.
     pub fn group(&self, group: GroupId) -> Option<&GroupInfo> {
         self.record.group(group)
+    }
+
+    /// The kind of a group that the peer takes part in.
+    pub(crate) fn kind_of(&self, name: &str) -> Option<GroupKind> {
+        let id = GroupId::from_name(name);
+        self.group(id)?;
+        match self.offer(&format!("{}{id}", offer::KIND)) {
+            Some(stated) => GroupKind::decode(offer::number(stated)?),
+            None => Some(GroupKind::implied(name, &|id| self.group(id).is_some())),
+        }
     }
 
     /// The access tickets that the peer carries. They have not been validated.

@@ -21,8 +21,8 @@ use super::{
 };
 use super::{proto::offer, rendezvous::SEARCH};
 use crate::{
-    compact::VecMap,
-    id::{PeerAddr, PeerId, PeerNames},
+    compact::{VecMap, VecSet},
+    id::{GroupId, GroupKind, PeerAddr, PeerId, PeerNames},
     rt::{self, Tasks, watch},
     transport::{CloseCode, ConnectError, Connection, Endpoint, NotAdmitted, Pool},
 };
@@ -370,8 +370,19 @@ impl Discovery {
     }
 
     /// Replaces the groups in the local entry. A new group that does not fit is [left out](Self::left_out).
-    pub(crate) fn set_groups(&self, groups: Vec<GroupInfo>) -> Result<(), EntryError> {
-        self.edit(|body| body.groups = groups)
+    pub(crate) fn set_groups(&self, groups: Vec<(GroupInfo, GroupKind)>) -> Result<(), EntryError> {
+        let id_of = |group: &GroupInfo| GroupId::from_name(&group.name);
+        let listed: VecSet<_> = groups.iter().map(|(group, _)| id_of(group)).collect();
+        self.edit(|body| {
+            body.consumes
+                .retain(|old| !old.name.starts_with(offer::KIND));
+            for (group, kind) in &groups {
+                if *kind != GroupKind::implied(&group.name, &|id| listed.contains(&id)) {
+                    Offer::Kind(id_of(group), *kind).encode(&mut body.produces, &mut body.consumes);
+                }
+            }
+            body.groups = groups.into_iter().map(|(group, _)| group).collect();
+        })
     }
 
     /// The groups of this node whose names no entry can hold.

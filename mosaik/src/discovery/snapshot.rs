@@ -12,7 +12,7 @@ use super::{
     proto::{entry::Record, rtt::Rtt},
 };
 use crate::{
-    id::{GroupId, PeerId},
+    id::{GroupId, GroupKind, PeerId},
     rt,
 };
 
@@ -27,6 +27,11 @@ pub struct Catalog {
 }
 
 impl Catalog {
+    /// Whether some peer takes part in a group of this name and kind.
+    pub(crate) fn has_group(&self, name: &str, kind: GroupKind) -> bool {
+        self.iter().any(|entry| entry.kind_of(name) == Some(kind))
+    }
+
     pub(super) fn new(entries: BTreeMap<PeerId, Arc<Record>>, rtts: Rtts) -> Self {
         Self {
             entries: Arc::new(entries),

@@ -9,7 +9,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::*;
 use crate::{
-    id::{NetworkId, PeerAddr, PeerId, SecretKey},
+    id::{GroupKind, NetworkId, PeerAddr, PeerId, SecretKey},
     rt::{self, Instant, Tasks},
     transport::{
         Alpn, CarrierConfig, CloseCode, Config as EndpointConfig, ConnectError, Endpoint, Identity,
@@ -246,7 +246,9 @@ async fn groups_are_carried_and_their_changes_seen() {
                 charter,
                 writer: true,
             };
-            a.discovery.set_groups(vec![info.clone()]).unwrap();
+            a.discovery
+                .set_groups(vec![(info.clone(), GroupKind::Plain)])
+                .unwrap();
             assert_eq!(a.discovery.me().group("g".into()), Some(&info));
             let carried = |c: &Catalog| {
                 c.get(&a.id()).is_some_and(|e| {
@@ -258,6 +260,43 @@ async fn groups_are_carried_and_their_changes_seen() {
         a.discovery.set_groups(vec![]).unwrap();
         let left = |c: &Catalog| c.get(&a.id()).is_some_and(|e| e.groups().is_empty());
         b.until("the group is gone", left).await;
+    }
+}
+
+#[tokio::test]
+async fn entry_states_only_the_kinds_that_names_do_not_imply() {
+    let kinds = [
+        ("keys:market", GroupKind::Directory),
+        ("market/7", GroupKind::Key),
+        ("market/Accounts", GroupKind::Plain),
+        ("keys:door", GroupKind::Plain),
+        ("topic:talk", GroupKind::Plain),
+        ("shop/7", GroupKind::Key),
+    ];
+    let info = |name: &str| GroupInfo {
+        name: name.into(),
+        charter: None,
+        writer: true,
+    };
+    for carrier in carriers() {
+        let nodes = network(&carrier, 2).await;
+        let [a, b] = &nodes[..] else { panic!() };
+        let labels = a.discovery.me().consumed_count();
+        let groups = kinds.map(|(name, kind)| (info(name), kind));
+        a.discovery.set_groups(groups.to_vec()).unwrap();
+        a.discovery.set_offers([]).unwrap();
+        assert_eq!(a.discovery.me().consumed_count(), labels + 4);
+        assert_eq!(a.discovery.me().topics().count(), 0);
+        for (name, kind) in kinds {
+            let is_known = |catalog: &Catalog| {
+                catalog
+                    .get(&a.id())
+                    .is_some_and(|entry| entry.kind_of(name) == Some(kind))
+            };
+            b.until("the kind arrived", is_known).await;
+        }
+        a.discovery.set_groups(vec![]).unwrap();
+        assert_eq!(a.discovery.me().consumed_count(), labels);
     }
 }
 

@@ -8,6 +8,7 @@
 
 mod addr;
 pub(crate) mod keyed;
+mod kind;
 mod names;
 mod network;
 mod secret;
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 pub use addr::{ParseAddrError, PeerAddr, Ticket};
 pub(crate) use addr::{is_private, unquoted};
+pub(crate) use kind::{GroupKind, TOPIC_PREFIX};
 pub(crate) use names::{Labeller, PeerNames, Sentence};
 pub use network::ParseNetworkIdError;
 pub(crate) use secret::{Redacted, SecretText};

@@ -198,6 +198,7 @@ fn node(entry: &Entry, answer: Result<Status, Silence>) -> Node {
         let topics = entry.topics().filter(|(role, _)| *role == wanted);
         sorted(topics.map(|(_, topic)| &*topic.name))
     };
+    let groups = sorted(entry.groups().iter().map(|group| &*group.name));
     Node {
         peer: entry.peer(),
         name: match &answer {
@@ -209,7 +210,8 @@ fn node(entry: &Entry, answer: Result<Status, Silence>) -> Node {
             produces: topics(Role::Producer),
             consumes: topics(Role::Consumer),
             services: sorted(entry.services()),
-            groups: sorted(entry.groups().iter().map(|group| &*group.name)),
+            kinds: groups.iter().map(|name| entry.kind_of(name)).collect(),
+            groups,
         },
         silence: answer.as_ref().err().cloned(),
         status: answer.ok(),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{facts::Sources, groups::facts::AllGroups};
 use crate::{
     discovery::{Catalog, Discovery, check_name},
-    id::{GroupId, PeerId, keyed},
+    id::{GroupId, GroupKind, PeerId, keyed},
     rt::{self, Instant, lock},
     status::KeyedNames,
 };
@@ -102,7 +102,7 @@ struct Sighting {
     holder: Option<(PeerId, u64)>,
     /// Since when no node announces the state.
     withdrawn: Option<Instant>,
-    /// Whether a host has announced the group under the name of a key.
+    /// Whether a node has announced the group as a key. For earlier versions, that is a guess.
     may_be_key: bool,
 }
 
@@ -134,16 +134,13 @@ impl Sightings {
         }
         for entry in catalog.iter() {
             for group in entry.groups().iter().filter(|it| it.charter.is_some()) {
-                let directory = keyed::split(&group.name).map(|it| keyed::directory_name(it.0));
-                let is_on_host =
-                    directory.is_some_and(|name| entry.group(GroupId::from_name(&name)).is_some());
                 let mut sighting = Sighting {
                     holder: Some((entry.peer(), entry.boot())),
                     withdrawn: None,
-                    may_be_key: is_on_host,
+                    may_be_key: entry.kind_of(&group.name) == Some(GroupKind::Key),
                 };
                 if let Some(known) = self.0.get_mut(&group.name) {
-                    // A stopping host may withdraw its directory before its keys.
+                    // A stopping host of an earlier version may withdraw its directory before its keys.
                     sighting.may_be_key |= known.may_be_key;
                     *known = sighting;
                 } else if self.0.len() < MAX_SIGHTINGS {

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::{
     compact::{VecMap, VecSet},
-    id::{Labeller, PeerId, PeerNames, keyed},
+    id::{GroupKind, Labeller, PeerId, PeerNames},
     status::{
         Alert, Code, Group, KeyedNames, Kind, Problem, Role, Severity, Status, Subject, Voter,
         peer_text,
@@ -52,6 +52,9 @@ pub struct Offers {
     pub services: Vec<String>,
     /// The groups that it takes part in.
     pub groups: Vec<String>,
+    /// The kind of each of `groups`, unless only a later version knows it.
+    #[serde(skip)]
+    pub(crate) kinds: Vec<Option<GroupKind>>,
 }
 
 /// Why a node has given no report.
@@ -189,7 +192,7 @@ impl Survey {
     pub(crate) fn keyed_names(&self) -> KeyedNames {
         let mut names = KeyedNames::of(self.statuses().flat_map(|(_, it)| &it.keyed));
         for node in self.nodes.iter().filter(|it| !it.is_alive()) {
-            names.families.extend(node.offers.keyed_names().families);
+            names.add_announced(&node.offers.groups, &node.offers.kinds);
         }
         names.without_plain(self.statuses().flat_map(|(_, status)| &status.groups))
     }
@@ -333,18 +336,6 @@ fn fold(
         known.extend(nodes);
     }
     folded
-}
-
-impl Offers {
-    pub(crate) fn keyed_names(&self) -> KeyedNames {
-        let families = self
-            .groups
-            .iter()
-            .filter_map(|group| keyed::family_of_directory(group));
-        let mut names = KeyedNames::default();
-        names.families.extend(families.map(String::from));
-        names
-    }
 }
 
 impl Node {

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{code::Code, text::escaped};
-use crate::id::{Labeller, Sentence};
+use crate::id::{Labeller, Sentence, TOPIC_PREFIX};
 
 /// Whether a node should get work, and what is wrong with it. Returned by [`Network::health`](crate::Network::health).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -156,7 +156,7 @@ impl Subject {
 
     /// The name that `mosaik topic` takes, given that this is the group of a durable topic.
     pub(crate) fn topic(&self) -> &str {
-        self.name.strip_prefix("topic:").unwrap_or(&self.name)
+        self.name.strip_prefix(TOPIC_PREFIX).unwrap_or(&self.name)
     }
 
     pub(crate) fn fault(&self, code: Code, cause: impl Into<Sentence>, remedy: &str) -> Problem {

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     compact::{VecMap, VecSet},
-    id::{Sentence, keyed},
+    id::{GroupKind, Sentence, keyed},
 };
 
 /// If more keys have one kind of problem, their problems fold.
@@ -25,7 +25,7 @@ pub(crate) fn line_name(family: &str) -> String {
 #[derive(Debug, Default)]
 pub(crate) struct KeyedNames {
     pub(crate) families: VecSet<String>,
-    /// The groups that are only named like keys of these families.
+    /// Groups that are no keys, whatever their names.
     plain: VecSet<String>,
 }
 
@@ -35,6 +35,18 @@ impl KeyedNames {
         Self {
             families: names.map(|(family, _)| family.to_owned()).collect(),
             plain: VecSet::new(),
+        }
+    }
+
+    /// Adds the groups that a silent node announces.
+    pub(crate) fn add_announced(&mut self, groups: &[String], kinds: &[Option<GroupKind>]) {
+        for (name, kind) in groups.iter().zip(kinds) {
+            if *kind == Some(GroupKind::Directory) {
+                let family = keyed::family_of_directory(name);
+                self.families.extend(family.map(String::from));
+            } else if *kind != Some(GroupKind::Key) {
+                self.plain.insert(name.clone());
+            }
         }
     }
 
@@ -188,6 +200,17 @@ impl OutboxStatus {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn announced_kind_outweighs_the_name() {
+        use GroupKind::{Directory, Key, Plain};
+        let groups = ["keys:a", "a/1", "a/Accounts", "keys:b"].map(String::from);
+        let mut names = KeyedNames::default();
+        names.add_announced(&groups, &[Directory, Key, Plain, Plain].map(Some));
+        assert_eq!(names.family("a/1"), Some("a"));
+        assert_eq!(names.family("a/Accounts"), None);
+        assert_eq!(names.family("b/1"), None);
+    }
 
     #[test]
     fn report_of_a_key_outweighs_that_of_a_plain_handle() {

@@ -32,7 +32,7 @@ use super::{
 };
 use crate::{
     groups::{Export, Groups, number},
-    id::{GroupId, PeerId},
+    id::{GroupId, GroupKind, PeerId},
     operator::Reach,
     rt::{self, Tasks, fs},
     wire,
@@ -43,7 +43,7 @@ const RENEWAL: Duration = Duration::from_secs(15);
 
 /// Whether a member describes the group as a topic. The name does not decide, since any group can have such a name.
 ///
-/// Returns `None` if no member answers.
+/// Returns `None` if no member answers, and none announces a plain group.
 pub(crate) async fn is_topic(groups: &Groups, group: &str) -> Option<bool> {
     if !group.starts_with(GROUP_PREFIX) {
         return Some(false);
@@ -54,7 +54,7 @@ pub(crate) async fn is_topic(groups: &Groups, group: &str) -> Option<bool> {
             return Some(schema.signatures.contains_key(&number(Order::NAME)));
         }
     }
-    None
+    catalog.has_group(group, GroupKind::Plain).then_some(false)
 }
 
 /// The segments whose datums the export lacks.

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// The start of the name of a topic's group.
-pub(crate) const GROUP_PREFIX: &str = "topic:";
+pub(crate) const GROUP_PREFIX: &str = crate::id::TOPIC_PREFIX;
 
 /// The name of the volatile topic that carries the jobs of a share, whose own name has no `#`.
 pub(crate) fn feed_name(group: &str, share: &str) -> String {

@@ -9,7 +9,7 @@ use crate::{
     cli::output::{note, printable},
     groups::Options,
     id::{
-        GroupId,
+        GroupId, GroupKind,
         keyed::{directory_name, group_name, split},
     },
     insight,
@@ -163,16 +163,19 @@ impl<'a> Family<'a> {
     }
 }
 
-/// Whether a live node has the directory of this name. A plain group may be called `keys:…` too, so its types decide.
+/// Whether a live node has the directory of this name. Earlier versions announce no kind, so its types decide.
 pub(in crate::cli) async fn is_keyed(network: &Network, name: &str) -> bool {
-    let (groups, id) = (network.groups(), GroupId::from_name(&directory_name(name)));
+    let directory = directory_name(name);
+    let id = GroupId::from_name(&directory);
     let catalog = network.discovery().catalog();
     let hosts = catalog
         .iter()
-        .filter(|it| it.group(id).is_some() && !it.is_before_0_1_2());
+        .filter(|entry| entry.kind_of(&directory) == Some(GroupKind::Directory))
+        .filter(|entry| !entry.is_before_0_1_2());
     let mut answers = stream::iter(hosts)
-        .map(|it| groups.written_types(id, it.peer()))
+        .map(|host| network.groups().written_types(id, host.peer()))
         .buffer_unordered(CONCURRENT_KEYS);
+
     let mut has_hosts = false;
     while let Some(answer) = answers.next().await {
         if let Ok(schema) = answer {
@@ -183,7 +186,7 @@ pub(in crate::cli) async fn is_keyed(network: &Network, name: &str) -> bool {
     has_hosts
 }
 
-/// Whether a live member says that its group is no key.
+/// Whether a live member says that its group is no key. If none answers, their entries decide.
 pub(in crate::cli) async fn is_plain(network: &Network, group: &str) -> bool {
     let catalog = network.discovery().catalog();
     let members = catalog
@@ -194,7 +197,7 @@ pub(in crate::cli) async fn is_plain(network: &Network, group: &str) -> bool {
             return inventory.used.iter().any(|name| name == group);
         }
     }
-    false
+    catalog.has_group(group, GroupKind::Plain) && !catalog.has_group(group, GroupKind::Key)
 }
 
 /// Whether the name is that of a keyed group, and of no plain group.

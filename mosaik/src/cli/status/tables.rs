@@ -422,6 +422,7 @@ impl View<'_> {
                 consumes,
                 services,
                 groups,
+                ..
             } = &node.offers;
             [produces, consumes, services, groups]
                 .into_iter()

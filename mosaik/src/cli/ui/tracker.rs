@@ -111,7 +111,8 @@ impl Tracker {
     /// A silent node has empty readings, for the handles in its last status or else for its offers.
     pub(super) fn readings(&self, node: &Node) -> Readings {
         let last = self.known(node.peer).and_then(|known| known.samples.back());
-        let keyed = node.offers.keyed_names();
+        let mut keyed = KeyedNames::default();
+        keyed.add_announced(&node.offers.groups, &node.offers.kinds);
         let keys: Vec<_> = match last {
             Some((_, readings)) if node.status.is_some() => return readings.clone(),
             Some((_, readings)) => readings.keys().cloned().collect(),

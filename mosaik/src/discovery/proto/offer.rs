@@ -5,7 +5,10 @@
 //! [page](super::pages) travels as a produced topic without a name.
 
 use super::{info::TopicInfo, pages::PageId};
-use crate::compact::VecSet;
+use crate::{
+    compact::VecSet,
+    id::{GroupId, GroupKind},
+};
 
 const FENCE: &str = "mosaik/fence/";
 /// Older versions hide only the prefixes that they know, so this prefix extends `FENCE`.
@@ -16,6 +19,7 @@ const SERVICE: &str = "mosaik/service/";
 pub(crate) const RESTORE: &str = "mosaik/fence/ restore";
 const NAME: &str = "mosaik/fence/ name/";
 pub(crate) const COMMAND: &str = "mosaik/fence/ command";
+pub(crate) const KIND: &str = "mosaik/fence/ kind/";
 /// A name has up to 256 bytes, and travels in the place of fingerprints.
 const NAME_PARTS: usize = 8;
 /// The byte after the instance of a service.
@@ -54,6 +58,8 @@ pub(crate) enum Offer<'a> {
     Name(&'a str),
     /// The node belongs to a command of the shell, and will not return.
     Command,
+    /// The kind of a group, if it is not the [implied](GroupKind::implied) kind.
+    Kind(GroupId, GroupKind),
 }
 
 /// A node's part in the wait for a restore. The numbers travel in entries.
@@ -113,6 +119,7 @@ impl Offer<'_> {
                     fingerprint: Some(std::array::from_fn(|at| *part.get(at).unwrap_or(&0))),
                 }));
             }
+            Self::Kind(group, kind) => (format!("{KIND}{group}"), Some(padded(&[kind as u64]))),
             Self::Command => (COMMAND.into(), None),
             Self::OpenJobs(topic) => (jobs_name(&topic.name), topic.fingerprint),
         };
@@ -190,7 +197,8 @@ pub(crate) fn as_service(topic: &TopicInfo) -> Option<&str> {
 
 /// Whether a consumed topic stands for an offer that streams do not make.
 pub(crate) fn is_foreign(topic: &TopicInfo) -> bool {
-    as_service(topic).is_some() || topic.name == RESTORE || is_label(topic)
+    let is_of_groups = topic.name == RESTORE || topic.name.starts_with(KIND);
+    as_service(topic).is_some() || is_of_groups || is_label(topic)
 }
 
 /// Whether a consumed topic only describes the node, so that the node works without it.

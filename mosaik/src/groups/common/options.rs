@@ -9,7 +9,7 @@ use crate::{
         membership,
         timing::Timing,
     },
-    id::Redacted,
+    id::{GroupKind, Redacted},
     tickets::RequiredTickets,
     wire,
 };
@@ -119,6 +119,8 @@ pub struct Options {
     pub(crate) generation: Option<u128>,
     /// Whether only a placer may open the members.
     pub(crate) is_placed: Uncompared,
+    /// Set by a higher layer. A member only announces it.
+    pub(crate) kind: Uncompared<GroupKind>,
     pub(crate) locator: Uncompared<Option<Arc<dyn super::hooks::Locator>>>,
     /// Weak, because a responder holds a handle of its member.
     pub(crate) responder: Uncompared<Option<std::sync::Weak<dyn super::hooks::Responder>>>,
@@ -182,6 +184,7 @@ impl Default for Options {
             declares_evict_after: Uncompared(false),
             generation: None,
             is_placed: Uncompared(false),
+            kind: Uncompared(GroupKind::Plain),
             locator: Uncompared(None),
             responder: Uncompared(None),
         }

@@ -65,7 +65,7 @@ use crate::{
         raft,
         schema::GroupSchema,
     },
-    id::{GroupId, MemberId, PeerId},
+    id::{GroupId, GroupKind, MemberId, PeerId},
     rt::{self, Instant, lock, watch},
     tickets::RequiredTickets,
     transport::{CloseCode, Connection, Halves, Link, LinkError},
@@ -398,6 +398,10 @@ impl LocalMember {
 
     pub(crate) fn is_guarded(&self) -> bool {
         self.resolved.is_guarded()
+    }
+
+    pub(crate) fn kind(&self) -> GroupKind {
+        self.resolved.options.kind.0
     }
 
     /// A class of tickets that clients must check of the members.

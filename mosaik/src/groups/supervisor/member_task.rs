@@ -158,6 +158,7 @@ impl MemberTask {
     fn set_sickness(&self, why: Option<String>, is_final: bool) {
         let sickness = why.map(|why| Sickness {
             name: self.shared.name().into(),
+            kind: self.resolved.options.kind.0,
             writer: self.is_writer(),
             durable: self.resolved.durable,
             boot: self.shared.status().borrow().me.map(|me| me.boot),

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use super::key_ledger::KeyLedger;
 use crate::{
     groups::{Placement, facts::GroupInner, layer::Placer},
-    id::{GroupId, PeerId, keyed},
+    id::{GroupId, GroupKind, PeerId, keyed},
     insight::exchange::ask_inventory,
     mesh::Mesh,
     rt::lock,
@@ -51,16 +51,17 @@ impl Placement for KeyPlacement {
     }
 
     fn outlasts_drain(&self, name: &str) -> bool {
-        // No key has such a name. A plain group with the name of a directory stays too.
-        keyed::family_of_directory(name).is_some() && keyed::split(name).is_none()
+        let catalog = self.mesh.discovery.catalog();
+        catalog.has_group(name, GroupKind::Directory)
     }
 
     fn has_moved_off<'a>(&'a self, host: PeerId, name: &'a str) -> BoxFuture<'a, bool> {
         Box::pin(async move {
-            let Some((entry, placer)) = self.mesh.entry(&host).zip(self.placer_of(name)) else {
+            let Some((entry, (family, _))) = self.mesh.entry(&host).zip(keyed::split(name)) else {
                 return false;
             };
-            if entry.group(placer.group).is_none() || entry.group(name.into()).is_some() {
+            let placer = entry.kind_of(&keyed::directory_name(family));
+            if placer != Some(GroupKind::Directory) || entry.group(name.into()).is_some() {
                 return false;
             }
             match ask_inventory(&self.mesh, &entry).await {

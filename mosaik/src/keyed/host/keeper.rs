@@ -15,6 +15,7 @@ use crate::{
         Durability, Group,
         layer::{Exit, Gate},
     },
+    id::GroupKind,
     keyed::proto::{
         directory::{Directory, Step},
         duty::{Duty, Record, Stage, duty},
@@ -253,6 +254,7 @@ impl Keeper {
             (options.founders, options.voters) =
                 (Some(record.terms.founders), record.terms.founders | 1);
             (options.durable, options.generation) = (Durability::Required, Some(record.generation));
+            options.kind.0 = GroupKind::Key;
             (self.host.kind.join)(&access.reach.groups, access.name(&self.key), options)
         };
         self.held.member.get_or_insert_with(join).clone()

@@ -16,7 +16,7 @@ use super::{
 use crate::{
     compact::VecMap,
     groups::{Durability, Refusal},
-    id::keyed,
+    id::{GroupKind, keyed},
     insight::KeyHost,
     keyed::{
         access::Access,
@@ -48,6 +48,7 @@ pub(crate) fn start(access: Arc<Access>, kind: Kind, refused: Option<Refusal>) {
         .voters(options.voters.max(founders | 1));
     builder.refused = refused;
     builder.options.is_placed.0 = false;
+    builder.options.kind.0 = GroupKind::Directory;
     let Some(data_dir) = groups.data_dir() else {
         // The member is refused, and the node's status says why.
         return drop(builder.join());

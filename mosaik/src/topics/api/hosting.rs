@@ -6,6 +6,7 @@ use futures::{FutureExt as _, future::BoxFuture};
 
 use crate::{
     groups::{Group, GroupBuilder, Lead},
+    id::GroupKind,
     operator::Reach,
     topics::{
         client::access::Access,
@@ -20,6 +21,7 @@ const FOLDER: &str = "topics";
 
 /// Starts no task if the member is refused, or has its tasks already.
 pub(super) fn join(mut builder: GroupBuilder<Log>, limits: Limits) -> Group<()> {
+    builder.options.kind.0 = GroupKind::Topic;
     let Some(folder) = builder.groups.data_dir().map(|dir| dir.join(FOLDER)) else {
         // The member is refused, and says why.
         return builder.join().without_state();

@@ -3,7 +3,11 @@
 //! A sick member stays in the catalog, answers requests for its report, and names its sickness to its
 //! peers. It does not end its peer sessions, because a missing session counts towards a lost quorum.
 
-use crate::{compact::VecMap, groups::message::peer::Control, id::GroupId};
+use crate::{
+    compact::VecMap,
+    groups::message::peer::Control,
+    id::{GroupId, GroupKind},
+};
 
 /// Maximum length of a reason, in bytes.
 const MAX_REASON: usize = 512;
@@ -14,6 +18,7 @@ const MAX_SICK: usize = 4096;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Sickness {
     pub(crate) name: String,
+    pub(crate) kind: GroupKind,
     /// Whether the member may vote.
     pub(crate) writer: bool,
     pub(crate) durable: bool,

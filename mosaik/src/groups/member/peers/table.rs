@@ -490,20 +490,26 @@ impl PeerTable {
 
     fn announce_now(&self) {
         let local_members = self.local_members();
-        let groups = local_members.iter().map(|local_member| GroupInfo {
-            name: local_member.shared().name().into(),
-            writer: local_member.writer(),
-            charter: local_member.announced_charter(),
-        });
-        let mut groups: Vec<_> = groups.collect();
+        let mut groups = Vec::new();
+        for local_member in &local_members {
+            let info = GroupInfo {
+                name: local_member.shared().name().into(),
+                writer: local_member.writer(),
+                charter: local_member.announced_charter(),
+            };
+            groups.push((info, local_member.kind()));
+        }
         let state = self.state();
         let sick = (state.sick.iter())
             .filter(|(id, _)| !local_members.iter().any(|it| it.group() == **id));
-        groups.extend(sick.map(|(_, sickness)| GroupInfo {
-            name: sickness.name.clone(),
-            writer: sickness.writer,
-            charter: None,
-        }));
+        for (_, sickness) in sick {
+            let info = GroupInfo {
+                name: sickness.name.clone(),
+                writer: sickness.writer,
+                charter: None,
+            };
+            groups.push((info, sickness.kind));
+        }
         drop(state);
         match self.inner.mesh.discovery.set_groups(groups) {
             Ok(()) | Err(EntryError::ShutDown) => {}

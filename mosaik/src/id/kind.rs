@@ -1,0 +1,55 @@
+//! The kinds of groups. Any plain group may have the name of another kind.
+
+use super::{GroupId, keyed};
+
+/// Begins the name of the group of a durable topic.
+pub(crate) const TOPIC_PREFIX: &str = "topic:";
+
+/// The purpose for which a node has joined a group. The numbers travel in entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GroupKind {
+    Plain = 0,
+    Key = 1,
+    Directory = 2,
+    Topic = 3,
+}
+
+impl GroupKind {
+    /// The kind of a group for which an entry states none. `lists` says whether that entry has a group.
+    ///
+    /// A node states each kind that differs, so this rule is part of the wire format. Versions up to 0.1.3 state no kind.
+    pub(crate) fn implied(name: &str, lists: &dyn Fn(GroupId) -> bool) -> Self {
+        match keyed::split(name) {
+            Some((family, _)) if lists(keyed::directory_name(family).into()) => Self::Key,
+            None if keyed::family_of_directory(name).is_some() => Self::Directory,
+            _ if name.starts_with(TOPIC_PREFIX) => Self::Topic,
+            _ => Self::Plain,
+        }
+    }
+
+    pub(crate) fn decode(number: u64) -> Option<Self> {
+        let all = [Self::Plain, Self::Key, Self::Directory, Self::Topic];
+        all.into_iter().find(|kind| *kind as u64 == number)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn implied_kinds_and_their_numbers_stay() {
+        for (name, kind, number) in [
+            ("market", GroupKind::Plain, 0),
+            ("shop/7", GroupKind::Plain, 0),
+            ("keys:shop/7", GroupKind::Plain, 0),
+            ("market/7/a", GroupKind::Key, 1),
+            ("keys:market", GroupKind::Directory, 2),
+            ("topic:eu/orders", GroupKind::Topic, 3),
+        ] {
+            let lists = |id: GroupId| id == GroupId::from_name("keys:market");
+            assert_eq!(GroupKind::implied(name, &lists), kind, "{name}");
+            assert_eq!(GroupKind::decode(number), Some(kind));
+        }
+    }
+}
