@@ -336,7 +336,7 @@ impl fmt::Display for GroupReport {
             Some(_) => "not online",
             None => "nobody answers",
         };
-        let name = self.name.escape_debug();
+        let name = escaped(&self.name);
         write!(f, "group {name} ({}): {state}", self.id.short())?;
         if let Some(version) = best.and_then(|best| best.version) {
             write!(f, ", version {version}")?;
@@ -490,6 +490,14 @@ mod tests {
     fn agreed(view: Vec<MemberReport>, silent: &[u8]) -> Vec<PeerId> {
         let report = group_report(view, silent);
         report.agreed().map(|view| view.peer).collect()
+    }
+
+    #[test]
+    fn header_escapes_controls_and_keeps_quotes() {
+        let mut report = group_report(Vec::new(), &[]);
+        report.name = "O'Neil \"2\"\u{202e}".into();
+        let text = report.to_string();
+        assert!(text.starts_with(r#"group O'Neil "2"\u{202e} ("#), "{text}");
     }
 
     #[test]

@@ -18,7 +18,7 @@ use crate::{
     id::{MemberId, PeerId, Sentence},
     status::{
         Alert, Code, Group, Kind, Missing, Obstacle, Problem, Role, Severity, Subject, Voter,
-        suggest,
+        suggest, text::escaped,
     },
 };
 
@@ -630,7 +630,7 @@ fn crowded_zone(facts: &GroupFacts) -> Option<Problem> {
             Code::ZoneCrowded,
             format!(
                 "zone `{}` holds {held} of {all} voters, so its loss stops the group",
-                zone.escape_debug()
+                escaped(zone)
             ),
             "run equally many members in each of three zones, and give every member its zone",
         )
