@@ -9,7 +9,7 @@ use super::{
     args::Beacon,
     networks::Served,
     node,
-    output::{Output, note},
+    output::{note, print},
     signal::{End, Interrupt},
 };
 use crate::{
@@ -73,10 +73,8 @@ async fn serve(args: &Beacon, networks: &mut Vec<Network>) -> anyhow::Result<()>
             None => "anyone who has the id can join: keep it like a password",
         });
     }
-    let mut out = Output::new();
     // The beacon keeps serving if the reader closes the pipe.
-    let _ = out.line(lines.join("\n").as_bytes())?;
-    let _ = out.flush()?;
+    print(&lines)?;
     // Without bootstrap peers, the beacon's own secret is the right one.
     if args.node.bootstrap().next().is_some() {
         let has_secret = args.node.shared_secret.get().is_some();

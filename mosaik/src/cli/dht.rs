@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::{
     args::Dht,
-    output::{Output, Reader, note},
+    output::{note, print},
     peers::address_strings,
     signal::{End, Interrupt},
 };
@@ -43,7 +43,7 @@ pub(super) async fn run(args: Dht, interrupt: &Interrupt) -> anyhow::Result<End>
             "nothing is published for `{network}`: no node of it uses the DHT, or it has another secret"
         ));
     }
-    let mut out = Output::new();
+    let mut texts = Vec::new();
     let minute = rt::unix_millis() / 60_000;
     for record in published.records.values() {
         let (peer, age) = (record.addr.peer, minute.saturating_sub(record.renewed));
@@ -57,11 +57,8 @@ pub(super) async fn run(args: Dht, interrupt: &Interrupt) -> anyhow::Result<End>
                 (addresses.join(", "), if expired { ", expired" } else { "" });
             format!("{peer}\n  addresses  {addresses}\n  renewed    {age} min ago{expired}")
         };
-        if out.line(text.as_bytes())? == Reader::Gone {
-            return Ok(End::Done);
-        }
+        texts.push(text);
     }
-    // A closed pipe is not an error.
-    let _ = out.flush()?;
+    print(texts)?;
     Ok(End::Done)
 }

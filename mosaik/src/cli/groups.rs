@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{
     args::{Groups, Show},
     keyed, names, node,
-    output::{Output, Reader, note, printable},
+    output::{note, print, printable},
     peers::settled,
     signal::{End, Interrupt},
 };
@@ -45,11 +45,7 @@ pub(super) async fn show(args: Show, interrupt: &Interrupt) -> anyhow::Result<En
                 report.to_string()
             }
         };
-        let mut out = Output::new();
-        if out.line(names::below_ids(&text).as_bytes())? == Reader::There {
-            // A closed pipe is not an error.
-            let _ = out.flush()?;
-        }
+        print([names::below_ids(&text)])?;
         Ok(End::Done)
     })
     .await
@@ -86,7 +82,7 @@ async fn list(network: &Network, args: &Groups) -> anyhow::Result<()> {
         }
     }
     names::learn_members(network, &reports).await;
-    let mut out = Output::new();
+    let mut texts = Vec::new();
     for (index, report) in reports.into_iter().enumerate() {
         let text = if args.json {
             as_json(&report).to_string()
@@ -94,13 +90,9 @@ async fn list(network: &Network, args: &Groups) -> anyhow::Result<()> {
             let gap = if index == 0 { "" } else { "\n" };
             format!("{gap}{}", names::below_ids(&as_text(&report)))
         };
-        if out.line(text.as_bytes())? == Reader::Gone {
-            return Ok(());
-        }
+        texts.push(text);
     }
-    // A closed pipe is not an error.
-    let _ = out.flush()?;
-    Ok(())
+    print(texts)
 }
 
 fn as_text(report: &GroupReport) -> String {

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::{
     args::Import,
     export, keyed, node,
-    output::{Output, note, printable},
+    output::{note, print, printable},
     peers::settled,
     replace::{self, UNSAVED},
     signal::{End, Interrupt},
@@ -91,9 +91,7 @@ async fn import(network: &Network, args: &Import, export: Export) -> anyhow::Res
                 "charter": HEXLOWER.encode(&header.charter),
             },
         });
-        let mut out = Output::new();
-        let _ = out.line(imported.to_string().as_bytes())?;
-        let _ = out.flush()?;
+        print([imported.to_string()])?;
     }
     note(format_args!(
         "`{}` has the state of {} from version {version} on",

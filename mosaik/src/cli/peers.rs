@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{
     args::Peers,
     node,
-    output::{Output, Reader, note, printable},
+    output::{Output, Reader, note, print, printable},
     signal::{End, Interrupt},
 };
 use crate::{
@@ -49,7 +49,7 @@ async fn list(network: &Network, args: &Peers) -> anyhow::Result<()> {
         note(format_args!("no peer was found\n{}", network.explain()));
         return Ok(());
     }
-    let mut out = Output::new();
+    let mut texts = Vec::new();
     for (index, entry) in catalog.iter().enumerate() {
         let text = if args.json {
             as_json(network, &entry).to_string()
@@ -57,13 +57,9 @@ async fn list(network: &Network, args: &Peers) -> anyhow::Result<()> {
             let gap = if index == 0 { "" } else { "\n" };
             format!("{gap}{}", as_text(network, &entry))
         };
-        if out.line(text.as_bytes())? == Reader::Gone {
-            return Ok(());
-        }
+        texts.push(text);
     }
-    // A closed pipe is not an error.
-    let _ = out.flush()?;
-    Ok(())
+    print(texts)
 }
 
 /// Waits until the catalog shows the network and is unchanged for `QUIET`, at most for `MAX_WAIT`.

@@ -9,7 +9,7 @@ use super::{
     data::{methods_of, servers_of},
     keyed::{self, Family},
     names, node,
-    output::{Output, Reader, note, printable},
+    output::{note, print, printable},
     peers::settled,
     signal::{End, Interrupt},
 };
@@ -25,7 +25,7 @@ use crate::{
 pub(super) async fn run(args: args::Schema, interrupt: &Interrupt) -> anyhow::Result<End> {
     if let Some(SchemaAction::Diff { deployed, next }) = &args.action {
         let diff = read(deployed)?.diff(&read(next)?);
-        print(&diff.to_string())?;
+        print(diff.to_string().lines().map(printable))?;
         ensure!(diff.fits(), "the programs do not fit");
         return Ok(End::Done);
     }
@@ -51,7 +51,7 @@ pub(super) async fn run(args: args::Schema, interrupt: &Interrupt) -> anyhow::Re
             !texts.is_empty(),
             "no live peer describes a topic or a group `{name}`, or serves a service of that name"
         );
-        print(&texts.join("\n\n"))?;
+        print(texts.join("\n\n").lines().map(printable))?;
         Ok(End::Done)
     })
     .await
@@ -195,17 +195,6 @@ async fn upgrade_one(network: &Network, args: &args::Upgrade, group: &str) -> an
 fn read(path: &Path) -> anyhow::Result<ProgramSchemas> {
     let context = || format!("cannot read {}", path.display());
     ProgramSchemas::decode(&std::fs::read(path).with_context(context)?).with_context(context)
-}
-
-fn print(text: &str) -> anyhow::Result<()> {
-    let mut out = Output::new();
-    for line in text.lines() {
-        if out.line(printable(line).as_bytes())? == Reader::Gone {
-            return Ok(());
-        }
-    }
-    // A closed pipe is not an error.
-    out.flush().map(drop)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use super::{
     args::Wait,
     keyed::{self, Family},
     names, node,
-    output::{Output, note, printable},
+    output::{note, print, printable},
     peers::settled,
     signal::{End, Interrupt},
 };
@@ -113,9 +113,7 @@ async fn one_group(
     };
     if args.json {
         let caught_up = json!({ "group": group, "version": version });
-        let mut out = Output::new();
-        let _ = out.line(caught_up.to_string().as_bytes())?;
-        let _ = out.flush()?;
+        print([caught_up.to_string()])?;
     }
     note(format_args!(
         "all members of `{}` have caught up to version {version}",

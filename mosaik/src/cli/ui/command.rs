@@ -16,7 +16,7 @@ use super::{flow::Flow, notation, server, tracker::Tracker, view::Viewer};
 use crate::{
     cli::{
         node,
-        output::{Output, note},
+        output::{note, print},
         peers,
         signal::{End, Interrupt},
         watcher::{self, Watcher},
@@ -125,10 +125,10 @@ async fn ui(network: &Network, args: &Ui) -> anyhow::Result<End> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
     let listener = listener.with_context(|| format!("cannot listen on 127.0.0.1:{port}"))?;
     let url = format!("http://{}/", listener.local_addr()?);
-    print(&match args.json {
+    print([match args.json {
         true => json!({ "url": url }).to_string(),
         false => url,
-    })?;
+    }])?;
     note("open this address in a browser; Ctrl-C stops the page");
 
     let view = Arc::new(Mutex::new(Bytes::from_static(b"null")));
@@ -174,17 +174,10 @@ async fn graph(network: &Network, args: &Graph) -> anyhow::Result<End> {
         network.explain()
     );
     let flow = Flow::new(&survey, &tracker, &survey.problems());
-    print(&match args.format {
+    print([match args.format {
         _ if args.json => serde_json::to_string(&flow)?,
         Format::Dot => notation::dot(&flow),
         Format::Mermaid => notation::mermaid(&flow),
-    })?;
+    }])?;
     Ok(End::Done)
-}
-
-/// Prints a line at once. A closed pipe is not an error.
-fn print(text: &str) -> anyhow::Result<()> {
-    let mut out = Output::new();
-    let _ = out.line(text.as_bytes())?;
-    out.flush().map(drop)
 }
