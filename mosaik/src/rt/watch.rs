@@ -130,6 +130,13 @@ impl<T> Sender<T> {
     }
 }
 
+impl<T: PartialEq> Sender<T> {
+    /// Replaces the value. Notifies receivers only if the value differs.
+    pub(crate) fn send_if_changed(&self, value: T) {
+        self.send_if_modified(|current| std::mem::replace(current, value) != *current);
+    }
+}
+
 impl<T: Default> Default for Sender<T> {
     fn default() -> Self {
         Self::new(T::default())

@@ -169,11 +169,7 @@ impl Heartbeat {
     }
 
     fn set_silent(&self, silent: bool) {
-        self.silent.send_if_modified(|held| {
-            let changed = *held != silent;
-            *held = silent;
-            changed
-        });
+        self.silent.send_if_changed(silent);
     }
 
     /// Counts a request that creates no log entry, and wakes the member.
@@ -253,11 +249,7 @@ impl Heartbeat {
     }
 
     fn set_awake(&self, awake: bool) {
-        self.awake.send_if_modified(|held| {
-            let changed = *held != awake;
-            *held = awake;
-            changed
-        });
+        self.awake.send_if_changed(awake);
     }
 }
 

@@ -124,11 +124,7 @@ pub(super) async fn publish(server: Arc<Server>, status: watch::Sender<Status>) 
             .0
             .retain(|it, _| *it == server.me || now.last_contact.contains_key(it));
         fresh_until = rt::now() + STALE;
-        status.send_if_modified(|held| {
-            let changed = *held != now;
-            *held = now;
-            changed
-        });
+        status.send_if_changed(now);
     }
     let reason = match server.core.why_stopped().await {
         Fatal::Stopped => "it was stopped".to_owned(),

@@ -835,11 +835,7 @@ impl ReceiveQueue {
             online: !subscribers.is_empty(),
             subscribers,
         };
-        self.status.send_if_modified(|current| {
-            let changed = *current != status;
-            *current = status;
-            changed
-        });
+        self.status.send_if_changed(status);
         drop(state);
         self.waker.wake();
     }

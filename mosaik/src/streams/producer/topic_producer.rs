@@ -452,11 +452,7 @@ impl TopicProducer {
             subscribers,
         };
         // Under the lock, so that an older view never overwrites a newer one.
-        self.status.send_if_modified(|current| {
-            let changed = *current != status;
-            *current = status;
-            changed
-        });
+        self.status.send_if_changed(status);
         drop(state);
         self.wake_waiting();
     }
