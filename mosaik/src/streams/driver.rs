@@ -81,23 +81,11 @@ async fn announce(node: Node) {
             node.mesh().validators.note(&topic.options.tickets);
         }
         let with_jobs = node.topics_with_jobs();
-        let fences = produced.iter().filter_map(|&(ref it, epoch, round)| {
-            let (topic, token) = (it.name.as_str(), it.fence?);
-            Some(Offer::Fence {
-                topic,
-                token,
-                epoch,
-                round,
-            })
+        let fences = produced.iter().filter_map(|&(ref topic, epoch, round)| {
+            Some(Offer::Fence(&topic.name, [topic.fence?, epoch, round]))
         });
-        let ended = ended.iter().filter_map(|&(ref it, epoch, round)| {
-            let (topic, token) = (it.name.as_str(), it.fence?);
-            Some(Offer::EndedTurn {
-                topic,
-                token,
-                epoch,
-                round,
-            })
+        let ended = ended.iter().filter_map(|&(ref topic, epoch, round)| {
+            Some(Offer::EndedTurn(&topic.name, [topic.fence?, epoch, round]))
         });
         // Consumed topics come last, because no subscription depends on them.
         let others = fences

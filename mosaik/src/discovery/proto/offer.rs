@@ -30,20 +30,10 @@ const READINESS: usize = size_of::<u64>();
 pub(crate) enum Offer<'a> {
     Produces(TopicInfo),
     Consumes(TopicInfo),
-    /// The fencing token with which the node produces a topic.
-    Fence {
-        topic: &'a str,
-        token: u64,
-        epoch: u64,
-        round: u64,
-    },
+    /// A topic that the node produces, with its fencing token, epoch and round.
+    Fence(&'a str, [u64; 3]),
     /// The node's last fenced producer of a topic, which has closed.
-    EndedTurn {
-        topic: &'a str,
-        token: u64,
-        epoch: u64,
-        round: u64,
-    },
+    EndedTurn(&'a str, [u64; 3]),
     /// The open jobs of a producer whose last handle was dropped.
     OpenJobs(TopicInfo),
     /// A service. Each server draws its own `instance`, so clients notice a new server on the same node.
@@ -91,18 +81,8 @@ impl Offer<'_> {
         let (name, fingerprint) = match self {
             Self::Produces(topic) => return produces.push(topic),
             Self::Consumes(topic) => return consumes.push(topic),
-            Self::Fence {
-                topic,
-                token,
-                epoch,
-                round,
-            } => (fence_name(topic), Some(padded(&[token, epoch, round]))),
-            Self::EndedTurn {
-                topic,
-                token,
-                epoch,
-                round,
-            } => (ended_turn_name(topic), Some(padded(&[token, epoch, round]))),
+            Self::Fence(topic, turn) => (fence_name(topic), Some(padded(&turn))),
+            Self::EndedTurn(topic, turn) => (ended_turn_name(topic), Some(padded(&turn))),
             Self::Service {
                 name,
                 instance,
