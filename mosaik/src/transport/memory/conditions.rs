@@ -16,7 +16,7 @@ const OVERTAKEN: u32 = 4;
 /// The network conditions between two hosts, in one direction.
 ///
 /// By default, all packets arrive immediately. Virtual time has a resolution of one millisecond.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Conditions {
     /// The one-way delay of a packet. Default: zero.
     pub latency: Duration,
@@ -30,18 +30,6 @@ pub struct Conditions {
     pub reordering: f64,
     /// Throughput in bytes per second. Excess data is queued. Default: unlimited.
     pub bandwidth: Option<u64>,
-}
-
-impl Default for Conditions {
-    fn default() -> Self {
-        Self {
-            latency: Duration::ZERO,
-            jitter: Duration::ZERO,
-            loss: 0.0,
-            reordering: 0.0,
-            bandwidth: None,
-        }
-    }
 }
 
 impl Conditions {
