@@ -87,13 +87,10 @@ impl fmt::Display for StreamsExplanation {
                 )
             };
             writeln!(f, "producer of `{}`: {state}", producer.topic)?;
-            describe(
-                f,
-                &self.names,
-                producer.unchecked.as_ref(),
-                &producer.channels,
-                "datum(s) behind",
-            )?;
+            if let Some(reason) = &producer.unchecked {
+                writeln!(f, "  unchecked: {reason}")?;
+            }
+            describe(f, &self.names, &producer.channels, "datum(s) behind")?;
             notes(f, producer)?;
         }
         for consumer in &self.facts.consumers {
@@ -108,13 +105,10 @@ impl fmt::Display for StreamsExplanation {
             if let Some(share) = &consumer.share {
                 writeln!(f, "  works in share `{share}`")?;
             }
-            describe(
-                f,
-                &self.names,
-                consumer.unchecked.as_ref(),
-                &consumer.channels,
-                "byte(s) not read yet",
-            )?;
+            if let Some(reason) = &consumer.unchecked {
+                writeln!(f, "  unchecked: {reason}")?;
+            }
+            describe(f, &self.names, &consumer.channels, "byte(s) not read yet")?;
             if let (token, dropped @ 1..) = consumer.fenced {
                 writeln!(
                     f,
@@ -178,13 +172,9 @@ fn connected(channels: &[ChannelInfo]) -> usize {
 fn describe(
     f: &mut fmt::Formatter<'_>,
     names: &PeerNames,
-    unchecked: Option<&String>,
     channels: &[ChannelInfo],
     behind: &str,
 ) -> fmt::Result {
-    if let Some(reason) = unchecked {
-        writeln!(f, "  unchecked: {reason}")?;
-    }
     for channel in channels {
         let state = match &channel.state {
             ChannelState::Connecting => "connecting".into(),

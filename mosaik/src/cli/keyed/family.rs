@@ -175,7 +175,6 @@ pub(in crate::cli) async fn is_keyed(network: &Network, name: &str) -> bool {
     let mut answers = stream::iter(hosts)
         .map(|host| network.groups().written_types(id, host.peer()))
         .buffer_unordered(CONCURRENT_KEYS);
-
     let mut has_hosts = false;
     while let Some(answer) = answers.next().await {
         if let Ok(schema) = answer {

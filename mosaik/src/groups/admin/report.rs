@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, fmt};
 
+use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 
 use super::ask::Unanswered;
@@ -324,7 +325,7 @@ impl GroupReport {
     pub(crate) fn charter_of(&self, member: &MemberReport) -> Option<String> {
         let held: BTreeSet<_> = self.answers().filter_map(|view| view.charter).collect();
         let charter = member.charter.filter(|_| held.len() > 1)?;
-        Some(Hex(charter).to_string())
+        Some(HEXLOWER.encode(&charter))
     }
 }
 
@@ -390,7 +391,7 @@ impl MemberReport {
             }
         }
         if let Some(charter) = self.charter {
-            write!(f, "\n  charter: {}", Hex(charter))?;
+            write!(f, "\n  charter: {}", HEXLOWER.encode(&charter))?;
         }
         let mode = if self.durable { "durable" } else { "volatile" };
         write!(f, "\n  mode: {mode}")?;
@@ -422,15 +423,6 @@ impl MemberReport {
             write!(f, "\n    {note}")?;
         }
         Ok(())
-    }
-}
-
-/// Displays a charter id as it appears in logs.
-struct Hex([u8; 16]);
-
-impl fmt::Display for Hex {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
     }
 }
 

@@ -13,14 +13,14 @@ pub enum GroupError {
     /// The group cannot answer for now, and the command was not applied. Wait with
     /// `when().online()`. A warning in the log and [`explain`](crate::groups::Group::explain) name the cause, where one is
     /// known.
-    #[error("the group is not available: {}{}", .0, ExplainHint(.0))]
+    #[error("the group is not available: {}{}", .0, explain_hint(.0))]
     Unavailable(Unavailable),
     /// This member cannot take part with its current configuration; the text says what to change.
     #[error("{} is refused: {}", .0.subject(), .0)]
     Refused(Refusal),
     /// The call timed out, and the command may or may not be applied. Await [`Pending::outcome`],
     /// which keeps retrying the command and never applies it twice.
-    #[error("no answer within {:?}; the outcome is not known yet{}", .0.after(), Cause(.0.cause()))]
+    #[error("no answer within {:?}; the outcome is not known yet{}", .0.after(), cause_suffix(.0.cause()))]
     Timeout(Pending),
     /// The client session expired because the client was away for more than an hour of the group's
     /// uptime. The command may or may not have been applied. Check the state, then decide whether
@@ -114,31 +114,20 @@ impl GroupError {
     }
 }
 
-/// Displays a pointer to `explain()` for the variants that do not state their cause.
-struct ExplainHint<'a>(&'a Unavailable);
-
-impl fmt::Display for ExplainHint<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            Unavailable::NotFounded
-            | Unavailable::NoLeader
-            | Unavailable::NoMember
-            | Unavailable::NoQuorum { .. } => write!(f, "; `explain()` tells more"),
-            _ => Ok(()),
-        }
+/// A pointer to `explain()` for the variants that do not state their cause.
+fn explain_hint(reason: &Unavailable) -> &'static str {
+    match reason {
+        Unavailable::NotFounded
+        | Unavailable::NoLeader
+        | Unavailable::NoMember
+        | Unavailable::NoQuorum { .. } => "; `explain()` tells more",
+        _ => "",
     }
 }
 
-/// Displays an optional cause as the suffix of an error message.
-struct Cause<'a>(Option<&'a str>);
-
-impl fmt::Display for Cause<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            Some(cause) => write!(f, ": {cause}"),
-            None => Ok(()),
-        }
-    }
+/// An optional cause as the suffix of an error message.
+fn cause_suffix(cause: Option<&str>) -> String {
+    cause.map(|cause| format!(": {cause}")).unwrap_or_default()
 }
 
 /// Names a command that was not applied, and a voter that does not know it.
@@ -415,7 +404,7 @@ impl fmt::Display for Refusal {
 #[non_exhaustive]
 pub enum TransferError {
     /// This member is not the leader. Ask the leader, or wait until there is one.
-    #[error("this member does not lead; the leader is {}", LeaderName(*.leader))]
+    #[error("this member does not lead; the leader is {}", leader_name(*.leader))]
     NotLeader {
         /// The leader, if known.
         leader: Option<PeerId>,
@@ -486,7 +475,7 @@ pub enum CharterError {
     )]
     EndsAgain,
     /// This member is not the leader. Send the request to the leader.
-    #[error("this member does not lead; the leader is {}", LeaderName(*.leader))]
+    #[error("this member does not lead; the leader is {}", leader_name(*.leader))]
     NotLeader {
         /// The leader, if known.
         leader: Option<PeerId>,
@@ -504,15 +493,8 @@ pub enum CharterError {
     Unsaved,
 }
 
-struct LeaderName(Option<PeerId>);
-
-impl fmt::Display for LeaderName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            Some(peer) => f.write_str(&peer.short().to_string()),
-            None => f.write_str("not known"),
-        }
-    }
+fn leader_name(leader: Option<PeerId>) -> String {
+    leader.map_or("not known".into(), |peer| peer.short())
 }
 
 pub(crate) fn peers<'a>(members: impl IntoIterator<Item = &'a MemberId>) -> Vec<PeerId> {

@@ -132,12 +132,6 @@ pub(crate) struct Incomplete {
     pub(crate) missing: Option<usize>,
 }
 
-impl fmt::Display for Incomplete {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.note())
-    }
-}
-
 impl Incomplete {
     pub(crate) fn note(self) -> String {
         match self.missing {
@@ -324,7 +318,7 @@ impl fmt::Display for GroupExplanation {
             writeln!(f, "  catching up: waiting for the leader's commit index")?;
         }
         if let Some(incomplete) = status.incomplete {
-            writeln!(f, "  {incomplete}")?;
+            writeln!(f, "  {}", incomplete.note())?;
         }
         if status.resting {
             writeln!(f, "  rests: nothing to do")?;

@@ -110,15 +110,10 @@ impl MissingQuorum {
 
 impl From<MissingQuorum> for Unavailable {
     fn from(no_quorum: MissingQuorum) -> Self {
-        let MissingQuorum {
-            have,
-            need,
-            missing,
-        } = no_quorum;
         Self::NoQuorum {
-            have,
-            need,
-            missing,
+            have: no_quorum.have,
+            need: no_quorum.need,
+            missing: no_quorum.missing,
         }
     }
 }

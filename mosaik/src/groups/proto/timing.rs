@@ -146,14 +146,10 @@ impl Remeasure {
 
 impl fmt::Display for Timing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            heartbeat,
-            election_min,
-            election_max,
-        } = self;
         write!(
             f,
-            "a heartbeat every {heartbeat:?}, elections after {election_min:?} to {election_max:?}"
+            "a heartbeat every {:?}, elections after {:?} to {:?}",
+            self.heartbeat, self.election_min, self.election_max
         )
     }
 }

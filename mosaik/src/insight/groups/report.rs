@@ -583,8 +583,7 @@ fn risks(subject: &Subject, status: &GroupStatus, group: &Group) -> Vec<Problem>
     }
     found.extend(filling_sessions(subject, group.sessions));
     if let Some(note) = &status.clock {
-        let cause = Sentence::decode(note);
-        found.push(subject.risk(Code::ClockWrong, cause, "correct the machine's clock"));
+        found.push(subject.risk(Code::ClockWrong, note, "correct the machine's clock"));
     }
     for other in &status.conflicts {
         let cause = Sentence::decode(&other.to_string());

@@ -1,6 +1,6 @@
 //! The reasons why the planner does not make a membership change.
 
-use std::{fmt, time::Duration};
+use std::time::Duration;
 
 use super::{quorum::Quorum, view::LogId};
 use crate::id::MemberId;
@@ -35,7 +35,7 @@ pub(crate) enum Reason {
     #[error("no voter is removed until {0} has fetched the group's files")]
     IncompleteVoter(MemberId),
     /// A learner has not responded recently.
-    #[error("{member} has not answered for {}", Whole(*silent_for))]
+    #[error("{member} has not answered for {} s", silent_for.as_secs())]
     NoResponse {
         member: MemberId,
         silent_for: Duration,
@@ -61,9 +61,9 @@ pub(crate) enum Reason {
     },
     /// A voter is silent, but not yet for long enough.
     #[error(
-        "{member} has been silent for {}, and may be replaced in {}",
-        Whole(*silent_for),
-        Up(*evict_in)
+        "{member} has been silent for {} s, and may be replaced in {}",
+        silent_for.as_secs(),
+        rounded_up(*evict_in)
     )]
     Quiet {
         member: MemberId,
@@ -76,7 +76,7 @@ pub(crate) enum Reason {
     #[error("{0} has shut down with its data and keeps its vote")]
     ShutDown(MemberId),
     /// A voter is silent, but another voter was evicted for silence too recently.
-    #[error("one voter was removed {} ago, the next in {}", Whole(*ago), Up(*next_in))]
+    #[error("one voter was removed {} s ago, the next in {}", ago.as_secs(), rounded_up(*next_in))]
     Paced {
         /// Time since the last eviction.
         ago: Duration,
@@ -120,7 +120,7 @@ pub(crate) enum Reason {
     #[error("the leader is leaving, but no other voter is live and caught up")]
     NoSuccessor,
     /// Another voter should lead, but a leadership transfer was attempted recently.
-    #[error("{to} should lead; handing over is tried again in {}", Up(*next_in))]
+    #[error("{to} should lead; handing over is tried again in {}", rounded_up(*next_in))]
     HandOverPaused {
         to: MemberId,
         /// Time until the next attempt.
@@ -134,21 +134,8 @@ pub(crate) enum Reason {
     NoSlot { writers: usize },
 }
 
-/// Prints elapsed time in whole seconds, rounded down.
-pub(super) struct Whole(pub(super) Duration);
-
-impl fmt::Display for Whole {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} s", self.0.as_secs())
-    }
-}
-
-/// Prints remaining time in whole seconds, rounded up.
-pub(super) struct Up(pub(super) Duration);
-
-impl fmt::Display for Up {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let up = u64::from(self.0.subsec_nanos() > 0);
-        write!(f, "{} s", self.0.as_secs().saturating_add(up))
-    }
+/// Remaining time in whole seconds, rounded up.
+pub(super) fn rounded_up(time: Duration) -> String {
+    let up = u64::from(time.subsec_nanos() > 0);
+    format!("{} s", time.as_secs().saturating_add(up))
 }

@@ -19,12 +19,12 @@
 //! see different survivors may choose different founders. The founding protocol and the precedence
 //! between charters then resolve the conflict.
 
-use std::{cmp::Reverse, collections::BTreeSet, fmt, time::Duration};
+use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 
 use super::{
     plan::useful,
     quorum::{Death, Quorum, majority, provably_dead, quorum},
-    reason::Up,
+    reason::rounded_up,
     view::{LogId, Membership, Options},
 };
 use crate::{
@@ -125,7 +125,7 @@ pub(crate) enum RecoveryBlocked {
     /// A durable charter waits for its members, unless declared otherwise.
     #[error(
         "a durable group waits for its members to come back: {}",
-        List(missing)
+        listed(missing)
     )]
     Durable {
         /// The voters that are not reachable.
@@ -134,7 +134,7 @@ pub(crate) enum RecoveryBlocked {
     /// Too few voters are proven dead, and the missing voters may still return.
     #[error(
         "too few voters are proven dead; these may come back: {}",
-        List(missing)
+        listed(missing)
     )]
     MayReturn {
         /// The voters that are neither reachable nor known to be dead.
@@ -161,7 +161,7 @@ pub(crate) enum RecoveryBlocked {
         change: LogId,
     },
     /// The group re-forms by itself, later.
-    #[error("the group is founded again automatically in {}, {}", Up(*next_in), cause.why())]
+    #[error("the group is founded again automatically in {}, {}", rounded_up(*next_in), cause.why())]
     After {
         /// Time until the group re-forms.
         next_in: Duration,
@@ -326,14 +326,7 @@ fn founders(loss: &Loss, founder: MemberId) -> BTreeSet<MemberId> {
     all.into_iter().take(count).collect()
 }
 
-struct List<'a>(&'a BTreeSet<MemberId>);
-
-impl fmt::Display for List<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (i, member) in self.0.iter().enumerate() {
-            let before = if i == 0 { "" } else { ", " };
-            write!(f, "{before}{member}")?;
-        }
-        Ok(())
-    }
+fn listed(members: &BTreeSet<MemberId>) -> String {
+    let ids: Vec<_> = members.iter().map(MemberId::to_string).collect();
+    ids.join(", ")
 }
