@@ -644,6 +644,8 @@ impl Driver {
                     let _ = operator.send(Err(CharterError::Unsaved));
                     return Err(DriverExit::storage(CharterError::Unsaved));
                 }
+                // A failed disk has returned above, so an unsaved state is damaged, and no recovery can start from it.
+                // The operator has ordered its loss. A refusal would let this log block every new founding.
             }
             self.host.forget().await?;
             self.rivals = Rivals::default();
