@@ -23,7 +23,7 @@ need it. A durable topic has no export, so copy a member's data directory instea
 pub(super) async fn end(args: End, interrupt: &Interrupt) -> anyhow::Result<Ended> {
     note(format_args!("warning: {WARNING}"));
     if !args.yes {
-        bail!("nothing was done; give `--yes` to confirm");
+        bail!("nothing was done; give `--yes` to confirm, before any `--`");
     }
     let builder = node::builder(&args.network.name, &args.node, 0)?;
     node::with(builder, interrupt, |network| async move {

@@ -16,6 +16,7 @@ use crate::{
     groups::{GroupReport, MemberReport, Part, ReportError, SchemaReport},
     network::Network,
     rt,
+    status::suggest,
 };
 
 pub(super) async fn run(args: Groups, interrupt: &Interrupt) -> anyhow::Result<End> {
@@ -123,10 +124,8 @@ fn as_text(report: &GroupReport) -> String {
         let _ = write!(text, "\n  {name:<10} {value}");
     }
     if report.charters().len() > 1 {
-        let _ = write!(
-            text,
-            "\n  the members hold logs of different charters; `mosaik group end` ends one"
-        );
+        let end = suggest("group end --charter ID {}", &[&report.name]);
+        text += &format!("\n  the members hold logs of different charters; {end} ends one");
     }
     for part in &report.parts {
         let _ = write!(text, "\n  {:<10} {}", "", member(report, part));

@@ -13,7 +13,7 @@ use super::{
     signal::{End, Interrupt},
     watcher::resolve,
 };
-use crate::id::PeerId;
+use crate::{id::PeerId, status::suggest};
 
 /// How often the spinner is redrawn.
 const TICK: Duration = Duration::from_millis(200);
@@ -26,22 +26,23 @@ Recover only if the majority is permanently lost, or is shut down and stays down
 pub(super) async fn run(args: Recover, interrupt: &Interrupt) -> anyhow::Result<End> {
     note(format_args!("warning: {WARNING}"));
     if !args.yes {
-        bail!("nothing was done; give `--yes` to confirm");
+        bail!("nothing was done; give `--yes` to confirm, before any `--`");
     }
     let builder = node::builder(&args.network.name, &args.node, 0)?;
     node::with(builder, interrupt, |network| async move {
         settled(&network).await;
-keyed::check_name(&network, &args.group).await?;
+        keyed::check_name(&network, &args.group).await?;
         let (groups, at) = (network.groups(), resolve(&network, &args.at).await?);
         let recovered = groups.recover_at(&args.group, at, args.key.get());
         let bar = bar(&args, at)?;
         let recovered = recovered.await;
         bar.finish_and_clear();
-        recovered
-            .with_context(|| format!("{} did not recover `{}`", at.short(), args.group))?;
+        recovered.with_context(|| format!("{} did not recover `{}`", at.short(), args.group))?;
+        let wait = suggest("group wait {}", &[&args.group]);
         note(format_args!(
-            "`{}` was founded again at {}; `mosaik group wait` shows when the others have its state",
-            args.group, at.short()
+            "`{}` was founded again at {}; {wait} shows when the others have its state",
+            args.group,
+            at.short()
         ));
         Ok(End::Done)
     })

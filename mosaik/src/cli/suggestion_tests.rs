@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, process::Command};
 
-use clap::{ArgMatches, CommandFactory as _, error::ErrorKind};
+use clap::{ArgMatches, CommandFactory as _};
 
 use super::{args::Cli, output::printable};
 use crate::{
@@ -39,19 +39,17 @@ fn each_suggestion_parses_with_its_names() {
     }
 }
 
-/// A text that knows no names gives only the start of a command.
+/// A text that knows no names mentions only commands that need none.
 #[test]
-fn each_mentioned_command_exists() {
-    let sources = sources();
-    assert!(commands_in(sources).count() > 30);
-    for command in commands_in(sources) {
+fn each_mentioned_command_is_complete() {
+    // This text is the result of a replicated command, which released replicas compare.
+    const RELEASED: &str = "such names: remove one with `mosaik topic forget`";
+    let sources = sources().replace(RELEASED, "");
+    assert!(commands_in(&sources).count() > 20);
+    for command in commands_in(&sources) {
         let words = pasted("sh", &sources[command]);
         if let Err(error) = parse(&words) {
-            assert_eq!(
-                error.kind(),
-                ErrorKind::MissingRequiredArgument,
-                "{words:?}: {error}"
-            );
+            panic!("{words:?}: {error}");
         }
     }
 }

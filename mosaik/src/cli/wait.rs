@@ -184,7 +184,7 @@ async fn compare(
     }
     if digests.len() > 1 {
         note(format_args!(
-            "{prefix}the members differ at version {version}, and no majority agrees; see `mosaik group verify`"
+            "{prefix}the members differ at version {version}, and no majority agrees; see `mosaik status`"
         ));
     }
     Ok(None)

@@ -23,7 +23,7 @@ pub enum KeyError {
     #[error("the key does not exist")]
     Unknown,
     /// The key has been deleted. See [`Operator::forget`](super::Operator::forget).
-    #[error("the key has been deleted; `mosaik keyed forget` frees its name")]
+    #[error("the key has been deleted; to free its name, forget the key")]
     Deleted,
     /// The keyed group has 1,000 keys, or has had 100,000 deletions.
     #[error(
@@ -46,11 +46,11 @@ pub enum KeyError {
     #[error("a backup is capturing the keys; try again")]
     Held,
     /// A host has keys that this directory may not know. See [`Operator::adopt`](super::Operator::adopt).
-    #[error("a host has keys of another directory; start all hosts, and run `mosaik keyed adopt`")]
+    #[error("a host has keys of another directory; start all hosts, and adopt those keys")]
     OtherDirectory,
     /// The key was not deleted, because its outboxes are not known to be empty.
     #[error(
-        "the key is not deleted, because {0}; `mosaik keyed delete --force` discards its messages"
+        "the key is not deleted, because {0}; `discard` or the option `--force` drops its messages"
     )]
     Undelivered(String),
     /// The operation has not completed within the `command_timeout`, and may still take effect.

@@ -189,7 +189,7 @@ impl Operator {
                 .any(|it| !it.others.is_empty())
         };
         self.repeat(&|| {
-            async { wait_if(is_pending().await, "a host still follows another directory; if two directories run, `mosaik group end` ends one") }.boxed()
+            async { wait_if(is_pending().await, "a host still follows another directory; if two directories run, end the charter of one") }.boxed()
         })
         .await?;
         Ok(count)

@@ -131,7 +131,7 @@ impl TopicStatus {
         for option in &self.declared_lower {
             writeln!(
                 f,
-                "  keeps more than this program's `{option}` asks; `mosaik topic limits` lowers a limit"
+                "  keeps more than this program's `{option}` asks; only an operator lowers a limit"
             )?;
         }
         for it in &self.readers {

@@ -160,9 +160,14 @@ impl Courier {
             segment::verify(id, &file)?;
             Ok(file)
         };
-        self.ask_any(&Request::Fetch(id), check).await.with_context(|| {
-            format!("no member provides the segment with offsets {} to {} (see `mosaik topic show`)", id.first, id.end.offset)
-        })
+        self.ask_any(&Request::Fetch(id), check)
+            .await
+            .with_context(|| {
+                format!(
+                    "no member provides the segment with offsets {} to {} (see `mosaik status`)",
+                    id.first, id.end.offset
+                )
+            })
     }
 
     /// Asks the members in turn, until an answer passes the check or the time is over.

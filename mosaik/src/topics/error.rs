@@ -61,7 +61,7 @@ pub enum ReadError {
     },
     /// No member that answers has a sound file with the next datum.
     #[error(
-        "no member that answers has the segment with offsets {first} to {last}; see `mosaik topic show`"
+        "no member that answers has the segment with offsets {first} to {last}; see `mosaik status`"
     )]
     Missing {
         /// The offset of the segment's first datum.

@@ -120,10 +120,10 @@ impl Access {
         let report = network.groups().report(group).await;
         let report = report.map_err(|error| Failure::Passing(error.into()))?;
         if report.charters().len() > 1 {
-            let why = anyhow!("its members hold different charters; `mosaik group end` ends one");
+            let why = anyhow!("its members hold different charters; end one of them first");
             return Err(Failure::Passing(why));
         }
-        let mut why = anyhow!("it is not online; `mosaik group show` says why");
+        let mut why = anyhow!("it is not online; `mosaik status` says why");
         if !self.is_for_import && report.answers().any(|it| it.awaits_restore()) {
             why = anyhow!("{}", Unavailable::AwaitsRestore);
         }

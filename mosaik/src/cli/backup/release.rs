@@ -18,7 +18,7 @@ use crate::{
     status::OutboxFlow,
 };
 
-const STILL_HELD: &str = "the groups are restored, but outboxes are still held; run the command again, or `mosaik outbox resume`";
+const STILL_HELD: &str = "the groups are restored, but outboxes are still held; run the command again, or see `mosaik status`";
 
 /// Ends the imported holds that the leaders report, for a lift without a manifest.
 pub(super) async fn all(network: &Network, operator: &Operator) -> anyhow::Result<()> {
@@ -33,7 +33,7 @@ pub(super) async fn all(network: &Network, operator: &Operator) -> anyhow::Resul
     }
     ensure!(
         failed == 0,
-        "the outboxes of {failed} group(s) are still held; run `mosaik outbox resume`"
+        "the outboxes of {failed} group(s) are still held; `mosaik status` says how to resume them"
     );
     Ok(())
 }
@@ -155,7 +155,7 @@ impl Release<'_> {
         {
             if self.must_wait(sender, receiver).await? {
                 warn(&format!(
-                    "the outboxes of `{sender}` stay held until `{receiver}` is restored too; if it already is, or is to keep its state, run `mosaik outbox resume`"
+                    "the outboxes of `{sender}` stay held until `{receiver}` is restored too; if it already is, or is to keep its state, `mosaik status` says how to resume them"
                 ));
                 return Ok(false);
             }

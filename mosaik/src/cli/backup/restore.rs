@@ -180,7 +180,7 @@ fn chosen(manifest: &Manifest, args: &Restore) -> anyhow::Result<Vec<Saved>> {
         let is_saved = groups.iter().any(|saved| covers(name, saved));
         ensure!(
             is_saved,
-            "the backup has no group `{}`; `mosaik verify` lists its groups",
+            "the backup has no group `{}`; `mosaik verify DIR` lists its groups",
             printable(name)
         );
     }

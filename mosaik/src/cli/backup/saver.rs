@@ -279,7 +279,7 @@ async fn open_stale(saver: Saver<'_>, group: &str) -> anyhow::Result<Exporting> 
     let report = saver.network.groups().report(group).await?;
     ensure!(
         report.charters().len() <= 1,
-        "its members hold different charters; `mosaik group end` ends one"
+        "its members hold different charters; end one of them first"
     );
     ensure!(
         !report.answers().any(|it| it.awaits_restore()),

@@ -43,7 +43,7 @@ pub(super) async fn run(args: Verify, interrupt: &Interrupt) -> anyhow::Result<E
     let misfits = manifest.links.check();
     ensure!(
         misfits == 0,
-        "the files in {} are intact, but {misfits} link(s) do not fit; after a restore, they need `mosaik outbox resume`",
+        "the files in {} are intact, but {misfits} link(s) do not fit; after a restore, `mosaik status` says how to resume them",
         args.dir.display()
     );
     let doubt = match manifest.links.has_unchecked() {

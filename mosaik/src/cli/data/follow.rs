@@ -16,6 +16,7 @@ use crate::{
     groups::GroupError,
     id::GroupId,
     network::Network,
+    status::suggest,
 };
 
 /// The largest encoded state that is fetched, in bytes: 64 MiB.
@@ -34,7 +35,8 @@ async fn follow(network: &Network, args: &Follow) -> anyhow::Result<()> {
     let (client, schema) = connect(network, name, &args.common).await?;
     ensure!(
         !schema.is_store(),
-        "`{name}` is a store, which has no events; use `mosaik get --watch`"
+        "`{name}` is a store, which has no events; use {}",
+        suggest("get --watch {}", &[name])
     );
     let mut out = Printer::new(args.common.json);
     let (charter, mut last) = match args.after {
@@ -94,7 +96,8 @@ async fn print_state(network: &Network, args: &Follow, out: &mut Printer) -> any
     let length = exporting.header().length;
     ensure!(
         length <= MAX_STATE,
-        "the state has {length} bytes, which is too large for JSON; use `mosaik group export`"
+        "the state has {length} bytes, which is too large for JSON; use {}",
+        suggest("group export {} FILE", &[&args.group])
     );
     let export = exporting.collect().await.with_context(failed)?;
     ensure!(

@@ -26,6 +26,7 @@ use crate::{
     network::Network,
     rt,
     schema::Schema,
+    status::suggest,
     wire,
 };
 
@@ -46,7 +47,8 @@ async fn get(network: &Network, args: &Get) -> anyhow::Result<()> {
     let (client, schema) = connect(network, store, &args.common).await?;
     ensure!(
         schema.is_store(),
-        "`{store}` is a group, and no store; use `mosaik call` or `mosaik follow --state`"
+        "`{store}` is a group, and no store; call a query, or use {}",
+        suggest("follow --state {}", &[store])
     );
     client.settle().await;
     let mut getting = Getting {
@@ -189,7 +191,7 @@ impl Getting<'_> {
                     response => return Ok(response),
                 },
                 Err(GroupError::Unsupported(old)) => bail!(
-                    "{} runs a version of mosaik that does not serve `get`; update it, or use `mosaik group export`",
+                    "{} runs a version of mosaik that does not serve `get`; update it, or export the store",
                     old.peer.short()
                 ),
                 Err(error) if self.args.watch && error.is_transient() => {

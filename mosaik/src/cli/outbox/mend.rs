@@ -9,7 +9,7 @@ use crate::{
     cli::output::{note, print},
     groups::{GroupError, Refusal},
     outbox::operator::{Condition, Message, Operator, OperatorError, OutboxView},
-    status::text::escaped,
+    status::{suggest, text::escaped},
 };
 
 /// The number of messages that are fetched at a time.
@@ -172,8 +172,9 @@ impl Mender<'_> {
                     later - 1
                 ),
             )?;
+            let show = suggest("outbox show {} {}", &[self.group, self.outbox]);
             bail!(
-                "nothing has changed; compare `mosaik outbox show` with the receiver's data (after a change, with those of the \
+                "nothing has changed; compare {show} with the receiver's data (after a change, with those of the \
                  former receiver), and repeat the command with a number"
             );
         }

@@ -263,7 +263,7 @@ impl Mender<'_> {
         };
         ensure!(
             !lost.is_empty(),
-            "some node has each segment, so nothing is given up; `mosaik topic verify` looks for unnoticed damage"
+            "some node has each segment, so nothing is given up; verify the topic to find unnoticed damage"
         );
         let datums = format!("the datums with {}", offsets(&lost));
         self.confirm(&format!(
@@ -283,7 +283,7 @@ impl Mender<'_> {
     fn confirm(&self, loss: &str) -> anyhow::Result<()> {
         ensure!(
             self.yes,
-            "this {loss}\nnothing has changed; to confirm, repeat the command with `--yes`"
+            "this {loss}\nnothing has changed; to confirm, repeat the command with `--yes`, before any `--`"
         );
         Ok(())
     }

@@ -16,7 +16,7 @@ use crate::{
     },
     compact::VecSet,
     network::Network,
-    status::text::escaped,
+    status::{suggest, text::escaped},
     topics::{
         backup::is_topic,
         operator::{GROUP_PREFIX, MemberFiles, MemberView, Operator, TopicLimits, TopicView},
@@ -148,7 +148,8 @@ pub(super) async fn verify(operator: &Operator, topic: &str, json: bool) -> anyh
     let checks = || members.iter().filter_map(|it| it.answer.as_ref());
     ensure!(
         checks().all(|it| it.bad.is_empty()),
-        "files are damaged or absent; the members now fetch those of which a sound copy exists, and `mosaik topic show` names the rest"
+        "files are damaged or absent; the members now fetch those of which a sound copy exists, and {} names the rest",
+        suggest("topic show {}", &[topic])
     );
     ensure!(
         checks().count() == members.len(),

@@ -47,7 +47,7 @@ pub(super) fn parse_after(text: &str) -> Result<Place, &'static str> {
         .map(Place::AfterOffset)
         .or_else(|_| text.parse().map(Place::After));
     place.or(Err(
-        "give a position as `mosaik sub --positions` prints it, or an offset",
+        "give a position as `--positions` prints it, or an offset",
     ))
 }
 

@@ -50,8 +50,8 @@ const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval between reports while the members do not agree.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Why the state of a topic is neither exported nor imported alone.
-pub(super) const KEEPS_FILES: &str = "a durable topic keeps its datums in files beside its state; use `mosaik backup` and \
-    `mosaik restore` of a version that knows durable topics";
+pub(super) const KEEPS_FILES: &str = "a durable topic keeps its datums in files beside its state; use `mosaik backup DIR` and \
+    `mosaik restore DIR` of a version that knows durable topics";
 
 /// Why a member has no state to export.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]

@@ -251,7 +251,7 @@ impl ImportOffer {
         if revision > written.revision() {
             return Err(ImportRefused::Unreadable(format!(
                 "it is from revision {revision}, and the group is at revision {}; first deploy a program with revision \
-                 {revision}, and run `mosaik group upgrade`",
+                 {revision}, and upgrade the group",
                 written.revision()
             )));
         }

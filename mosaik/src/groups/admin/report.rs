@@ -9,7 +9,7 @@ use super::ask::Unanswered;
 use crate::{
     groups::common::note::Note,
     id::{GroupId, PeerId},
-    status::text::escaped,
+    status::{suggest, text::escaped},
 };
 
 /// The status of a group as its members report it, returned by
@@ -345,10 +345,11 @@ impl fmt::Display for GroupReport {
         if let Some(best) = best {
             best.group(f)?;
         }
+        let end = suggest("group end --charter ID {}", &[&self.name]);
         if self.charters().len() > 1 {
             write!(
                 f,
-                "\n  the members hold logs of different charters; `mosaik group end` ends one"
+                "\n  the members hold logs of different charters; {end} ends one"
             )?;
         }
         for part in &self.parts {
@@ -371,10 +372,11 @@ impl fmt::Display for GroupReport {
             }
         }
         if self.lacks_voters() {
+            let recover = suggest("group recover --at PEER {}", &[&self.name]);
             write!(
                 f,
                 "\n  too few voters answer with their state; start the others. If they are lost for good, \
-                 `mosaik group recover` continues without them, and `mosaik group end` discards the state"
+                 {recover} continues without them, and {end} discards the state"
             )?;
         }
         Ok(())

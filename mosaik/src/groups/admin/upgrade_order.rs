@@ -47,8 +47,7 @@ impl Upgrade {
             .borrow()
             .clone()
             .ok_or("it has no replica")?;
-        let deposed =
-            "it has lost the lead or its quorum; `mosaik group show` lists the voters that answer";
+        let deposed = "it has lost the lead or its quorum; check that most voters answer";
         let index = replica.read_index().await.map_err(|_| deposed)?;
         replica.progress().wait_for(index.unwrap_or(0)).await;
         let asked = local_member

@@ -58,7 +58,7 @@ pub enum RepairError {
     #[error(transparent)]
     NotFound(#[from] ReportError),
     /// The chosen member, or every member, has no state or does not answer.
-    #[error("no such member with a state answers; `mosaik group show` lists the members")]
+    #[error("no such member with a state answers; choose a voter or learner that runs")]
     NoMember,
     /// A member refuses the request. Check the group's key.
     #[error("the request is refused: {0}")]

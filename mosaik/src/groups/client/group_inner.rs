@@ -388,7 +388,7 @@ impl GroupInner {
             Some(Wait::Peers(peers)) => peers.first().copied(),
             _ => None,
         };
-        let wait = wait.map_or("see `mosaik group show`".into(), |wait| wait.to_string());
+        let wait = wait.map_or("finish the deployment".into(), |wait| wait.to_string());
         GroupError::Unsupported(Box::new(Unsupported {
             command: self.program.name(method),
             peer: peer.unwrap_or(asked),

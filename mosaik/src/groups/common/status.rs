@@ -231,7 +231,7 @@ impl fmt::Display for OtherCharter {
         let quorum = if self.quorum { "a" } else { "no" };
         write!(
             f,
-            "another charter of the group was found: {}, held by {}; they report that it has {quorum} quorum, and `mosaik group show` compares the charters",
+            "another charter of the group was found: {}, held by {}; they report that it has {quorum} quorum",
             self.charter,
             holders.join(", ")
         )

@@ -107,10 +107,10 @@ impl fmt::Display for Wait {
                 let peers: Vec<_> = peers.iter().map(|peer| peer.short().to_string()).collect();
                 write!(f, "waits for {} to run them", peers.join(", "))
             }
-            Self::Held => f.write_str("is held back until `mosaik group upgrade`"),
+            Self::Held => f.write_str("is held back until an operator upgrades the group"),
             Self::Delay(left) => write!(
                 f,
-                "comes within {} min, or with `mosaik group upgrade`",
+                "comes within {} min, or when an operator upgrades the group",
                 left.as_millis().div_ceil(60_000)
             ),
             Self::Due => f.write_str("is due"),

@@ -41,7 +41,8 @@ const POLL: Duration = Duration::from_millis(500);
 /// The interval at which an idle link asks, because an import can replace the receiver's state unnoticed.
 const IDLE_POLL: Duration = Duration::from_secs(1);
 const OVERSIZED: &str = "send such data in parts";
-const UNCONFIRMED: &str = "no majority of the receiver's voters confirms the delivered messages; see `mosaik group verify`";
+const UNCONFIRMED: &str =
+    "no majority of the receiver's voters confirms the delivered messages; compare its members";
 
 pub(super) struct Link<'a> {
     outbox: &'a OwnOutbox<'a>,
@@ -128,7 +129,7 @@ impl Link<'_> {
                 "the receiver's program has no inbox".into()
             }
             GroupError::Unsupported(it) if it.schema.is_none() => format!(
-                "the receiver takes `{}` only once all its voters have that command, and it has switched to their types; see `mosaik group show`",
+                "the receiver takes `{}` only once all its voters have that command, and it has switched to their types",
                 it.command
             ),
             GroupError::Panicked { .. } | GroupError::QueryPanicked(_) => {

@@ -48,7 +48,7 @@ pub(super) async fn nowhere(topic: &Connection) -> Result<BTreeSet<SegmentId>, O
         .collect();
     let silent = |peer: PeerId, why: Failure| {
         OperatorError::Unavailable(format!(
-            "the node {} may have the files: {why}; start it, or remove it with `mosaik group remove`",
+            "the node {} may have the files: {why}; start it, or remove it from the topic's group",
             peer.short()
         ))
     };

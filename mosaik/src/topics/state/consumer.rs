@@ -76,6 +76,7 @@ impl Command for Claim {
             _ if !is_new => log.start,
             IfNew::Decline => return Ok(None),
             _ if count >= limit => {
+                // Replicas compare this result, so its words stay as released.
                 return Err(format!(
                     "the topic has {limit} such names: remove one with `mosaik topic forget`"
                 ));

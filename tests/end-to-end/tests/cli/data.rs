@@ -153,7 +153,7 @@ async fn get_prints_every_kind_of_collection() {
                 0,
                 "orders: SortedMap<(u8, i8), Order>\ntags: Set<str>\nlog: Vec<i64>",
             ),
-            ("follow eu.shop", 1, "use `mosaik get --watch`"),
+            ("follow eu.shop", 1, "use `mosaik get --watch eu.shop`"),
         ])
         .await;
 }

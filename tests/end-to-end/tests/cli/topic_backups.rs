@@ -333,7 +333,7 @@ async fn restore_refuses_a_state_without_its_segments() {
     new.check(
         &["group", "import", GROUP, export.to_str().unwrap()],
         1,
-        "`mosaik backup`",
+        "`mosaik backup DIR`",
     )
     .await;
 
@@ -364,11 +364,11 @@ async fn export_of_a_topic_is_refused() {
     site.check(
         &["group", "export", GROUP, &site.path("file")],
         1,
-        "`mosaik backup`",
+        "`mosaik backup DIR`",
     )
     .await;
     let own = within(site.nodes[0].groups().export(GROUP, None, Some("sesame"))).await;
-    assert!(own.unwrap_err().to_string().contains("`mosaik backup`"));
+    assert!(own.unwrap_err().to_string().contains("`mosaik backup DIR`"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -20,8 +20,7 @@ pub(super) const ATTEMPT: Duration = Duration::from_secs(10);
 /// How long the driver may act on one list of fresh members, and how long a transfer may take.
 const STEP: Duration = Duration::from_secs(2);
 
-const NO_MAJORITY: &str =
-    "no leader has a quorum; `mosaik group show` lists the voters that answer";
+const NO_MAJORITY: &str = "no leader has a quorum; check that most voters answer";
 
 pub(super) async fn attempt(member: &LocalMember, goal: Goal, is_trial: bool) -> Answer {
     let answer = rt::timeout(ATTEMPT, run(member, goal, is_trial)).await;

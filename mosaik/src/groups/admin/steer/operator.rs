@@ -26,6 +26,7 @@ use crate::{
         supervisor::control::TaskControl,
     },
     id::{GroupId, PeerId},
+    status::suggest,
 };
 
 /// A group after a transfer, a removal or a drain.
@@ -400,8 +401,9 @@ impl Groups {
                 else {
                     return Ok(());
                 };
+                let remove = suggest("group remove {} {}", &[name, &peer.short()]);
                 let why = format!(
-                    "{} is still a voter; repeat the drain once the node has joined the group, or run `mosaik group remove`",
+                    "{} is still a voter; repeat the drain once the node has joined the group, or run {remove}",
                     peer.short()
                 );
                 // Only a leader's list is current.
@@ -514,9 +516,9 @@ fn leader(report: &GroupReport) -> Result<PeerId, SteerError> {
         .answers()
         .any(|it| it.leads() && it.works() && it.charter != best.charter)
     {
-        return Err(impossible(
-            "it has several charters with a leader; `mosaik group end` ends one",
-        ));
+        let end = suggest("group end --charter ID {}", &[&report.name]);
+        let why = format!("it has several charters with a leader; {end} ends one");
+        return Err(impossible(&why));
     }
     Ok(best.leader.unwrap_or(best.peer))
 }

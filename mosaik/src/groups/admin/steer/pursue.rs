@@ -19,6 +19,7 @@ use crate::{
     },
     id::{GroupId, PeerId},
     rt::{self, Instant},
+    status::suggest,
 };
 
 /// Maximum number of groups that one drain works on at a time.
@@ -33,7 +34,7 @@ pub(super) const LONGEST: Duration = PATIENCE.saturating_mul(2);
 /// The attempts for one goal in one group.
 pub(super) struct Pursuit<'a> {
     peer_table: &'a PeerTable,
-    name: &'a str,
+    pub(super) name: &'a str,
     /// A member that probably knows the leader. A report of all members would wait for the dead ones.
     informant: Option<PeerId>,
     deadline: Instant,
@@ -79,7 +80,7 @@ impl<'a> Pursuit<'a> {
     }
 
     pub(super) async fn attempt(&mut self, key: &[u8; 32], goal: Goal, is_trial: bool) -> Answer {
-        let why = "the group has no leader; `mosaik group show` lists the voters that answer";
+        let why = "the group has no leader; check that most voters answer";
         let leader = self.leader().await.ok_or_else(|| Failure::not_yet(why))?;
         let own = self.peer_table.local_member(&self.group());
         if let Some(member) = own.filter(|it| it.me().peer == leader) {
@@ -142,7 +143,7 @@ impl<'a> Pursuit<'a> {
             Err(Unanswered::NoPart) if self.name == NO_GROUP => Err(Failure::Outdated(peer)),
             Err(Unanswered::NoPart) => Err(match self.report_of(peer).await {
                 Some(report) => match report.sickness() {
-                    Some(why) => does_not_run(peer, why),
+                    Some(why) => does_not_run(self.name, peer, why),
                     None => Failure::Outdated(peer),
                 },
                 None => not_yet(&Unanswered::NoPart),
@@ -178,9 +179,10 @@ impl<'a> Pursuit<'a> {
 }
 
 /// The failure for a member that cannot retire, because it is sick.
-pub(super) fn does_not_run(peer: PeerId, why: &str) -> Failure {
+pub(super) fn does_not_run(group: &str, peer: PeerId, why: &str) -> Failure {
+    let remove = suggest("group remove {} {}", &[group, &peer.short()]);
     Failure::Impossible(format!(
-        "the replica of {} does not run ({why}); stop that node, and run `mosaik group remove`",
+        "the replica of {} does not run ({why}); stop that node, and run {remove}",
         peer.short()
     ))
 }

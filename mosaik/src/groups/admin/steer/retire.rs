@@ -35,6 +35,7 @@ use crate::{
         proto::membership::Goal,
     },
     id::GroupId,
+    status::suggest,
 };
 
 /// Executes the order of an operator that has proved the key of the member's group.
@@ -172,20 +173,22 @@ impl Retirement<'_> {
         if !peer_table.own_writers().has(&self.group) {
             return Ok(outcome(&status));
         }
+        let remove = suggest("group remove {} {}", &[self.pursuit.name, &me.short()]);
         if peer_table.own_writers().is_shut_down() {
-            let why = "the node has shut down before its removal was confirmed; run `mosaik group remove`";
-            return Err(Failure::Impossible(why.into()));
+            let why =
+                format!("the node has shut down before its removal was confirmed; run {remove}");
+            return Err(Failure::Impossible(why));
         }
         let member = member.ok_or_else(|| match peer_table.sickness(&self.group) {
-            Some(sickness) => does_not_run(me, sickness.reason()),
+            Some(sickness) => does_not_run(self.pursuit.name, me, sickness.reason()),
             None => {
                 Failure::not_yet("the member has not started; `explain()` says what it waits for")
             }
         })?;
         if let Some(why @ Unavailable::NoQuorum { .. }) = &status.unavailable {
             return Err(Failure::Impossible(format!(
-                "the group has no quorum as {} sees it: {why}; if `mosaik group show` names a leader, the retiring node is cut off \
-                 or its ticket is refused, so stop it, and run `mosaik group remove`",
+                "the group has no quorum as {} sees it: {why}; if the other members have a leader, the retiring node is cut off \
+                 or its ticket is refused, so stop it, and run {remove}",
                 me.short()
             )));
         }

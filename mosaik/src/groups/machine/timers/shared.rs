@@ -119,7 +119,7 @@ impl Scope {
                 timer,
                 times,
                 "the timer is not set, because the group has not switched to this program yet; ask \
-                 `Ctx::has_timer` first, and see `mosaik group upgrade`"
+                 `Ctx::has_timer` first, and upgrade the group"
             );
         }
         false

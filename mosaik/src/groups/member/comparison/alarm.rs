@@ -27,10 +27,10 @@ const MAX_SEARCHED: (u64, usize) = (4096, 16 * 1024 * 1024);
 const MAX_NAMED: usize = 8;
 /// The consequence of a contradiction, and its remedies.
 const CONTRADICTED: &str = "This member runs no outbox and no leader task, counts towards no majority, and keeps \
-     its log for the earlier build. Start that build again, or choose a state with `mosaik group repair`";
+     its log for the earlier build. Start that build again, or choose a state by a repair";
 /// The refusal of a state that does not fit the completions in the log.
 pub(super) const REPEATS_EFFECTS: &str = "its outboxes may hold finished effects under new keys, so nothing has \
-     changed. Find those messages with `mosaik outbox show`, skip them, and repeat the repair with `--run-effects`";
+     changed. Skip those messages in each outbox, and repeat the repair with `--run-effects`, before any `--`";
 
 /// Returns the name of a command's number.
 pub(crate) type Names = Box<dyn Fn(u64) -> String + Send + Sync>;
@@ -85,7 +85,7 @@ pub(super) fn describe(difference: &Difference, commands: &[String]) -> String {
         false if aspect == Aspect::Events => "Their event followers get different events",
         false => {
             "A member that a majority outvotes repairs itself. If no majority agrees, all members \
-             continue to serve: stop calling the command, run `mosaik group repair`, and only then deploy a \
+             continue to serve: stop calling the command, repair the group, and only then deploy a \
              corrected build"
         }
     };
@@ -142,7 +142,7 @@ pub(super) fn describe_awaited(peer: PeerId) -> String {
     format!(
         "a command has panicked on this member, and {} may have acknowledged it with another build. Start that \
          build again, on any member. A repair from a waiting member accepts the panic instead, and gives up any such \
-         success: see `mosaik group repair`",
+         success",
         peer.short()
     )
 }

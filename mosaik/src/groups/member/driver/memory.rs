@@ -42,6 +42,7 @@ use crate::{
     },
     id::MemberId,
     rt::{self, Instant},
+    status::suggest,
 };
 
 /// How long a writer is stranded before it recovers. By then it has met the members and writers that run.
@@ -130,15 +131,17 @@ impl Memory {
                 "this node has held charter {charter}, so it founds no other, and waits for a quorum of its voters"
             ));
         }
+        let recover = suggest("group recover --at PEER {}", &[host.shared().name()]);
+        let end = suggest("group end --charter ID {}", &[host.shared().name()]);
         let recover = match self.stranded {
             Some(_) => {
-                "`mosaik group recover` continues from the latest state that a running node has, and "
+                format!("{recover} continues from the latest state on a running node, and ")
             }
-            None => "",
+            None => String::new(),
         };
         let last_resort = match host.shared().seat() {
             Some(_) => "a backup can restore the key",
-            None => "`mosaik group end` starts the group afresh",
+            None => &format!("{end} starts the group afresh"),
         };
         let mut advice = format!(
             "waiting for the voters of charter {charter}; if they are gone for good, {recover}{last_resort}"

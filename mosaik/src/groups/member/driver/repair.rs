@@ -244,7 +244,7 @@ impl Repair {
             return None;
         }
         let why =
-            "no member with the right state is connected; start one, or see `mosaik group repair`";
+            "no member with the right state is connected; start one, or choose a state by a repair";
         self.fail(why.into());
         self.next = Some((rt::now() + MAX_DAMAGED_PAUSE, BACKOFF[0]));
         let (charter, _) = self.damaged.clone()?;

@@ -44,7 +44,7 @@ pub(crate) enum Course {
 /// Why a goal is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Objection {
-    #[error("{} is not a voter; `mosaik group show` lists the voters", .0.short())]
+    #[error("{} is not a voter; choose one of the voters", .0.short())]
     NotVoter(PeerId),
     #[error("{} cannot take over: it is absent or behind, or lacks a link to a voter", .0.short())]
     NotReady(PeerId),
@@ -60,7 +60,7 @@ pub(crate) enum Objection {
     NoQuorum(Quorum),
     #[error("{} still answers the leader, and would join again; stop it, or ask from a node that reaches it", .0.short())]
     Alive(PeerId),
-    #[error("{} still lacks segments of the topic; keep the retiring node running, and repeat once `mosaik group wait` has returned", .0.short())]
+    #[error("{} still lacks segments of the topic; keep the retiring node running, and repeat once that member has caught up", .0.short())]
     Incomplete(PeerId),
 }
 
