@@ -211,12 +211,10 @@ async fn open(
         }
         match saver.export(group, member).await {
             Ok(exporting) if exporting.is_current() || is_old => Ok(Some(exporting)),
-            Ok(_) => {
-                check_replay(network, group, member).await?;
-                Err(Failure::Passing(anyhow!(
-                    "no quorum confirms that its state is current; `--allow-stale` accepts the state"
-                )))
-            }
+            Ok(exporting) if exporting.is_contradicted() => Err(contradicted(member)),
+            Ok(_) => Err(Failure::Passing(anyhow!(
+                "no quorum confirms that its state is current; `--allow-stale` accepts the state"
+            ))),
             Err(error @ ExportError::Refused(_)) => Err(Failure::Lasting(error.into())),
             Err(error) => Err(Failure::Passing(error.into())),
         }
@@ -248,12 +246,16 @@ pub(super) async fn check_replay(
     let report = report.map_err(|error| Failure::Passing(error.into()))?;
     let own = report.answers().find(|it| it.peer == member);
     match own.and_then(|it| it.changed_by_restart()) {
-        Some(why) => Err(Failure::Passing(anyhow!(
-            "{} was {why}. `--allow-stale` accepts the state, whose restore may repeat finished effects",
-            member.short()
-        ))),
+        Some(_) => Err(contradicted(member)),
         None => Ok(()),
     }
+}
+
+fn contradicted(member: PeerId) -> Failure {
+    Failure::Passing(anyhow!(
+        "{} was changed by its restart; see `mosaik status`. `--allow-stale` accepts the state, whose restore may repeat finished effects",
+        member.short()
+    ))
 }
 
 pub(super) async fn is_linked(

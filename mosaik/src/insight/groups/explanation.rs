@@ -32,7 +32,8 @@ impl AllGroups {
                 .filter(|it| names.line(&it.subject.name) == line.name);
             let (own, of_keys): (Vec<_>, Vec<_>) =
                 problems.partition(|it| it.subject.name == line.name);
-            let (mut seen, keys) = (VecSet::new(), line.keys.unwrap_or_default());
+            let keys = line.keys.unwrap_or_default();
+            let mut seen = VecSet::new();
             let troubled: Vec<_> = of_keys
                 .iter()
                 .map(|it| &it.subject.name)

@@ -78,7 +78,8 @@ impl AllGroups {
 
     /// Whether enough members run for a quorum, even if this node is not connected to them.
     fn may_be_led(&self, member: &GroupFacts) -> bool {
-        let (status, holders) = (&member.status, self.node.catalog.holders(member.id));
+        let status = &member.status;
+        let holders = self.node.catalog.holders(member.id);
         let counts_itself = match (&status.unavailable, &status.phase) {
             (
                 Some(Unavailable::NoQuorum {

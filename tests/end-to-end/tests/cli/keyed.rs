@@ -125,7 +125,8 @@ impl KeyHost {
 async fn interrupted_restore_of_64_linked_keys_continues() {
     const KEYS: u32 = 64;
     let old = KeyHost::new(|it| it.tags(["purses"])).await;
-    let (dir, purses) = (old.path("backup"), &Purse::keyed(&old.nodes[0]));
+    let dir = old.path("backup");
+    let purses = &Purse::keyed(&old.nodes[0]);
     stream::iter(0..KEYS)
         .for_each_concurrent(8, async |key| purses.create(key).await.unwrap())
         .await;
@@ -156,7 +157,8 @@ async fn interrupted_restore_of_64_linked_keys_continues() {
     assert_eq!(Mosaik::start(&old.world, &["verify", &dir]).code(), 0);
 
     let new = KeyHost::new(|it| it.tags(["purses"]).await_restore()).await;
-    let (restore, purses) = (format!("restore {dir}"), &Purse::keyed(&new.nodes[0]));
+    let restore = format!("restore {dir}");
+    let purses = &Purse::keyed(&new.nodes[0]);
     for last in ["`keys:purse` is restored", "group 30 of 65"] {
         let mut killed = new.start(&restore);
         tokio::task::block_in_place(|| killed.err.expect(last));
@@ -178,7 +180,8 @@ async fn interrupted_restore_of_64_linked_keys_continues() {
 #[ignore = "long"]
 async fn replace_sets_keys_back_and_revives_deleted_keys() {
     let site = KeyHost::new(|it| it.tags(["purses"])).await;
-    let (dir, purses) = (site.path("backup"), Purse::keyed(&site.nodes[0]));
+    let dir = site.path("backup");
+    let purses = Purse::keyed(&site.nodes[0]);
     for key in 0..4 {
         purses.create(key).await.unwrap();
     }
@@ -208,12 +211,11 @@ async fn replace_sets_keys_back_and_revives_deleted_keys() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn text_keys_are_saved_by_name_and_with_their_secret() {
-    let (old, new) = (KeyHost::new(|it| it).await, KeyHost::new(|it| it).await);
-    let (dir, keys, names) = (
-        old.path("backup"),
-        old.path("keys"),
-        ["a", "A", "../é b", "left"],
-    );
+    let old = KeyHost::new(|it| it).await;
+    let new = KeyHost::new(|it| it).await;
+    let dir = old.path("backup");
+    let keys = old.path("keys");
+    let names = ["a", "A", "../é b", "left"];
     std::fs::write(&keys, r#"{"tenant": "sesame"}"#).unwrap();
     new.tenants();
     for (key, amount) in names.into_iter().zip(1..) {
@@ -260,7 +262,8 @@ async fn text_keys_are_saved_by_name_and_with_their_secret() {
 #[ignore = "long"]
 async fn moved_key_is_lost_with_its_host_and_restored() {
     let site = KeyHost::new(|it| it.tags(["purses"])).await;
-    let (dir, purses) = (site.path("backup"), Purse::keyed(&site.nodes[0]));
+    let dir = site.path("backup");
+    let purses = Purse::keyed(&site.nodes[0]);
     for key in 0..2 {
         purses.create(key).await.unwrap();
     }
@@ -272,7 +275,8 @@ async fn moved_key_is_lost_with_its_host_and_restored() {
         builder.data_dir(site.path(name)).build().await.unwrap()
     };
     // The third host keeps the directory's quorum.
-    let (other, third) = (host("other").await, host("third").await);
+    let other = host("other").await;
+    let third = host("third").await;
     let [from, to] = [&site.nodes[0], &other].map(|it| it.local().id());
     site.check(
         &format!("keyed move purse/1 --from {from} --to {to}"),
@@ -439,7 +443,7 @@ async fn plain_group_named_like_a_key_or_topic_stays_plain() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
-async fn remedies_give_up_an_unrestored_key_and_messages_to_an_absent_key() {
+async fn remedies_give_up_a_key_and_messages() {
     let host = KeyHost::new(|it| it.tags(["purses"])).await;
     let purses = Purse::keyed(&host.nodes[0]);
     purses.create(0).await.unwrap();
