@@ -160,14 +160,9 @@ impl Courier {
             segment::verify(id, &file)?;
             Ok(file)
         };
-        self.ask_any(&Request::Fetch(id), check)
-            .await
-            .with_context(|| {
-                format!(
-                    "no member provides the segment with offsets {} to {} (see `mosaik status`)",
-                    id.first, id.end.offset
-                )
-            })
+        let offsets = format!("offsets {} to {}", id.first, id.end.offset);
+        let file = self.ask_any(&Request::Fetch(id), check).await;
+        file.with_context(|| format!("no member provides the segment with {offsets}"))
     }
 
     /// Asks the members in turn, until an answer passes the check or the time is over.

@@ -401,7 +401,7 @@ impl Groups {
                 else {
                     return Ok(());
                 };
-                let remove = suggest("group remove {} {}", &[name, &peer.short()]);
+                let remove = suggest("group remove {} {}", &[name, &peer.to_string()]);
                 let why = format!(
                     "{} is still a voter; repeat the drain once the node has joined the group, or run {remove}",
                     peer.short()

@@ -180,7 +180,7 @@ impl<'a> Pursuit<'a> {
 
 /// The failure for a member that cannot retire, because it is sick.
 pub(super) fn does_not_run(group: &str, peer: PeerId, why: &str) -> Failure {
-    let remove = suggest("group remove {} {}", &[group, &peer.short()]);
+    let remove = suggest("group remove {} {}", &[group, &peer.to_string()]);
     Failure::Impossible(format!(
         "the replica of {} does not run ({why}); stop that node, and run {remove}",
         peer.short()

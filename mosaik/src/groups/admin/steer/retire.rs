@@ -173,7 +173,7 @@ impl Retirement<'_> {
         if !peer_table.own_writers().has(&self.group) {
             return Ok(outcome(&status));
         }
-        let remove = suggest("group remove {} {}", &[self.pursuit.name, &me.short()]);
+        let remove = suggest("group remove {} {}", &[self.pursuit.name, &me.to_string()]);
         if peer_table.own_writers().is_shut_down() {
             let why =
                 format!("the node has shut down before its removal was confirmed; run {remove}");
