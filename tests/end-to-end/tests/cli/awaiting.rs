@@ -69,7 +69,10 @@ async fn restore_follows_late_groups_and_lifts_only_at_its_end() {
         parent.when().online().await;
         node.groups().join::<Counter>("child");
     });
-    new.check(&["restore", dir], 0, "no longer awaits");
+    let restore = advised(&new.nodes, Code::AwaitsRestore, "restore DIR").await;
+    let restore = restore.replace("DIR", dir);
+    new.check(&Vec::from_iter(restore.split(' ')), 0, "no longer awaits");
+    until_green(&new.nodes, &[]).await;
     for (name, count) in [("child", 1), ("first", 12), ("unsaved", 0), ("later", 0)] {
         assert_eq!(new.add(name, 0).await, count, "{name}");
     }

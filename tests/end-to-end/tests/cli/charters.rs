@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use mosaik::{groups::GroupError, *};
-use mosaik_tests::{loopback, machines::Counter, node, within};
+use mosaik::{groups::GroupError, insight::Code, *};
+use mosaik_tests::{Wait, loopback, machines::Counter, node, within};
 
 use crate::{
     operating::run,
+    remedies::{advised, charter_of, until_green},
+    site::Site,
     terminal::{Mosaik, World},
 };
 
@@ -81,4 +83,57 @@ async fn operator_ends_and_resumes_charter() {
     assert_eq!(code, 0, "{notes:#?}");
     within(second.when().online()).await;
     assert_eq!(within(second.execute(1)).await.unwrap(), 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn remedy_ends_a_charter_of_a_group_named_like_an_option() {
+    const NAME: &str = "-counts";
+    let mut kept = Site::new(World::new("founded twice"));
+    let mut ended = Site::new(World {
+        network: kept.world.network.clone(),
+        ..World::new("elsewhere")
+    });
+    let mut members: Vec<Group<Counter>> = Vec::new();
+    for site in [&mut kept, &mut ended] {
+        for _ in 0..3 {
+            let node = site.add_node(site.durable()).await;
+            members.push(node.groups().builder(NAME).founders(3).join());
+        }
+    }
+    for member in &members {
+        within(member.execute(1)).await.unwrap();
+    }
+    let charter = charter_of(&ended.nodes[0], NAME).await;
+    let stranger = ended.nodes[0].local().addr();
+    kept.nodes[0].discovery().sync_with(stranger).await.unwrap();
+
+    let nodes = [&kept.nodes[..], &ended.nodes[..]].concat();
+    let end = advised(&nodes, Code::FoundedTwice, "group end").await;
+    let end = end.replace("ID", &charter);
+    let ticket = kept.nodes[0].local().ticket().to_string();
+    let follow = |options: &[&str]| {
+        let (start, name) = end.split_once(" -- ").unwrap();
+        let mut args = Vec::from_iter(start.split(' '));
+        args.extend_from_slice(&["--network", &kept.world.network, "--bootstrap", &ticket]);
+        args.extend_from_slice(&["--offline", "--bind", "127.0.0.1:0"]);
+        args.extend_from_slice(options);
+        args.extend_from_slice(&["--", name]);
+        run(Mosaik::start(&kept.world, &args))
+    };
+    let (_, _, notes) = follow(&[]).await;
+    assert!(notes.concat().contains("before any `--`"), "{notes:#?}");
+    // The leader refuses until it has met the other charter.
+    Wait::DEFAULT
+        .until_async(async || follow(&["--yes"]).await.1 == 0)
+        .await;
+    let refused = within(members[3].execute(1)).await;
+    assert!(
+        matches!(refused, Err(GroupError::Superseded)),
+        "{refused:?}"
+    );
+    for node in &ended.nodes {
+        within(node.shutdown()).await;
+    }
+    until_green(&kept.nodes, &[]).await;
 }

@@ -9,10 +9,11 @@ use mosaik::{
     keyed::Keyed,
     outbox::{Inbox, KeyedOutbox},
 };
-use mosaik_tests::{extends, loopback, within};
+use mosaik_tests::{Wait, extends, loopback, within};
 
 use crate::{
-    remedies::{advised, until_green},
+    operating::run,
+    remedies::{advised, charter_of, until_green},
     site::Site,
     terminal::{Mosaik, World},
     value,
@@ -495,4 +496,48 @@ async fn key_on_a_former_host_does_not_block_a_backup() {
         "1 group(s)",
     )
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn remedies_merge_two_directories() {
+    let mut host = KeyHost::new(|it| it.tags(["purses"])).await;
+    let apart = loopback(&host.world.network).data_dir(host.path("apart"));
+    let stranger = host.site.add_node(apart.tags(["purses"])).await;
+    for node in &host.nodes {
+        let purses = Purse::keyed(node);
+        purses.create(7).await.unwrap();
+        purses.get(7).books().await.unwrap();
+    }
+    let charter = charter_of(&stranger, "keys:purse").await;
+    let first = host.nodes[0].local().addr();
+    stranger.discovery().sync_with(first).await.unwrap();
+
+    let end = advised(&host.nodes, Code::FoundedTwice, "group end").await;
+    let end = end.replace("ID", &charter) + " --yes";
+    // The leader refuses until it has met the other charter.
+    Wait::DEFAULT
+        .until_async(async || run(host.start(&end)).await.1 == 0)
+        .await;
+    let adopt = advised(&host.nodes, Code::KeysForeign, "keyed adopt").await;
+    host.check(&adopt, 0, "adopted: 1").await;
+    let forget = advised(&host.nodes, Code::KeySetAside, "keyed forget").await;
+    host.check(&forget, 0, "forgotten").await;
+    until_green(&host.nodes, &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn remedy_deletes_a_key_that_the_backup_lacks() {
+    let old = KeyHost::new(|it| it.tags(["purses"])).await;
+    let dir = old.path("backup");
+    Purse::keyed(&old.nodes[0]).create(1).await.unwrap();
+    old.check(&format!("backup {dir} --skip purse/1"), 0, "1 group(s)")
+        .await;
+    let new = KeyHost::new(|it| it.tags(["purses"])).await;
+    new.check(&format!("restore {dir}"), 0, "was not restored")
+        .await;
+    let delete = advised(&new.nodes, Code::KeyUnhosted, "keyed delete").await;
+    new.check(&delete, 0, "deleted").await;
+    until_green(&new.nodes, &[]).await;
 }

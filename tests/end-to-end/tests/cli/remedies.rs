@@ -22,6 +22,16 @@ pub(crate) async fn advised(nodes: &[Network], code: Code, start: &str) -> Strin
         .await
 }
 
+/// The charter that a node holds, as `--charter` takes it.
+pub(crate) async fn charter_of(node: &Network, group: &str) -> String {
+    let report = node.groups().report(group).await.unwrap();
+    let own = report
+        .answers()
+        .find(|member| member.peer == node.local().id());
+    let charter = own.and_then(|member| member.charter).unwrap();
+    format!("{:032x}", u128::from_be_bytes(charter))
+}
+
 /// Waits until the nodes are ready, and have no problems apart from the `lasting` kinds.
 pub(crate) async fn until_green(nodes: &[Network], lasting: &[Code]) {
     // The disk belongs to the machine that runs the test.

@@ -3,8 +3,8 @@
 use std::{
     collections::BTreeSet,
     sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -12,8 +12,8 @@ use std::{
 use futures::future::{join, join_all};
 use mosaik::{
     Group, Network, PeerId,
-    groups::{Durability, GroupBuilder, Preference, SteerError, Steered},
-    insight::Code,
+    groups::{Durability, GroupBuilder, Lead, Preference, SteerError, Steered},
+    insight::{Code, Severity},
     sim::{self, Conditions, Host},
 };
 use mosaik_tests::{Simulation, groups::rests, loopback, machines::Counter, until, within};
@@ -627,4 +627,48 @@ async fn remedy_gives_a_new_member_the_vote_of_a_missing_voter() {
     let args = Vec::from_iter(line.split(' ').chain(["--key", KEY]));
     check(&world, &members[0], &args, 0).await;
     until_green(&new, &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn remedy_moves_the_lead_from_a_failing_task() {
+    /// The number of failures after which a voter is unfit to lead.
+    const TOLERATED: u32 = 3;
+    static RUNS: [AtomicU32; 3] = [const { AtomicU32::new(0) }; 3];
+    /// Until this is set, the task fails on all members.
+    static ONLY_BROKEN: OnceLock<usize> = OnceLock::new();
+    let world = World::new("failing task");
+    let members = start(&world, 3).await;
+    for (at, member) in members.iter().enumerate() {
+        let task = member.group.lead(move |lead| async move {
+            if RUNS[at].fetch_add(1, Relaxed) >= TOLERATED {
+                // Otherwise the unfit voters take turns, with or without the command.
+                Lead::control(&lead).excuse_failure();
+            }
+            let works = ONLY_BROKEN.get().is_some_and(|broken| *broken != at);
+            anyhow::ensure!(works, "no database");
+            Ok(())
+        });
+        task.detach();
+    }
+    until(|| RUNS.iter().all(|runs| runs.load(Relaxed) >= TOLERATED)).await;
+    let leader = || {
+        members
+            .iter()
+            .position(|member| member.group.is_leader())
+            .unwrap()
+    };
+    let nodes = Vec::from_iter(members.iter().map(|member| member.network.clone()));
+    let broken = leader();
+    let transfer = advised(&nodes[broken..=broken], Code::TaskFailed, "group transfer").await;
+    ONLY_BROKEN.set(broken).unwrap();
+    let args = Vec::from_iter(transfer.split(' ').chain(["--key", KEY]));
+    check(&world, &members[0], &args, 0).await;
+
+    // A member without a turn remembers its failures, as a risk.
+    let problems = || nodes.iter().flat_map(|node| node.health().problems);
+    until(|| problems().all(|problem| problem.severity == Severity::Risk)).await;
+    until_green(&nodes, &[Code::TaskFailed]).await;
+    let successor = leader();
+    until_green(&nodes[successor..=successor], &[]).await;
 }

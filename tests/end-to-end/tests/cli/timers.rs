@@ -2,10 +2,16 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use mosaik::Ctx;
+use mosaik::{Ctx, insight::Code};
 use mosaik_tests::{node, within};
 
-use crate::{operating::run, terminal::World};
+use crate::{
+    operating::run,
+    remedies::{advised, until_green},
+    site::Site,
+    terminal::World,
+    value,
+};
 
 /// A time in the year 2096, in milliseconds.
 const LATER: u64 = 4_000_000_000_000;
@@ -80,4 +86,43 @@ async fn timers_are_listed_in_order_and_need_the_key() {
             failed
         );
     }
+}
+
+#[mosaik::group(name = "snoozer")]
+#[derive(Default)]
+struct Snoozer {
+    rung: u64,
+}
+
+#[mosaik::group]
+impl Snoozer {
+    #[command]
+    fn arm(&mut self, ctx: &Ctx, bell: u64) {
+        Self::timers(ctx).ring(bell).at(UNIX_EPOCH);
+    }
+
+    #[command]
+    fn disarm(&mut self, ctx: &Ctx, bell: u64) -> bool {
+        Self::timers(ctx).ring(bell).cancel()
+    }
+
+    #[timer]
+    fn ring(&mut self, ctx: &Ctx, bell: u64) {
+        self.rung += 1;
+        Self::timers(ctx).ring(bell).at(UNIX_EPOCH);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn remedy_finds_the_key_of_a_looping_timer() {
+    let mut site = Site::new(World::new("timer loop"));
+    let snoozer = Snoozer::join(&site.add_node(site.builder()).await);
+    within(snoozer.arm(7)).await.unwrap();
+    let list = advised(&site.nodes, Code::TimerLoop, "group timers").await;
+    let args = Vec::from_iter(list.split(' ').chain(["--json"]));
+    let (timers, ..) = run(site.command(&args)).await;
+    let bell = value(&timers[0])["key"].as_u64().unwrap();
+    assert!(within(snoozer.disarm(bell)).await.unwrap());
+    until_green(&site.nodes, &[]).await;
 }

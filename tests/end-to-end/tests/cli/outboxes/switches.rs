@@ -5,10 +5,12 @@ use std::time::Duration;
 use mosaik::{
     Ctx, Group,
     groups::{Application, DeclaredGroup, Upgrade},
+    insight::Code,
 };
 use mosaik_tests::within;
 
 use super::Banks;
+use crate::remedies::until_green;
 
 mod old {
     use super::*;
@@ -129,4 +131,22 @@ async fn newer_program_restores_a_backup_between_switches() {
         .has("b1: already restored");
     assert_eq!(new.settled().await, [-11, 9]);
     assert_eq!(within(loan.claim()).await.unwrap(), (700, true));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn remedy_opens_an_outbox_that_drops_messages() {
+    let site = Banks::new(0).await;
+    let bank = old::BankGroup::from(site.join("b0"));
+    within(bank.pay(1)).await.unwrap();
+    site.upgrade("b0", Upgrade::Hold).await;
+    site.nodes[0].shutdown().await;
+
+    let site = Banks::within(site.site.world, 2, false).await;
+    site.pay(0, 10).await;
+    site.follow(Code::MessagesDropped, "group upgrade", "")
+        .await;
+    site.pay(0, 100).await;
+    assert_eq!(site.settled().await, [-111, 100]);
+    until_green(&site.nodes, &[Code::MessagesDropped]).await;
 }

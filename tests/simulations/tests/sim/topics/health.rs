@@ -11,7 +11,7 @@ use mosaik::{
     },
     sim::{Damage, World},
     streams::Job,
-    topics::{AppendError, DurableTopic, TopicBuilder},
+    topics::{AppendError, DurableTopic, TopicBuilder, operator::Operator},
 };
 use mosaik_tests::{Fleet, Observed, Simulation, Wait, extends};
 
@@ -383,5 +383,30 @@ fn plain_topic_with_the_name_of_a_feed_stays_a_topic() {
         assert_eq!(status.groups[0].workers, []);
         assert_eq!(status.consumers[0].topic, name);
         assert!(!node.explain().to_string().contains("feeds the share"));
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn lower_limit_ends_the_refusals_of_a_full_disk() {
+    with_topic::<Lossy>(1, async |site, app| {
+        let operator = Operator::new(app.groups());
+        let retain = async |bytes: u64| {
+            let from = operator.get("health.lossy").await.unwrap().limits;
+            let mut to = from;
+            to.retain_bytes = bytes;
+            operator.set_limits("health.lossy", from, to).await.unwrap();
+        };
+        retain(16 << 20).await;
+        // A member leaves 256 MiB free, and room for 32 segments, whose size follows the limit.
+        site.hosts[0].disk().set_capacity(Some(288 << 20));
+        let producer = Lossy::producer(app);
+        while producer.send(Lossy(secret().repeat(30))).await.is_ok() {}
+        site.expect(Fault, Alert::TopicFull, "no majority can write")
+            .await;
+        assert!(site.healths().contains("topic limits --retain-bytes SIZE"));
+        retain(64 << 10).await;
+        site.until_sound().await;
+        send_lossy(app, 10).await;
     });
 }
