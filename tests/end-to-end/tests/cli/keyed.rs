@@ -523,6 +523,11 @@ async fn remedies_merge_two_directories() {
     host.check(&adopt, 0, "adopted: 1").await;
     let forget = advised(&host.nodes, Code::KeySetAside, "keyed forget").await;
     host.check(&forget, 0, "forgotten").await;
+    // Until its next call, a client of the ended history waits up to a minute for those members.
+    let purse = Purse::keyed(&stranger).get(7);
+    Wait::secs(120)
+        .until_async(async || purse.books().await.is_ok())
+        .await;
     until_green(&host.nodes, &[]).await;
 }
 
