@@ -334,7 +334,7 @@ impl RaftMachine {
         let unheard = self
             .applier
             .recorder()
-            .panics(|panics| panics.first_unheard(&runs, build));
+            .panics(|panics| panics.last_unheard(&runs, build));
         let contradicted = taken.stray_completion.max(unheard);
         if contradicted > taken.imported {
             also.push(log_metadata::contradicts(contradicted));

@@ -201,14 +201,14 @@ impl Panics {
         self.doubted().unwrap_or(self.next)
     }
 
-    /// The first entry with a panic that has no record, and that a run of another build may have answered.
-    pub(crate) fn first_unheard(&self, runs: &Runs, own: Build) -> Option<u64> {
+    /// The last entry with a panic that has no record, and that a run of another build may have answered.
+    pub(crate) fn last_unheard(&self, runs: &Runs, own: Build) -> Option<u64> {
         let unrecorded = self
             .records
             .iter()
             .filter(|record| record.stage == Stage::Private);
         let mut indices = unrecorded.map(|record| record.place.index);
-        indices.find(|index| runs.at(*index).iter().any(|run| run.build != own))
+        indices.rfind(|index| runs.at(*index).iter().any(|run| run.build != own))
     }
 
     /// Records the member whose result a round about `place` lacks.

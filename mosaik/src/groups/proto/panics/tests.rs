@@ -207,8 +207,8 @@ fn peer_of_the_same_build_outlasts_an_orderly_stop() {
     // A recovery replays the log, and has nobody to ask.
     let mut panics = Panics::default();
     panics.raise(PLACE, String::new());
-    assert_eq!(panics.first_unheard(&runs, OLD), Some(PLACE.index));
-    assert_eq!(panics.first_unheard(&runs, NEW), None);
+    assert_eq!(panics.last_unheard(&runs, OLD), Some(PLACE.index));
+    assert_eq!(panics.last_unheard(&runs, NEW), None);
 }
 
 #[test]
