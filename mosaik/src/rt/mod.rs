@@ -32,6 +32,7 @@ mod stream;
 mod tasks;
 #[cfg(test)]
 mod testing;
+mod wake_gate;
 pub(crate) mod watch;
 
 use std::{
@@ -64,6 +65,7 @@ pub(crate) use tasks::Tasks;
 #[cfg(test)]
 pub(crate) use testing::{PrintOnPanic, at_every_change, simulated};
 pub(crate) use tokio::time::{Instant, error::Elapsed};
+pub(crate) use wake_gate::WakeGate;
 
 /// Locks `mutex`, ignoring poisoning. Use only for state that is consistent at every point.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

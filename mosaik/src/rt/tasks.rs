@@ -3,7 +3,15 @@
 //! A task finds its set with [`Tasks::current`]. This lets a library such as openraft spawn tasks
 //! into its caller's set.
 
-use std::{future::Future, sync::Arc};
+use std::{
+    future::{Future, poll_fn},
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    task::Poll,
+};
 
 use futures::{FutureExt as _, future::BoxFuture};
 use tokio::{
@@ -16,6 +24,7 @@ use tokio_util::{
 };
 use tracing::Instrument as _;
 
+use super::WakeGate;
 #[cfg(any(test, feature = "sim"))]
 use super::machine::Process;
 
@@ -23,6 +32,9 @@ tokio::task_local! {
     /// The set of the running task, or the set entered with `Tasks::scope`.
     static CURRENT: Tasks;
 }
+
+/// The number of cancellations that are still waking their tasks.
+static CANCELLING: AtomicUsize = AtomicUsize::new(0);
 
 /// Spawns tasks that end with the network they belong to.
 #[derive(Clone, Debug)]
@@ -111,7 +123,7 @@ impl Tasks {
         let task = async move {
             tokio::select! {
                 biased;
-                () = token.cancelled() => {}
+                () = until_cancelled(&token) => {}
                 () = future => {}
             }
             // Drop the tokens last, so that enclosing sets count the task until its future is
@@ -160,7 +172,9 @@ impl Tasks {
 
     /// Ends all tasks at their next await.
     pub(crate) fn cancel(&self) {
+        CANCELLING.fetch_add(1, Ordering::SeqCst);
         self.token.cancel();
+        CANCELLING.fetch_sub(1, Ordering::SeqCst);
     }
 
     /// Completes once the set is cancelled.
@@ -179,6 +193,20 @@ impl Tasks {
     pub(crate) fn len(&self) -> usize {
         self.tracker.len()
     }
+}
+
+/// Like [`CancellationToken::cancelled`], but a poll usually takes no lock.
+async fn until_cancelled(token: &CancellationToken) {
+    let mut gate = WakeGate::default();
+    let mut cancelled = pin!(token.cancelled());
+    poll_fn(|cx| {
+        // A cancelled sibling can wake this task before the token does, and the task must not run again.
+        if CANCELLING.load(Ordering::SeqCst) > 0 && token.is_cancelled() {
+            return Poll::Ready(());
+        }
+        gate.poll(cx, |cx| cancelled.as_mut().poll(cx))
+    })
+    .await;
 }
 
 #[cfg(test)]

@@ -293,7 +293,7 @@ async fn next_answer(mut answers: ResultReader<'_>) -> Option<(Answered, ResultR
         Some(next) => next,
         None => answers.answer().await,
     };
-    while let Ok(Ok(_)) = &last {
+    while matches!(last, Ok(Ok(_))) && !answers.window.is_empty() {
         match answers.answer().now_or_never() {
             Some(next @ Ok(Ok(_))) => last = next,
             next => {

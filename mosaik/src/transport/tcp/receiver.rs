@@ -4,6 +4,7 @@ use std::{
     convert::Infallible,
     future::poll_fn,
     io,
+    pin::pin,
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -39,6 +40,8 @@ pub(crate) struct Receiver {
     repeated: u64,
     dial_at: Instant,
     state: State,
+    /// Guards the QUIC stream from an upgrade until the fallback.
+    idle_half: Option<rt::WakeGate>,
 }
 
 enum State {
@@ -64,6 +67,7 @@ impl Receiver {
             repeated: 0,
             dial_at: rt::now(),
             state: State::Quic,
+            idle_half: None,
         }
     }
 
@@ -91,10 +95,17 @@ impl Receiver {
             // A caller with a small buffer expects little data.
             let ahead = buffer.capacity().clamp(READ_AHEAD.0, READ_AHEAD.1);
             self.input.reserve(ahead);
+            let frames = async {
+                let read = pin!(self.half.read_up_to(&mut self.input, ahead));
+                match &mut self.idle_half {
+                    Some(gate) => gate.pass(read).await,
+                    None => read.await,
+                }
+            };
             tokio::select! {
                 biased;
                 len = poll_fn(|cx| self.state.poll_read(cx, buffer, self.route.as_deref())) => return Ok(len),
-                read = self.half.read_up_to(&mut self.input, ahead) => if read? == 0 {
+                read = frames => if read? == 0 {
                     return Ok(0);
                 },
             }
@@ -111,6 +122,7 @@ impl Receiver {
     /// Asks the peer to stop sending.
     pub(crate) fn stop(&mut self, code: CloseCode) {
         self.half.stop(code);
+        self.idle_half = None;
         self.state = State::Quic;
     }
 
@@ -144,10 +156,14 @@ impl Receiver {
                 let failed = State::Failed { received: 0 };
                 if let State::Connected(reader) = std::mem::replace(&mut self.state, failed) {
                     self.state = State::Tcp(reader);
+                    // A simulated stream forgets its waker when a read is cancelled.
+                    let keeps_waker = matches!(self.half, RecvHalf::Iroh(_));
+                    self.idle_half = keeps_waker.then(rt::WakeGate::default);
                 }
             }
             (Frame::Fallback { confirmed }, Some(received)) if confirmed <= received => {
                 self.repeated = received - confirmed;
+                self.idle_half = None;
                 self.state = State::Quic;
             }
             _ => return Err(LinkError::Stream(CloseCode::Malformed)),

@@ -19,6 +19,7 @@ const CONFIRM_BYTES: u64 = 512 * 1024;
 
 pub(super) struct SocketReader {
     socket: Socket,
+    reads: rt::WakeGate,
     received: u64,
     confirmed: u64,
     /// The part of the last confirmation that is not written. `None` once it is flushed.
@@ -30,6 +31,7 @@ impl SocketReader {
     pub(super) fn new(socket: Socket) -> Self {
         Self {
             socket,
+            reads: rt::WakeGate::default(),
             received: 0,
             confirmed: 0,
             confirmation: None,
@@ -51,7 +53,8 @@ impl SocketReader {
         while self.poll_confirm(cx, false)?.is_ready() {}
         let mut total = 0;
         while buffer.len() < buffer.capacity() {
-            let input = match self.socket.stream.as_mut().poll_fill_buf(cx) {
+            let stream = self.socket.stream.as_mut();
+            let input = match self.reads.poll(cx, |cx| stream.poll_fill_buf(cx)) {
                 Poll::Ready(Ok(input)) if !input.is_empty() => input,
                 // A failed socket fails the next read too.
                 _ if total > 0 => break,

@@ -19,6 +19,7 @@ const MAX_CHUNKS: usize = 64;
 
 pub(super) struct SocketWriter {
     socket: Socket,
+    reads: rt::WakeGate,
     data: Unconfirmed,
     /// Whether the kernel has taken all data.
     is_flushed: bool,
@@ -44,6 +45,7 @@ impl SocketWriter {
         let timeout = 3 * CONFIRM_DELAY + 4 * rtt;
         Self {
             socket,
+            reads: rt::WakeGate::default(),
             data: Unconfirmed::default(),
             is_flushed: true,
             confirmation: Vec::new(),
@@ -136,7 +138,8 @@ impl SocketWriter {
             if let Some(offset) = self.confirmation.first_chunk() {
                 break u64::from_le_bytes(*offset);
             }
-            let input = ready!(self.socket.stream.as_mut().poll_fill_buf(cx))?;
+            let stream = self.socket.stream.as_mut();
+            let input = ready!(self.reads.poll(cx, |cx| stream.poll_fill_buf(cx)))?;
             if input.is_empty() {
                 return Poll::Ready(Err(ErrorKind::UnexpectedEof.into()));
             }
