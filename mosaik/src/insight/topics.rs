@@ -175,7 +175,7 @@ fn of_topic(subject: &Subject, topic: &TopicStatus, entries: &[Entry], found: &m
             subject
                 .fault(
                     Code::TopicFull,
-                    format!("it refuses datums, because {why}"),
+                    Sentence::decode(&format!("it refuses datums, because {why}")),
                     remedy,
                 )
                 .raising(Alert::TopicFull),

@@ -19,7 +19,7 @@ use crate::{
         facts::GroupInner,
         layer::{Caller, Responder},
     },
-    id::{GroupId, PeerId, keyed::MAX_HOSTED},
+    id::{GroupId, PeerId, Sentence, keyed::MAX_HOSTED},
     insight::KeyHost,
     keyed::{
         access::{Access, Answer, Question, SILENCE},
@@ -97,7 +97,7 @@ impl Host {
             .raising(Alert::KeysStuck)
     }
 
-    pub(super) fn risk(&self, code: Code, cause: String, remedy: &str) -> Problem {
+    pub(super) fn risk(&self, code: Code, cause: impl Into<Sentence>, remedy: &str) -> Problem {
         self.subject().risk(code, cause, remedy)
     }
 
@@ -282,11 +282,9 @@ impl KeyHost for Host {
                 problems.push(self.fault(Code::KeySetAside, cause, &remedy));
             }
             problems.extend(held.failure.as_ref().map(|why| {
-                self.risk(
-                    Code::KeyPending,
-                    format!("`{}`: {why}", self.access.name(key)),
-                    &self.watch_advice(),
-                )
+                let name = Sentence::from(format!("`{}`: ", self.access.name(key)));
+                let cause = name.then(Sentence::decode(why));
+                self.risk(Code::KeyPending, cause, &self.watch_advice())
             }));
         }
         if problems.len() > MAX_PROBLEMS {

@@ -149,18 +149,15 @@ impl Report {
         }
         let mut problems = late.into_iter().filter_map(|(problem, _)| problem);
         self.problems.extend(problems.by_ref().take(MAX_NAMED));
-        self.problems.extend(problems.next().map(|next| Problem {
-            cause: format!(
-                "its outbox `{}` has {} more lane(s) with a problem",
-                all.name,
-                problems.count() + 1
-            ),
-            remedy: format!(
-                "{} shows all lanes",
-                suggest("outbox list {}", &[&subject.name])
-            ),
-            ..next
-        }));
+        if let Some(next) = problems.next() {
+            let name = &all.name;
+            let count = problems.count() + 1;
+            let cause = format!("its outbox `{name}` has {count} more lane(s) with a problem");
+            let list = suggest("outbox list {}", &[&subject.name]);
+            let mut more = subject.risk(next.code, cause, &format!("{list} shows all lanes"));
+            more.severity = next.severity;
+            self.problems.push(more.raising(next.alert));
+        }
     }
 
     /// Whether only a command or a task can change the report.
@@ -269,6 +266,7 @@ fn problem(
         Code::OutboxDown => Alert::OutboxDown,
         _ => Alert::OutboxStuck,
     };
+    // A receiver's error may hold a user's text, so this cause is not searched for ids.
     let cause = format!("its {outbox}");
     let problem = match alert {
         Alert::OutboxLags => subject.risk(code, cause, &remedy),
