@@ -2,7 +2,9 @@
 //!
 //! Protocols and errors know only ids. A [`Sentence`] records where they stand, and gets its names where it leaves the library.
 
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{cmp::Ordering, collections::BTreeMap, fmt, sync::Arc};
+
+use serde::{Deserialize, Serialize};
 
 use super::{PeerId, SHORT_LEN};
 use crate::compact::VecSet;
@@ -97,6 +99,34 @@ impl Sentence {
         // The offsets may come from a peer.
         let offsets = self.id_offsets.iter();
         offsets.filter_map(move |&at| Some((at, self.text.get(at..)?.get(..SHORT_LEN)?)))
+    }
+}
+
+/// The offsets of a [`Sentence`] in a status. All values are equal, because users see only the text.
+#[derive(Clone, Debug, Default, Eq, Serialize, Deserialize)]
+pub(crate) struct IdOffsets(pub(crate) Option<Vec<usize>>);
+
+impl IdOffsets {
+    pub(crate) fn is_none(&self) -> bool {
+        self.0.is_none()
+    }
+}
+
+impl PartialEq for IdOffsets {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl PartialOrd for IdOffsets {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for IdOffsets {
+    fn cmp(&self, _: &Self) -> Ordering {
+        Ordering::Equal
     }
 }
 

@@ -56,7 +56,7 @@ fn shared_problem_appears_once_with_names() {
     let released = &mut survey.nodes[0].status.as_mut().unwrap().health.problems[0];
     released.code = serde_json::from_str("\"of_another_version\"").unwrap();
     released.remedy = "hope".into();
-    released.id_offsets = None;
+    released.id_offsets.0 = None;
     let [found] = &survey.problems()[..] else {
         panic!("{:?}", survey.problems())
     };
@@ -69,6 +69,9 @@ fn shared_problem_appears_once_with_names() {
 fn cause_is_searched_for_ids_only_without_offsets() {
     let cause = Sentence::about("0303030303 fails on ", peer(3), "");
     let problem = Subject::default().risk(crate::status::Code::CallsFail, cause, "");
+    let mut bare = problem.clone();
+    bare.id_offsets.0 = None;
+    assert!(bare == problem && bare.cmp(&problem).is_eq());
     let own = serde_json::json!(problem);
     assert_eq!(own["cause"], "0303030303 fails on 0303030303");
     assert_eq!(own["id_offsets"], serde_json::json!([20]));

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{code::Code, text::escaped};
-use crate::id::{Labeller, Sentence, TOPIC_PREFIX};
+use crate::id::{IdOffsets, Labeller, Sentence, TOPIC_PREFIX};
 
 /// Whether a node should get work, and what is wrong with it. Returned by [`Network::health`](crate::Network::health).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,8 +39,8 @@ pub struct Problem {
     /// The kind of the problem. Unlike the texts, it is stable.
     pub code: Code,
     /// Where `cause` has short ids. Versions up to 0.1.3 send none, and a cause with names has none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) id_offsets: Option<Vec<usize>>,
+    #[serde(skip_serializing_if = "IdOffsets::is_none")]
+    pub(crate) id_offsets: IdOffsets,
 }
 
 /// The alert rule of the book that reports a [`Problem`]. The rule's name is `Mosaik`, followed by the variant's name.
@@ -172,7 +172,7 @@ impl Subject {
             severity: Severity::Risk,
             subject: self.clone(),
             cause: cause.text,
-            id_offsets: Some(cause.id_offsets),
+            id_offsets: IdOffsets(Some(cause.id_offsets)),
             remedy: remedy.into(),
             blocks_readiness: false,
             alert: Alert::General,
@@ -183,12 +183,12 @@ impl Subject {
 
 impl Problem {
     pub(crate) fn sentence(&self) -> Sentence {
-        Sentence::from_fields(&self.cause, self.id_offsets.as_deref())
+        Sentence::from_fields(&self.cause, self.id_offsets.0.as_deref())
     }
 
     pub(crate) fn name_peers(&mut self, label: Labeller<'_>) {
         self.cause = self.sentence().render(label);
-        self.id_offsets = None;
+        self.id_offsets = IdOffsets(None);
     }
 
     /// Gives the problem to a rule of its own.

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     compact::{VecMap, VecSet},
-    id::{GroupKind, Sentence, keyed},
+    id::{GroupKind, IdOffsets, Sentence, keyed},
 };
 
 /// If more keys have one kind of problem, their problems fold.
@@ -108,7 +108,7 @@ impl KeyedNames {
             let cause = Sentence::from(summary).then(first.sentence());
             let folded = Problem {
                 cause: cause.text,
-                id_offsets: Some(cause.id_offsets),
+                id_offsets: IdOffsets(Some(cause.id_offsets)),
                 subject: Subject::new(Kind::Group, &line),
                 ..first
             };

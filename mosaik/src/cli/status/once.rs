@@ -147,13 +147,24 @@ fn print(text: &str) -> anyhow::Result<Reader> {
     }
 }
 
-fn as_json(survey: &Survey) -> Value {
+pub(super) fn as_json(survey: &Survey) -> Value {
     let mut json = json!({ "problems": survey.problems(), "nodes": survey.nodes });
+    remove_offsets(&mut json);
     let mut needs = survey.needs(|_| true);
     for (index, node) in survey.nodes.iter().enumerate() {
         json["nodes"][index]["needed_for"] = needs.remove(&node.peer).into();
     }
     json
+}
+
+/// Removes the field that tells other nodes where a cause mentions peers.
+fn remove_offsets(json: &mut Value) {
+    if let Value::Object(fields) = json {
+        fields.retain(|name, _| name != "id_offsets");
+        fields.values_mut().for_each(remove_offsets);
+    } else if let Value::Array(items) = json {
+        items.iter_mut().for_each(remove_offsets);
+    }
 }
 
 pub(super) fn as_text(survey: &Survey, max_rows: usize) -> String {

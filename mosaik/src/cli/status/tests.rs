@@ -255,3 +255,15 @@ fn wrapping_never_breaks_a_command() {
         );
     }
 }
+
+#[test]
+fn json_has_causes_without_their_offsets() {
+    use crate::status::{Missing, Obstacle};
+
+    let mut topic = producer("t", 0, 0);
+    topic.waits = Some(Missing::new(Obstacle::Absent, "nobody listens"));
+    let nodes = vec![node(1, |status| status.producers.push(topic))];
+    let json = super::once::as_json(&Survey { nodes }).to_string();
+    assert!(json.contains("nobody listens"), "{json}");
+    assert!(!json.contains("id_offsets"), "{json}");
+}

@@ -228,7 +228,7 @@ impl Folder<'_> {
         };
         edge.missing.get_or_insert_with(|| Missing {
             cause: missing.sentence().render(&|id| self.tracker.label_of(id)),
-            id_offsets: None,
+            id_offsets: Default::default(),
             ..missing.clone()
         });
         let reported = worst(self.problems, edge.verb.kind(), |name, nodes| {
@@ -334,7 +334,11 @@ impl Edge {
         let is_stopped = !matches!(outbox.flow, OutboxFlow::Flowing | OutboxFlow::Held);
         Self {
             lag: outbox.backlog,
-            missing: is_stopped.then(|| Missing::new(Obstacle::Other, outbox.to_string())),
+            missing: is_stopped.then(|| Missing {
+                obstacle: Obstacle::Other,
+                cause: outbox.to_string(),
+                ..Missing::default()
+            }),
             state: match outbox.severity {
                 Some(Severity::Fault) => State::Fault,
                 None if !is_stopped => State::Ok,
