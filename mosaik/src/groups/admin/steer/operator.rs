@@ -26,7 +26,7 @@ use crate::{
         supervisor::control::TaskControl,
     },
     id::{GroupId, PeerId},
-    status::suggest,
+    status::{suggest, text::escaped},
 };
 
 /// A group after a transfer, a removal or a drain.
@@ -52,7 +52,7 @@ pub enum SteerError {
     #[error("{}: {}", .0.short(), Unanswered::Unknown)]
     UnknownNode(PeerId),
     /// The node to remove is not in the group. Check its id.
-    #[error("{} is not a member of `{}`", .peer.short(), .group.escape_debug())]
+    #[error("{} is not a member of `{}`", .peer.short(), escaped(.group))]
     NotMember {
         /// The group's name.
         group: String,
@@ -68,7 +68,7 @@ pub enum SteerError {
         why: Refusal,
     },
     /// The change would cost the quorum, or would not last. The group keeps its voters.
-    #[error("`{}` refuses: {}", .group.escape_debug(), .why.replace(char::is_control, " "))]
+    #[error("`{}` refuses: {}", escaped(.group), .why.replace(char::is_control, " "))]
     Impossible {
         /// The group's name.
         group: String,
@@ -79,7 +79,7 @@ pub enum SteerError {
     #[error(
         "{} runs a version that cannot be steered; update it, or stop it and remove it from `{}`",
         .peer.short(),
-        .group.escape_debug()
+        escaped(.group)
     )]
     Outdated {
         /// The group's name.
@@ -90,7 +90,7 @@ pub enum SteerError {
     /// No attempt has succeeded within 30 seconds. The change may still take effect, and is safe to repeat.
     #[error(
         "`{}` has not confirmed the change, which is safe to repeat: {}",
-        .group.escape_debug(),
+        escaped(.group),
         .why.replace(char::is_control, " ")
     )]
     Unconfirmed {
@@ -120,7 +120,7 @@ pub enum SteerError {
 fn refuser(group: &str) -> String {
     match group {
         NO_GROUP => "the node".into(),
-        _ => format!("`{}`", group.escape_debug()),
+        _ => format!("`{}`", escaped(group)),
     }
 }
 
