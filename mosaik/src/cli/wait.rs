@@ -20,6 +20,7 @@ use crate::{
     id::{GroupId, PeerId, keyed::directory_name},
     network::Network,
     rt,
+    status::suggest,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -183,8 +184,9 @@ async fn compare(
         }
     }
     if digests.len() > 1 {
+        let verify = suggest("group verify {}", &[&report.name]);
         note(format_args!(
-            "{prefix}the members differ at version {version}, and no majority agrees; see `mosaik status`"
+            "{prefix}the members differ at version {version}, and no majority agrees; see {verify}"
         ));
     }
     Ok(None)

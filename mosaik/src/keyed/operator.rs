@@ -188,10 +188,13 @@ impl Operator {
                 .iter()
                 .any(|it| !it.others.is_empty())
         };
-        self.repeat(&|| {
-            async { wait_if(is_pending().await, "a host still follows another directory; if two directories run, end the charter of one") }.boxed()
-        })
-        .await?;
+        let directory = keyed::directory_name(&access.family);
+        let end = suggest("group end --charter ID {}", &[&directory]);
+        let why = format!(
+            "a host still follows another directory; if two directories run, {end} ends one"
+        );
+        self.repeat(&|| async { wait_if(is_pending().await, &why) }.boxed())
+            .await?;
         Ok(count)
     }
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::health::Severity;
+use super::{health::Severity, suggestion::suggest};
 
 /// Splits the name of a feed into the topic's group and the share. A feed is the volatile topic that carries a durable share's jobs.
 ///
@@ -129,9 +129,15 @@ impl TopicStatus {
             writeln!(f, "  takes no datums: {why}")?;
         }
         for option in &self.declared_lower {
+            let limits = match option.as_str() {
+                "retain_bytes" => suggest("topic limits --retain-bytes SIZE {}", &[&self.name]),
+                "remember" => suggest("topic limits --remember TIME {}", &[&self.name]),
+                "lag" => suggest("topic limits --lag drop-oldest {}", &[&self.name]),
+                _ => suggest("topic limits --retain TIME {}", &[&self.name]),
+            };
             writeln!(
                 f,
-                "  keeps more than this program's `{option}` asks; only an operator lowers a limit"
+                "  keeps more than this program's `{option}` asks; {limits} lowers a limit"
             )?;
         }
         for it in &self.readers {

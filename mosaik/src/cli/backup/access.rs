@@ -15,6 +15,7 @@ use crate::{
     id::{PeerId, keyed::directory_name},
     network::Network,
     rt,
+    status::suggest,
     topics::backup::Courier,
 };
 
@@ -120,10 +121,12 @@ impl Access {
         let report = network.groups().report(group).await;
         let report = report.map_err(|error| Failure::Passing(error.into()))?;
         if report.charters().len() > 1 {
-            let why = anyhow!("its members hold different charters; end one of them first");
+            let end = suggest("group end --charter ID {}", &[group]);
+            let why = anyhow!("its members hold different charters; {end} ends one");
             return Err(Failure::Passing(why));
         }
-        let mut why = anyhow!("it is not online; `mosaik status` says why");
+        let show = suggest("group show {}", &[group]);
+        let mut why = anyhow!("it is not online; {show} says why");
         if !self.is_for_import && report.answers().any(|it| it.awaits_restore()) {
             why = anyhow!("{}", Unavailable::AwaitsRestore);
         }

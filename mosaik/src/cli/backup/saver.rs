@@ -20,6 +20,7 @@ use crate::{
     id::{GroupId, PeerId},
     network::Network,
     outbox::operator::FieldKinds,
+    status::suggest,
 };
 
 #[derive(Clone, Copy)]
@@ -281,7 +282,8 @@ async fn open_stale(saver: Saver<'_>, group: &str) -> anyhow::Result<Exporting> 
     let report = saver.network.groups().report(group).await?;
     ensure!(
         report.charters().len() <= 1,
-        "its members hold different charters; end one of them first"
+        "its members hold different charters; {} ends one",
+        suggest("group end --charter ID {}", &[group])
     );
     ensure!(
         !report.answers().any(|it| it.awaits_restore()),

@@ -53,13 +53,14 @@ async fn get(network: &Network, args: &Get) -> anyhow::Result<()> {
     client.settle().await;
     let mut getting = Getting {
         args,
+        store,
         client,
         out: Printer::new(args.common.json),
         has_printed: false,
         resets: 0,
     };
     // A reading lives on one member. If the client moves to another member, the reading starts again.
-    while getting.read_store(store, field).await? == Ended::Lost {
+    while getting.read_store(field).await? == Ended::Lost {
         ensure!(
             args.watch || !getting.has_printed,
             "the output is incomplete, because the member has changed or has waited too long; try again"
@@ -86,6 +87,7 @@ enum Ended {
 
 struct Getting<'a> {
     args: &'a Get,
+    store: &'a str,
     client: DynamicClient,
     out: Printer,
     has_printed: bool,
@@ -94,7 +96,8 @@ struct Getting<'a> {
 }
 
 impl Getting<'_> {
-    async fn read_store(&mut self, store: &str, field: Option<&str>) -> anyhow::Result<Ended> {
+    async fn read_store(&mut self, field: Option<&str>) -> anyhow::Result<Ended> {
+        let store = self.store;
         let Response::Described(schema) = self.ask(&Request::Describe).await? else {
             bail!("the member does not describe `{store}`");
         };
@@ -191,8 +194,9 @@ impl Getting<'_> {
                     response => return Ok(response),
                 },
                 Err(GroupError::Unsupported(old)) => bail!(
-                    "{} runs a version of mosaik that does not serve `get`; update it, or export the store",
-                    old.peer.short()
+                    "{} runs a version of mosaik that does not serve `get`; update it, or use {}",
+                    old.peer.short(),
+                    suggest("group export {} FILE", &[self.store])
                 ),
                 Err(error) if self.args.watch && error.is_transient() => {
                     if !std::mem::replace(&mut is_noted, true) {

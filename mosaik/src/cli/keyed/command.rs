@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::Args;
 use serde_json::json;
 
@@ -21,8 +21,9 @@ use crate::{
         PeerId,
         keyed::{group_name, split},
     },
-    keyed::{KeyInfo, KeyPhase},
+    keyed::{KeyError, KeyInfo, KeyPhase},
     network::Network,
+    status::suggest,
 };
 
 pub(in crate::cli) const EXAMPLES: &str = "\
@@ -161,7 +162,15 @@ impl Command {
                 (operator.move_key(key, from, to).await, "moved")
             }
         };
-        result.with_context(|| format!("`{group}`"))?;
+        if let Err(error) = result {
+            let remedy = match error {
+                KeyError::Deleted => suggest("keyed forget {}", &[&group]),
+                KeyError::OtherDirectory => suggest("keyed adopt {}", &[name]),
+                KeyError::Undelivered(_) => suggest("keyed delete --force {}", &[&group]),
+                _ => return Err(error).context(format!("`{group}`")),
+            };
+            bail!("`{group}`: {error}: {remedy}");
+        }
         Ok(vec![match common.json {
             true => json!({ "group": group, "key": key, "result": outcome }).to_string(),
             false => format!("{}: {outcome}", printable(&group)),

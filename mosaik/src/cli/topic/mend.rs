@@ -13,6 +13,7 @@ use super::{
 };
 use crate::{
     cli::output::{self, Output, note, print},
+    status::suggest,
     topics::operator::{ConsumerView, DeadLetter, Operator, Place, TopicLimits},
 };
 
@@ -263,7 +264,8 @@ impl Mender<'_> {
         };
         ensure!(
             !lost.is_empty(),
-            "some node has each segment, so nothing is given up; verify the topic to find unnoticed damage"
+            "some node has each segment, so nothing is given up; {} looks for unnoticed damage",
+            suggest("topic verify {}", &[&self.topic])
         );
         let datums = format!("the datums with {}", offsets(&lost));
         self.confirm(&format!(

@@ -38,6 +38,7 @@ use crate::{
     },
     id::{GroupId, MemberId, PeerId},
     rt::{self, watch},
+    status::suggest,
     transport::{CloseCode, Link, LinkError, within},
 };
 
@@ -241,7 +242,7 @@ impl ImportOffer {
     /// Checks that a group which writes this schema can take the state as it is.
     ///
     /// A switch of the revision keeps the state, so the state of an earlier revision fits too.
-    fn check_layout(&self, written: &GroupSchema) -> Result<(), ImportRefused> {
+    fn check_layout(&self, group: &str, written: &GroupSchema) -> Result<(), ImportRefused> {
         let layout = self.header.layout;
         let revision = written.revision_with(layout).ok_or(ImportRefused::Layout)?;
         let is_same_profile = written.at_revision(revision).fingerprint() == layout;
@@ -249,9 +250,10 @@ impl ImportOffer {
             return Err(ImportRefused::Layout);
         }
         if revision > written.revision() {
+            let upgrade = suggest("group upgrade {}", &[group]);
             return Err(ImportRefused::Unreadable(format!(
                 "it is from revision {revision}, and the group is at revision {}; first deploy a program with revision \
-                 {revision}, and upgrade the group",
+                 {revision}, and run {upgrade}",
                 written.revision()
             )));
         }
@@ -648,7 +650,7 @@ impl ImportReplicator {
         let layout = selection.written.fingerprint();
         let older = announced.convertible(local_member);
         if older.is_none() {
-            announced.check_layout(&selection.written)?;
+            announced.check_layout(local_member.shared().name(), &selection.written)?;
         }
         let replica = local_member.serving().borrow().clone();
         let mut steps = Self {

@@ -21,6 +21,7 @@ use crate::{
     },
     id::{GroupId, PeerId},
     rt::{self, join_all},
+    status::suggest,
 };
 
 #[cfg(feature = "cli")]
@@ -130,6 +131,7 @@ impl Groups {
             Some(_) => self.early_values(report, false).await,
             None => Vec::new(),
         };
+        let upgrade = suggest("group upgrade {}", &[&report.name]);
         Ok(SchemaReport {
             early,
             number: status.number,
@@ -137,7 +139,7 @@ impl Groups {
             id: HEXLOWER.encode(&written.id()[..5]),
             types: written.to_string(),
             is_held: status.is_held,
-            next: status.wait.as_ref().map(Wait::to_string),
+            next: status.wait.as_ref().map(|wait| wait.describe(&upgrade)),
             waits_for: match status.wait {
                 Some(Wait::Peers(peers)) => peers,
                 _ => Vec::new(),

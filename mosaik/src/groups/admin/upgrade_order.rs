@@ -11,6 +11,7 @@ use crate::{
         proto::upgrade::Wait,
     },
     rt::{self, join_all},
+    status::suggest,
 };
 
 /// Time limit for an order. The switch converts the whole state twice.
@@ -47,7 +48,10 @@ impl Upgrade {
             .borrow()
             .clone()
             .ok_or("it has no replica")?;
-        let deposed = "it has lost the lead or its quorum; check that most voters answer";
+        let group = local_member.shared().name();
+        let show = suggest("group show {}", &[group]);
+        let deposed =
+            &format!("it has lost the lead or its quorum; {show} lists the voters that answer");
         let index = replica.read_index().await.map_err(|_| deposed)?;
         replica.progress().wait_for(index.unwrap_or(0)).await;
         let asked = local_member
@@ -89,7 +93,7 @@ impl Upgrade {
             .filter(|(_, status)| status.program != newer.program);
         let others: Vec<_> = others.map(|(peer, _)| *peer).collect();
         if !others.is_empty() {
-            return Err(Wait::Peers(others).to_string());
+            return Err(Wait::Peers(others).describe(&suggest("group upgrade {}", &[group])));
         }
         let mut status = local_member.shared().status().subscribe();
         tokio::select! {

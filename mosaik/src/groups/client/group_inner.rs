@@ -35,7 +35,7 @@ use crate::{
     },
     id::{GroupId, PeerId},
     rt::{self, Instant, Tasks, watch},
-    status::{Calls, LayerStatus, Tally},
+    status::{Calls, LayerStatus, Tally, suggest},
     transport::CONNECTION_IDLE,
 };
 
@@ -388,7 +388,10 @@ impl GroupInner {
             Some(Wait::Peers(peers)) => peers.first().copied(),
             _ => None,
         };
-        let wait = wait.map_or("finish the deployment".into(), |wait| wait.to_string());
+        let wait = match wait {
+            Some(wait) => wait.describe(&suggest("group upgrade {}", &[self.name()])),
+            None => format!("see {}", suggest("group show {}", &[self.name()])),
+        };
         GroupError::Unsupported(Box::new(Unsupported {
             command: self.program.name(method),
             peer: peer.unwrap_or(asked),

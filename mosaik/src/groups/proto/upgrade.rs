@@ -99,23 +99,23 @@ impl Countdown {
     }
 }
 
-impl fmt::Display for Wait {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the switch to the new types ")?;
-        match self {
+impl Wait {
+    /// `upgrade` is the command that orders the switch.
+    pub(crate) fn describe(&self, upgrade: &dyn fmt::Display) -> String {
+        let state = match self {
             Self::Peers(peers) => {
-                let peers: Vec<_> = peers.iter().map(|peer| peer.short().to_string()).collect();
-                write!(f, "waits for {} to run them", peers.join(", "))
+                let peers: Vec<_> = peers.iter().map(PeerId::short).collect();
+                format!("waits for {} to run them", peers.join(", "))
             }
-            Self::Held => f.write_str("is held back until an operator upgrades the group"),
-            Self::Delay(left) => write!(
-                f,
-                "comes within {} min, or when an operator upgrades the group",
-                left.as_millis().div_ceil(60_000)
-            ),
-            Self::Due => f.write_str("is due"),
-            Self::Failed(why) => write!(f, "has failed: {}", why.escape_debug()),
-        }
+            Self::Held => format!("is held back until {upgrade}"),
+            Self::Delay(left) => {
+                let minutes = left.as_millis().div_ceil(60_000);
+                format!("comes within {minutes} min, or with {upgrade}")
+            }
+            Self::Due => "is due".into(),
+            Self::Failed(why) => format!("has failed: {}", why.escape_debug()),
+        };
+        format!("the switch to the new types {state}")
     }
 }
 

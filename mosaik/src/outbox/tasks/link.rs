@@ -28,6 +28,7 @@ use crate::{
         },
     },
     rt::{self, Backoff, watch},
+    status::suggest,
 };
 
 /// The most messages in a batch.
@@ -41,8 +42,7 @@ const POLL: Duration = Duration::from_millis(500);
 /// The interval at which an idle link asks, because an import can replace the receiver's state unnoticed.
 const IDLE_POLL: Duration = Duration::from_secs(1);
 const OVERSIZED: &str = "send such data in parts";
-const UNCONFIRMED: &str =
-    "no majority of the receiver's voters confirms the delivered messages; compare its members";
+const UNCONFIRMED: &str = "no majority of the receiver's voters confirms the delivered messages";
 
 pub(super) struct Link<'a> {
     outbox: &'a OwnOutbox<'a>,
@@ -129,8 +129,9 @@ impl Link<'_> {
                 "the receiver's program has no inbox".into()
             }
             GroupError::Unsupported(it) if it.schema.is_none() => format!(
-                "the receiver takes `{}` only once all its voters have that command, and it has switched to their types",
-                it.command
+                "the receiver takes `{}` only once all its voters have that command, and it has switched to their types; see {}",
+                it.command,
+                suggest("group show {}", &[self.client.name()])
             ),
             GroupError::Panicked { .. } | GroupError::QueryPanicked(_) => {
                 "the receiver panics".into()
@@ -321,7 +322,9 @@ impl Link<'_> {
             let question = (self.id.clone(), position);
             let is_confirmed: bool = self.client.ask(number(REACHED), &question).await?;
             if !is_confirmed {
-                return Err(Stop::Troubled(Trouble::Down(UNCONFIRMED.into())));
+                let verify = suggest("group verify {}", &[self.client.name()]);
+                let why = format!("{UNCONFIRMED}; see {verify}");
+                return Err(Stop::Troubled(Trouble::Down(why)));
             }
             self.outbox.change(Change::Drop(position)).await?;
         }

@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     id::PeerId,
+    status::suggest,
     topics::{
         message::{Failure, Request},
         state::log::SegmentId,
@@ -47,8 +48,10 @@ pub(super) async fn nowhere(topic: &Connection) -> Result<BTreeSet<SegmentId>, O
         .map(|it| it.0)
         .collect();
     let silent = |peer: PeerId, why: Failure| {
+        let group = topic.0.caller.shared.name();
+        let remove = suggest("group remove {} {}", &[group, &peer.short()]);
         OperatorError::Unavailable(format!(
-            "the node {} may have the files: {why}; start it, or remove it from the topic's group",
+            "the node {} may have the files: {why}; start it, or remove it with {remove}",
             peer.short()
         ))
     };

@@ -80,7 +80,8 @@ impl<'a> Pursuit<'a> {
     }
 
     pub(super) async fn attempt(&mut self, key: &[u8; 32], goal: Goal, is_trial: bool) -> Answer {
-        let why = "the group has no leader; check that most voters answer";
+        let show = suggest("group show {}", &[self.name]);
+        let why = &format!("the group has no leader; {show} lists the voters that answer");
         let leader = self.leader().await.ok_or_else(|| Failure::not_yet(why))?;
         let own = self.peer_table.local_member(&self.group());
         if let Some(member) = own.filter(|it| it.me().peer == leader) {

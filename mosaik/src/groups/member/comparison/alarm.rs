@@ -30,7 +30,7 @@ const CONTRADICTED: &str = "This member runs no outbox and no leader task, count
      its log for the earlier build. Start that build again, or choose a state by a repair";
 /// The refusal of a state that does not fit the completions in the log.
 pub(super) const REPEATS_EFFECTS: &str = "its outboxes may hold finished effects under new keys, so nothing has \
-     changed. Skip those messages in each outbox, and repeat the repair with `--run-effects`, before any `--`";
+     changed. Find those messages with `mosaik outbox list`, skip them, and repeat the repair with `--run-effects`, before any `--`";
 
 /// Returns the name of a command's number.
 pub(crate) type Names = Box<dyn Fn(u64) -> String + Send + Sync>;

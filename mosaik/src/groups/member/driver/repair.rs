@@ -39,6 +39,7 @@ use crate::{
     },
     id::MemberId,
     rt::{self, Instant, watch},
+    status::suggest,
 };
 
 /// The first and the longest pause between two attempts.
@@ -243,9 +244,10 @@ impl Repair {
             self.fetch = Some(self.fetch(host, charter_id, source));
             return None;
         }
+        let repair = suggest("group repair --from PEER {}", &[host.shared().name()]);
         let why =
-            "no member with the right state is connected; start one, or choose a state by a repair";
-        self.fail(why.into());
+            format!("no member with the right state is connected; start one, or see {repair}");
+        self.fail(why);
         self.next = Some((rt::now() + MAX_DAMAGED_PAUSE, BACKOFF[0]));
         let (charter, _) = self.damaged.clone()?;
         Some(RepairRequest::Reopen(charter))

@@ -20,6 +20,7 @@ use crate::{
         storage::{Op, log_metadata},
     },
     id::PeerId,
+    status::suggest,
 };
 
 /// The stored schemas, and the peers that have another base.
@@ -249,7 +250,8 @@ impl BaseSchema {
             .iter()
             .map(|(peer, why)| format!("cannot read the types of {}: {why}", peer.short()));
         let upgrade = host.schemas().upgrade().clone();
-        let wait = upgrade.wait.map(|wait| wait.to_string());
+        let command = || suggest("group upgrade {}", &[host.shared().name()]);
+        let wait = upgrade.wait.map(|wait| wait.describe(&command()));
         misfits.chain(wait).chain(upgrade.early.notes()).collect()
     }
 }
