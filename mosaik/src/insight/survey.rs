@@ -302,12 +302,11 @@ impl Survey {
     ) -> Option<Problem> {
         let subject = Subject::new(Kind::Group, &group.name);
         let fault = if group.is_online {
-            // The members notice the loss of their quorum only after a while. But a voter that is too slow for this
-            // survey may still serve, so only a member can report that loss.
+            // The members notice the loss of their quorum only after a while.
             let (working, all) = (self.working_voters(group), group.voters.len());
-            let cause = format!("only {working} of {all} voters answer, so its quorum is in doubt");
-            let remedy = "check the processes, the load and the network of its voters";
-            (all > 0 && working <= all / 2).then(|| subject.fault(Code::NodeSilent, cause, remedy))
+            let cause = format!("no quorum: only {working} of {all} voters answer");
+            (all > 0 && working <= all / 2)
+                .then(|| subject.fault(Code::NoQuorum, cause, "bring the missing voters back"))
         } else {
             // A member whose disk has failed reports only its disk.
             let is_known =

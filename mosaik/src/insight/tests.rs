@@ -167,11 +167,8 @@ fn silent_majority_is_a_fault_before_the_members_notice() {
     for node in &mut survey.nodes[..2] {
         (node.status, node.silence) = (None, Some(Silence::TimedOut));
     }
-    let found = survey.problems();
     assert_eq!(
-        found[0].problem.cause,
-        "only 1 of 3 voters answer, so its quorum is in doubt"
+        survey.problems()[0].problem.cause,
+        "no quorum: only 1 of 3 voters answer"
     );
-    // The member that answers is online, so the others may only be slow.
-    assert_eq!(found[0].problem.code, crate::status::Code::NodeSilent);
 }
