@@ -530,7 +530,9 @@ fn reservations(subject: &Subject, status: &GroupStatus, weight: Weight) -> Vec<
         let cause = Sentence::from("replicas differ: ").then(Sentence::decode(difference));
         let verify = suggest("group verify {}", &[&subject.name]);
         let repair = suggest("group repair --from PEER {}", &[&subject.name]);
-        let remedy = format!("compare the members with {verify}; {repair} chooses a state");
+        let remedy = format!(
+            "compare the members with {verify}; {repair} chooses a state, and gives up all other results"
+        );
         let fault = subject.fault(Code::ReplicasDiffer, cause, &remedy);
         found.push(fault.raising(Alert::ReplicasDiffer));
     }
@@ -645,7 +647,7 @@ fn incidents(subject: &Subject, facts: &GroupFacts) -> Vec<Problem> {
         let cause = Sentence::decode(&format!("replicas have differed {count} time(s): {latest}"));
         let verify = suggest("group verify {}", &[&subject.name]);
         let remedy = &format!(
-            "finish any deployment, or else make the commands deterministic; compare the members with {verify}"
+            "finish any deployment or roll it back, or else make the commands deterministic; compare the members with {verify}"
         );
         found.push(
             subject

@@ -16,6 +16,7 @@ use crate::{
     },
     id::PeerId,
     rt::{self, Instant},
+    status::suggest,
 };
 
 /// Minimum time between two alarms that take no member out of service. States that store a clock
@@ -27,7 +28,8 @@ const MAX_SEARCHED: (u64, usize) = (4096, 16 * 1024 * 1024);
 const MAX_NAMED: usize = 8;
 /// The consequence of a contradiction, and its remedies.
 const CONTRADICTED: &str = "This member runs no outbox and no leader task, counts towards no majority, and keeps \
-     its log for the earlier build. Start that build again, or choose a state by a repair";
+     its log for the earlier build. Stop the calls, because a rollback can change their results. Start that \
+     build again, or choose a state by a repair";
 /// The refusal of a state that does not fit the completions in the log.
 pub(super) const REPEATS_EFFECTS: &str = "its outboxes may hold finished effects under new keys, so nothing has \
      changed. Find those messages with `mosaik outbox list`, skip them, and repeat the repair with `--run-effects`, before any `--`";
@@ -138,11 +140,12 @@ pub(super) fn describe_overruled(overruled: &Overruled) -> String {
 }
 
 /// Describes a panic whose verdict waits for a member with another build.
-pub(super) fn describe_awaited(peer: PeerId) -> String {
+pub(super) fn describe_awaited(group: &str, peer: PeerId) -> String {
+    let repair = suggest("group repair --from PEER {}", &[group]);
     format!(
         "a command has panicked on this member, and {} may have acknowledged it with another build. Start that \
-         build again, on any member. A repair from a waiting member accepts the panic instead, and gives up any such \
-         success",
+         build again, on any member. Or accept the panic, and give up any such success: run {repair} with a \
+         waiting member",
         peer.short()
     )
 }

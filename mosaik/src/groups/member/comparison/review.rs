@@ -55,6 +55,7 @@ const SMALL: Duration = Duration::from_micros(200);
 
 /// The dependencies of a [`Review`].
 pub(crate) struct ReviewParts {
+    pub(crate) group: Box<str>,
     pub(crate) me: MemberId,
     pub(crate) recorder: Arc<Recorder>,
     /// Shares the replica's state.
@@ -404,7 +405,7 @@ impl Review {
             Some(failed) => format!("the switch in entry {} failed", failed.index),
             None if !gates.withholds() => return None,
             None => match self.parts.recorder.panics(|panics| panics.awaited) {
-                Some(peer) => return Some(alarm::describe_awaited(peer)),
+                Some(peer) => return Some(alarm::describe_awaited(&self.parts.group, peer)),
                 None => "a command has panicked".into(),
             },
         };

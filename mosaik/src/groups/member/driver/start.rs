@@ -110,6 +110,7 @@ fn open_machine(
     let (machine, applied) = opened.map_err(DriverExit::halted)?;
     let shared = host.shared().clone();
     let review = ReviewParts {
+        group: shared.name().into(),
         me: host.me(),
         recorder: applied.recorder().clone(),
         checker: (host.parts().machine)().into(),
