@@ -19,7 +19,6 @@ use std::{
 };
 
 use attendance::Attendances;
-use builds::AnnouncedRun;
 use charters::Claimed;
 pub(crate) use steering::{GoalOrder, Progress};
 use ticket_admission::JoinRequest;
@@ -160,8 +159,8 @@ struct MemberState {
     stance: Arc<Stance>,
     /// The last stance of each peer, with the id of its connection.
     stances: VecMap<PeerId, (u64, Arc<Stance>)>,
-    /// The peers that have announced their runs.
-    other_runs: VecMap<PeerId, AnnouncedRun>,
+    /// The peers that have announced their runs, each with its connection.
+    other_runs: VecMap<PeerId, (Connection, Run)>,
     /// The stops of such peers that the driver has yet to take.
     stopped_runs: VecDeque<(Run, End)>,
 }

@@ -10,21 +10,7 @@ use crate::{
         proto::panics::{Build, End, Run},
     },
     id::MemberId,
-    transport::Connection,
 };
-
-/// A peer's last announcement of its run.
-#[derive(Debug)]
-pub(super) struct AnnouncedRun {
-    connection: Connection,
-    run: Run,
-}
-
-impl AnnouncedRun {
-    pub(super) fn is_on(&self, connection: &Connection) -> bool {
-        self.connection.stable_id() == connection.stable_id()
-    }
-}
 
 impl LocalMember {
     pub(crate) fn run(&self) -> Run {
@@ -49,7 +35,7 @@ impl LocalMember {
     pub(crate) fn take_other_runs(&self, members: &BTreeSet<MemberId>) -> Vec<(Run, End)> {
         let mut core = self.core();
         let mut runs = Vec::from(std::mem::take(&mut core.stopped_runs));
-        for AnnouncedRun { connection, run } in core.other_runs.values() {
+        for (connection, run) in core.other_runs.values() {
             if let Some(session) = core.peer_sessions.get(&run.peer)
                 && session.conn.is_on(connection)
                 && members.contains(&session.member)
@@ -81,8 +67,7 @@ impl LocalMember {
             }
             core.stopped_runs.push_back((run, end));
         } else if core.other_runs.len() < MAX_REMEMBERED {
-            core.other_runs
-                .insert(peer, AnnouncedRun { connection, run });
+            core.other_runs.insert(peer, (connection, run));
         }
         self.news.notify_one();
     }

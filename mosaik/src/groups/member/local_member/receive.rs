@@ -288,7 +288,7 @@ impl LocalMember {
         core.strangers
             .retain(|_, (_, known)| known.stable_id() != connection.stable_id());
         core.other_runs
-            .retain(|_, announced| !announced.is_on(connection));
+            .retain(|_, (known, _)| known.stable_id() != connection.stable_id());
         core.doubted
             .retain(|_, (known, _)| known.stable_id() != connection.stable_id());
         if core
