@@ -397,6 +397,8 @@ fn lower_limit_ends_the_refusals_of_a_full_disk() {
             to.retain_bytes = bytes;
             operator.set_limits("health.lossy", from, to).await.unwrap();
         };
+        // A topic has limits only after its first datum.
+        send_lossy(app, 1).await;
         retain(16 << 20).await;
         // A member leaves 256 MiB free, and room for 32 segments, whose size follows the limit.
         site.hosts[0].disk().set_capacity(Some(288 << 20));
