@@ -14,7 +14,7 @@ use std::{
 use anyhow::{Context as _, ensure};
 use mosaik::{
     Network,
-    sim::{Host, Schedule, World},
+    sim::{Fault, Host, Schedule, World},
 };
 use tokio::time::timeout;
 
@@ -37,6 +37,8 @@ type Node = (Network, [Arc<dyn Member>; 2]);
 struct Run {
     world: World,
     plan: Plan,
+    /// The names of the hosts that the schedule crashes.
+    crashed: Vec<String>,
     /// The current process of each host.
     nodes: Mutex<BTreeMap<String, Node>>,
     /// The time from which each host runs the newest program.
@@ -48,9 +50,17 @@ struct Run {
 
 /// Runs one world, and panics if a guarantee is violated.
 pub(super) fn run(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
+    let crashed = schedule
+        .steps()
+        .iter()
+        .filter_map(|step| match &step.fault {
+            Fault::Crash(host) => Some(host.clone()),
+            _ => None,
+        });
     let run = Arc::new(Run {
         world: world.clone(),
         plan,
+        crashed: crashed.collect(),
         nodes: Mutex::default(),
         deployed: Mutex::default(),
         is_quiet: Mutex::default(),
@@ -177,6 +187,38 @@ impl Run {
                 Ok(books) => return books,
                 Err(_) if self.world.elapsed() < deadline => self.pause(1000).await,
                 Err(why) => panic!("not {what}: {why}\n{}", self.explain()),
+            }
+            self.accept_panics().await;
+        }
+    }
+
+    /// Follows the remedy for a panic that waits for the old program of a crashed host. Any other wait must end by itself.
+    async fn accept_panics(&self) {
+        for host in self.world.hosts() {
+            let node = self.nodes.lock().unwrap().get(host.name()).cloned();
+            let has_crashed = self.crashed.iter().any(|name| name == host.name());
+            let Some((network, _)) = node.filter(|_| has_crashed) else {
+                continue;
+            };
+            let peer = host.peer();
+            let cause = format!("{} may have acknowledged it", peer.short());
+            let explained = network.explain().to_string();
+            for group in [GROUP, COPY] {
+                let remedy = format!("group repair --from PEER {group}");
+                if explained
+                    .lines()
+                    .any(|line| line.contains(&cause) && line.contains(&remedy))
+                {
+                    let repairing = self.on(&host, |(network, _)| async move {
+                        Ok(network.groups().repair(group, peer, None).await?.len())
+                    });
+                    // The caller repeats a failed repair until its deadline.
+                    let repaired = repairing.await;
+                    println!(
+                        "seed {}: repair of `{group}`: {repaired:?}",
+                        self.world.seed()
+                    );
+                }
             }
         }
     }
