@@ -125,7 +125,7 @@ impl PanicPoll {
             if self.store().await.is_err() {
                 return;
             }
-            // A contradicted replay must not put its panics to the members.
+            // The verdict depends on whether the replay is contradicted.
             recorder.until(|gates| !gates.is_unjudged).await;
             let Some(question) = recorder.panics(Panics::question) else {
                 tokio::select! {
@@ -193,6 +193,9 @@ impl PanicPoll {
         let mut round = Round {
             me: self.me,
             membership: &membership,
+            is_disputed: self
+                .recorder()
+                .panics(|panics| panics.is_disputed(question.place.index)),
             replies: [(self.me, self.reply(&question, self.answer(&question)))].into(),
         };
         self.store().await.ok()?;
@@ -211,7 +214,7 @@ impl PanicPoll {
             }
             if awaited.is_empty() {
                 self.recorder()
-                    .change_panics(|panics| panics.set_awaited(question.place, round.awaited()));
+                    .change_panics(|panics| panics.set_awaited(question.place, &round));
             }
             let (member, reply) = exchanges.next().await?;
             awaited.remove(&member);

@@ -341,7 +341,7 @@ impl Review {
             if self.judge.has_passed() {
                 panics.trust_replay();
             } else if self.contradiction.is_some() {
-                panics.distrust_replay();
+                panics.distrust_replay(self.judge.disputed());
             }
         });
         let overruled = recorder.panics(|panics| panics.overruled().cloned())?;

@@ -1,6 +1,6 @@
 //! Compares the local digests with the stored digests and with the reports of other members.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::Range};
 
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +27,8 @@ pub(crate) struct Judge {
     expected: Vec<StoredPoint>,
     /// The stored points that the replay has contradicted.
     contradicted: Vec<(StoredPoint, Aspect)>,
+    /// One past the last stored point whose replies the replay has repeated.
+    repeated: u64,
     /// The last entry that contradicts the state, where no stored point shows that.
     stray: Option<u64>,
     /// Whether this member has computed its state from the first entry on, without a snapshot.
@@ -114,6 +116,7 @@ impl Judge {
             report: Report::default(),
             expected: expected.collect(),
             contradicted: Vec::new(),
+            repeated: 0,
             stray: None,
             is_own_work: first == 0,
             interim: memory.interim.filter(|point| point.index >= first),
@@ -156,6 +159,18 @@ impl Judge {
         self.expected.is_empty() && self.contradicted.is_empty() && self.stray.is_none()
     }
 
+    /// The entries whose replies may differ from those of the last run. All earlier replies are repeated, and later
+    /// replies have left no evidence.
+    pub(crate) fn disputed(&self) -> Range<u64> {
+        let changed = self
+            .contradicted
+            .iter()
+            .filter(|(_, aspect)| *aspect == Aspect::Replies);
+        let points = changed.map(|(stored, _)| stored).chain(&self.expected);
+        let last = points.map(|stored| stored.point.index).max();
+        self.repeated..last.max(self.stray).map_or(0, |last| last + 1)
+    }
+
     /// Records that the state contradicts the entry at `index`. Call this before any later point is added.
     pub(crate) fn add_stray(&mut self, index: u64) {
         self.stray = Some(index);
@@ -179,6 +194,9 @@ impl Judge {
             let aspect = [Aspect::Replies, Aspect::State].into_iter().find(differs);
             let aspect = aspect.filter(|_| stored.point.index == index);
             self.contradicted.extend(aspect.map(|it| (stored, it)));
+            if stored.point.index == index && stored.point.replies == point.replies {
+                self.repeated = index + 1;
+            }
             // The last run had the same state, and had accepted it.
             let is_repeated = stored.point.index == index
                 && Aspect::State.is_equal(&stored.point, &point) == Some(true);

@@ -1,12 +1,12 @@
 //! The panics that one replica knows, and how far each is decided.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, ops::Range};
 
 use serde::{Deserialize, Serialize};
 
 use super::{
     builds::{Build, End, Run, Runs},
-    verdict::{Answer, Verdict},
+    verdict::{Answer, Round, Verdict},
 };
 use crate::id::{MemberId, PeerId};
 
@@ -67,6 +67,8 @@ pub(crate) struct Panics {
     passed: u64,
     /// A comparison or an operator has confirmed the entries before this index.
     confirmed: u64,
+    /// The entries whose replies may differ from those of the last run.
+    disputed: Range<u64>,
     overruled: Option<Overruled>,
     pub(crate) runs: Runs,
     /// The member whose result the last round has lacked.
@@ -212,8 +214,10 @@ impl Panics {
     }
 
     /// Records the member whose result a round about `place` lacks.
-    pub(crate) fn set_awaited(&mut self, place: Place, awaited: Option<Run>) {
-        self.awaited = awaited.map(|run| run.peer);
+    pub(crate) fn set_awaited(&mut self, place: Place, round: &Round<'_>) {
+        let awaited = round.awaited();
+        let own = round.is_disputed.then_some(round.me.peer);
+        self.awaited = awaited.map(|run| run.peer).or(own);
         // The only peer that knows of this member may be absent in the next round.
         let is_new = awaited.is_some_and(|run| self.runs.learn(run, place.index));
         self.version += u64::from(is_new);
@@ -222,6 +226,11 @@ impl Panics {
     /// Whether an earlier run may have applied the entry.
     pub(crate) fn is_replayed(&self, index: u64) -> bool {
         Some(index) < self.replay_end
+    }
+
+    /// Whether the stored digests or the logged completions show that the entry may have succeeded in the last run.
+    pub(crate) fn is_disputed(&self, index: u64) -> bool {
+        self.disputed.contains(&index)
     }
 
     /// The question about the first panic that needs a verdict.
@@ -328,6 +337,7 @@ impl Panics {
 
     /// Settles the confirmed panics, after a replay that has repeated the stored digests.
     pub(crate) fn trust_replay(&mut self) {
+        self.disputed = 0..0;
         let confirmed = self.confirmed;
         let replay_end = self.replay_end;
         let is_due = |record: &Record| {
@@ -339,12 +349,14 @@ impl Panics {
         }
     }
 
-    /// Keeps the panics of a contradicted replay off the disk, so that the earlier build restores the results.
-    pub(crate) fn distrust_replay(&mut self) {
-        let end = self.replay_end;
-        let is_due =
-            |record: &Record| record.stage == Stage::Open && Some(record.place.index) < end;
-        self.change(&is_due, Stage::Deferred);
+    /// Lets a contradicted replay pass the panics that the last run has had too.
+    ///
+    /// The other panics stay open. If the replica answered on top of them, a rollback would change those answers.
+    pub(crate) fn distrust_replay(&mut self, disputed: Range<u64>) {
+        let is_repeated =
+            |record: &Record| record.stage == Stage::Open && record.place.index < disputed.start;
+        self.change(&is_repeated, Stage::Deferred);
+        self.disputed = disputed;
     }
 
     /// Makes the local results the right results, as an operator has chosen.

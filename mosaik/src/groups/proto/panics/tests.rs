@@ -92,6 +92,7 @@ fn answers_of_three_voters_give_verdict() {
         ),
         (&[Panicked, Abstains], true, Some(Verdict::Defer)),
         (&[Panicked, Unaware, Unaware], true, Some(Verdict::Defer)),
+        (&[Panicked, Panicked, Unaware], true, Some(Verdict::Defer)),
         (&[Stored, Abstains], true, Some(Verdict::Settle)),
         (&[Stored, Behind], true, None),
         (&[Stored, Stored], true, Some(Verdict::Settle)),
@@ -100,6 +101,7 @@ fn answers_of_three_voters_give_verdict() {
         let round = Round {
             me: member(0),
             membership: &membership,
+            is_disputed: false,
             replies: (0..)
                 .map(member)
                 .zip(answers.iter().map(|answer| reply(*answer, OLD)))
@@ -142,6 +144,7 @@ fn verdict_needs_the_result_of_each_other_build() {
         let round = Round {
             me: member(0),
             membership: &membership,
+            is_disputed: false,
             replies: (0..).map(member).zip(replies).collect(),
         };
         assert_eq!(round.verdict(true), expected, "{round:?}");
@@ -283,12 +286,35 @@ fn record_that_arrives_during_its_entry_overrules() {
 }
 
 #[test]
-fn panic_of_contradicted_replay_is_not_stored() {
+fn repeated_panic_of_contradicted_replay_is_passed_but_not_stored() {
     let mut panics = panicked(9);
     panics.set_confirmed(9);
-    panics.distrust_replay();
+    panics.distrust_replay(PLACE.index + 1..9);
     assert!(!panics.is_in_doubt());
     assert_eq!(panics.shared(None), []);
     panics.trust_replay();
     assert_eq!(panics.shared(None), [record(true)]);
+}
+
+#[test]
+fn disputed_panic_waits_although_no_run_is_known() {
+    let membership = three_voters();
+    let mut panics = panicked(9);
+    panics.distrust_replay(0..9);
+    assert!(panics.withholds());
+    for (answer, expected) in [
+        (Abstains, None),
+        (Unaware, None),
+        (Settled, Some(Verdict::Settle)),
+        (Succeeded, Some(Verdict::Overrule(vec![member(1)]))),
+    ] {
+        let replies = [reply(Abstains, NEW), reply(answer, NEW)];
+        let round = Round {
+            me: member(0),
+            membership: &membership,
+            is_disputed: panics.is_disputed(PLACE.index),
+            replies: (0..).map(member).zip(replies).collect(),
+        };
+        assert_eq!(round.verdict(true), expected, "{answer:?}");
+    }
 }

@@ -65,6 +65,8 @@ pub(crate) enum Verdict {
 pub(crate) struct Round<'a> {
     pub(crate) me: MemberId,
     pub(crate) membership: &'a Membership,
+    /// Whether the local member has evidence that the entry may have succeeded before its restart.
+    pub(crate) is_disputed: bool,
     /// Includes the reply of the local member.
     pub(crate) replies: VecMap<MemberId, Reply>,
 }
@@ -96,11 +98,17 @@ impl Round<'_> {
         let is_member = self.membership.members().contains(&self.me);
         let is_first_round = self.answer(&self.me) != Some(Answer::Stored);
         let agrees = |answer| matches!(answer, Answer::Panicked | Answer::Stored);
-        if is_member && is_first_round && self.is_majority(agrees) {
+        // A member before 0.1.4 may have succeeded, which only its digests show.
+        let is_agreed = self.is_majority(agrees) && !self.has(Answer::Unaware);
+        if is_member && is_first_round && is_agreed {
             return Some(Verdict::Store);
         }
         if self.has(Answer::Past) {
             return Some(self.overrule(Answer::Past));
+        }
+        // No run names a version before 0.1.4, or a build whose panic depends on its environment.
+        if self.is_disputed && is_first_round {
+            return None;
         }
         let has_result = |answer| answer != Answer::Behind;
         let results = self

@@ -85,6 +85,29 @@ fn last_success_outlasts_a_bad_build_after_a_kill_of_all() {
 
 #[test]
 #[ignore = "long"]
+fn bad_build_answers_nothing_that_a_rollback_would_change() {
+    FOUR.run(async |world| {
+        let office = after_contradicting_panic(world).await;
+        assert_eq!(office.settle(0, 1).await, None);
+        office.deploy(&[0, 1, 2], Stop::Orderly, fixed::join).await;
+        office.work(0).await;
+        office.check_healthy().await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn one_member_with_the_earlier_build_ends_a_contradicting_panic() {
+    FOUR.run(async |world| {
+        let office = after_contradicting_panic(world).await;
+        office.deploy(&[0], Stop::Orderly, fixed::join).await;
+        office.check().await;
+        office.work(1).await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
 fn orderly_deployment_amid_panics_awaits_nobody() {
     FOUR.run(async |world| {
         let office = Office::open(world, buggy::join).await;
@@ -172,6 +195,19 @@ fn panic_does_not_wait_for_a_member_that_cannot_have_succeeded() {
         }
         office.check_healthy().await;
     });
+}
+
+/// Kills all members, and starts a build that panics in a call whose success has left evidence.
+async fn after_contradicting_panic(world: &World) -> Arc<Office> {
+    let office = Office::open(world, fixed::join).await;
+    assert_eq!(office.settle(0, 0).await, Some(true));
+    office.work(0).await;
+    office.until_confirmed().await;
+    office.work(0).await;
+    join_all((0..3).map(|at| office.stop(at, Stop::Kill))).await;
+    join_all((0..3).map(|at| office.launch(at, buggy::join))).await;
+    until_faults(&office, &[0, 1, 2], "changed by its restart").await;
+    office
 }
 
 async fn after_lost_success(world: &World) -> Arc<Office> {

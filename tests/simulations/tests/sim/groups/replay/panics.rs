@@ -93,22 +93,6 @@ fn panic_is_not_answered_before_a_majority_stores_it() {
 
 #[test]
 #[ignore = "long"]
-fn rollback_restores_a_call_that_panics_in_a_bad_build() {
-    THREE.run(async |world| {
-        let office = Office::open(world, fixed::join).await;
-        assert_eq!(office.settle(0, 0).await, Some(true));
-        office.work(0).await;
-        office.deploy(ALL, Stop::Kill, buggy::join).await;
-        let is_found = || ALL.iter().all(|at| !office.faults(*at).is_empty());
-        office.until("a fault on each member", is_found).await;
-        office.deploy(ALL, Stop::Orderly, fixed::join).await;
-        office.work(0).await;
-        office.check().await;
-    });
-}
-
-#[test]
-#[ignore = "long"]
 fn snapshots_after_panics_are_paced() {
     THREE.run(async |world| {
         let office = after_first_panic(world).await;
