@@ -74,7 +74,7 @@ const DIRECTION: [(&str, &str); 29] = [
     ("sim", "id rt transport network"),
     (
         "cli",
-        "id wire rt transport discovery tickets schema declare streams groups services collections outbox topics keyed explain insight status network metrics",
+        "id wire rt transport discovery tickets schema declare streams groups services collections outbox topics keyed explain insight status network metrics sim",
     ),
     (
         "__private",

@@ -52,6 +52,8 @@ mod run;
 mod schema;
 mod secrets;
 mod signal;
+#[cfg(feature = "sim")]
+mod simulated;
 mod state_file;
 mod status;
 mod steer;
@@ -68,3 +70,5 @@ mod wait;
 mod watcher;
 
 pub use run::main;
+#[cfg(feature = "sim")]
+pub use simulated::simulate;

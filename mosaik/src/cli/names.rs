@@ -10,6 +10,7 @@ use crate::{
     groups::GroupReport,
     id::{PeerId, PeerNames, Sentence},
     network::{Builder, Network},
+    rt,
 };
 
 /// How long a node may take to give the names that it remembers.
@@ -22,7 +23,10 @@ static NODE: OnceLock<Discovery> = OnceLock::new();
 pub(super) async fn start(mut builder: Builder) -> anyhow::Result<Network> {
     builder.is_command = true;
     let network = builder.build().await.context("cannot start a node")?;
-    NODE.get_or_init(|| network.discovery().clone());
+    // Simulated commands share a process, and one seed must not depend on another.
+    if !rt::is_simulated() {
+        NODE.get_or_init(|| network.discovery().clone());
+    }
     Ok(network)
 }
 

@@ -9,7 +9,10 @@ use std::{
 use anyhow::Context as _;
 
 use super::names;
-use crate::status::text::{escaped, needs_escape};
+use crate::{
+    rt,
+    status::text::{escaped, needs_escape},
+};
 
 /// The size of the output buffer, in bytes.
 const BUFFER: usize = 64 * 1024;
@@ -17,8 +20,20 @@ const BUFFER: usize = 64 * 1024;
 /// Prints a message to standard error, with the names of the nodes that it mentions.
 pub(super) fn note(what: impl fmt::Display) {
     let what = names::after_lines(&what.to_string());
+    if rt::is_simulated() {
+        print_in_test(&what);
+        return;
+    }
     // A failed write to standard error cannot be reported anywhere.
     let _ = writeln!(io::stderr().lock(), "mosaik: {}", sanitized(&what));
+}
+
+#[expect(
+    clippy::print_stdout,
+    reason = "`cargo test` captures only the print macros"
+)]
+fn print_in_test(line: &str) {
+    println!("{line}");
 }
 
 /// Standard error for the log, whose events may quote peers. Each write holds a whole event.
@@ -77,6 +92,10 @@ impl Output {
 
     /// Like [`line`](Self::line), for a datum that must arrive byte for byte.
     pub(super) fn verbatim(&mut self, line: &[u8]) -> anyhow::Result<Reader> {
+        if rt::is_simulated() {
+            print_in_test(&String::from_utf8_lossy(line));
+            return Ok(Reader::There);
+        }
         let written = self.out.write_all(line);
         reader(written.and_then(|()| self.out.write_all(b"\n")))
     }

@@ -64,45 +64,45 @@ fn run(command: Command) -> anyhow::Result<End> {
     // The command runs on this thread, which serves no other task, and may block on its output.
     let end = runtime.block_on(async {
         let interrupt = Interrupt::listen()?;
-        match command {
-            Command::Publish(args) => Box::pin(publish::run(args, &interrupt)).await,
-            Command::Subscribe(args) => Box::pin(subscribe::run(args, &interrupt)).await,
-            Command::Beacon(args) => Box::pin(beacon::run(args, &interrupt)).await,
-            Command::Peers(args) => Box::pin(peers::run(args, &interrupt)).await,
-            #[cfg(feature = "dht")]
-            Command::Dht(args) => Box::pin(dht::run(args, &interrupt)).await,
-            Command::Groups(args) => Box::pin(groups::run(args, &interrupt)).await,
-            Command::Schema(args) => Box::pin(schema::run(args, &interrupt)).await,
-            Command::Group(Group::Upgrade(args)) => {
-                Box::pin(schema::upgrade(args, &interrupt)).await
-            }
-            Command::Status(command) => Box::pin(command.run(&interrupt)).await,
-            Command::Ui(command) => Box::pin(command.run(&interrupt)).await,
-            Command::Data(command) => Box::pin(command.run(&interrupt)).await,
-            Command::Steer(command) => Box::pin(command.run(&interrupt)).await,
-            Command::Outbox(command) => Box::pin(command.run(&interrupt)).await,
-            Command::Keyed(command) => Box::pin(command.run(&interrupt)).await,
-            Command::Topic(command) => Box::pin(command.run(&interrupt)).await,
-            Command::Backup(command) => Box::pin(command.run(&interrupt)).await,
-            Command::Group(Group::Steer(command)) => Box::pin(command.run(&interrupt)).await,
-            Command::Completions(args) => completions::run(&args),
-            Command::Group(Group::Show(args)) => Box::pin(groups::show(args, &interrupt)).await,
-            Command::Group(Group::Wait(args)) => Box::pin(wait::run(args, &interrupt)).await,
-            Command::Group(Group::Verify(args)) => Box::pin(verify::run(args, &interrupt)).await,
-            Command::Group(Group::Timers(args)) => Box::pin(timers::run(args, &interrupt)).await,
-            Command::Group(Group::Repair(args)) => Box::pin(verify::repair(args, &interrupt)).await,
-            Command::Group(Group::Export(args)) => Box::pin(export::run(args, &interrupt)).await,
-            Command::Group(Group::Import(args)) => Box::pin(import::run(args, &interrupt)).await,
-            Command::Group(Group::End(args)) => Box::pin(charter::end(args, &interrupt)).await,
-            Command::Group(Group::Resume(args)) => {
-                Box::pin(charter::resume(args, &interrupt)).await
-            }
-            Command::Group(Group::Recover(args)) => Box::pin(recover::run(args, &interrupt)).await,
-        }
+        dispatch(command, interrupt).await
     });
     // A thread that reads standard input cannot be interrupted, so it is not waited for.
     runtime.shutdown_background();
     end
+}
+
+pub(super) async fn dispatch(command: Command, interrupt: Interrupt) -> anyhow::Result<End> {
+    match command {
+        Command::Publish(args) => Box::pin(publish::run(args, &interrupt)).await,
+        Command::Subscribe(args) => Box::pin(subscribe::run(args, &interrupt)).await,
+        Command::Beacon(args) => Box::pin(beacon::run(args, &interrupt)).await,
+        Command::Peers(args) => Box::pin(peers::run(args, &interrupt)).await,
+        #[cfg(feature = "dht")]
+        Command::Dht(args) => Box::pin(dht::run(args, &interrupt)).await,
+        Command::Groups(args) => Box::pin(groups::run(args, &interrupt)).await,
+        Command::Schema(args) => Box::pin(schema::run(args, &interrupt)).await,
+        Command::Group(Group::Upgrade(args)) => Box::pin(schema::upgrade(args, &interrupt)).await,
+        Command::Status(command) => Box::pin(command.run(&interrupt)).await,
+        Command::Ui(command) => Box::pin(command.run(&interrupt)).await,
+        Command::Data(command) => Box::pin(command.run(&interrupt)).await,
+        Command::Steer(command) => Box::pin(command.run(&interrupt)).await,
+        Command::Outbox(command) => Box::pin(command.run(&interrupt)).await,
+        Command::Keyed(command) => Box::pin(command.run(&interrupt)).await,
+        Command::Topic(command) => Box::pin(command.run(&interrupt)).await,
+        Command::Backup(command) => Box::pin(command.run(&interrupt)).await,
+        Command::Group(Group::Steer(command)) => Box::pin(command.run(&interrupt)).await,
+        Command::Completions(args) => completions::run(&args),
+        Command::Group(Group::Show(args)) => Box::pin(groups::show(args, &interrupt)).await,
+        Command::Group(Group::Wait(args)) => Box::pin(wait::run(args, &interrupt)).await,
+        Command::Group(Group::Verify(args)) => Box::pin(verify::run(args, &interrupt)).await,
+        Command::Group(Group::Timers(args)) => Box::pin(timers::run(args, &interrupt)).await,
+        Command::Group(Group::Repair(args)) => Box::pin(verify::repair(args, &interrupt)).await,
+        Command::Group(Group::Export(args)) => Box::pin(export::run(args, &interrupt)).await,
+        Command::Group(Group::Import(args)) => Box::pin(import::run(args, &interrupt)).await,
+        Command::Group(Group::End(args)) => Box::pin(charter::end(args, &interrupt)).await,
+        Command::Group(Group::Resume(args)) => Box::pin(charter::resume(args, &interrupt)).await,
+        Command::Group(Group::Recover(args)) => Box::pin(recover::run(args, &interrupt)).await,
+    }
 }
 
 fn log(verbosity: u8) {

@@ -44,6 +44,13 @@ impl Interrupt {
         Ok(Self { raised })
     }
 
+    /// A simulated host has no signals.
+    #[cfg(feature = "sim")]
+    pub(super) fn never() -> Self {
+        let (_, raised) = watch::channel(false);
+        Self { raised }
+    }
+
     pub(super) fn is_raised(&self) -> bool {
         *self.raised.borrow()
     }

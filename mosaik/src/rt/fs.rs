@@ -12,13 +12,16 @@ use super::shortage::noted;
 #[cfg(any(test, feature = "sim"))]
 use super::{
     disk::{Disk, Handle},
-    machine::Machine,
+    machine::{Machine, Process},
 };
 use crate::compact::Order as _;
 
 /// The disk of the simulated machine that this runs on.
 #[cfg(any(test, feature = "sim"))]
 fn disk() -> Option<Disk> {
+    if Process::current().is_some_and(|process| process.has_real_files) {
+        return None;
+    }
     Machine::current().map(|machine| machine.disk().clone())
 }
 

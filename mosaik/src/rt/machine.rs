@@ -185,6 +185,7 @@ impl Machine {
             machine: self.clone(),
             killed: CancellationToken::new(),
             tasks: TaskTracker::new(),
+            has_real_files: false,
         }
     }
 
@@ -231,6 +232,8 @@ pub(crate) struct Process {
     machine: Machine,
     killed: CancellationToken,
     tasks: TaskTracker,
+    /// Whether the process uses the real file system in place of the machine's disk.
+    pub(crate) has_real_files: bool,
 }
 
 impl Process {
@@ -248,13 +251,20 @@ impl Process {
         &self,
         future: impl Future<Output = ()> + Send + 'static,
     ) -> JoinHandle<()> {
+        self.machine.shared.runtime.spawn(self.scope(future))
+    }
+
+    /// Makes `future` a part of the process, wherever it is polled.
+    pub(crate) fn scope<F: Future<Output = ()>>(
+        &self,
+        future: F,
+    ) -> impl Future<Output = ()> + use<F> {
         let scoped = Scoped {
             process: self.clone(),
             killed: Box::pin(self.killed.clone().cancelled_owned()),
             future: Some(Box::pin(future)),
         };
-        let task = self.tasks.track_future(scoped);
-        self.machine.shared.runtime.spawn(task)
+        self.tasks.track_future(scoped)
     }
 
     /// Drops all tasks of the process immediately.

@@ -222,3 +222,13 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
     let output = pool::run(Box::new(move || Box::new(work()))).await;
     *output.downcast().expect("`work` returns this type")
 }
+
+/// Whether the caller runs in a simulated world.
+#[cfg(feature = "cli")]
+pub(crate) fn is_simulated() -> bool {
+    #[cfg(any(test, feature = "sim"))]
+    if Machine::current().is_some() {
+        return true;
+    }
+    false
+}

@@ -128,12 +128,14 @@ impl Host {
     }
 
     fn spawn_boxed(&self, future: BoxFuture<'static, ()>) {
-        let process = {
-            let mut process = lock(&self.inner.process);
-            let boot = || self.inner.machine.boot();
-            process.get_or_insert_with(boot).clone()
-        };
-        drop(process.spawn(future));
+        drop(self.process().spawn(future));
+    }
+
+    /// Returns the host's process, and starts one if the host is down.
+    pub(crate) fn process(&self) -> Process {
+        let mut process = lock(&self.inner.process);
+        let boot = || self.inner.machine.boot();
+        process.get_or_insert_with(boot).clone()
     }
 
     /// Runs `program` now and after each [`restart`](Self::restart).
