@@ -160,6 +160,7 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | `strict = types` | | like `strict`, and also checks the type of each event, and nested types for a `HashMap` |
 /// | `preference = prefer`, or `leader = prefer` | neutral | this member's leadership preference: `prefer` or `avoid` |
 /// | `key = …` | none | a secret that members must prove they know: any value that converts into a `String` |
+/// | `also_accept_key = …` | none | a second key that is accepted while the key changes; `""` stands for no key |
 /// | `ticket = …` | none | a `mosaik::tickets::TicketValidator` for a ticket that members and clients must hold; if repeated, all tickets are required |
 /// | `member_ticket = …` | none | like `ticket`, for a further ticket that only members, observers and exporting nodes must hold; clients check it of the members |
 /// | `schema = "…"` | traced | a version that identifies the schema of the state, and of arguments and results that cannot be traced |

@@ -14,7 +14,7 @@ use crate::{
     path::Runtime,
 };
 
-pub(crate) const VALID: [&str; 29] = [
+pub(crate) const VALID: [&str; 30] = [
     "name",
     "per",
     "join",
@@ -33,6 +33,7 @@ pub(crate) const VALID: [&str; 29] = [
     "preference",
     "leader",
     "key",
+    "also_accept_key",
     "ticket",
     "member_ticket",
     "schema",
@@ -199,6 +200,7 @@ impl Options {
             "recover_after" => ("recover_after", Setting::MaybeDuration(duration(meta)?)),
             "recover" => ("recover_after", Setting::MaybeDuration(recover(meta)?)),
             "election_timeout" => ("election_timeout", elections(meta)?),
+            "also_accept_key" => ("also_accept_key", Setting::Key(value(meta)?.parse()?)),
             _ => ("key", Setting::Key(Box::new(value(meta)?.parse()?))),
         };
         if self.settings.iter().any(|(known, _)| *known == field) {

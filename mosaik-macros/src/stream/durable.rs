@@ -16,11 +16,12 @@ use crate::{
 /// The limits, in the order of `DurableTopic::LIMITS`.
 const LIMITS: [&str; 3] = ["retain", "remember", "retain_bytes"];
 /// The options that go to the topic's group.
-const OF_GROUP: [&str; 11] = [
+const OF_GROUP: [&str; 12] = [
     "join",
     "founders",
     "voters",
     "key",
+    "also_accept_key",
     "member_ticket",
     "evict_after",
     "command_timeout",

@@ -54,6 +54,7 @@ codes! {
     DiskNearlyFull = "disk_nearly_full",
     FileDamaged = "file_damaged",
     GroupOffline = "group_offline",
+    GroupOpen = "group_open",
     NoQuorum = "no_quorum",
     MemberLags = "member_lags",
     GroupVanished = "group_vanished",

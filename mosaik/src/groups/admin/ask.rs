@@ -116,7 +116,9 @@ impl Groups {
     ) -> Result<AdminResponse, Unanswered> {
         let key = options::derived(key);
         match self.own_member(group, peer) {
-            Some(member) if *member.key() != key => Ok(AdminResponse::Refused(Refusal::Key)),
+            Some(member) if !member.keys().accepts(&key) => {
+                Ok(AdminResponse::Refused(Refusal::Key))
+            }
             Some(member) => Ok(serve::execute(self.peer_table(), &member, what).await),
             None => {
                 let (_conn, mut link) = order(self.peer_table(), peer, what, &key, group).await?;

@@ -157,7 +157,7 @@ impl Groups {
         let group = GroupId::from_name(&name);
         let (peer_table, key) = (self.peer_table(), options::derived(key));
         if let Some(local_member) = self.own_member(group, at) {
-            if *local_member.key() != key {
+            if !local_member.keys().accepts(&key) {
                 return Err(ExportError::Refused(Refusal::Key));
             }
             let replica = local_member.serving().borrow().clone();
@@ -169,7 +169,7 @@ impl Groups {
             .stopped(&group)
             .filter(|stopped| stopped.shared.peer() == at)
         {
-            if stopped.key != key {
+            if !stopped.keys.accepts(&key) {
                 return Err(ExportError::Refused(Refusal::Key));
             }
             let _exporting = stopped.try_begin_export().ok_or(ExportError::Busy)?;
@@ -441,7 +441,7 @@ pub(super) async fn send(
         Ok(taken) => taken,
         Err(why) => return decline(operator, why).await,
     };
-    let proof = peer_connection.proof_as(local_member.key(), End::Exporter, local_member.group());
+    let proof = peer_connection.proof_as(&operator.key, End::Exporter, local_member.group());
     peer_connection
         .operator
         .log
@@ -457,7 +457,7 @@ pub(super) async fn send_stopped(
     operator: Operator<()>,
     what: AdminAction,
 ) -> Result<(), LinkError> {
-    let proof = peer_connection.proof_as(&stopped.key, End::Exporter, stopped.shared.id());
+    let proof = peer_connection.proof_as(&operator.key, End::Exporter, stopped.shared.id());
     match Chunks::of_stopped(stopped, what).await {
         Ok(taken) => {
             peer_connection

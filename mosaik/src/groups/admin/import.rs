@@ -321,7 +321,7 @@ impl Groups {
         let decoding_time = announced.decoding_time();
         let (peer_table, key) = (self.peer_table(), options::derived(key));
         if let Some(local_member) = self.own_member(group, at) {
-            if *local_member.key() != key {
+            if !local_member.keys().accepts(&key) {
                 return Err(ImportError::Refused(Refusal::Key));
             }
             let steps = ImportReplicator::begin(&local_member, &announced).await?;
@@ -533,7 +533,7 @@ pub(super) async fn receive(
     peer_connection: &PeerConnection,
     mut operator: Operator<ImportFrame>,
 ) -> Result<(), LinkError> {
-    let proof = peer_connection.proof_as(local_member.key(), End::Importer, local_member.group());
+    let proof = peer_connection.proof_as(&operator.key, End::Importer, local_member.group());
     operator
         .respond(&AdminResponse::Importing { proof })
         .await?;

@@ -13,11 +13,7 @@ use super::ask::{TIMEOUT, Unanswered, ask};
 use crate::{
     groups::{
         api::handle::Groups,
-        common::{
-            error::Refusal,
-            hooks::Responder,
-            options::{self, Options},
-        },
+        common::{error::Refusal, hooks::Responder, options::Options},
         member::{local_member::LocalMember, peers::PeerConnection},
         message::{client::End, peer::Header},
     },
@@ -58,10 +54,27 @@ impl Groups {
         peer: PeerId,
         options: &Options,
     ) -> Result<Line, LineError> {
-        let key = options::derived(options.key.as_deref());
+        let keys = options.keys();
+        match self.line_with(keys.own, group, peer, options).await {
+            Err(LineError::Refused(Refusal::Key)) if let Some(key) = keys.second => {
+                self.line_with(key, group, peer, options).await
+            }
+            line => line,
+        }
+    }
+
+    async fn line_with(
+        &self,
+        key: [u8; 32],
+        group: GroupId,
+        peer: PeerId,
+        options: &Options,
+    ) -> Result<Line, LineError> {
         if let Some(member) = self.own_member(group, peer) {
             let responder = member.shared().responder().ok_or(Unanswered::NoPart)?;
-            return (*member.key() == key)
+            return member
+                .keys()
+                .accepts(&key)
                 .then_some(Line::Local(responder))
                 .ok_or(LineError::Refused(Refusal::Key));
         }
@@ -118,20 +131,19 @@ pub(super) async fn serve(
     conn: &PeerConnection,
     halves: Halves,
 ) -> Result<(), LinkError> {
-    let (group, key, tickets) = (
-        member.group(),
-        *member.key(),
-        member.client_tickets().clone(),
-    );
+    let group = member.group();
+    let keys = *member.keys();
+    let tickets = member.client_tickets().clone();
     let Some(responder) = member.shared().responder() else {
         return refuse(halves, CloseCode::NotFound);
     };
     let (weak, name) = (Arc::downgrade(&member), member.shared().name().to_owned());
     drop(member);
     let mut link = Link::<Result<Proof, Refusal>, Proof>::resume(halves, MAX_GREETING);
-    if within(TIMEOUT, link.rx.answer()).await? != conn.proof_as(&key, End::Client, group) {
+    let proof = within(TIMEOUT, link.rx.answer()).await?;
+    let Some(key) = conn.proved_key(&keys, proof, End::Client, group) else {
         return within(TIMEOUT, link.tx.reply(&Err(Refusal::Key))).await;
-    }
+    };
     match conn.admissions.admit_soon(group, &tickets).await {
         Ok(()) => {
             link.tx

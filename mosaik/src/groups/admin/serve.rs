@@ -20,6 +20,7 @@ use crate::{
         client::charter_requests::CharterRequest,
         common::{
             error::{NO_OPERATOR, Refusal},
+            keys::GroupKeys,
             options,
         },
         member::{
@@ -43,13 +44,15 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// A link to an operator, with a timeout on every operation.
 pub(super) struct Operator<R> {
     link: Link<AdminResponse, R>,
+    /// The key that the operator has proved. The operator may know no other key.
+    pub(super) key: [u8; 32],
 }
 
 impl<R: DeserializeOwned> Operator<R> {
     /// Takes over the stream of an earlier link.
-    fn resume(halves: Halves) -> Self {
+    fn resume(halves: Halves, key: [u8; 32]) -> Self {
         let link = Link::resume(halves, MAX_RESPONSE);
-        Self { link }
+        Self { link, key }
     }
 
     pub(super) async fn next_frame(&mut self, time_limit: Duration) -> Result<R, LinkError> {
@@ -123,12 +126,13 @@ async fn serve_request(
         AdminAction::Steer(order) => !steer::is_upkeep(order, local_member, conn),
         _ => true,
     };
-    let (name, rules) = (local_member.shared().name(), (local_member.key(), tickets));
-    let answer = if let Some(refusal) =
-        refusal(&order, conn, (local_member.group(), name), rules).await
-    {
-        refusal
-    } else if needs_operator && conn.operator.is_missing() {
+    let name = local_member.shared().name();
+    let rules = (local_member.keys(), tickets);
+    let key = match authorize(&order, conn, (local_member.group(), name), rules).await {
+        Ok(key) => key,
+        Err(refusal) => return reply(halves, &refusal).await,
+    };
+    let answer = if needs_operator && conn.operator.is_missing() {
         no_operator(conn, name, order.what)
     } else if let Ok(_permit) = local_member.admin_permits().try_acquire() {
         if order.what == AdminAction::Recover {
@@ -139,18 +143,24 @@ async fn serve_request(
             | AdminAction::ExportWithFloor
             | AdminAction::ExportWithFiles
             | AdminAction::ExportWithReplay { .. } => {
-                return export::send(local_member, conn, Operator::resume(halves), order.what)
-                    .await;
+                return export::send(
+                    local_member,
+                    conn,
+                    Operator::resume(halves, key),
+                    order.what,
+                )
+                .await;
             }
             AdminAction::Import => {
-                return import::receive(local_member, conn, Operator::resume(halves)).await;
+                return import::receive(local_member, conn, Operator::resume(halves, key)).await;
             }
             AdminAction::Timers => {
                 conn.operator.log.transfer(name, "list the timers");
-                return timers::send(local_member, Operator::resume(halves)).await;
+                return timers::send(local_member, Operator::resume(halves, key)).await;
             }
             AdminAction::Steer(order) => {
-                let from = steer::Requester::of(conn, local_member.is_guarded());
+                let is_proved = local_member.is_guarded() || key != options::derived(None);
+                let from = steer::Requester::of(conn, is_proved);
                 AdminResponse::Steered(steer::execute(peer_table, local_member, order, from).await)
             }
             what => execute(peer_table, local_member, what).await,
@@ -218,17 +228,20 @@ async fn serve_stopped(
         halves.0.reset(CloseCode::NotFound);
         return Ok(());
     }
-    let (name, rules) = (stopped.shared.name(), (&stopped.key, &stopped.tickets));
-    let answer =
-        if let Some(refusal) = refusal(&order, conn, (stopped.shared.id(), name), rules).await {
-            refusal
-        } else if conn.operator.is_missing() {
-            no_operator(conn, name, order.what)
-        } else if let Some(_exporting) = stopped.try_begin_export() {
-            return export::send_stopped(stopped, conn, Operator::resume(halves), order.what).await;
-        } else {
-            AdminResponse::Busy
-        };
+    let name = stopped.shared.name();
+    let rules = (&stopped.keys, &stopped.tickets);
+    let key = match authorize(&order, conn, (stopped.shared.id(), name), rules).await {
+        Ok(key) => key,
+        Err(refusal) => return reply(halves, &refusal).await,
+    };
+    let answer = if conn.operator.is_missing() {
+        no_operator(conn, name, order.what)
+    } else if let Some(_exporting) = stopped.try_begin_export() {
+        return export::send_stopped(stopped, conn, Operator::resume(halves, key), order.what)
+            .await;
+    } else {
+        AdminResponse::Busy
+    };
     reply(halves, &answer).await
 }
 
@@ -268,26 +281,26 @@ async fn receive(halves: Halves) -> Result<(AdminRequest, Halves), LinkError> {
     Ok((order, link.into_halves()))
 }
 
-/// Returns the answer for an operator that lacks the group's key or its tickets.
-async fn refusal(
+/// Returns the key that the operator has proved, or the answer for an operator that lacks the group's key or its tickets.
+async fn authorize(
     order: &AdminRequest,
     conn: &PeerConnection,
     (group, name): (GroupId, &str),
-    (key, tickets): (&[u8; 32], &RequiredTickets),
-) -> Option<AdminResponse> {
-    if order.proof != conn.proof_as(key, order.what.end(), group) {
+    (keys, tickets): (&GroupKeys, &RequiredTickets),
+) -> Result<[u8; 32], Box<AdminResponse>> {
+    let Some(key) = conn.proved_key(keys, order.proof, order.what.end(), group) else {
         warn!(peer = %conn.connection.peer().short(), group = name, action = ?order.what, "admin request has an invalid key proof");
-        return Some(AdminResponse::Refused(Refusal::Key));
-    }
+        return Err(AdminResponse::Refused(Refusal::Key).into());
+    };
     match conn.admissions.admit_soon(group, tickets).await {
-        Ok(()) => None,
-        Err(NotAdmitted::Unknown) => Some(AdminResponse::Busy),
+        Ok(()) => Ok(key),
+        Err(NotAdmitted::Unknown) => Err(AdminResponse::Busy.into()),
         Err(NotAdmitted::Denied(denial)) => {
             let action = format!("{:?}", order.what);
             conn.operator
                 .log
                 .refused(name, &action, &denial.to_string());
-            Some(AdminResponse::Refused(denial.into()))
+            Err(AdminResponse::Refused(denial.into()).into())
         }
     }
 }

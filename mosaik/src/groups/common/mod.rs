@@ -3,6 +3,7 @@
 pub(crate) mod error;
 pub(crate) mod event;
 pub(crate) mod hooks;
+pub(crate) mod keys;
 pub(crate) mod note;
 pub(crate) mod options;
 pub(crate) mod pending;

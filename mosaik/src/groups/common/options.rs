@@ -2,7 +2,8 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use super::error::Refusal;
+pub(crate) use super::keys::derived;
+use super::{error::Refusal, keys::GroupKeys};
 use crate::{
     groups::proto::{
         founding::charter::{Digest, Terms},
@@ -89,6 +90,11 @@ pub struct Options {
     pub quiesce_after: Duration,
     /// A shared secret that members must prove they know. Default: none.
     pub key: Option<String>,
+    /// A second key that this node accepts. A client tries this key if a member refuses `key`. Default: none.
+    ///
+    /// Three deployments change a key without an outage: accept the new key, swap the two keys, and drop this option.
+    /// The empty text stands for no key, so the same steps add or remove a key.
+    pub also_accept_key: Option<String>,
     /// The tickets that all members and clients must carry. Default: none.
     ///
     /// All members must require the same ticket classes, but each member may validate tickets
@@ -141,6 +147,10 @@ impl fmt::Debug for Options {
             .field("election_timeout", &self.election_timeout)
             .field("quiesce_after", &self.quiesce_after)
             .field("key", &self.key.as_ref().map(|_| Redacted))
+            .field(
+                "also_accept_key",
+                &self.also_accept_key.as_ref().map(|_| Redacted),
+            )
             .field("tickets", &self.tickets)
             .field("member_tickets", &self.member_tickets)
             .field("preference", &self.preference)
@@ -176,6 +186,7 @@ impl Default for Options {
             election_timeout: None,
             quiesce_after: Duration::from_secs(5),
             key: None,
+            also_accept_key: None,
             tickets: RequiredTickets::new(),
             member_tickets: RequiredTickets::new(),
             preference: Preference::Neutral,
@@ -226,7 +237,7 @@ pub(crate) struct ResolvedOptions {
     pub(crate) timing: Option<Timing>,
     pub(crate) terms: Terms,
     pub(crate) voter_options: membership::Options,
-    pub(crate) key: [u8; 32],
+    pub(crate) keys: GroupKeys,
     /// See [`Options::all_tickets`].
     pub(crate) member_tickets: RequiredTickets,
     pub(crate) options: Options,
@@ -243,7 +254,7 @@ impl fmt::Debug for ResolvedOptions {
 impl ResolvedOptions {
     /// Whether a call or an order needs a key or a ticket.
     pub(crate) fn is_guarded(&self) -> bool {
-        self.key != derived(None) || !self.options.tickets.is_empty()
+        !self.keys.is_open() || !self.options.tickets.is_empty()
     }
 }
 
@@ -303,11 +314,11 @@ impl Options {
         if let Some(timing) = timing {
             timing.check().map_err(bad)?;
         }
-        let key = derived(self.key.as_deref());
+        let keys = self.keys();
         let terms = Terms {
             durable,
             timing: digest("timing", &timing)?,
-            key_check: Digest(blake3::derive_key("mosaik/group/key-check/1", &key)),
+            key_check: Digest(blake3::derive_key("mosaik/group/key-check/1", &keys.own)),
             fingerprint: Digest(fingerprint),
             options: self.compared(founders)?,
         };
@@ -317,11 +328,15 @@ impl Options {
             timing,
             terms,
             voter_options,
-            key,
+            keys,
             member_tickets: self.all_tickets(),
             options: self,
             names: Names::default(),
         })
+    }
+
+    pub(crate) fn keys(&self) -> GroupKeys {
+        GroupKeys::new(self.key.as_deref(), self.also_accept_key.as_deref())
     }
 
     /// All tickets that a member must carry.
@@ -377,9 +392,7 @@ impl ResolvedOptions {
     /// Checks that another member's terms match ours. Durability may differ.
     pub(crate) fn compare(&self, theirs: &Terms) -> Result<(), Refusal> {
         let ours = &self.terms;
-        if ours.key_check != theirs.key_check {
-            Err(Refusal::Key)
-        } else if ours.fingerprint != theirs.fingerprint {
+        if ours.fingerprint != theirs.fingerprint {
             Err(Refusal::Machine)
         } else if ours.options != theirs.options {
             Err(Refusal::Options)
@@ -409,11 +422,6 @@ impl ResolvedOptions {
             Preference::Prefer => membership::Preference::Prefer,
         }
     }
-}
-
-/// Derives the secret for key proofs from a group's optional key.
-pub(crate) fn derived(key: Option<&str>) -> [u8; 32] {
-    blake3::derive_key("mosaik/group/key/1", key.unwrap_or("").as_bytes())
 }
 
 fn digest<T: serde::Serialize>(what: &str, value: &T) -> Result<Digest, Refusal> {
@@ -509,6 +517,13 @@ macro_rules! setters {
         /// A shared secret that members must prove they know. Default: none.
         pub fn key(mut self, key: impl Into<String>) -> Self {
             self.options.key = Some(key.into());
+            self
+        }
+
+        /// A second key that this node accepts while the key changes. Default: none. See
+        /// [`Options::also_accept_key`](crate::groups::Options::also_accept_key).
+        pub fn also_accept_key(mut self, key: impl Into<String>) -> Self {
+            self.options.also_accept_key = Some(key.into());
             self
         }
 
@@ -640,7 +655,7 @@ mod tests {
         check(|o| o.quiesce_after = Duration::MAX, Ok(()));
         check(|o| o.fail_fast = true, Ok(()));
         check(|o| o.preference = Preference::Avoid, Ok(()));
-        check(|o| o.key = Some("k".into()), Err(Refusal::Key));
+        check(|o| o.key = Some("k".into()), Ok(()));
         check(|o| o.founders = Some(3), Err(Refusal::Options));
         check(|o| o.voters = 3, Err(Refusal::Options));
         check(|o| o.tickets.require(Any("a")), Err(Refusal::Options));

@@ -345,6 +345,9 @@ impl LocalMember {
     ) -> Result<(), LinkError> {
         let mut link = Link::<Welcome, Hello>::resume(halves, MAX_GREETING);
         let hello = within(HELLO_TIMEOUT, link.rx.answer()).await?;
+        let Some(key) = conn.proved_key(self.keys(), hello.proof, End::Client, self.group()) else {
+            return link.tx.reply(&Welcome::Refused(Refusal::Key)).await;
+        };
         let place = self.clients().place();
         let gateway = Gateway::open(&self, conn.connection.peer());
         let compared = gateway.as_ref().filter(|_| !translates);
@@ -358,7 +361,7 @@ impl LocalMember {
             charter_id: gateway.replica.charter_id(),
             member: gateway.replica.me(),
             standing: Box::new(updates.last().clone()),
-            proof: conn.proof_as(self.key(), End::Member, self.group()),
+            proof: conn.proof_as(&key, End::Member, self.group()),
         };
         link.tx.send(&welcome).await?;
         let mut link = link.cast::<ServedSchema, ()>(wire::MAX_FRAME);
@@ -383,9 +386,6 @@ impl LocalMember {
         hello: &Hello,
         compared: Option<&Gateway>,
     ) -> Option<Welcome> {
-        if hello.proof != conn.proof_as(self.key(), End::Client, self.group()) {
-            return Some(Welcome::Refused(Refusal::Key));
-        }
         if let Some(Err(why)) = compared.map(|gateway| gateway.compare(&hello.version)) {
             return Some(Welcome::Refused(why));
         }

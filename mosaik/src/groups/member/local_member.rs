@@ -37,7 +37,7 @@ use crate::{
     discovery::Entry,
     groups::{
         client::group_inner::GroupInner,
-        common::{options::ResolvedOptions, status::PeerRefusal},
+        common::{keys::GroupKeys, options::ResolvedOptions, status::PeerRefusal},
         leader::request_server,
         machine::recorder::Gates,
         message::peer::{
@@ -386,8 +386,8 @@ impl LocalMember {
         self.core().me
     }
 
-    pub(crate) fn key(&self) -> &[u8; 32] {
-        &self.resolved.key
+    pub(crate) fn keys(&self) -> &GroupKeys {
+        &self.resolved.keys
     }
 
     /// The tickets of members and observers, which exports need too.

@@ -10,6 +10,7 @@ use tokio::sync::{Mutex, MutexGuard};
 use crate::{
     groups::{
         client::group_inner::GroupInner,
+        common::keys::GroupKeys,
         machine::{
             Applier, FatalError, Machine,
             replay::{self, READ_BYTES},
@@ -24,7 +25,7 @@ use crate::{
 /// A stopped member. The node keeps it until it joins the group again.
 pub(crate) struct Stopped {
     pub(crate) shared: Arc<GroupInner>,
-    pub(crate) key: [u8; 32],
+    pub(crate) keys: GroupKeys,
     pub(crate) tickets: RequiredTickets,
     pub(crate) charter_id: CharterId,
     pub(crate) log: GroupLog,

@@ -189,7 +189,7 @@ impl KeptClients {
         peer_table: &PeerTable,
     ) -> Arc<Connected> {
         Arc::new(Connected {
-            _key: peer_table.own_writers().note_client(client.dialer.key),
+            _key: peer_table.own_writers().note_client(client.dialer.keys),
             is_news: AtomicBool::new(client.shared.is_led()),
             has_events: AtomicBool::new(false),
             kept: Arc::downgrade(self),

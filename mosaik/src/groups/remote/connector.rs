@@ -25,6 +25,7 @@ use crate::{
         },
         common::{
             error::{Refusal, Unavailable, peers},
+            keys::GroupKeys,
             status::{GroupStatus, PeerRefusal, Phase},
         },
         machine::applied_index::AppliedIndex,
@@ -63,7 +64,7 @@ const LINGER: Duration = Duration::from_secs(30);
 /// The credentials with which a node connects to the members of a group.
 pub(crate) struct Dialer {
     pub(crate) peer_table: WeakPeerTable,
-    pub(crate) key: [u8; 32],
+    pub(crate) keys: GroupKeys,
     /// A kept client gets the validators of its next handle.
     pub(crate) tickets: Mutex<RequiredTickets>,
     pub(crate) version: Version,
@@ -487,7 +488,8 @@ impl Connector {
         gateway: Gateway,
         own: Option<&Arc<LocalMember>>,
     ) -> Result<Served, Unserved> {
-        if own.is_some_and(|local_member| *local_member.key() != self.dialer.key) {
+        let keys = &self.dialer.keys;
+        if own.is_some_and(|member| keys.find(|key| member.keys().accepts(key)).is_none()) {
             return Err(Unserved::Refused(Refusal::Key));
         }
         let translation = match gateway.compare(&self.dialer.version) {
@@ -556,8 +558,24 @@ impl Connector {
         Ok((link.into_halves(), self.translation(&schema, refusal)?))
     }
 
-    /// Runs the handshake. After a `refusal` of its own types, the client offers to translate.
+    /// Runs the handshake, and repeats it with the second key if the member refuses the first.
     async fn greet(&self, peer: PeerId, refusal: Option<Refusal>) -> Result<Served, Unserved> {
+        let keys = &self.dialer.keys;
+        match self.greet_with(&keys.own, peer, refusal.clone()).await {
+            Err(Unserved::Refused(Refusal::Key)) if let Some(key) = &keys.second => {
+                self.greet_with(key, peer, refusal).await
+            }
+            served => served,
+        }
+    }
+
+    /// After a `refusal` of its own types, the client offers to translate.
+    async fn greet_with(
+        &self,
+        key: &[u8; 32],
+        peer: PeerId,
+        refusal: Option<Refusal>,
+    ) -> Result<Served, Unserved> {
         let group = self.shared.id();
         let header = match refusal {
             Some(_) => Header::TranslatingClient { group },
@@ -576,7 +594,7 @@ impl Connector {
         let mut link = Link::<Hello, Welcome>::resume(halves, MAX_GREETING);
         let hello = Hello {
             version: self.dialer.version.clone(),
-            proof: peer_connection.proof_as(&self.dialer.key, End::Client, group),
+            proof: peer_connection.proof_as(key, End::Client, group),
         };
         let failed = |error| match (error, &refusal) {
             (error @ (LinkError::Connection(_) | LinkError::Stream(CloseCode::NotFound)), _)
@@ -593,8 +611,7 @@ impl Connector {
                 standing,
                 proof,
             }) => {
-                if proof != peer_connection.proof_as(&self.dialer.key, End::Member, group)
-                    || member.peer != peer
+                if proof != peer_connection.proof_as(key, End::Member, group) || member.peer != peer
                 {
                     return Err(Unserved::Refused(Refusal::Key));
                 }

@@ -127,6 +127,8 @@ pub(crate) struct GroupFacts {
     pub(crate) zones: Vec<Arc<str>>,
     /// Whether the voters and learners announce more than one zone.
     pub(crate) spans_zones: bool,
+    /// Whether this member has a key, but also accepts nodes without a key.
+    pub(crate) is_key_optional: bool,
     pub(crate) replica: Option<ReplicaFacts>,
 }
 
@@ -174,6 +176,7 @@ impl GroupFacts {
             queries,
             zones,
             spans_zones,
+            is_key_optional: member.is_some_and(|it| it.keys().is_optional()),
             replica: replica.map(|replica| ReplicaFacts::of(shared, &replica)),
         }
     }

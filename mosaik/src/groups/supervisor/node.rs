@@ -321,7 +321,7 @@ impl Node {
     pub(crate) fn dialer(&self, program: &Program, resolved: &ResolvedOptions) -> Arc<Dialer> {
         Arc::new(Dialer {
             peer_table: self.peer_table.downgrade(),
-            key: resolved.key,
+            keys: resolved.keys,
             tickets: resolved.member_tickets.clone().into(),
             version: Version::of(program, resolved.terms.fingerprint),
         })

@@ -72,6 +72,7 @@ impl AllGroups {
         let mut report = Report::default();
         for facts in &self.node.joined {
             report.problems.extend(crowded_zone(facts));
+            report.problems.extend(optional_key(facts));
             report.add(facts, Side::Member, self.weight(facts));
         }
         for (side, facts) in &self.node.failed {
@@ -116,6 +117,17 @@ impl AllGroups {
                 .raising(Alert::Incident)
         })
     }
+}
+
+/// The directory of a keyed group reports this risk for all its keys.
+fn optional_key(facts: &GroupFacts) -> Option<Problem> {
+    (facts.is_key_optional && facts.family().is_none()).then(|| {
+        Subject::new(Kind::Group, &facts.name).risk(
+            Code::GroupOpen,
+            "the group is open to nodes without its key",
+            "once all nodes have the final `key`, remove `also_accept_key`",
+        )
+    })
 }
 
 impl Report {

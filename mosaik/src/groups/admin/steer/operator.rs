@@ -463,7 +463,7 @@ impl Groups {
                     .await;
             }
             match self.own_member(GroupId::from_name(name), at) {
-                Some(member) if *member.key() != key => Err(Failure::Refused(Refusal::Key)),
+                Some(member) if !member.keys().accepts(&key) => Err(Failure::Refused(Refusal::Key)),
                 _ => retire(self.peer_table(), name, is_trial).await,
             }
         })

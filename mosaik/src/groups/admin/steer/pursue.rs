@@ -85,7 +85,7 @@ impl<'a> Pursuit<'a> {
         let leader = self.leader().await.ok_or_else(|| Failure::not_yet(why))?;
         let own = self.peer_table.local_member(&self.group());
         if let Some(member) = own.filter(|it| it.me().peer == leader) {
-            if member.key() != key {
+            if !member.keys().accepts(key) {
                 return Err(Failure::Refused(Refusal::Key));
             }
             return lead::attempt(&member, goal, is_trial).await;

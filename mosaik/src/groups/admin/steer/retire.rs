@@ -204,7 +204,7 @@ impl Retirement<'_> {
         let outcome = if self.has_charter {
             let goal = Goal::Release(me);
             self.pursuit
-                .attempt(member.key(), goal, self.is_trial)
+                .attempt(&member.keys().own, goal, self.is_trial)
                 .await?
         } else {
             // Without a charter, there is no leader to ask.

@@ -694,7 +694,7 @@ impl Host {
     ) -> Stopped {
         Stopped {
             shared: self.parts.shared.clone(),
-            key: *self.member.key(),
+            keys: *self.member.keys(),
             tickets: self.member.tickets().clone(),
             charter_id,
             log: self.log.clone(),

@@ -212,11 +212,8 @@ impl LocalMember {
 
     /// Checks everything except the types.
     fn compare_settings(&self, conn: &PeerConnection, presence: &Presence) -> Result<(), Refusal> {
-        self.resolved.joins(&presence.terms)?;
-        match conn.expected_proof(self.key(), self.group(), presence.boot) == presence.proof {
-            true => Ok(()),
-            false => Err(Refusal::Key),
-        }
+        conn.check_key(self.keys(), presence)?;
+        self.resolved.joins(&presence.terms)
     }
 
     /// Handles a peer's announcement that it no longer participates.

@@ -1,10 +1,11 @@
-//! Tracks the validity and expiry of peers' tickets.
+//! Tracks the validity and expiry of peers' tickets, and the keys that peers have proved.
 //!
 //! An authorization belongs to a connection. When the authorization ends, the connection is closed,
 //! which ends all streams in both directions. The peers reconnect immediately for their other
 //! groups, without the group that required the ticket.
 
 use std::{
+    fmt,
     sync::{Arc, Mutex},
     time::SystemTime,
 };
@@ -14,7 +15,7 @@ use tokio::sync::Notify;
 use crate::{
     compact::VecMap,
     discovery::Catalog,
-    groups::common::error::Refusal,
+    groups::common::{error::Refusal, keys::GroupKeys},
     id::{GroupId, PeerId},
     mesh::Mesh,
     rt::lock,
@@ -22,13 +23,14 @@ use crate::{
 };
 
 /// The authorizations of the peer on one connection.
-#[derive(Debug)]
 pub(crate) struct Admissions {
     peer: PeerId,
     mesh: Mesh,
     news: Arc<Notify>,
     /// By group and number of tickets, so that a member which is also a client keeps its stricter authorization.
     held: Mutex<VecMap<(GroupId, usize), Authorization>>,
+    /// The group keys that the peer has proved. Only this node's own keys can be proved, which limits their number.
+    proved: Mutex<Vec<[u8; 32]>>,
 }
 
 impl Admissions {
@@ -39,7 +41,20 @@ impl Admissions {
             mesh,
             news,
             held: Mutex::default(),
+            proved: Mutex::default(),
         }
+    }
+
+    pub(super) fn record_proof(&self, key: [u8; 32]) {
+        let mut proved = lock(&self.proved);
+        if !proved.contains(&key) {
+            proved.push(key);
+        }
+    }
+
+    pub(super) fn has_proved(&self, keys: &GroupKeys) -> bool {
+        let proved = lock(&self.proved);
+        keys.find(|key| proved.contains(key)).is_some()
     }
 
     /// Checks the peer's tickets for a group. On success, the authorization is monitored from then
@@ -118,6 +133,15 @@ impl Admissions {
             Some(denial) => Err(denial),
             None => Ok(held.values().filter_map(Authorization::until).min()),
         }
+    }
+}
+
+impl fmt::Debug for Admissions {
+    /// Omits the keys.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Admissions")
+            .field("peer", &self.peer)
+            .finish_non_exhaustive()
     }
 }
 

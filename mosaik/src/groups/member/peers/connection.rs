@@ -19,9 +19,10 @@ use super::{
 };
 use crate::{
     groups::{
+        common::{error::Refusal, keys::GroupKeys},
         leader::peer_clocks::Clocks,
         message::client::{self, End},
-        message::peer::{Control, Kind, proof},
+        message::peer::{Control, Kind, Presence, proof},
         raft::Purpose,
     },
     id::GroupId,
@@ -190,14 +191,32 @@ impl PeerConnection {
         }
     }
 
-    /// The proof that the peer must send to show that it knows `key`.
-    pub(crate) fn expected_proof(&self, key: &[u8; 32], group: GroupId, boot: u64) -> [u8; 32] {
-        proof(key, &self.session, !self.connection.dialed(), group, boot)
+    /// Checks that the peer's presence proves one of `keys`.
+    pub(crate) fn check_key(&self, keys: &GroupKeys, presence: &Presence) -> Result<(), Refusal> {
+        let is_dialer = !self.connection.dialed();
+        let key = keys.find(|key| {
+            proof(key, &self.session, is_dialer, presence.group, presence.boot) == presence.proof
+        });
+        self.admissions.record_proof(key.ok_or(Refusal::Key)?);
+        Ok(())
     }
 
     /// The proof with which one end of a client stream shows that it knows `key`.
     pub(crate) fn proof_as(&self, key: &[u8; 32], end: End, group: GroupId) -> [u8; 32] {
         client::proof(key, &self.session, end, group)
+    }
+
+    /// The key with which the peer has made its `proof` for a stream, if that key is one of `keys`.
+    pub(crate) fn proved_key(
+        &self,
+        keys: &GroupKeys,
+        proof: [u8; 32],
+        end: End,
+        group: GroupId,
+    ) -> Option<[u8; 32]> {
+        let key = keys.find(|key| self.proof_as(key, end, group) == proof)?;
+        self.admissions.record_proof(key);
+        Some(key)
     }
 
     pub(super) fn own_proof(&self, key: &[u8; 32], group: GroupId, boot: u64) -> [u8; 32] {

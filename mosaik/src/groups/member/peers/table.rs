@@ -26,6 +26,7 @@ use crate::{
     compact::VecMap,
     discovery::{Catalog, Discovery, EntryError, GroupInfo},
     groups::{
+        common::keys::GroupKeys,
         leader::peer_clocks::{self, Clocks},
         member::{local_member::LocalMember, stopped::Stopped},
         message::peer::{Control, Presence},
@@ -517,6 +518,13 @@ impl PeerTable {
         }
     }
 
+    /// Whether a peer has proved one of the keys on its present connection, as a member or as a client.
+    pub(crate) fn has_proved(&self, peer: &PeerId, keys: &GroupKeys) -> bool {
+        let state = self.state();
+        let link = state.links.get(peer);
+        link.is_some_and(|link| link.conn.admissions.has_proved(keys))
+    }
+
     /// Sends a message to all connected peers in a group.
     pub(crate) fn broadcast(&self, group: GroupId, message: &Control) {
         let state = self.state();
@@ -648,7 +656,7 @@ impl Link {
     fn own_presence(&self, local_member: &LocalMember) -> Presence {
         let prove = |boot| {
             self.conn
-                .own_proof(local_member.key(), local_member.group(), boot)
+                .own_proof(&local_member.keys().own, local_member.group(), boot)
         };
         local_member.presence(prove)
     }

@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 
 use crate::{
     compact::VecMap,
+    groups::common::keys::GroupKeys,
     id::{GroupId, PeerId},
     rt::{self, Instant, lock},
 };
@@ -78,7 +79,7 @@ pub(crate) struct Draining<'a> {
 }
 
 /// The derived key of a client. While this value lives, that key is a credential for a drain.
-pub(crate) struct ClientKey([u8; 32]);
+pub(crate) struct ClientKey(GroupKeys);
 
 impl Writers {
     pub(crate) fn set_directory(&self, directory: Weak<dyn DataDirectory>) {
@@ -135,8 +136,9 @@ impl Writers {
         lock(&self.0).is_shut_down
     }
 
-    pub(crate) fn note_client(&self, key: [u8; 32]) -> Arc<ClientKey> {
-        let (mut state, key) = (lock(&self.0), Arc::new(ClientKey(key)));
+    pub(crate) fn note_client(&self, keys: GroupKeys) -> Arc<ClientKey> {
+        let key = Arc::new(ClientKey(keys));
+        let mut state = lock(&self.0);
         state.client_keys.retain(|it| it.strong_count() > 0);
         state.client_keys.push(Arc::downgrade(&key));
         key
@@ -144,7 +146,9 @@ impl Writers {
 
     pub(crate) fn has_client_key(&self, fits: impl Fn(&[u8; 32]) -> bool) -> bool {
         let keys = lock(&self.0).client_keys.clone();
-        keys.iter().filter_map(Weak::upgrade).any(|it| fits(&it.0))
+        keys.iter()
+            .filter_map(Weak::upgrade)
+            .any(|it| it.0.find(&fits).is_some())
     }
 
     /// A proof in one group also counts for the requester's orders in groups without a key.
