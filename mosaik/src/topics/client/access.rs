@@ -71,6 +71,21 @@ impl Access {
         }
     }
 
+    /// Returns a predicate that holds for the nodes that have proved a present key of the topic to this node.
+    pub(crate) fn knows_key(&self) -> impl Fn(&Entry) -> bool + Send + Sync + use<> {
+        let peers = self.reach.groups.peer_table().downgrade();
+        let keys = self.reach.options.keys();
+        let me = self.caller.shared.peer();
+        move |entry| {
+            let peer = entry.peer();
+            keys.is_open()
+                || peer == me
+                || peers
+                    .upgrade()
+                    .is_some_and(|table| table.has_proved(&peer, &keys))
+        }
+    }
+
     /// Makes each use of an open handle fail.
     pub(crate) fn refuse(&mut self, why: &str) {
         if self.check_open().is_ok() {

@@ -116,6 +116,10 @@ impl<'a> Feeder<'a> {
             .consumer_requires
             .add(Arc::new(keeper.access.is_member()));
         options.producer_requires.add(Arc::new(is_worker));
+        // A stored claim may have proved an earlier key. A worker's client or member proves its key to each new leader.
+        options
+            .producer_requires
+            .add(Arc::new(keeper.access.knows_key()));
         let topic = feed_name(keeper.group.name(), &name);
         let feed = lead
             .network()

@@ -18,7 +18,7 @@ pub(crate) struct Share {
     pub(crate) id: u64,
     /// The `tries` of the latest worker.
     pub(crate) tries: u32,
-    /// The nodes that have proved the topic's key, the latest first.
+    /// The nodes that have claimed the share, the latest first.
     pub(crate) workers: VecDeque<PeerId>,
     /// The first and last offset of each run of finished jobs. No two runs touch.
     finished: BTreeMap<u64, u64>,
