@@ -1,0 +1,239 @@
+//! Keys and ticket classes that change in a running group.
+
+use mosaik::{Group, Network, groups::GroupBuilder, sim::World, status::Code};
+use mosaik_tests::{Fleet, machines::Counter, within};
+
+use super::site::*;
+
+/// The options of one deployment.
+type Release<'a> = &'a dyn Fn(GroupBuilder<Counter>) -> GroupBuilder<Counter>;
+
+/// Three durable nodes, which carry all tickets.
+async fn fleet(world: &World) -> Fleet {
+    let mut fleet = Fleet::new(world, 3, |host, hosts| {
+        host.builder("access", hosts)
+            .data_dir("/data")
+            .founders(3)
+            .access_ticket(ticket("user"))
+            .access_ticket(ticket("member"))
+    });
+    fleet.start_all().await;
+    fleet
+}
+
+async fn restart(fleet: &mut Fleet, at: usize) -> &Network {
+    fleet.nodes[at].shutdown().await;
+    fleet.nodes[at] = fleet.restart(at).await;
+    &fleet.nodes[at]
+}
+
+async fn wipe(fleet: &Fleet, at: usize) {
+    fleet.nodes[at].shutdown().await;
+    fleet.hosts[at].disk().wipe();
+}
+
+/// The voters of a counter.
+struct Counters {
+    fleet: Fleet,
+    members: Vec<Group<Counter>>,
+    count: u64,
+}
+
+impl Counters {
+    async fn found(world: &World, release: Release<'_>) -> Self {
+        let fleet = fleet(world).await;
+        let members = fleet.nodes.iter().map(|node| release(counts(node)).join());
+        let mut counters = Self {
+            members: members.collect(),
+            fleet,
+            count: 0,
+        };
+        counters.check().await;
+        counters
+    }
+
+    /// Each member takes a call, and has all earlier calls.
+    async fn check(&mut self) {
+        for member in &self.members {
+            self.count += 1;
+            assert_eq!(member.execute(1).await.unwrap(), self.count);
+        }
+    }
+
+    async fn deploy(&mut self, at: usize, release: Release<'_>) {
+        let node = restart(&mut self.fleet, at).await;
+        self.members[at] = release(counts(node)).join();
+    }
+
+    async fn roll(&mut self, release: Release<'_>) {
+        for at in 0..3 {
+            self.deploy(at, release).await;
+            self.check().await;
+        }
+    }
+
+    async fn deploy_at_once(&mut self, release: Release<'_>) {
+        for node in &self.fleet.nodes {
+            node.shutdown().await;
+        }
+        for at in 0..3 {
+            self.deploy(at, release).await;
+        }
+        self.check().await;
+    }
+
+    async fn replace_disk(&mut self, release: Release<'_>) {
+        wipe(&self.fleet, 1).await;
+        self.deploy(1, release).await;
+        within(self.members[1].when().voter()).await;
+        self.check().await;
+    }
+
+    fn is_called_open(&self) -> bool {
+        let problems = self.fleet.nodes[0].health().problems;
+        problems.iter().any(|it| it.code == Code::GroupOpen)
+    }
+}
+
+async fn export_and_import(operator: &Network, key: &str) -> anyhow::Result<()> {
+    let groups = operator.groups();
+    let export = groups.export("counts", None, Some(key)).await?;
+    let mut steps = groups
+        .import(export.collect().await?, None, Some(key), true)
+        .await?;
+    while steps.next().await?.is_some() {}
+    Ok(())
+}
+
+#[test]
+#[ignore = "long"]
+fn key_is_added_changed_and_removed_without_outage() {
+    SIMULATION.run(async |world| {
+        let mut counters = Counters::found(world, &|it| it).await;
+        let outside = node(world, "").await;
+        for (old, new) in [("", "first"), ("first", "second"), ("second", "")] {
+            let former = counts(&outside).key(old).connect();
+            let early = counts(&outside).key(new).also_accept_key(old).connect();
+            early.query(()).await.unwrap();
+            counters.roll(&|it| it.key(old).also_accept_key(new)).await;
+            export_and_import(&outside, new).await.unwrap();
+            counters.roll(&|it| it.key(new).also_accept_key(old)).await;
+            assert_eq!(counters.is_called_open(), [old, new].contains(&""));
+            former.query(()).await.unwrap();
+            counters.roll(&|it| it.key(new)).await;
+            counters.replace_disk(&|it| it.key(new)).await;
+            assert!(!counters.is_called_open());
+            early.query(()).await.unwrap();
+            check_refused(former.query(()).await, "keys differ");
+            check_refused(export_and_import(&outside, old).await, "keys differ");
+        }
+    });
+}
+
+#[test]
+fn key_changed_at_once_shuts_out_observer() {
+    SIMULATION.run(async |world| {
+        let mut counters = Counters::found(world, &|it| it.key("old")).await;
+        let outside = node(world, "").await;
+        let observer = counts(&outside).founders(3).key("old").observe();
+        observer.query(()).await.unwrap();
+        counters.deploy_at_once(&|it| it.key("new")).await;
+        counters.replace_disk(&|it| it.key("new")).await;
+        check_refused(observer.query(()).await, "keys differ");
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn withdrawn_key_ends_each_handle_of_topic() {
+    SIMULATION.run(async |world| {
+        let topic = |node: &Network, [key, second]: [&str; 2]| {
+            Sale::topic_builder(node).key(key).also_accept_key(second)
+        };
+        let mut fleet = fleet(world).await;
+        for node in &fleet.nodes {
+            topic(node, ["old"; 2]).join();
+        }
+        let partner = node(world, "user").await;
+        let mut former = topic(&partner, ["old"; 2])
+            .consumer_builder()
+            .share("partner")
+            .build();
+        let staff = node(world, "user").await;
+        let both = || topic(&staff, ["new", "old"]);
+        let mut worker = both().consumer_builder().share("staff").build();
+        let mut consumer = both().consumer();
+        let producer = both().producer();
+        let mut sent = 0;
+        for keys in [["old", "new"], ["new", "old"], ["new"; 2]] {
+            within(former.when().online()).await;
+            for at in 0..3 {
+                let member = topic(restart(&mut fleet, at).await, keys).join();
+                within(member.when().online()).await;
+                sent += 1;
+                producer.send(Sale(sent)).await.unwrap();
+                assert_eq!(within(consumer.recv()).await.unwrap().0, sent);
+                while within(worker.recv()).await.unwrap().ack().0 < sent {}
+            }
+        }
+        while let Ok(job) = within(former.recv()).await {
+            assert!(job.ack().0 < sent);
+        }
+        check_refused(former.recv().await, "keys differ");
+        let old = || topic(&partner, ["old"; 2]);
+        check_refused(within(old().consumer().recv()).await, "keys differ");
+        check_refused(within(old().producer().send(Sale(0))).await, "keys differ");
+    });
+}
+
+#[mosaik::group(name = "rotating tenant", per = u32, key = "old", also_accept_key = "new")]
+#[derive(Default)]
+struct Guest {
+    visits: u64,
+}
+
+#[mosaik::group]
+impl Guest {
+    #[command]
+    fn visit(&mut self) -> u64 {
+        self.visits += 1;
+        self.visits
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn keyed_group_creates_keys_during_each_edit() {
+    SIMULATION.run(async |world| {
+        let mut fleet = fleet(world).await;
+        for node in &fleet.nodes {
+            drop(Guest::group_builder(node).host_keys());
+        }
+        let client = node(world, "user").await;
+        let guests = Guest::keyed(&client);
+        guests.create(0_u32).await.unwrap();
+        let mut created = 0_u32;
+        let releases: [fn(GroupBuilder<Guest>) -> GroupBuilder<Guest>; 2] = [
+            |it| it.key("new").also_accept_key("old"),
+            |it| it.key("new").ticket(Class("user")),
+        ];
+        for release in releases {
+            for at in 0..3 {
+                let node = restart(&mut fleet, at).await;
+                drop(release(Guest::group_builder(node)).host_keys());
+                WAIT.until(|| node.health().is_ready).await;
+                created += 1;
+                guests.create(created).await.unwrap();
+                assert_eq!(guests.get(created).visit().await.unwrap(), 1);
+                assert_eq!(guests.get(0_u32).visit().await.unwrap(), u64::from(created));
+            }
+        }
+        wipe(&fleet, 1).await;
+        let node = restart(&mut fleet, 1).await;
+        drop(releases[1](Guest::group_builder(node)).host_keys());
+        let is_healthy = |node: &Network| node.health().problems.is_empty();
+        WAIT.until(|| fleet.nodes.iter().all(is_healthy)).await;
+        fleet.nodes[0].shutdown().await;
+        assert_eq!(guests.get(1_u32).visit().await.unwrap(), 2);
+    });
+}
