@@ -70,11 +70,13 @@ impl Codec {
         Ok((key.map_err(|error| error.to_string())?, payload))
     }
 
-    /// Checks that the own type reads every datum of a layout.
+    /// Checks that the own type reads the datums of a layout.
+    ///
+    /// The type may lack variants, because no datum need have them. If a datum does, a consumer gets an error for it.
     pub(super) fn check_reads(&self, written: &Layout) -> Result<(), String> {
         match (self.plan(written)?, &self.own) {
             (Some(_), Some((own, _))) => {
-                Transcoder::check_reader(&Arc::new(written.decode()?), own)
+                Transcoder::new(&Arc::new(written.decode()?), own)?.check_common_variants()
             }
             _ => Ok(()),
         }

@@ -56,12 +56,19 @@ impl Transcoder {
 
     /// Checks that a reader with the schema `to` reads every value of the schema `from`.
     pub(crate) fn check_reader(from: &Arc<FullSchema>, to: &Arc<FullSchema>) -> Result<(), String> {
-        let changes = Self::new(from, to)?.changes;
-        let denied = changes.denied;
+        let transcoder = Self::new(from, to)?;
+        transcoder.check_common_variants()?;
+        match transcoder.changes.lost_variants.first() {
+            Some(name) => Err(format!("the consumer lacks `{name}`")),
+            None => Ok(()),
+        }
+    }
+
+    /// Like `check_reader`, but only for the values whose variants the reader has.
+    pub(crate) fn check_common_variants(&self) -> Result<(), String> {
+        let denied = self.changes.denied.as_ref();
         let denied = denied.map(|field| format!("the consumer denies {field}"));
-        let unknown = changes.lost_variants.first();
-        let unknown = unknown.map(|name| format!("the consumer lacks `{name}`"));
-        changes.narrowed.or(denied).or(unknown).map_or(Ok(()), Err)
+        self.changes.narrowed.clone().or(denied).map_or(Ok(()), Err)
     }
 
     pub(crate) fn changes(&self) -> &Changes {

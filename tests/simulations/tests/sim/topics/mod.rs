@@ -1,6 +1,7 @@
 //! Durable topics and queues, under faults and across deployments.
 
 mod campaign;
+mod deployment;
 mod disks;
 mod health;
 mod marks;
