@@ -17,7 +17,11 @@ use crate::{
     collections::outline::Outline,
     compact::{Order as _, VecMap},
     groups::{GroupReport, Upgrade, UpgradeError},
-    id::TopicId,
+    id::{
+        TopicId,
+        keyed::{directory_name, group_name},
+    },
+    keyed::KeyPhase,
     network::{Network, ProgramSchemas},
     schema::Schema,
 };
@@ -157,12 +161,7 @@ pub(super) async fn upgrade(args: args::Upgrade, interrupt: &Interrupt) -> anyho
     node::with(builder, interrupt, |network| async move {
         settled(&network).await;
         if keyed::means_all_keys(&network, &args.group).await {
-            let family = Family::new(&network, &args.group, args.key.get(), None);
-            family
-                .each(&family.listed().await?, &|it| {
-                    Box::pin(upgrade_one(&network, &args, it))
-                })
-                .await?;
+            Box::pin(upgrade_family(&network, &args)).await?;
         } else {
             upgrade_one(&network, &args, &args.group).await?;
         }
@@ -171,12 +170,61 @@ pub(super) async fn upgrade(args: args::Upgrade, interrupt: &Interrupt) -> anyho
     .await
 }
 
-async fn upgrade_one(network: &Network, args: &args::Upgrade, group: &str) -> anyhow::Result<()> {
-    let (order, effect) = match (args.hold, args.release) {
+/// The directory gets the order first, so each key is either listed or takes the order from the directory.
+async fn upgrade_family(network: &Network, args: &args::Upgrade) -> anyhow::Result<()> {
+    let family = &Family::new(network, &args.group, args.key.get(), None);
+    let list = async || {
+        family
+            .operator
+            .list()
+            .await
+            .with_context(|| family.unlisted())
+    };
+    // Unlike an order, this call waits for the directory's leader.
+    list().await?;
+    let directory = directory_name(family.name);
+    let (order, _) = order_of(args);
+    let ordered = network
+        .groups()
+        .upgrade(&directory, order, args.key.get())
+        .await;
+    ordered.with_context(|| {
+        format!(
+            "no key got the order, because of `{}`",
+            printable(&directory)
+        )
+    })?;
+    // The founders of a planned key may have read the directory before the order.
+    let planned: VecMap<_, _> = list()
+        .await?
+        .into_iter()
+        .filter(|info| info.phase == KeyPhase::Planned && !info.exists)
+        .map(|info| (group_name(family.name, &info.key), info.key))
+        .collect();
+    let mut groups = family.listed().await?;
+    groups.extend(planned.keys().cloned());
+    let upgrade = async |group: &str| {
+        if let Some(key) = planned.get(group) {
+            family.operator.create(key).await?;
+        }
+        upgrade_one(network, args, group).await
+    };
+    family
+        .each(&groups, &|group| Box::pin(upgrade(group)))
+        .await
+}
+
+/// Returns the order, and the end of the line that confirms it.
+fn order_of(args: &args::Upgrade) -> (Upgrade, &'static str) {
+    match (args.hold, args.release) {
         (true, _) => (Upgrade::Hold, ", and holds the next switch back"),
         (_, true) => (Upgrade::Release, ", and may switch by itself"),
         _ => (Upgrade::Now, ", and no member has newer types"),
-    };
+    }
+}
+
+async fn upgrade_one(network: &Network, args: &args::Upgrade, group: &str) -> anyhow::Result<()> {
+    let (order, effect) = order_of(args);
     keyed::check_name(network, group).await?;
     let (number, early) = network
         .groups()

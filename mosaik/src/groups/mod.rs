@@ -138,7 +138,7 @@ pub(crate) mod layer {
         },
         proto::founding::charter::CharterId,
         proto::membership::Membership,
-        schema::{Setting, SettingId, Settings},
+        schema::{Placed, Relation, Selector, Setting, SettingId, Settings},
     };
 }
 

@@ -21,7 +21,7 @@ use crate::{
     compact::{Order, VecMap},
     groups::{
         Application, GroupBuilder, GroupClient, Refusal,
-        layer::{Caller, Locator},
+        layer::{Caller, Locator, Selector},
     },
     id::{
         PeerId,
@@ -75,17 +75,17 @@ impl<M: Application + KeyedGroup> GroupBuilder<M> {
                 parse_key::<M::Key>(text).is_some_and(|key| key_text(&key).as_deref() == Ok(text))
             },
         };
-        if hosts {
-            let unfit = self.groups.check_member::<M>(&self.name, &self.options);
-            self.refused = self.refused.or(unfit.err());
-        }
+        let hosted = match hosts {
+            true => Some(self.groups.check_member::<M>(&self.name, &self.options)),
+            false => None,
+        };
         let mut directory = self
             .groups
             .of(keyed::directory_name(&self.name))
             .options(self.options);
         directory.refused = self.refused;
         Keyed(
-            Shared::open(&self.name, directory, kind, hosts),
+            Shared::open(&self.name, directory, kind, hosted),
             PhantomData,
         )
     }
@@ -146,12 +146,16 @@ impl<M: KeyedGroup> Keyed<M> {
 }
 
 impl Shared {
+    /// On a host, `hosted` has the schemas of the keys.
     fn open(
         family: &str,
         mut directory: GroupBuilder<Directory>,
         kind: Kind,
-        hosts: bool,
+        hosted: Option<Result<Arc<Selector>, Refusal>>,
     ) -> Arc<Self> {
+        if let Some(Err(unfit)) = &hosted {
+            directory.refused.get_or_insert_with(|| unfit.clone());
+        }
         let bad = |why: String| Some(Refusal::BadOptions(why));
         if !(1..=MAX_NAME).contains(&family.len()) || family.contains('/') {
             directory.refused = bad(format!(
@@ -175,8 +179,12 @@ impl Shared {
             kind,
             clients: Mutex::default(),
         });
-        if hosts {
-            host::start(shared.operator.0.clone(), kind, refused);
+        if let Some(schemas) = hosted {
+            host::start(
+                shared.operator.0.clone(),
+                kind,
+                refused.map_or(schemas, Err),
+            );
         }
         shared
     }

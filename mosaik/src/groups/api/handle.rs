@@ -26,7 +26,7 @@ use crate::{
         machine::{Application, Program, ProgramType, StateMachine, StateType, host},
         member::{driver::Stop, peers::PeerTable},
         remote::{Connected, Purpose},
-        schema::GroupTypes,
+        schema::{GroupTypes, Selector},
         storage::aside,
         supervisor::{
             facts::NodeFacts,
@@ -255,6 +255,9 @@ impl Groups {
             Err(why) => return self.refused(of, &name, options, why),
         };
         program.seated_name = options.generation.map(|_| name.as_str().into());
+        if let Some(relation) = options.relation.0.clone() {
+            program.schemas().relate(relation);
+        }
         let (local, hosted) = host(of, &program);
         let dialer = Some(self.inner.dialer(&program, &resolved));
         let shared = self.inner.host(&name, program, &resolved);
@@ -292,18 +295,23 @@ impl Groups {
         joined
     }
 
-    /// Fails if this node would refuse each writer of this type.
+    /// Returns the schemas of this type. Fails if this node would refuse each of its writers.
     pub(crate) fn check_member<M: Application>(
         &self,
         name: &str,
         options: &Options,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Arc<Selector>, Refusal> {
         self.check_writer(StateType::of::<M>(), name, options)
     }
 
-    fn check_writer(&self, of: &StateType, name: &str, options: &Options) -> Result<(), Refusal> {
+    fn check_writer(
+        &self,
+        of: &StateType,
+        name: &str,
+        options: &Options,
+    ) -> Result<Arc<Selector>, Refusal> {
         let voters = options.founders.unwrap_or(self.inner.config.founders) | 1;
-        self.resolve(
+        let (program, _) = self.resolve(
             of.program,
             name,
             Options {
@@ -312,7 +320,8 @@ impl Groups {
             },
             true,
         )?;
-        LeadTask::all(of, &self.inner.config.resources).map(drop)
+        LeadTask::all(of, &self.inner.config.resources)?;
+        Ok(program.schemas().clone())
     }
 
     /// Validates a group's name, program and options.

@@ -6,6 +6,7 @@ use super::handle::Groups;
 use crate::{
     groups::{
         client::group_inner::GroupInner,
+        machine::Item,
         supervisor::{node::Placement, stored},
     },
     id::GroupId,
@@ -58,6 +59,19 @@ impl Groups {
             .clone();
         let replica = replica.filter(|it| it.gate().is_closed())?;
         replica.fence().await.ok().map(drop)
+    }
+
+    /// Holds the next switch of a group back, or ends that hold. Succeeds only if this node leads the group.
+    pub(crate) async fn set_held(&self, group: GroupId, is_held: bool) -> Option<()> {
+        let member = self.peer_table().local_member(&group)?;
+        let replica = member.serving().borrow().clone()?;
+        // An earlier leader may have logged a hold.
+        let index = replica.read_index().await.ok()?;
+        replica.progress().wait_for(index.unwrap_or(0)).await;
+        if member.shared().program().schemas().get().state.is_held != is_held {
+            replica.submit(Item::Hold(is_held)).await.ok()?;
+        }
+        Some(())
     }
 
     /// Erases the log and the files of a group whose member has ended.

@@ -128,6 +128,7 @@ pub struct Options {
     /// Set by a higher layer. A member only announces it.
     pub(crate) kind: Uncompared<GroupKind>,
     pub(crate) locator: Uncompared<Option<Arc<dyn super::hooks::Locator>>>,
+    pub(crate) relation: Uncompared<Option<crate::groups::schema::Relation>>,
     /// Weak, because a responder holds a handle of its member.
     pub(crate) responder: Uncompared<Option<std::sync::Weak<dyn super::hooks::Responder>>>,
 }
@@ -197,6 +198,7 @@ impl Default for Options {
             is_placed: Uncompared(false),
             kind: Uncompared(GroupKind::Plain),
             locator: Uncompared(None),
+            relation: Uncompared(None),
             responder: Uncompared(None),
         }
     }

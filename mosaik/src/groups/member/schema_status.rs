@@ -66,7 +66,9 @@ impl LocalMember {
         SchemaStatus {
             number: now.state.tag.number,
             program: schemas.ids(),
-            wait: now.is_pending().then(|| upgrade.wait.unwrap_or(Wait::Due)),
+            wait: now
+                .awaits_switch()
+                .then(|| upgrade.wait.unwrap_or(Wait::Due)),
             is_held: now.state.is_held,
             is_rolling: upgrade.is_rolling,
             rank: (upgrade.has_values, self.serving().borrow().is_some()),

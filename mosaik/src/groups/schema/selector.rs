@@ -2,13 +2,14 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{Arc, Mutex, MutexGuard, OnceLock},
 };
 
 use super::{
     early::EarlyCounts,
     fit::{Runs, runs},
     model::{GroupSchema, SchemaId},
+    placed::{Placed, PlacedSchema},
     program::{Members, ProgramSchema},
     revision::Revisions,
     settings::{EarlySends, Settings},
@@ -50,6 +51,19 @@ struct Versions {
     current: Arc<ProgramSchema>,
     previous: Option<Arc<ProgramSchema>>,
     early_sends: Arc<Mutex<EarlySends>>,
+    relation: OnceLock<Relation>,
+}
+
+/// Ties the schemas of placed groups to [their placer's record](super::placed).
+#[derive(Clone, Debug)]
+pub(crate) enum Relation {
+    /// The group places groups with these types.
+    Places(Arc<Selector>),
+    PlacedBy {
+        /// Belongs to this node's member of the placer.
+        placer: Arc<Selector>,
+        needs_import: bool,
+    },
 }
 
 /// A group's schema, and how the local program works with it.
@@ -70,6 +84,8 @@ pub(crate) struct Selection {
     pub(crate) translation: Arc<Translation>,
     /// The program's commands with their signatures in the base, which members compare.
     pub(crate) announced: Arc<Announced>,
+    /// `None` unless the group is a placer.
+    pub(crate) placed: Option<Placed>,
 }
 
 /// The timer methods of the schema that the group writes, and those of the running type.
@@ -101,6 +117,7 @@ impl Selector {
             current,
             previous,
             early_sends: Arc::default(),
+            relation: OnceLock::new(),
         };
         let selection = versions.select(versions.current.schema.clone(), SchemaState::default());
         Self {
@@ -108,6 +125,53 @@ impl Selector {
             selection: watch::Sender::new(selection),
             upgrade: Mutex::default(),
             counted: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Must precede the start of the member's driver.
+    pub(crate) fn relate(&self, relation: Relation) {
+        self.versions.relation.get_or_init(|| relation);
+    }
+
+    /// The placer whose record gives this group its first schema.
+    ///
+    /// Only a group with the program's own types converts an import. So a group that needs an import follows
+    /// its placer only during a hold.
+    pub(crate) fn placer(&self) -> Option<&Self> {
+        let Relation::PlacedBy {
+            placer,
+            needs_import,
+        } = self.versions.relation.get()?
+        else {
+            return None;
+        };
+        (!needs_import || placer.get().state.is_held).then_some(&**placer)
+    }
+
+    /// Whether the group's placer has ended the deployment of this program.
+    pub(crate) fn has_placer_switched(&self) -> bool {
+        let Some(Relation::PlacedBy { placer, .. }) = self.versions.relation.get() else {
+            return false;
+        };
+        matches!(
+            placer.get().placed,
+            Some(Placed::Current { has_switched: true })
+        )
+    }
+
+    /// Compares a placer's record with this program's types for the placed groups.
+    fn judge(&self, record: &PlacedSchema) -> Placed {
+        let selection = self.preview(&record.schema, &SchemaState::default());
+        match &selection.runs {
+            Err(why) => Placed::Unfit(why.clone()),
+            Ok(_) if selection.is_pending() => Placed::Older {
+                schema: record.schema.clone(),
+                is_slight: selection.is_slight(),
+            },
+            Ok(_) if record.schema.id() != self.current().schema.id() => Placed::Stale,
+            Ok(_) => Placed::Current {
+                has_switched: !record.is_refresh,
+            },
         }
     }
 
@@ -126,12 +190,15 @@ impl Selector {
         Some(self.versions.previous.as_ref()?.revisions)
     }
 
-    /// The ids of the current types and of the previous types.
+    /// The ids of the current types and of the previous types. A placer's first id also covers the placed types.
     pub(crate) fn ids(&self) -> (SchemaId, Option<SchemaId>) {
-        (
-            self.current().schema.id(),
-            self.previous().map(|schema| schema.id()),
-        )
+        let mut current = self.current().schema.id();
+        if let Some(placed) = self.versions.placed() {
+            for (byte, mask) in current.iter_mut().zip(placed.current().schema.id()) {
+                *byte ^= mask;
+            }
+        }
+        (current, self.previous().map(|schema| schema.id()))
     }
 
     /// Whether the current or the previous type has a command.
@@ -182,14 +249,18 @@ impl Selector {
     pub(crate) fn switch(&self) -> Option<Switch> {
         let now = self.get();
         let converts = now.runs == Ok(Runs::Previous);
-        now.is_pending().then(|| {
-            Switch::new(
-                now.state.tag,
-                &now.written,
-                &self.current().schema,
-                converts,
-            )
-        })
+        let is_refresh = now.needs_refresh();
+        if !now.awaits_switch() && !is_refresh {
+            return None;
+        }
+        let mut next = self.current().schema.clone();
+        if let Some(placed) = self.versions.placed() {
+            let schema = placed.current().schema.clone();
+            PlacedSchema { schema, is_refresh }.attach_to(Arc::make_mut(&mut next));
+        }
+        let mut switch = Switch::new(now.state.tag, &now.written, &next, converts);
+        switch.is_ordered = is_refresh;
+        Some(switch)
     }
 
     /// The current types in one of their declared revisions.
@@ -237,6 +308,13 @@ impl Default for Selector {
 }
 
 impl Versions {
+    fn placed(&self) -> Option<&Selector> {
+        match self.relation.get()? {
+            Relation::Places(types) => Some(types),
+            Relation::PlacedBy { .. } => None,
+        }
+    }
+
     fn select(&self, base: Arc<GroupSchema>, state: SchemaState) -> Arc<Selection> {
         let (current, previous) = (&self.current, self.previous.as_ref());
         let written = state.over(&base);
@@ -267,7 +345,11 @@ impl Versions {
             commands,
             queries: Methods::default(),
         });
+        let placed = self.placed().map(|types| {
+            PlacedSchema::of(&written).map_or(Placed::Stale, |record| types.judge(&record))
+        });
         Arc::new(Selection {
+            placed,
             timers: Arc::new(TimerMethods {
                 written: written.timers(),
                 running: running.schema.timers(),
@@ -294,6 +376,34 @@ impl Selection {
     /// Whether the program has newer types, and waits for a switch.
     pub(crate) fn is_pending(&self) -> bool {
         self.runs.is_ok() && !self.translation.is_identity()
+    }
+
+    /// Like `is_pending`, but a placer also waits to switch the schema of its new groups.
+    pub(crate) fn awaits_switch(&self) -> bool {
+        self.is_pending() || matches!(self.placed, Some(Placed::Older { .. } | Placed::Unfit(_)))
+    }
+
+    /// Whether the next switch only refreshes a placer's record.
+    pub(crate) fn needs_refresh(&self) -> bool {
+        !self.is_pending() && matches!(self.placed, Some(Placed::Stale))
+    }
+
+    /// Whether the switch comes at once after a restart of all members, as the first release allows for
+    /// appended variants. A new revision always leaves the time for a rollback.
+    pub(crate) fn is_slight(&self) -> bool {
+        match self.placed {
+            Some(
+                Placed::Older {
+                    is_slight: false, ..
+                }
+                | Placed::Unfit(_),
+            ) => false,
+            _ => {
+                self.runs == Ok(Runs::Current)
+                    && self.written.revision() == self.running.revisions.newest
+                    && self.translation.keeps_bytes()
+            }
+        }
     }
 
     /// The conversion of the state for the group, if commands can store values that the conversion loses.

@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::model::{GroupSchema, SchemaId, digest};
+use super::{
+    model::{GroupSchema, SchemaId, digest},
+    placed::PlacedSchema,
+};
 
 /// Maximum number of replaced types that a group remembers.
 const MAX_RETIRED: usize = 1024;
@@ -94,6 +97,7 @@ impl SchemaState {
         let [a, b, c, d, ..] = switch.schema.id();
         let mut retired = [&self.retired[..], &switch.retired].concat();
         retired.drain(..retired.len().saturating_sub(MAX_RETIRED));
+        let is_refresh = PlacedSchema::of(&switch.schema).is_some_and(|record| record.is_refresh);
         Self {
             tag: SchemaTag {
                 number: self.tag.number.saturating_add(1),
@@ -101,7 +105,7 @@ impl SchemaState {
             },
             schema: Some(switch.schema.clone()),
             retired,
-            is_held: false,
+            is_held: self.is_held && is_refresh,
             switched_at: self.switched_at,
         }
     }

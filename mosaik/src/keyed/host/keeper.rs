@@ -13,7 +13,7 @@ use super::{
 use crate::{
     groups::{
         Durability, Group,
-        layer::{Exit, Gate},
+        layer::{Exit, Gate, Relation},
     },
     id::GroupKind,
     keyed::proto::{
@@ -160,6 +160,14 @@ impl Keeper {
                 // The member's driver reads this in `Host::may_found`. `news` repeats the turn once the member leads.
                 shared.wish(|it| it.seat.gate = Gate::MayFound);
                 if shared.status().borrow().leads_quorum() {
+                    // The key's own log must have the hold before the key serves, because it works without the directory.
+                    let is_held = host.schemas().get().state.is_held;
+                    let copying = host.access.reach.groups.set_held(shared.id(), is_held);
+                    let copied = rt::timeout(PATIENCE, copying).await;
+                    ensure!(
+                        copied == Ok(Some(())),
+                        "it has lost its leader during the founding"
+                    );
                     host.access
                         .step(&self.key, record.generation, Step::Founded)
                         .await?;
@@ -255,6 +263,10 @@ impl Keeper {
                 (Some(record.terms.founders), record.terms.founders | 1);
             (options.durable, options.generation) = (Durability::Required, Some(record.generation));
             options.kind.0 = GroupKind::Key;
+            options.relation.0 = Some(Relation::PlacedBy {
+                placer: self.host.schemas().clone(),
+                needs_import: record.terms.needs_import,
+            });
             (self.host.kind.join)(&access.reach.groups, access.name(&self.key), options)
         };
         self.held.member.get_or_insert_with(join).clone()

@@ -17,7 +17,7 @@ use crate::{
     groups::{
         Group, Groups, Options,
         facts::GroupInner,
-        layer::{Caller, Responder},
+        layer::{Caller, Placed, Responder, Selector},
     },
     id::{GroupId, PeerId, Sentence, keyed::MAX_HOSTED},
     insight::KeyHost,
@@ -85,9 +85,23 @@ impl Host {
                 "{key:?} does not have the type of the keys on {me}"
             )));
         }
+        let selection = self.schemas().get();
+        if selection.state.is_held
+            && let Some(Placed::Unfit(why)) = &selection.placed
+        {
+            let upgrade = suggest("group upgrade {}", &[&self.access.family]);
+            return Ok(Some(format!(
+                "the keys are held at types that {me} cannot run: {why}; roll back, or run {upgrade}"
+            )));
+        }
         let is_stray =
             self.access.reach.groups.holds(&name).await? && self.held(key).record.is_none();
         Ok(is_stray.then(|| format!("{me} has a group `{name}` that it does not know as a key; give the keyed group another name, or replace that node")))
+    }
+
+    /// The directory's schemas, which have the hold and the types for new keys.
+    pub(super) fn schemas(&self) -> &Arc<Selector> {
+        self.directory.joined().shared.program().schemas()
     }
 
     /// A problem that needs an operator.

@@ -15,7 +15,10 @@ use super::{
 };
 use crate::{
     compact::VecMap,
-    groups::{Durability, Refusal},
+    groups::{
+        Durability, Refusal,
+        layer::{Relation, Selector},
+    },
     id::{GroupKind, keyed},
     insight::KeyHost,
     keyed::{
@@ -37,7 +40,7 @@ const FROZEN: Duration = Duration::from_secs(8);
 const STUCK: Duration = Duration::from_secs(60);
 
 /// Does nothing if this node is a host already. A refusal shows on the directory's member.
-pub(crate) fn start(access: Arc<Access>, kind: Kind, refused: Option<Refusal>) {
+pub(crate) fn start(access: Arc<Access>, kind: Kind, schemas: Result<Arc<Selector>, Refusal>) {
     let Reach { groups, options } = &access.reach;
     let family = &access.family;
     let founders = options.founders.unwrap_or(groups.default_founders());
@@ -46,7 +49,10 @@ pub(crate) fn start(access: Arc<Access>, kind: Kind, refused: Option<Refusal>) {
         .options(options.clone())
         .durable(Durability::Required)
         .voters(options.voters.max(founders | 1));
-    builder.refused = refused;
+    match schemas {
+        Ok(schemas) => builder.options.relation.0 = Some(Relation::Places(schemas)),
+        Err(why) => builder.refused = Some(why),
+    }
     builder.options.is_placed.0 = false;
     builder.options.kind.0 = GroupKind::Directory;
     let Some(data_dir) = groups.data_dir() else {

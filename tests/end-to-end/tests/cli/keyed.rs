@@ -358,6 +358,8 @@ async fn commands_take_one_key_or_all() {
     );
     check("keyed forget tenant/b", 0, "forgotten").await;
     site.tenants().create("b".into()).await.unwrap();
+    let later = site.nodes[0].groups().schema("tenant/b").await.unwrap();
+    assert!(later.is_held);
 }
 
 #[mosaik::group(name = "till", founders = 1)]

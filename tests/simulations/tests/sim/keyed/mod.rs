@@ -1,6 +1,7 @@
 //! A group for each key: its life, its hosts and its directory, under faults.
 
 mod campaign;
+mod deployment;
 mod directory;
 mod engines;
 mod founding;

@@ -18,7 +18,7 @@ use crate::{
         machine::{Entry, Item},
         member::schema_status::StoredSchemas,
         proto::founding::message::Record,
-        schema::{FIRST_REVISION, GroupSchema, SchemaState, Selector},
+        schema::{FIRST_REVISION, GroupSchema, Placed, SchemaState, Selector},
         storage::{GroupLog, Kind, log_metadata},
     },
     rt::{self, fs},
@@ -64,7 +64,8 @@ impl Lost {
     }
 }
 
-/// Selects the schemas that the log was written with. A log without values gets the program's types.
+/// Selects the schemas that the log was written with. A log without values gets the program's types,
+/// unless an older program may return.
 ///
 /// # Errors
 /// Fails if stored values would be misread, or on a disk error.
@@ -96,6 +97,8 @@ pub(crate) async fn open(
                 let dir = path.ancestors().nth(2).unwrap_or(&path).to_path_buf();
                 DriverExit::Refused(Refusal::StoredTypes { dir, why })
             })?;
+        } else if let Some(base) = older_base(schemas, log, file.as_ref().ok()).await? {
+            stored = unswitched(base);
         }
         stored.base = schemas
             .preview(&stored.base, &stored.state)
@@ -108,6 +111,32 @@ pub(crate) async fn open(
     schemas.set_state(&stored.state);
     schemas.upgrade().has_values = has_values;
     Ok(stored)
+}
+
+/// Returns the older schema in which a log without values must begin, so that a rollback stays possible.
+async fn older_base(
+    schemas: &Selector,
+    log: &GroupLog,
+    file: Option<&StoredSchemas>,
+) -> Result<Option<Arc<GroupSchema>>, DriverExit> {
+    if let Some(file) = file {
+        let is_older =
+            file.state.tag.number == 0 && schemas.preview(&file.base, &file.state).is_pending();
+        let is_kept = is_older
+            && (schemas.placer().is_some()
+                || has_item(log, |item| matches!(item, Item::Hold(true))).await?);
+        return Ok(is_kept.then(|| file.base.clone()));
+    }
+    let Some(placer) = schemas.placer() else {
+        return Ok(None);
+    };
+    let Some(Placed::Older { schema, .. }) = &placer.get().placed else {
+        return Ok(None);
+    };
+    // The founders may all run the newer program, while other hosts do not.
+    let is_rolling = placer.upgrade().is_rolling;
+    schemas.upgrade().is_rolling |= is_rolling;
+    Ok(Some(schema.clone()))
 }
 
 /// Returns the schemas in which this program reads the stored values, or the reason for a refusal.
@@ -241,6 +270,12 @@ pub(crate) async fn holds_values(log: &GroupLog) -> Result<bool, DriverExit> {
     if state.purged.is_some() || state.metadata.contains_key(&log_metadata::SNAPSHOT_KEY) {
         return Ok(true);
     }
+    has_item(log, is_value).await
+}
+
+/// Whether the log has such an item, or an entry that cannot be decoded.
+async fn has_item(log: &GroupLog, is_wanted: fn(&Item<&[u8]>) -> bool) -> Result<bool, DriverExit> {
+    let state = log.state();
     let mut next = state.first;
     loop {
         let records = log.read(next..state.next(), READ_BYTES).await;
@@ -249,12 +284,12 @@ pub(crate) async fn holds_values(log: &GroupLog) -> Result<bool, DriverExit> {
             return Ok(false);
         };
         next = last.id.index + 1;
-        let has_value = records.iter().any(|record| {
+        let is_found = records.iter().any(|record| {
             matches!(record.kind, Kind::Commands { .. })
                 && Entry::decode(&record.payload)
-                    .map_or(true, |entry| entry.items.iter().any(is_value))
+                    .map_or(true, |entry| entry.items.iter().any(is_wanted))
         });
-        if has_value {
+        if is_found {
             return Ok(true);
         }
     }

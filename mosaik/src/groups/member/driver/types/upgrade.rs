@@ -21,7 +21,7 @@ use crate::{
             replica::Replica,
         },
         proto::upgrade::{Countdown, Participant, PeerProgram, Policy, Wait},
-        schema::{EarlyCounts, Runs, SchemaId, Switch},
+        schema::{EarlyCounts, SchemaId, Switch},
     },
     id::PeerId,
     rt::{self, Instant},
@@ -100,7 +100,7 @@ impl Upgrading {
         let now = schemas.get();
         self.orders.extend(host.member().take_switch_orders());
         self.orders.retain(|order| !order.is_closed());
-        if !now.is_pending() {
+        if !now.awaits_switch() && !now.needs_refresh() {
             // The gate must admit the new commands before an operator learns of the switch.
             if !self.orders.is_empty() {
                 versions.set_gate(host, changes.promoted());
@@ -114,17 +114,17 @@ impl Upgrading {
         self.collect_failure();
         let participants = self.participants(host);
         let has_early_values = self.has_early_values(host, &participants);
-        // The first release allows appended variants at once, after a restart of all members.
-        // A new revision always leaves the time for a rollback.
-        let is_restart = !schemas.upgrade().is_rolling
-            && now.runs == Ok(Runs::Current)
-            && now.written.revision() == now.running.revisions.newest
-            && now.translation.keeps_bytes();
+        let is_restart = !schemas.upgrade().is_rolling && now.is_slight();
         let delay = host.resolved().options.upgrade_after;
         let is_ordered = !self.orders.is_empty();
         let policy = match now.state.is_held || has_early_values {
             _ if is_ordered => Policy::Now,
+            // An absent member may run a version in which each switch ends the hold.
+            true if now.needs_refresh() => Policy::After(Duration::ZERO),
+            false if now.needs_refresh() => Policy::Now,
             true => Policy::Held,
+            // The placer has waited for all hosts, so a group that began meanwhile does not wait again.
+            false if schemas.has_placer_switched() => Policy::After(Duration::ZERO),
             false if is_restart && delay != Duration::MAX => Policy::After(Duration::ZERO),
             false => Policy::After(delay),
         };
@@ -142,8 +142,9 @@ impl Upgrading {
         }
         let mut published = schemas.upgrade();
         let has_no_delay = matches!(policy, Policy::Now | Policy::After(Duration::ZERO));
-        published.is_imminent = is_early && has_no_delay && !published.is_rolling;
-        published.wait = Some(wait);
+        published.is_imminent =
+            now.is_pending() && is_early && has_no_delay && !published.is_rolling;
+        published.wait = now.awaits_switch().then_some(wait);
     }
 
     /// Whether the last counts have found early values on a member. Starts the counting if it is needed.
@@ -208,7 +209,7 @@ impl Upgrading {
         let Some(mut switch) = host.schemas().switch() else {
             return;
         };
-        switch.is_ordered = is_ordered;
+        switch.is_ordered |= is_ordered;
         let (failed, failure) = oneshot::channel();
         self.attempt = Some(failure);
         let (local_member, surveyed) = (host.member().clone(), self.survey.serials());

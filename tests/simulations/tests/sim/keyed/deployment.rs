@@ -1,0 +1,237 @@
+//! Keys that are created while the older program may still return.
+
+use std::time::Duration;
+
+use mosaik::{
+    Network,
+    groups::{Application, DeclaredGroup, GroupBuilder, SchemaReport, Upgrade},
+    sim::{Host, World},
+};
+
+use super::engines::{DIRECTORY, Engines, Market, Program, builder, member};
+use crate::outbox::site::{SIMULATION, check_words, export, import, require};
+
+const UPGRADE_AFTER: Duration = Duration::from_secs(20);
+
+macro_rules! version {
+    ($module:ident($($option:tt)*) { $($field:tt)* } $($method:tt)*) => {
+        mod $module {
+            #[mosaik::group(per = u32, $($option)*)]
+            #[derive(Default)]
+            pub(super) struct Market {
+                orders: Vec<u64>,
+                $($field)*
+            }
+
+            #[mosaik::group]
+            impl Market {
+                #[command]
+                fn submit(&mut self, order: u64) -> usize {
+                    self.orders.push(order);
+                    self.orders.len() - 1
+                }
+
+                #[query]
+                fn orders(&self) -> Vec<u64> {
+                    self.orders.clone()
+                }
+
+                $($method)*
+            }
+        }
+    };
+}
+
+version!(clearing(name = "clearing market") {} #[command] pub(super) fn clear(&mut self) { self.orders.clear() });
+version!(titled(name = "titled market") { title: Option<String> } #[command] fn clear(&mut self) { self.orders.clear() });
+version!(revised(name = "revised market", revision = 1..=2) {});
+version!(timed(name = "timed market") {} #[timer] fn close(&mut self) { self.orders.clear() });
+
+fn market<M: Application + DeclaredGroup>(node: &Network) -> GroupBuilder<M> {
+    let builder = node.groups().declared().named("market");
+    builder.founders(1).upgrade_after(UPGRADE_AFTER)
+}
+
+const FIRST: Program = |node| Box::new(market::<Market>(node).host_keys());
+const CLEARING: Program = |node| Box::new(market::<clearing::Market>(node).host_keys());
+const TITLED: Program = |node| Box::new(market::<titled::Market>(node).host_keys());
+const REVISED: Program = |node| Box::new(market::<revised::Market>(node).host_keys());
+/// Without a hold, a restart of all hosts switches to this program at once.
+const TIMED: Program = |node| Box::new(market::<timed::Market>(node).host_keys());
+
+impl Engines {
+    async fn begin(world: &World, hosts: &[Host], program: Program) -> Self {
+        let engines = Self::none(world).await;
+        for host in hosts {
+            engines.add(host, program).await;
+        }
+        engines.until_schema(DIRECTORY, 1).await;
+        engines
+    }
+
+    async fn add(&self, host: &Host, program: Program) {
+        self.run(host, builder(&self.world, host), program).await;
+        self.until_ok("the directory", async || {
+            let member = member(&self.node(host), DIRECTORY).unwrap_or_default();
+            require(member.is_online, member.waits)
+        })
+        .await;
+    }
+
+    async fn deploy(&self, host: &Host, program: Program) {
+        let node = self.node(host);
+        host.run(async move { node.shutdown().await })
+            .await
+            .unwrap();
+        host.kill().await;
+        self.add(host, program).await;
+    }
+
+    async fn order(&self, group: &str, order: Upgrade) {
+        let send = async || self.desk.groups().upgrade(group, order, None).await;
+        self.until_ok("the order", send).await;
+    }
+
+    async fn schema(&self, group: &str) -> SchemaReport {
+        self.until_ok("a report", async || self.desk.groups().schema(group).await)
+            .await
+    }
+
+    async fn until_schema(&self, group: &str, number: u32) {
+        self.until_ok("the switch", async || {
+            let report = self.schema(group).await;
+            require(report.number == number, report)
+        })
+        .await;
+    }
+
+    async fn check_serves(&self, key: u32) {
+        assert_eq!(self.markets.get(key).submit(0).await.unwrap(), 1, "{key}");
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn first_key_during_hold_is_rolled_back() {
+    for newer in [TITLED, REVISED, TIMED] {
+        SIMULATION.run(async |world| {
+            let hosts = world.make_hosts(1);
+            let engines = Engines::begin(world, &hosts, FIRST).await;
+            engines.order(DIRECTORY, Upgrade::Hold).await;
+            engines.deploy(&hosts[0], newer).await;
+            engines.open(1).await;
+            engines.markets.create(2).await.unwrap();
+            engines.deploy(&hosts[0], newer).await;
+            engines.open(2).await;
+            world.sleep(2 * UPGRADE_AFTER).await;
+            assert!(engines.schema("market/1").await.is_held);
+            engines.deploy(&hosts[0], FIRST).await;
+            engines.check_serves(1).await;
+            engines.check_serves(2).await;
+        });
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn key_on_new_host_during_deployment_is_rolled_back() {
+    for newer in [TITLED, TIMED] {
+        SIMULATION.run(async |world| {
+            let hosts = world.make_hosts(2);
+            let engines = Engines::begin(world, &hosts[..1], FIRST).await;
+            engines.open(1).await;
+            engines.add(&hosts[1], newer).await;
+            engines.open(2).await;
+            assert_eq!(engines.info(2).await.unwrap().hosts, [hosts[1].peer()]);
+            engines.deploy(&hosts[1], FIRST).await;
+            engines.check_serves(2).await;
+        });
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn late_key_switches_with_its_directory() {
+    SIMULATION.run(async |world| {
+        let hosts = world.make_hosts(1);
+        let engines = Engines::begin(world, &hosts, FIRST).await;
+        engines.deploy(&hosts[0], REVISED).await;
+        world.sleep(UPGRADE_AFTER * 3 / 4).await;
+        let created = world.elapsed();
+        engines.open(1).await;
+        assert_eq!(engines.schema("market/1").await.revision, 1);
+        engines.until_schema("market/1", 1).await;
+        assert!(world.elapsed() < created + UPGRADE_AFTER);
+        engines.open(2).await;
+        let report = engines.schema("market/2").await;
+        assert_eq!((report.number, report.revision), (0, 2));
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn new_command_reaches_later_keys_and_keeps_the_hold() {
+    SIMULATION.run(async |world| {
+        let hosts = world.make_hosts(1);
+        let engines = Engines::begin(world, &hosts, FIRST).await;
+        engines.order(DIRECTORY, Upgrade::Hold).await;
+        engines.deploy(&hosts[0], CLEARING).await;
+        engines.until_schema(DIRECTORY, 2).await;
+        engines.deploy(&hosts[0], TITLED).await;
+        engines.open(1).await;
+        let markets = market::<clearing::Market>(&engines.desk).keyed();
+        markets.get(1).clear().await.unwrap();
+        let report = engines.schema("market/1").await;
+        assert!(
+            report.is_held && !report.types.contains("title"),
+            "{report:?}"
+        );
+
+        engines.order(DIRECTORY, Upgrade::Now).await;
+        engines.open(2).await;
+        let report = engines.schema("market/2").await;
+        assert!(
+            !report.is_held && report.types.contains("title"),
+            "{report:?}"
+        );
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn key_that_is_restored_during_hold_is_rolled_back() {
+    SIMULATION.run(async |world| {
+        let hosts = world.make_hosts(1);
+        let engines = Engines::begin(world, &hosts, FIRST).await;
+        engines.open(1).await;
+        let saved = export(&engines.desk, "market/1").await;
+        engines.markets.delete(1).await.unwrap();
+        engines.order(DIRECTORY, Upgrade::Hold).await;
+        engines.deploy(&hosts[0], TITLED).await;
+        engines
+            .markets
+            .operator()
+            .prepare_import("1")
+            .await
+            .unwrap();
+        import(&engines.desk, &saved).await;
+        engines.deploy(&hosts[0], FIRST).await;
+        engines.check_serves(1).await;
+    });
+}
+
+#[test]
+fn unfit_program_creates_no_key_during_hold() {
+    SIMULATION.run(async |world| {
+        let hosts = world.make_hosts(1);
+        let engines = Engines::begin(world, &hosts, TITLED).await;
+        engines.order(DIRECTORY, Upgrade::Hold).await;
+        engines.deploy(&hosts[0], FIRST).await;
+        check_words(
+            engines.markets.create(1).await.unwrap_err(),
+            "lacks `Market.title`",
+        );
+        engines.order(DIRECTORY, Upgrade::Now).await;
+        engines.open(1).await;
+    });
+}
