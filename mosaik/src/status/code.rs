@@ -62,6 +62,7 @@ codes! {
     FoundedTwice = "founded_twice",
     VoterMissing = "voter_missing",
     TooFewVoters = "too_few_voters",
+    OptionsDiffer = "options_differ",
     AwaitsVote = "awaits_vote",
     ZoneCrowded = "zone_crowded",
     ClockWrong = "clock_wrong",

@@ -1,11 +1,16 @@
 //! The options of a group, and how members compare them.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
 
 pub(crate) use super::keys::derived;
 use super::{error::Refusal, keys::GroupKeys};
 use crate::{
     groups::proto::{
+        declaration::Declaration,
         founding::charter::{Digest, Terms},
         membership,
         timing::Timing,
@@ -17,7 +22,7 @@ use crate::{
 
 /// The options of a group.
 ///
-/// All members must declare the same options, and `key` is compared by proof. The exceptions are
+/// The founders must declare the same options. Afterwards, a deployment may edit them one node at a time. These options are
 /// local to each member: `command_timeout`, `fail_fast`, `quiesce_after`, `preference`,
 /// `upgrade_after` and `ignore_stored_types`.
 #[derive(Clone, PartialEq, Eq)]
@@ -238,7 +243,6 @@ pub(crate) struct ResolvedOptions {
     /// The declared timing. `None` means that the timing is measured.
     pub(crate) timing: Option<Timing>,
     pub(crate) terms: Terms,
-    pub(crate) voter_options: membership::Options,
     pub(crate) keys: GroupKeys,
     /// See [`Options::all_tickets`].
     pub(crate) member_tickets: RequiredTickets,
@@ -329,7 +333,6 @@ impl Options {
             durable,
             timing,
             terms,
-            voter_options,
             keys,
             member_tickets: self.all_tickets(),
             options: self,
@@ -391,29 +394,40 @@ impl ResolvedOptions {
         !self.durable && is_default && !self.options.declares_evict_after.0
     }
 
-    /// Checks that another member's terms match ours. Durability may differ.
+    /// The options that the other members learn.
+    pub(crate) fn declaration(&self) -> Declaration {
+        let classes = |tickets: &RequiredTickets| tickets.classes().map(String::from).collect();
+        Declaration {
+            founders: self.founders,
+            voters: self.options.voters,
+            evict_after: self.options.evict_after,
+            recover_after: self.options.recover_after,
+            timing: self.timing,
+            durable: self.durable,
+            generation: self.options.generation,
+            tickets: classes(&self.options.tickets),
+            member_tickets: classes(&self.options.member_tickets),
+        }
+    }
+
+    /// Checks that another member has our options and timing.
     pub(crate) fn compare(&self, theirs: &Terms) -> Result<(), Refusal> {
-        let ours = &self.terms;
-        if ours.fingerprint != theirs.fingerprint {
-            Err(Refusal::Machine)
-        } else if ours.options != theirs.options {
+        if self.terms.options != theirs.options {
             Err(Refusal::Options)
-        } else if ours.timing != theirs.timing {
+        } else if self.terms.timing != theirs.timing {
             Err(Refusal::Timing)
         } else {
             Ok(())
         }
     }
 
-    /// Checks that this node may join a charter with these terms.
-    ///
-    /// The charter's fingerprint is ignored, because it describes the types at founding time. The
-    /// current types are compared with the members that announce the charter.
-    pub(crate) fn joins(&self, charter: &Terms) -> Result<(), Refusal> {
-        self.compare(&Terms {
-            fingerprint: self.terms.fingerprint,
-            ..*charter
-        })
+    /// Checks that this member may found a charter together with an admitted member.
+    pub(crate) fn founds_with(&self, theirs: &Terms) -> Result<(), Refusal> {
+        match self.options.generation {
+            // The placer has chosen the founders and their number, and must not wait for the end of a deployment.
+            Some(_) => Ok(()),
+            None => self.compare(theirs),
+        }
     }
 
     /// The preference that was `set` at run time, or else the declared one.
@@ -424,6 +438,13 @@ impl ResolvedOptions {
             Preference::Prefer => membership::Preference::Prefer,
         }
     }
+}
+
+/// Whether these terms declare neither `heartbeat` nor `election_timeout`.
+pub(crate) fn has_measured_timing(terms: &Terms) -> bool {
+    static MEASURED: LazyLock<Result<Digest, Refusal>> =
+        LazyLock::new(|| digest("timing", &None::<Timing>));
+    *MEASURED == Ok(terms.timing)
 }
 
 fn digest<T: serde::Serialize>(what: &str, value: &T) -> Result<Digest, Refusal> {
@@ -669,8 +690,6 @@ mod tests {
             |o| o.heartbeat = Some(Duration::from_millis(50)),
             Err(Refusal::Timing),
         );
-        let other = Options::default().resolve(1, true, [8; 32]).unwrap();
-        assert_eq!(ours.compare(&other.terms), Err(Refusal::Machine));
         let durable = Options::default().resolve(1, true, [7; 32]).unwrap();
         assert_eq!(ours.compare(&durable.terms), Ok(()));
         assert!(durable.durable && !ours.durable);

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     groups::proto::{
+        declaration::Difference,
         founding::{charter::CharterId, verdict::Rival},
         membership::Membership,
         timing::Timing,
@@ -86,6 +87,8 @@ pub(crate) struct GroupStatus {
     pub(crate) conflicts: Vec<OtherCharter>,
     /// The declared number of founders. One founder means development mode.
     pub(crate) founders: usize,
+    /// The options on which the writers have differed for longer than a deployment takes.
+    pub(crate) differing_options: Vec<Difference>,
     /// Whether the log is on disk.
     pub(crate) durable: bool,
     /// While the quorum is lost, the condition that recovery waits for.

@@ -6,6 +6,7 @@
 mod attendance;
 mod builds;
 mod charters;
+mod declarations;
 mod receive;
 mod stance;
 mod standing;
@@ -45,6 +46,7 @@ use crate::{
         },
         proto::{
             absence::Attendance,
+            declaration::{Declaration, Declarations},
             founding::{
                 Founding,
                 charter::{Charter, CharterId, Digest, Terms},
@@ -163,6 +165,19 @@ struct MemberState {
     other_runs: VecMap<PeerId, (Connection, Run)>,
     /// The stops of such peers that the driver has yet to take.
     stopped_runs: VecDeque<(Run, End)>,
+    /// The last declaration that each peer has sent.
+    received: VecMap<PeerId, Received>,
+    /// The last declaration of each writer that has had a session.
+    declared: VecMap<MemberId, Arc<Declaration>>,
+    declarations: Arc<Declarations>,
+}
+
+/// A declaration as it has arrived. Its sender may have proved nothing yet.
+#[derive(Debug)]
+struct Received {
+    connection: u64,
+    terms: Terms,
+    declaration: Arc<Declaration>,
 }
 
 /// Receives the result of an ordered switch.
@@ -176,6 +191,9 @@ pub(crate) struct PeerSession {
     pub(crate) writer: bool,
     /// Whether the member keeps its log on disk.
     pub(crate) durable: bool,
+    terms: Terms,
+    /// Whether the member's last founding message has offered it as a founder.
+    is_free: bool,
     /// The member's preference when the session opened. A [`Standing`] replaces it.
     pub(crate) preference: Preference,
     /// The methods that the member supports.
@@ -288,6 +306,12 @@ impl LocalMember {
             stances: VecMap::new(),
             other_runs: VecMap::new(),
             stopped_runs: VecDeque::new(),
+            received: VecMap::new(),
+            declared: VecMap::new(),
+            declarations: Arc::new(Declarations {
+                own: Arc::new(resolved.declaration()),
+                voters: VecMap::new(),
+            }),
         };
         let local_member = Self {
             shared,
@@ -346,7 +370,7 @@ impl LocalMember {
         for member in connected {
             core.connected(member, self.resolved.durable);
         }
-        core.replay_announcement(&self.resolved, kept);
+        core.replay_announcement(kept);
         drop(core);
         self.news.notify_one();
     }
@@ -512,7 +536,8 @@ impl LocalMember {
                 .filter(|peer_session| peer_session.writer);
             let mut round_trips: Vec<_> = writers.filter_map(|it| it.conn.round_trip()).collect();
             round_trips.order();
-            round_trips.truncate(self.resolved.voter_options.target().max(2) - 1);
+            let seats = self.declarations().own.voter_options().target();
+            round_trips.truncate(seats.max(2) - 1);
             Timing::measured(round_trips)
         })
     }

@@ -8,6 +8,7 @@ use crate::{
     groups::{
         common::{error::Refusal, options::ResolvedOptions, wishes::Wishes},
         proto::{
+            declaration::Declaration,
             founding::{
                 assent::Ballot,
                 charter::{Charter, CharterId, Terms},
@@ -255,6 +256,13 @@ pub(crate) enum Control {
         started: u64,
         end: End,
     },
+    /// Answers each presence. Needs a receiver that has sent [`Control::KNOWS_PANICS`].
+    Declared {
+        group: GroupId,
+        /// Holds the digests of the declaration, by which it is matched with a presence.
+        terms: Terms,
+        declaration: Arc<Declaration>,
+    },
 }
 
 impl Control {
@@ -294,6 +302,7 @@ impl Control {
             | Self::Standing { group, .. }
             | Self::Stance { group, .. }
             | Self::Build { group, .. }
+            | Self::Declared { group, .. }
             | Self::Verdict { group, .. } => Some(*group),
         }
     }

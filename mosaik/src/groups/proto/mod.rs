@@ -6,6 +6,7 @@ pub(crate) mod clock;
 pub(crate) mod compaction;
 pub(crate) mod comparison;
 pub(crate) mod cursor;
+pub(crate) mod declaration;
 pub(crate) mod fencing;
 pub(crate) mod founding;
 pub(crate) mod group_time;

@@ -85,6 +85,14 @@ impl Timing {
         self.election_max.saturating_mul(2) <= other.election_max
     }
 
+    /// The timing that works beside members with this timing, and beside members with `other`.
+    pub(crate) fn bridge(self, other: Self) -> Self {
+        Self {
+            heartbeat: self.heartbeat.min(other.heartbeat),
+            ..std::cmp::max_by_key(self, other, |it| it.election_max)
+        }
+    }
+
     /// Validates the timing. The error names the option to change.
     pub(crate) fn check(&self) -> Result<(), String> {
         if self.heartbeat < MIN_HEARTBEAT {

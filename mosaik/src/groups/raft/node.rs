@@ -590,7 +590,7 @@ impl Node {
         self.inner.heartbeat.timing()
     }
 
-    /// Changes the timing at once. The two election timeouts must keep their ratio.
+    /// Changes the timing at once. Raft keeps the first ratio of the two election timeouts.
     pub(crate) fn set_timing(&self, timing: Timing) {
         self.inner.heartbeat.clock.set_timing(timing);
     }

@@ -32,7 +32,7 @@ pub(crate) const ROUND_TRIPS_KEY: u8 = 18;
 pub(crate) const NAME_KEY: u8 = 24;
 /// Set once the member has left the group. Holds 1 if other members may still count on its vote, or else 0.
 pub(crate) const LEFT_KEY: u8 = 25;
-/// The id of the last durable charter that this writer has joined. An erased log keeps it.
+/// The id of the last charter that this writer has joined. An erased log keeps it.
 pub(crate) const HELD_KEY: u8 = 26;
 /// The commands that have panicked: see [`panics`](crate::groups::proto::panics).
 pub(crate) const PANICS_KEY: u8 = 32;
@@ -40,6 +40,8 @@ pub(crate) const PANICS_KEY: u8 = 32;
 pub(crate) const CONTRADICTED_KEY: u8 = 33;
 /// The builds that may have answered entries.
 pub(crate) const RUNS_KEY: u8 = 35;
+/// The last [declaration](crate::groups::proto::declaration) of each voter.
+pub(crate) const DECLARATIONS_KEY: u8 = 44;
 
 /// Returns the id of the charter that the log belongs to, if recorded.
 pub(crate) fn charter_id(metadata: &VecMap<u8, Bytes>) -> Option<CharterId> {
@@ -112,6 +114,7 @@ mod tests {
             PANICS_KEY,
             CONTRADICTED_KEY,
             RUNS_KEY,
+            DECLARATIONS_KEY,
         ];
         assert_eq!(
             std::collections::BTreeSet::from(metadata).len(),

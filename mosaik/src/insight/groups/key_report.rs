@@ -39,7 +39,22 @@ impl AllGroups {
                 None => _ = lock(&self.keys).started.insert(host.family.clone()),
             }
         }
+        found.extend(self.small_keys(host, &subject));
         found
+    }
+
+    /// A key keeps the number of hosts with which it was created, so a raised `founders` does not protect it.
+    fn small_keys(&self, host: &HostFacts, subject: &Subject) -> Option<Problem> {
+        let directory = self.members_of(host).find(|it| it.id == host.directory)?;
+        let founders = directory.status.founders;
+        let mut online = self.members_of(host).filter(|it| it.status.online);
+        let small = online.find(|it| it.status.founders < founders)?;
+        let cause = format!(
+            "keys such as `{}` were created before `founders` rose to {founders}, and keep fewer copies",
+            small.name
+        );
+        let remedy = "stop the calls of each such key, back it up, delete it, and restore it";
+        Some(subject.risk(Code::TooFewVoters, cause, remedy))
     }
 
     /// The members of a host's directory and keys.

@@ -596,6 +596,11 @@ fn risks(subject: &Subject, status: &GroupStatus, group: &Group) -> Vec<Problem>
         found.push(risk.raising(Alert::NoVoterToSpare));
     }
     found.extend(filling_sessions(subject, group.sessions));
+    for difference in &status.differing_options {
+        let remedy =
+            "finish the deployment or roll it back, and bring back or remove missing voters";
+        found.push(subject.risk(Code::OptionsDiffer, difference.describe(), remedy));
+    }
     if let Some(note) = &status.clock {
         found.push(subject.risk(Code::ClockWrong, note, "correct the machine's clock"));
     }

@@ -71,7 +71,7 @@ impl Steward {
             .collect();
         let must_go = is_evicted(member) || !entry.hosts.contains(&me);
         let can_move = || host.access.has_spare(entry) || !entry.leaving.is_empty();
-        if must_go || (!self.overdue(host).is_empty() && can_move()) {
+        if must_go || (!self.overdue(host, member).is_empty() && can_move()) {
             return None;
         }
         let is_settled = self.absent.is_empty() && has_moved(entry, &members);
@@ -82,10 +82,15 @@ impl Steward {
         })
     }
 
-    fn overdue(&self, host: &Host) -> Vec<Place> {
+    fn overdue(&self, host: &Host, member: &Group<()>) -> Vec<Place> {
+        let peer_table = host.access.reach.groups.peer_table();
+        let Some(local_member) = peer_table.local_member(&member.id()) else {
+            return Vec::new();
+        };
+        let evict_after = local_member.declarations().evict_after();
         self.absent
             .iter()
-            .filter(|(_, since)| since.elapsed() >= host.access.reach.options.evict_after)
+            .filter(|(_, since)| since.elapsed() >= evict_after)
             .map(|(place, _)| *place)
             .collect()
     }
@@ -101,7 +106,7 @@ impl Steward {
         let Reach { groups, options } = &access.reach;
         let me = access.me();
         let replace = |old: Place| access.replace(key, entry.generation, old, None);
-        match next_move(entry, me, &self.overdue(host), is_evicted(member)) {
+        match next_move(entry, me, &self.overdue(host, member), is_evicted(member)) {
             Some(Move::Remove(old)) => {
                 if check_successors(host, member, entry, old).await? {
                     let secret = options.key.as_deref();

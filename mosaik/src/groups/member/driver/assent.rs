@@ -18,6 +18,7 @@ const POLL: Duration = Duration::from_millis(100);
 /// The driver's state for assent.
 pub(super) struct Canvass {
     assent: Assent,
+    is_needed: bool,
     began: Instant,
     /// Whether a source of peers or a node has yet to answer.
     is_searching: bool,
@@ -32,6 +33,7 @@ impl Canvass {
     pub(super) fn new() -> Self {
         Self {
             assent: Assent::new(rt::random_u64()),
+            is_needed: false,
             began: rt::now(),
             is_searching: false,
             inquiry: Inquiry::default(),
@@ -64,7 +66,9 @@ impl Canvass {
     pub(super) fn update(&mut self, host: &Host, base: &BaseSchema, memory: &Memory) {
         let (member, founders) = (host.member(), host.resolved().founders);
         (self.waits, self.knows_holder) = (None, false);
-        if founders == 1 || host.shared().seat().is_some() {
+        // Beside writers that declare several founders, a single founder would found a second charter unasked.
+        self.is_needed = self.is_needed || founders > 1 || member.has_met_several_founders();
+        if !self.is_needed || host.shared().seat().is_some() {
             return skip(host);
         }
         let Some((candidacy, tie)) = member.candidacy() else {

@@ -3,19 +3,14 @@
 
 use std::time::Duration;
 
-use tracing::warn;
-
 use super::{host::Host, memory, types::base::BaseSchema};
 use crate::{
     compact::VecMap,
-    groups::{
-        common::error::Refusal,
-        proto::{
-            fencing,
-            founding::{
-                charter::{Charter, CharterId},
-                message::{Awaited, Input, Timer},
-            },
+    groups::proto::{
+        fencing,
+        founding::{
+            charter::CharterId,
+            message::{Awaited, Input, Timer},
         },
     },
     rt::{self, Instant},
@@ -28,8 +23,6 @@ pub(super) struct Founding {
     timers_set: u64,
     /// The peers whose answers founding waits for.
     awaited: Vec<Awaited>,
-    /// Why this member did not join an announced charter.
-    refused: Option<Refusal>,
 }
 
 impl Founding {
@@ -112,24 +105,6 @@ impl Founding {
             }
             !done
         });
-    }
-
-    /// Whether this node's options fit the charter's terms. Otherwise, keeps the reason for the status.
-    pub(super) fn may_join(&mut self, host: &Host, charter: &Charter) -> bool {
-        let Err(why) = host.resolved().joins(&charter.terms) else {
-            return true;
-        };
-        warn!(charter_id = %charter.charter_id, %why, "cannot join the charter");
-        self.refused = Some(why);
-        false
-    }
-
-    pub(super) fn refused(&self) -> Option<&Refusal> {
-        self.refused.as_ref()
-    }
-
-    pub(super) fn forget_refusal(&mut self) {
-        self.refused = None;
     }
 }
 

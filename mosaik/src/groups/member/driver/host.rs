@@ -22,6 +22,7 @@ use crate::{
         member::{local_member::LocalMember, peers::PeerTable, replica::Replica, stopped::Stopped},
         message::peer::{Control, LeaveReason},
         proto::{
+            declaration::Voters,
             founding::{
                 charter::{Charter, CharterId},
                 message::Record,
@@ -130,7 +131,21 @@ impl Host {
 
     /// Whether the group is in development mode, where it must work without an operator.
     pub(super) fn is_unattended(&self) -> bool {
-        self.parts.resolved.founders == 1 && !self.parts.resolved.durable
+        self.member
+            .declarations()
+            .all(|it| it.founders == 1 && !it.durable)
+    }
+
+    /// Whether this member and all voters declare one founder.
+    pub(super) fn is_development(&self) -> bool {
+        self.member.declarations().is_development()
+    }
+
+    /// Whether the running charter outlives its processes. A volatile charter does, once a voter or this writer has a disk.
+    pub(super) fn is_on_disk(&self, charter: &Charter) -> bool {
+        let declarations = self.member.declarations();
+        let mut voters = declarations.voters.values().flatten();
+        charter.terms.durable || self.remembers() || voters.any(|it| it.durable)
     }
 
     /// Whether the last published status was online.
@@ -234,6 +249,7 @@ impl Host {
         retired: Option<PathBuf>,
         dormant: Option<CharterId>,
         build: Build,
+        voters: Voters,
     ) -> Self {
         let state = log.state();
         let me = MemberId {
@@ -248,6 +264,7 @@ impl Host {
             started: rt::unix_millis(),
         };
         let member = LocalMember::new(shared, resolved, parts.writer, me, record, found, run);
+        member.set_voter_declarations(voters);
         let host = Self {
             parts,
             member,
@@ -407,9 +424,13 @@ impl Host {
 
 /// The memory of a charter, which keeps a writer from founding the group again.
 impl Host {
-    /// The durable charter that this writer holds or has held.
+    pub(super) fn remembers(&self) -> bool {
+        self.parts.remembers(&self.log)
+    }
+
+    /// The charter that this writer holds or has held on its disk.
     pub(super) fn held(&self) -> Option<CharterId> {
-        if !self.parts.remembers() {
+        if !self.remembers() {
             return None;
         }
         let known = [
@@ -434,12 +455,35 @@ impl Host {
     }
 
     /// Records that this writer joins an established charter, before it can serve a call.
-    pub(super) async fn remember(&mut self, charter: &Charter) -> Result<(), DriverExit> {
-        let id = charter.charter_id;
+    pub(super) async fn remember(&mut self, id: CharterId) -> Result<(), DriverExit> {
+        let has_disk = self.parts.writer && self.parts.resolved.durable;
         let is_new = orphan::noted_charter(&self.log) != Some(id) && !self.has_forgotten(id);
-        match self.parts.remembers() && charter.terms.durable && is_new {
+        match has_disk && is_new && (self.remembers() || !self.is_development()) {
             true => self.write(vec![log_metadata::holds(id)]).await,
             false => Ok(()),
+        }
+    }
+
+    /// Begins or ends the memory of the running charter, after an edit of `founders` or of the durability.
+    pub(super) async fn revise_memory(&mut self) -> Result<(), DriverExit> {
+        // A replica that is not online may know only earlier voters.
+        let Some(charter) = self
+            .running()
+            .filter(|_| self.is_online())
+            .map(Running::charter)
+        else {
+            return Ok(());
+        };
+        let id = charter.charter_id;
+        let resolved = &self.parts.resolved;
+        if !resolved.durable || (resolved.founders > 1 && charter.terms.durable) {
+            // Either nothing is stored, or the log itself is the memory.
+            Ok(())
+        } else if self.is_development() && self.remembers() {
+            self.write(vec![Op::SetMetadata(log_metadata::HELD_KEY, None)])
+                .await
+        } else {
+            self.remember(id).await
         }
     }
 

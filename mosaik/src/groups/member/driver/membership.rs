@@ -168,8 +168,10 @@ impl MembershipChanges {
             return;
         };
         let (replica, timing) = (running.replica(), running.charter().timing);
-        let lease = host.node().map_or(timing, raft::Node::timing).election_max;
-        let gap = lease.max(timing.election_max).max(timing.heartbeat * 4);
+        let current = host.node().map_or(timing, raft::Node::timing);
+        let lease = current.election_max;
+        let heartbeat = timing.heartbeat.max(current.heartbeat);
+        let gap = lease.max(timing.election_max).max(heartbeat * 4);
         if !self.lead(&status, host.me(), gap) {
             return self.goals.abandon(host);
         }
@@ -185,7 +187,8 @@ impl MembershipChanges {
         let mut view = self.view(host, health, repair, &status, membership, &programs);
         self.placement.complete(host, status.term, &mut view);
         evict(host, &view);
-        if host.resolved().replaces_soon() && !running.charter().terms.durable {
+        let is_own_time = view.options.evict_after == host.resolved().options.evict_after;
+        if host.resolved().replaces_soon() && is_own_time && !host.is_on_disk(running.charter()) {
             let answered = |it: &MemberId| replica.node()?.last_answer(it);
             view.replace_soon(lease, |it| {
                 answered(it).map_or(Duration::MAX, |at| at.elapsed())
@@ -306,6 +309,10 @@ impl MembershipChanges {
             facts.insert(*member, known);
         }
         facts.insert(me, own_facts(host, repair, status));
+        let options = host
+            .member()
+            .declarations()
+            .plan_options(membership.voters.len());
         View {
             now,
             leader: me,
@@ -316,7 +323,7 @@ impl MembershipChanges {
             last_eviction: self.last_eviction,
             last_hand_over: self.last_hand_over,
             is_pinned: false,
-            options: host.resolved().voter_options.clone(),
+            options,
         }
     }
 }

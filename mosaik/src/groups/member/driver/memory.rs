@@ -217,7 +217,7 @@ impl Memory {
 
     /// Whether the group's `recover_after` has passed. The option does not apply beside another charter.
     fn is_overdue(&self, host: &Host) -> bool {
-        let limit = host.resolved().options.recover_after;
+        let limit = host.member().declarations().recover_after();
         self.stranded.zip(limit).is_some_and(|((_, since), limit)| {
             since.elapsed() >= limit && host.member().candidates().is_empty()
         })
@@ -240,7 +240,7 @@ impl Memory {
                 || it.charter.succeeds(ours)
                 || self.next == Some(id)
                 || self.pinned_until <= now;
-            is_due && it.serves() && host.resolved().joins(&it.charter.terms).is_ok()
+            is_due && it.serves()
         });
         joins_first(&announced, self.next.or(Some(ours))).map(|it| it.charter.charter_id)
     }
@@ -301,17 +301,17 @@ impl Memory {
 pub(super) fn followed(host: &Host) -> Option<&Charter> {
     let running = host
         .running()
-        .filter(|it| !it.has_raft() && host.resolved().founders > 1)?;
+        .filter(|it| !it.has_raft() && !host.is_development())?;
     let (charter, machine) = (running.charter(), running.machine());
     let holds = machine.is_established()
         && machine.superseded.is_none()
-        && (charter.terms.durable || host.was_online(charter.charter_id))
+        && (host.is_on_disk(charter) || host.was_online(charter.charter_id))
         && !host.has_forgotten(charter.charter_id);
     (holds && host.member().writer()).then_some(charter)
 }
 
 fn is_volatile(host: &Host) -> bool {
-    followed(host).is_some_and(|it| !it.terms.durable)
+    followed(host).is_some_and(|it| !host.is_on_disk(it))
 }
 
 /// The log that this writer holds outside the membership, if a descendant could start from it.

@@ -13,6 +13,7 @@ mod assent;
 mod builds;
 mod catch_up;
 mod data_loss;
+mod declarations;
 mod describe;
 mod founding;
 mod goals;

@@ -30,7 +30,7 @@ pub(super) async fn settle(
     if !is_orphan(log, record) {
         return Ok(None);
     }
-    let logged = logged_charter(log).filter(|_| parts.remembers() && !is_retired);
+    let logged = logged_charter(log).filter(|_| parts.remembers(log) && !is_retired);
     if logged.is_some() {
         if file::can_read(parts, log).await? {
             return Ok(logged);
@@ -61,12 +61,12 @@ pub(super) fn erasure(boot: u64, held: Option<CharterId>) -> Vec<Op> {
 pub(super) fn logged_charter(log: &GroupLog) -> Option<CharterId> {
     let (purged, last) = log.ends();
     let charter_id = log_metadata::decode_id(&log.metadata(CHARTER_KEY)?)?;
-    // The ids of version 0.1.0 are random, and may look volatile.
+    // The ids of version 0.1.0 are random, and a volatile charter keeps its id when its members get disks.
     let is_durable = !charter_id.is_in_memory() || noted_charter(log) == Some(charter_id);
     (last.or(purged)?.index > 0 && is_durable).then_some(charter_id)
 }
 
-/// The last durable charter that this writer has joined.
+/// The last charter that this writer has joined.
 pub(super) fn noted_charter(log: &GroupLog) -> Option<CharterId> {
     log_metadata::decode_id(&log.metadata(HELD_KEY)?)
 }

@@ -60,9 +60,10 @@ impl DriverParts {
         Ok((log, record))
     }
 
-    /// Whether this member remembers on disk that it has held the group.
-    pub(super) fn remembers(&self) -> bool {
-        self.writer && self.resolved.durable && self.resolved.founders > 1
+    /// Whether this member remembers on disk that it has held the group. An edit to `founders = 1` does not end the memory.
+    pub(super) fn remembers(&self, log: &GroupLog) -> bool {
+        let is_noted = || log.metadata(log_metadata::HELD_KEY).is_some();
+        self.writer && self.resolved.durable && (self.resolved.founders > 1 || is_noted())
     }
 
     /// Opens the group's log and reads the persisted founding record.
@@ -105,7 +106,6 @@ impl DriverParts {
         self.dir = None;
         self.resolved.durable = false;
         self.resolved.terms.durable = false;
-        self.resolved.voter_options.durable = false;
     }
 }
 

@@ -169,7 +169,8 @@ impl Quiescence {
             return;
         };
         // The load of the awake groups may have stretched the current lease.
-        let lease = running.charter().timing.min(node.timing()).election_max;
+        let base = host.resolved().timing.unwrap_or(running.charter().timing);
+        let lease = base.min(node.timing()).election_max;
         let mut absent = membership.members();
         absent.retain(|it| *it != me && last_contact(it).is_none_or(|at| at.elapsed() >= lease));
         if membership.is_quorum(|it| !absent.contains(it)) {

@@ -48,11 +48,11 @@ use crate::{
             fencing,
             founding::{
                 assent::Tie,
-                charter::{Charter, CharterId},
+                charter::{Charter, CharterId, Terms},
                 message::{Binding, Record},
                 verdict::Rival,
             },
-            membership::{Loss, Membership, Options, RecoveryBlocked, Replica, refound},
+            membership::{Loss, Membership, RecoveryBlocked, Replica, refound},
         },
         storage::{GroupState, Op, log_metadata},
     },
@@ -347,7 +347,14 @@ impl Recovery {
         since: Instant,
         reports: &VecMap<MemberId, Report>,
     ) -> Loss {
-        let durable = lost.charter.terms.durable;
+        let declarations = host.member().declarations();
+        // Once a survivor has a disk, neither a proof nor development mode refounds a volatile charter.
+        let has_disk = |member| {
+            host.member()
+                .peer_session(member)
+                .is_some_and(|it| it.durable)
+        };
+        let durable = lost.replica.durable || reports.keys().any(has_disk);
         let others = reports.iter().map(|(member, report)| {
             let replica = Replica {
                 last: report.last,
@@ -372,14 +379,11 @@ impl Recovery {
             evidence: dead,
             newcomers: BTreeSet::new(),
             lost_for: rt::now().duration_since(since),
-            recover_after: host.resolved().options.recover_after,
+            recover_after: declarations.recover_after(),
             operator: self.is_asked()
                 || reports.values().any(|report| report.operator)
                 || stranded_logs(host, lost).any(|(_, log)| log.is_asked),
-            options: Options {
-                durable,
-                ..host.resolved().voter_options.clone()
-            },
+            options: declarations.recovery_options(durable),
         }
     }
 
@@ -614,7 +618,7 @@ fn lost(host: &Host, is_leaving: bool) -> Result<LostCharter, RecoverError> {
     let durable = host.resolved().durable;
     let me = host.me();
     let member = membership.votes(&me) || membership.learners.contains(&me);
-    if !member || is_leaving || charter.terms.durable != durable {
+    if !member || is_leaving || (charter.terms.durable && !durable) {
         return Err(RecoverError::NotMember);
     }
     if host.has_quorum(membership) {
@@ -662,7 +666,7 @@ pub(super) fn later_charter(host: &Host, ours: CharterId) -> Option<String> {
 fn stranded_logs(host: &Host, lost: &LostCharter) -> impl Iterator<Item = (MemberId, Stranded)> {
     let is_fit = |writer| {
         let session = host.member().peer_session(&writer);
-        session.is_some_and(|it| it.durable == lost.charter.terms.durable)
+        session.is_some_and(|it| it.durable || !lost.charter.terms.durable)
     };
     let stances = host.member().stances().into_iter();
     let logs = stances.filter_map(|(writer, it)| Some((writer, it.stranded?)));
@@ -774,10 +778,18 @@ fn new_descendant(
     let round = host.member().record().round.max(lost.charter.round);
     let floor = host.running().map_or(0, |running| running.machine().floor);
     let epoch = fencing::next_epoch(fencing::epoch(&lost.charter).max(floor));
-    let charter_id = new_charter_id(lost.charter.terms.durable, epoch);
-    let charter = lost
+    let charter_id = new_charter_id(lost.replica.durable, epoch);
+    let mut charter = lost
         .charter
         .descendant(charter_id, me, round.saturating_add(1));
+    // The descendant has the options and the durability of its founder.
+    charter.terms = Terms {
+        fingerprint: charter.terms.fingerprint,
+        ..host.resolved().terms
+    };
+    if charter.terms.timing != lost.charter.terms.timing {
+        charter.timing = host.member().timing();
+    }
     warn!(
         %charter_id,
         ancestor = %lost.charter.charter_id,

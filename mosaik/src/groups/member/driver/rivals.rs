@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tracing::{info, warn};
 
-use super::{founding::Founding, host::Host, running::Request};
+use super::{host::Host, running::Request};
 use crate::{
     compact::VecMap,
     groups::{
@@ -88,7 +88,7 @@ impl Rivals {
 
     /// Whether the local charter and an older charter both serve commands, and the local one does not descend from it.
     pub(super) fn is_younger(&self, host: &Host) -> bool {
-        let running = host.running().filter(|_| host.resolved().founders > 1);
+        let running = host.running().filter(|_| !host.is_development());
         running.is_some_and(|ours| {
             self.rivals.iter().any(|other| {
                 let (charter, other_id) = (ours.charter(), other.charter.charter_id);
@@ -150,13 +150,10 @@ impl Rivals {
 
     /// Updates the list of other charters. If this node is outside the membership, it switches to a
     /// more suitable charter, if any.
-    pub(super) fn update(&mut self, host: &mut Host, founding: &Founding) -> Option<Request> {
+    pub(super) fn update(&mut self, host: &mut Host) -> Option<Request> {
         let Some(ours) = host.own_charter() else {
             self.rivals.clear();
             self.serving.clear();
-            if founding.refused().is_some() {
-                host.member().skip_incompatible_charter();
-            }
             return None;
         };
         self.record(ours, host.member().rivals(ours));
@@ -167,11 +164,11 @@ impl Rivals {
         let joined = host.member().described(follows.charter());
         // An in-memory charter that no node holds cannot return. A charter founded later then
         // replaces it.
-        let is_gone =
-            !follows.charter().terms.durable && joined.members.is_empty() && !is_held(host, ours);
+        let is_gone = !host.is_on_disk(follows.charter())
+            && joined.members.is_empty()
+            && !is_held(host, ours);
         let mut rivals = self.rivals.clone();
         rivals.retain(|rival| !(keeps && is_gone) || rival.charter.charter_id > ours);
-        rivals.retain(|rival| may_join(host, rival));
         let keeps = keeps && !is_gone;
         let better = joins_instead(&joined, keeps, &rivals);
         let (from, claim) = better.and_then(Rival::claim)?;
@@ -190,7 +187,7 @@ impl Rivals {
     pub(super) fn yields_to(&self, host: &Host, ours: CharterId, commands: bool) -> Option<&Rival> {
         let unattended = host.is_unattended();
         let mut rivals = self.rivals.iter();
-        rivals.find(|other| ends_for(ours, commands, other, unattended) && may_join(host, other))
+        rivals.find(|other| ends_for(ours, commands, other, unattended))
     }
 }
 
@@ -219,9 +216,4 @@ pub(super) fn is_held(host: &Host, charter: CharterId) -> bool {
         let info = entry.group(group);
         info.is_some_and(|info| info.charter.as_ref() == Some(charter.as_bytes()))
     })
-}
-
-/// Whether this node's options are compatible with the other charter's terms.
-fn may_join(host: &Host, other: &Rival) -> bool {
-    host.resolved().joins(&other.charter.terms).is_ok()
 }

@@ -18,14 +18,14 @@
 //! |---|---|---|
 //! | 1 | Save a state that a leader has contradicted. | That state may be the last copy of some commands, and steps 2 and 3 can erase the log. |
 //! | 2 | Execute the outputs of founding. | An output starts the replica that a notice refers to. Without that replica, a call of Raft is ignored. |
-//! | 3 | Handle the notices. | They set `has_new_peers`, which steps 8, 14, 17 and 18 read. |
+//! | 3 | Handle the notices. | They set `has_new_peers`, which steps 8, 10, 14, 17 and 18 read. |
 //! | 4 | Agree on the base schema. | A refusal is final only once the peer's schema is examined. Step 5 would otherwise let this member found a second charter. |
 //! | 5 | Tell founding which peers have answered. | After step 4. |
 //! | 6 | Propose a switch of the types. | A switch and a membership change exclude each other. A switch that is due goes before step 15. |
 //! | 7 | Update the commands that all voters support, and the wait for a restore. | The handles propose as soon as step 9 names a leader. |
 //! | 8 | Repair the state. | A repair may replace the replica, and step 9 must route to the replica that stays. |
 //! | 9 | Report the replica's progress, announce the charter, and route the calls. Note the end of a check after a power cut. | Steps 11, 13, 16 and 19 read the claim and the contact with the quorum. |
-//! | 10 | Update the rivals. | Steps 11 to 13 decide by them. Recovery must not miss a descendant, or it founds a second. |
+//! | 10 | Update the voters' declarations, and the rivals. | Steps 11 to 15 decide by them. Recovery must not miss a descendant, or it founds a second. |
 //! | 11 | Serve operators' requests to end or resume the charter. | One such proposal is in flight at a time, and an operator goes before step 13. |
 //! | 12 | Recover from a lost quorum, and adapt the timing. | These are the last steps that wait or restart the replica, so all later steps see one replica. |
 //! | 13 | Judge the clock, end the charter in favour of a rival, or raise its fencing tokens. | After steps 9 to 11. |
@@ -47,6 +47,7 @@ use super::{
     builds::Builds,
     catch_up::CatchUp,
     data_loss::{DataLoss, Rescue},
+    declarations::{self, Census},
     describe,
     founding::Founding,
     health::Checkup,
@@ -73,7 +74,7 @@ use crate::{
     discovery::RestoreStage,
     groups::{
         client::group_inner::CloseReason,
-        common::{error::CharterError, status::PeerRefusal, wishes::Wishes},
+        common::{error::CharterError, wishes::Wishes},
         member::local_member::Notice,
         message::peer::{Control, Stance},
         proto::{
@@ -108,6 +109,7 @@ pub(crate) struct Driver {
     host: Host,
     founding: Founding,
     canvass: Canvass,
+    census: Census,
     memory: Memory,
     catch_up: CatchUp,
     changes: MembershipChanges,
@@ -146,12 +148,14 @@ impl Driver {
         let state = log.state();
         let stored = types::file::open(&parts, &log, record.as_ref()).await?;
         let build = parts.shared.program().build().await;
-        let host = Host::new(parts, log, record, retired, dormant, build);
+        let voters = declarations::stored(&log)?;
+        let host = Host::new(parts, log, record, retired, dormant, build, voters);
         let sickness = host.peer_table().sickness(&host.group());
         Ok(Self {
             founding: Founding::new(host.shared().awaited()),
             builds: Builds::default(),
             canvass: Canvass::new(),
+            census: Census::default(),
             memory: Memory::new(),
             catch_up: CatchUp::default(),
             changes: MembershipChanges::default(),
@@ -231,7 +235,10 @@ impl Driver {
         let request = self.host.refresh()?;
         self.carry_out(request).await?;
         self.host.note_compared_log().await?;
-        let request = self.rivals.update(&mut self.host, &self.founding);
+        self.census
+            .update(&mut self.host, self.has_new_peers)
+            .await?;
+        let request = self.rivals.update(&mut self.host);
         self.carry_out(request).await?;
         self.serve_charter_requests().await?;
         self.recover().await?;
@@ -636,7 +643,7 @@ impl Driver {
             self.stop_replica().await;
             // An operator cannot export a dormant log beforehand.
             if let Some(charter_id) = self.host.log_charter().filter(|_| {
-                (is_spare && self.host.parts().remembers()) || self.host.shared().seat().is_some()
+                (is_spare && self.host.remembers()) || self.host.shared().seat().is_some()
             }) {
                 let is_saved = Box::pin(memory::export(&mut self.host, charter_id)).await?;
                 if !is_saved && self.host.shared().seat().is_some() {
@@ -791,8 +798,7 @@ impl Driver {
         self.recovery.describe(&mut status);
         self.canvass.describe(host, &mut status);
         self.memory.describe(host, &mut status);
-        let refused = self.founding.refused().cloned();
-        (status.refusals).extend(refused.map(|why| (host.me().peer, PeerRefusal::Sent(why))));
+        self.census.describe(host, &mut status);
         status.conflicts = self.rivals.others();
         status.is_younger = status.online && self.rivals.is_younger(host);
         status.has_low_tokens = self.tokens.is_blocked();
@@ -850,9 +856,7 @@ impl Driver {
             }
             opened => opened.map_err(DriverExit::halted)?,
         };
-        if self.host.resolved().timing.is_none() {
-            self.measured.resume(&charter);
-        }
+        self.measured.resume(&self.host, &charter);
         let (is_replacing, timing) = (self.repair.take_replacing(), self.measured.timing(&charter));
         let running = start::raft(&self.host, charter, store, is_replacing, timing).await?;
         self.serve(running);
@@ -877,7 +881,7 @@ impl Driver {
             // The charter may count on promises that this log does not hold. A new incarnation has made none, and
             // copies the state from the established members.
             self.replace_boot(self.host.kept()).await?;
-        } else if self.founding.may_join(&self.host, &charter) {
+        } else {
             self.follow(charter).await?;
         }
         Ok(())
@@ -888,7 +892,7 @@ impl Driver {
         info!(charter_id = %charter.charter_id, "joining the charter");
         self.stop_replica().await;
         self.host.name_log(charter.charter_id, None).await?;
-        self.host.remember(&charter).await?;
+        self.host.remember(charter.charter_id).await?;
         let store = self.host.open_store(charter.charter_id).await;
         let store = store.map_err(DriverExit::halted)?;
         let is_replacing = self.repair.take_replacing();
@@ -909,7 +913,6 @@ impl Driver {
         self.repair.reset(Some(replica.comparison().finding()));
         self.health.reset();
         self.changes = MembershipChanges::default();
-        self.founding.forget_refusal();
         self.base.reset();
         self.versions.reset();
         // Set the supported commands before anything can be proposed.

@@ -46,7 +46,8 @@ pub(super) async fn raft(
     let (machine, parts, review) = open_machine(host, &charter, store, is_replacing)?;
     let is_new = host.log().ends() == (None, None);
     let mut config = Config::new(parts.me, host.group(), parts.charter_id);
-    config.timing = timing;
+    // Raft keeps the ratio of its first election timeouts, and a deployment ends with this member's declaration.
+    config.timing = host.resolved().timing.unwrap_or(timing);
     config.is_after_power_cut = power_cut::is_suspected(host.log());
     let (local_member, charter_id) = (host.member().clone(), parts.charter_id);
     // The founding protocol is notified before the entry is acknowledged.
@@ -61,6 +62,9 @@ pub(super) async fn raft(
     let started = Node::start(config, log, machine, store, lines, slots, &tasks);
     let node = Box::pin(tasks.scope(started)).await;
     let node = node.map_err(DriverExit::halted)?;
+    if node.timing() != timing {
+        node.set_timing(timing);
+    }
     if is_new && charter.founders.contains(&parts.me) {
         // All founders have accepted this charter, so each writes the same first entry: see `proto/founding`.
         let founders = tasks.scope(node.initialize(charter.founders.clone()));

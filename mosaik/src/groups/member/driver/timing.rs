@@ -1,7 +1,7 @@
 //! Fits a member's Raft timing to the round trips.
 //!
-//! The *base* timing is the charter's, or a faster one if round trips are shorter than at the founding. While
-//! the base is too fast, its timeouts are [stretched](stretch).
+//! The *base* timing is the most patient one that a voter declares. Without a declaration, it is the charter's, or a
+//! faster one if round trips are shorter than at the founding. While the base is too fast, its timeouts are [stretched](stretch).
 //!
 //! A member stores its last round trip to each voter. These values give the timing after a restart, and
 //! stand in for a voter that is absent. If fresh round trips are much longer, a follower slows down again.
@@ -14,6 +14,7 @@ use super::{host::Host, parts::DriverExit, running::Request};
 use crate::{
     compact::VecMap,
     groups::{
+        common::options::has_measured_timing,
         member::peers::PeerConnection,
         proto::{
             founding::charter::{Charter, CharterId},
@@ -34,6 +35,9 @@ const NEGLIGIBLE: Duration = Duration::from_millis(10);
 /// The shortest time between two updates of the stretch.
 const PACE: Duration = Duration::from_millis(200);
 
+/// The time within which all members learn of a declaration.
+const SPREADS_WITHIN: Duration = Duration::from_secs(2);
+
 /// The timing measurements since the group was founded.
 pub(super) struct Measured {
     began: Instant,
@@ -42,6 +46,10 @@ pub(super) struct Measured {
     stretch_due: Instant,
     /// A timing that overrides the given charter's own timing.
     faster: Option<(CharterId, Timing)>,
+    /// The timing that follows from the voters' declarations, unless it is measured.
+    declared: Option<Timing>,
+    /// The base before the last edit, and the time until which another member may still use it.
+    former: Option<(Timing, Instant)>,
     /// The round trip to each other voter, as the log metadata has it.
     stored: VecMap<PeerId, Duration>,
 }
@@ -61,11 +69,14 @@ impl Measured {
             stretch: Stretch::default(),
             stretch_due: rt::now(),
             faster: None,
+            declared: None,
+            former: None,
         }
     }
 
-    /// Takes the timing from the stored round trips, when Raft first starts for a charter.
-    pub(super) fn resume(&mut self, charter: &Charter) {
+    /// Takes the timing from the stored declarations or round trips, when Raft first starts for a charter.
+    pub(super) fn resume(&mut self, host: &Host, charter: &Charter) {
+        self.declared = declared(host, charter);
         let stored = Timing::measured(self.stored.values().copied());
         let is_first = self.faster.is_none_or(|(of, _)| of != charter.charter_id);
         if is_first && !self.stored.is_empty() {
@@ -85,7 +96,20 @@ impl Measured {
 
     fn base(&self, charter: &Charter) -> Timing {
         let faster = self.faster.filter(|(of, _)| *of == charter.charter_id);
-        faster.map_or(charter.timing, |(_, timing)| timing)
+        let measured = faster.map_or(charter.timing, |(_, timing)| timing);
+        let base = self.declared.unwrap_or(measured);
+        self.former.map_or(base, |(former, _)| base.bridge(former))
+    }
+
+    /// Adopts an edited timing in two steps, so that no follower expects heartbeats sooner than its leader sends them.
+    fn follow_declarations(&mut self, host: &Host, charter: &Charter) {
+        self.former.take_if(|(_, until)| *until <= rt::now());
+        let declared = declared(host, charter);
+        if declared != self.declared {
+            let former = self.base(charter);
+            self.former = Some((former, rt::now() + former.election_max + SPREADS_WITHIN));
+            self.declared = declared;
+        }
     }
 
     /// The timing with which a leader sends its heartbeats.
@@ -102,6 +126,9 @@ impl Measured {
 
     /// Gives Raft the timing that the round trips call for.
     pub(super) async fn update(&mut self, host: &mut Host) -> Result<Option<Request>, DriverExit> {
+        if let Some(running) = host.running() {
+            self.follow_declarations(host, running.charter());
+        }
         self.update_base(host).await?;
         let Some((running, node)) = host.running().zip(host.node()) else {
             return Ok(None);
@@ -146,7 +173,7 @@ impl Measured {
     /// cannot change.
     fn round_trips(&self, host: &Host) -> Option<VecMap<PeerId, Option<Duration>>> {
         let running = host.running()?;
-        let is_declared = host.resolved().timing.is_some();
+        let is_declared = self.declared.is_some() || self.former.is_some();
         let stops = host.is_stopping();
         if is_declared || stops || running.charter().timing <= Timing::default() {
             return None;
@@ -206,6 +233,13 @@ impl Measured {
         let measured = measured.filter(beats);
         self.remeasure.measured(now, current, measured, turn)
     }
+}
+
+fn declared(host: &Host, charter: &Charter) -> Option<Timing> {
+    let is_measured = has_measured_timing(&charter.terms);
+    host.member()
+        .declarations()
+        .timing(charter.timing, is_measured)
 }
 
 /// The time within which a majority of the voters answers.

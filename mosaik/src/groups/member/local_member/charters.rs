@@ -4,13 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use super::{LocalMember, MemberState};
 use crate::{
-    groups::{
-        common::options::ResolvedOptions,
-        proto::founding::{
-            charter::{Charter, CharterId},
-            message::{Input, Message},
-            verdict::{Claim, Rival, joins_first, rivals},
-        },
+    groups::proto::founding::{
+        charter::{Charter, CharterId},
+        message::{Input, Message},
+        verdict::{Claim, Rival, joins_first, rivals},
     },
     rt::{self, Instant},
 };
@@ -68,32 +65,18 @@ impl LocalMember {
     /// After the founding protocol has left its charter, passes it the announcement of the charter
     /// to join next.
     pub(crate) fn replay_announcement(&self, next: CharterId) {
-        self.core().replay_announcement(&self.resolved, Some(next));
+        self.core().replay_announcement(Some(next));
         self.news.notify_one();
     }
 
-    /// Redirects the founding protocol from an incompatible charter to the best compatible charter,
-    /// if any.
-    pub(crate) fn skip_incompatible_charter(&self) {
-        let mut core = self.core();
-        let candidates = core.candidates(&self.resolved);
-        let best = joins_first(&candidates, None);
-        let best = best.filter(|best| self.resolved.joins(&best.charter.terms).is_ok());
-        if let Some((from, claim)) = best.and_then(Rival::claim) {
-            core.send(Input::Prefers { from, claim });
-            drop(core);
-            self.news.notify_one();
-        }
-    }
-
-    /// The announced charters that this node may join, or else all announced charters.
+    /// All announced charters.
     pub(crate) fn candidates(&self) -> Vec<Rival> {
-        self.core().candidates(&self.resolved)
+        self.core().announced(|_| true)
     }
 
     /// Chooses the announced charter that a fresh node joins, preferring `kept`.
     pub(crate) fn joins_first(&self, kept: Option<CharterId>) -> Option<Charter> {
-        let candidates = self.core().candidates(&self.resolved);
+        let candidates = self.candidates();
         joins_first(&candidates, kept).map(|first| first.charter.clone())
     }
 }
@@ -107,23 +90,10 @@ impl MemberState {
         rivals(claims.filter(|(_, claim, _)| wanted(claim.charter.charter_id)))
     }
 
-    /// Returns the announced charters that this node may join. If there are none, returns all
-    /// announced charters, so that the node waits instead of founding another.
-    fn candidates(&self, resolved: &ResolvedOptions) -> Vec<Rival> {
-        let announced = self.announced(|_| true).into_iter();
-        let (fit, others): (Vec<Rival>, Vec<Rival>) =
-            announced.partition(|rival| resolved.joins(&rival.charter.terms).is_ok());
-        if fit.is_empty() { others } else { fit }
-    }
-
     /// Passes the announcement of the best charter to a restarted founding protocol, preferring
     /// `kept`.
-    pub(super) fn replay_announcement(
-        &mut self,
-        resolved: &ResolvedOptions,
-        kept: Option<CharterId>,
-    ) {
-        let candidates = self.candidates(resolved);
+    pub(super) fn replay_announcement(&mut self, kept: Option<CharterId>) {
+        let candidates = self.announced(|_| true);
         if let Some((from, claim)) = joins_first(&candidates, kept).and_then(Rival::claim) {
             let message = Message::Established(claim);
             self.send(Input::Received { from, message });

@@ -80,6 +80,8 @@ impl LocalMember {
                 self.core().notices.push_back(Notice::PeersChanged);
                 self.news.notify_one();
             }
+            // The peer table passes this message together with its presence.
+            Control::Declared { .. } => {}
             // These messages do not belong to a group.
             Control::Beat | Control::Echo { .. } | Control::Echoed { .. } | Control::Clock(_) => {}
             // Only the first release sends this message. Each charter decides for itself.
@@ -89,17 +91,27 @@ impl LocalMember {
 
     /// Handles a peer's announcement that it participates in the group.
     pub(crate) fn present(&self, conn: &PeerConnection, presence: &Presence) {
-        let peer = conn.connection.peer();
-        self.core().strangers.remove(&peer);
+        self.core().strangers.remove(&conn.connection.peer());
         self.send_standing(conn);
         self.send_stance(conn);
-        if let Err(why) = self.compare(conn, presence) {
+        self.send_declaration(conn);
+        self.examine_presence(conn, presence);
+    }
+
+    /// Admits or refuses a peer, once its options are known.
+    pub(super) fn examine_presence(&self, conn: &PeerConnection, presence: &Presence) {
+        let peer = conn.connection.peer();
+        if self.awaits_declaration(conn, presence) {
+            // A session with the peer's earlier options must not serve its new member.
+            self.lost(&conn.connection);
+        } else if let Err(why) = self.compare(conn, presence) {
+            let has_fit_settings = self.compare_settings(conn, presence).is_ok();
             // A session exists if one side has changed its base schema.
             self.lost(&conn.connection);
             let mut core = self.core();
             core.remember_refusal(peer, PeerRefusal::Sent(why.clone()));
             if matches!(why, Refusal::Machine | Refusal::Signature { .. })
-                && self.compare_settings(conn, presence).is_ok()
+                && has_fit_settings
                 && core.strangers.len() < MAX_REMEMBERED
             {
                 core.announcements += 1;
@@ -163,6 +175,8 @@ impl LocalMember {
             member,
             writer: presence.writer,
             durable: presence.terms.durable,
+            terms: presence.terms,
+            is_free: false,
             preference: presence.preference,
             announced: presence.announced.clone(),
             serial: core.announcements,
@@ -177,6 +191,7 @@ impl LocalMember {
             core.died(before.member, Death::Superseded);
         }
         core.announcements += 1;
+        self.note_declaration(core, conn, presence);
         core.lost.remove(&member);
         if core.latest.len() < MAX_REMEMBERED || core.latest.contains_key(&member.peer) {
             core.latest.insert(member.peer, member.boot);
@@ -213,7 +228,7 @@ impl LocalMember {
     /// Checks everything except the types.
     fn compare_settings(&self, conn: &PeerConnection, presence: &Presence) -> Result<(), Refusal> {
         conn.check_key(self.keys(), presence)?;
-        self.resolved.joins(&presence.terms)
+        self.compare_options(conn, presence)
     }
 
     /// Handles a peer's announcement that it no longer participates.
@@ -328,7 +343,16 @@ impl LocalMember {
                 core.notices.push_back(Notice::Announced(charter));
             }
         }
-        core.send(Input::Received { from, message });
+        let mut is_unfit_founder = false;
+        if let Some(session) = core.peer_sessions.get_mut(&peer) {
+            session.is_free = matches!(message, Message::Free { .. });
+            is_unfit_founder =
+                session.is_free && self.resolved.founds_with(&session.terms).is_err();
+        }
+        // All other messages pass, because a founder may have been edited after it has accepted a charter.
+        if !is_unfit_founder {
+            core.send(Input::Received { from, message });
+        }
         if core.founding_senders.len() < MAX_REMEMBERED {
             core.founding_senders.insert(peer);
         }

@@ -171,12 +171,14 @@ impl LocalMember {
         }
         // A durable charter exists also while its holder restarts.
         for (peer, (_, stance)) in &core.stances {
-            let lost = core.lost.get(&MemberId {
+            let member = MemberId {
                 peer: *peer,
                 boot: stance.boot,
-            });
+            };
+            let lost = core.lost.get(&member);
+            let has_disk = core.declared.get(&member).is_some_and(|it| it.durable);
             if let Some(Tie::Holds(id)) = stance.ballot.tie
-                && !id.is_in_memory()
+                && (has_disk || !id.is_in_memory())
                 && !is_ended(id)
                 && lost.is_some_and(|at| at.elapsed() < STAYS_KNOWN)
             {

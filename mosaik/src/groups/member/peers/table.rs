@@ -637,6 +637,17 @@ impl PeerTable {
                 }
             }
             Control::Echoed { question } => conn.on_echo(question),
+            Control::Declared {
+                group,
+                terms,
+                declaration,
+            } => {
+                if let Some(local_member) = local_members.get(&group)
+                    && let Some(presence) = link.presences.get(&group)
+                {
+                    local_member.record_declaration(conn, presence, terms, declaration);
+                }
+            }
             message => {
                 if let Some(local_member) =
                     message.group().and_then(|group| local_members.get(&group))

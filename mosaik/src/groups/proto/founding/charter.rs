@@ -72,7 +72,7 @@ impl fmt::Debug for CharterId {
 )]
 pub(crate) struct Digest(pub(crate) [u8; 32]);
 
-/// Settings that all members of a charter must share. The handshake compares them.
+/// Digests of the settings of a member, or of the founders of a charter. Later members may have other settings.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -86,6 +86,13 @@ pub(crate) struct Terms {
     /// The state machine's fingerprint.
     pub(crate) fingerprint: Digest,
     pub(crate) options: Digest,
+}
+
+impl Terms {
+    /// Whether both terms have the same options and timing.
+    pub(crate) fn has_options_of(&self, other: &Self) -> bool {
+        self.options == other.options && self.timing == other.timing
+    }
 }
 
 /// The record that founds a group.

@@ -135,7 +135,7 @@ impl Founding {
             });
         }
         if let Some(bound) = &founding.bound {
-            founding.time_acceptances(bound.charter.round, out);
+            founding.time_acceptances(&bound.charter, out);
         }
         founding.finish(out);
         founding
@@ -340,7 +340,8 @@ impl Founding {
             return;
         }
         let fresh = self.is_free() && charter.round > self.round;
-        if fresh && self.concerns(from, &charter) {
+        let is_as_declared = charter.founders.len() == self.config.founders;
+        if fresh && is_as_declared && self.concerns(from, &charter) {
             self.bind(charter, out);
             self.changed = true;
             if let Some(bound) = &mut self.bound {
@@ -367,7 +368,12 @@ impl Founding {
 
     /// Whether `charter` is valid for this group and lists both `from` and this member as founders.
     fn concerns(&self, from: MemberId, charter: &Charter) -> bool {
-        charter.is_sound(self.config.group, self.config.founders)
+        // A member whose `founders` was edited must still refuse, or the other founders would stay bound.
+        let founders = match charter.terms.has_options_of(&self.config.terms) {
+            true => self.config.founders,
+            false => charter.founders.len().min(MAX_FOUNDERS),
+        };
+        charter.is_sound(self.config.group, founders)
             && charter.terms.durable == self.config.terms.durable
             && charter.founders.contains(&self.config.me)
             && charter.founders.contains(&from)
@@ -386,7 +392,7 @@ impl Founding {
 
     fn bind(&mut self, charter: Charter, out: &mut Vec<Output>) {
         self.round = charter.round;
-        self.time_acceptances(charter.round, out);
+        self.time_acceptances(&charter, out);
         self.bound = Some(AcceptedCharter::new(charter, self.config.me));
     }
 
@@ -729,9 +735,11 @@ impl Founding {
         }
     }
 
-    fn time_acceptances(&self, round: u64, out: &mut Vec<Output>) {
-        if self.config.founders > 1 {
-            let timer = Timer::Acceptances { round };
+    fn time_acceptances(&self, charter: &Charter, out: &mut Vec<Output>) {
+        if self.config.founders.max(charter.founders.len()) > 1 {
+            let timer = Timer::Acceptances {
+                round: charter.round,
+            };
             out.push(Output::SetTimer(self.config.founding_timeout, timer));
         }
     }

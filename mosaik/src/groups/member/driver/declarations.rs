@@ -1,0 +1,130 @@
+//! Keeps and stores the last [declaration](crate::groups::proto::declaration) of each voter, and reports options that differ.
+
+use std::{sync::Arc, time::Duration};
+
+use super::{host::Host, parts::DriverExit};
+use crate::{
+    compact::VecMap,
+    groups::{
+        common::status::GroupStatus,
+        proto::{
+            declaration::{Declaration, Difference, Voters, differences},
+            founding::charter::{Charter, CharterId},
+            log_id::LogId,
+            membership::Membership,
+        },
+        storage::{GroupLog, Op, log_metadata::DECLARATIONS_KEY},
+    },
+    id::{MemberId, PeerId},
+    rt::{self, Instant},
+    wire,
+};
+
+/// Options that differ for longer than this are a risk.
+const DEPLOYMENT: Duration = Duration::from_secs(3600);
+
+/// The driver's state for the declarations of the members.
+#[derive(Default)]
+pub(super) struct Census {
+    /// This member, its charter and the membership at the last update.
+    basis: Option<(MemberId, CharterId, LogId)>,
+    /// The options that differ, each with the time since which it does.
+    differing: Vec<(Difference, Instant)>,
+}
+
+impl Census {
+    /// Follows each change of the membership and of the peers.
+    pub(super) async fn update(
+        &mut self,
+        host: &mut Host,
+        has_new_peers: bool,
+    ) -> Result<(), DriverExit> {
+        let membership = host.membership().filter(|it| !it.voters.is_empty());
+        let Some((running, membership)) = host.running().zip(membership) else {
+            self.basis = None;
+            return Ok(());
+        };
+        let basis = (host.me(), running.charter().charter_id, membership.log_id);
+        if self.basis.replace(basis) != Some(basis) || has_new_peers {
+            let voters = voters(host, running.charter(), &membership);
+            self.note_differences(&writers(host, &voters));
+            store(host, &voters).await?;
+            host.member().set_voter_declarations(voters);
+        }
+        host.revise_memory().await
+    }
+
+    pub(super) fn describe(&self, host: &Host, status: &mut GroupStatus) {
+        if host.running().is_none() {
+            status.refusals.extend(host.member().unfit_founders());
+            return;
+        }
+        let lasting = self
+            .differing
+            .iter()
+            .filter(|(_, since)| since.elapsed() > DEPLOYMENT);
+        status.differing_options = lasting.map(|(it, _)| it.clone()).collect();
+    }
+
+    fn note_differences(&mut self, nodes: &VecMap<PeerId, Arc<Declaration>>) {
+        let before = std::mem::take(&mut self.differing);
+        for difference in differences(nodes) {
+            let known = before.iter().find(|(it, _)| it.option == difference.option);
+            let since = known.map_or_else(rt::now, |(_, since)| *since);
+            self.differing.push((difference, since));
+        }
+    }
+}
+
+/// Reads the voters' declarations. A log of a version before 0.1.4 has none.
+pub(super) fn stored(log: &GroupLog) -> Result<Voters, DriverExit> {
+    let Some(bytes) = log.metadata(DECLARATIONS_KEY) else {
+        return Ok(Voters::new());
+    };
+    wire::decode(&bytes).map_err(|error| {
+        DriverExit::Halted(format!("the voters' declarations cannot be read: {error}"))
+    })
+}
+
+async fn store(host: &mut Host, voters: &Voters) -> Result<(), DriverExit> {
+    if !host.resolved().durable || !host.member().writer() {
+        return Ok(());
+    }
+    let bytes = Some(wire::encode(voters).map_err(DriverExit::halted)?.into());
+    if host.log().metadata(DECLARATIONS_KEY) == bytes {
+        return Ok(());
+    }
+    host.write(vec![Op::SetMetadata(DECLARATIONS_KEY, bytes)])
+        .await
+}
+
+/// The last declaration of each voter: from a session, or else from an earlier run, or else the charter's.
+fn voters(host: &Host, charter: &Charter, membership: &Membership) -> Voters {
+    let known = host.member().declarations();
+    let is_unedited = host.resolved().terms.has_options_of(&charter.terms);
+    let of_charter = is_unedited.then(|| known.own.with_durability(charter.terms.durable));
+    let last = |voter: &MemberId| {
+        let met = host.member().declaration_of(voter);
+        met.or_else(|| known.voters.get(voter)?.clone())
+            .or_else(|| of_charter.clone())
+    };
+    let voters = membership.configs().flatten();
+    voters.map(|voter| (*voter, last(voter))).collect()
+}
+
+/// The declarations of the voters and of the live writers, which may vote later.
+fn writers(host: &Host, voters: &Voters) -> VecMap<PeerId, Arc<Declaration>> {
+    let mut nodes = VecMap::new();
+    // An observer does not meet all writers. The group of a placer reports for all its placed groups.
+    if !host.member().writer() || host.shared().seat().is_some() {
+        return nodes;
+    }
+    for (voter, declaration) in voters {
+        nodes.extend(declaration.clone().map(|it| (voter.peer, it)));
+    }
+    for member in host.live() {
+        let declaration = host.member().declaration_of(&member);
+        nodes.extend(declaration.map(|it| (member.peer, it)));
+    }
+    nodes
+}

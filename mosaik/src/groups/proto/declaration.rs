@@ -1,0 +1,220 @@
+//! The options that each member declares, and the values that apply while the voters differ.
+//!
+//! Only founders need equal options. Afterwards a deployment edits them one node at a time. Each rule here asks all
+//! voters, also the absent ones, so the edit of one member never founds a second history.
+
+use std::{sync::Arc, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+use super::{membership, timing::Timing};
+use crate::{
+    compact::VecMap,
+    id::{MemberId, PeerId, Sentence},
+};
+
+/// The options of one member that concern the other members.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Declaration {
+    pub(crate) founders: usize,
+    pub(crate) voters: usize,
+    pub(crate) evict_after: Duration,
+    pub(crate) recover_after: Option<Duration>,
+    /// `None` means that the timing is measured.
+    pub(crate) timing: Option<Timing>,
+    pub(crate) durable: bool,
+    /// The generation of a member with a seat.
+    pub(crate) generation: Option<u128>,
+    /// The classes of the tickets that members and clients must carry.
+    pub(crate) tickets: Vec<String>,
+    /// The classes of the further tickets of members.
+    pub(crate) member_tickets: Vec<String>,
+}
+
+impl Declaration {
+    /// Whether a peer with the declaration `theirs` may be a member of the same group.
+    pub(crate) fn admits(&self, theirs: &Self) -> bool {
+        theirs.is_valid()
+            && self.generation == theirs.generation
+            && self.tickets == theirs.tickets
+            && self.member_tickets == theirs.member_tickets
+    }
+
+    /// The declaration of a member that has the same digests. No digest covers the durability.
+    pub(crate) fn with_durability(self: &Arc<Self>, durable: bool) -> Arc<Self> {
+        let mut declaration = self.clone();
+        if self.durable != durable {
+            Arc::make_mut(&mut declaration).durable = durable;
+        }
+        declaration
+    }
+
+    pub(crate) fn voter_options(&self) -> membership::Options {
+        membership::Options {
+            voters: self.voters,
+            founders: self.founders,
+            durable: self.durable,
+            evict_after: self.evict_after,
+            ..membership::Options::default()
+        }
+    }
+
+    pub(crate) fn is_valid(&self) -> bool {
+        self.voter_options().check().is_ok() && self.timing.is_none_or(|it| it.check().is_ok())
+    }
+
+    /// The name of each option, and its value as text.
+    fn values(&self) -> Vec<(&'static str, String)> {
+        let time = |time: Option<Duration>| time.map_or("unset".into(), |it| format!("{it:?}"));
+        let elections = self.timing.map_or("unset".into(), |it| {
+            format!("{:?} to {:?}", it.election_min, it.election_max)
+        });
+        vec![
+            ("founders", self.founders.to_string()),
+            ("voters", self.voters.to_string()),
+            ("evict_after", time(Some(self.evict_after))),
+            ("recover_after", time(self.recover_after)),
+            ("heartbeat", time(self.timing.map(|it| it.heartbeat))),
+            ("election_timeout", elections),
+            ("durable", self.durable.to_string()),
+            ("ticket", format!("{:?}", self.tickets)),
+            ("member_ticket", format!("{:?}", self.member_tickets)),
+        ]
+    }
+}
+
+/// The last declaration of each voter. `None` stands for the charter's options, of which only digests are known.
+pub(crate) type Voters = VecMap<MemberId, Option<Arc<Declaration>>>;
+
+/// One member's knowledge of the declarations that count.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Declarations {
+    pub(crate) own: Arc<Declaration>,
+    /// Empty until the member knows a membership.
+    pub(crate) voters: Voters,
+}
+
+impl Declarations {
+    /// Whether the liberties of `founders = 1` apply.
+    pub(crate) fn is_development(&self) -> bool {
+        self.all(|it| it.founders == 1)
+    }
+
+    /// The time without a quorum after which the group is founded again.
+    pub(crate) fn recover_after(&self) -> Option<Duration> {
+        let is_agreed = !self.voters.is_empty() && self.all(|it| it.recover_after.is_some());
+        let longest = self.known().filter_map(|it| it.recover_after).max();
+        longest.filter(|_| is_agreed)
+    }
+
+    /// The options for a recovery. `durable` says whether a survivor has a disk.
+    pub(crate) fn recovery_options(&self, durable: bool) -> membership::Options {
+        // A voter that declares `recover_after` has given up the shorter wait of development mode.
+        let is_hasty = self.all(|it| it.founders == 1 && it.recover_after.is_none());
+        membership::Options {
+            founders: if is_hasty {
+                1
+            } else {
+                self.own.founders.max(2)
+            },
+            durable,
+            ..self.own.voter_options()
+        }
+    }
+
+    pub(crate) fn evict_after(&self) -> Duration {
+        let times = self.known().map(|it| it.evict_after);
+        times.fold(Duration::ZERO, Duration::max)
+    }
+
+    /// The options with which a leader plans for a group of `size` voters. The size moves only as far as all voters want.
+    pub(crate) fn plan_options(&self, size: usize) -> membership::Options {
+        let targets = || self.known().map(|it| it.voter_options().target());
+        let mut voters = size | 1;
+        if self.voters.values().all(Option::is_some) {
+            let least = targets().fold(usize::MAX, usize::min);
+            voters = voters.clamp(least, targets().fold(least, usize::max));
+        }
+        let founders = self.known().map(|it| it.founders).fold(1, usize::max);
+        membership::Options {
+            voters,
+            founders: founders.min(voters),
+            // While a voter has no disk, a deployment can still return to memory.
+            durable: self.known().all(|it| it.durable),
+            evict_after: self.evict_after(),
+            ..membership::Options::default()
+        }
+    }
+
+    /// The most patient timing of the voters, or `None` if the timing is measured. `is_measured` says how the founders
+    /// came by the timing of the `charter`.
+    pub(crate) fn timing(&self, charter: Timing, is_measured: bool) -> Option<Timing> {
+        let mut declared = self.voters.values().flatten();
+        if is_measured && declared.all(|it| it.timing.is_none()) {
+            return None;
+        }
+        let undeclared = if is_measured {
+            charter
+        } else {
+            Timing::default()
+        };
+        let timings = self.voters.values().map(|voter| match voter {
+            Some(declaration) => declaration.timing.unwrap_or(undeclared),
+            None => charter,
+        });
+        let patient = timings.max_by_key(|it| (it.election_max, it.election_min, it.heartbeat));
+        patient.or(Some(charter))
+    }
+
+    /// Whether this member and all voters are known to meet a condition.
+    pub(crate) fn all(&self, condition: impl Fn(&Declaration) -> bool) -> bool {
+        self.voters.values().all(Option::is_some) && self.known().all(condition)
+    }
+
+    /// The declarations of this member and of the voters, as far as they are known.
+    pub(crate) fn known(&self) -> impl Iterator<Item = &Declaration> {
+        let voters = self.voters.values().flatten();
+        voters.chain([&self.own]).map(|it| &**it)
+    }
+}
+
+/// An option that has several values.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Difference {
+    pub(crate) option: &'static str,
+    /// Each value as text, and the nodes that declare it.
+    values: VecMap<String, Vec<PeerId>>,
+}
+
+impl Difference {
+    pub(crate) fn describe(&self) -> Sentence {
+        let mut sentence = Sentence::from(format!("the writers differ in `{}`", self.option));
+        for (value, peers) in &self.values {
+            sentence = sentence.then(format!("; it is {value} on"));
+            for (place, peer) in peers.iter().enumerate() {
+                let gap = if place == 0 { " " } else { ", " };
+                sentence = sentence.then(Sentence::about(gap, *peer, ""));
+            }
+        }
+        sentence
+    }
+}
+
+/// The options on which the given nodes differ.
+pub(crate) fn differences(nodes: &VecMap<PeerId, Arc<Declaration>>) -> Vec<Difference> {
+    let first = nodes.values().next();
+    if nodes.values().all(|it| Some(it) == first) {
+        return Vec::new();
+    }
+    let mut options: VecMap<_, VecMap<_, Vec<_>>> = VecMap::new();
+    for (peer, declaration) in nodes {
+        for (option, value) in declaration.values() {
+            let values = options.entry(option).or_default();
+            values.entry(value).or_default().push(*peer);
+        }
+    }
+    let differing = options.into_iter().filter(|(_, values)| values.len() > 1);
+    differing
+        .map(|(option, values)| Difference { option, values })
+        .collect()
+}
