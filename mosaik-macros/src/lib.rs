@@ -285,8 +285,13 @@ pub fn group(args: TokenStream, item: TokenStream) -> TokenStream {
 /// store is registered in the binary, so `mosaik::declarations()` lists it. The struct only
 /// describes the store's layout and is never instantiated.
 ///
-/// Members identify fields by name and compare their types. All members must declare the same
-/// fields in the same order.
+/// A collection keeps its place and its stored name for ever. A later release may append fields, and
+/// mark a field:
+///
+/// - `#[collection(name = "orders")]` gives the stored name of a renamed field. The name is `""` for
+///   the collection of a newtype, or of a builder such as `Map::builder`.
+/// - `#[collection(retired)]` removes the field from the handles. The store switches to this release
+///   only if the collection is empty. After that switch, its types may become `()`, as in `Map<(), ()>`.
 ///
 /// # Options
 ///

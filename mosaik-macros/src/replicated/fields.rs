@@ -1,12 +1,16 @@
 //! Parses and validates the fields of the struct.
 
+use proc_macro2::Span;
 use quote::ToTokens;
 use syn::{
     Attribute, Fields, FieldsNamed, FieldsUnnamed, Ident, Item, LitStr, Type, Visibility,
     ext::IdentExt, spanned::Spanned,
 };
 
-use super::literal;
+use super::{
+    literal,
+    slot::{self, Slot},
+};
 use crate::{common::item::Declared, group::fields::is_attribute};
 
 pub(super) enum Shape {
@@ -25,9 +29,17 @@ pub(super) struct Field {
     pub(super) ty: Type,
     /// The name of the command that writes to this collection.
     command: LitStr,
+    pub(super) is_retired: bool,
 }
 
 impl Field {
+    /// Hides the field in the handles, so that the program cannot use the collection.
+    fn retire(&mut self, index: usize) {
+        self.name = Ident::new(&format!("__retired_{index}"), Span::call_site());
+        self.visibility = Visibility::Inherited;
+        self.is_retired = true;
+    }
+
     pub(super) fn command(&self) -> &LitStr {
         &self.command
     }
@@ -70,7 +82,7 @@ pub(super) fn of(declared: &Declared) -> Result<Shape, Vec<syn::Error>> {
 
 fn named(fields: &FieldsNamed) -> Result<Shape, Vec<syn::Error>> {
     let mut errors = Vec::new();
-    let mut named = Vec::new();
+    let mut named = Vec::<Field>::new();
     for field in &fields.named {
         errors.extend(attributes(&field.attrs));
         errors.extend(check_collection_type(&field.ty));
@@ -82,13 +94,33 @@ fn named(fields: &FieldsNamed) -> Result<Shape, Vec<syn::Error>> {
             let message = "names that begin with `__` are reserved for generated code";
             errors.push(syn::Error::new(name.span(), message));
         }
-        named.push(Field {
+        let slot = Slot::parse(&field.attrs, &mut errors);
+        let stored = slot.name.unwrap_or(text);
+        let command = match stored.is_empty() {
+            true => "write".to_owned(),
+            false => format!("{stored}.write"),
+        };
+        if named
+            .iter()
+            .any(|earlier| earlier.command.value() == command)
+        {
+            let message = format!(
+                "an earlier collection is stored as `{stored}`: give this one another name with `#[collection(name = \"...\")]`"
+            );
+            errors.push(syn::Error::new(name.span(), message));
+        }
+        let mut parsed = Field {
             name: name.clone(),
             visibility: field.vis.clone(),
             attributes: kept(&field.attrs),
             ty: field.ty.clone(),
-            command: literal(&format!("{text}.write"), name),
-        });
+            command: literal(&command, name),
+            is_retired: false,
+        };
+        if slot.is_retired {
+            parsed.retire(named.len());
+        }
+        named.push(parsed);
     }
     if errors.is_empty() {
         Ok(Shape::Named(named))
@@ -101,6 +133,10 @@ fn newtype(declared: &Declared, fields: &FieldsUnnamed) -> Result<Shape, Vec<syn
     let field = &fields.unnamed[0];
     let mut errors = attributes(&field.attrs);
     errors.extend(check_collection_type(&field.ty));
+    if let Some(attribute) = field.attrs.iter().find(|it| slot::is_attribute(it)) {
+        let message = "`#[collection]` needs a named field";
+        errors.push(syn::Error::new_spanned(attribute, message));
+    }
     if !errors.is_empty() {
         return Err(errors);
     }
@@ -111,6 +147,7 @@ fn newtype(declared: &Declared, fields: &FieldsUnnamed) -> Result<Shape, Vec<syn
         attributes: Vec::new(),
         ty: field.ty.clone(),
         command: literal("write", name),
+        is_retired: false,
     })))
 }
 

@@ -3,6 +3,7 @@
 mod fields;
 mod handles;
 mod newtype;
+mod slot;
 
 use proc_macro2::{Group, Span, TokenStream, TokenTree};
 use quote::{ToTokens, quote};
@@ -40,6 +41,7 @@ pub(crate) fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
     let shape = fields::of(&declared).map_err(|wrong| errors.extend(wrong));
     let error = error::combined(errors).map(|error| error.to_compile_error());
     declared.strip(crate::group::fields::is_attribute);
+    declared.strip(slot::is_attribute);
     let item = &declared.item;
     let Ok(shape) = shape else {
         return quote!(#error #item);
@@ -202,6 +204,8 @@ impl<'a> Expansion<'a> {
         let types = self.shape.fields().iter().map(|field| self.stored(field));
         let collections = list(types);
         let writes = self.shape.fields().iter().map(Field::command);
+        let retired = self.shape.fields().iter().filter(|field| field.is_retired);
+        let retired = retired.map(Field::command);
         let submission = (!self.declared.is_generic()).then(|| {
             let declared = at(
                 self.declared.ident.span(),
@@ -225,6 +229,7 @@ impl<'a> Expansion<'a> {
                 type Collections = #collections;
 
                 const WRITES: &'static [&'static str] = &[#(#writes),*];
+                const RETIRED: &'static [&'static str] = &[#(#retired),*];
             }
 
             #[automatically_derived]

@@ -33,6 +33,8 @@ pub trait AnyState: Any + Send + Sync {
     fn expiry(&self) -> Expiry;
     /// See [`State::item_count`].
     fn item_count(&self) -> usize;
+    /// See [`State::is_filled`].
+    fn is_filled(&self) -> bool;
     /// See [`State::move_leases`].
     fn move_leases(&mut self, end: &dyn Fn(u64) -> u64);
     /// See [`State::replace`].
@@ -76,6 +78,10 @@ impl<S: State> AnyState for S {
 
     fn item_count(&self) -> usize {
         State::item_count(self)
+    }
+
+    fn is_filled(&self) -> bool {
+        State::is_filled(self)
     }
 
     fn move_leases(&mut self, end: &dyn Fn(u64) -> u64) {

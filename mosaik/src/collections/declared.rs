@@ -26,6 +26,8 @@ pub trait DeclaredCollections: Sized {
 
     /// The name of each collection's write command.
     const WRITES: &'static [&'static str];
+    /// The write commands of the retired collections.
+    const RETIRED: &'static [&'static str] = &[];
 }
 
 /// A `#[mosaik::replicated]` declaration whose contents can be replicated: keys implement
@@ -51,6 +53,7 @@ impl<D: DeclaredStore> Layout for Several<D> {
     type States = <D::Collections as StoredList>::States;
 
     const WRITES: &'static [&'static str] = D::WRITES;
+    const RETIRED: &'static [&'static str] = D::RETIRED;
 
     fn schema() -> SchemaSource {
         D::declaration().schema

@@ -34,7 +34,7 @@ pub(crate) enum Kind {
 impl Outline {
     /// Lists the collections in the store's order. A group that is no store has none.
     pub(crate) fn of(store: &GroupSchema) -> Vec<Self> {
-        let commands = store.collections.iter().enumerate();
+        let commands = store.store_commands().iter().enumerate();
         commands
             .map(|(index, command)| Self::new(store, index, command))
             .collect()
@@ -42,9 +42,8 @@ impl Outline {
 
     fn new(store: &GroupSchema, index: usize, command: &str) -> Self {
         // Both types are lists of the form `(first, rest)`. The stamps precede the snapshots.
-        let nth = |skipped| [vec![1; skipped], vec![0]].concat();
-        let keys = store.keys().and_then(|keys| keys.part(&nth(index)));
-        let snapshot = store.state().and_then(|it| it.schema.part(&nth(index + 1)));
+        let keys = store.keys().and_then(|keys| keys.list_item(index));
+        let snapshot = store.state().and_then(|it| it.schema.list_item(index + 1));
         let marker = keys.map(|keys| keys.part(&[0]).unwrap_or(keys));
         let kind = marker.and_then(|marker| Kind::marked(marker.name()?));
         let kind = kind.filter(|_| snapshot.is_some());

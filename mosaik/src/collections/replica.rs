@@ -22,10 +22,10 @@ use crate::{
     declare::SchemaSource,
     groups::{
         Application, AskError, ConversionCursor, Ctx, Cursor, Here, Interface, Program, Rebase,
-        Reply, Role, Unencodable, Unknown, number,
+        Reply, Role, TRANSACTION, Unencodable, Unknown, number,
     },
     schema::Schema,
-    wire::Window,
+    wire::{self, Window},
 };
 
 /// Describes the collections of a store.
@@ -34,12 +34,12 @@ pub(crate) trait Layout: Send + Sync + 'static {
 
     /// The name of each collection's write command.
     const WRITES: &'static [&'static str];
+    /// The write commands of the retired collections.
+    const RETIRED: &'static [&'static str] = &[];
 
     fn schema() -> SchemaSource;
 }
 
-/// The name of the command that writes to several collections if its reads are still valid.
-pub(super) const TRANSACTION: &str = "transaction";
 /// The name of the command that only advances time, which removes expired values and leases.
 pub(super) const EXPIRE: &str = "expire";
 /// The name of the command that writes to the only collection of a store.
@@ -162,7 +162,10 @@ fn read(look: Look<'_>, program: ProgramOf, request: Request) -> Result<Response
         Ok((program, _)) => program,
         Err(error) => return Ok(Response::Failed(error)),
     };
-    let schema = program.schemas().current().schema.clone();
+    let mut schema = program.schemas().current().schema.clone();
+    // Released commands would take the clause of a retirement for one more collection.
+    let count = schema.store_commands().len();
+    Arc::make_mut(&mut schema).collections.truncate(count);
     let Some(opening) = opening else {
         return Ok(Response::Described(schema));
     };
@@ -217,13 +220,28 @@ fn read_back(
 
 /// Converts a transaction to another schema, part by part.
 fn convert_transaction(cursor: &mut dyn ConversionCursor) -> Result<(), String> {
-    let (_, parts) = cursor.pass::<(Origin, u32)>()?;
+    cursor.pass::<Origin>()?;
+    let count_start = cursor.converted().len();
+    let parts = cursor.pass::<u32>()?;
+    let count_range = count_start..cursor.converted().len();
+    let mut kept = parts;
     for _ in 0..parts {
+        let start = cursor.converted().len();
         let number = u64::from_le_bytes(cursor.pass()?);
         cursor.convert(Role::Reads, number)?;
         for _ in 0..cursor.pass::<u64>()? {
             cursor.convert(Role::Arguments, number)?;
         }
+        // A write to a gained collection has failed above. Its reads hold, because the converted
+        // transaction is applied only before the switch, while the collection is empty.
+        if cursor.is_gained(number) {
+            cursor.converted().truncate(start);
+            kept -= 1;
+        }
+    }
+    if kept < parts {
+        let count = wire::encode(&kept).map_err(|error| error.to_string())?;
+        cursor.converted().splice(count_range, count);
     }
     Ok(())
 }
@@ -255,7 +273,7 @@ impl<L: Layout> Application for Replica<L> {
             <L::States as States>::Keys,
         >(L::schema());
         // Snapshots hold no names, so reordered collections would be mistaken for each other.
-        interface.collections(L::WRITES);
+        interface.collections(L::WRITES, L::RETIRED);
         L::States::describe(L::WRITES, &mut interface);
         interface.command::<AnyTransaction<L>, bool>(TRANSACTION);
         describe_store(&mut interface);
@@ -317,6 +335,10 @@ impl<L: Layout> Application for Replica<L> {
     fn mark(&self) -> Option<u64> {
         // Results cannot be compared: a `HashMap` in a value has a different order on each replica.
         Some(self.slots.stamps.issued())
+    }
+
+    fn filled_slots(store: &Self) -> Vec<usize> {
+        store.slots.filled()
     }
 
     fn succeed(&mut self, before: &mut Self) {

@@ -81,6 +81,12 @@ impl Slots {
         }
     }
 
+    /// The indices of the collections that hold a value.
+    pub(super) fn filled(&self) -> Vec<usize> {
+        let is_filled = |index: &usize| self.slots[*index].state.get().is_filled();
+        (0..self.slots.len()).filter(is_filled).collect()
+    }
+
     /// Takes over the readers and the change feeds of the replica that this replica replaces.
     pub(super) fn succeed(&mut self, before: &Self) {
         self.published = before.published.clone();

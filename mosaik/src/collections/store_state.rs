@@ -185,7 +185,7 @@ impl<S: State, R: States> States for (S, R) {
     fn describe(names: &[&'static str], interface: &mut Interface) {
         if let [name, rest @ ..] = names {
             interface.command::<S::Write, S::Answer>(name);
-            interface.reads::<S::Read>(name);
+            interface.slot::<S::Read>(name, S::UNUSED_LEN);
             R::describe(rest, interface);
         }
     }

@@ -8,7 +8,7 @@ use super::{
     lock::state::{LockState, LockWrite, LockWrote},
     map::state::{MapState, MapWrite},
     published::Published,
-    replica::{Alone, EXPIRE, Layout, Replica, TRANSACTION, WRITE},
+    replica::{Alone, EXPIRE, Layout, Replica, WRITE},
     state::{
         State,
         changes::Changes,
@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     declare::SchemaSource,
-    groups::{Application, Ctx, Cursor, Reply, number},
+    groups::{Application, Ctx, Cursor, Reply, TRANSACTION, number},
     schema::Schema,
     wire,
 };

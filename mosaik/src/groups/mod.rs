@@ -101,7 +101,7 @@ pub(crate) use member::comparison::OTHER_STATE;
 pub(crate) use proto::cursor::TermStarts;
 #[cfg(feature = "cli")]
 pub(crate) use schema::methods::Method;
-pub(crate) use schema::{Cursor as ConversionCursor, GroupTypes, Role};
+pub(crate) use schema::{Cursor as ConversionCursor, GroupTypes, Role, TRANSACTION};
 pub(crate) use {machine::Program, schema::GroupSchema};
 
 /// Groups without a node, for tests.

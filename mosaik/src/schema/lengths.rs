@@ -46,7 +46,6 @@ impl Lengths {
         Self::decode(&is_useful.then(|| Self(table).encode())?).ok()
     }
 
-    #[cfg(feature = "cli")]
     pub(super) fn table(&self) -> &Table {
         &self.0
     }

@@ -11,7 +11,6 @@ mod from_json;
 mod json;
 mod lengths;
 mod model;
-#[cfg(feature = "cli")]
 mod parts;
 mod reader;
 mod render;

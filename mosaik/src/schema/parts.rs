@@ -3,7 +3,6 @@
 use super::{
     Kind, Lengths, Schema, Type,
     model::{Ref, Table},
-    render,
 };
 
 impl Schema {
@@ -18,19 +17,27 @@ impl Schema {
         Some(schema.with_lengths(lengths.and_then(Lengths::new)))
     }
 
+    /// The schema of an item in a list of the form `(first, rest)`.
+    pub(crate) fn list_item(&self, index: usize) -> Option<Self> {
+        self.part(&[vec![1; index], vec![0]].concat())
+    }
+
     /// The name of the struct or the enum.
+    #[cfg(feature = "cli")]
     pub(crate) fn name(&self) -> Option<&str> {
         self.root()?.name()
     }
 
     /// Renders the type without the definitions of its structs and enums.
+    #[cfg(feature = "cli")]
     pub(crate) fn expression(&self) -> String {
         match &self.kind {
-            Kind::Traced(table) => render::expression(table, Table::ROOT),
+            Kind::Traced(table) => super::render::expression(table, Table::ROOT),
             stated @ Kind::Stated { .. } => stated.to_string(),
         }
     }
 
+    #[cfg(feature = "cli")]
     pub(super) fn root(&self) -> Option<&Type> {
         match &self.kind {
             Kind::Traced(table) => Some(table.get(Table::ROOT)),

@@ -126,6 +126,8 @@ impl<T: Value> State for CellState<T> {
     type Read = CellRead;
     type Change = CellChange<T>;
 
+    const UNUSED_LEN: usize = 1;
+
     fn write(&mut self, write: Self::Write, edit: &mut Edit<'_, Self::Change>) -> Self::Wrote {
         match write {
             CellWrite::Set(value) => {
@@ -138,6 +140,10 @@ impl<T: Value> State for CellState<T> {
             }
             CellWrite::Clear => CellWrote::Old(self.clear(edit.changes)),
         }
+    }
+
+    fn is_filled(&self) -> bool {
+        self.value.is_some()
     }
 
     fn rows<'a>(&'a self, rules: &'a Rules) -> Rows<'a> {

@@ -66,6 +66,8 @@ impl State for CounterState {
     type Read = CounterRead;
     type Change = CounterChange;
 
+    const UNUSED_LEN: usize = 2;
+
     fn write(&mut self, write: CounterWrite, edit: &mut Edit<'_, CounterChange>) -> CounterWrote {
         let old = self.value;
         let (new, answer) = match write {
@@ -81,6 +83,10 @@ impl State for CounterState {
             edit.changes.record(|| CounterChange { old, new });
         }
         CounterWrote(answer)
+    }
+
+    fn is_filled(&self) -> bool {
+        self.value != 0
     }
 
     fn rows<'a>(&'a self, rules: &'a Rules) -> Rows<'a> {

@@ -148,6 +148,8 @@ impl State for LockState {
     type Read = LockRead;
     type Change = LockChange;
 
+    const UNUSED_LEN: usize = 3;
+
     fn write(&mut self, write: LockWrite, edit: &mut Edit<'_, LockChange>) -> LockWrote {
         match write {
             LockWrite::Acquire { peer, lease } => self.acquire(peer, lease, edit),
@@ -207,6 +209,10 @@ impl State for LockState {
                 holder.token = self.last;
             }
         }
+    }
+
+    fn is_filled(&self) -> bool {
+        self.holder.is_some()
     }
 
     fn rows<'a>(&'a self, rules: &'a Rules) -> Rows<'a> {

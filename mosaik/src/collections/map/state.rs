@@ -293,6 +293,8 @@ impl<K: Key, V: Value, B: Table<K, Stamped<V>>> State for MapState<K, V, B> {
     type Read = MapRead<K>;
     type Change = MapChange<K, V>;
 
+    const UNUSED_LEN: usize = 3;
+
     fn write(&mut self, write: Self::Write, edit: &mut Edit<'_, Self::Change>) -> Self::Wrote {
         match write {
             MapWrite::Insert(key, value) => MapWrote::Old(self.put(key, value, edit)),

@@ -56,6 +56,8 @@ impl<T: Value> State for OnceState<T> {
     type Read = CellRead;
     type Change = OnceChange<T>;
 
+    const UNUSED_LEN: usize = 1;
+
     fn write(
         &mut self,
         OnceWrite::Set(value): Self::Write,
@@ -68,6 +70,10 @@ impl<T: Value> State for OnceState<T> {
         edit.changes.record(|| OnceChange(value.clone()));
         self.0.value = Some(value);
         OnceWrote(Ok(()))
+    }
+
+    fn is_filled(&self) -> bool {
+        self.0.is_filled()
     }
 
     fn rows<'a>(&'a self, rules: &'a Rules) -> Rows<'a> {

@@ -379,6 +379,8 @@ impl<P: Key, K: Key, V: Value> State for QueueState<P, K, V> {
     type Read = QueueRead<K>;
     type Change = QueueChange<P, K, V>;
 
+    const UNUSED_LEN: usize = 3;
+
     fn write(&mut self, write: Self::Write, edit: &mut Edit<'_, Self::Change>) -> Self::Wrote {
         let count = match write {
             QueueWrite::Insert(priority, key, value) => {

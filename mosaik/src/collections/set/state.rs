@@ -165,6 +165,8 @@ impl<T: Key> State for SetState<T> {
     type Read = SetRead<T>;
     type Change = SetChange<T>;
 
+    const UNUSED_LEN: usize = 2;
+
     fn write(&mut self, write: Self::Write, edit: &mut Edit<'_, Self::Change>) -> Self::Wrote {
         let count = match write {
             SetWrite::Insert(element) => {

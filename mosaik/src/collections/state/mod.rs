@@ -65,6 +65,9 @@ pub trait State: Clone + Default + Send + Sync + Serialize + DeserializeOwned + 
     /// An applied change, for the change feeds.
     type Change: Clone + Send + Sync + 'static;
 
+    /// The default state encodes as this number of zero bytes, whatever its types are.
+    const UNUSED_LEN: usize;
+
     /// Applies a write. A write without effect takes no stamp and records no change.
     fn write(&mut self, write: Self::Write, edit: &mut Edit<'_, Self::Change>) -> Self::Wrote;
 
@@ -87,6 +90,11 @@ pub trait State: Clone + Default + Send + Sync + Serialize + DeserializeOwned + 
     /// The number of items, if the collection can hold many.
     fn item_count(&self) -> usize {
         0
+    }
+
+    /// Whether the collection holds a value, and so cannot be retired.
+    fn is_filled(&self) -> bool {
+        self.item_count() > 0
     }
 
     /// Moves all leases to another clock. `end` maps the end of a lease, in group uptime.
@@ -186,6 +194,8 @@ mod tests {
         assert!(state.reads_still_valid(&S::Read::default()));
         assert_eq!(state.last_stamp(), Stamp::NEVER);
         assert!(state.fits(&stamps));
+        assert!(!state.is_filled());
+        assert_eq!(crate::wire::encode(&state).unwrap(), vec![0; S::UNUSED_LEN]);
     }
 
     #[test]

@@ -85,12 +85,11 @@ use futures::future::BoxFuture;
 use super::{
     contention::Place,
     published::StoreSnapshot,
-    replica::TRANSACTION,
     store::Store,
     store_layout::{HandleOf, Stored},
 };
 use crate::{
-    groups::{GroupError, number},
+    groups::{GroupError, TRANSACTION, number},
     rt,
 };
 

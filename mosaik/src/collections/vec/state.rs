@@ -315,6 +315,8 @@ impl<T: Value> State for VecState<T> {
     type Read = VecRead;
     type Change = VecChange<T>;
 
+    const UNUSED_LEN: usize = 2;
+
     fn write(&mut self, write: Self::Write, edit: &mut Edit<'_, Self::Change>) -> Self::Wrote {
         match write {
             VecWrite::PushBack(value) => self.extend([value], edit),

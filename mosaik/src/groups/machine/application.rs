@@ -134,6 +134,12 @@ pub trait Application: Default + Send + Sync + 'static {
         None
     }
 
+    /// The slots of a store's collections that are not empty.
+    #[doc(hidden)]
+    fn filled_slots(_store: &Self) -> Vec<usize> {
+        Vec::new()
+    }
+
     /// Called when this state replaces another on the same replica, to take over data that is not
     /// replicated.
     #[doc(hidden)]

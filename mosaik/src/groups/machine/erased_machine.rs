@@ -200,6 +200,9 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     /// The value that replicas compare instead of command outputs, if any.
     fn mark(&self) -> Option<u64>;
 
+    /// The slots of the collections that are not empty, in a state that this program has encoded, or else in the running state.
+    fn filled_slots(&self, encoded: Option<&[u8]>) -> Result<Vec<usize>, RestoreError>;
+
     /// Takes the last batch's outputs in the released version's encoding, if that encoding differs.
     /// Replicas then compare these bytes instead.
     fn released(&mut self) -> Option<Released>;
@@ -711,6 +714,13 @@ impl Machine for ErasedMachine {
 
     fn mark(&self) -> Option<u64> {
         self.local.shared.read().state.mark()
+    }
+
+    fn filled_slots(&self, encoded: Option<&[u8]>) -> Result<Vec<usize>, RestoreError> {
+        Ok(match encoded {
+            Some(bytes) => state_of(self.of, bytes)?.filled_slots(),
+            None => self.local.shared.read().state.filled_slots(),
+        })
     }
 
     fn publish(&mut self, applied: Cursor) {

@@ -20,7 +20,7 @@ use crate::{
             versions::{Announced, MAX_METHODS, Methods, Signature},
         },
         schema::{
-            self, Compound, FIRST_REVISION, ProgramSchema, Revisions, Role, Setting, Skip,
+            self, Compound, FIRST_REVISION, ProgramSchema, Revisions, Role, Setting, Skip, Slot,
             revise_fingerprint, skip,
         },
     },
@@ -218,15 +218,17 @@ impl Interface {
             .unwrap_or_else(|| Schema::stated(STATE, &blake3::Hash::from(self.layout[0]).to_hex()))
     }
 
-    /// Adds the read set of the collection with this write command.
-    pub(crate) fn reads<T: DeserializeOwned>(&mut self, name: &str) {
-        self.add_reads(name, Schema::trace::<T>, skip::<T>);
+    /// Adds the next [`Slot`] of a store, with the name of its write command and the type of its read set.
+    pub(crate) fn slot<Reads: DeserializeOwned>(&mut self, name: &str, unused_len: usize) {
+        self.add_slot(name, unused_len, Schema::trace::<Reads>, skip::<Reads>);
     }
 
-    fn add_reads(&mut self, name: &str, trace: Trace, skip: Skip) {
+    fn add_slot(&mut self, name: &str, unused_len: usize, trace: Trace, skip: Skip) {
+        let number = number(name);
+        self.program.slots.push(Slot { number, unused_len });
         let full = FullSchema::bare(&self.derived(trace));
         self.program.add_value(
-            (Role::Reads, number(name)),
+            (Role::Reads, number),
             format!("the reads before `{name}`"),
             full,
             skip,
@@ -316,8 +318,11 @@ impl Interface {
 
     /// Declares the collections of the state, in order. The library defines their commands, which
     /// hold only keys and values, so the state's schema covers their types.
-    pub(crate) fn collections(&mut self, names: &[&str]) {
+    pub(crate) fn collections(&mut self, names: &[&str], retired: &[&str]) {
         self.program.schema_mut().collections = names.iter().map(|name| (*name).into()).collect();
+        for name in retired {
+            self.program.schema_mut().retire(name);
+        }
         let mut hasher = blake3::Hasher::new_derive_key(PARTS_CONTEXT);
         for name in names {
             hasher.update(&(name.len() as u64).to_le_bytes());

@@ -114,6 +114,8 @@ pub(super) trait DynState: Any + Send + Sync {
 
     fn mark(&self) -> Option<u64>;
 
+    fn filled_slots(&self) -> Vec<usize>;
+
     /// Lets `next` succeed this state, and then swaps the two states.
     fn hand_over(&mut self, next: &mut dyn Any);
 
@@ -144,6 +146,10 @@ impl<M: Application> DynState for M {
 
     fn mark(&self) -> Option<u64> {
         Application::mark(self)
+    }
+
+    fn filled_slots(&self) -> Vec<usize> {
+        <M as Application>::filled_slots(self)
     }
 
     fn hand_over(&mut self, next: &mut dyn Any) {

@@ -4,7 +4,7 @@ use std::{borrow::Cow, fmt, sync::Arc};
 
 use super::{
     AnyLocal, Ctx, MAX_COMMANDS, Program, StateType,
-    application::{Released, Unencodable},
+    application::{Released, Unencodable, Unknown},
     emitter::Emitter,
     erased_machine::{
         CheckError, CommandError, Encode, ErasedMachine, FireError, FrozenState, IndependentCalls,
@@ -24,10 +24,13 @@ use crate::{
             journal::Journal,
             timers::{AnyKey, Timers},
         },
-        schema::{Runs, SchemaState, SchemaTag, Selection, Selector, Switch, Translation},
+        schema::{
+            GroupSchema, Role, Runs, SchemaState, SchemaTag, Selection, Selector, Switch,
+            Translation,
+        },
     },
     rt::lock,
-    schema::{Dropped, Losses, Transcoder},
+    schema::{Dropped, Losses},
     wire::{self, Window},
 };
 
@@ -224,6 +227,8 @@ impl Translating {
             .clone()
             .and(now.runs.clone())
             .map_err(SwitchError::Unfit)?;
+        self.check_retired(&switch.schema, None)
+            .map_err(SwitchError::Failed)?;
         let is_target = next.translation.is_identity();
         if switch.converts {
             let previous = self
@@ -242,7 +247,7 @@ impl Translating {
             .zip(switch.schema.state())
             .filter(|(old, new)| old.schema != new.schema);
         let forward = changed
-            .map(|(old, new)| Transcoder::new(old, new))
+            .map(|(old, new)| now.written.transcoder(Role::State, old, new))
             .transpose()
             .map_err(SwitchError::Unfit)?;
         // A command may have filled a new field early, but not on a replica that was restored since.
@@ -260,7 +265,21 @@ impl Translating {
                 .convert(&state, Dropped::MustBeDefault)
                 .map_err(SwitchError::Failed)?;
         }
+        let gained = now
+            .translation
+            .gained_len()
+            .saturating_sub(next.translation.gained_len());
+        state.resize(state.len() + gained, 0);
         Ok((next, Some(state)))
+    }
+
+    /// Checks that the collections which `schema` retires are empty, in an encoded state or else in the running state.
+    fn check_retired(&self, schema: &GroupSchema, encoded: Option<&[u8]>) -> Result<(), String> {
+        if schema.retired_slots().is_empty() {
+            return Ok(());
+        }
+        let filled = self.filled_slots(encoded);
+        schema.check_retired(&filled.map_err(|error| error.to_string())?)
     }
 
     /// Encodes the state in the group's schema. `reset` receives the early values that the result lacks.
@@ -307,10 +326,15 @@ fn read_commands<'a>(
 
 fn read_state<'a>(selection: &Selection, bytes: &'a [u8]) -> Result<Cow<'a, [u8]>, String> {
     let reader = translation(selection)?.map_or(Ok(None), Translation::state_reader)?;
-    Ok(match reader {
+    let mut state: Cow<'_, [u8]> = match reader {
         Some(reader) => reader.convert(bytes, Dropped::MustBeDefault)?.into(),
         None => bytes.into(),
-    })
+    };
+    let gained = selection.translation.gained_len();
+    if gained > 0 {
+        state = [&state[..], &vec![0; gained][..]].concat().into();
+    }
+    Ok(state)
 }
 
 /// Makes `encode` write the group's schema.
@@ -318,15 +342,24 @@ fn write_state(selection: Arc<Selection>, encode: Encode) -> Encode {
     Box::new(move |write| {
         let failed = |why| Unencodable::state(format!("{UNFIT_STATE}: {why}"));
         let translation = translation(&selection).map_err(failed)?;
-        let Some(writer) = translation
+        let writer = translation
             .map_or(Ok(None), Translation::state_writer)
-            .map_err(failed)?
-        else {
+            .map_err(failed)?;
+        let gained = vec![0; selection.translation.gained_len()];
+        if writer.is_none() && gained.is_empty() {
             return encode(write);
-        };
+        }
         let mut bytes = Vec::new();
         encode(&mut bytes)?;
-        write.write_all(&writer.convert(&bytes, Dropped::Ignored).map_err(failed)?)
+        let bytes = bytes.strip_suffix(&gained[..]);
+        let bytes =
+            bytes.ok_or_else(|| failed("a new collection was written before the switch".into()))?;
+        match writer {
+            Some(writer) => {
+                write.write_all(&writer.convert(bytes, Dropped::Ignored).map_err(failed)?)
+            }
+            None => write.write_all(bytes),
+        }
     })
 }
 
@@ -452,7 +485,19 @@ impl Machine for Translating {
     fn check(&self, count: u32, commands: &[u8], numbers: Numbers<'_>) -> Result<(), CheckError> {
         let selection = self.schemas.get();
         let (commands, _) = read_commands(&selection, count, commands)?;
-        self.machine(&selection).check(count, &commands, numbers)
+        let machine = self.machine(&selection);
+        if selection.retired.is_empty() {
+            return machine.check(count, &commands, numbers);
+        }
+        // The members have no handle of a retired collection, but `mosaik call` can send its writes.
+        let mut refusal = Ok(());
+        machine.check(count, &commands, &mut |number| {
+            if selection.retired.contains(&number) {
+                refusal = Err(Unknown::method(number).into());
+            }
+            numbers(number);
+        })?;
+        refusal
     }
 
     fn query(&self, query: &[u8]) -> Result<Vec<u8>, QueryError> {
@@ -481,7 +526,8 @@ impl Machine for Translating {
         let read_back = self.machine(&selection).read_back();
         Box::new(move |window| {
             let reader = translation(&selection)?.map_or(Ok(None), Translation::state_reader)?;
-            if reader.is_none() && selection.timers.written.is_empty() {
+            let keeps_bytes = reader.is_none() && selection.translation.gained_len() == 0;
+            if keeps_bytes && selection.timers.written.is_empty() {
                 return read_back(window);
             }
             let (state, _) =
@@ -498,6 +544,7 @@ impl Machine for Translating {
             }
             _ => read_state(from, state)?.into_owned(),
         };
+        self.check_retired(&self.schemas.current().schema, Some(&state))?;
         let methods = self.schemas.current().schema.timers();
         let timers = timers
             .unwrap_or_default()
@@ -531,6 +578,9 @@ impl Machine for Translating {
             frozen.ignored = running.members();
             frozen.ignored.retain(|path| !known.contains(path));
         }
+        // A stated schema does not show that this state has more collections than the states of older members.
+        let gained = selection.running.schema.gained_since(&selection.written);
+        frozen.ignored.extend_from_slice(gained);
         // Strings and bytes always have a digest.
         let schema = wire::digest(&(running.schema.encode(), &frozen.ignored), &[]);
         frozen.schema = schema.unwrap_or_default();
@@ -628,6 +678,10 @@ impl Machine for Translating {
 
     fn mark(&self) -> Option<u64> {
         self.current.mark()
+    }
+
+    fn filled_slots(&self, encoded: Option<&[u8]>) -> Result<Vec<usize>, RestoreError> {
+        self.current.filled_slots(encoded)
     }
 
     fn released(&mut self) -> Option<Released> {

@@ -84,6 +84,7 @@ impl GroupTypes {
         if rises {
             text += &format!(", which begins revision {}", new.revision());
         }
+        text += &new.store_notes(old);
         // The files do not say whether the deployed program has reached its newest revision.
         let running = previous.filter(|_| runs == Runs::Previous).unwrap_or(new);
         let oldest = revisions(running).oldest;
@@ -95,6 +96,7 @@ impl GroupTypes {
         for ((role, _), a, b) in old.differences(new) {
             let is_call = !matches!(role, Role::Keys | Role::State | Role::Reads);
             if is_call
+                && !old.never_writes(a)
                 && let Err(why) =
                     Transcoder::new(&a.full, &b.full).and(Transcoder::new(&b.full, &a.full))
             {

@@ -7,7 +7,6 @@ use super::{
     model::{GroupSchema, Part, Role},
     revision::Revisions,
 };
-use crate::schema::Transcoder;
 
 /// The type that applies the commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,14 +42,14 @@ pub(crate) fn runs(
     previous: Option<&GroupSchema>,
     written: &GroupSchema,
 ) -> Result<Runs, String> {
-    if (current.is_named, current.store_commands()) != (written.is_named, written.store_commands())
-    {
+    if (current.is_named, current.is_store()) != (written.is_named, written.is_store()) {
         return Err(format!(
             "this program has {}, and the group {}",
             kind(current),
             kind(written)
         ));
     }
+    current.check_slots(written)?;
     // Members tell two programs apart by digests, so a changed length alone cannot start a conversion.
     let mut changes = current.replicated_differences(written);
     let (timers, written_timers) = (current.timers(), written.timers());
@@ -79,17 +78,21 @@ pub(crate) fn runs(
         ));
     }
     for ((role, _), new, old) in current.replicated_differences(written) {
-        check(written, role, old, new).map_err(|why| format!("{}: {why}", new.what))?;
+        check(written, role, old, new)
+            .map_err(|why| format!("{}: {why}{}", new.what, current.store_advice(written)))?;
     }
     Ok(Runs::Current)
 }
 
 fn check(written: &GroupSchema, role: Role, old: &Part, new: &Part) -> Result<(), String> {
+    if written.never_writes(old) {
+        return Ok(());
+    }
     if role == Role::Keys {
-        let difference = new.full.schema.difference_for_reading(&old.full.schema);
+        let difference = written.key_difference(&old.full.schema, &new.full.schema);
         return difference.map_or(Ok(()), |why| Err(format!("they cannot change, and {why}")));
     }
-    let forward = Transcoder::new(&old.full, &new.full)?;
+    let forward = written.transcoder(role, &old.full, &new.full)?;
     let changes = forward.changes();
     if let Some(lost) = changes
         .lost_fields
@@ -119,13 +122,13 @@ fn check(written: &GroupSchema, role: Role, old: &Part, new: &Part) -> Result<()
     if changes.rewrites && role == Role::Output && old.full.is_irregular {
         return Err("it has changed, and the older type skips a variant or a value".into());
     }
-    Transcoder::new(&new.full, &old.full).map(drop)
+    written.transcoder(role, &new.full, &old.full).map(drop)
 }
 
 fn kind(schema: &GroupSchema) -> String {
     let name =
         |command: &String| format!("`{}`", command.trim_end_matches(".write").escape_debug());
-    let names: Vec<_> = schema.collections.iter().map(name).collect();
+    let names: Vec<_> = schema.store_commands().iter().map(name).collect();
     match (schema.is_store(), schema.is_named) {
         (true, _) => format!("the collections {}", names.join(", ")),
         (false, true) => "named commands".into(),

@@ -21,7 +21,7 @@ pub(crate) struct Method<'a> {
 }
 
 impl GroupSchema {
-    /// Leaves out the methods that a layer has added, whose names have a dot.
+    /// Leaves out the methods that a layer has added, whose names have a dot, and the writes to retired collections.
     pub(crate) fn methods(&self) -> impl Iterator<Item = Method<'_>> {
         let has_layer = !self.settings().is_empty();
         let all = self.parts.iter().filter_map(|(&(role, number), part)| {
@@ -39,6 +39,7 @@ impl GroupSchema {
             })
         });
         all.filter(move |it| !(has_layer && it.name.contains('.')))
+            .filter(|it| !self.is_retired(it.name))
     }
 
     /// The kinds and keys of a store's collections.

@@ -40,6 +40,9 @@ pub(super) type Key = (Role, u64);
 
 pub(crate) const STATE: Key = (Role::State, 0);
 
+/// Precedes the write command in the clause of a retired collection. This text is part of the disk format.
+pub(super) const RETIRED: &str = "retired ";
+
 /// A digest of one or more types. It does not cover defaults.
 pub(crate) type SchemaId = [u8; 16];
 
@@ -51,7 +54,7 @@ pub(crate) struct GroupSchema {
     /// The state's fingerprint without and with overflow checks.
     pub(crate) fingerprints: [[u8; 32]; 2],
     /// The write commands of a store's collections, in order, or the sorted [timer methods](Self::timers) and [settings](Self::settings).
-    /// A [revision](super::revision) precedes the timer methods.
+    /// A [revision](super::revision) precedes the timer methods. The clauses of [retired collections](super::store) follow the write commands.
     ///
     /// Version 0.1.1 holds no replica unless this list equals its own. So it never misses a group's timers.
     pub(crate) collections: Vec<String>,
@@ -85,14 +88,20 @@ impl GroupSchema {
     }
 
     /// The write commands of a store's collections. Empty for other groups.
-    pub(super) fn store_commands(&self) -> &[String] {
+    pub(crate) fn store_commands(&self) -> &[String] {
         match self.collections.first() {
             Some(first)
                 if TimerMethod::parse(first).is_some() || Setting::parse(first).is_some() =>
             {
                 &[]
             }
-            _ => &self.collections,
+            _ => {
+                let commands = self
+                    .collections
+                    .iter()
+                    .take_while(|it| !it.starts_with(RETIRED));
+                &self.collections[..commands.count()]
+            }
         }
     }
 
@@ -143,7 +152,7 @@ impl GroupSchema {
         &self.clauses()[usize::from(self.revision_clause().is_some())..]
     }
 
-    /// The revision, the timer methods and the settings, which change only at a switch although they are no types.
+    /// The revision, timer methods, settings and retirements, which change only at a switch although they are no types.
     pub(super) fn clauses(&self) -> &[String] {
         &self.collections[self.store_commands().len()..]
     }
@@ -199,14 +208,15 @@ impl GroupSchema {
             .filter(|(key, ..)| key.0.is_replicated())
     }
 
-    /// Whether the two schemas have other clauses, or different versions of a replicated type.
+    /// Whether the two schemas have other collections or clauses, or different versions of a replicated type.
     pub(crate) fn differs_from(&self, other: &Self) -> bool {
-        self.replicated_differences(other).next().is_some() || self.clauses() != other.clauses()
+        self.replicated_differences(other).next().is_some() || self.collections != other.collections
     }
 
     /// Like `differs_from`, but ignores the revisions.
     pub(crate) fn differs_besides_revision(&self, other: &Self) -> bool {
         self.replicated_differences(other).next().is_some()
+            || self.store_commands() != other.store_commands()
             || self.clauses_besides_revision() != other.clauses_besides_revision()
     }
 

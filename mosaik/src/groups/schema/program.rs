@@ -42,6 +42,12 @@ pub(crate) trait Cursor {
 
     /// Converts one value.
     fn convert(&mut self, role: Role, number: u64) -> Result<(), String>;
+
+    /// Whether the group lacks the collection with this write command.
+    fn is_gained(&self, number: u64) -> bool;
+
+    /// The bytes that are converted so far.
+    fn converted(&mut self) -> &mut Vec<u8>;
 }
 
 impl dyn Cursor + '_ {
@@ -51,6 +57,15 @@ impl dyn Cursor + '_ {
         self.copy(self.rest().len() - rest.len());
         Ok(value)
     }
+}
+
+/// One collection of the local program's store.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Slot {
+    /// The number of the write command.
+    pub(crate) number: u64,
+    /// The number of zero bytes that encode the collection before its first write.
+    pub(crate) unused_len: usize,
 }
 
 /// The schema of the local program.
@@ -63,6 +78,7 @@ pub(crate) struct ProgramSchema {
     pub(crate) events: Option<Arc<FullSchema>>,
     /// The number and the walk of the transaction command.
     pub(crate) compound: Option<(u64, Compound)>,
+    pub(crate) slots: Vec<Slot>,
     pub(super) members: Arc<Members>,
     /// Finds the end of each unchanged value. A stated schema cannot do that.
     pub(super) skips: VecMap<Key, Skip>,

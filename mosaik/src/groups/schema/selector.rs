@@ -80,6 +80,8 @@ pub(crate) struct Selection {
     pub(crate) members: Arc<Members>,
     pub(crate) timers: Arc<TimerMethods>,
     pub(crate) settings: Option<Arc<Settings>>,
+    /// The write commands of the collections that `written` has retired.
+    pub(crate) retired: Vec<u64>,
     /// Converts between `written` and the current types.
     pub(crate) translation: Arc<Translation>,
     /// The program's commands with their signatures in the base, which members compare.
@@ -348,7 +350,10 @@ impl Versions {
         let placed = self.placed().map(|types| {
             PlacedSchema::of(&written).map_or(Placed::Stale, |record| types.judge(&record))
         });
+        let retired = written.retired_slots().into_iter();
+        let retired = retired.filter_map(|slot| Some(current.slots.get(slot)?.number));
         Arc::new(Selection {
+            retired: retired.collect(),
             placed,
             timers: Arc::new(TimerMethods {
                 written: written.timers(),
@@ -389,7 +394,7 @@ impl Selection {
     }
 
     /// Whether the switch comes at once after a restart of all members, as the first release allows for
-    /// appended variants. A new revision always leaves the time for a rollback.
+    /// appended variants. A new revision or a retirement always leaves the time for a rollback.
     pub(crate) fn is_slight(&self) -> bool {
         match self.placed {
             Some(
@@ -401,6 +406,7 @@ impl Selection {
             _ => {
                 self.runs == Ok(Runs::Current)
                     && self.written.revision() == self.running.revisions.newest
+                    && self.written.retired_slots() == self.running.schema.retired_slots()
                     && self.translation.keeps_bytes()
             }
         }

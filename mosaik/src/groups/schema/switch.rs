@@ -60,7 +60,9 @@ impl Switch {
             .replicated_differences(new)
             .map(|(key, part, _)| digest([(&key, part)]));
         // `From` may have changed values although no type differs, so the older program must not return.
-        let clauses = (converts && old.clauses() != new.clauses()).then(|| old.clauses_id());
+        // The older program of a store would write to a retired collection.
+        let is_final = converts || old.is_store();
+        let clauses = (is_final && old.clauses() != new.clauses()).then(|| old.clauses_id());
         Self {
             from,
             schema: new.clone(),

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use super::{
     model::{GroupSchema, Key, Role, STATE},
-    program::{Cursor, Members, ProgramSchema},
+    program::{Cursor, Members, ProgramSchema, Slot},
+    store::label,
     switch::SchemaTag,
 };
 use crate::{
@@ -23,7 +24,9 @@ pub(crate) struct Translation {
     program: Arc<ProgramSchema>,
     inbound: Transcoders,
     outbound: Transcoders,
-    /// Whether the revisions, the timer methods or the settings differ. Only a replica compares them.
+    /// The collections that the store gains at the switch.
+    gained: Vec<Slot>,
+    /// Whether the clauses differ. Only a replica compares them.
     pub(super) has_other_clauses: bool,
 }
 
@@ -47,18 +50,28 @@ impl Translation {
         let (mut inbound, mut outbound) = (VecMap::new(), VecMap::new());
         for (key, own, written) in program.schema.differences(group) {
             let plan = |from, to| {
-                Transcoder::new(from, to)
+                group
+                    .transcoder(key.0, from, to)
                     .map(Arc::new)
                     .map_err(|why| format!("{}: {why}", own.what))
             };
             inbound.insert(key, plan(&written.full, &own.full));
             outbound.insert(key, plan(&own.full, &written.full));
         }
+        let mut gained = Vec::new();
+        let slots = program.slots.iter().skip(group.store_commands().len());
+        for (slot, command) in slots.zip(program.schema.gained_since(group)) {
+            let why = format!("the store gains {} at the switch", label(command));
+            inbound.insert((Role::Arguments, slot.number), Err(why.clone()));
+            outbound.insert((Role::Arguments, slot.number), Err(why));
+            gained.push(*slot);
+        }
         Self {
             tag,
             program: program.clone(),
             inbound,
             outbound,
+            gained,
             has_other_clauses: false,
         }
     }
@@ -181,6 +194,12 @@ impl Translation {
         find(&self.outbound, STATE)
     }
 
+    /// The number of zero bytes that end the program's state, and that the group's state lacks. The
+    /// conversions of the state do not cover them.
+    pub(crate) fn gained_len(&self) -> usize {
+        self.gained.iter().map(|slot| slot.unused_len).sum()
+    }
+
     fn walk<'a>(
         &'a self,
         transcoders: &'a Transcoders,
@@ -189,6 +208,7 @@ impl Translation {
     ) -> Walk<'a> {
         Walk {
             program: &self.program,
+            gained: &self.gained,
             transcoders,
             dropped,
             rest,
@@ -207,6 +227,7 @@ fn find(transcoders: &Transcoders, key: Key) -> Result<Option<&Arc<Transcoder>>,
 
 struct Walk<'a> {
     program: &'a ProgramSchema,
+    gained: &'a [Slot],
     transcoders: &'a Transcoders,
     dropped: Dropped,
     rest: &'a [u8],
@@ -256,6 +277,14 @@ impl Cursor for Walk<'_> {
     fn copy(&mut self, len: usize) {
         self.out.extend_from_slice(&self.rest[..len]);
         self.rest = &self.rest[len..];
+    }
+
+    fn is_gained(&self, number: u64) -> bool {
+        self.gained.iter().any(|slot| slot.number == number)
+    }
+
+    fn converted(&mut self) -> &mut Vec<u8> {
+        &mut self.out
     }
 
     fn convert(&mut self, role: Role, number: u64) -> Result<(), String> {

@@ -43,9 +43,27 @@ pub(crate) enum Dropped {
 impl Transcoder {
     /// Plans the conversion. An error says why no value can be converted.
     pub(crate) fn new(from: &Arc<FullSchema>, to: &Arc<FullSchema>) -> Result<Self, String> {
+        Self::planned(from, to, None)
+    }
+
+    /// Plans the conversion of the first items of two lists of the form `(first, rest)`. `is_copied` says for
+    /// each of these items whether its bytes stay the same, whatever its type in the target is.
+    pub(crate) fn of_list(
+        from: &Arc<FullSchema>,
+        to: &Arc<FullSchema>,
+        is_copied: &[bool],
+    ) -> Result<Self, String> {
+        Self::planned(from, to, Some(is_copied))
+    }
+
+    fn planned(
+        from: &Arc<FullSchema>,
+        to: &Arc<FullSchema>,
+        list: Option<&[bool]>,
+    ) -> Result<Self, String> {
         let (source, target) = from.table().zip(to.table()).ok_or(STATED)?;
         from.schema.keeps_lengths(&to.schema)?;
-        let (steps, changes) = plan::plan((from, source), (to, target))?;
+        let (steps, changes) = plan::plan((from, source), (to, target), list)?;
         Ok(Self {
             from: from.clone(),
             to: to.clone(),

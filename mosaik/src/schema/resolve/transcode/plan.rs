@@ -72,7 +72,11 @@ pub(crate) struct Changes {
 
 type Side<'a> = (&'a FullSchema, &'a Table);
 
-pub(super) fn plan(from: Side<'_>, to: Side<'_>) -> Result<(Vec<Step>, Changes), String> {
+pub(super) fn plan(
+    from: Side<'_>,
+    to: Side<'_>,
+    mut list: Option<&[bool]>,
+) -> Result<(Vec<Step>, Changes), String> {
     let mut planner = Planner {
         from: from.0,
         to: to.0,
@@ -80,7 +84,11 @@ pub(super) fn plan(from: Side<'_>, to: Side<'_>) -> Result<(Vec<Step>, Changes),
         changes: Changes::default(),
     };
     while let Some(pair) = planner.pairs.next_pair()? {
-        let step = planner.step(&pair)?;
+        // The first pair holds the roots.
+        let step = match list.take() {
+            Some(is_copied) => planner.list(&pair, is_copied)?,
+            None => planner.step(&pair)?,
+        };
         planner.pairs.set(&pair, step);
     }
     Ok((planner.pairs.finish(), planner.changes))
@@ -125,6 +133,25 @@ impl Planner<'_> {
             }
             Shape::Other(..) => return Err(change()),
         })
+    }
+
+    fn list(&mut self, roots: &Pair, is_copied: &[bool]) -> Result<Step, String> {
+        let split = |table: &Table, list: Ref| match table.get(list) {
+            Type::Tuple(items) if items.len() == 2 => Ok((items[0], items[1])),
+            _ => Err("a list has too few items"),
+        };
+        let mut steps = Vec::new();
+        let mut lists = [roots.written, roots.read];
+        for is_copied in is_copied {
+            let (from, from_rest) = split(self.pairs.writer, lists[0])?;
+            let (to, to_rest) = split(self.pairs.reader, lists[1])?;
+            steps.push(match is_copied {
+                true => self.pairs.push(Step::Copy(from)),
+                false => self.pairs.pair(&roots.label, from, to),
+            });
+            lists = [from_rest, to_rest];
+        }
+        Ok(Step::Each(steps))
     }
 
     /// Records that bytes change.

@@ -282,6 +282,8 @@ async fn try_switch(
         Err(_) => replica.comparison().recorder().has_failed_switch(),
     };
     if has_failed && selection.state.allows(&switch) {
+        // A write since the trial may have caused the failure, which a new trial then names.
+        replica.check_switch(switch).await?;
         return Err("the replicas could not convert the state; see their logs".into());
     }
     Ok(())
