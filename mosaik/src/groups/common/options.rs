@@ -120,7 +120,7 @@ pub struct Options {
     /// Whether to open data on disk whose types do not fit this program's types. Default: such data
     /// is refused with `Refusal::StoredTypes`.
     ///
-    /// If this is set, such bytes are decoded as this program's types without a check. Set this option
+    /// If this is set, such bytes are read as this program's types, unless one value fails to decode. Set this option
     /// for one start if you know that the bytes mean the same. Also set it if mosaik 0.1.0 was the last
     /// to write the data, with this program's types. After a switch, the option has no effect.
     pub ignore_stored_types: bool,

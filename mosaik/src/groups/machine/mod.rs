@@ -48,6 +48,7 @@ pub(crate) mod stored_panics;
 pub(super) mod tests;
 pub(crate) mod timers;
 mod translating;
+pub(crate) mod trial;
 mod used_commands;
 
 pub use application::Application;

@@ -131,7 +131,7 @@ impl State {
         })
     }
 
-    fn decode(content: &[u8]) -> Result<(Self, &[u8]), DecodeError> {
+    pub(super) fn decode(content: &[u8]) -> Result<(Self, &[u8]), DecodeError> {
         let (schema, content) = match content {
             [HAS_SCHEMA, rest @ ..] => wire::decode_first(rest)?,
             _ => (SchemaState::default(), content),

@@ -21,7 +21,10 @@ use crate::{
             erased_machine::{ReadBack, check_readable, dropping},
         },
         proto::{founding::charter::CharterId, log_id::LogId},
-        storage::{GroupLog, Op, OpenError, ReadError, WriteError, log_metadata::SNAPSHOT_KEY},
+        storage::{
+            GroupLog, Op, OpenError, ReadError, WriteError,
+            log_metadata::{self, SNAPSHOT_KEY},
+        },
     },
     id::GroupId,
     rt::{self, lock},
@@ -117,6 +120,18 @@ impl SnapshotStore {
             Ok(Self::new(group, charter_id, Some(dir), state, stale_files))
         })
         .await
+    }
+
+    /// Verifies and returns the snapshot that `log` points to. Unlike [`open`](Self::open), changes no file.
+    pub(crate) async fn peek(dir: &Path, log: &GroupLog) -> Result<Option<Snapshot>, OpenError> {
+        let charter_id = log_metadata::charter_id(&log.state().metadata);
+        let Some((charter_id, pointer)) = charter_id.zip(log.metadata(SNAPSHOT_KEY)) else {
+            return Ok(None);
+        };
+        let group = log.group();
+        let dir = dir.to_path_buf();
+        let open = move || open_current(&dir, group, charter_id, pointer, &Arc::default());
+        Ok(Some(rt::blocking(open).await?.snapshot))
     }
 
     /// Creates an empty store for a new charter, in an existing directory or in memory.

@@ -15,10 +15,11 @@ use super::super::parts::{DriverExit, DriverParts};
 use crate::{
     groups::{
         common::error::Refusal,
-        machine::{Entry, Item},
+        machine::{Entry, Item, trial::Trial},
         member::schema_status::StoredSchemas,
         proto::founding::message::Record,
         schema::{FIRST_REVISION, GroupSchema, Placed, SchemaState, Selector},
+        snapshot::store::SnapshotStore,
         storage::{GroupLog, Kind, log_metadata},
     },
     rt::{self, fs},
@@ -34,6 +35,9 @@ const READ_BYTES: usize = 1024 * 1024;
 /// The advice for a program that does not fit the stored schemas.
 const ADVICE: &str = "start the program that wrote it, give the group another name, or set \
                       `ignore_stored_types(true)` if the bytes mean the same";
+
+/// The advice if `ignore_stored_types` does not help.
+const UNCHANGED: &str = "the program that wrote the data still starts";
 
 /// Why the file gives no schemas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,8 +95,7 @@ pub(crate) async fn open(
                 let base = by_fingerprint(parts, log, record);
                 base.map(unswitched).ok_or_else(|| lost.advice(&path))
             });
-            let ignores_types = parts.resolved.options.ignore_stored_types;
-            stored = fitting(schemas, found, ignores_types).map_err(|why| {
+            stored = fitting(parts, log, found).await?.map_err(|why| {
                 // The folder of the snapshots is beside the logs.
                 let dir = path.ancestors().nth(2).unwrap_or(&path).to_path_buf();
                 DriverExit::Refused(Refusal::StoredTypes { dir, why })
@@ -140,33 +143,95 @@ async fn older_base(
 }
 
 /// Returns the schemas in which this program reads the stored values, or the reason for a refusal.
-fn fitting(
-    schemas: &Selector,
+async fn fitting(
+    parts: &DriverParts,
+    log: &GroupLog,
     found: Result<StoredSchemas, String>,
-    ignores_types: bool,
-) -> Result<StoredSchemas, String> {
-    let current = schemas.current();
-    let check = |stored: StoredSchemas| {
-        let selection = schemas.preview(&stored.base, &stored.state);
-        let has_revision = current.revisions.contains(selection.written.revision());
-        match &selection.runs {
-            Ok(_) => Ok(stored),
-            Err(why) if has_revision => Err(format!("{why}; {ADVICE}")),
-            Err(why) => Err(format!(
-                "{why}; the program that wrote the data still starts"
-            )),
-        }
+) -> Result<Result<StoredSchemas, String>, DriverExit> {
+    let schemas = parts.shared.program().schemas();
+    let current = &schemas.current().schema;
+    let known = found.clone().unwrap_or_default();
+    let checked = found.and_then(|found| check(schemas, found));
+    if checked.is_ok()
+        || !parts.resolved.options.ignore_stored_types
+        || !may_ignore(current, &known)
+    {
+        return Ok(checked);
+    }
+    // The option vouches only for the bytes. In another revision, a replay would change results.
+    let own = unswitched(current.at_revision(known.base.revision()));
+    let own = match check(schemas, own) {
+        Ok(own) => own,
+        refused => return Ok(refused),
     };
-    let has_switched = found.as_ref().is_ok_and(|found| found.state.tag.number > 0);
-    let revision = found
-        .as_ref()
-        .map_or(FIRST_REVISION, |found| found.base.revision());
-    match found.and_then(check) {
-        // The option vouches only for the bytes. In another revision, a replay would change results.
-        Err(_) if ignores_types && !has_switched => {
-            check(unswitched(current.schema.at_revision(revision)))
+    // Once the file is replaced, the earlier program is refused. So this program must read all values first.
+    schemas.set_base(own.base.clone());
+    Ok(match Box::pin(decode_values(parts, log)).await? {
+        Ok(()) => Ok(own),
+        Err(why) => Err(format!(
+            "`ignore_stored_types` is set, but this program cannot decode the data: {why}; {UNCHANGED}"
+        )),
+    })
+}
+
+fn check(schemas: &Selector, stored: StoredSchemas) -> Result<StoredSchemas, String> {
+    let selection = schemas.preview(&stored.base, &stored.state);
+    let Err(why) = &selection.runs else {
+        return Ok(stored);
+    };
+    let current = schemas.current();
+    let may_mean_the_same = current.revisions.contains(selection.written.revision())
+        && current.schema.store_commands() == selection.written.store_commands()
+        && may_ignore(&current.schema, &stored);
+    let advice = if may_mean_the_same { ADVICE } else { UNCHANGED };
+    Err(format!("{why}; {advice}"))
+}
+
+/// Whether `ignore_stored_types` has an effect.
+fn may_ignore(current: &GroupSchema, stored: &StoredSchemas) -> bool {
+    stored.state.tag.number == 0 && current.may_reinterpret(&stored.base)
+}
+
+/// Decodes the snapshot and the entries that follow it. The inner error says why a value cannot be decoded.
+async fn decode_values(
+    parts: &DriverParts,
+    log: &GroupLog,
+) -> Result<Result<(), String>, DriverExit> {
+    let snapshot = match &parts.dir {
+        Some(dir) => SnapshotStore::peek(dir, log).await,
+        None => Ok(None),
+    };
+    let state = log.state();
+    let mut next = state.first;
+    let mut content = None;
+    match snapshot {
+        Ok(Some(snapshot)) => {
+            next = next.max(snapshot.header().last.index + 1);
+            content = Some(snapshot.content().await.map_err(DriverExit::storage)?);
         }
-        checked => checked,
+        Ok(None) => {}
+        Err(error) if error.is_transient() => return Err(DriverExit::storage(error)),
+        Err(error) => return Ok(Err(error.to_string())),
+    }
+    let machine = (parts.machine)();
+    let mut trial = match rt::blocking(move || Trial::begin(machine, content.as_deref())).await {
+        Ok(trial) => trial,
+        Err(why) => return Ok(Err(format!("the snapshot: {why}"))),
+    };
+    loop {
+        let records = log.read(next..state.next().max(next), READ_BYTES).await;
+        let records = records.map_err(DriverExit::storage)?;
+        if records.is_empty() {
+            return Ok(Ok(()));
+        }
+        for record in &records {
+            next = record.id.index + 1;
+            if matches!(record.kind, Kind::Commands { .. })
+                && let Err(why) = trial.check(&record.payload)
+            {
+                return Ok(Err(format!("entry {}: {why}", record.id.index)));
+            }
+        }
     }
 }
 
