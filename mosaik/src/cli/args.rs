@@ -10,7 +10,7 @@ use clap_complete::Shell;
 
 pub(super) use super::secrets::GroupKey;
 use super::{
-    backup, data,
+    backup, data, delete,
     encoding::Encoding,
     keyed,
     networks::{DEFAULT_NETWORK, Served},
@@ -220,6 +220,9 @@ pub(super) enum Command {
     Data(data::Command),
     #[command(flatten)]
     Steer(steer::Command),
+    /// Erase a group, store, durable topic or keyed group that no program runs any more
+    #[command(after_help = delete::EXAMPLES)]
+    Delete(delete::Command),
     #[command(flatten)]
     Backup(backup::Command),
     /// List the outboxes of groups, and mend one that is stuck
@@ -775,6 +778,7 @@ impl Command {
             Self::Ui(command) => command.verbosity(),
             Self::Data(command) => command.verbosity(),
             Self::Steer(command) => command.verbosity(),
+            Self::Delete(command) => command.verbosity(),
             Self::Outbox(command) => command.verbosity(),
             Self::Keyed(command) => command.verbosity(),
             Self::Topic(command) => command.verbosity(),

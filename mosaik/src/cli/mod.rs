@@ -11,6 +11,7 @@
 //! - `mosaik get`, `call` and `follow` use stores, services and groups by their schemas (`data`).
 //! - `mosaik drain` retires a node (`steer`); `backup`, `restore` and `verify` handle backups.
 //! - `mosaik outbox` lists and mends outboxes, `mosaik topic` durable topics, and `mosaik keyed` the keys of keyed groups.
+//! - `mosaik delete` erases a group that no program runs any more.
 //! - `mosaik schema` prints and compares schemas.
 //! - `mosaik completions` prints a shell completion script.
 //!
@@ -25,6 +26,7 @@ mod beacon;
 mod charter;
 mod completions;
 mod data;
+mod delete;
 mod delivery;
 #[cfg(feature = "dht")]
 mod dht;

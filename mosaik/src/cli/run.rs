@@ -86,6 +86,7 @@ pub(super) async fn dispatch(command: Command, interrupt: Interrupt) -> anyhow::
         Command::Ui(command) => Box::pin(command.run(&interrupt)).await,
         Command::Data(command) => Box::pin(command.run(&interrupt)).await,
         Command::Steer(command) => Box::pin(command.run(&interrupt)).await,
+        Command::Delete(command) => Box::pin(command.run(&interrupt)).await,
         Command::Outbox(command) => Box::pin(command.run(&interrupt)).await,
         Command::Keyed(command) => Box::pin(command.run(&interrupt)).await,
         Command::Topic(command) => Box::pin(command.run(&interrupt)).await,

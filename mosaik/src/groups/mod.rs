@@ -139,6 +139,7 @@ pub(crate) mod layer {
         proto::founding::charter::CharterId,
         proto::membership::Membership,
         schema::{Placed, Relation, Selector, Setting, SettingId, Settings},
+        supervisor::erasure::{Eraser, Erasure, StoredLog},
     };
 }
 

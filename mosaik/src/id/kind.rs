@@ -1,9 +1,19 @@
 //! The kinds of groups. Any plain group may have the name of another kind.
 
+use std::path::{Path, PathBuf};
+
 use super::{GroupId, keyed};
 
 /// Begins the name of the group of a durable topic.
 pub(crate) const TOPIC_PREFIX: &str = "topic:";
+
+/// The folder with the segments of a durable topic, relative to the data directory.
+pub(crate) fn topic_folder(topic: &str) -> PathBuf {
+    let readable = topic.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
+    let group = GroupId::from_name(&format!("{TOPIC_PREFIX}{topic}"));
+    let id = data_encoding::HEXLOWER.encode(&group.as_bytes()[..8]);
+    Path::new("topics").join(format!("{readable}-{id}"))
+}
 
 /// The purpose for which a node has joined a group. The numbers travel in entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 pub use addr::{ParseAddrError, PeerAddr, Ticket};
 pub(crate) use addr::{is_private, unquoted};
-pub(crate) use kind::{GroupKind, TOPIC_PREFIX};
+pub(crate) use kind::{GroupKind, TOPIC_PREFIX, topic_folder};
 pub(crate) use names::{IdOffsets, Labeller, PeerNames, Sentence};
 pub use network::ParseNetworkIdError;
 pub(crate) use secret::{Redacted, SecretText};

@@ -154,6 +154,20 @@ impl Sightings {
         self.0.values().all(|it| leaving(it).is_none())
     }
 
+    pub(super) fn has(&self, group: &str) -> bool {
+        self.0.contains_key(group)
+    }
+
+    /// Forgets a deleted group. A directory takes its keys along.
+    pub(super) fn forget(&mut self, group: &str) {
+        self.0.remove(group);
+        if let Some(family) = keyed::family_of_directory(group) {
+            let keys = keyed::group_name(family, "");
+            self.0
+                .retain(|name, sighting| !(sighting.may_be_key && name.starts_with(&keys)));
+        }
+    }
+
     /// The groups whose last member has stopped, and that are no keys.
     pub(super) fn vanished(&self) -> Vec<String> {
         self.stopped(false)

@@ -16,6 +16,7 @@
 //! # }
 //! ```
 
+mod deletion;
 mod disk;
 mod driver;
 mod exchange;
@@ -44,6 +45,8 @@ pub use crate::status::{
     Link, Missing, NamedPeer, Obstacle, OutboxFlow, OutboxStatus, Problem, Producer, Recent, Role,
     Route, Server, Severity, Share, Status, Subject, TopicFiles, TopicReader, TopicStatus, Voter,
 };
+pub use deletion::proto::{DeleteError, Deletion};
+pub(crate) use deletion::{deleter::Deleter, operator::DeletionPlan};
 pub(crate) use driver::start;
 pub(crate) use exchange::survey;
 pub(crate) use facts::Sources;

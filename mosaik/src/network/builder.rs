@@ -588,6 +588,7 @@ impl Builder {
         if let Some(signals) = signals {
             signals.hand_to(&network).await;
         }
+        insight::Deleter::start(network.insight()).await;
         network.with_members(&tags).await
     }
 

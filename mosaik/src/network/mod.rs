@@ -7,6 +7,7 @@ mod attestation;
 mod bootstrap;
 mod builder;
 mod datadir;
+mod delete;
 mod drain;
 mod env;
 mod handle;

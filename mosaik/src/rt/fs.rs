@@ -154,6 +154,50 @@ pub(crate) fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
+/// The files in a directory whose names begin with `prefix`. A missing directory has none.
+pub(crate) fn list_prefixed(dir: &Path, prefix: &str) -> io::Result<Vec<PathBuf>> {
+    let mut paths = match list(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        listed => listed?,
+    };
+    paths.retain(|path| {
+        let name = path.file_name().unwrap_or_default();
+        name.to_string_lossy().starts_with(prefix)
+    });
+    Ok(paths)
+}
+
+/// Removes the files of a directory durably, and then the directory if nothing else is in it.
+pub(crate) fn remove_folder(dir: &Path) -> io::Result<()> {
+    if !is_dir(dir)? {
+        return Ok(());
+    }
+    for path in files_in(dir)? {
+        remove(&path)?;
+    }
+    sync_dir(dir)?;
+    #[cfg(any(test, feature = "sim"))]
+    if disk().is_some() {
+        return Ok(());
+    }
+    // The directory may be a mount point or a link, and does no harm without its files.
+    if let Err(error) = fs::remove_dir(dir) {
+        tracing::debug!(%error, dir = %dir.display(), "a folder stays");
+    }
+    Ok(())
+}
+
+/// The entries of a directory that are no directories. A missing directory has none.
+pub(crate) fn files_in(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for path in list_prefixed(dir, "")? {
+        if !is_dir(&path)? {
+            files.push(path);
+        }
+    }
+    Ok(files)
+}
+
 /// Removes a file. Durable once the directory is synced.
 pub(crate) fn remove(path: &Path) -> io::Result<()> {
     #[cfg(any(test, feature = "sim"))]

@@ -9,11 +9,12 @@
 //! - [`recover`] asks a member to recover from a lost quorum.
 //! - [`export`] and [`import`] transfer a state, and [`lift`] ends the wait for a restore.
 //! - [`steer`] moves a lead, retires a member, and drains a node.
-//! - [`line`](mod@line) carries the requests of higher layers.
+//! - [`line`](mod@line) and [`deletion`] carry the requests of higher layers.
 //! - [`serve`] is the member's side of all these requests.
 
 mod ask;
 mod charter;
+mod deletion;
 mod export;
 #[cfg(any(test, fuzzing))]
 #[path = "../../../harnesses/admin.rs"]

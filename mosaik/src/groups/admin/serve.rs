@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use tracing::warn;
 
 use super::{
-    export, import, line,
+    deletion, export, import, line,
     message::{
         AdminAction, AdminRequest, AdminResponse, MAX_REPORT, MAX_REQUEST, MAX_RESPONSE,
         ReportResponse,
@@ -103,6 +103,11 @@ pub(in crate::groups) fn serve<'a>(
                 if let Some(member) = peer_table.local_member(&group) =>
             {
                 line::serve(member, conn, halves).await
+            }
+            (Header::Deletion, Some(conn))
+                if let Some(deleter) = peer_table.own_writers().deleter() =>
+            {
+                deletion::serve(&*deleter, conn, halves).await
             }
             _ => refuse(halves, CloseCode::NotFound),
         }

@@ -240,6 +240,10 @@ impl Groups {
                 false => self.refused(of, &name, options, Refusal::Declared),
             };
         }
+        if state.deleting.contains(&id) {
+            let why = "its deletion is not finished; if that lasts, check the disk and restart";
+            return self.refused(of, &name, options, Refusal::BadOptions(why.into()));
+        }
         let has_dir = self.inner.config.dir.is_some();
         let (mut program, resolved) =
             match self.resolve(of.program, &name, options.clone(), has_dir) {

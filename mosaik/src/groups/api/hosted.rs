@@ -7,7 +7,11 @@ use crate::{
     groups::{
         client::group_inner::GroupInner,
         machine::Item,
-        supervisor::{node::Placement, stored},
+        supervisor::{
+            erasure::Eraser,
+            node::{Placement, Side},
+            stored,
+        },
     },
     id::GroupId,
     rt::lock,
@@ -77,6 +81,30 @@ impl Groups {
     /// Erases the log and the files of a group whose member has ended.
     pub(crate) async fn erase(&self, name: &str) -> Result<(), String> {
         stored::erase(&self.inner, GroupId::from_name(name)).await
+    }
+
+    /// `None` if the node has no data directory.
+    pub(crate) fn eraser(&self) -> Option<Eraser> {
+        Eraser::of(&self.inner)
+    }
+
+    pub(crate) fn has_operator_secret(&self) -> bool {
+        self.inner.config.operator_secret.is_some()
+    }
+
+    /// Whether the program has a member of the group, even one that has failed.
+    pub(crate) fn has_member(&self, name: &str) -> bool {
+        let member = (GroupId::from_name(name), Side::Member);
+        self.joined_options(name).is_some() || lock(&self.inner.failed).contains_key(&member)
+    }
+
+    /// Whether the schema that a joined group writes has a setting of this kind.
+    pub(crate) fn has_setting(&self, group: GroupId, kind: &str) -> bool {
+        let member = lock(&self.inner.state).joined.get(&group).cloned();
+        member.is_some_and(|member| {
+            let settings = member.shared.program().schemas().get().written.settings();
+            settings.iter().any(|setting| setting.kind == kind)
+        })
     }
 
     /// The values of one type that `singleton` has made.

@@ -60,6 +60,8 @@ pub(crate) enum Header {
     Line { group: GroupId },
     /// The sender's proof of the operator's secret, if it has one. Versions without that secret drop this stream.
     Operator { proof: Option<[u8; 32]> },
+    /// A request of an operator that deletes a group. Versions up to 0.1.3 drop this stream.
+    Deletion,
 }
 
 impl Header {

@@ -65,4 +65,4 @@ pub(crate) use network::{MemberConnections, OpenStreamError, Purpose, Slots};
 pub(crate) use node::{ChangeError, Config, Node, ProposeError, ReadError};
 pub(crate) use serve::serve;
 pub(crate) use status::{Role, Status};
-pub(crate) use types::Proposal;
+pub(crate) use types::{Proposal, peers_of_membership};

@@ -19,7 +19,7 @@ use crate::{
         proto::membership,
         storage::{Kind, LogId, Record, Vote},
     },
-    id::MemberId,
+    id::{MemberId, PeerId},
     wire,
 };
 
@@ -166,6 +166,12 @@ pub(crate) fn decode_membership(payload: &[u8]) -> Result<RaftMembership, EntryE
     let nodes = members.into_iter().map(|member| (member, EmptyNode::new()));
     let nodes: BTreeMap<_, _> = nodes.collect();
     Membership::new(voters, nodes).map_err(|error| EntryError::Members(error.to_string()))
+}
+
+/// The nodes of all voters and learners in the output of [`encode_membership`].
+pub(crate) fn peers_of_membership(payload: &[u8]) -> Result<BTreeSet<PeerId>, EntryError> {
+    let membership = decode_membership(payload)?;
+    Ok(membership.nodes().map(|(member, _)| member.peer).collect())
 }
 
 /// Encodes a snapshot's membership in which exactly the founders vote.

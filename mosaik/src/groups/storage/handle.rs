@@ -1,6 +1,6 @@
 //! A node's handle to its log storage.
 
-use std::{path::Path, sync::Arc};
+use std::{ops::Range, path::Path, sync::Arc};
 
 use tokio::sync::oneshot;
 
@@ -8,6 +8,7 @@ use super::{
     engine::{Change, LogEngine},
     error::{Failure, OpenError, WriteError},
     group::GroupLog,
+    record::Record,
     redb::Redb,
     state::GroupState,
     volatile::Volatile,
@@ -19,6 +20,9 @@ use crate::{
     rt::{self, watch},
     status::Latency,
 };
+
+/// The size from which [`Storage::read_next`] ends a batch, in bytes: 1 MiB.
+const BATCH: usize = 1 << 20;
 
 /// A shared handle to the logs of all groups of a node.
 #[derive(Clone, Debug)]
@@ -97,6 +101,25 @@ impl Storage {
     pub(crate) async fn state(&self, group: GroupId) -> Result<Option<GroupState>, Failure> {
         let engine = self.writer.engine().clone();
         rt::blocking(move || engine.state(group)).await
+    }
+
+    /// Reads a batch of stored entries from the start of `rest`, and shortens `rest`. Fences no handle.
+    pub(crate) async fn read_next(
+        &self,
+        group: GroupId,
+        rest: &mut Range<u64>,
+    ) -> Result<Option<Vec<Record>>, Failure> {
+        if rest.start >= rest.end {
+            return Ok(None);
+        }
+        let engine = self.writer.engine().clone();
+        let range = rest.clone();
+        let records = rt::blocking(move || engine.read(group, range, BATCH)).await?;
+        let Some(last) = records.last() else {
+            return Ok(None);
+        };
+        rest.start = last.id.index + 1;
+        Ok(Some(records))
     }
 
     /// The stored state of each log. Fences no handle.

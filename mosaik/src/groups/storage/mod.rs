@@ -24,6 +24,7 @@ mod engine;
 mod error;
 mod group;
 mod handle;
+pub(crate) mod kept;
 pub(crate) mod log_metadata;
 mod recent;
 mod record;

@@ -2,6 +2,7 @@
 
 pub(crate) mod control;
 mod disk;
+pub(crate) mod erasure;
 pub(crate) mod explanation;
 pub(crate) mod facts;
 pub(crate) mod member_task;

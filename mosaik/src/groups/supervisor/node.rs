@@ -17,7 +17,7 @@ use super::{
     unjoined::Unjoined,
 };
 use crate::{
-    compact::VecMap,
+    compact::{VecMap, VecSet},
     groups::{
         client::{
             group_inner::{CloseReason, GroupInner, Setup},
@@ -150,6 +150,8 @@ pub(crate) enum Side {
 pub(crate) struct State {
     pub(crate) joined: VecMap<GroupId, JoinedGroup>,
     pub(super) unjoined: Unjoined,
+    /// The groups of an unfinished erasure, which cannot be joined.
+    pub(crate) deleting: VecSet<GroupId>,
     /// Whether the program has joined a durable group.
     needs_disk: bool,
     /// Whether the task that opens the disk storage has been started.
@@ -197,7 +199,7 @@ impl JoinedGroup {
 impl State {
     pub(crate) fn on_durable_join(&mut self, group: GroupId) {
         self.needs_disk = true;
-        self.unjoined.on_join(group);
+        self.unjoined.forget(group);
     }
 }
 

@@ -109,6 +109,15 @@ pub(crate) async fn has_member(node: &Arc<Node>, group: GroupId) -> Result<bool,
 /// The caller must hold an export of the state, or a leader's word that this node is no member.
 pub(crate) async fn erase(node: &Arc<Node>, group: GroupId) -> Result<(), String> {
     node.peer_table.set_stopped(group, None);
+    erase_data(node, group).await?;
+    lock(&node.failed).remove(&(group, Side::Member));
+    node.placement.on_erase();
+    node.peer_table.set_sickness(group, None);
+    node.peer_table.own_writers().remove(&group);
+    Ok(())
+}
+
+pub(super) async fn erase_data(node: &Arc<Node>, group: GroupId) -> Result<(), String> {
     if let Some(storage) = open(node).await? {
         // A new incarnation keeps a later member from passing for the voter that had this log.
         let boot = rt::random_u64();
@@ -120,21 +129,13 @@ pub(crate) async fn erase(node: &Arc<Node>, group: GroupId) -> Result<(), String
         let removed = rt::blocking(move || remove_files(&snapshots, group)).await;
         removed.map_err(|error| error.to_string())?;
     }
-    lock(&node.failed).remove(&(group, Side::Member));
-    node.placement.on_erase();
-    node.peer_table.set_sickness(group, None);
-    node.peer_table.own_writers().remove(&group);
     Ok(())
 }
 
 fn remove_files(dir: &Path, group: GroupId) -> io::Result<()> {
     fs::create_dir_all(dir)?;
-    let prefix = format!("{group}.");
-    for path in fs::list(dir)? {
-        let name = path.file_name().unwrap_or_default();
-        if name.to_string_lossy().starts_with(&prefix) {
-            fs::remove(&path)?;
-        }
+    for path in fs::list_prefixed(dir, &format!("{group}."))? {
+        fs::remove(&path)?;
     }
     fs::sync_dir(dir)
 }
@@ -170,7 +171,7 @@ async fn list(node: &Arc<Node>) -> Result<Stored, String> {
 }
 
 /// Opens the storage, unless the directory holds no logs.
-async fn open(node: &Arc<Node>) -> Result<Option<Storage>, String> {
+pub(super) async fn open(node: &Arc<Node>) -> Result<Option<Storage>, String> {
     let Some(dir) = node.config.dir.clone() else {
         return Ok(None);
     };

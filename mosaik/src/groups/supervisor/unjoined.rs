@@ -6,7 +6,7 @@ use crate::{
     id::GroupId,
 };
 
-/// A node's knowledge of those groups. Only a joined group changes its log, so the disk is listed once.
+/// A node's knowledge of those groups. Only a join or a deletion changes a log, so the disk is listed once.
 #[derive(Clone, Debug)]
 pub(crate) enum Unjoined {
     /// The directory holds logs, which are not listed yet.
@@ -38,7 +38,8 @@ impl Unjoined {
         failure: None,
     };
 
-    pub(super) fn on_join(&mut self, group: GroupId) {
+    /// Leaves out a group that the program has joined, or that an operator has deleted.
+    pub(super) fn forget(&mut self, group: GroupId) {
         match self {
             Self::Unknown { joined, .. } => drop(joined.insert(group)),
             Self::Listed(groups) => drop(groups.remove(&group)),

@@ -15,7 +15,7 @@ use crate::{
         },
         layer::Membership,
     },
-    id::{MemberId, PeerId, Sentence},
+    id::{GroupId, MemberId, PeerId, Sentence, keyed},
     status::{
         Alert, Code, Group, Kind, Missing, Obstacle, Problem, Role, Severity, Subject, Voter,
         suggest, text::escaped,
@@ -29,7 +29,6 @@ const MAX_NAMED: usize = 8;
 /// A new member or client of a key has this long to come online and to find its voters, before that is a problem.
 const SETTLING: Duration = Duration::from_secs(3);
 const MEND_DISK: &str = "free or mend the disk, and the node rejoins by itself; replace the disk only if its groups work on other voters, or else keep its files and restore a backup";
-const JOIN_OR_LEAVE: &str = "start a program that joins it as a durable group; to give the log up, let that program `leave`";
 
 /// The groups of a node.
 #[derive(Debug, Default)]
@@ -201,21 +200,28 @@ impl Report {
             }
         };
         self.unlisted = node.marker.clone().map(Unlisted::Lost);
-        let problems = logs.into_iter().filter_map(|(id, log)| {
+        let problems = logs.iter().filter_map(|(&id, log)| {
             // A node without a charter holds no state of the group.
             let running: BTreeSet<_> = (node.catalog.iter())
                 .filter_map(|entry| entry.group(id)?.charter)
                 .collect();
-            let subject = Subject::new(Kind::Group, &log.name.unwrap_or_else(|| id.short()));
+            let subject = Subject::new(Kind::Group, &log.name.clone().unwrap_or_else(|| id.short()));
+            let name = log.name.as_deref().unwrap_or("NAME");
+            // A key goes only with its keyed group.
+            let name = match keyed::split(name) {
+                Some((family, _)) if logs.contains_key(&GroupId::from_name(&keyed::directory_name(family))) => family,
+                _ => name,
+            };
+            let remedy = format!("start a program that joins it as a durable group; to give the log up, let that program `leave`, or run {} once no node runs it", suggest("delete {}", &[name]));
             if running.is_empty() {
                 let cause = "its log is in the data directory, but no member runs with that log";
-                return Some(subject.fault(Code::LogUnjoined, cause, JOIN_OR_LEAVE));
+                return Some(subject.fault(Code::LogUnjoined, cause, &remedy));
             }
             // A recovery also changes the charter, so the log may just be old.
             let cause =
                 "its log is in the data directory, but the members run with another charter";
             let differs = log.charter.is_some_and(|it| !running.contains(&it));
-            differs.then(|| subject.risk(Code::LogUnjoined, cause, JOIN_OR_LEAVE))
+            differs.then(|| subject.risk(Code::LogUnjoined, cause, &remedy))
         });
         let (faults, risks): (Vec<_>, _) = problems.partition(|it| it.severity == Severity::Fault);
         self.problems

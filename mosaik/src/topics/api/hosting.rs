@@ -1,12 +1,15 @@
 //! Starts the tasks of a node that stores a topic.
 
-use std::sync::{Arc, Weak};
+use std::{
+    path::Path,
+    sync::{Arc, Weak},
+};
 
 use futures::{FutureExt as _, future::BoxFuture};
 
 use crate::{
     groups::{Group, GroupBuilder, Lead},
-    id::GroupKind,
+    id::{GroupKind, topic_folder},
     operator::Reach,
     topics::{
         client::access::Access,
@@ -16,13 +19,10 @@ use crate::{
     },
 };
 
-/// The folder in the data directory that has a folder for each topic.
-const FOLDER: &str = "topics";
-
 /// Starts no task if the member is refused, or has its tasks already.
 pub(super) fn join(mut builder: GroupBuilder<Log>, limits: Limits) -> Group<()> {
     builder.options.kind.0 = GroupKind::Topic;
-    let Some(folder) = builder.groups.data_dir().map(|dir| dir.join(FOLDER)) else {
+    let Some(data_dir) = builder.groups.data_dir().map(Path::to_path_buf) else {
         // The member is refused, and says why.
         return builder.join().without_state();
     };
@@ -32,11 +32,7 @@ pub(super) fn join(mut builder: GroupBuilder<Log>, limits: Limits) -> Group<()> 
         let group = builder.join();
         let caller = group.caller();
         let access = Access { reach, caller };
-        let readable = access
-            .topic()
-            .replace(|it: char| !it.is_ascii_alphanumeric(), "-");
-        let id = data_encoding::HEXLOWER.encode(&group.id().as_bytes()[..8]);
-        let dir = folder.join(format!("{readable}-{id}"));
+        let dir = data_dir.join(topic_folder(access.topic()));
         Keeper::new(group, access, dir, limits)
     });
     let group = keeper.group.without_state();
@@ -65,10 +61,11 @@ fn start(keeper: Arc<Keeper>, limits: Limits) {
             () = keeper.group.when().ended() => return,
             () = chores::find_files(&keeper) => {}
         }
-        let all: [fn(&Keeper) -> BoxFuture<'_, ()>; 5] = [
+        let all: [fn(&Keeper) -> BoxFuture<'_, ()>; 6] = [
             |it| chores::write_sealed(it).boxed(),
             |it| chores::sweep(it).boxed(),
             |it| chores::scrub(it).boxed(),
+            |it| chores::note_letters(it).boxed(),
             |it| repair::run(it).boxed(),
             |it| repair::inform_group(it).boxed(),
         ];

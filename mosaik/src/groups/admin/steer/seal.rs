@@ -86,7 +86,7 @@ async fn attempt(peer_table: &PeerTable, draining: &Draining<'_>) -> Answer {
         return Err(Failure::NotYet(format!(
             "its data directory shows that it may still vote in {}, and no leader with a quorum denies that; bring \
              the members back, and repeat the drain; it has retired from all other groups, so stop it if that data \
-             is abandoned",
+             is abandoned; `mosaik delete NAME` erases a group that no program declares any more",
             votes.join(", ")
         )));
     }

@@ -14,7 +14,7 @@ mod verify;
 
 pub(crate) use exchange::Informers;
 pub(crate) use pace::Turns;
-pub(crate) use review::{Review, ReviewParts, forget_past};
+pub(crate) use review::{Review, ReviewParts, forget_past, was_contradicted};
 pub(crate) use shared::{Comparison, Finding, RepairOrder};
 #[cfg(feature = "cli")]
 pub(crate) use verify::OTHER_STATE;

@@ -31,7 +31,7 @@ use crate::{
         },
         snapshot::format::Header,
         storage::{
-            GroupLog, Op,
+            GroupLog, GroupState, Op,
             log_metadata::{self, DIGESTS_KEY},
         },
     },
@@ -111,6 +111,18 @@ pub(crate) fn forget_past(
         stored_panics::write(snapshot.charter_id, panics)?,
         log_metadata::contradicts(None),
     ])
+}
+
+/// Whether the last replay of a stored log may have changed acknowledged results.
+pub(crate) fn was_contradicted(state: &GroupState) -> bool {
+    let has_other_digests = state.metadata.get(&DIGESTS_KEY).is_some_and(|bytes| {
+        match wire::decode_first::<(CharterId, Memory)>(bytes) {
+            Ok(((_, memory), _)) => memory.is_contradicted(),
+            // Unreadable digests do not rule a contradiction out.
+            Err(_) => true,
+        }
+    });
+    has_other_digests || log_metadata::contradicted(&state.metadata).is_some()
 }
 
 fn store(charter_id: CharterId, memory: &Memory) -> Op {

@@ -183,8 +183,9 @@ impl Memory {
             let next = self.successor(host, ours);
             // The log ties this writer to its types, so members with another base cannot announce their charter.
             if next.is_some() || (self.pinned_until <= rt::now() && has_readable_stranger) {
-                if next != Some(ours) {
-                    Box::pin(export(host, ours)).await?;
+                if next != Some(ours) && !Box::pin(export(host, ours)).await? {
+                    // The damage may spare most of the data, which no other node need have.
+                    host.parts().keep_log().await?;
                 }
                 self.stranded = None;
                 return Ok(Some(MemoryRequest::Join(next)));

@@ -38,6 +38,10 @@ pub(super) async fn settle(
         warn!(
             "the local copy of the group has types that this program cannot read, so this node waits for a copy from a member"
         );
+        // The voters may be gone, and an earlier program can still read this log.
+        if file::holds_values(log).await? {
+            parts.keep_log().await?;
+        }
     }
     // The file of a retired node already forbids a founding, and an operator can remove that file.
     let held = logged.or(noted_charter(log)).filter(|_| !is_retired);

@@ -652,7 +652,10 @@ impl Driver {
                     return Err(DriverExit::storage(CharterError::Unsaved));
                 }
                 // A failed disk has returned above, so an unsaved state is damaged, and no recovery can start from it.
-                // The operator has ordered its loss. A refusal would let this log block every new founding.
+                // A refusal would let this log block every new founding.
+                if !is_saved {
+                    self.host.parts().keep_log().await?;
+                }
             }
             self.host.forget().await?;
             self.rivals = Rivals::default();

@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use super::parts::DriverParts;
+use super::parts::{DriverExit, DriverParts};
 use crate::{
     groups::{
         proto::{fencing, founding::charter::CharterId},
@@ -17,6 +17,7 @@ use crate::{
             export_file::ExportHeader,
             image::{Image, ImageReader},
         },
+        storage::kept,
     },
     rt::{
         self,
@@ -30,6 +31,21 @@ const EXPORTS: &str = "exports";
 const MAX_NAME: usize = 64;
 
 impl DriverParts {
+    /// Keeps a copy of a log whose state cannot be exported. The caller must then erase the log.
+    pub(super) async fn keep_log(&self) -> Result<(), DriverExit> {
+        let Some(dir) = self.dir.as_deref().and_then(Path::parent) else {
+            return Ok(());
+        };
+        let kept = Box::pin(kept::keep(
+            &self.storage,
+            dir,
+            self.shared.id(),
+            &self.tasks,
+        ))
+        .await;
+        kept.map_err(|error| DriverExit::Storage(format!("the log cannot be copied: {error}")))
+    }
+
     /// Writes `image` to a new export file, and returns the path once the file is durable. Returns
     /// `None` if the group keeps nothing on disk.
     ///
@@ -79,9 +95,27 @@ impl DriverParts {
 
 /// The random part keeps a file from replacing an earlier file of the same version.
 fn file_name(header: &ExportHeader) -> String {
-    let safe = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
-    let name: String = header.group.chars().take(MAX_NAME).map(safe).collect();
+    let name = safe_name(&header.group);
     format!("{name}.{}.{:016x}.export", header.version, rt::random_u64())
+}
+
+fn safe_name(group: &str) -> String {
+    let safe = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
+    group.chars().take(MAX_NAME).map(safe).collect()
+}
+
+/// The files below the log directory `dir` that may belong to `group`, or to a group whose name begins with `prefix`.
+pub(crate) fn saved_states(
+    dir: &Path,
+    group: &str,
+    prefix: Option<&str>,
+) -> io::Result<Vec<PathBuf>> {
+    let dir = dir.join(EXPORTS);
+    let mut files = fs::list_prefixed(&dir, &format!("{}.", safe_name(group)))?;
+    if let Some(prefix) = prefix {
+        files.extend(fs::list_prefixed(&dir, &safe_name(prefix))?);
+    }
+    Ok(files)
 }
 
 /// Writes and syncs the file.

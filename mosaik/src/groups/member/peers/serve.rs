@@ -111,7 +111,7 @@ async fn stream(
         Header::EarlyValues { group, after } if let Some(member) = member(group) => {
             Box::pin(member.serve_early_values(after, halves)).await
         }
-        Header::Report { .. } | Header::Order { .. } | Header::Line { .. } => {
+        Header::Report { .. } | Header::Order { .. } | Header::Line { .. } | Header::Deletion => {
             operator(peer_table, conn.as_ref(), header, halves).await
         }
         Header::Operator { proof } if let Some(conn) = &conn => {

@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 
 use crate::{
     compact::VecMap,
-    groups::common::keys::GroupKeys,
+    groups::common::{hooks::Responder, keys::GroupKeys},
     id::{GroupId, PeerId},
     rt::{self, Instant, lock},
 };
@@ -42,6 +42,8 @@ struct State {
     /// Whether a shutdown has stopped a member, which then cannot retire.
     is_shut_down: bool,
     directory: Option<Weak<dyn DataDirectory>>,
+    /// Answers the operators that delete stored groups.
+    deleter: Option<Weak<dyn Responder>>,
 }
 
 /// Gives access to the logs on disk, which a higher layer owns.
@@ -84,6 +86,14 @@ pub(crate) struct ClientKey(GroupKeys);
 impl Writers {
     pub(crate) fn set_directory(&self, directory: Weak<dyn DataDirectory>) {
         lock(&self.0).directory = Some(directory);
+    }
+
+    pub(crate) fn set_deleter(&self, deleter: Weak<dyn Responder>) {
+        lock(&self.0).deleter = Some(deleter);
+    }
+
+    pub(crate) fn deleter(&self) -> Option<Arc<dyn Responder>> {
+        lock(&self.0).deleter.as_ref()?.upgrade()
     }
 
     /// The groups in which this node may vote according to its disk, whether or not the program has joined them.

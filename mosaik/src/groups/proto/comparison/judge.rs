@@ -91,6 +91,11 @@ impl Memory {
         }
     }
 
+    /// Whether the last run has contradicted the stored digests or the log.
+    pub(crate) fn is_contradicted(&self) -> bool {
+        self.interim.is_some()
+    }
+
     /// One past the last entry whose results a majority has confirmed.
     pub(crate) fn confirmed_end(&self) -> u64 {
         self.confirmed.map_or(0, |point| point.index + 1)

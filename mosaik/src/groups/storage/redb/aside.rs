@@ -25,6 +25,7 @@ use crate::{
 pub(crate) const SNAPSHOTS: &str = "snapshots";
 /// The marker that forbids founding. Its text is only for operators.
 pub(crate) const MARKER: &str = "groups.no-founding";
+const FOLDER_PREFIX: &str = "damaged-";
 const MOVING: &str = "groups.moving";
 /// The file in a folder of damaged logs that describes the damage.
 const REASON: &str = "reason.txt";
@@ -97,10 +98,15 @@ pub(crate) fn allow_founding(dir: &Path) -> io::Result<()> {
     }
 }
 
+/// The folders with damaged logs.
+pub(crate) fn folders(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    fs::list_prefixed(dir, FOLDER_PREFIX)
+}
+
 /// Returns the name of a folder that no move has used.
 fn unused_name(dir: &Path) -> io::Result<String> {
     for number in 1..=MAX_FOLDERS {
-        let name = format!("damaged-{number}");
+        let name = format!("{FOLDER_PREFIX}{number}");
         let mut is_used = false;
         for file in [REASON, DATABASE, WAL] {
             is_used |= fs::exists(&dir.join(&name).join(file))?;

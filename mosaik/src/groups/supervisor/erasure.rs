@@ -1,0 +1,313 @@
+//! Describes the stored logs that an operator wants to delete, and erases them.
+//!
+//! A synced marker lists the logs before anything goes. A start finishes that list before the program can join a group.
+
+use std::{
+    collections::BTreeSet,
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use anyhow::{Context as _, Error, Result, ensure};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+
+use super::{
+    node::{Node, Side},
+    stored,
+};
+use crate::{
+    compact::VecSet,
+    groups::{
+        member::{comparison::was_contradicted, driver::saved_states},
+        proto::founding::{charter::CharterId, message::Record},
+        raft::peers_of_membership,
+        snapshot::file::{Pointer, SnapshotFile},
+        storage::{
+            GroupState, Kind, LogId, Storage,
+            aside::{self, SNAPSHOTS},
+            kept::{self, KEPT},
+            log_metadata::{FOUNDING_KEY, NAME_KEY, SNAPSHOT_KEY, charter_id},
+        },
+    },
+    id::{GroupId, PeerId},
+    rt::{self, fs, lock},
+    wire,
+};
+
+/// Holds a BLAKE3 digest, and then an [`Erasure`].
+const MARKER: &str = "groups.deleting";
+
+/// The stored data of a group that does not run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoredLog {
+    pub(crate) name: String,
+    pub(crate) charter: Option<CharterId>,
+    pub(crate) last: Option<LogId>,
+    /// The voters and learners at the end of the log.
+    pub(crate) members: BTreeSet<PeerId>,
+    /// The folder that gets a copy, if the log may have data that the operator does not mean to lose.
+    pub(crate) copy: Option<String>,
+}
+
+/// One node's part of a deletion.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Erasure {
+    /// The group that the operator has named. It may have no log on this node.
+    pub(crate) name: String,
+    pub(crate) logs: Vec<StoredLog>,
+    /// A higher layer's folder, relative to the data directory.
+    pub(crate) folder: Option<PathBuf>,
+}
+
+impl Erasure {
+    fn groups(&self) -> VecSet<GroupId> {
+        let names = self.logs.iter().map(|log| &log.name).chain([&self.name]);
+        names.map(|name| GroupId::from_name(name)).collect()
+    }
+}
+
+/// Reaches the log directory of a node. Only one task may use it at a time.
+pub(crate) struct Eraser {
+    node: Arc<Node>,
+    dir: PathBuf,
+}
+
+impl Eraser {
+    pub(crate) fn of(node: &Arc<Node>) -> Option<Self> {
+        Some(Self {
+            dir: node.config.dir.clone()?,
+            node: node.clone(),
+        })
+    }
+
+    /// The file by which a higher layer says that a group's log needs no copy. It goes with the log.
+    pub(crate) fn disposable_note(&self, group: GroupId) -> PathBuf {
+        self.dir.join(SNAPSHOTS).join(format!("{group}.disposable"))
+    }
+
+    /// The names of all logs that have one.
+    pub(crate) async fn names(&self) -> Result<Vec<String>> {
+        let Some(storage) = self.storage().await? else {
+            return Ok(Vec::new());
+        };
+        let mut names = Vec::new();
+        for (_, state) in storage.states().await? {
+            let name = state.metadata.get(&NAME_KEY);
+            names.extend(name.map(|name| String::from_utf8_lossy(name).into_owned()));
+        }
+        Ok(names)
+    }
+
+    /// Changes nothing. With `needs_note`, the log is copied unless it has a [note](Self::disposable_note).
+    pub(crate) async fn describe(&self, name: &str, needs_note: bool) -> Result<Option<StoredLog>> {
+        let group = GroupId::from_name(name);
+        let Some(storage) = self.storage().await? else {
+            return Ok(None);
+        };
+        let Some(state) = storage.state(group).await? else {
+            return Ok(None);
+        };
+        let snapshots = self.dir.join(SNAPSHOTS);
+        let list = move || fs::list_prefixed(&snapshots, &format!("{group}."));
+        let files = rt::blocking(list).await?;
+        if state.last.is_none() && state.metadata.is_empty() && files.is_empty() {
+            return Ok(None);
+        }
+        let lacks_note = needs_note && !files.contains(&self.disposable_note(group));
+        let is_kept = state.last.is_some() && (lacks_note || was_contradicted(&state));
+        let members = self.members(&storage, group, &state).await?;
+        Ok(Some(StoredLog {
+            name: name.into(),
+            charter: charter_id(&state.metadata),
+            last: state.last,
+            members,
+            copy: is_kept.then(|| kept::folder(&self.dir, group, &state).display().to_string()),
+        }))
+    }
+
+    async fn members(
+        &self,
+        storage: &Storage,
+        group: GroupId,
+        state: &GroupState,
+    ) -> Result<BTreeSet<PeerId>> {
+        let mut latest = None;
+        let mut rest = state.first..state.next();
+        while let Some(records) = storage.read_next(group, &mut rest).await? {
+            let found = records
+                .iter()
+                .rfind(|record| record.kind == Kind::Membership);
+            latest = found.map(|record| record.payload.clone()).or(latest);
+        }
+        if latest.is_none()
+            && let Some(pointer) = state.metadata.get(&SNAPSHOT_KEY).cloned()
+        {
+            let snapshots = self.dir.join(SNAPSHOTS);
+            match rt::retry_blocking(move || saved_membership(&snapshots, group, &pointer)).await {
+                Ok(saved) => latest = Some(saved).filter(|saved| !saved.is_empty()),
+                // Damage must not make a group undeletable.
+                Err(error) => {
+                    warn!(%error, "a snapshot is damaged, so the founders count as members")
+                }
+            }
+        }
+        if let Some(latest) = latest {
+            return Ok(peers_of_membership(&latest)?);
+        }
+        let Some(record) = state.metadata.get(&FOUNDING_KEY) else {
+            return Ok(BTreeSet::new());
+        };
+        let charter = wire::decode::<Record>(record)?.established;
+        let founders = charter.into_iter().flat_map(|charter| charter.founders);
+        Ok(founders.map(|member| member.peer).collect())
+    }
+
+    /// The exports, damaged folders and earlier copies that no erasure takes. Includes the exports of all names with `prefix`.
+    pub(crate) async fn rescued(
+        &self,
+        logs: &[StoredLog],
+        name: String,
+        prefix: Option<String>,
+    ) -> io::Result<Vec<PathBuf>> {
+        let dir = self.dir.clone();
+        let groups = Vec::from_iter(logs.iter().map(|log| GroupId::from_name(&log.name)));
+        rt::blocking(move || {
+            let mut paths = saved_states(&dir, &name, prefix.as_deref())?;
+            paths.extend(aside::folders(&dir)?);
+            for group in groups {
+                paths.extend(fs::list_prefixed(&dir.join(KEPT), &group.short())?);
+            }
+            Ok(paths)
+        })
+        .await
+    }
+
+    /// Erases the logs, unless the program has joined one of them. Any earlier erasure must be finished.
+    pub(crate) async fn erase(&self, erasure: &Erasure) -> Result<()> {
+        let body = wire::encode(erasure)?;
+        self.reserve(erasure.groups())?;
+        let dir = self.dir.clone();
+        let bytes = [blake3::hash(&body).as_bytes(), &body[..]].concat();
+        let mark = move || {
+            fs::create_dir_all(&dir)?;
+            fs::store(&dir, &dir.join(MARKER), &bytes)
+        };
+        let marked = rt::blocking(mark).await;
+        // After a failure, the marker may exist or not. This step handles both cases.
+        let finished = self.finish().await;
+        marked?;
+        finished
+    }
+
+    /// Keeps the program from joining these groups.
+    fn reserve(&self, groups: VecSet<GroupId>) -> Result<()> {
+        let mut state = lock(&self.node.state);
+        for group in &groups {
+            let has_failed = lock(&self.node.failed).contains_key(&(*group, Side::Member));
+            ensure!(
+                !has_failed && !state.joined.contains_key(group),
+                "it runs the group"
+            );
+        }
+        state.deleting = groups;
+        Ok(())
+    }
+
+    /// Whether an erasure may have been interrupted. Blocks for one look at the directory.
+    pub(crate) fn may_be_unfinished(&self) -> bool {
+        !matches!(fs::exists(&self.dir.join(MARKER)), Ok(false))
+    }
+
+    /// Carries out the marker's erasure, if there is one. After a failure, its groups cannot be joined.
+    pub(crate) async fn finish(&self) -> Result<()> {
+        let dir = self.dir.clone();
+        if let Some(erasure) = rt::retry_blocking(move || read_marker(&dir)).await? {
+            lock(&self.node.state).deleting = erasure.groups();
+            self.carry_out(&erasure).await?;
+            let marker = self.dir.join(MARKER);
+            rt::blocking(move || fs::remove(&marker)).await?;
+        }
+        if !lock(&self.node.state).deleting.is_empty() {
+            // The marker must not return once the name is in use again.
+            self.sync().await?;
+            lock(&self.node.state).deleting = VecSet::new();
+        }
+        Ok(())
+    }
+
+    async fn carry_out(&self, erasure: &Erasure) -> Result<()> {
+        // A killed process may have left the marker without a sync.
+        self.sync().await?;
+        let mut to_copy = Vec::new();
+        for log in &erasure.logs {
+            let group = GroupId::from_name(&log.name);
+            let storage = self.storage().await?.context("the logs are missing")?;
+            let state = storage.state(group).await?;
+            let Some(state) = state.filter(|state| state.last.is_some()) else {
+                continue;
+            };
+            // An earlier version ignores the marker, and may have acknowledged commands since.
+            if state.last != log.last || charter_id(&state.metadata) != log.charter {
+                warn!(
+                    group = log.name,
+                    "the group has run since its deletion began, so it stays"
+                );
+                return Ok(());
+            }
+            to_copy.extend(log.copy.is_some().then_some((storage, group)));
+        }
+        // An operator has ordered the loss of exactly these logs. The folder goes first, which makes room for the copies.
+        if let Some(folder) = &erasure.folder {
+            let folder = self.dir.with_file_name(folder);
+            rt::blocking(move || fs::remove_folder(&folder)).await?;
+        }
+        for (storage, group) in to_copy {
+            kept::keep(&storage, &self.dir, group, &self.node.tasks).await?;
+        }
+        for log in &erasure.logs {
+            let group = GroupId::from_name(&log.name);
+            stored::erase_data(&self.node, group)
+                .await
+                .map_err(Error::msg)?;
+            lock(&self.node.state).unjoined.forget(group);
+        }
+        warn!(group = erasure.name, "the group is deleted");
+        Ok(())
+    }
+
+    async fn storage(&self) -> Result<Option<Storage>> {
+        stored::open(&self.node).await.map_err(Error::msg)
+    }
+
+    async fn sync(&self) -> io::Result<()> {
+        let dir = self.dir.clone();
+        rt::blocking(move || fs::sync_dir(&dir)).await
+    }
+}
+
+fn saved_membership(snapshots: &Path, group: GroupId, pointer: &[u8]) -> io::Result<Bytes> {
+    let pointer = Pointer::decode(pointer).map_err(io::Error::other)?;
+    let path = pointer.path(snapshots, group);
+    // No task sweeps this list of stale files, so the file stays.
+    let (header, _) = SnapshotFile::open(path, &pointer, &Arc::default())?;
+    Ok(header.membership)
+}
+
+fn read_marker(dir: &Path) -> io::Result<Option<Erasure>> {
+    let path = dir.join(MARKER);
+    if !fs::exists(&path)? {
+        return Ok(None);
+    }
+    match fs::read(&path)?.split_first_chunk::<32>() {
+        Some((digest, body)) if blake3::hash(body) == *digest => {
+            wire::decode(body).map(Some).map_err(io::Error::other)
+        }
+        _ => Err(io::Error::other(format!(
+            "{} is damaged; remove it",
+            path.display()
+        ))),
+    }
+}
