@@ -6,6 +6,7 @@ mod calls;
 mod charters;
 mod contradiction;
 mod data;
+mod deleting;
 mod dht;
 mod differences;
 mod encodings;
@@ -301,6 +302,7 @@ fn help_has_examples_and_exit_codes() {
         &["call"],
         &["follow"],
         &["drain"],
+        &["delete"],
         &["backup"],
         &["restore"],
         &["verify"],

@@ -1,5 +1,6 @@
 //! The handles of a node, and the members and tasks that a node starts.
 
+mod deletion;
 mod handles;
 mod per_request;
 mod sessions;

@@ -1,6 +1,6 @@
 //! Writers that are neither voters nor learners, and lose all members.
 
-use mosaik::groups::Export;
+use mosaik::{groups::Export, sim::Damage};
 use mosaik_tests::{Observed, machines::Counter};
 
 use super::{Writers, secs, with_writers};
@@ -44,6 +44,13 @@ fn exports(it: &Writers, at: usize) -> Vec<u64> {
                 .value()
         })
         .collect()
+}
+
+/// Whether a host has the copy of a log, with a file of this type.
+fn has_kept(it: &Writers, at: usize, extension: &str) -> bool {
+    it.hosts[at].disk().files().iter().any(|file| {
+        file.iter().any(|part| part == "kept") && file.extension() == Some(extension.as_ref())
+    })
 }
 
 #[test]
@@ -293,6 +300,28 @@ fn spare_writer_with_unreadable_log_keeps_running_and_remembers() {
             group.explain().to_string().contains("has held charter")
         })
         .await;
+        assert!(has_kept(it, spare, "redb"));
+    });
+}
+
+#[test]
+#[ignore = "heavy"]
+fn spare_writer_keeps_a_damaged_log_before_it_joins_another_charter() {
+    with_writers(4, 8, async |it: &mut Writers| {
+        let ([spare, ..], members) = crowd(it).await;
+        // An orderly stop leaves a snapshot.
+        it.network(spare).shutdown().await;
+        it.kill(0..8).await;
+        let disk = it.hosts[spare].disk();
+        let mut files = disk.files().into_iter();
+        let snapshot = files.find(|file| file.extension() == Some("snapshot".as_ref()));
+        disk.damage(snapshot.unwrap(), Damage::FlipBit);
+        members.iter().for_each(|at| it.hosts[*at].disk().wipe());
+        it.start(members.into_iter().take(3)).await;
+        it.online(60).await;
+        it.start([spare]).await;
+        it.online(120).await;
+        assert!(has_kept(it, spare, "redb") && has_kept(it, spare, "snapshot"));
     });
 }
 

@@ -1,0 +1,116 @@
+//! `mosaik delete`.
+
+use std::fs;
+
+use mosaik::{Network, streams::Job};
+use mosaik_tests::{machines::Counter, until, within};
+
+use crate::{site::Site, terminal::World};
+
+const SECRET: &str = "sesame";
+
+#[mosaik::stream(name = "chores", retain = "1d")]
+struct Chore {
+    number: u32,
+}
+
+async fn start(site: &mut Site, name: &str) -> Network {
+    let builder = site.builder().data_dir(site.path(name)).name(name);
+    site.add_node(builder.operator_secret(SECRET)).await
+}
+
+async fn stop_all(site: &mut Site) {
+    within(futures::future::join_all(
+        site.nodes.iter().map(Network::shutdown),
+    ))
+    .await;
+    site.nodes.clear();
+}
+
+/// Checks the exit code and a part of the output, and returns the output.
+#[track_caller]
+fn check(site: &Site, args: &[&str], code: i32, part: &str) -> String {
+    let mut command = site.command(&[args, &["--operator-secret", SECRET]].concat());
+    let output = [command.out.rest(), command.err.rest()].concat().join("\n");
+    assert!(command.code() == code && output.contains(part), "{output}");
+    output
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn deletion_makes_status_backup_and_drain_clean() {
+    let mut site = Site::new(World::new("deleting"));
+    let gateway = site.add_node(site.builder()).await;
+    let nodes = [
+        start(&mut site, "stays").await,
+        start(&mut site, "lost").await,
+    ];
+    let join = |node: &Network| node.groups().builder::<Counter>("old").founders(2).join();
+    for member in nodes.each_ref().map(join) {
+        within(member.execute(1)).await.unwrap();
+    }
+    within(gateway.groups().join::<Counter>("other").execute(1))
+        .await
+        .unwrap();
+    check(&site, &["delete", "old", "--yes"], 1, "still runs it");
+    check(&site, &["backup", &site.path("before")], 0, "old");
+    site.nodes.remove(0);
+    stop_all(&mut site).await;
+    site.nodes.push(gateway);
+    start(&mut site, "stays").await;
+
+    let backup = ["backup", &site.path("after"), "--timeout", "2s"];
+    check(&site, &backup, 1, "`mosaik delete NAME`");
+    check(&site, &["status"], 1, "`mosaik delete old`");
+    check(&site, &["delete", "old", "--yes"], 1, "`--without NODE`");
+    check(
+        &site,
+        &["delete", "old", "--without", "lost"],
+        1,
+        "unsent messages",
+    );
+    check(
+        &site,
+        &["delete", "old", "--without", "lost", "--yes"],
+        0,
+        "erase  old, charter",
+    );
+    assert!(!check(&site, &["status"], 0, "other").contains("`old`"));
+    check(&site, &backup[..2], 0, "other");
+    check(&site, &["drain", "stays"], 0, "may be stopped");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn dead_letters_outlast_the_deletion() {
+    let has_letters = |node: &Network| node.health().to_string().contains("dead letter");
+    let mut site = Site::new(World::new("kept letters"));
+    let node = start(&mut site, "store").await;
+    Chore::topic_builder(&node).join();
+    within(Chore::producer(&node).send(Chore { number: 7 }))
+        .await
+        .unwrap();
+    let mut worker = Chore::consumer_builder(&node).share("all").build();
+    Job::control(&within(worker.recv()).await.unwrap()).never_retry("too hard");
+    until(|| has_letters(&node)).await;
+    stop_all(&mut site).await;
+
+    let node = start(&mut site, "store").await;
+    let plan = within(node.plan_deletion("chores", &[])).await.unwrap();
+    let (_, copy) = &plan.kept[0];
+    check(
+        &site,
+        &["delete", "chores", "--yes"],
+        0,
+        &format!("keep   {}", copy.display()),
+    );
+    stop_all(&mut site).await;
+
+    let logs = site.path("store/groups");
+    fs::rename(copy, site.path("copy")).unwrap();
+    fs::remove_dir_all(&logs).unwrap();
+    fs::rename(site.path("copy"), &logs).unwrap();
+    let node = start(&mut site, "store").await;
+    Chore::topic_builder(&node).join();
+    until(|| has_letters(&node)).await;
+}
