@@ -8,6 +8,8 @@ use super::{health::Problem, outbox::OutboxStatus, topic::TopicStatus};
 pub(crate) struct LayerStatus {
     pub(crate) topic: Option<TopicStatus>,
     pub(crate) outboxes: Vec<OutboxStatus>,
+    /// The last entry that `outboxes` certainly covers.
+    pub(crate) reported: Option<u64>,
     pub(crate) problems: Vec<Problem>,
 }
 

@@ -4,6 +4,7 @@ use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
     sync::Arc,
+    time::Duration,
 };
 
 use anyhow::{Result, ensure};
@@ -13,8 +14,10 @@ use tokio::sync::{Mutex, oneshot};
 
 use super::proto::{Answer, Holding, Request};
 use crate::{
+    compact::VecMap,
     groups::{
         Groups,
+        facts::GroupFacts,
         layer::{Eraser, Erasure, Responder, StoredLog},
     },
     id::{TOPIC_PREFIX, keyed, topic_folder},
@@ -22,6 +25,11 @@ use crate::{
     rt::{self, fs, lock},
     wire::{self, EncodeError},
 };
+
+/// How long a leader may take to report on its outboxes.
+const REPORT_TIME: Duration = Duration::from_secs(2);
+/// The interval at which those reports are read meanwhile.
+const REPORT_CHECK: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
 pub(crate) struct Deleter {
@@ -115,12 +123,13 @@ impl Deleter {
 
     async fn inspect(&self, group: &str) -> Result<Holding> {
         let groups = self.groups();
+        let senders = senders(groups, group).await;
         let has_seen = lock(&self.insight.sightings).has(group);
         let mut holding = Holding {
             runs: groups.has_member(group),
             has_secret: groups.has_operator_secret(),
             has_seen,
-            senders: senders(groups, group),
+            senders,
             ..Holding::default()
         };
         if !holding.runs
@@ -186,12 +195,25 @@ fn folder(group: &str) -> Option<PathBuf> {
     }
 }
 
-fn senders(groups: &Groups, group: &str) -> Vec<(String, Option<bool>)> {
+/// Waits for reports that cover all messages which are queued by now.
+async fn senders(groups: &Groups, group: &str) -> Vec<(String, Option<bool>)> {
+    let mut applied = VecMap::new();
+    for member in groups.joined_or_failed() {
+        applied.insert(member.id(), member.progress().get());
+    }
+    let is_stale = |member: &GroupFacts| {
+        let wanted = applied.get(&member.id).copied().flatten();
+        !member.layers.outboxes.is_empty() && member.layers.reported < wanted
+    };
+    let began = rt::now();
+    while groups.facts().joined.iter().any(is_stale) && began.elapsed() < REPORT_TIME {
+        rt::sleep(REPORT_CHECK).await;
+    }
     let receiver = keyed::family_of_directory(group).unwrap_or(group);
     let mut senders = Vec::new();
     for member in groups.facts().joined {
         let outboxes = &member.layers.outboxes;
-        if !outboxes.is_empty() {
+        if !outboxes.is_empty() && !is_stale(&member) {
             let mut links = outboxes
                 .iter()
                 .filter(|link| link.to.as_deref() == Some(receiver));

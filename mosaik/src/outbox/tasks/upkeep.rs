@@ -40,10 +40,11 @@ pub(super) async fn run(turn: &Turn) {
     let (mut board, mut leases) = (turn.board.subscribe(), VecMap::new());
     loop {
         let (applied, troubles) = (turn.next_entry(), board.borrow_and_update().clone());
+        let reported = turn.group.joined().shared.progress().get();
         let report = turn
             .until(|state| Some(Report::of(turn, state, &receivers, &troubles)))
             .await;
-        *lock(&published.0) = (report.outboxes.clone(), report.problems.clone());
+        *lock(&published.0) = (report.outboxes.clone(), report.problems.clone(), reported);
         // A lease runs from the time at which this leader has first seen it.
         leases.retain(|lease, _| report.leases.contains(lease));
         let mut orders = Vec::from_iter(report.new_refusal.clone().map(Order::Refuse));
@@ -68,14 +69,15 @@ pub(super) async fn run(turn: &Turn) {
     }
 }
 
-/// The latest outboxes and their problems. The end of the turn drops them from the status.
+/// The latest outboxes, their problems and their entry. The end of the turn drops them from the status.
 #[derive(Default)]
-struct Published(Mutex<(Vec<OutboxStatus>, Vec<Problem>)>);
+struct Published(Mutex<(Vec<OutboxStatus>, Vec<Problem>, Option<u64>)>);
 
 impl Reporter for Published {
     fn report(&self, status: &mut LayerStatus) {
-        let (outboxes, problems) = lock(&self.0).clone();
+        let (outboxes, problems, reported) = lock(&self.0).clone();
         status.outboxes = outboxes;
+        status.reported = reported;
         status.problems.extend(problems);
     }
 }
