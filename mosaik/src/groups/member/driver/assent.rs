@@ -66,8 +66,9 @@ impl Canvass {
     pub(super) fn update(&mut self, host: &Host, base: &BaseSchema, memory: &Memory) {
         let (member, founders) = (host.member(), host.resolved().founders);
         (self.waits, self.knows_holder) = (None, false);
-        // Beside writers that declare several founders, a single founder would found a second charter unasked.
-        self.is_needed = self.is_needed || founders > 1 || member.has_met_several_founders();
+        // Beside writers that declare several founders or remember a charter, a single founder would found a second charter unasked.
+        self.is_needed =
+            self.is_needed || founders > 1 || host.remembers() || member.has_met_assent();
         if !self.is_needed || host.shared().seat().is_some() {
             return skip(host);
         }

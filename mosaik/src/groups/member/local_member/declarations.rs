@@ -38,9 +38,13 @@ impl LocalMember {
         }
     }
 
-    /// Whether this member has met a writer that declares several founders.
-    pub(crate) fn has_met_several_founders(&self) -> bool {
-        self.core().declared.values().any(|it| it.founders > 1)
+    /// Whether this member has met a writer that declares several founders, or is tied to a charter by assent.
+    pub(crate) fn has_met_assent(&self) -> bool {
+        let core = self.core();
+        let sessions = core.peer_sessions.values();
+        let mut stances = sessions.filter_map(|it| core.stance_in(it));
+        core.declared.values().any(|it| it.founders > 1)
+            || stances.any(|it| it.ballot.tie.is_some())
     }
 
     /// The free writers with which this member cannot found, because their options differ.

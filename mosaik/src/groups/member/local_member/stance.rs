@@ -270,7 +270,7 @@ impl LocalMember {
 }
 
 impl MemberState {
-    fn stance_in(&self, session: &PeerSession) -> Option<&Arc<Stance>> {
+    pub(super) fn stance_in(&self, session: &PeerSession) -> Option<&Arc<Stance>> {
         let (connection, stance) = self.stances.get(&session.member.peer)?;
         let is_current = *connection == session.conn.connection.stable_id()
             && stance.boot == session.member.boot;
