@@ -218,3 +218,88 @@ pub(crate) fn differences(nodes: &VecMap<PeerId, Arc<Declaration>>) -> Vec<Diffe
         .map(|(option, values)| Difference { option, values })
         .collect()
 }
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    pub(crate) fn declaration(options: &membership::Options) -> Declaration {
+        Declaration {
+            founders: options.founders,
+            voters: options.voters,
+            evict_after: options.evict_after,
+            recover_after: None,
+            timing: None,
+            durable: options.durable,
+            generation: None,
+            tickets: Vec::new(),
+            member_tickets: Vec::new(),
+        }
+    }
+
+    /// The knowledge of the first voter. `set` gives each known voter its value.
+    fn group<T: Copy>(values: &[Option<T>], set: fn(&mut Declaration, T)) -> Declarations {
+        let declare = |value| {
+            let mut declaration = declaration(&membership::Options::default());
+            set(&mut declaration, value);
+            Arc::new(declaration)
+        };
+        let voters = (0..).zip(values).map(|(number, value)| {
+            let peer = PeerId::from_bytes([number; 32]);
+            (MemberId { peer, boot: 1 }, value.map(declare))
+        });
+        Declarations {
+            own: declare(values[0].unwrap()),
+            voters: voters.collect(),
+        }
+    }
+
+    #[test]
+    fn liberties_need_all_voters() {
+        for (other, expected) in [(Some(1), true), (Some(3), false), (None, false)] {
+            let group = group(&[Some(1), other], |it, count| it.founders = count);
+            assert_eq!(group.is_development(), expected);
+            assert_eq!(group.recovery_options(false).founders == 1, expected);
+        }
+        let longer = Some(MINUTE * 2);
+        for (other, expected) in [(Some(longer), longer), (Some(None), None), (None, None)] {
+            let group = group(&[Some(Some(MINUTE)), other], |it, time| {
+                it.recover_after = time
+            });
+            assert_eq!(group.recover_after(), expected);
+            assert_ne!(group.recovery_options(false).founders, 1);
+        }
+    }
+
+    #[test]
+    fn size_moves_as_far_as_all_want() {
+        for (own, other, size, expected) in [
+            (3, Some(3), 5, 3),
+            (3, Some(5), 5, 5),
+            (5, Some(3), 3, 3),
+            (7, Some(5), 3, 5),
+            (1, None, 3, 3),
+        ] {
+            let group = group(&[Some(own), other], |it, count| it.voters = count);
+            assert_eq!(group.plan_options(size).target(), expected, "{group:?}");
+        }
+    }
+
+    #[test]
+    fn timing_is_the_most_patient() {
+        let [charter, slower] = [1, 2].map(|it| Timing::measured([Duration::from_secs(it)]));
+        let fast = Timing::default();
+        for (other, is_measured, expected) in [
+            (Some(None), true, None),
+            (Some(None), false, Some(fast)),
+            (None, false, Some(charter)),
+            (Some(Some(fast)), true, Some(charter)),
+            (Some(Some(slower)), true, Some(slower)),
+        ] {
+            let group = group(&[Some(None), other], |it, timing| it.timing = timing);
+            assert_eq!(group.timing(charter, is_measured), expected, "{group:?}");
+        }
+    }
+}

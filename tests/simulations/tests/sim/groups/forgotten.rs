@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use mosaik::{
-    groups::{Durability, GroupBuilder},
+    groups::GroupBuilder,
     sim::{Host, World},
 };
 use mosaik_tests::{machines::Counter, within};
@@ -196,39 +196,6 @@ fn yielded_disk_recovers_only_on_request() {
         assert_eq!(old.charter().await, charter);
         old.recover().await;
         assert_eq!(old.execute(1).await.unwrap(), 11);
-    });
-}
-
-#[test]
-#[ignore = "long"]
-fn newcomer_skips_charter_with_other_options() {
-    let world = World::new(10);
-    world.run(async {
-        let hosts = world.make_hosts(7);
-        let mut old = Vec::new();
-        for host in &hosts[..3] {
-            let on_disk = builder(&world, host).data_dir("data");
-            let take_part = |options: GroupBuilder<Counter>| {
-                let options = options.founders(3).durable(Durability::Required);
-                options.voters(3).join()
-            };
-            old.push(Member::with(host, on_disk, take_part).await);
-        }
-        within(old[0].group.when().online()).await;
-        old[0].execute(90).await.unwrap();
-        shut_down(&old).await;
-        let _serving = installed(&world, &hosts[3..6], None).await;
-        for (host, old) in hosts.iter().zip(&mut old[..2]) {
-            *old = Member::join(&world, host, None).await;
-        }
-        within(old[0].group.when().online()).await;
-        // The newcomer discovers the old charter first.
-        world.partition(&hosts[3..6], &hosts[6..]);
-        let newcomer = Member::join(&world, &hosts[6], None).await;
-        newcomer.explained(&world, "refused").await;
-        world.heal_all();
-        within(newcomer.group.when().online()).await;
-        assert_eq!(newcomer.value().await, 10);
     });
 }
 

@@ -3,6 +3,7 @@
 mod campaign;
 mod deployment;
 mod directory;
+mod edits;
 mod engines;
 mod founding;
 mod hosts;

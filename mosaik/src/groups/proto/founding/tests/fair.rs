@@ -1,7 +1,7 @@
 //! Checks that a model state leads to an established charter if no further faults occur.
 //!
 //! The rest of the run is simulated with the protocol's own timers. Messages in flight are lost,
-//! all machines are up, and every pair reconnects.
+//! all machines are up, and every pair reconnects. A deployment reaches all machines.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -13,7 +13,7 @@ use super::{
         verdict::Claim,
     },
     charter_id, fired,
-    model::State,
+    model::{Plan, State},
 };
 use crate::{compact::VecMap, id::MemberId};
 
@@ -41,7 +41,7 @@ struct Run {
 }
 
 /// Whether some machine knows an established charter in `state` or later in the run.
-pub(super) fn establishes(state: &State) -> bool {
+pub(super) fn establishes(plan: &Plan, state: &State) -> bool {
     let machines = 0..state.nodes.len();
     let mut run = Run {
         nodes: state.nodes.iter().map(|n| n.founding.clone()).collect(),
@@ -53,6 +53,7 @@ pub(super) fn establishes(state: &State) -> bool {
         now: Duration::ZERO,
     };
     for at in machines.clone() {
+        plan.deploy(&mut run.nodes[at].config);
         let node = &state.nodes[at];
         for charter in state
             .charters

@@ -61,6 +61,24 @@ fn three_founders_with_restart_are_never_stuck() {
 }
 
 #[test]
+#[ignore = "long"]
+fn founding_survives_an_edit_of_founders() {
+    for (founders, edit, charters, durable) in [(2, 3, 1, true), (2, 3, 2, false), (3, 2, 1, false)]
+    {
+        let plan = Plan {
+            edit: Some(edit),
+            charters,
+            durable,
+            restarts: 1,
+            announce: false,
+            live: true,
+            ..Plan::new(founders, 3)
+        };
+        check(&format!("{plan:?}"), plan);
+    }
+}
+
+#[test]
 #[ignore = "minutes in release"]
 fn longest_large_models_are_never_stuck() {
     let plan = Plan {

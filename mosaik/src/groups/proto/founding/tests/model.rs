@@ -22,9 +22,9 @@ use stateright::{Model, Property};
 use super::{
     super::{
         Founding,
-        charter::{Charter, CharterId},
+        charter::{Charter, CharterId, Digest},
         machine::Gathering,
-        message::{Input, Message, Output, Record, Timer},
+        message::{Config, Input, Message, Output, Record, Timer},
         verdict::Claim,
     },
     charter_id, config, fair, fired, member,
@@ -36,6 +36,8 @@ use crate::id::MemberId;
 pub(super) struct Plan {
     /// Number of founders of a charter.
     pub(super) founders: usize,
+    /// The number of founders that a machine declares after a restart, if a deployment edits it.
+    pub(super) edit: Option<usize>,
     /// Number of machines. All are initially up and connected.
     pub(super) machines: usize,
     /// Whether state is on disk, so that a restart keeps the incarnation.
@@ -64,6 +66,7 @@ impl Plan {
     pub(super) const fn new(founders: usize, machines: usize) -> Self {
         Self {
             founders,
+            edit: None,
             machines,
             durable: false,
             restarts: 0,
@@ -317,9 +320,22 @@ impl State {
 }
 
 impl Plan {
-    fn boot(&self, me: MemberId, disk: Record) -> (Node, Vec<Output>) {
+    /// Applies the deployment's edit, if there is one.
+    pub(super) fn deploy(&self, config: &mut Config) {
+        if let Some(founders) = self.edit {
+            config.founders = founders;
+            config.terms.options = Digest([1; 32]);
+        }
+    }
+
+    /// Starts a machine. `disk` is `None` at its first start.
+    fn boot(&self, me: MemberId, disk: Option<Record>) -> (Node, Vec<Output>) {
         let mut out = Vec::new();
-        let config = config(me, self.founders, self.durable);
+        let mut config = config(me, self.founders, self.durable);
+        if disk.is_some() {
+            self.deploy(&mut config);
+        }
+        let disk = disk.unwrap_or_default();
         let founding = Founding::restore(config, [], disk.clone(), &mut out);
         let node = Node {
             founding,
@@ -446,7 +462,8 @@ impl Plan {
             let peers = node.founding.peers.keys();
             let connected = peers.fold(0, |set, peer| set | 1u8 << peer.as_bytes()[0]);
             let sets = (0..=connected).filter(|set| set & !connected == 0);
-            let sets = sets.filter(|set| set.count_ones() as usize == self.founders - 1);
+            let sets =
+                sets.filter(|set| set.count_ones() as usize == node.founding.config.founders - 1);
             actions.extend(sets.map(|set| Action::Propose(at, set)));
         }
     }
@@ -462,7 +479,7 @@ impl Plan {
             me.boot += 1;
             state.network.retain(|(_, to, _)| usize::from(*to) != at);
         }
-        let (mut node, out) = self.boot(me, disk);
+        let (mut node, out) = self.boot(me, Some(disk));
         if self.durable {
             node.runs = old.runs;
             node.holds = old.holds;
@@ -610,7 +627,7 @@ impl Model for Plan {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        let boot = |machine| Cached::new(self.boot(member(machine, 0), Record::default()).0);
+        let boot = |machine| Cached::new(self.boot(member(machine, 0), None).0);
         let mut state = State {
             nodes: (0..self.machines).map(boot).collect(),
             network: BTreeSet::new(),
@@ -624,7 +641,7 @@ impl Model for Plan {
         // A start without connections would reach the same state, because no message precedes a
         // connection.
         for machine in 0..self.machines {
-            let (_, out) = self.boot(member(machine, 0), Record::default());
+            let (_, out) = self.boot(member(machine, 0), None);
             let node = Node::clone(&state.nodes[machine]);
             self.execute(&mut state, machine, node, out);
         }
@@ -692,7 +709,7 @@ impl Model for Plan {
             Property::<Self>::sometimes("a charter", |_, state| !state.established.is_empty()),
         ];
         if self.live {
-            let live = |_: &Self, state: &State| fair::establishes(state);
+            let live = |plan: &Self, state: &State| fair::establishes(plan, state);
             properties.push(Property::<Self>::always("never stuck", live));
         }
         properties

@@ -8,12 +8,18 @@
 //! leader. Time advances in steps of silence, and a crash goes unnoticed until time passes. There
 //! is one new command that some members lack, and it is used once all voters support it.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::{
+    hash::{DefaultHasher, Hash, Hasher},
+    sync::Arc,
+};
 
 use stateright::{Checker, Model, Property};
 
 use super::*;
-use crate::compact::VecMap;
+use crate::{
+    compact::VecMap,
+    groups::proto::declaration::{Declarations, tests::declaration},
+};
 
 /// A member's silence in seconds, indexed by the number of time steps.
 const SILENCE: [u64; 4] = [0, 5, 30, 60];
@@ -60,6 +66,8 @@ struct State {
     evicted: bool,
     /// Whether the new command was used.
     used: bool,
+    /// The number of peers that a deployment has reached, in the order of their ids.
+    edited: u8,
     crashes: u8,
     departures: u8,
     cuts: u8,
@@ -80,6 +88,8 @@ enum Action {
     Commit,
     /// Uses the new command, which members of the earlier version lack.
     Use,
+    /// Gives the next peer the edited options.
+    Edit,
     /// Time passes.
     Age,
 }
@@ -90,6 +100,8 @@ struct Group {
     peers: u8,
     voters: u8,
     options: Options,
+    /// The options that a deployment brings. It can stop at any peer.
+    edit: Option<Options>,
     crashes: u8,
     departures: u8,
     cuts: u8,
@@ -108,6 +120,7 @@ fn group(peers: u8, voters: u8, crashes: u8, departures: u8, cuts: u8) -> Group 
         peers,
         voters,
         options,
+        edit: None,
         crashes,
         departures,
         cuts,
@@ -125,6 +138,39 @@ impl Group {
     fn founders(mut self, founders: usize) -> Self {
         self.options.founders = founders;
         self
+    }
+
+    /// Lets a deployment change `voters`, and double `evict_after`.
+    fn edit(mut self, from: usize, to: usize) -> Self {
+        self.options.voters = from;
+        self.edit = Some(Options {
+            voters: to,
+            evict_after: self.options.evict_after * 2,
+            ..self.options.clone()
+        });
+        self
+    }
+
+    fn declared(&self, state: &State, member: &MemberId) -> &Options {
+        let is_edited = (1..=state.edited).any(|it| n(it).peer == member.peer);
+        self.edit
+            .as_ref()
+            .filter(|_| is_edited)
+            .unwrap_or(&self.options)
+    }
+
+    /// The options that the leader derives from the voters' declarations.
+    fn plan_options(&self, state: &State, leader: &MemberId) -> Options {
+        if self.edit.is_none() {
+            return self.options.clone();
+        }
+        let declare = |member| Arc::new(declaration(self.declared(state, member)));
+        let voters = state.membership.configs().flatten();
+        let declarations = Declarations {
+            own: declare(leader),
+            voters: voters.map(|it| (*it, Some(declare(it)))).collect(),
+        };
+        declarations.plan_options(state.membership.voters.len())
     }
 
     fn zones(mut self, zones: &'static str) -> Self {
@@ -180,7 +226,7 @@ impl Group {
                 .collect(),
             membership: state.membership.clone(),
             last_eviction: state.evicted.then_some(1_000_000),
-            options: self.options.clone(),
+            options: self.plan_options(state, &leader),
             ..view(&[1], &[])
         };
         Some(view.zones(self.zones))
@@ -330,6 +376,7 @@ impl Model for Group {
             pending: None,
             evicted: false,
             used: false,
+            edited: 0,
             crashes: self.crashes,
             departures: self.departures,
             cuts: self.cuts,
@@ -338,6 +385,9 @@ impl Model for Group {
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
         benign(state, actions);
+        if self.edit.is_some() && state.edited < self.peers {
+            actions.push(Action::Edit);
+        }
         if !self.old.is_empty() && !state.used && state.confirmed() && self.may_use(state) {
             actions.push(Action::Use);
         }
@@ -403,6 +453,7 @@ impl Model for Group {
                 state.pending = None;
             }
             Action::Use => state.used = true,
+            Action::Edit => state.edited += 1,
             Action::Age => {
                 state.evicted = false;
                 for node in state.nodes.values_mut() {
@@ -432,6 +483,7 @@ impl Model for Group {
                         .plan(state)
                         .is_some_and(|it| matches!(it.step, Step::Swap { .. }))
             }),
+            Property::always("no edit overrules a voter", respects_declarations),
             Property::always("each peer has at most one vote", one_vote_per_peer),
             Property::always(
                 "voters support all used commands",
@@ -523,6 +575,29 @@ fn keeps_quorum(group: &Group, state: &State) -> bool {
     excused || !quorum(&state.membership, &counted).reached() || quorum(&after, &up).reached()
 }
 
+/// The group grows, and dismisses a live voter, only as far as all voters want. It replaces no voter sooner than any wants.
+fn respects_declarations(group: &Group, state: &State) -> bool {
+    let change = group.edit.as_ref().and_then(|_| group.plan(state));
+    let Some(Step::Voters {
+        promote,
+        remove,
+        evicted,
+    }) = change.map(|it| it.step)
+    else {
+        return true;
+    };
+    let voters = &state.membership.voters;
+    let size = voters.len() + promote.len() - remove.len();
+    let dismisses = remove.iter().any(|it| state.nodes[it].reachable());
+    voters.iter().all(|voter| {
+        let wanted = group.declared(state, voter);
+        let is_overdue = |it| secs(SILENCE[state.nodes[it].silence]) >= wanted.evict_after;
+        size <= wanted.target().max(voters.len() | 1)
+            && (!dismisses || size >= wanted.target())
+            && evicted.iter().all(is_overdue)
+    })
+}
+
 fn one_vote_per_peer(_: &Group, state: &State) -> bool {
     let voters = &state.membership.voters;
     let peers = voters.iter().map(|m| m.peer).collect::<BTreeSet<_>>();
@@ -542,6 +617,7 @@ fn check(name: &str, group: &Group) {
     checker.assert_no_discovery("each peer has at most one vote");
     checker.assert_no_discovery("voters support all used commands");
     checker.assert_no_discovery("no move lowers the tolerance");
+    checker.assert_no_discovery("no edit overrules a voter");
     if !group.zones.is_empty() {
         checker.assert_any_discovery("a voter gives way");
     }
@@ -612,6 +688,7 @@ fn is_benign(action: Action) -> bool {
             | Action::ShutDown(_)
             | Action::Cut(_)
             | Action::Use
+            | Action::Edit
     )
 }
 
@@ -665,6 +742,16 @@ fn mixed_versions_settle() {
     check("volatile, 2 of 4, one old", &group(4, 2, 1, 0, 0).old(&[3]));
     let durable = group(4, 3, 1, 0, 0).durable();
     check("durable, 3 of 4, one old", &durable.old(&[4]));
+}
+
+#[test]
+#[ignore = "long"]
+fn mixed_options_settle() {
+    let durable =
+        |peers, voters, crashes| group(peers, voters, crashes, 0, 0).durable().founders(1);
+    check("from 3 voters to 5", &durable(5, 3, 0).edit(3, 5));
+    check("from 5 voters to 3", &durable(5, 5, 0).edit(5, 3));
+    check("from 3 voters to 1, crash", &durable(4, 3, 1).edit(3, 1));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use super::{Writers, secs, with_writers};
 use crate::groups::clocks::Moments;
 
 /// Counts to 1000 on eight writers. Returns the three outside the membership, and the five members.
-async fn crowd(it: &mut Writers) -> ([usize; 3], [usize; 5]) {
+pub(super) async fn crowd(it: &mut Writers) -> ([usize; 3], [usize; 5]) {
     it.options = |group| group.voters(3);
     count_in_crowd(it).await
 }

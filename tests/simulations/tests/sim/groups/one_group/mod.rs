@@ -1,6 +1,7 @@
 //! One group, however many writers there are, and in whatever order they start and fail.
 
 mod clocks;
+mod edits;
 mod founding;
 mod memory;
 mod names;
@@ -33,7 +34,7 @@ struct Writers<M: StateMachine = Counter> {
 
 /// Runs `test` with `count` hosts, on which nothing runs yet. The group is durable, and has three founders.
 fn with_writers<M: StateMachine>(seed: u64, count: usize, test: impl AsyncFnOnce(&mut Writers<M>)) {
-    Simulation::lasting(1800).seed(seed).run(async |world| {
+    Simulation::lasting(4000).seed(seed).run(async |world| {
         let mut writers = Writers {
             world: world.clone(),
             hosts: world.make_hosts(count),
