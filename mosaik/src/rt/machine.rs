@@ -78,15 +78,21 @@ struct PollCounter {
 }
 
 impl Machine {
-    /// Creates a machine. Panics of its tasks are sent to `panics`.
-    pub(crate) fn new(name: &str, ip: IpAddr, seed: u64, panics: mpsc::Sender<Panic>) -> Self {
+    /// Creates a machine in a world that `began` at this instant. Panics of its tasks are sent to `panics`.
+    pub(crate) fn new(
+        name: &str,
+        ip: IpAddr,
+        seed: u64,
+        began: Instant,
+        panics: mpsc::Sender<Panic>,
+    ) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let disk = Disk::new(random.random());
         let now = super::now();
         let shared = MachineInner {
             name: name.into(),
             ip,
-            began: now,
+            began,
             runtime: Handle::current(),
             skew: AtomicI64::new(0),
             reboots: AtomicU64::new(0),

@@ -22,7 +22,13 @@ pub(crate) fn simulated<F: Future>(seed: u64, scenario: impl FnOnce(Machine) -> 
     let runtime = runtime.enable_all().start_paused(true).build().unwrap();
     runtime.block_on(async move {
         let (panics, _) = mpsc::channel(1);
-        let machine = Machine::new("m", IpAddr::V4(Ipv4Addr::LOCALHOST), seed, panics);
+        let machine = Machine::new(
+            "m",
+            IpAddr::V4(Ipv4Addr::LOCALHOST),
+            seed,
+            super::now(),
+            panics,
+        );
         let _outside = Outside(Machine::set_outside(Some(machine.clone())));
         scenario(machine).await
     })

@@ -82,8 +82,14 @@ impl World {
         fabric.set_conditions(Conditions::lan());
         let (panic_sender, panics) = mpsc::channel(MAX_PANICS);
         let nowhere = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
-        let outside = Machine::new("outside", nowhere, random.random(), panic_sender.clone());
         let began = rt::now();
+        let outside = Machine::new(
+            "outside",
+            nowhere,
+            random.random(),
+            began,
+            panic_sender.clone(),
+        );
         drop(entered);
         let inner = Inner {
             seed,
@@ -230,7 +236,13 @@ impl World {
         let seed = u64::from_le_bytes(seed[..8].try_into().unwrap_or_default()) ^ self.inner.seed;
         let runtime = self.inner.runtime().expect("the world has ended");
         let _entered = runtime.enter();
-        let machine = Machine::new(name, ip, seed, self.inner.panic_sender.clone());
+        let machine = Machine::new(
+            name,
+            ip,
+            seed,
+            self.inner.began,
+            self.inner.panic_sender.clone(),
+        );
         let host = Host::new(machine, self.inner.fabric.clone(), seed);
         hosts.insert(name.into(), host.clone());
         host

@@ -108,7 +108,7 @@ where
 #[tokio::test(start_paused = true)]
 async fn only_unobserved_panic_fails_simulation() {
     let (panics, mut died) = mpsc::channel(1);
-    let process = Machine::new("m", Ipv4Addr::LOCALHOST.into(), 1, panics).boot();
+    let process = Machine::new("m", Ipv4Addr::LOCALHOST.into(), 1, rt::now(), panics).boot();
 
     let joined = on(&process, async {
         Runtime::spawn(async { panic!("heard") }).await
