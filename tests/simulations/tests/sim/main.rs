@@ -13,3 +13,4 @@ mod sim;
 mod streams;
 mod tickets;
 mod topics;
+mod year;

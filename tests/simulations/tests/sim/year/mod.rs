@@ -1,0 +1,5 @@
+//! A year in the life of an application.
+
+mod campaign;
+#[path = "../../../../year/mod.rs"]
+mod life;
