@@ -163,6 +163,7 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | `also_accept_key = …` | none | a second key that is accepted while the key changes; `""` stands for no key |
 /// | `ticket = …` | none | a `mosaik::tickets::TicketValidator` for a ticket that members and clients must hold; if repeated, all tickets are required |
 /// | `member_ticket = …` | none | like `ticket`, for a further ticket that only members, observers and exporting nodes must hold; clients check it of the members |
+/// | `withdraw_ticket = "…"` | none | a ticket class that this deployment stops requiring; may be repeated |
 /// | `schema = "…"` | traced | a version that identifies the schema of the state, and of arguments and results that cannot be traced |
 /// | `derive(none)`, `derive(skip(Clone, …))` | | omits all derives, or the listed ones |
 /// | `crate = path` | `::mosaik` | the path of the runtime crate; must be given on the `impl` block too |

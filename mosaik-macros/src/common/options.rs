@@ -14,7 +14,7 @@ use crate::{
     path::Runtime,
 };
 
-pub(crate) const VALID: [&str; 30] = [
+pub(crate) const VALID: [&str; 31] = [
     "name",
     "per",
     "join",
@@ -36,6 +36,7 @@ pub(crate) const VALID: [&str; 30] = [
     "also_accept_key",
     "ticket",
     "member_ticket",
+    "withdraw_ticket",
     "schema",
     "event",
     "previous",
@@ -48,7 +49,7 @@ pub(crate) const VALID: [&str; 30] = [
 ];
 
 /// Options that may be given more than once.
-const REPEATED: [&str; 2] = ["ticket", "member_ticket"];
+const REPEATED: [&str; 3] = ["ticket", "member_ticket", "withdraw_ticket"];
 
 /// The values of `preference`. Its other name `leader` takes the first two.
 const PREFERENCES: [(&str, &str); 3] = [
@@ -86,6 +87,8 @@ pub(crate) struct Options {
     /// Expressions that evaluate to ticket validators.
     pub(crate) tickets: Vec<Expr>,
     member_tickets: Vec<Expr>,
+    /// Expressions that evaluate to the names of ticket classes.
+    withdrawn_tickets: Vec<Expr>,
 }
 
 /// The value of an option.
@@ -166,6 +169,7 @@ impl Options {
             "derive" => self.skip = derives::option(meta)?,
             "ticket" => self.tickets.push(value(meta)?.parse()?),
             "member_ticket" => self.member_tickets.push(value(meta)?.parse()?),
+            "withdraw_ticket" => self.withdrawn_tickets.push(value(meta)?.parse()?),
             _ => self.setting(key, meta)?,
         }
         Ok(())
@@ -221,11 +225,13 @@ impl Options {
             quote!(#options.#field = #value;)
         });
         let (tickets, member_tickets) = (&self.tickets, &self.member_tickets);
+        let withdrawn = &self.withdrawn_tickets;
         quote! {
             let mut #options = <#root::groups::Options as ::core::default::Default>::default();
             #(#statements)*
             #(#options.tickets.require(#tickets);)*
             #(#options.member_tickets.require(#member_tickets);)*
+            #(#options.withdrawn_tickets.push(::core::convert::From::from(#withdrawn));)*
             #options
         }
     }

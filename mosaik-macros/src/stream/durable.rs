@@ -16,13 +16,14 @@ use crate::{
 /// The limits, in the order of `DurableTopic::LIMITS`.
 const LIMITS: [&str; 3] = ["retain", "remember", "retain_bytes"];
 /// The options that go to the topic's group.
-const OF_GROUP: [&str; 12] = [
+const OF_GROUP: [&str; 13] = [
     "join",
     "founders",
     "voters",
     "key",
     "also_accept_key",
     "member_ticket",
+    "withdraw_ticket",
     "evict_after",
     "command_timeout",
     "fail_fast",

@@ -37,12 +37,13 @@ const VALID: [&str; 17] = [
 ];
 
 /// Options that may be given more than once.
-const REPEATED: [&str; 5] = [
+const REPEATED: [&str; 6] = [
     "require",
     "producer_require",
     "consumer_require",
     "ticket",
     "member_ticket",
+    "withdraw_ticket",
 ];
 
 /// The parsed options. Omitted options use the runtime's defaults.

@@ -102,13 +102,18 @@ pub struct Options {
     pub also_accept_key: Option<String>,
     /// The tickets that all members and clients must carry. Default: none.
     ///
-    /// All members must require the same ticket classes, but each member may validate tickets
-    /// differently.
+    /// Two deployments add a class: first all nodes carry its tickets, then they require them. Each member may validate
+    /// tickets differently.
     pub tickets: RequiredTickets,
     /// The further tickets that members, observers and exporting nodes must carry. Default: none.
     ///
-    /// A client needs none of them, and uses only members that carry them. All members must require the same classes.
+    /// A client needs none of them, and uses only members that carry them.
     pub member_tickets: RequiredTickets,
+    /// The ticket classes that this deployment stops requiring. Default: none.
+    ///
+    /// Once all voters require a class, they refuse a member that does not, because it would serve any peer. To withdraw
+    /// a class, name it here for one deployment. All nodes must carry its tickets until that deployment ends.
+    pub withdrawn_tickets: Vec<String>,
     /// Whether this member prefers or avoids leadership. Default: neutral.
     pub preference: Preference,
     /// How long all members must run the same newer types before the group switches to them. Default
@@ -159,6 +164,7 @@ impl fmt::Debug for Options {
             )
             .field("tickets", &self.tickets)
             .field("member_tickets", &self.member_tickets)
+            .field("withdrawn_tickets", &self.withdrawn_tickets)
             .field("preference", &self.preference)
             .field("upgrade_after", &self.upgrade_after)
             .field("ignore_stored_types", &self.ignore_stored_types)
@@ -195,6 +201,7 @@ impl Default for Options {
             also_accept_key: None,
             tickets: RequiredTickets::new(),
             member_tickets: RequiredTickets::new(),
+            withdrawn_tickets: Vec::new(),
             preference: Preference::Neutral,
             upgrade_after: Duration::from_secs(600),
             ignore_stored_types: false,
@@ -407,6 +414,7 @@ impl ResolvedOptions {
             generation: self.options.generation,
             tickets: classes(&self.options.tickets),
             member_tickets: classes(&self.options.member_tickets),
+            withdrawn_tickets: self.options.withdrawn_tickets.clone(),
         }
     }
 
@@ -562,6 +570,13 @@ macro_rules! setters {
         /// A client needs no such ticket, and uses only members that carry it.
         pub fn member_ticket(mut self, validator: impl $crate::tickets::TicketValidator) -> Self {
             self.options.member_tickets.require(validator);
+            self
+        }
+
+        /// Names a ticket class that this deployment stops requiring. Default: none. See
+        /// [`Options::withdrawn_tickets`](crate::groups::Options::withdrawn_tickets).
+        pub fn withdraw_ticket(mut self, class: impl Into<String>) -> Self {
+            self.options.withdrawn_tickets.push(class.into());
             self
         }
 

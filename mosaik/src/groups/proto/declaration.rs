@@ -29,15 +29,19 @@ pub(crate) struct Declaration {
     pub(crate) tickets: Vec<String>,
     /// The classes of the further tickets of members.
     pub(crate) member_tickets: Vec<String>,
+    /// The classes that a deployment stops requiring. No digest covers them.
+    pub(crate) withdrawn_tickets: Vec<String>,
 }
 
 impl Declaration {
     /// Whether a peer with the declaration `theirs` may be a member of the same group.
     pub(crate) fn admits(&self, theirs: &Self) -> bool {
-        theirs.is_valid()
-            && self.generation == theirs.generation
-            && self.tickets == theirs.tickets
-            && self.member_tickets == theirs.member_tickets
+        theirs.is_valid() && self.generation == theirs.generation
+    }
+
+    /// The classes that the member requires of other members.
+    pub(crate) fn classes(&self) -> impl Iterator<Item = &String> {
+        self.tickets.iter().chain(&self.member_tickets)
     }
 
     /// The declaration of a member that has the same digests. No digest covers the durability.
@@ -166,6 +170,22 @@ impl Declarations {
         patient.or(Some(charter))
     }
 
+    /// A ticket class that all voters require, and that a member with the declaration `theirs` neither checks nor withdraws.
+    pub(crate) fn omitted_class(&self, theirs: &Declaration) -> Option<&String> {
+        // A newcomer may be the first member to require a class.
+        if self.voters.is_empty() {
+            return None;
+        }
+        self.own.classes().find(|class| {
+            let of_clients = |it: &Declaration| it.tickets.contains(class);
+            let of_members = |it: &Declaration| it.classes().any(|known| known == *class);
+            let withdraws = |it: &Declaration| it.withdrawn_tickets.contains(class);
+            let is_omitted = (!of_clients(theirs) && self.all(of_clients))
+                || (!of_members(theirs) && self.all(of_members));
+            is_omitted && !withdraws(theirs) && !withdraws(&self.own)
+        })
+    }
+
     /// Whether this member and all voters are known to meet a condition.
     pub(crate) fn all(&self, condition: impl Fn(&Declaration) -> bool) -> bool {
         self.voters.values().all(Option::is_some) && self.known().all(condition)
@@ -236,6 +256,7 @@ pub(crate) mod tests {
             generation: None,
             tickets: Vec::new(),
             member_tickets: Vec::new(),
+            withdrawn_tickets: Vec::new(),
         }
     }
 
@@ -270,6 +291,34 @@ pub(crate) mod tests {
             });
             assert_eq!(group.recover_after(), expected);
             assert_ne!(group.recovery_options(false).founders, 1);
+        }
+    }
+
+    #[test]
+    fn class_binds_once_all_voters_require_it() {
+        let set: fn(&mut Declaration, &'static str) = |it, option| match option {
+            "ticket" => it.tickets.push("staff".into()),
+            "member" => it.member_tickets.push("staff".into()),
+            "withdraw" => it.withdrawn_tickets.push("staff".into()),
+            _ => {}
+        };
+        for (own, voter, peer, is_omitted) in [
+            ("ticket", Some("ticket"), "none", true),
+            ("ticket", Some("ticket"), "member", true),
+            ("ticket", Some("member"), "none", true),
+            ("ticket", Some("member"), "member", false),
+            ("member", Some("member"), "ticket", false),
+            ("ticket", Some("ticket"), "withdraw", false),
+            ("ticket", Some("none"), "none", false),
+            ("ticket", None, "none", false),
+        ] {
+            let theirs = group(&[Some(peer)], set).own;
+            let known = group(&[Some(own), voter], set);
+            assert_eq!(
+                known.omitted_class(&theirs).is_some(),
+                is_omitted,
+                "{own} {voter:?} {peer}"
+            );
         }
     }
 

@@ -27,6 +27,7 @@ impl LocalMember {
 
     pub(crate) fn set_voter_declarations(&self, voters: Voters) {
         Arc::make_mut(&mut self.core().declarations).voters = voters;
+        self.review_classes();
     }
 
     /// The declaration of this member, or of the last session with another member.
@@ -91,6 +92,10 @@ impl LocalMember {
             received.retain(|it, _| peer_sessions.contains_key(it));
         }
         let peer = conn.connection.peer();
+        if !declaration.withdrawn_tickets.is_empty() {
+            // The peer may have been refused for an earlier declaration with the same digests.
+            conn.admissions.schedule_review();
+        }
         let connection = conn.connection.stable_id();
         received.insert(
             peer,
@@ -162,7 +167,7 @@ impl LocalMember {
     }
 
     /// The declaration that belongs to a presence, if it is known.
-    fn declaration_in(
+    pub(super) fn declaration_in(
         &self,
         core: &MemberState,
         conn: &PeerConnection,

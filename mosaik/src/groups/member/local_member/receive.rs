@@ -130,7 +130,7 @@ impl LocalMember {
             let stranger = (core.announcements, conn.connection.clone());
             core.strangers.insert(peer, stranger);
             core.doubted.insert(peer, (conn.connection.clone(), false));
-        } else if self.is_open() {
+        } else if self.is_open() && !self.requires_tickets(conn, presence) {
             self.open_session(&mut self.core(), conn, presence);
         } else {
             self.request_join(conn, presence);

@@ -3,7 +3,7 @@
 //! Two members check each other's tickets and send `Admitted` if the tickets are valid. The peer
 //! session opens only after both have done so. Otherwise, one side could send messages that the
 //! other side ignores. Control messages are ordered and `Admitted` is sent first, so every later
-//! message finds an open session.
+//! message finds an open session. During a deployment, only one of the two may require tickets.
 
 use std::time::SystemTime;
 
@@ -15,7 +15,8 @@ use crate::{
         message::peer::{Control, Presence},
     },
     id::PeerId,
-    tickets::{Denial, NotAdmitted},
+    tickets::NotAdmitted,
+    transport::CloseCode,
 };
 
 /// A peer that wants to take part.
@@ -26,7 +27,7 @@ pub(crate) struct JoinRequest {
     /// Whether the peer's tickets were found valid.
     admitted: bool,
     /// The last denial sent to the peer.
-    denial: Option<Denial>,
+    denial: Option<Refusal>,
     /// The peer's last reason for refusing this member.
     refused: Option<Refusal>,
     /// The local incarnation that the peer has admitted.
@@ -37,6 +38,52 @@ impl LocalMember {
     /// Whether the group key alone is enough to join.
     pub(crate) fn is_open(&self) -> bool {
         self.tickets().is_empty()
+    }
+
+    /// Whether the peer requires tickets, and so waits for `Admitted`.
+    pub(super) fn requires_tickets(&self, conn: &PeerConnection, presence: &Presence) -> bool {
+        let theirs = self.declaration_in(&self.core(), conn, presence);
+        theirs.is_some_and(|it| it.classes().next().is_some())
+    }
+
+    /// Judges all peers again, after the voters' declarations have changed.
+    pub(super) fn review_classes(&self) {
+        let core = self.core();
+        for request in core.join_requests.values() {
+            if !request.admitted {
+                request.conn.admissions.schedule_review();
+            } else if let Some(why) = self.omission(&core, request) {
+                // As after an expiry, all streams end, and the next handshake refuses the peer.
+                request
+                    .conn
+                    .connection
+                    .close(CloseCode::TicketExpired, &why.to_string());
+            }
+        }
+    }
+
+    /// The refusal of a peer that would serve nodes without a ticket which all voters require.
+    fn omission(&self, core: &MemberState, request: &JoinRequest) -> Option<Refusal> {
+        let theirs = self.declaration_in(core, &request.conn, &request.presence)?;
+        let class = core.declarations.omitted_class(&theirs)?;
+        // The group chooses its voters, so a deployment may reach a spare writer last. A lasting difference is reported as a risk.
+        if self.is_spare_writer(core, &request.conn) {
+            return None;
+        }
+        Some(Refusal::BadOptions(format!(
+            "the options differ, as all voters require tickets of class `{class}`; require them too, or declare `withdraw_ticket = {class:?}`"
+        )))
+    }
+
+    /// Whether the peer is a writer that holds the group's state already, and has no vote.
+    fn is_spare_writer(&self, core: &MemberState, conn: &PeerConnection) -> bool {
+        let Some(held) = conn.admissions.written_charter(self.group()) else {
+            return false;
+        };
+        let own = core.claim.as_ref().map(|it| it.charter.charter_id);
+        let mut voters = core.declarations.voters.keys();
+        own.is_none_or(|id| *id.as_bytes() == held)
+            && voters.all(|voter| voter.peer != conn.connection.peer())
     }
 
     /// Records the join request of a peer whose presence is compatible, and checks its tickets.
@@ -83,8 +130,10 @@ impl LocalMember {
     /// Checks a peer's tickets and sends it the result. Returns when to check again.
     fn examine(&self, core: &mut MemberState, peer: PeerId) -> Option<SystemTime> {
         let group = self.group();
+        let omission = self.omission(core, core.join_requests.get(&peer)?);
         let join_request = core.join_requests.get_mut(&peer)?;
-        match join_request.conn.admissions.admit(group, self.tickets()) {
+        let (why, again) = match join_request.conn.admissions.admit(group, self.tickets()) {
+            Ok(()) if let Some(why) = omission => (why, None),
             Ok(()) => {
                 join_request.admitted = true;
                 join_request.denial = None;
@@ -92,22 +141,22 @@ impl LocalMember {
                 join_request.conn.send(Control::Admitted { group, to });
                 core.show_refusal(peer);
                 self.welcome(core, peer);
-                None
+                return None;
             }
-            Err(NotAdmitted::Unknown) => None,
-            Err(NotAdmitted::Denied(denial)) if denial.is_pending => denial.again,
+            Err(NotAdmitted::Unknown) => return None,
+            Err(NotAdmitted::Denied(denial)) if denial.is_pending => return denial.again,
             Err(NotAdmitted::Denied(denial)) => {
                 let again = denial.again;
-                if join_request.denial.as_ref() != Some(&denial) {
-                    let why = Refusal::from(denial.clone());
-                    join_request.denial = Some(denial);
-                    join_request.conn.send(Control::Refused { group, why });
-                    core.show_refusal(peer);
-                    core.notices.push_back(Notice::PeersChanged);
-                }
-                again
+                (denial.into(), again)
             }
+        };
+        if join_request.denial.as_ref() != Some(&why) {
+            join_request.denial = Some(why.clone());
+            join_request.conn.send(Control::Refused { group, why });
+            core.show_refusal(peer);
+            core.notices.push_back(Notice::PeersChanged);
         }
+        again
     }
 
     /// Opens the peer session if both sides have admitted each other and the session is not open
@@ -159,7 +208,7 @@ impl MemberState {
     /// the peer's refusal.
     fn show_refusal(&mut self, peer: PeerId) {
         let join_request = self.join_requests.get(&peer);
-        let own = join_request.and_then(|a| a.denial.clone().map(Refusal::from));
+        let own = join_request.and_then(|a| a.denial.clone());
         let received = join_request.and_then(|a| a.refused.clone().map(PeerRefusal::Received));
         match own.map(PeerRefusal::Sent).or(received) {
             Some(why) => self.remember_refusal(peer, why),

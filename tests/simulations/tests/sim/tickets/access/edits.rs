@@ -1,6 +1,6 @@
 //! Keys and ticket classes that change in a running group.
 
-use mosaik::{Group, Network, groups::GroupBuilder, sim::World, status::Code};
+use mosaik::{Group, Network, groups::GroupBuilder, sim::World};
 use mosaik_tests::{Fleet, machines::Counter, within};
 
 use super::site::*;
@@ -85,13 +85,21 @@ impl Counters {
     async fn replace_disk(&mut self, release: Release<'_>) {
         wipe(&self.fleet, 1).await;
         self.deploy(1, release).await;
-        within(self.members[1].when().voter()).await;
         self.check().await;
+        let votes = |member: &Group<Counter>| {
+            let members = member.members();
+            members.len() == 3 && members.iter().all(|it| it.voter)
+        };
+        WAIT.until(|| self.members.iter().all(votes)).await;
+        let is_healthy = |node: &Network| node.health().problems.is_empty();
+        WAIT.until(|| self.fleet.nodes.iter().all(is_healthy)).await;
     }
 
     fn is_called_open(&self) -> bool {
         let problems = self.fleet.nodes[0].health().problems;
-        problems.iter().any(|it| it.code == Code::GroupOpen)
+        problems
+            .iter()
+            .any(|it| it.code.to_string() == "group_open")
     }
 }
 
@@ -143,6 +151,72 @@ fn key_changed_at_once_shuts_out_observer() {
     });
 }
 
+async fn await_omission(member: &Group<Counter>) {
+    let is_named = || member.explain().to_string().contains("withdraw_ticket");
+    WAIT.until(|| !member.is_online() && is_named()).await;
+}
+
+#[test]
+#[ignore = "long"]
+fn ticket_class_is_added_and_withdrawn_without_outage() {
+    SIMULATION.run(async |world| {
+        let mut counters = Counters::found(world, &|it| it).await;
+        let outside = node(world, "").await;
+        let export = async || {
+            outside
+                .groups()
+                .export("counts", None, None)
+                .await
+                .map(drop)
+        };
+        let demands: [(&str, Release<'_>); 2] = [
+            ("user", &|it| it.ticket(Class("user"))),
+            ("member", &|it| it.member_ticket(Class("member"))),
+        ];
+        for (class, demand) in demands {
+            // An unfinished deployment can be rolled back.
+            counters.replace_disk(demand).await;
+            counters.deploy(1, &|it| it).await;
+            counters.check().await;
+            counters.roll(demand).await;
+            counters.replace_disk(demand).await;
+            check_refused(export().await, &format!("class `{class}`"));
+            counters.deploy(0, &|it| it).await;
+            await_omission(&counters.members[0]).await;
+            counters.roll(&|it| it.withdraw_ticket(class)).await;
+            counters.replace_disk(&|it| it).await;
+            counters.roll(&|it| it).await;
+            export().await.unwrap();
+        }
+        for release in [demands[0].1, &|it| it] {
+            counters.deploy_at_once(release).await;
+            counters.replace_disk(release).await;
+        }
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn added_class_ends_lax_observer_and_awaits_spare_writer() {
+    SIMULATION.run(async |world| {
+        let lax: Release<'_> = &|it| it.founders(3).voters(3);
+        let mut counters = Counters::found(world, lax).await;
+        let watcher = node(world, "user").await;
+        let observer = lax(counts(&watcher)).observe();
+        let fourth = node(world, "user disk").await;
+        let spare = lax(counts(&fourth)).join();
+        observer.query(()).await.unwrap();
+        spare.query(()).await.unwrap();
+        counters.roll(&|it| lax(it).ticket(Class("user"))).await;
+        await_omission(&observer).await;
+        let newcomer = node(world, "user disk").await;
+        await_omission(&lax(counts(&newcomer)).join()).await;
+        assert_eq!(spare.query(()).await.unwrap(), counters.count);
+        counters.roll(&|it| lax(it).withdraw_ticket("user")).await;
+        assert_eq!(observer.query(()).await.unwrap(), counters.count);
+    });
+}
+
 #[test]
 #[ignore = "long"]
 fn withdrawn_key_ends_each_handle_of_topic() {
@@ -172,7 +246,7 @@ fn withdrawn_key_ends_each_handle_of_topic() {
                 within(member.when().online()).await;
                 sent += 1;
                 producer.send(Sale(sent)).await.unwrap();
-                assert_eq!(within(consumer.recv()).await.unwrap().0, sent);
+                assert_eq!(within(consumer.recv()).await.unwrap().0.0, sent);
                 while within(worker.recv()).await.unwrap().ack().0 < sent {}
             }
         }
@@ -186,7 +260,7 @@ fn withdrawn_key_ends_each_handle_of_topic() {
     });
 }
 
-#[mosaik::group(name = "rotating tenant", per = u32, key = "old", also_accept_key = "new")]
+#[mosaik::group(name = "rotating tenant", per = u32, key = "old", also_accept_key = "new", withdraw_ticket = "guest")]
 #[derive(Default)]
 struct Guest {
     visits: u64,

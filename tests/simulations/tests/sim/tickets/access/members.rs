@@ -160,10 +160,9 @@ fn member_ticket_is_checked_on_both_sides() {
             other.groups().export("counts", None, Some(KEY)).await,
             "class `member`",
         );
-        // An earlier version has only `ticket`.
         let node = node(world, "user member").await;
-        let early = lax(&node).ticket(Class("member")).observe();
-        WAIT.until(|| early.explain().to_string().contains("options differ"))
+        let early = lax(&node).observe();
+        WAIT.until(|| early.explain().to_string().contains("withdraw_ticket"))
             .await;
         early.leave().await;
         // A request on the same connection must not end the watch on the observer's ticket.
