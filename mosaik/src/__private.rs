@@ -16,8 +16,8 @@ pub use mosaik_macros::restore_fields;
 use serde::de::DeserializeOwned;
 
 pub use crate::collections::{
-    DeclaredCollections, DeclaredStore, Entered, Replicated, Stored, builder_of_one,
-    transaction_of, views_of,
+    DeclaredCollections, DeclaredStore, Entered, ListedStore, Replicated, Stored, builder_of_one,
+    listing_of, transaction_of, views_of,
 };
 pub use crate::declare::{
     Declared, GenericDecl, GroupDecl, Lag, Location, SchemaSource, Submission, TopicDecl,
@@ -27,7 +27,7 @@ pub use crate::groups::{
     AnyKey, Application, AskError, Batch, BatchOfAtMostTwelve, DeclaredGroup, Here, Interface,
     Previous, Reply, Unencodable, Unknown, number,
 };
-pub use crate::groups::{LeadTask, Resources, TaskOutcome};
+pub use crate::groups::{LeadTask, Listing, Resources, TaskOutcome};
 pub use crate::network::{Joining, Nodes};
 pub use crate::services::Items;
 pub use crate::topics::topic_group;

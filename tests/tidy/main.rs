@@ -70,7 +70,10 @@ const DIRECTION: [(&str, &str); 29] = [
         "keyed",
         "id wire rt discovery schema declare groups key operator outbox insight status",
     ),
-    ("testing", "id rt groups key collections outbox topics"),
+    (
+        "testing",
+        "id rt schema declare groups key collections outbox network topics keyed",
+    ),
     ("sim", "id rt transport network"),
     (
         "cli",

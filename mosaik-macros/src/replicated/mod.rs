@@ -248,6 +248,15 @@ impl<'a> Expansion<'a> {
                     #settings
                 }
             }
+
+            #[automatically_derived]
+            impl #parameters #private::ListedStore for #store #replicated {
+                // Only a crate that calls an inline function compiles it.
+                #[inline]
+                fn listing() -> ::core::result::Result<#private::Listing, ::std::string::String> {
+                    #private::listing_of::<#content>()
+                }
+            }
             #submission
         }
     }

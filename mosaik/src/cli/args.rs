@@ -651,6 +651,9 @@ pub(super) enum SchemaAction {
         deployed: PathBuf,
         /// File with the `ProgramSchemas` of the next program
         next: PathBuf,
+        /// A declared name that the next program drops on purpose; may be repeated
+        #[arg(long, value_name = "NAME")]
+        dropping: Vec<String>,
     },
 }
 

@@ -27,11 +27,13 @@ use crate::{
 };
 
 pub(super) async fn run(args: args::Schema, interrupt: &Interrupt) -> anyhow::Result<End> {
-    if let Some(SchemaAction::Diff { deployed, next }) = &args.action {
-        let diff = read(deployed)?.diff(&read(next)?);
-        print(diff.to_string().lines().map(printable))?;
-        ensure!(diff.fits(), "the programs do not fit");
-        return Ok(End::Done);
+    if let Some(SchemaAction::Diff {
+        deployed,
+        next,
+        dropping,
+    }) = &args.action
+    {
+        return diff(&read(deployed)?, &read(next)?, dropping);
     }
     let name = args
         .subject
@@ -59,6 +61,25 @@ pub(super) async fn run(args: args::Schema, interrupt: &Interrupt) -> anyhow::Re
         Ok(End::Done)
     })
     .await
+}
+
+fn diff(
+    deployed: &ProgramSchemas,
+    next: &ProgramSchemas,
+    dropping: &[String],
+) -> anyhow::Result<End> {
+    let mut diff = deployed.diff(next);
+    for name in dropping {
+        diff = diff.dropping(name);
+    }
+    print(diff.to_string().lines().map(printable))?;
+    if deployed.lacks_options() != next.lacks_options() {
+        note(
+            "the options are not compared, because one file is from mosaik 0.1.3 or older; edit options in a separate deployment",
+        );
+    }
+    ensure!(diff.fits(), "the programs do not fit");
+    Ok(End::Done)
 }
 
 /// Describes the state and the commands of a group, and then its collections or its queries and event.

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     declare::{self, Declaration, GroupDecl, SchemaSource},
-    groups::{Group, GroupBuilder, GroupError, Groups, Options, Refusal, Version, number},
+    groups::{Group, GroupBuilder, GroupError, Groups, Listing, Options, Refusal, Version, number},
     schema::{Schema, SchemaError},
 };
 
@@ -44,6 +44,21 @@ pub trait DeclaredStore: Replicated {
 
     /// Returns the declared options.
     fn options() -> Options;
+}
+
+/// The struct that has `#[mosaik::replicated]`.
+#[diagnostic::on_unimplemented(message = "`{Self}` is not declared with `#[mosaik::replicated]`")]
+pub trait ListedStore {
+    /// Calls [`listing_of`] with the struct's marker type.
+    fn listing() -> Result<Listing, String>;
+}
+
+/// Describes a store for a file of schemas.
+///
+/// # Errors
+/// Fails if a node would refuse the types or the options.
+pub fn listing_of<D: DeclaredStore>() -> Result<Listing, String> {
+    Listing::of::<Replica<Several<D>>>(D::declaration().name, D::options())
 }
 
 /// The layout of the store that a type declares.

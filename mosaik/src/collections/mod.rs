@@ -65,8 +65,8 @@ pub use counter::{Counter, CounterChange, CounterReader, CounterView, CounterWri
 pub(crate) use declared::layout_of;
 #[doc(hidden)]
 pub use declared::{
-    DeclaredCollections, DeclaredStore, Entered, Replicated, builder_of_one, transaction_of,
-    views_of,
+    DeclaredCollections, DeclaredStore, Entered, ListedStore, Replicated, builder_of_one,
+    listing_of, transaction_of, views_of,
 };
 pub use lock::{Lock, LockChange, LockGuard, LockHolder, LockReader, LockView, LockWriter};
 pub use map::{

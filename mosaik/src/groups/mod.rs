@@ -59,6 +59,8 @@ pub use api::group::{Group, Member, Version};
 pub use api::group_client::GroupClient;
 pub use api::handle::{GroupBuilder, Groups};
 pub use api::lead::{Lead, Leadable};
+#[doc(hidden)]
+pub use api::listing::Listing;
 pub use common::error::{
     CharterError, GroupError, RecoverError, Refusal, TransferError, Unavailable, Unsupported,
 };
@@ -90,6 +92,7 @@ pub use {
 pub use admin::{ExportRefused as NoExport, ImportRefused as NoImport};
 
 pub(crate) use api::caller::{append, append_arguments, decode_all};
+pub(crate) use common::keys::check_of_key;
 pub(crate) use common::options::{Names, setters};
 pub(crate) use member::peers::{OperatorSecret, RestoreConfig, RestoreRecord, SecretMismatch};
 pub(crate) use message::peer::MAX_ZONE;

@@ -37,12 +37,14 @@ mod handle;
 mod host;
 #[cfg(feature = "cli")]
 pub(crate) mod kinds;
+mod listing;
 mod machine;
 mod operator;
 mod proto;
 
 pub use error::KeyError;
 pub use handle::Keyed;
+pub(crate) use listing::listings;
 pub use operator::{KeyInfo, Operator};
 pub use proto::directory::KeyPhase;
 

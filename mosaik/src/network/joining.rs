@@ -6,6 +6,7 @@ use super::{BuildError, Network};
 use crate::{
     compact::Order as _,
     declare::{self, GroupDecl, GroupTags},
+    id::keyed,
 };
 
 /// The options `join` and `observe` of one declaration.
@@ -41,6 +42,16 @@ fn declared_tags() -> Vec<GroupTags> {
             observe: it.observe.tags(),
         })
         .collect()
+}
+
+/// The nodes that the option `join` names for a group or a directory.
+pub(super) fn writers_of(group: &str) -> &'static Nodes {
+    let name = keyed::family_of_directory(group).unwrap_or(group);
+    let found = inventory::iter::<Joining>().find(|joining| {
+        let declared = (joining.declaration)();
+        declared.name == name && !declare::is_previous_type(declared.type_id)
+    });
+    found.map_or(&Nodes::Tagged(&[]), |joining| &joining.join)
 }
 
 impl Nodes {

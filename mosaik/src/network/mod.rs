@@ -27,5 +27,6 @@ pub(crate) use bootstrap::Start;
 pub use builder::{BuildError, Builder};
 pub use handle::{Local, Network};
 pub use joining::{Joining, Nodes};
+pub(crate) use schemas::SavedLimits;
 pub use schemas::{ProgramSchemas, SchemaDiff};
 pub use topic::Topic;

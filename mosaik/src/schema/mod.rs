@@ -458,6 +458,9 @@ pub enum SchemaError {
     /// a default.
     #[error("the types do not fit: {0}")]
     Incompatible(String),
+    /// A node would refuse a declaration. The text names the type or the option to correct.
+    #[error("a node would refuse {0}")]
+    Refused(String),
 }
 
 impl SchemaError {

@@ -41,6 +41,7 @@ mod error;
 mod lab;
 mod now;
 mod outboxes;
+mod schemas;
 
 pub use error::LabError;
 pub use lab::{Lab, LabStore};

@@ -54,6 +54,7 @@ mod segment;
 mod state;
 mod summary;
 
+pub(crate) use api::builder::listing;
 #[doc(hidden)]
 pub use api::{builder::topic_group, outbox::publish_outbox};
 pub use api::{

@@ -13,9 +13,9 @@ use tracing::warn;
 
 use super::{
     caller::Caller, condition::When, group::Group, group_client::GroupClient, lead::LeadTask,
+    listing::Listing,
 };
 use crate::{
-    compact::VecMap,
     groups::{
         admin,
         client::group_inner::GroupInner,
@@ -154,23 +154,21 @@ impl Groups {
         self.peer_table().own_writers().is_draining()
     }
 
-    /// The types of every group that this node has joined or connected to.
-    pub(crate) fn types(&self) -> VecMap<String, GroupTypes> {
-        let mut all = self.inner.clients();
-        all.extend(
-            lock(&self.inner.state)
-                .joined
-                .values()
-                .map(|joined| joined.shared.clone()),
-        );
-        all.iter()
-            .map(|group| {
-                (
-                    group.name().into(),
-                    GroupTypes::of(group.program().schemas()),
-                )
-            })
-            .collect()
+    /// Describes the clients of this node, and then its members.
+    pub(crate) fn listings(&self) -> Vec<Listing> {
+        let listing = |group: &GroupInner, options: Option<&Options>| Listing {
+            name: group.name().into(),
+            types: GroupTypes::of(group.program().schemas()),
+            is_placed: group.placer().is_some(),
+            options: options.cloned(),
+        };
+        let clients = self.inner.clients();
+        let members: Vec<_> = lock(&self.inner.state).joined.values().cloned().collect();
+        let clients = clients.iter().map(|client| listing(client, None));
+        let members = members
+            .iter()
+            .map(|member| listing(&member.shared, Some(&member.options)));
+        clients.chain(members).collect()
     }
 
     /// Gathers the facts for the node's status and its explanation.

@@ -14,6 +14,7 @@ pub(crate) mod handle;
 mod hosted;
 pub(crate) mod layer_task;
 pub(crate) mod lead;
+pub(crate) mod listing;
 mod read;
 pub(crate) mod solo;
 mod transfer;

@@ -48,3 +48,8 @@ impl GroupKeys {
 pub(crate) fn derived(key: Option<&str>) -> [u8; 32] {
     blake3::derive_key("mosaik/group/key/1", key.unwrap_or("").as_bytes())
 }
+
+/// The hash of a key that a member announces to its peers.
+pub(crate) fn check_of_key(key: Option<&str>) -> [u8; 32] {
+    blake3::derive_key("mosaik/group/key-check/1", &derived(key))
+}

@@ -7,7 +7,10 @@ use std::{
 };
 
 pub(crate) use super::keys::derived;
-use super::{error::Refusal, keys::GroupKeys};
+use super::{
+    error::Refusal,
+    keys::{GroupKeys, check_of_key},
+};
 use crate::{
     groups::proto::{
         declaration::Declaration,
@@ -331,7 +334,7 @@ impl Options {
         let terms = Terms {
             durable,
             timing: digest("timing", &timing)?,
-            key_check: Digest(blake3::derive_key("mosaik/group/key-check/1", &keys.own)),
+            key_check: Digest(check_of_key(self.key.as_deref())),
             fingerprint: Digest(fingerprint),
             options: self.compared(founders)?,
         };

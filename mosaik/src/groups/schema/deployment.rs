@@ -38,6 +38,15 @@ impl GroupTypes {
         }
     }
 
+    pub(crate) fn state(&self) -> Option<&FullSchema> {
+        self.current.state().map(Arc::as_ref)
+    }
+
+    pub(crate) fn state_mut(&mut self) -> Option<&mut FullSchema> {
+        let state = Arc::make_mut(&mut self.current).parts.get_mut(&STATE)?;
+        Some(Arc::make_mut(&mut state.full))
+    }
+
     /// The declared type of the events, if any. The outer `None` means that version 0.1.1 has saved
     /// these types, without their events.
     fn events(&self) -> Result<Option<Option<Arc<FullSchema>>>, String> {

@@ -13,10 +13,11 @@ use crate::{
     },
 };
 
-/// The keys in `defaults` of the fixed lengths and of an attachment. No table has such a type, so
+/// The keys in `defaults` of the fixed lengths and of the attachments. No table has such a type, so
 /// version 0.1.1 stores and forwards these entries without reading them.
 const LENGTHS: FieldId = ((u32::MAX, 0), 0);
 const ATTACHMENT: FieldId = ((u32::MAX, 0), 1);
+const OPTIONS: FieldId = ((u32::MAX, 1), 0);
 
 /// Everything that a node needs to convert the values of a type that it does not have.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,6 +85,15 @@ impl FullSchema {
 
     pub(crate) fn attachment(&self) -> Option<&[u8]> {
         self.defaults.get(&ATTACHMENT).map(Vec::as_slice)
+    }
+
+    /// Like `attach`, for the options in a file of schemas.
+    pub(crate) fn attach_options(&mut self, bytes: Vec<u8>) {
+        self.defaults.insert(OPTIONS, bytes);
+    }
+
+    pub(crate) fn options(&self) -> Option<&[u8]> {
+        self.defaults.get(&OPTIONS).map(Vec::as_slice)
     }
 
     pub(super) fn table(&self) -> Option<&Table> {

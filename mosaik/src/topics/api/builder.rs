@@ -12,11 +12,11 @@ use super::{
 use crate::{
     declare::{GroupDecl, Lag, TopicDecl, TypeCache, once},
     groups::{
-        Durability, Group, GroupBuilder, GroupExplanation, Groups, Member, Options, Refusal, When,
-        setters,
+        Durability, Group, GroupBuilder, GroupExplanation, Groups, Listing, Member, Options,
+        Refusal, When, setters,
     },
     id::PeerId,
-    network::Network,
+    network::{Network, SavedLimits},
     operator::Reach,
     streams::Streams,
     topics::{
@@ -62,19 +62,13 @@ pub struct TopicBuilder<T> {
 impl<T: DurableTopic> TopicBuilder<T> {
     /// Begins with the declared options. If this node stores the topic already, begins with that member's options.
     pub fn new(network: &Network) -> Self {
-        let (declaration, [retain, remember, bytes], default) =
-            (T::declaration(), T::LIMITS, Limits::DEFAULT);
+        let declaration = T::declaration();
         Self {
             groups: network.groups().clone(),
             streams: network.streams().clone(),
             name: declaration.name.into(),
             options: options_of::<T>(network.groups()),
-            limits: Limits {
-                retain_millis: retain.unwrap_or(default.retain_millis),
-                retain_bytes: bytes.unwrap_or(default.retain_bytes),
-                remember_millis: remember.unwrap_or(default.remember_millis),
-                keeps_unread: declaration.options.lag != Lag::DropOldest,
-            },
+            limits: declared_limits(&declaration, T::LIMITS),
             datum: PhantomData,
         }
     }
@@ -137,6 +131,35 @@ impl<T> fmt::Debug for TopicBuilder<T> {
             .field("name", &self.name)
             .finish_non_exhaustive()
     }
+}
+
+fn declared_limits(declaration: &TopicDecl, limits: [Option<u64>; 3]) -> Limits {
+    let [retain, remember, bytes] = limits;
+    let default = Limits::DEFAULT;
+    Limits {
+        retain_millis: retain.unwrap_or(default.retain_millis),
+        retain_bytes: bytes.unwrap_or(default.retain_bytes),
+        remember_millis: remember.unwrap_or(default.remember_millis),
+        keeps_unread: declaration.options.lag != Lag::DropOldest,
+    }
+}
+
+/// Describes a topic's group and limits for a file of schemas.
+pub(crate) fn listing(
+    declaration: &TopicDecl,
+    limits: [Option<u64>; 3],
+    mut options: Options,
+) -> (Result<Listing, String>, SavedLimits) {
+    options.durable = Durability::Required;
+    let group = Listing::of::<Log>(&format!("{GROUP_PREFIX}{}", declaration.name), options);
+    let limits = declared_limits(declaration, limits);
+    let saved = SavedLimits {
+        retain_millis: limits.retain_millis,
+        retain_bytes: limits.retain_bytes,
+        remember_millis: limits.remember_millis,
+        keeps_unread: limits.keeps_unread,
+    };
+    (group, saved)
 }
 
 /// Describes a topic's group for the option `join`.

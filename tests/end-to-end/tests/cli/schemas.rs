@@ -74,6 +74,11 @@ async fn operator_checks_holds_and_orders_switch() {
         "cannot read Cargo.toml",
     )
     .await;
+    let empty = format!("{new}.empty");
+    std::fs::write(&empty, ProgramSchemas::default().encode()).unwrap();
+    check(&["schema", "diff", &old, &empty], 1, "the name vanishes").await;
+    let confirmed = ["schema", "diff", &old, &empty, "--dropping", "book"];
+    check(&confirmed, 0, "`mosaik delete book`").await;
     let ticket = network.local().ticket().to_string();
     for (args, code, words) in [
         ("schema orders", 0, "memo"),

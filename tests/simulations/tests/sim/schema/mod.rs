@@ -3,3 +3,4 @@
 mod changed_types;
 mod foreign_types;
 mod hidden_changes;
+mod saved;

@@ -1,0 +1,36 @@
+//! Describes a group for a file of schemas.
+
+use crate::groups::{
+    common::options::Options,
+    machine::{Application, Program, ProgramType},
+    schema::GroupTypes,
+};
+
+/// The name, the types and the options of one group.
+#[derive(Debug)]
+pub struct Listing {
+    pub(crate) name: String,
+    pub(crate) types: GroupTypes,
+    pub(crate) is_placed: bool,
+    /// `None` for a client.
+    pub(crate) options: Option<Options>,
+}
+
+impl Listing {
+    /// Describes a member without a node. Fails if each node would refuse the types or the options.
+    pub(crate) fn of<M: Application>(name: &str, options: Options) -> Result<Self, String> {
+        Self::of_type(const { ProgramType::of::<M>() }, name, options)
+            .map_err(|why| format!("`{name}`: {why}"))
+    }
+
+    fn of_type(of: &ProgramType, name: &str, options: Options) -> Result<Self, String> {
+        let (program, fingerprint) = Program::of_type(of).map_err(|why| why.to_string())?;
+        let resolved = options.resolve(1, true, fingerprint);
+        Ok(Self {
+            name: name.into(),
+            types: GroupTypes::of(program.schemas()),
+            is_placed: false,
+            options: Some(resolved.map_err(|why| why.to_string())?.options),
+        })
+    }
+}

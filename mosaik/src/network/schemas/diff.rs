@@ -1,0 +1,236 @@
+//! Pairs the names of two programs, and gives a verdict for each name.
+
+use std::{fmt, sync::Arc};
+
+use super::{
+    edits::Verdict,
+    program::ProgramSchemas,
+    saved::{self, SavedGroup, SavedTopic},
+};
+use crate::{
+    compact::VecMap,
+    groups::GroupTypes,
+    id::{TOPIC_PREFIX, keyed},
+    schema::{FullSchema, Transcoder},
+    status::suggest,
+};
+
+/// The result of [`ProgramSchemas::diff`]. Displays one line for each group, store and topic.
+#[derive(Clone, Debug)]
+pub struct SchemaDiff {
+    lines: Vec<(String, Finding)>,
+    dropped: Vec<String>,
+}
+
+#[derive(Clone, Debug)]
+enum Finding {
+    Compared(Verdict),
+    Vanished(Vanished),
+}
+
+/// A name that only the deployed program has.
+#[derive(Clone, Debug)]
+struct Vanished {
+    /// The name as it was declared.
+    name: String,
+    has_data: bool,
+    /// An added name with fitting types, which suggests a rename.
+    successor: Option<String>,
+}
+
+impl SchemaDiff {
+    /// Whether the nodes can be replaced one by one, in any order.
+    pub fn fits(&self) -> bool {
+        let mut verdicts = self.lines.iter().map(|(_, finding)| self.verdict(finding));
+        verdicts.all(|verdict| verdict.objections.is_empty())
+    }
+
+    /// Confirms that the next program drops this declared name on purpose.
+    ///
+    /// Otherwise a name that vanishes does not fit if it has data, or if it seems to be renamed.
+    #[must_use]
+    pub fn dropping(mut self, name: &str) -> Self {
+        self.dropped.push(name.into());
+        self
+    }
+
+    fn verdict(&self, finding: &Finding) -> Verdict {
+        match finding {
+            Finding::Compared(verdict) => verdict.clone(),
+            Finding::Vanished(gone) => gone.judge(self.dropped.contains(&gone.name)).into(),
+        }
+    }
+}
+
+impl fmt::Display for SchemaDiff {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (what, finding) in &self.lines {
+            let Verdict { notes, objections } = self.verdict(finding);
+            match objections.is_empty() {
+                true => writeln!(f, "{what} fits: {}", notes.join("; "))?,
+                false => writeln!(f, "{what} does not fit: {}", objections.join("; "))?,
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Vanished {
+    fn judge(&self, is_confirmed: bool) -> Result<String, String> {
+        let name = &self.name;
+        let mut afterwards = String::new();
+        if self.has_data {
+            let delete = suggest("delete {}", &[name]);
+            afterwards = format!("; once no node runs it, {delete} erases its data");
+        }
+        let harm = match (&self.successor, self.has_data) {
+            _ if is_confirmed => return Ok(format!("removed{afterwards}")),
+            (None, false) => return Ok("removed".into()),
+            (None, true) => "its data would be left behind".into(),
+            (Some(new), true) => format!("`{}` would start empty", new.escape_debug()),
+            (Some(new), false) => format!("no old node knows `{}`", new.escape_debug()),
+        };
+        Err(format!(
+            "the name vanishes, and {harm}; after a rename, declare `name = {name:?}`; to drop the name, confirm it \
+             with `--dropping` or `SchemaDiff::dropping`{afterwards}"
+        ))
+    }
+}
+
+impl Finding {
+    fn plain(note: &str) -> Self {
+        Self::Compared(Ok(note.into()).into())
+    }
+}
+
+impl ProgramSchemas {
+    /// Compares this deployed program with the `next` program.
+    ///
+    /// Options are compared only if both programs have saved them, as members do since mosaik 0.1.4.
+    pub fn diff(&self, next: &Self) -> SchemaDiff {
+        let mut lines = Vec::new();
+        let mut add = |kind: &str, name: &str, found: Result<Finding, String>| {
+            let finding = found.unwrap_or_else(|why| Finding::Compared(Err(why).into()));
+            lines.push((format!("{kind} `{}`", name.escape_debug()), finding));
+        };
+        for name in self.groups.keys().chain(added(&self.groups, &next.groups)) {
+            add("group", name, self.diff_group(next, name));
+        }
+        for name in self.topics.keys().chain(added(&self.topics, &next.topics)) {
+            add("topic", name, self.diff_topic(next, name));
+        }
+        SchemaDiff {
+            lines,
+            dropped: Vec::new(),
+        }
+    }
+
+    fn diff_group(&self, next: &Self, name: &str) -> Result<Finding, String> {
+        let Some(old) = self.groups.get(name) else {
+            return Ok(Finding::plain("added"));
+        };
+        if let Some(family) = self.family_of(name) {
+            // All keys have the same types. The line of the directory covers the options and the name.
+            let mut groups = next.groups.iter();
+            let any_key = groups.find(|(other, _)| next.family_of(other) == Some(family));
+            return Ok(match any_key {
+                Some((_, new)) => Finding::Compared(new.replacing(old).into()),
+                None => Finding::plain("removed"),
+            });
+        }
+        let old_options = saved::read::<SavedGroup>(old.state())?;
+        let Some(new) = next.groups.get(name) else {
+            let twin = keyed::family_of_directory(name)
+                .map_or_else(|| keyed::directory_name(name), String::from);
+            if added(&self.groups, &next.groups).any(|other| *other == twin) {
+                return Err("`per` is added or removed, so the group would start empty; move the data to a group with another name".into());
+            }
+            return Ok(Finding::Vanished(Vanished {
+                name: declared_name(name).into(),
+                // A file without options does not tell members from clients.
+                has_data: old_options.is_none_or(|options| options.member.is_some()),
+                successor: self.successor(next, old),
+            }));
+        };
+        let mut verdict = Verdict::from(new.replacing(old));
+        if let Some(old) = old_options.and_then(|options| options.member)
+            && let Some(new) = saved::read::<SavedGroup>(new.state())?
+        {
+            match &new.member {
+                Some(new) => verdict.compare_members(&old, new),
+                None => verdict.notes.push(
+                    "the program becomes a client, so other nodes must hold the group".into(),
+                ),
+            }
+        }
+        Ok(Finding::Compared(verdict))
+    }
+
+    fn successor(&self, next: &Self, old: &GroupTypes) -> Option<String> {
+        added(&self.groups, &next.groups)
+            .find(|name| next.groups[*name].replacing(old).is_ok())
+            .map(|name| declared_name(name).into())
+    }
+
+    /// The keyed group of which `group` is a key.
+    fn family_of<'a>(&self, group: &'a str) -> Option<&'a str> {
+        let (family, _) = keyed::split(group)?;
+        let is_key = match saved::read::<SavedGroup>(self.groups.get(group)?.state()) {
+            Ok(Some(options)) => options.is_key,
+            Ok(None) => self.groups.contains_key(&keyed::directory_name(family)),
+            // The comparison of a plain group reports the damage.
+            Err(_) => false,
+        };
+        is_key.then_some(family)
+    }
+
+    fn diff_topic(&self, next: &Self, name: &str) -> Result<Finding, String> {
+        let Some(old) = self.topics.get(name) else {
+            return Ok(Finding::plain("added"));
+        };
+        let group = format!("{TOPIC_PREFIX}{name}");
+        let old_options = saved::read::<SavedTopic>(Some(old))?;
+        let Some(new) = next.topics.get(name) else {
+            // The line of a topic's group covers the name.
+            if self.groups.contains_key(&group) {
+                return Ok(Finding::plain("removed"));
+            }
+            let successor = added(&self.topics, &next.topics)
+                .find(|other| compare_datums(old, &next.topics[*other]).is_ok());
+            return Ok(Finding::Vanished(Vanished {
+                name: name.into(),
+                has_data: old_options.is_some_and(|options| options.is_durable),
+                successor: successor.cloned(),
+            }));
+        };
+        let mut verdict = Verdict::from(compare_datums(old, new));
+        if let (Some(old), Some(new)) = (old_options, saved::read::<SavedTopic>(Some(new))?) {
+            verdict.compare_topics(name, &old, &new);
+        }
+        Ok(Finding::Compared(verdict))
+    }
+}
+
+fn compare_datums(old: &Arc<FullSchema>, new: &Arc<FullSchema>) -> Result<String, String> {
+    if !old.differs_from(new) {
+        return Ok("unchanged".into());
+    }
+    Transcoder::check_reader(old, new)
+        .map_err(|why| format!("new consumers cannot read old producers: {why}"))?;
+    Transcoder::check_reader(new, old)
+        .map_err(|why| format!("deploy the consumers first: {why}"))?;
+    Ok("read by name in both directions".into())
+}
+
+fn added<'a, T>(
+    old: &'a VecMap<String, T>,
+    new: &'a VecMap<String, T>,
+) -> impl Iterator<Item = &'a String> {
+    new.keys().filter(|name| !old.contains_key(*name))
+}
+
+/// The name of a group without the prefix of a durable topic or a directory.
+fn declared_name(group: &str) -> &str {
+    let topic = group.strip_prefix(TOPIC_PREFIX);
+    topic.or(keyed::family_of_directory(group)).unwrap_or(group)
+}

@@ -1,0 +1,191 @@
+//! Says when each edit of an option takes effect, or why it cannot be deployed node by node.
+
+use super::saved::{KeyMark, SavedLimits, SavedMember, SavedTopic};
+use crate::status::suggest;
+
+/// The findings about one name.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Verdict {
+    pub(super) notes: Vec<String>,
+    /// The reasons why the programs do not fit, each with its remedy.
+    pub(super) objections: Vec<String>,
+}
+
+impl From<Result<String, String>> for Verdict {
+    fn from(finding: Result<String, String>) -> Self {
+        let mut verdict = Self::default();
+        match finding {
+            Ok(how) => verdict.notes.push(how),
+            Err(why) => verdict.objections.push(why),
+        }
+        verdict
+    }
+}
+
+impl Verdict {
+    pub(super) fn compare_members(&mut self, old: &SavedMember, new: &SavedMember) {
+        self.note_if(
+            old.founders != new.founders,
+            "the new `founders` applies to a later founding, and as the least number of voters",
+        );
+        self.note_if(
+            old.voters != new.voters,
+            "the new `voters` applies once all voters declare it",
+        );
+        self.note_if(
+            old.evict_after != new.evict_after,
+            "the longest `evict_after` among the voters applies",
+        );
+        self.note_if(
+            old.recover_after != new.recover_after,
+            "`recover_after` applies only if all voters declare it, with the longest time",
+        );
+        self.note_if(
+            old.heartbeat != new.heartbeat || old.election_timeout != new.election_timeout,
+            "the most patient `heartbeat` and `election_timeout` among the voters apply",
+        );
+        self.compare_storage(old, new);
+        self.compare_keys(old, new);
+        self.compare_tickets(old, new);
+    }
+
+    fn compare_storage(&mut self, old: &SavedMember, new: &SavedMember) {
+        self.note_if(
+            old.is_volatile && !new.is_volatile,
+            "the state is only in memory so far, so replace the members one by one, and wait for each",
+        );
+        self.note_if(
+            !old.needs_disk && new.needs_disk,
+            "each member needs a data directory",
+        );
+        self.object_if(
+            !old.is_volatile && new.is_volatile,
+            "`durable = volatile` gives up the data on disk; keep the option as it was, or declare a group with another name",
+        );
+        let loses_nodes = match (&old.join, &new.join) {
+            (_, None) => false,
+            (None, Some(_)) => true,
+            (Some(old), Some(new)) => missing(old, new).next().is_some(),
+        };
+        self.note_if(
+            loses_nodes,
+            "`join` may name fewer nodes, so first drain each member that will no longer join",
+        );
+    }
+
+    fn compare_keys(&mut self, old: &SavedMember, new: &SavedMember) {
+        if !old.accepts(new.key) || !new.accepts(old.key) {
+            self.objections.push(
+                "old and new nodes refuse each other's `key`; first deploy the new key as `also_accept_key`, then swap \
+                 the two keys, and then remove the old key (\"\" stands for no key)"
+                    .into(),
+            );
+            return;
+        }
+        self.note_if(
+            old.key != new.key,
+            "`key` changes, and both programs accept both keys",
+        );
+        self.note_if(
+            new.also_accepted.is_some_and(|key| !old.accepts(key)),
+            "a second key is accepted",
+        );
+        self.note_if(
+            old.also_accepted.is_some_and(|key| !new.accepts(key)),
+            "the second key is withdrawn, so all clients and workers must have the `key` first",
+        );
+        let is_edited = old.key != new.key || old.also_accepted != new.also_accepted;
+        self.note_if(
+            is_edited && new.accepts(KeyMark::Open),
+            "the group is open to nodes without a key",
+        );
+    }
+
+    fn compare_tickets(&mut self, old: &SavedMember, new: &SavedMember) {
+        self.demand("all members and clients", &old.tickets, &new.tickets);
+        self.demand("all members", &old.member_tickets, &new.member_tickets);
+        let of_members = missing(&old.member_tickets, &new.member_tickets);
+        let of_members = of_members.filter(|class| !new.tickets.contains(class));
+        for class in missing(&old.tickets, &new.tickets).chain(of_members) {
+            if new.withdrawn_tickets.contains(class) {
+                self.notes.push(format!(
+                    "nodes must carry the ticket {class:?} until the deployment has ended"
+                ));
+            } else {
+                self.objections.push(format!(
+                    "the voters refuse a member that no longer demands the ticket {class:?}; declare \
+                     `withdraw_ticket = {class:?}` for one deployment"
+                ));
+            }
+        }
+    }
+
+    fn demand(&mut self, nodes: &str, old: &[String], new: &[String]) {
+        for class in missing(new, old) {
+            self.notes.push(format!(
+                "{nodes} must carry the ticket {class:?} before this deployment"
+            ));
+        }
+    }
+
+    pub(super) fn compare_topics(&mut self, name: &str, old: &SavedTopic, new: &SavedTopic) {
+        self.object_if(
+            !old.is_durable && new.is_durable,
+            "handles with and without `retain` exchange no datums; start the storing nodes, then replace the producers, \
+             and then each consumer that has read all old datums",
+        );
+        self.object_if(
+            old.is_durable && !new.is_durable,
+            "handles with and without `retain` exchange no datums; move to a topic with another name",
+        );
+        self.demand("all producers and consumers", &old.tickets, &new.tickets);
+        self.note_if(
+            !old.has_key && new.has_key,
+            "the datums of old producers have no `#[key]`",
+        );
+        self.note_if(
+            old.has_key && !new.has_key,
+            "the datums of new producers have no `#[key]`, so no consumer may still select keys",
+        );
+        if let (Some(old), Some(new)) = (&old.limits, &new.limits) {
+            self.compare_limits(name, old, new);
+        }
+    }
+
+    fn compare_limits(&mut self, name: &str, old: &SavedLimits, new: &SavedLimits) {
+        for (option, change) in [
+            ("retain", new.retain_millis.cmp(&old.retain_millis)),
+            ("retain_bytes", new.retain_bytes.cmp(&old.retain_bytes)),
+            ("remember", new.remember_millis.cmp(&old.remember_millis)),
+            ("lag", new.keeps_unread.cmp(&old.keeps_unread)),
+        ] {
+            if change.is_gt() {
+                self.notes.push(format!(
+                    "the new `{option}` applies once a new member leads, if it exceeds all earlier declarations"
+                ));
+            } else if change.is_lt() {
+                self.notes.push(format!(
+                    "the new `{option}` keeps less, so it applies only once you set it with {}",
+                    suggest("topic limits {}", &[name])
+                ));
+            }
+        }
+    }
+
+    fn note_if(&mut self, holds: bool, note: &str) {
+        if holds {
+            self.notes.push(note.into());
+        }
+    }
+
+    fn object_if(&mut self, holds: bool, objection: &str) {
+        if holds {
+            self.objections.push(objection.into());
+        }
+    }
+}
+
+/// The items of `all` that `others` lacks.
+fn missing<'a>(all: &'a [String], others: &'a [String]) -> impl Iterator<Item = &'a String> {
+    all.iter().filter(|item| !others.contains(item))
+}

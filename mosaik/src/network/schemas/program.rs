@@ -1,0 +1,142 @@
+//! Collects and encodes the schemas of a program.
+
+use std::{any::TypeId, sync::Arc};
+
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use super::saved::{self, SavedGroup, SavedLimits, SavedMember, SavedTopic};
+use crate::{
+    compact::VecMap,
+    declare::{self, Declaration, TopicDecl},
+    groups::{GroupTypes, Listing},
+    id::keyed,
+    network::Network,
+    schema::{FullSchema, Schema, SchemaError},
+    wire,
+};
+
+/// The start of the encoding, with its format number.
+const MAGIC: &[u8] = b"mosaik-schemas-1";
+
+/// The names, types and options of a program's groups, stores and topics.
+///
+/// Save [`encode`](Self::encode) with each release. [`diff`](Self::diff) and `mosaik schema diff`
+/// then say whether the next release can be deployed node by node.
+///
+/// A unit test needs no node: begin with `default()`, and add each declaration with [`with_group`](Self::with_group) and
+/// its siblings. If builders set names or options at run time, begin with [`of`](Self::of).
+///
+/// Of a ticket, only the class is saved. Of a key, only 16 bits are saved, from the hash that members announce to their peers.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ProgramSchemas {
+    pub(super) groups: VecMap<String, GroupTypes>,
+    pub(super) topics: VecMap<String, Arc<FullSchema>>,
+}
+
+impl ProgramSchemas {
+    /// Collects the groups and stores that `network` has opened. They need not be online.
+    ///
+    /// A client has only its types listed. For a keyed group, first call `get` with any key.
+    pub fn of(network: &Network) -> Self {
+        let mut schemas = Self::default();
+        for listing in network.groups().listings() {
+            schemas.add_group(listing);
+        }
+        schemas
+    }
+
+    pub(crate) fn add_group(&mut self, mut group: Listing) {
+        let member = group.options.as_ref();
+        let options = SavedGroup {
+            is_key: group.is_placed,
+            member: member.map(|options| SavedMember::of(&group.name, options)),
+        };
+        if let Some(state) = group.types.state_mut() {
+            saved::attach(state, &options);
+        }
+        self.groups.insert(group.name, group.types);
+    }
+
+    /// Adds a topic.
+    ///
+    /// # Errors
+    /// Fails if `T` cannot be traced and states no schema.
+    pub fn with_topic<T: Serialize + DeserializeOwned + 'static>(
+        self,
+        name: &str,
+    ) -> Result<Self, SchemaError> {
+        self.with_datum::<T>(name, declare::topic_of_type(TypeId::of::<T>()), None)
+    }
+
+    pub(crate) fn with_datum<T: Serialize + DeserializeOwned + 'static>(
+        mut self,
+        name: &str,
+        declared: Option<&TopicDecl>,
+        limits: Option<SavedLimits>,
+    ) -> Result<Self, SchemaError> {
+        let schema = match declared {
+            Some(declared) => declared.schema.resolve(name)?,
+            None => Schema::trace::<T>()?,
+        };
+        let (_, rules) = Schema::trace_written::<T>(schema.is_stated());
+        let datum = FullSchema::of::<T>(&schema, &rules);
+        self.add_topic(name, datum, declared, limits);
+        Ok(self)
+    }
+
+    fn add_topic(
+        &mut self,
+        name: &str,
+        mut datum: FullSchema,
+        declared: Option<&TopicDecl>,
+        limits: Option<SavedLimits>,
+    ) {
+        let options = declared.map(|declared| declared.options.clone());
+        let options = SavedTopic::of(&options.unwrap_or_default(), limits);
+        saved::attach(&mut datum, &options);
+        self.topics.insert(name.into(), Arc::new(datum));
+    }
+
+    /// The names that this binary declares, and this list lacks. A test can assert that there are none.
+    pub fn unlisted(&self) -> Vec<&'static str> {
+        let is_listed = |declared: &Declaration| match declared {
+            Declaration::Topic(topic) => self.topics.contains_key(topic.name),
+            Declaration::Group(group) | Declaration::Store(group) => {
+                self.groups.contains_key(group.name)
+                    || self.groups.contains_key(&keyed::directory_name(group.name))
+                    || declare::is_previous_type(group.type_id)
+            }
+        };
+        let mut unlisted = declare::declarations();
+        unlisted.retain(|declared| !is_listed(declared));
+        unlisted.iter().map(Declaration::name).collect()
+    }
+
+    /// Whether a version up to 0.1.3 has saved these schemas.
+    #[cfg(feature = "cli")]
+    pub(crate) fn lacks_options(&self) -> bool {
+        let states = self.groups.values().filter_map(GroupTypes::state);
+        let mut schemas = states.chain(self.topics.values().map(Arc::as_ref));
+        schemas.any(|schema| schema.options().is_none())
+    }
+
+    /// The contents of a file for `mosaik schema diff`. Every later version reads them.
+    pub fn encode(&self) -> Vec<u8> {
+        [
+            MAGIC,
+            &wire::encode(self).expect("postcard can encode every schema"),
+        ]
+        .concat()
+    }
+
+    /// Reads the result of [`encode`](Self::encode).
+    ///
+    /// # Errors
+    /// Returns [`SchemaError::Malformed`] for any other bytes.
+    pub fn decode(bytes: &[u8]) -> Result<Self, SchemaError> {
+        let foreign =
+            || SchemaError::Malformed("`ProgramSchemas::encode` did not write this".into());
+        wire::decode(bytes.strip_prefix(MAGIC).ok_or_else(foreign)?)
+            .map_err(|error| SchemaError::Malformed(error.to_string()))
+    }
+}

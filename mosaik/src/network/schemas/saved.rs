@@ -1,0 +1,139 @@
+//! The options in a file of schemas.
+//!
+//! They are attached to a schema, where versions up to 0.1.3 ignore them. A later version may append fields to
+//! [`SavedGroup`] and [`SavedTopic`].
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use crate::{
+    declare::TopicOptions,
+    groups::{Durability, Options, check_of_key},
+    network::joining::{self, Nodes},
+    schema::FullSchema,
+    tickets::RequiredTickets,
+    wire,
+};
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct SavedGroup {
+    /// Whether the group is one key of a keyed group, whose directory has the options.
+    pub(super) is_key: bool,
+    /// `None` for a client.
+    pub(super) member: Option<SavedMember>,
+}
+
+/// The options that concern other members, as declared. A test's node says nothing about the defaults of a real node.
+#[derive(Serialize, Deserialize)]
+pub(super) struct SavedMember {
+    pub(super) founders: Option<usize>,
+    pub(super) voters: usize,
+    pub(super) is_volatile: bool,
+    pub(super) needs_disk: bool,
+    pub(super) evict_after: Duration,
+    pub(super) recover_after: Option<Duration>,
+    pub(super) heartbeat: Option<Duration>,
+    pub(super) election_timeout: Option<(Duration, Duration)>,
+    pub(super) key: KeyMark,
+    pub(super) also_accepted: Option<KeyMark>,
+    pub(super) tickets: Vec<String>,
+    pub(super) member_tickets: Vec<String>,
+    pub(super) withdrawn_tickets: Vec<String>,
+    /// The tags of the option `join`. `None` stands for `always`.
+    pub(super) join: Option<Vec<String>>,
+}
+
+/// Tells two keys apart, except for one pair in 65,536.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum KeyMark {
+    Open,
+    /// The first bytes of the check value that a member announces in full to its peers. A salt would do harm: each
+    /// further group or file would then give away further bits.
+    Secret([u8; 2]),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct SavedTopic {
+    pub(super) is_durable: bool,
+    pub(super) has_key: bool,
+    pub(super) tickets: Vec<String>,
+    pub(super) limits: Option<SavedLimits>,
+}
+
+/// The limits of a durable topic. A greater value keeps more.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SavedLimits {
+    pub(crate) retain_millis: u64,
+    pub(crate) retain_bytes: u64,
+    pub(crate) remember_millis: u64,
+    pub(crate) keeps_unread: bool,
+}
+
+impl SavedMember {
+    pub(super) fn of(group: &str, options: &Options) -> Self {
+        Self {
+            founders: options.founders,
+            voters: options.voters,
+            is_volatile: options.durable == Durability::Volatile,
+            needs_disk: options.durable == Durability::Required,
+            evict_after: options.evict_after,
+            recover_after: options.recover_after,
+            heartbeat: options.heartbeat,
+            election_timeout: options.election_timeout,
+            key: KeyMark::of(options.key.as_deref().unwrap_or_default()),
+            also_accepted: options.also_accept_key.as_deref().map(KeyMark::of),
+            tickets: classes(&options.tickets),
+            member_tickets: classes(&options.member_tickets),
+            withdrawn_tickets: options.withdrawn_tickets.clone(),
+            join: match joining::writers_of(group) {
+                Nodes::Always => None,
+                Nodes::Tagged(tags) => Some(tags.iter().copied().map(String::from).collect()),
+            },
+        }
+    }
+
+    pub(super) fn accepts(&self, key: KeyMark) -> bool {
+        self.key == key || self.also_accepted == Some(key)
+    }
+}
+
+impl KeyMark {
+    fn of(key: &str) -> Self {
+        if key.is_empty() {
+            return Self::Open;
+        }
+        let [first, second, ..] = check_of_key(Some(key));
+        Self::Secret([first, second])
+    }
+}
+
+impl SavedTopic {
+    pub(super) fn of(options: &TopicOptions, limits: Option<SavedLimits>) -> Self {
+        Self {
+            is_durable: options.is_durable,
+            has_key: options.key.is_some(),
+            tickets: classes(&options.tickets),
+            limits,
+        }
+    }
+}
+
+fn classes(tickets: &RequiredTickets) -> Vec<String> {
+    tickets.classes().map(String::from).collect()
+}
+
+pub(super) fn attach(schema: &mut FullSchema, options: &impl Serialize) {
+    schema.attach_options(wire::encode(options).expect("postcard can encode all options"));
+}
+
+/// Returns `None` if the schema was saved without options.
+pub(super) fn read<T: DeserializeOwned>(schema: Option<&FullSchema>) -> Result<Option<T>, String> {
+    let Some(bytes) = schema.and_then(FullSchema::options) else {
+        return Ok(None);
+    };
+    match wire::decode_first(bytes) {
+        Ok((options, _)) => Ok(Some(options)),
+        Err(error) => Err(format!("the saved options are damaged: {error}")),
+    }
+}

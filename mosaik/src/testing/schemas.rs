@@ -1,0 +1,59 @@
+//! Lists the declarations of a program without a node.
+
+use crate::{
+    collections::ListedStore,
+    declare::Declared,
+    groups::{Application, DeclaredGroup, Listing},
+    keyed,
+    network::ProgramSchemas,
+    schema::SchemaError,
+    topics::{self, DurableTopic},
+};
+
+impl ProgramSchemas {
+    /// Adds a type with `#[mosaik::group]`, which may be keyed, with its declared name and options.
+    ///
+    /// # Errors
+    /// Fails if a node would refuse the types or the options.
+    pub fn with_group<M: Application + DeclaredGroup>(self) -> Result<Self, SchemaError> {
+        let name = M::declaration().name;
+        if !M::IS_KEYED {
+            return self.with_listing(Listing::of::<M>(name, M::options()));
+        }
+        let [directory, key] = keyed::listings(name, M::options(), Listing::of::<M>);
+        self.with_listing(directory)?.with_listing(key)
+    }
+
+    /// Adds a type with `#[mosaik::replicated]`, with its declared name and options.
+    ///
+    /// # Errors
+    /// Fails if a node would refuse the types or the options.
+    pub fn with_store<S: ListedStore>(self) -> Result<Self, SchemaError> {
+        self.with_listing(S::listing())
+    }
+
+    /// Adds a type with `#[mosaik::stream]` and without `retain`, with its declared name and options.
+    ///
+    /// # Errors
+    /// Fails if `T` cannot be traced and states no schema.
+    pub fn with_stream<T: Declared>(self) -> Result<Self, SchemaError> {
+        let declared = T::declaration();
+        self.with_datum::<T>(declared.name, Some(&declared), None)
+    }
+
+    /// Adds a type with `#[mosaik::stream(retain = …)]`, with its declared name and options.
+    ///
+    /// # Errors
+    /// Fails if `T` cannot be traced and states no schema, or if a node would refuse the options.
+    pub fn with_durable_topic<T: DurableTopic>(self) -> Result<Self, SchemaError> {
+        let declared = T::declaration();
+        let (group, limits) = topics::listing(&declared, T::LIMITS, T::group_options());
+        self.with_listing(group)?
+            .with_datum::<T>(declared.name, Some(&declared), Some(limits))
+    }
+
+    fn with_listing(mut self, listing: Result<Listing, String>) -> Result<Self, SchemaError> {
+        self.add_group(listing.map_err(SchemaError::Refused)?);
+        Ok(self)
+    }
+}

@@ -1,0 +1,272 @@
+//! The comparison of two programs' options and names.
+
+use std::time::{Duration, SystemTime};
+
+use mosaik::{
+    ProgramSchemas, SchemaDiff,
+    collections::{Counter, Map},
+    declare::SchemaError,
+    discovery::Entry,
+    groups::{Durability, GroupBuilder},
+    tickets::{AccessTicket, Rejection, TicketValidator, Validity},
+};
+use mosaik_tests::simulate;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+macro_rules! group {
+    ($State:ident, $($option:tt)*) => {
+        #[mosaik::group($($option)*)]
+        #[derive(Default)]
+        #[serde(rename = "State")]
+        struct $State(u64);
+
+        #[mosaik::group]
+        impl $State {
+            #[command]
+            fn add(&mut self) {
+                self.0 += 1;
+            }
+        }
+    };
+}
+
+group!(SavedTill, key = "open sesame");
+group!(SavedDesk,);
+group!(Tenant, name = "saved tenant", per = u32, founders = 7);
+group!(OneTenant, name = "saved tenant");
+group!(Hasty, name = "saved hasty", recover_after = "3s");
+
+#[mosaik::replicated(name = "saved shop", voters = 3)]
+struct Shop {
+    stock: Map<u32, u64>,
+    sales: Counter,
+}
+
+/// Has the name of a key.
+#[mosaik::replicated(name = "saved tenant/prices")]
+struct Prices(Map<u32, u64>);
+
+macro_rules! sale {
+    ($module:ident, $($option:tt)*) => {
+        mod $module {
+            #[mosaik::stream($($option)*)]
+            pub(super) struct Sale(u64);
+        }
+    };
+}
+
+sale!(live, name = "saved sales");
+sale!(renamed, name = "saved deals");
+sale!(
+    day,
+    name = "saved sales",
+    retain = "1d",
+    join = tag("saved sales")
+);
+sale!(
+    week,
+    name = "saved sales",
+    retain = "7d",
+    join = tag("saved sales"),
+    founders = 3
+);
+
+struct Badge;
+
+impl TicketValidator for Badge {
+    fn class(&self) -> &'static str {
+        "badge"
+    }
+
+    fn validate(&self, _: &AccessTicket, _: &Entry, _: SystemTime) -> Result<Validity, Rejection> {
+        Ok(Validity::Unlimited)
+    }
+}
+
+fn none() -> ProgramSchemas {
+    ProgramSchemas::default()
+}
+
+fn through_files(old: &ProgramSchemas, new: &ProgramSchemas) -> SchemaDiff {
+    let [old, new] = [old, new].map(|schemas| ProgramSchemas::decode(&schemas.encode()).unwrap());
+    old.diff(&new)
+}
+
+#[track_caller]
+fn check(diff: &SchemaDiff, fits: bool, words: &str) {
+    assert_eq!(diff.fits(), fits, "{diff}");
+    assert!(diff.to_string().contains(words), "{diff}");
+}
+
+type Edit = fn(GroupBuilder<SavedDesk>) -> GroupBuilder<SavedDesk>;
+
+#[test]
+fn edited_option_gets_its_verdict() {
+    let plain: Edit = |desk| desk;
+    let volatile: Edit = |desk| desk.durable(Durability::Volatile);
+    let old_key: Edit = |desk| desk.key("old");
+    let accepting: Edit = |desk| desk.key("old").also_accept_key("new");
+    let swapped: Edit = |desk| desk.key("new").also_accept_key("old");
+    let new_key: Edit = |desk| desk.key("new");
+    let of_all: Edit = |desk| desk.ticket(Badge);
+    let of_members: Edit = |desk| desk.member_ticket(Badge);
+    let cases: &[(Edit, Edit, bool, &str)] = &[
+        (plain, |desk| desk.founders(3), true, "`founders`"),
+        (plain, |desk| desk.voters(3), true, "`voters`"),
+        (
+            plain,
+            |desk| desk.evict_after(MINUTE),
+            true,
+            "`evict_after`",
+        ),
+        (
+            plain,
+            |desk| desk.recover_after(MINUTE),
+            true,
+            "`recover_after`",
+        ),
+        (plain, |desk| desk.heartbeat(MINUTE / 1000), true, "patient"),
+        (volatile, plain, true, "one by one"),
+        (plain, volatile, false, "gives up the data"),
+        (plain, new_key, false, "`also_accept_key`"),
+        (old_key, plain, false, "`also_accept_key`"),
+        (old_key, new_key, false, "`also_accept_key`"),
+        (old_key, swapped, false, "`also_accept_key`"),
+        (accepting, new_key, false, "`also_accept_key`"),
+        (old_key, accepting, true, "second key is accepted"),
+        (accepting, swapped, true, "`key` changes"),
+        (swapped, new_key, true, "withdrawn"),
+        (plain, |desk| desk.also_accept_key("new"), true, "is open"),
+        (plain, of_all, true, "and clients must carry"),
+        (plain, of_members, true, "all members must carry"),
+        (of_members, of_all, true, "and clients must carry"),
+        (of_all, plain, false, "withdraw"),
+        (of_members, plain, false, "withdraw"),
+        (
+            of_all,
+            |desk| desk.withdraw_ticket("badge"),
+            true,
+            "has ended",
+        ),
+    ];
+    simulate(1, 2, async |fleet| {
+        for (at, (old, new, ..)) in cases.iter().enumerate() {
+            for (node, edit) in fleet.nodes.iter().zip([old, new]) {
+                drop(
+                    edit(SavedDesk::group_builder(node))
+                        .named(format!("{at:02}"))
+                        .join(),
+                );
+            }
+        }
+        let [old, new] = [0, 1].map(|at| ProgramSchemas::of(&fleet.nodes[at]));
+        let text = through_files(&old, &new).to_string();
+        assert_eq!(text.lines().count(), cases.len());
+        for (line, (.., fits, words)) in text.lines().zip(cases) {
+            assert_eq!(line.contains("` fits: "), *fits, "{line}");
+            assert!(line.contains(words), "{line}");
+        }
+        let unchanged = through_files(&new, &new).to_string();
+        assert_eq!(
+            unchanged.matches(" fits: needs no switch\n").count(),
+            cases.len()
+        );
+    });
+}
+
+#[test]
+fn list_without_node_equals_list_of_node() -> Result<(), SchemaError> {
+    let listed = none()
+        .with_group::<SavedTill>()?
+        .with_group::<Tenant>()?
+        .with_store::<Shop>()?
+        .with_store::<Prices>()?
+        .with_durable_topic::<week::Sale>()?;
+    let unlisted = listed.unlisted();
+    let own = unlisted.iter().filter(|name| name.starts_with("saved "));
+    assert_eq!(Vec::from_iter(own), [&"saved deals", &"saved hasty"]);
+    assert!(!String::from_utf8_lossy(&listed.encode()).contains("sesame"));
+    simulate(1, 1, async |fleet| {
+        let node = &fleet.nodes[0];
+        let _handles = (
+            SavedTill::join(node),
+            Tenant::group_builder(node).host_keys().get(7),
+            Shop::writer(node),
+            Prices::writer(node),
+            week::Sale::topic_builder(node).join(),
+        );
+        let opened = ProgramSchemas::of(node);
+        for diff in [opened.diff(&listed), listed.diff(&opened)] {
+            let unchanged = diff.to_string().matches("needs no switch\n").count();
+            assert!(diff.fits() && unchanged == 6, "{diff}");
+        }
+    });
+    let refused = none().with_group::<Hasty>().unwrap_err().to_string();
+    assert!(refused.contains("`recover_after` must be"), "{refused}");
+    Ok(())
+}
+
+#[test]
+fn vanished_name_with_data_needs_confirmation() -> Result<(), SchemaError> {
+    let tenants = none().with_group::<Tenant>()?;
+    let one = none().with_group::<OneTenant>()?;
+    check(&one.diff(&tenants), false, "`per` is added or removed");
+    check(&tenants.diff(&one), false, "`per` is added or removed");
+    for (old, new, name) in [
+        (none().with_store::<Shop>()?, none(), "saved shop"),
+        (
+            none().with_durable_topic::<day::Sale>()?,
+            none(),
+            "saved sales",
+        ),
+        (
+            none().with_topic::<day::Sale>("saved sales")?,
+            none(),
+            "saved sales",
+        ),
+        (tenants.clone(), none(), "saved tenant"),
+        (
+            tenants.clone().with_store::<Prices>()?,
+            tenants,
+            "saved tenant/prices",
+        ),
+    ] {
+        let diff = through_files(&old, &new).dropping("another");
+        check(&diff, false, "left behind");
+        check(
+            &diff.dropping(name),
+            true,
+            &format!("`mosaik delete '{name}'`"),
+        );
+    }
+    let old = none().with_group::<SavedTill>()?;
+    let new = none().with_group::<SavedDesk>()?;
+    check(
+        &through_files(&old, &new),
+        false,
+        "/SavedDesk` would start empty",
+    );
+    Ok(())
+}
+
+#[test]
+fn edited_topic_gets_its_verdict() -> Result<(), SchemaError> {
+    let live = none().with_stream::<live::Sale>()?;
+    let renamed = none().with_stream::<renamed::Sale>()?;
+    let day = none().with_durable_topic::<day::Sale>()?;
+    let week = none().with_durable_topic::<week::Sale>()?;
+    for (old, new, fits, words) in [
+        (&live, &live, true, "topic `saved sales` fits: unchanged\n"),
+        (&live, &none(), true, "topic `saved sales` fits: removed\n"),
+        (&live, &renamed, false, "`name = \"saved sales\"`"),
+        (&live, &day, false, "exchange no datums"),
+        (&day, &live, false, "exchange no datums"),
+        (&day, &week, true, "`retain` applies once"),
+        (&day, &week, true, "`founders`"),
+        (&week, &day, true, "`mosaik topic limits"),
+    ] {
+        check(&through_files(old, new), fits, words);
+    }
+    Ok(())
+}
