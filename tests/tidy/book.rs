@@ -25,6 +25,25 @@ const OPTIONS: [(&str, &str, &str); 7] = [
     ("group/fields.rs", "const OF_EFFECTS:", "Inside a group"),
 ];
 
+/// A file of the macros, the start of each list of options in it, and the section of `editing.md` for these options.
+const EDITS: [(&str, &str, &str); 11] = [
+    ("stream/options.rs", "const VALID:", "Streams"),
+    ("stream/durable.rs", "const LIMITS:", "Durable topics"),
+    ("stream/durable.rs", "const OF_GROUP:", "Groups and stores"),
+    ("service/options.rs", "const SERVICE:", "Services"),
+    ("service/options.rs", "const CALL:", "Services"),
+    ("common/options.rs", "const VALID:", "Groups and stores"),
+    ("group/fields.rs", "valid:", "Inside a group"),
+    ("group/methods.rs", "valid:", "Inside a group"),
+    ("group/timers.rs", "valid:", "Inside a group"),
+    ("group/wrapped.rs", "valid:", "Inside a group"),
+    (
+        "replicated/slot.rs",
+        "option.path.is_ident",
+        "Inside a store",
+    ),
+];
+
 /// A file of the library with an enum `Event`, and the section of `events.md` for its variants.
 const EVENTS: [(&str, &str); 3] = [
     ("streams/api/consumer.rs", "Streams"),
@@ -85,6 +104,39 @@ fn book_lists_every_option() {
             if !mentions(&listed, option) {
                 wrong.add(&file, 1, &format!("`{option}` is not under {heading}"));
             }
+        }
+    }
+    wrong.check();
+}
+
+#[test]
+fn book_has_a_row_for_editing_every_option() {
+    let mut wrong = Violations::new("say how to deploy an edit of the option");
+    let file = page("editing.md");
+    let text = read(&file);
+    let macros = root().join("mosaik-macros/src");
+    for (source, list, heading) in EDITS {
+        let tables = [section(&text, "All declarations"), section(&text, heading)].concat();
+        let edits: String = tables
+            .lines()
+            .filter_map(|row| row.split('|').nth(1))
+            .collect();
+        let code = read(&macros.join(source));
+        assert!(code.contains(list), "{source} lacks {list:?}");
+        for rest in code.split(list).skip(1) {
+            let (_, quoted) = rest.split_once('"').unwrap();
+            let options = quoted.split([']', ')']).next().unwrap();
+            for option in options.split('"').step_by(2) {
+                if !mentions(&edits, option) {
+                    wrong.add(&file, 1, &format!("`{option}` has no row under {heading}"));
+                }
+            }
+        }
+    }
+    for source in files_below(&macros, "rs") {
+        let is_known = EDITS.iter().any(|(known, ..)| source.ends_with(known));
+        if !is_known && read(&source).contains("arguments::parse(") {
+            wrong.add(&source, 1, "`EDITS` lacks the options of this file");
         }
     }
     wrong.check();
