@@ -157,7 +157,7 @@ impl ProgramSchemas {
             && let Some(new) = saved::read::<SavedGroup>(new.state())?
         {
             match &new.member {
-                Some(new) => verdict.compare_members(&old, new),
+                Some(new) => verdict.compare_members(name, &old, new),
                 None => verdict.notes.push(
                     "the program becomes a client, so other nodes must hold the group".into(),
                 ),

@@ -1,7 +1,7 @@
 //! Says when each edit of an option takes effect, or why it cannot be deployed node by node.
 
 use super::saved::{KeyMark, SavedLimits, SavedMember, SavedTopic};
-use crate::status::suggest;
+use crate::{id::keyed, status::suggest};
 
 /// The findings about one name.
 #[derive(Clone, Debug, Default)]
@@ -23,10 +23,14 @@ impl From<Result<String, String>> for Verdict {
 }
 
 impl Verdict {
-    pub(super) fn compare_members(&mut self, old: &SavedMember, new: &SavedMember) {
+    pub(super) fn compare_members(&mut self, group: &str, old: &SavedMember, new: &SavedMember) {
         self.note_if(
             old.founders != new.founders,
             "the new `founders` applies to a later founding, and as the least number of voters",
+        );
+        self.note_if(
+            old.founders != new.founders && keyed::family_of_directory(group).is_some(),
+            "existing keys keep their number of hosts",
         );
         self.note_if(
             old.voters != new.voters,
@@ -104,10 +108,16 @@ impl Verdict {
     fn compare_tickets(&mut self, old: &SavedMember, new: &SavedMember) {
         self.demand("all members and clients", &old.tickets, &new.tickets);
         self.demand("all members", &old.member_tickets, &new.member_tickets);
+        let mut demanded = missing(&new.tickets, &old.tickets)
+            .chain(missing(&new.member_tickets, &old.member_tickets));
+        self.note_if(
+            demanded.next().is_some(),
+            "replace the observers before the last voter",
+        );
         let of_members = missing(&old.member_tickets, &new.member_tickets);
         let of_members = of_members.filter(|class| !new.tickets.contains(class));
         for class in missing(&old.tickets, &new.tickets).chain(of_members) {
-            if new.withdrawn_tickets.contains(class) {
+            if new.withdrawn_tickets.contains(class) || old.withdrawn_tickets.contains(class) {
                 self.notes.push(format!(
                     "nodes must carry the ticket {class:?} until the deployment has ended"
                 ));
