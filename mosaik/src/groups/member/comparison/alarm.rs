@@ -144,8 +144,8 @@ pub(super) fn describe_awaited(group: &str, peer: PeerId) -> String {
     let repair = suggest("group repair --from PEER {}", &[group]);
     format!(
         "a command has panicked on this member, and {} may have acknowledged it with another build. Start that \
-         build again, on any member. Or accept the panic, and give up any such success: run {repair} with a \
-         waiting member",
+         build again, member by member, until the group answers. Or accept the panic, and give up any such \
+         success: run {repair} with a waiting member",
         peer.short()
     )
 }

@@ -172,7 +172,9 @@ impl Judge {
             .iter()
             .filter(|(_, aspect)| *aspect == Aspect::Replies);
         let points = changed.map(|(stored, _)| stored).chain(&self.expected);
-        let last = points.map(|stored| stored.point.index).max();
+        // Replies that no majority has shared may come from a command that is not deterministic.
+        let confirmed = points.filter(|stored| stored.is_confirmed);
+        let last = confirmed.map(|stored| stored.point.index).max();
         self.repeated..last.max(self.stray).map_or(0, |last| last + 1)
     }
 

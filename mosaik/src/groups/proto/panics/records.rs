@@ -255,6 +255,8 @@ impl Panics {
             // The asker must not go on with a panic that another member has overruled.
             Some(Stage::Private) if is_overruled => Answer::Behind,
             None if index >= self.next => Answer::Behind,
+            // An asker without evidence of the success must wait too.
+            Some(Stage::Open) if self.is_disputed(index) => Answer::Behind,
             _ if is_overruled || !is_sound => Answer::Abstains,
             // This result depends on the verdict for an earlier panic.
             _ if is_waiting => Answer::Behind,

@@ -302,6 +302,7 @@ fn disputed_panic_waits_although_no_run_is_known() {
     let mut panics = panicked(9);
     panics.distrust_replay(0..9);
     assert!(panics.withholds());
+    assert_eq!(panics.answer(&panics.question().unwrap(), false), Behind);
     for (answer, expected) in [
         (Abstains, None),
         (Unaware, None),
