@@ -28,7 +28,7 @@ const OPTIONS: [(&str, &str, &str); 7] = [
 /// A file of the macros, the start of each list of options in it, and the section of `editing.md` for these options.
 const EDITS: [(&str, &str, &str); 11] = [
     ("stream/options.rs", "const VALID:", "Streams"),
-    ("stream/durable.rs", "const LIMITS:", "Durable topics"),
+    ("stream/durable.rs", "\nconst LIMITS:", "Durable topics"),
     ("stream/durable.rs", "const OF_GROUP:", "Groups and stores"),
     ("service/options.rs", "const SERVICE:", "Services"),
     ("service/options.rs", "const CALL:", "Services"),
