@@ -503,7 +503,10 @@ impl State {
     fn has_dir(&self, path: &Path) -> bool {
         path.parent().is_none()
             || self.dirs.contains(path)
-            || self.names.keys().any(|file| file.starts_with(path))
+            || self
+                .names
+                .keys()
+                .any(|file| file != path && file.starts_with(path))
     }
 
     /// Discards a random subset of the unsynced directories, with their contents.
