@@ -9,7 +9,7 @@ use crate::{site::Site, terminal::World};
 
 const SECRET: &str = "sesame";
 
-#[mosaik::stream(name = "chores", retain = "1d")]
+#[mosaik::stream(name = "chores", retain = "1d", join = tag("chores"))]
 struct Chore {
     number: u32,
 }

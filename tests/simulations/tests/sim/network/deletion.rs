@@ -1,5 +1,10 @@
 //! The deletion of groups, durable topics and keyed groups that the program has dropped.
 
+use std::{
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
+
 use mosaik::{
     Ctx, Group, Network, PeerId,
     insight::{DeleteError, Deletion},
@@ -7,7 +12,7 @@ use mosaik::{
 };
 use mosaik_tests::{Fleet, Simulation, Wait, build_on, machines::Counter, until};
 
-#[mosaik::stream(name = "dropped notes", retain = "1d")]
+#[mosaik::stream(name = "dropped notes", retain = "1d", join = tag("dropped notes"))]
 struct Note {
     text: String,
 }
@@ -55,6 +60,24 @@ impl Receiver {
     #[command(inbox)]
     fn take(&mut self, amount: u64) {
         self.sum += amount;
+    }
+}
+
+/// Stands for the code of a build.
+static FEE: AtomicU64 = AtomicU64::new(1);
+
+#[mosaik::group(name = "dropped till")]
+#[derive(Default)]
+struct Till {
+    fees: u64,
+}
+
+#[mosaik::group]
+impl Till {
+    #[command]
+    fn charge(&mut self) -> u64 {
+        self.fees += FEE.load(Ordering::Relaxed);
+        self.fees
     }
 }
 
@@ -278,5 +301,29 @@ fn power_cut_at_each_step_leaves_all_keys_or_none() {
         }
         assert!(resumed > 5, "{resumed}");
         assert_eq!(count(fleet, "dropped tenants/plain").await, 2);
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn contradicted_log_is_kept() {
+    /// A member stores its digests within this time.
+    const DIGESTS: Duration = Duration::from_secs(30);
+    with_fleet(1, async |fleet| {
+        Till::join(&fleet.nodes[0]).charge().await.unwrap();
+        tokio::time::sleep(DIGESTS).await;
+        drop_all(fleet, 1).await;
+        FEE.fetch_add(1, Ordering::Relaxed);
+        Till::join(&fleet.nodes[0]);
+        until(|| fleet.nodes[0].status().groups[0].differs).await;
+        fleet.nodes[0].shutdown().await;
+        drop_all(fleet, 1).await;
+        let kept = delete(fleet, "dropped till", &[]).await.unwrap().kept;
+        assert!(
+            fleet.hosts[0]
+                .disk()
+                .files()
+                .contains(&kept[0].1.join("groups.redb"))
+        );
     });
 }

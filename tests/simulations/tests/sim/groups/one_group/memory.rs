@@ -309,8 +309,13 @@ fn spare_writer_with_unreadable_log_keeps_running_and_remembers() {
 fn spare_writer_keeps_a_damaged_log_before_it_joins_another_charter() {
     with_writers(4, 8, async |it: &mut Writers| {
         let ([spare, ..], members) = crowd(it).await;
-        // An orderly stop leaves a snapshot.
-        it.network(spare).shutdown().await;
+        // After an orderly stop of the members, a new writer starts from their snapshot.
+        futures::future::join_all(members.map(|at| it.network(at).shutdown())).await;
+        it.kill(0..8).await;
+        it.hosts[spare].disk().wipe();
+        it.start(members.into_iter().chain([spare])).await;
+        it.online(60).await;
+        it.count_on(1000).await;
         it.kill(0..8).await;
         let disk = it.hosts[spare].disk();
         let mut files = disk.files().into_iter();
