@@ -131,9 +131,13 @@ impl LocalMember {
     fn examine(&self, core: &mut MemberState, peer: PeerId) -> Option<SystemTime> {
         let group = self.group();
         let omission = self.omission(core, core.join_requests.get(&peer)?);
+        if let Some(why) = omission {
+            // The tickets stay unchecked, because each new authorization would start the next review.
+            self.deny(core, peer, why);
+            return None;
+        }
         let join_request = core.join_requests.get_mut(&peer)?;
-        let (why, again) = match join_request.conn.admissions.admit(group, self.tickets()) {
-            Ok(()) if let Some(why) = omission => (why, None),
+        match join_request.conn.admissions.admit(group, self.tickets()) {
             Ok(()) => {
                 join_request.admitted = true;
                 join_request.denial = None;
@@ -141,22 +145,29 @@ impl LocalMember {
                 join_request.conn.send(Control::Admitted { group, to });
                 core.show_refusal(peer);
                 self.welcome(core, peer);
-                return None;
+                None
             }
-            Err(NotAdmitted::Unknown) => return None,
-            Err(NotAdmitted::Denied(denial)) if denial.is_pending => return denial.again,
+            Err(NotAdmitted::Unknown) => None,
+            Err(NotAdmitted::Denied(denial)) if denial.is_pending => denial.again,
             Err(NotAdmitted::Denied(denial)) => {
                 let again = denial.again;
-                (denial.into(), again)
+                self.deny(core, peer, denial.into());
+                again
             }
-        };
-        if join_request.denial.as_ref() != Some(&why) {
+        }
+    }
+
+    /// Sends a refusal to the peer, unless it repeats the last one.
+    fn deny(&self, core: &mut MemberState, peer: PeerId, why: Refusal) {
+        if let Some(join_request) = core.join_requests.get_mut(&peer)
+            && join_request.denial.as_ref() != Some(&why)
+        {
+            let group = self.group();
             join_request.denial = Some(why.clone());
             join_request.conn.send(Control::Refused { group, why });
             core.show_refusal(peer);
             core.notices.push_back(Notice::PeersChanged);
         }
-        again
     }
 
     /// Opens the peer session if both sides have admitted each other and the session is not open

@@ -95,6 +95,20 @@ impl Counters {
         WAIT.until(|| self.fleet.nodes.iter().all(is_healthy)).await;
     }
 
+    async fn meet(&self, operator: &Network) {
+        for node in &self.fleet.nodes {
+            WAIT.until(|| {
+                node.discovery()
+                    .me()
+                    .groups()
+                    .iter()
+                    .any(|it| it.charter.is_some())
+            })
+            .await;
+            meet(operator, node).await;
+        }
+    }
+
     fn is_called_open(&self) -> bool {
         let problems = self.fleet.nodes[0].health().problems;
         problems
@@ -114,7 +128,7 @@ async fn export_and_import(operator: &Network, key: &str) -> anyhow::Result<()> 
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn key_is_added_changed_and_removed_without_outage() {
     SIMULATION.run(async |world| {
         let mut counters = Counters::found(world, &|it| it).await;
@@ -124,6 +138,7 @@ fn key_is_added_changed_and_removed_without_outage() {
             let early = counts(&outside).key(new).also_accept_key(old).connect();
             early.query(()).await.unwrap();
             counters.roll(&|it| it.key(old).also_accept_key(new)).await;
+            counters.meet(&outside).await;
             export_and_import(&outside, new).await.unwrap();
             counters.roll(&|it| it.key(new).also_accept_key(old)).await;
             assert_eq!(counters.is_called_open(), [old, new].contains(&""));
@@ -133,12 +148,14 @@ fn key_is_added_changed_and_removed_without_outage() {
             assert!(!counters.is_called_open());
             early.query(()).await.unwrap();
             check_refused(former.query(()).await, "keys differ");
+            counters.meet(&outside).await;
             check_refused(export_and_import(&outside, old).await, "keys differ");
         }
     });
 }
 
 #[test]
+#[ignore = "long"]
 fn key_changed_at_once_shuts_out_observer() {
     SIMULATION.run(async |world| {
         let mut counters = Counters::found(world, &|it| it.key("old")).await;
@@ -147,7 +164,9 @@ fn key_changed_at_once_shuts_out_observer() {
         observer.query(()).await.unwrap();
         counters.deploy_at_once(&|it| it.key("new")).await;
         counters.replace_disk(&|it| it.key("new")).await;
-        check_refused(observer.query(()).await, "keys differ");
+        assert!(observer.query(()).await.is_err());
+        let explanation = observer.explain().to_string();
+        assert!(explanation.contains("keys differ"), "{explanation}");
     });
 }
 
@@ -157,7 +176,7 @@ async fn await_omission(member: &Group<Counter>) {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn ticket_class_is_added_and_withdrawn_without_outage() {
     SIMULATION.run(async |world| {
         let mut counters = Counters::found(world, &|it| it).await;
@@ -180,12 +199,14 @@ fn ticket_class_is_added_and_withdrawn_without_outage() {
             counters.check().await;
             counters.roll(demand).await;
             counters.replace_disk(demand).await;
+            counters.meet(&outside).await;
             check_refused(export().await, &format!("class `{class}`"));
             counters.deploy(0, &|it| it).await;
             await_omission(&counters.members[0]).await;
             counters.roll(&|it| it.withdraw_ticket(class)).await;
             counters.replace_disk(&|it| it).await;
             counters.roll(&|it| it).await;
+            counters.meet(&outside).await;
             export().await.unwrap();
         }
         for release in [demands[0].1, &|it| it] {
@@ -276,7 +297,7 @@ impl Guest {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn keyed_group_creates_keys_during_each_edit() {
     SIMULATION.run(async |world| {
         let mut fleet = fleet(world).await;
