@@ -3,6 +3,7 @@
 mod early;
 pub(crate) mod programs;
 mod revisions;
+mod stores;
 
 use std::{
     collections::BTreeMap,
