@@ -74,7 +74,7 @@ pub(super) struct Saved {
     /// Set on a plain group that is named like a key or a directory. Earlier versions refuse unknown fields, so a [`PLAIN`] file stores it.
     #[serde(skip)]
     pub(super) plain: bool,
-    /// The encoded schema of the state in Base64, if the group had yet to switch to its program's types.
+    /// The encoded schema of the state in Base64, if the group is a store, or had yet to switch to its program's types.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) types: Option<String>,
     /// Present for a durable topic. Earlier versions refuse this field, and so never restore the state alone.

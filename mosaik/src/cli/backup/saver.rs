@@ -144,6 +144,8 @@ impl Saver<'_> {
     }
 
     /// The schema of an export, if its member's program has newer types. That program needs the schema for a restore.
+    ///
+    /// A store always has its schema, so that a later release with more collections can restore it.
     async fn older_types(
         self,
         header: &ExportHeader,
@@ -163,7 +165,8 @@ impl Saver<'_> {
                     schema.fingerprints.contains(&header.layout),
                     "it has just switched to new types; run the command again"
                 );
-                is_older.then(|| Saved::encode_schema(&schema)).transpose()
+                let is_needed = is_older || schema.is_store();
+                is_needed.then(|| Saved::encode_schema(&schema)).transpose()
             }
             // A stopped member describes no types.
             Err(error) if !is_current => {
