@@ -204,7 +204,7 @@ fn key_that_is_restored_during_hold_is_rolled_back() {
         let hosts = world.make_hosts(1);
         let engines = Engines::begin(world, &hosts, FIRST).await;
         engines.open(1).await;
-        let saved = export(&engines.desk, "market/1").await;
+        let saved = export(&engines.desk, "market/1").await.unwrap();
         engines.markets.delete(1).await.unwrap();
         engines.order(DIRECTORY, Upgrade::Hold).await;
         engines.deploy(&hosts[0], TITLED).await;
@@ -214,7 +214,11 @@ fn key_that_is_restored_during_hold_is_rolled_back() {
             .prepare_import("1")
             .await
             .unwrap();
-        import(&engines.desk, &saved).await;
+        engines
+            .until_ok("the import", async || {
+                import(&engines.desk, &saved, false).await
+            })
+            .await;
         engines.deploy(&hosts[0], FIRST).await;
         engines.check_serves(1).await;
     });

@@ -1,7 +1,7 @@
 //! Topics whose declarations change.
 
 use mosaik::{
-    Network,
+    Network, Topic as _,
     sim::{Host, World},
     topics::ReadError,
 };

@@ -474,8 +474,8 @@ fn diff_refuses_revision_outside_range() {
 fn held_group_without_commands_keeps_its_revision() {
     with_hosts(async |deployment| {
         deployment.start(0, LONE_ONE).await;
-        deployment.revisions(0).await.unwrap();
-        deployment.upgrade(0, Upgrade::Hold).await.unwrap();
+        let hold = async || deployment.upgrade(0, Upgrade::Hold).await.is_ok();
+        deployment.until_async("the hold", hold).await;
         deployment.start(0, LONE_BOTH).await;
         deployment.check_next(0, "1").await;
         deployment.start(0, LONE_ONE).await;
