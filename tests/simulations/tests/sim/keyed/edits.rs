@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mosaik::{Network, status::Code};
+use mosaik::{Network, insight::Code};
 use mosaik_tests::{Fleet, Simulation, Wait, within};
 
 #[mosaik::group(name = "stall", per = u32)]
@@ -67,8 +67,8 @@ fn raised_founders_protect_topic_and_new_or_restored_keys() {
 
         // The remedy of that risk.
         let command = async |line: &str| {
-            let address = fleet.nodes[2].ticket();
-            let line = format!("{line} --network fair --bootstrap {address}");
+            let address = fleet.nodes[2].local().ticket();
+            let line = format!("{line} --network fair --offline --bootstrap {address}");
             let args = line.split(' ').collect::<Vec<_>>();
             mosaik::cli::simulate(&world.host("operator"), &args)
                 .await
@@ -77,7 +77,7 @@ fn raised_founders_protect_topic_and_new_or_restored_keys() {
         let dir = tempfile::tempdir().unwrap();
         let copy = dir.path().join("copy");
         command(&format!("backup {}", copy.display())).await;
-        command("keyed delete stall/1 --yes").await;
+        command("keyed delete stall/1").await;
         command(&format!("restore {} stall/1", copy.display())).await;
         until_problems(&fleet, &[]).await;
 
@@ -88,6 +88,6 @@ fn raised_founders_protect_topic_and_new_or_restored_keys() {
         producer.send(Rent(8)).await.unwrap();
         let rents = Rent::topic_builder(&fleet.nodes[2]).consumer_builder();
         let mut consumer = rents.build();
-        assert_eq!(within(consumer.recv()).await.unwrap().0, 7);
+        assert_eq!(within(consumer.recv()).await.unwrap().0.0, 7);
     });
 }

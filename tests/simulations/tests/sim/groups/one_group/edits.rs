@@ -1,6 +1,6 @@
 //! Options that a deployment edits in a running group.
 
-use mosaik::{groups::GroupBuilder, status::Code};
+use mosaik::{groups::GroupBuilder, insight::Code};
 use mosaik_tests::{Observed, machines::Counter};
 
 use super::{Writers, memory::crowd, secs, with_writers};
