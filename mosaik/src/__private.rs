@@ -27,9 +27,9 @@ pub use crate::groups::{
     AnyKey, Application, AskError, Batch, BatchOfAtMostTwelve, DeclaredGroup, Here, Interface,
     Previous, Reply, Unencodable, Unknown, number,
 };
-pub use crate::groups::{LeadTask, Listing, Resources, TaskOutcome};
+pub use crate::groups::{LeadTask, Listing, PerCheck, Resources, TaskOutcome};
 pub use crate::network::{Joining, Nodes};
-pub use crate::services::Items;
+pub use crate::services::{Items, ListedService, ServiceListing};
 pub use crate::topics::topic_group;
 use crate::{
     collections::layout_of,
@@ -39,7 +39,11 @@ use crate::{
     schema::{Schema, SchemaError},
     tickets::TicketValidator,
 };
-pub use crate::{groups::layer::Layer, key::key_of, outbox::declare as outbox};
+pub use crate::{
+    groups::layer::Layer,
+    key::{is_key, key_of},
+    outbox::declare as outbox,
+};
 
 /// Builds the topic declaration of `T`.
 pub fn declaration<T: 'static>(
@@ -138,6 +142,14 @@ impl Options {
     /// Sets the field that `#[key]` marks.
     pub fn key<T: 'static, K: Display + 'static>(mut self, key: fn(&T) -> &K) -> Self {
         self.options.key = Some(KeyOf::new(key));
+        self
+    }
+
+    /// Names the field that `#[key]` marks.
+    pub fn key_field(mut self, name: &'static str) -> Self {
+        if let Some(key) = &mut self.options.key {
+            key.field = name;
+        }
         self
     }
 

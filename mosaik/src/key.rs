@@ -50,6 +50,11 @@ pub fn key_of<K: DeserializeOwned, S: KeySource>(source: &S) -> K {
     key.unwrap_or_else(|| panic!("this group has no key of type `{}`", type_name::<K>()))
 }
 
+/// Whether `text` is the text of a key of `M`.
+pub fn is_key<M: KeyedGroup>(text: &str) -> bool {
+    parse_key::<M::Key>(text).is_some_and(|key| key_text(&key).as_deref() == Ok(text))
+}
+
 pub(crate) fn key_text<K: Serialize>(key: &K) -> Result<String, String> {
     text_of_json(serde_json::to_string(key), type_name::<K>())
 }

@@ -72,7 +72,7 @@ const DIRECTION: [(&str, &str); 29] = [
     ),
     (
         "testing",
-        "id rt schema declare groups key collections outbox network topics keyed",
+        "id rt schema declare groups services key collections outbox network topics keyed",
     ),
     ("sim", "id rt transport network"),
     (

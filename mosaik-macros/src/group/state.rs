@@ -191,6 +191,12 @@ impl<'a> Expansion<'a> {
     fn constants(&self) -> TokenStream {
         let is_strict = self.options.is_strict;
         let is_keyed = self.options.per.is_some();
+        let private = &self.private;
+        let per = is_keyed.then(|| {
+            quote! {
+                const PER_CHECK: #private::PerCheck = ::core::option::Option::Some(#private::is_key::<Self>);
+            }
+        });
         let revisions = self.options.revisions.map(|(oldest, newest)| {
             let [oldest, newest] = [oldest, newest].map(Literal::u64_unsuffixed);
             quote! {
@@ -200,6 +206,7 @@ impl<'a> Expansion<'a> {
         quote! {
             const IS_STRICT: bool = #is_strict;
             const IS_KEYED: bool = #is_keyed;
+            #per
             #revisions
         }
     }

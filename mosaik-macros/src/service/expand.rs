@@ -42,6 +42,7 @@ pub(super) fn service(service: &Service, options: &Options) -> TokenStream {
         .map(|own| entries(service, own, options));
     let with_metadata = [&client, &all].map(|it| with_metadata(it, &root));
     let hints = hints(service, options);
+    let listing = listing(service, options);
     let allowed = quote! {
         #[allow(dead_code, private_interfaces, clippy::too_many_arguments, clippy::used_underscore_binding)]
     };
@@ -59,6 +60,7 @@ pub(super) fn service(service: &Service, options: &Options) -> TokenStream {
             #(#declarations)*
             #entries
             #hints
+            #listing
             #(#with_metadata)*
 
             #allowed
@@ -293,25 +295,15 @@ fn chain(settings: &[Setting]) -> TokenStream {
 /// The hidden functions that return the builders of both sides.
 fn builders(service: &Service, options: &Options) -> TokenStream {
     let (root, ident) = (options.runtime.root(), &service.ident);
-    let default_name = ident.unraw().to_string();
-    let name = match &options.name {
-        Some(name) => name.expand(&options.runtime),
-        None => quote!(::core::concat!(::core::env!("CARGO_PKG_NAME"), "/", #default_name)),
-    };
+    let name = service_name(service, options);
     let [this, network, builder] = ["this", "network", "builder"].map(local);
     let (generics, own) = match &service.own {
         Some(own) => (quote!(), quote!(#own)),
         None => (quote!(<__S: #ident>), quote!(__S)),
     };
     let calls = service.calls.iter().enumerate();
-    let handlers = calls
-        .clone()
-        .map(|(at, call)| handler(at, call, &own, options));
-    let methods = calls.map(|(at, call)| {
-        let (method, cfgs) = (names(at).1, call.cfgs());
-        let kind = local(if call.is_stream { "stream" } else { "call" });
-        quote!(#(#cfgs)* let #builder = #builder.#kind(#method);)
-    });
+    let handlers = calls.map(|(at, call)| handler(at, call, &own, options));
+    let methods = add_methods(service, &builder);
     let (server, client) = (chain(&options.server), chain(&options.client));
     quote! {
         fn __server #generics(#this: ::std::sync::Arc<#own>, #network: &#root::Network) -> #root::services::ServerBuilder {
@@ -322,10 +314,48 @@ fn builders(service: &Service, options: &Options) -> TokenStream {
 
         fn __builder(#network: &#root::Network) -> #root::services::ClientBuilder<Self> {
             let #builder = #network.services().client_builder(#name);
-            #(#methods)*
+            #methods
             #builder.wrapped(Self) #client
         }
     }
+}
+
+/// Describes the service for a file of schemas. Only a crate that calls an inline function compiles it.
+fn listing(service: &Service, options: &Options) -> TokenStream {
+    let private = options.runtime.private();
+    let client = service.named("Client");
+    let name = service_name(service, options);
+    let builder = local("builder");
+    let methods = add_methods(service, &builder);
+    quote! {
+        #[automatically_derived]
+        impl #private::ListedService for #client {
+            #[inline]
+            fn listing() -> #private::ServiceListing {
+                let #builder = #private::ServiceListing::new(#name);
+                #methods
+                #builder
+            }
+        }
+    }
+}
+
+fn service_name(service: &Service, options: &Options) -> TokenStream {
+    let default_name = service.ident.unraw().to_string();
+    match &options.name {
+        Some(name) => name.expand(&options.runtime),
+        None => quote!(::core::concat!(::core::env!("CARGO_PKG_NAME"), "/", #default_name)),
+    }
+}
+
+/// The statements that add each `Method` to a client's builder, or to a listing.
+fn add_methods(service: &Service, builder: &Ident) -> TokenStream {
+    let statements = service.calls.iter().enumerate().map(|(at, call)| {
+        let (method, cfgs) = (names(at).1, call.cfgs());
+        let kind = local(if call.is_stream { "stream" } else { "call" });
+        quote!(#(#cfgs)* let #builder = #builder.#kind(#method);)
+    });
+    statements.collect()
 }
 
 /// A name that the user's tokens cannot see.

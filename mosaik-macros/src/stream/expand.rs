@@ -51,7 +51,8 @@ fn implementation(declared: &Declared, options: &Options) -> TokenStream {
                 .predicates
                 .push(syn::parse_quote!(#ty: ::core::fmt::Display + 'static));
         }
-        quote!(.key::<Self, #ty>(|#datum| &#datum.#member))
+        let name = quote!(#member).to_string();
+        quote!(.key::<Self, #ty>(|#datum| &#datum.#member).key_field(#name))
     });
     if declared.is_generic() {
         generics

@@ -45,17 +45,24 @@ type WriteKey = dyn Fn(&dyn Any, &mut dyn fmt::Write) -> fmt::Result + Send + Sy
 
 /// Writes the key of a datum as text. All values are equal.
 #[derive(Clone)]
-pub(crate) struct KeyOf(Arc<WriteKey>);
+pub(crate) struct KeyOf {
+    write: Arc<WriteKey>,
+    /// The name of the field with `#[key]`. Empty for a builder's function.
+    pub(crate) field: &'static str,
+}
 
 impl KeyOf {
     pub(crate) fn new<T: 'static, K: fmt::Display + ?Sized + 'static>(key: fn(&T) -> &K) -> Self {
-        Self(Arc::new(move |datum, out| {
-            write!(out, "{}", key(datum.downcast_ref().ok_or(fmt::Error)?))
-        }))
+        Self {
+            write: Arc::new(move |datum, out| {
+                write!(out, "{}", key(datum.downcast_ref().ok_or(fmt::Error)?))
+            }),
+            field: "",
+        }
     }
 
     pub(crate) fn write(&self, datum: &dyn Any, out: &mut dyn fmt::Write) -> fmt::Result {
-        self.0(datum, out)
+        (self.write)(datum, out)
     }
 }
 

@@ -59,8 +59,6 @@ pub use api::group::{Group, Member, Version};
 pub use api::group_client::GroupClient;
 pub use api::handle::{GroupBuilder, Groups};
 pub use api::lead::{Lead, Leadable};
-#[doc(hidden)]
-pub use api::listing::Listing;
 pub use common::error::{
     CharterError, GroupError, RecoverError, Refusal, TransferError, Unavailable, Unsupported,
 };
@@ -86,6 +84,8 @@ pub use {
     api::lead::{LeadTask, TaskOutcome},
     supervisor::resources::Resources,
 };
+#[doc(hidden)]
+pub use {api::listing::Listing, common::options::PerCheck};
 
 // The released names.
 #[doc(hidden)]

@@ -27,7 +27,7 @@ use crate::{
         PeerId,
         keyed::{self, MAX_KEYS},
     },
-    key::{KeyedGroup, key_text, parse_key},
+    key::{KeyedGroup, is_key, key_text, parse_key},
     operator::Reach,
     rt::{self, Backoff, Instant, lock, watch},
 };
@@ -65,16 +65,17 @@ impl<M: Application + KeyedGroup> GroupBuilder<M> {
         self.options.is_placed.0 = true;
         let kind = Kind {
             state: TypeId::of::<M>(),
-            join: |groups, name, options| {
-                groups.of::<M>(name).options(options).join().without_state()
+            join: |groups, name, options, refused| {
+                let mut builder = groups.of::<M>(name).options(options);
+                builder.refused = refused;
+                builder.join().without_state()
             },
             connect: |groups, name, options| {
                 groups.of::<M>(name).options(options).connect().caller()
             },
-            is_key: |text| {
-                parse_key::<M::Key>(text).is_some_and(|key| key_text(&key).as_deref() == Ok(text))
-            },
+            is_key: is_key::<M>,
         };
+        self.options.per.0 = Some(kind.is_key);
         let hosted = match hosts {
             true => Some(self.groups.check_member::<M>(&self.name, &self.options)),
             false => None,

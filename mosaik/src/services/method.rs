@@ -47,7 +47,7 @@ pub(super) struct MethodOptions {
     pub(super) hedge: Option<Duration>,
     pub(super) timeout: Option<Duration>,
     pub(super) handler_timeout: Option<Duration>,
-    stated: Option<&'static str>,
+    pub(super) stated: Option<&'static str>,
     /// Set if the method denies unknown arguments. Only such a method compiles the search for defaults.
     request_defaults: Option<fn() -> Result<FullSchema, SchemaError>>,
 }

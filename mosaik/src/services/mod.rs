@@ -50,6 +50,7 @@ mod handle;
 mod history;
 mod hook;
 mod hops;
+mod listing;
 mod method;
 mod node;
 mod offers;
@@ -72,6 +73,9 @@ pub use error::{CallError, CallRefusal};
 pub use explanation::ServiceExplanation;
 pub use handle::{ServerBuilder, Services, Serving};
 pub use hook::{CallEnd, CallInfo, Hook};
+pub(crate) use listing::MethodTypes;
+#[doc(hidden)]
+pub use listing::{ListedService, ServiceListing};
 pub use method::Method;
 pub use proto::{
     message::{Cause, MAX_MESSAGE, Outcome},

@@ -122,7 +122,7 @@ pub(super) struct Tracer {
 }
 
 impl Tracer {
-    const fn of<T: Message>() -> Self {
+    pub(super) const fn of<T: Message>() -> Self {
         Self {
             traced: declare::traced::<T>,
             checked: declare::checked::<T>,

@@ -7,6 +7,7 @@ use crate::{
     keyed,
     network::ProgramSchemas,
     schema::SchemaError,
+    services::ListedService,
     topics::{self, DurableTopic},
 };
 
@@ -20,7 +21,9 @@ impl ProgramSchemas {
         if !M::IS_KEYED {
             return self.with_listing(Listing::of::<M>(name, M::options()));
         }
-        let [directory, key] = keyed::listings(name, M::options(), Listing::of::<M>);
+        let mut options = M::options();
+        options.per.0 = M::PER_CHECK;
+        let [directory, key] = keyed::listings(name, options, Listing::of::<M>);
         self.with_listing(directory)?.with_listing(key)
     }
 
@@ -50,6 +53,15 @@ impl ProgramSchemas {
         let (group, limits) = topics::listing(&declared, T::LIMITS, T::group_options());
         self.with_listing(group)?
             .with_datum::<T>(declared.name, Some(&declared), Some(limits))
+    }
+
+    /// Adds the name and the methods of a `#[mosaik::service]`. `C` is its client, such as `QuotesClient`.
+    ///
+    /// # Errors
+    /// Fails if a method has a type that cannot be traced, and states no schema.
+    pub fn with_service<C: ListedService>(mut self) -> Result<Self, SchemaError> {
+        self.add_service(C::listing())?;
+        Ok(self)
     }
 
     fn with_listing(mut self, listing: Result<Listing, String>) -> Result<Self, SchemaError> {

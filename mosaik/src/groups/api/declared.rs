@@ -7,7 +7,7 @@ use crate::{
     declare::{self, Declaration, GroupDecl},
     groups::{
         Options,
-        common::error::Refusal,
+        common::{error::Refusal, options::PerCheck},
         machine::{Application, Interface, Previous, layer::Layer},
     },
 };
@@ -30,6 +30,10 @@ pub trait DeclaredGroup: Sized + 'static {
     /// Whether the attribute has the option `per`.
     #[doc(hidden)]
     const IS_KEYED: bool = false;
+
+    /// Stands for the type of the option `per`.
+    #[doc(hidden)]
+    const PER_CHECK: PerCheck = None;
 
     /// The value of the option `revision`.
     #[doc(hidden)]

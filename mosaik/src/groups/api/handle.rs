@@ -160,7 +160,10 @@ impl Groups {
             name: group.name().into(),
             types: GroupTypes::of(group.program().schemas()),
             is_placed: group.placer().is_some(),
-            options: options.cloned(),
+            options: options.map(|options| Options {
+                founders: options.founders.or(Some(self.inner.config.founders)),
+                ..options.clone()
+            }),
         };
         let clients = self.inner.clients();
         let members: Vec<_> = lock(&self.inner.state).joined.values().cloned().collect();

@@ -140,6 +140,8 @@ pub struct Options {
     pub(crate) is_placed: Uncompared,
     /// Set by a higher layer. A member only announces it.
     pub(crate) kind: Uncompared<GroupKind>,
+    /// Set by a higher layer, for a file of schemas.
+    pub(crate) per: Uncompared<PerCheck>,
     pub(crate) locator: Uncompared<Option<Arc<dyn super::hooks::Locator>>>,
     pub(crate) relation: Uncompared<Option<crate::groups::schema::Relation>>,
     /// Weak, because a responder holds a handle of its member.
@@ -174,6 +176,9 @@ impl fmt::Debug for Options {
             .finish_non_exhaustive()
     }
 }
+
+/// Says whether a text is a value of the type that the option `per` names, if any.
+pub type PerCheck = Option<fn(&str) -> bool>;
 
 /// A value that does not make two sets of options unequal.
 #[derive(Clone, Copy, Debug)]
@@ -212,6 +217,7 @@ impl Default for Options {
             generation: None,
             is_placed: Uncompared(false),
             kind: Uncompared(GroupKind::Plain),
+            per: Uncompared(None),
             locator: Uncompared(None),
             relation: Uncompared(None),
             responder: Uncompared(None),

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     groups::{
-        Durability, Group,
+        Durability, Group, Refusal,
         layer::{Exit, Gate, Relation},
     },
     id::GroupKind,
@@ -267,7 +267,17 @@ impl Keeper {
                 placer: self.host.schemas().clone(),
                 needs_import: record.terms.needs_import,
             });
-            (self.host.kind.join)(&access.reach.groups, access.name(&self.key), options)
+            // `key_of` would panic in each command, also in those that the log replays.
+            let refused = (!(self.host.kind.is_key)(&self.key)).then(|| {
+                let why = "the type of `per` cannot read this key; roll back, and then keep that type or delete the key";
+                Refusal::BadOptions(why.into())
+            });
+            (self.host.kind.join)(
+                &access.reach.groups,
+                access.name(&self.key),
+                options,
+                refused,
+            )
         };
         self.held.member.get_or_insert_with(join).clone()
     }

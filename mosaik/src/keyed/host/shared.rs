@@ -15,7 +15,7 @@ use crate::{
     compact::VecMap,
     discovery,
     groups::{
-        Group, Groups, Options,
+        Group, Groups, Options, Refusal,
         facts::GroupInner,
         layer::{Caller, Placed, Responder, Selector},
     },
@@ -45,7 +45,7 @@ const MAX_PROBLEMS: usize = 16;
 #[derive(Clone, Copy)]
 pub(crate) struct Kind {
     pub(crate) state: TypeId,
-    pub(crate) join: fn(&Groups, String, Options) -> Group<()>,
+    pub(crate) join: fn(&Groups, String, Options, Option<Refusal>) -> Group<()>,
     pub(crate) connect: fn(&Groups, String, Options) -> Caller,
     pub(crate) is_key: fn(&str) -> bool,
 }

@@ -5,17 +5,18 @@ use std::{fmt, sync::Arc};
 use super::{
     edits::Verdict,
     program::ProgramSchemas,
-    saved::{self, SavedGroup, SavedTopic},
+    saved::{self, SERVICE_PREFIX, SavedGroup, SavedService, SavedTopic},
 };
 use crate::{
     compact::VecMap,
     groups::GroupTypes,
     id::{TOPIC_PREFIX, keyed},
     schema::{FullSchema, Transcoder},
+    services::MethodTypes,
     status::suggest,
 };
 
-/// The result of [`ProgramSchemas::diff`]. Displays one line for each group, store and topic.
+/// The result of [`ProgramSchemas::diff`]. Displays one line for each group, store, topic and method.
 #[derive(Clone, Debug)]
 pub struct SchemaDiff {
     lines: Vec<(String, Finding)>,
@@ -26,6 +27,12 @@ pub struct SchemaDiff {
 enum Finding {
     Compared(Verdict),
     Vanished(Vanished),
+    /// A service or a method that only the deployed program has.
+    Unserved {
+        /// The name for [`SchemaDiff::dropping`].
+        path: String,
+        declared_name: String,
+    },
 }
 
 /// A name that only the deployed program has.
@@ -47,7 +54,8 @@ impl SchemaDiff {
 
     /// Confirms that the next program drops this declared name on purpose.
     ///
-    /// Otherwise a name that vanishes does not fit if it has data, or if it seems to be renamed.
+    /// Otherwise a name that vanishes does not fit if it has data, takes calls, or seems to be renamed.
+    /// The name of a method is `service.method`.
     #[must_use]
     pub fn dropping(mut self, name: &str) -> Self {
         self.dropped.push(name.into());
@@ -58,6 +66,13 @@ impl SchemaDiff {
         match finding {
             Finding::Compared(verdict) => verdict.clone(),
             Finding::Vanished(gone) => gone.judge(self.dropped.contains(&gone.name)).into(),
+            Finding::Unserved { path, .. } if self.dropped.contains(path) => {
+                Ok("removed".into()).into()
+            }
+            Finding::Unserved { declared_name, .. } => {
+                let harm = "the calls of old clients would fail";
+                Err(vanishes(declared_name, harm)).into()
+            }
         }
     }
 }
@@ -83,21 +98,32 @@ impl Vanished {
             let delete = suggest("delete {}", &[name]);
             afterwards = format!("; once no node runs it, {delete} erases its data");
         }
-        let harm = match (&self.successor, self.has_data) {
+        let harm: String = match (&self.successor, self.has_data) {
             _ if is_confirmed => return Ok(format!("removed{afterwards}")),
             (None, false) => return Ok("removed".into()),
             (None, true) => "its data would be left behind".into(),
             (Some(new), true) => format!("`{}` would start empty", new.escape_debug()),
             (Some(new), false) => format!("no old node knows `{}`", new.escape_debug()),
         };
-        Err(format!(
-            "the name vanishes, and {harm}; after a rename, declare `name = {name:?}`; to drop the name, confirm it \
-             with `--dropping` or `SchemaDiff::dropping`{afterwards}"
-        ))
+        Err(vanishes(name, &harm) + afterwards.as_str())
     }
 }
 
+fn vanishes(name: &str, harm: &str) -> String {
+    format!(
+        "the name vanishes, and {harm}; after a rename, declare `name = {name:?}`; to drop the name, confirm it \
+         with `--dropping` or `SchemaDiff::dropping`"
+    )
+}
+
 impl Finding {
+    fn unserved(path: &str, declared_name: &str) -> Self {
+        Self::Unserved {
+            path: path.into(),
+            declared_name: declared_name.into(),
+        }
+    }
+
     fn plain(note: &str) -> Self {
         Self::Compared(Ok(note.into()).into())
     }
@@ -117,7 +143,21 @@ impl ProgramSchemas {
             add("group", name, self.diff_group(next, name));
         }
         for name in self.topics.keys().chain(added(&self.topics, &next.topics)) {
-            add("topic", name, self.diff_topic(next, name));
+            let Some(service) = name.strip_prefix(SERVICE_PREFIX) else {
+                add("topic", name, self.diff_topic(next, name));
+                continue;
+            };
+            match (self.service(name), next.service(name)) {
+                (Err(why), _) | (_, Err(why)) => add("service", service, Err(why)),
+                (Ok(None), _) => add("service", service, Ok(Finding::plain("added"))),
+                (_, Ok(None)) => add("service", service, Ok(Finding::unserved(service, service))),
+                (Ok(Some(old)), Ok(Some(new))) => {
+                    for method in old.methods.keys().chain(added(&old.methods, &new.methods)) {
+                        let path = format!("{service}.{method}");
+                        add("method", &path, Ok(diff_method(&old, &new, &path, method)));
+                    }
+                }
+            }
         }
         SchemaDiff {
             lines,
@@ -131,10 +171,11 @@ impl ProgramSchemas {
         };
         if let Some(family) = self.family_of(name) {
             // All keys have the same types. The line of the directory covers the options and the name.
-            let mut groups = next.groups.iter();
-            let any_key = groups.find(|(other, _)| next.family_of(other) == Some(family));
-            return Ok(match any_key {
-                Some((_, new)) => Finding::Compared(new.replacing(old).into()),
+            return Ok(match next.any_key(family) {
+                Some(new) => Finding::Compared(new.replacing(old).into()),
+                None if next.groups.contains_key(&keyed::directory_name(family)) => {
+                    return Err("the next program lists no key, so the types cannot be compared; list the group with `with_group`".into());
+                }
                 None => Finding::plain("removed"),
             });
         }
@@ -172,16 +213,8 @@ impl ProgramSchemas {
             .map(|name| declared_name(name).into())
     }
 
-    /// The keyed group of which `group` is a key.
-    fn family_of<'a>(&self, group: &'a str) -> Option<&'a str> {
-        let (family, _) = keyed::split(group)?;
-        let is_key = match saved::read::<SavedGroup>(self.groups.get(group)?.state()) {
-            Ok(Some(options)) => options.is_key,
-            Ok(None) => self.groups.contains_key(&keyed::directory_name(family)),
-            // The comparison of a plain group reports the damage.
-            Err(_) => false,
-        };
-        is_key.then_some(family)
+    fn service(&self, name: &str) -> Result<Option<SavedService>, String> {
+        saved::read(self.topics.get(name).map(Arc::as_ref))
     }
 
     fn diff_topic(&self, next: &Self, name: &str) -> Result<Finding, String> {
@@ -209,6 +242,51 @@ impl ProgramSchemas {
         }
         Ok(Finding::Compared(verdict))
     }
+}
+
+fn diff_method(old: &SavedService, new: &SavedService, path: &str, method: &str) -> Finding {
+    match (old.methods.get(method), new.methods.get(method)) {
+        (None, _) => Finding::plain("added, so its calls need a new server"),
+        (_, None) => Finding::unserved(path, method),
+        (Some(old), Some(new)) => Finding::Compared(compare_methods(old, new).into()),
+    }
+}
+
+fn compare_methods(old: &MethodTypes, new: &MethodTypes) -> Result<String, String> {
+    if old.is_stream != new.is_stream {
+        return Err(
+            "only one program declares an answer stream; add a method with another name".into(),
+        );
+    }
+    let mut note = "unchanged";
+    for (written, read, harm) in [
+        (
+            &old.request,
+            &new.request,
+            "new servers cannot read old requests",
+        ),
+        (
+            &new.request,
+            &old.request,
+            "old servers cannot read new requests",
+        ),
+        (
+            &old.answer,
+            &new.answer,
+            "new clients cannot read old answers",
+        ),
+        (
+            &new.answer,
+            &old.answer,
+            "old clients cannot read new answers",
+        ),
+    ] {
+        if written.differs_from(read) {
+            Transcoder::check_reader(written, read).map_err(|why| format!("{harm}: {why}"))?;
+            note = "read by name in both directions; by default, a server ignores an argument that it does not know";
+        }
+    }
+    Ok(note.into())
 }
 
 fn compare_datums(old: &Arc<FullSchema>, new: &Arc<FullSchema>) -> Result<String, String> {

@@ -48,6 +48,15 @@ impl Verdict {
             old.heartbeat != new.heartbeat || old.election_timeout != new.election_timeout,
             "the most patient `heartbeat` and `election_timeout` among the voters apply",
         );
+        if let Some(key) = missing(&old.sample_keys, &new.sample_keys).next() {
+            self.objections.push(format!(
+                "the new type of `per` cannot read a key such as {key:?}; keep the type, or move the data to a group with another name"
+            ));
+        }
+        self.note_if(
+            missing(&new.sample_keys, &old.sample_keys).next().is_some(),
+            "`per` allows further keys, so create those only once no old node can return",
+        );
         self.compare_storage(old, new);
         self.compare_keys(old, new);
         self.compare_tickets(old, new);
@@ -56,7 +65,8 @@ impl Verdict {
     fn compare_storage(&mut self, old: &SavedMember, new: &SavedMember) {
         self.note_if(
             old.is_volatile && !new.is_volatile,
-            "the state is only in memory so far, so replace the members one by one, and wait for each",
+            "the state is only in memory so far, so replace the members one by one, and wait for each; start the \
+             successor of a single member beside it",
         );
         self.note_if(
             !old.needs_disk && new.needs_disk,
@@ -112,7 +122,7 @@ impl Verdict {
             .chain(missing(&new.member_tickets, &old.member_tickets));
         self.note_if(
             demanded.next().is_some(),
-            "replace the observers before the last voter",
+            "replace the observers before the last voter; after that voter, a rollback needs `withdraw_ticket`",
         );
         let of_members = missing(&old.member_tickets, &new.member_tickets);
         let of_members = of_members.filter(|class| !new.tickets.contains(class));
@@ -150,13 +160,21 @@ impl Verdict {
         );
         self.demand("all producers and consumers", &old.tickets, &new.tickets);
         self.note_if(
-            !old.has_key && new.has_key,
+            old.key_field.is_none() && new.key_field.is_some(),
             "the datums of old producers have no `#[key]`",
         );
         self.note_if(
-            old.has_key && !new.has_key,
+            old.key_field.is_some() && new.key_field.is_none(),
             "the datums of new producers have no `#[key]`, so no consumer may still select keys",
         );
+        if let (Some(from), Some(to)) = (&old.key_field, &new.key_field)
+            && from != to
+        {
+            self.notes.push(format!(
+                "`#[key]` moves from `{from}` to `{to}`; if their values differ, no consumer may select keys or rely on \
+                 a key's order while old datums remain"
+            ));
+        }
         if let (Some(old), Some(new)) = (&old.limits, &new.limits) {
             self.compare_limits(name, old, new);
         }

@@ -4,27 +4,31 @@ use std::{any::TypeId, sync::Arc};
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::saved::{self, SavedGroup, SavedLimits, SavedMember, SavedTopic};
+use super::saved::{
+    self, SERVICE_PREFIX, SavedGroup, SavedLimits, SavedMember, SavedService, SavedTopic,
+};
 use crate::{
     compact::VecMap,
     declare::{self, Declaration, TopicDecl},
     groups::{GroupTypes, Listing},
-    id::keyed,
+    id::{TOPIC_PREFIX, keyed},
     network::Network,
     schema::{FullSchema, Schema, SchemaError},
+    services::ServiceListing,
     wire,
 };
 
 /// The start of the encoding, with its format number.
 const MAGIC: &[u8] = b"mosaik-schemas-1";
 
-/// The names, types and options of a program's groups, stores and topics.
+/// The names, types and options of a program's groups, stores, topics and services.
 ///
 /// Save [`encode`](Self::encode) with each release. [`diff`](Self::diff) and `mosaik schema diff`
 /// then say whether the next release can be deployed node by node.
 ///
 /// A unit test needs no node: begin with `default()`, and add each declaration with [`with_group`](Self::with_group) and
-/// its siblings. If builders set names or options at run time, begin with [`of`](Self::of).
+/// its siblings. If builders set names or options at run time, begin with [`of`](Self::of). The options of that node's
+/// members then take precedence over the declared options.
 ///
 /// Of a ticket, only the class is saved. Of a key, only 16 bits are saved, from the hash that members announce to their peers.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -46,10 +50,17 @@ impl ProgramSchemas {
     }
 
     pub(crate) fn add_group(&mut self, mut group: Listing) {
-        let member = group.options.as_ref();
+        let given = group.options.as_ref();
+        let given = given.map(|options| SavedMember::of(&group.name, options));
+        let listed = self.groups.get(&group.name).and_then(GroupTypes::state);
+        let member = match saved::read::<SavedGroup>(listed) {
+            // A builder may have set options that the declaration lacks.
+            Ok(Some(listed)) => listed.member.or(given),
+            Ok(None) | Err(_) => given,
+        };
         let options = SavedGroup {
             is_key: group.is_placed,
-            member: member.map(|options| SavedMember::of(&group.name, options)),
+            member,
         };
         if let Some(state) = group.types.state_mut() {
             saved::attach(state, &options);
@@ -97,19 +108,54 @@ impl ProgramSchemas {
         self.topics.insert(name.into(), Arc::new(datum));
     }
 
-    /// The names that this binary declares, and this list lacks. A test can assert that there are none.
+    pub(crate) fn add_service(&mut self, service: ServiceListing) -> Result<(), SchemaError> {
+        let methods = service.methods?;
+        let mut carrier = FullSchema::bare(&Schema::stated(service.name, "service"));
+        saved::attach(&mut carrier, &SavedService { methods });
+        let name = format!("{SERVICE_PREFIX}{}", service.name);
+        self.topics.insert(name, Arc::new(carrier));
+        Ok(())
+    }
+
+    /// The groups, stores and topics that this binary declares, and this list lacks. A test can assert that there are none.
+    ///
+    /// A durable topic counts as listed only with its group, which has most of its options.
     pub fn unlisted(&self) -> Vec<&'static str> {
         let is_listed = |declared: &Declaration| match declared {
-            Declaration::Topic(topic) => self.topics.contains_key(topic.name),
+            Declaration::Topic(topic) => {
+                let group = format!("{TOPIC_PREFIX}{}", topic.name);
+                self.topics.contains_key(topic.name)
+                    && (!topic.options.is_durable || self.groups.contains_key(&group))
+            }
             Declaration::Group(group) | Declaration::Store(group) => {
                 self.groups.contains_key(group.name)
-                    || self.groups.contains_key(&keyed::directory_name(group.name))
+                    || self.any_key(group.name).is_some()
                     || declare::is_previous_type(group.type_id)
             }
         };
         let mut unlisted = declare::declarations();
         unlisted.retain(|declared| !is_listed(declared));
+        unlisted.dedup_by_key(|declared| declared.name());
         unlisted.iter().map(Declaration::name).collect()
+    }
+
+    /// The types that all keys of a keyed group have. A node that has opened no key does not list them.
+    pub(super) fn any_key(&self, family: &str) -> Option<&GroupTypes> {
+        let mut groups = self.groups.iter();
+        let found = groups.find(|(name, _)| self.family_of(name) == Some(family));
+        found.map(|(_, types)| types)
+    }
+
+    /// The keyed group of which `group` is a key.
+    pub(super) fn family_of<'a>(&self, group: &'a str) -> Option<&'a str> {
+        let (family, _) = keyed::split(group)?;
+        let is_key = match saved::read::<SavedGroup>(self.groups.get(group)?.state()) {
+            Ok(Some(options)) => options.is_key,
+            Ok(None) => self.groups.contains_key(&keyed::directory_name(family)),
+            // The comparison of a plain group reports the damage.
+            Err(_) => false,
+        };
+        is_key.then_some(family)
     }
 
     /// Whether a version up to 0.1.3 has saved these schemas.

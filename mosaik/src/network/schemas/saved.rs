@@ -1,20 +1,44 @@
 //! The options in a file of schemas.
 //!
 //! They are attached to a schema, where versions up to 0.1.3 ignore them. A later version may append fields to
-//! [`SavedGroup`] and [`SavedTopic`].
+//! [`SavedGroup`], [`SavedTopic`] and [`SavedService`].
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
+    compact::VecMap,
     declare::TopicOptions,
     groups::{Durability, Options, check_of_key},
     network::joining::{self, Nodes},
     schema::FullSchema,
+    services::MethodTypes,
     tickets::RequiredTickets,
     wire,
 };
+
+/// The released encoding has no list of services. So a service is saved as a topic, whose name has this prefix.
+pub(super) const SERVICE_PREFIX: &str = "service\0";
+
+/// Keys that tell the usual types of `per` apart: the greatest value of each integer type, and some texts.
+const SAMPLE_KEYS: [&str; 15] = [
+    "0",
+    "-1",
+    "127",
+    "255",
+    "32767",
+    "65535",
+    "2147483647",
+    "4294967295",
+    "9223372036854775807",
+    "18446744073709551615",
+    "170141183460469231731687303715884105727",
+    "340282366920938463463374607431768211455",
+    "a",
+    "text",
+    "67e55044-10b1-426f-9247-bb680e5fe0c8",
+];
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct SavedGroup {
@@ -24,10 +48,10 @@ pub(super) struct SavedGroup {
     pub(super) member: Option<SavedMember>,
 }
 
-/// The options that concern other members, as declared. A test's node says nothing about the defaults of a real node.
+/// The options that concern other members.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SavedMember {
-    pub(super) founders: Option<usize>,
+    pub(super) founders: usize,
     pub(super) voters: usize,
     pub(super) is_volatile: bool,
     pub(super) needs_disk: bool,
@@ -42,6 +66,8 @@ pub(super) struct SavedMember {
     pub(super) withdrawn_tickets: Vec<String>,
     /// The tags of the option `join`. `None` stands for `always`.
     pub(super) join: Option<Vec<String>>,
+    /// The sample keys that the type of `per` accepts.
+    pub(super) sample_keys: Vec<String>,
 }
 
 /// Tells two keys apart, except for one pair in 65,536.
@@ -56,9 +82,14 @@ pub(super) enum KeyMark {
 #[derive(Serialize, Deserialize)]
 pub(super) struct SavedTopic {
     pub(super) is_durable: bool,
-    pub(super) has_key: bool,
+    pub(super) key_field: Option<String>,
     pub(super) tickets: Vec<String>,
     pub(super) limits: Option<SavedLimits>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct SavedService {
+    pub(super) methods: VecMap<String, MethodTypes>,
 }
 
 /// The limits of a durable topic. A greater value keeps more.
@@ -73,7 +104,7 @@ pub(crate) struct SavedLimits {
 impl SavedMember {
     pub(super) fn of(group: &str, options: &Options) -> Self {
         Self {
-            founders: options.founders,
+            founders: options.founders.unwrap_or(1),
             voters: options.voters,
             is_volatile: options.durable == Durability::Volatile,
             needs_disk: options.durable == Durability::Required,
@@ -86,6 +117,11 @@ impl SavedMember {
             tickets: classes(&options.tickets),
             member_tickets: classes(&options.member_tickets),
             withdrawn_tickets: options.withdrawn_tickets.clone(),
+            sample_keys: SAMPLE_KEYS
+                .into_iter()
+                .filter(|key| options.per.0.is_some_and(|accepts| accepts(key)))
+                .map(String::from)
+                .collect(),
             join: match joining::writers_of(group) {
                 Nodes::Always => None,
                 Nodes::Tagged(tags) => Some(tags.iter().copied().map(String::from).collect()),
@@ -112,7 +148,7 @@ impl SavedTopic {
     pub(super) fn of(options: &TopicOptions, limits: Option<SavedLimits>) -> Self {
         Self {
             is_durable: options.is_durable,
-            has_key: options.key.is_some(),
+            key_field: options.key.as_ref().map(|key| key.field.into()),
             tickets: classes(&options.tickets),
             limits,
         }

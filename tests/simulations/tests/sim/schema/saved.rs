@@ -10,7 +10,7 @@ use mosaik::{
     groups::{Durability, GroupBuilder},
     tickets::{AccessTicket, Rejection, TicketValidator, Validity},
 };
-use mosaik_tests::simulate;
+use mosaik_tests::{build_on, simulate};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -24,8 +24,9 @@ macro_rules! group {
         #[mosaik::group]
         impl $State {
             #[command]
-            fn add(&mut self) {
+            fn add(&mut self) -> u64 {
                 self.0 += 1;
+                self.0
             }
         }
     };
@@ -34,6 +35,9 @@ macro_rules! group {
 group!(SavedTill, key = "open sesame");
 group!(SavedDesk,);
 group!(Tenant, name = "saved tenant", per = u32, founders = 7);
+group!(WideTenant, name = "saved tenant", per = u64);
+group!(SignedTenant, name = "saved tenant", per = i32);
+group!(NamedTenant, name = "saved tenant", per = String);
 group!(OneTenant, name = "saved tenant");
 group!(Hasty, name = "saved hasty", recover_after = "3s");
 
@@ -71,6 +75,34 @@ sale!(
     join = tag("saved sales"),
     founders = 3
 );
+
+#[mosaik::stream(name = "saved trades")]
+#[serde(rename = "Trade")]
+struct ByBuyer {
+    #[key]
+    buyer: u32,
+    seller: u32,
+}
+
+#[mosaik::stream(name = "saved trades")]
+#[serde(rename = "Trade")]
+struct BySeller {
+    buyer: u32,
+    #[key]
+    seller: u32,
+}
+
+#[mosaik::stream(name = "saved trades")]
+struct Trade {
+    buyer: u32,
+    seller: u32,
+}
+
+#[mosaik::stream]
+struct SavedSwap {
+    buyer: u32,
+    seller: u32,
+}
 
 struct Badge;
 
@@ -185,7 +217,10 @@ fn list_without_node_equals_list_of_node() -> Result<(), SchemaError> {
         .with_durable_topic::<week::Sale>()?;
     let unlisted = listed.unlisted();
     let own = unlisted.iter().filter(|name| name.starts_with("saved "));
-    assert_eq!(Vec::from_iter(own), [&"saved deals", &"saved hasty"]);
+    assert_eq!(
+        Vec::from_iter(own),
+        [&"saved deals", &"saved hasty", &"saved trades"]
+    );
     assert!(!String::from_utf8_lossy(&listed.encode()).contains("sesame"));
     simulate(1, 1, async |fleet| {
         let node = &fleet.nodes[0];
@@ -269,4 +304,153 @@ fn edited_topic_gets_its_verdict() -> Result<(), SchemaError> {
         check(&through_files(old, new), fits, words);
     }
     Ok(())
+}
+
+#[test]
+fn edited_key_gets_its_verdict() -> Result<(), SchemaError> {
+    let narrow = none().with_group::<Tenant>()?;
+    let wide = none().with_group::<WideTenant>()?;
+    let signed = none().with_group::<SignedTenant>()?;
+    let named = none().with_group::<NamedTenant>()?;
+    let buyer = none().with_stream::<ByBuyer>()?;
+    let seller = none().with_stream::<BySeller>()?;
+    let keyless = none().with_stream::<Trade>()?;
+    let renamed = none().with_stream::<SavedSwap>()?;
+    for (old, new, fits, words) in [
+        (&narrow, &wide, true, "`per` allows further keys"),
+        (&narrow, &wide, true, "keep their number of hosts"),
+        (&signed, &named, true, "`per` allows further keys"),
+        (&wide, &narrow, false, "`per` cannot read"),
+        (&named, &wide, false, "`per` cannot read"),
+        (&narrow, &signed, false, "\"4294967295\""),
+        (&signed, &wide, false, "\"-1\""),
+        (&buyer, &buyer, true, "unchanged\n"),
+        (&buyer, &seller, true, "from `buyer` to `seller`"),
+        (&buyer, &keyless, true, "new producers have no `#[key]`"),
+        (&keyless, &buyer, true, "old producers have no `#[key]`"),
+        (&keyless, &renamed, false, "no old node knows"),
+    ] {
+        check(&through_files(old, new), fits, words);
+    }
+    Ok(())
+}
+
+/// One binary has only one `join` for a name, so this test edits the file.
+#[test]
+fn lost_tag_of_join_asks_for_drain() -> Result<(), SchemaError> {
+    group!(SavedPost, join = tag("saved north"));
+    let north = none().with_group::<SavedPost>()?;
+    let mut file = north.encode();
+    let at = file.windows(5).position(|bytes| bytes == b"north").unwrap();
+    file[at..at + 5].copy_from_slice(b"south");
+    check(
+        &north.diff(&ProgramSchemas::decode(&file)?),
+        true,
+        "first drain",
+    );
+    Ok(())
+}
+
+#[test]
+fn partial_list_hides_no_edit() {
+    simulate(1, 1, async |fleet| {
+        let node = &fleet.nodes[0];
+        let _topic = day::Sale::topic_builder(node).key("new").join();
+        let declared = none().with_durable_topic::<day::Sale>().unwrap();
+        let built = ProgramSchemas::of(node).with_durable_topic::<day::Sale>();
+        check(&declared.diff(&built.unwrap()), false, "`also_accept_key`");
+        let datum_only = none().with_stream::<day::Sale>().unwrap();
+        assert!(datum_only.unlisted().contains(&"saved sales"));
+
+        let _tenants = Tenant::group_builder(node).host_keys();
+        let keyless = ProgramSchemas::of(node);
+        assert!(keyless.unlisted().contains(&"saved tenant"));
+        let declared = none().with_group::<Tenant>().unwrap();
+        check(&declared.diff(&keyless), false, "lists no key");
+        check(
+            &declared.diff(&keyless.with_group::<Tenant>().unwrap()),
+            true,
+            "needs no switch",
+        );
+    });
+}
+
+macro_rules! service {
+    ($name:literal, $($method:tt)*) => {{
+        #[mosaik::service(name = $name)]
+        trait Quotes {
+            #[call]
+            $($method)*;
+        }
+        none().with_service::<QuotesClient>().unwrap()
+    }};
+}
+
+#[test]
+fn edited_service_gets_its_verdict() {
+    let old = service!("quotes", fn ask(&self, item: u32) -> u32);
+    let optional = service!("quotes", fn ask(&self, item: u32, lot: Option<u8>) -> u32);
+    let required = service!("quotes", fn ask(&self, item: u32, lot: u8) -> u32);
+    let text = service!("quotes", fn ask(&self, item: u32) -> String);
+    let stream = service!("quotes", fn ask(&self, item: u32) -> impl futures::Stream<Item = u32>);
+    let other_method = service!("quotes", fn bid(&self, item: u32) -> u32);
+    let other_name = service!("prices", fn ask(&self, item: u32) -> u32);
+    for (new, fits, words) in [
+        (&old, true, "method `quotes.ask` fits: unchanged\n"),
+        (&optional, true, "ignores an argument"),
+        (&required, false, "new servers cannot read"),
+        (&text, false, "new clients cannot read"),
+        (&stream, false, "answer stream"),
+        (&other_method, false, "`name = \"ask\"`"),
+        (&other_name, false, "`name = \"quotes\"`"),
+    ] {
+        check(&through_files(&old, new), fits, words);
+    }
+    check(&required.diff(&old), false, "old servers cannot read");
+    check(
+        &old.diff(&other_method).dropping("quotes.ask"),
+        true,
+        "need a new server",
+    );
+    check(
+        &old.diff(&other_name).dropping("quotes"),
+        true,
+        "service `prices` fits: added",
+    );
+}
+
+#[test]
+fn narrowed_per_is_refused_until_the_rollback() {
+    simulate(1, 1, async |fleet| {
+        let tenants = WideTenant::group_builder(&fleet.nodes[0]).host_keys();
+        for key in [1, u64::MAX] {
+            tenants.create(key).await.unwrap();
+            tenants.get(key).add().await.unwrap();
+        }
+
+        let node = fleet.restart(0).await;
+        let tenants = SignedTenant::group_builder(&node).host_keys();
+        assert_eq!(tenants.get(1).add().await.unwrap(), 2);
+        let health = format!("{:?}", node.health());
+        assert!(health.contains("`per` cannot read this key"), "{health}");
+
+        let node = fleet.restart(0).await;
+        let tenants = WideTenant::group_builder(&node).host_keys();
+        assert_eq!(tenants.get(u64::MAX).add().await.unwrap(), 2);
+    });
+}
+
+#[test]
+fn founders_of_node_are_listed() {
+    simulate(1, 0, async |fleet| {
+        let host = fleet.world.host("founder");
+        let node = build_on(&host, host.builder("fleet", &fleet.hosts).founders(3)).await;
+        let _desk = SavedDesk::join(&node);
+        let declared = none().with_group::<SavedDesk>().unwrap();
+        check(
+            &declared.diff(&ProgramSchemas::of(&node)),
+            true,
+            "`founders`",
+        );
+    });
 }
