@@ -311,7 +311,7 @@ fn contradicted_log_is_kept() {
     const DIGESTS: Duration = Duration::from_secs(30);
     with_fleet(1, async |fleet| {
         Till::join(&fleet.nodes[0]).charge().await.unwrap();
-        tokio::time::sleep(DIGESTS).await;
+        fleet.world.sleep(DIGESTS).await;
         drop_all(fleet, 1).await;
         FEE.fetch_add(1, Ordering::Relaxed);
         Till::join(&fleet.nodes[0]);
