@@ -247,7 +247,7 @@ fn deleted_topic_leaves_no_file_and_starts_empty() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "heavy"]
 fn power_cut_at_each_step_leaves_all_keys_or_none() {
     const NAME: &str = "dropped tenants";
     let visit = async |node: &Network| {
@@ -305,7 +305,6 @@ fn power_cut_at_each_step_leaves_all_keys_or_none() {
 }
 
 #[test]
-#[ignore = "long"]
 fn contradicted_log_is_kept() {
     /// A member stores its digests within this time.
     const DIGESTS: Duration = Duration::from_secs(30);
