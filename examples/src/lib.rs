@@ -128,6 +128,8 @@ mod book {
     mod queues {}
     #[doc = include_str!("../../book/src/operating-topics.md")]
     mod operating_topics {}
+    #[doc = include_str!("../../book/src/deleting.md")]
+    mod deleting {}
     #[doc = include_str!("../../book/src/discovery.md")]
     mod discovery {}
     #[doc = include_str!("../../book/src/command-line.md")]
