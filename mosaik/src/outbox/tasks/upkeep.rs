@@ -30,7 +30,7 @@ pub(super) async fn run(turn: &Turn) {
         return;
     };
     let group = turn.group.name();
-    let published = Arc::new(Published::default());
+    let published = Arc::new(Mutex::new(Published::default()));
     let reporter = Arc::downgrade(&published);
     turn.group.joined().shared.add_reporter(reporter);
     let receivers = Vec::from_iter(turn.fields.outboxes.iter().map(|it| match &it.target {
@@ -44,7 +44,11 @@ pub(super) async fn run(turn: &Turn) {
         let report = turn
             .until(|state| Some(Report::of(turn, state, &receivers, &troubles)))
             .await;
-        *lock(&published.0) = (report.outboxes.clone(), report.problems.clone(), reported);
+        *lock(&published) = Published {
+            outboxes: report.outboxes.clone(),
+            problems: report.problems.clone(),
+            reported,
+        };
         // A lease runs from the time at which this leader has first seen it.
         leases.retain(|lease, _| report.leases.contains(lease));
         let mut orders = Vec::from_iter(report.new_refusal.clone().map(Order::Refuse));
@@ -69,15 +73,20 @@ pub(super) async fn run(turn: &Turn) {
     }
 }
 
-/// The latest outboxes, their problems and their entry. The end of the turn drops them from the status.
-#[derive(Default)]
-struct Published(Mutex<(Vec<OutboxStatus>, Vec<Problem>, Option<u64>)>);
+/// The latest report. The end of the turn drops it from the status.
+#[derive(Clone, Default)]
+struct Published {
+    outboxes: Vec<OutboxStatus>,
+    problems: Vec<Problem>,
+    /// The report covers at least the entries through this index.
+    reported: Option<u64>,
+}
 
-impl Reporter for Published {
+impl Reporter for Mutex<Published> {
     fn report(&self, status: &mut LayerStatus) {
-        let (outboxes, problems, reported) = lock(&self.0).clone();
-        status.outboxes = outboxes;
-        status.reported = reported;
-        status.problems.extend(problems);
+        let published = lock(self).clone();
+        status.outboxes = published.outboxes;
+        status.reported = published.reported;
+        status.problems.extend(published.problems);
     }
 }
