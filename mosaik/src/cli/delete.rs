@@ -65,6 +65,12 @@ impl Command {
                     peer.short()
                 ));
             }
+            for sender in &plan.deletion.stopped_senders {
+                note(format_args!(
+                    "warning: `{}` does not run, and may have messages for `{name}`; they stay in its outboxes",
+                    printable(sender)
+                ));
+            }
             note(format_args!(
                 "warning: this erases `{name}` for good; the unsent messages of its own outboxes are lost too"
             ));

@@ -142,7 +142,8 @@ pub(crate) mod layer {
         proto::founding::charter::CharterId,
         proto::membership::Membership,
         schema::{Placed, Relation, Selector, Setting, SettingId, Settings},
-        supervisor::erasure::{Eraser, Erasure, StoredLog},
+        supervisor::erasure::{Appraisal, Appraiser, Eraser, Erasure, StoredLog},
+        supervisor::resting::RestingLog,
     };
 }
 

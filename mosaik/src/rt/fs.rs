@@ -167,20 +167,23 @@ pub(crate) fn list_prefixed(dir: &Path, prefix: &str) -> io::Result<Vec<PathBuf>
     Ok(paths)
 }
 
-/// Removes the files of a directory durably, and then the directory if nothing else is in it.
-pub(crate) fn remove_folder(dir: &Path) -> io::Result<()> {
+/// Removes the named files of a directory durably, and then the directory if nothing else is in it.
+pub(crate) fn remove_folder(dir: &Path, names: &[PathBuf]) -> io::Result<()> {
     if !is_dir(dir)? {
         return Ok(());
     }
-    for path in files_in(dir)? {
-        remove(&path)?;
+    for name in names {
+        match remove(&dir.join(name)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            removed => removed?,
+        }
     }
     sync_dir(dir)?;
     #[cfg(any(test, feature = "sim"))]
     if disk().is_some() {
         return Ok(());
     }
-    // The directory may be a mount point or a link, and does no harm without its files.
+    // The directory may have other files, or be a mount point or a link.
     if let Err(error) = fs::remove_dir(dir) {
         tracing::debug!(%error, dir = %dir.display(), "a folder stays");
     }

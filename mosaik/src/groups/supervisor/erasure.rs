@@ -10,26 +10,25 @@ use std::{
 };
 
 use anyhow::{Context as _, Error, Result, ensure};
-use bytes::Bytes;
+use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use super::{
     node::{Node, Side},
+    resting::RestingLog,
     stored,
 };
 use crate::{
     compact::VecSet,
     groups::{
         member::{comparison::was_contradicted, driver::saved_states},
-        proto::founding::{charter::CharterId, message::Record},
-        raft::peers_of_membership,
-        snapshot::file::{Pointer, SnapshotFile},
+        proto::founding::charter::CharterId,
         storage::{
-            GroupState, Kind, LogId, Storage,
+            LogId, Storage,
             aside::{self, SNAPSHOTS},
             kept::{self, KEPT},
-            log_metadata::{FOUNDING_KEY, NAME_KEY, SNAPSHOT_KEY, charter_id},
+            log_metadata::{NAME_KEY, charter_id},
         },
     },
     id::{GroupId, PeerId},
@@ -52,6 +51,29 @@ pub(crate) struct StoredLog {
     pub(crate) copy: Option<String>,
 }
 
+/// Judges the log and the files of each group whose name begins with `prefix`.
+///
+/// A higher layer registers it at link time, because the program no longer declares such a group.
+pub(crate) struct Appraiser {
+    pub(crate) prefix: &'static str,
+    pub(crate) appraise: fn(RestingLog, Vec<PathBuf>) -> BoxFuture<'static, Appraisal>,
+}
+
+inventory::collect!(Appraiser);
+
+/// The data of a group that an erasure may take.
+pub(crate) struct Appraisal {
+    pub(crate) keeps_log: bool,
+    pub(crate) disposable: Vec<PathBuf>,
+}
+
+impl Appraisal {
+    pub(crate) const KEEP_ALL: Self = Self {
+        keeps_log: true,
+        disposable: Vec::new(),
+    };
+}
+
 /// One node's part of a deletion.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Erasure {
@@ -60,6 +82,8 @@ pub(crate) struct Erasure {
     pub(crate) logs: Vec<StoredLog>,
     /// A higher layer's folder, relative to the data directory.
     pub(crate) folder: Option<PathBuf>,
+    /// The names of the files that go from that folder.
+    pub(crate) files: Vec<PathBuf>,
 }
 
 impl Erasure {
@@ -83,11 +107,6 @@ impl Eraser {
         })
     }
 
-    /// The file by which a higher layer says that a group's log needs no copy. It goes with the log.
-    pub(crate) fn disposable_note(&self, group: GroupId) -> PathBuf {
-        self.dir.join(SNAPSHOTS).join(format!("{group}.disposable"))
-    }
-
     /// The names of all logs that have one.
     pub(crate) async fn names(&self) -> Result<Vec<String>> {
         let Some(storage) = self.storage().await? else {
@@ -101,68 +120,55 @@ impl Eraser {
         Ok(names)
     }
 
-    /// Changes nothing. With `needs_note`, the log is copied unless it has a [note](Self::disposable_note).
-    pub(crate) async fn describe(&self, name: &str, needs_note: bool) -> Result<Option<StoredLog>> {
+    pub(crate) async fn log(&self, name: &str) -> Result<Option<RestingLog>> {
         let group = GroupId::from_name(name);
         let Some(storage) = self.storage().await? else {
             return Ok(None);
         };
-        let Some(state) = storage.state(group).await? else {
+        let state = storage.state(group).await?;
+        Ok(state.map(|state| RestingLog {
+            storage,
+            snapshots: self.dir.join(SNAPSHOTS),
+            group,
+            state,
+        }))
+    }
+
+    /// Asks the group's [`Appraiser`]. Without a log that it can trust, all data stay.
+    pub(crate) async fn appraise(&self, name: &str, files: Vec<PathBuf>) -> Result<Appraisal> {
+        let log = self.log(name).await?;
+        let log = log.filter(|log| log.state.last.is_some() && !was_contradicted(&log.state));
+        let appraiser = inventory::iter::<Appraiser>
+            .into_iter()
+            .find(|appraiser| name.starts_with(appraiser.prefix));
+        Ok(match appraiser.zip(log) {
+            Some((appraiser, log)) => (appraiser.appraise)(log, files).await,
+            None => Appraisal::KEEP_ALL,
+        })
+    }
+
+    /// Changes nothing. A contradicted log gets a copy even without `keeps_log`.
+    pub(crate) async fn describe(&self, name: &str, keeps_log: bool) -> Result<Option<StoredLog>> {
+        let Some(log) = self.log(name).await? else {
             return Ok(None);
         };
-        let snapshots = self.dir.join(SNAPSHOTS);
+        let group = log.group;
+        let state = &log.state;
+        let snapshots = log.snapshots.clone();
         let list = move || fs::list_prefixed(&snapshots, &format!("{group}."));
-        let files = rt::blocking(list).await?;
-        if state.last.is_none() && state.metadata.is_empty() && files.is_empty() {
+        if state.last.is_none() && state.metadata.is_empty() && rt::blocking(list).await?.is_empty()
+        {
             return Ok(None);
         }
-        let lacks_note = needs_note && !files.contains(&self.disposable_note(group));
-        let is_kept = state.last.is_some() && (lacks_note || was_contradicted(&state));
-        let members = self.members(&storage, group, &state).await?;
+        let is_kept = state.last.is_some() && (keeps_log || was_contradicted(state));
+        let members = log.members().await?;
         Ok(Some(StoredLog {
             name: name.into(),
             charter: charter_id(&state.metadata),
             last: state.last,
             members,
-            copy: is_kept.then(|| kept::folder(&self.dir, group, &state).display().to_string()),
+            copy: is_kept.then(|| kept::folder(&self.dir, group, state).display().to_string()),
         }))
-    }
-
-    async fn members(
-        &self,
-        storage: &Storage,
-        group: GroupId,
-        state: &GroupState,
-    ) -> Result<BTreeSet<PeerId>> {
-        let mut latest = None;
-        let mut rest = state.first..state.next();
-        while let Some(records) = storage.read_next(group, &mut rest).await? {
-            let found = records
-                .iter()
-                .rfind(|record| record.kind == Kind::Membership);
-            latest = found.map(|record| record.payload.clone()).or(latest);
-        }
-        if latest.is_none()
-            && let Some(pointer) = state.metadata.get(&SNAPSHOT_KEY).cloned()
-        {
-            let snapshots = self.dir.join(SNAPSHOTS);
-            match rt::retry_blocking(move || saved_membership(&snapshots, group, &pointer)).await {
-                Ok(saved) => latest = Some(saved).filter(|saved| !saved.is_empty()),
-                // Damage must not make a group undeletable.
-                Err(error) => {
-                    warn!(%error, "a snapshot is damaged, so the founders count as members")
-                }
-            }
-        }
-        if let Some(latest) = latest {
-            return Ok(peers_of_membership(&latest)?);
-        }
-        let Some(record) = state.metadata.get(&FOUNDING_KEY) else {
-            return Ok(BTreeSet::new());
-        };
-        let charter = wire::decode::<Record>(record)?.established;
-        let founders = charter.into_iter().flat_map(|charter| charter.founders);
-        Ok(founders.map(|member| member.peer).collect())
     }
 
     /// The exports, damaged folders and earlier copies that no erasure takes. Includes the exports of all names with `prefix`.
@@ -259,10 +265,11 @@ impl Eraser {
             }
             to_copy.extend(log.copy.is_some().then_some((storage, group)));
         }
-        // An operator has ordered the loss of exactly these logs. The folder goes first, which makes room for the copies.
+        // An operator has ordered the loss of exactly these logs. The files go first, which makes room for the copies.
         if let Some(folder) = &erasure.folder {
             let folder = self.dir.with_file_name(folder);
-            rt::blocking(move || fs::remove_folder(&folder)).await?;
+            let files = erasure.files.clone();
+            rt::blocking(move || fs::remove_folder(&folder, &files)).await?;
         }
         for (storage, group) in to_copy {
             kept::keep(&storage, &self.dir, group, &self.node.tasks).await?;
@@ -286,14 +293,6 @@ impl Eraser {
         let dir = self.dir.clone();
         rt::blocking(move || fs::sync_dir(&dir)).await
     }
-}
-
-fn saved_membership(snapshots: &Path, group: GroupId, pointer: &[u8]) -> io::Result<Bytes> {
-    let pointer = Pointer::decode(pointer).map_err(io::Error::other)?;
-    let path = pointer.path(snapshots, group);
-    // No task sweeps this list of stale files, so the file stays.
-    let (header, _) = SnapshotFile::open(path, &pointer, &Arc::default())?;
-    Ok(header.membership)
 }
 
 fn read_marker(dir: &Path) -> io::Result<Option<Erasure>> {

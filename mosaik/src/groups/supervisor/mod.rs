@@ -8,6 +8,7 @@ pub(crate) mod facts;
 pub(crate) mod member_task;
 pub(crate) mod node;
 pub(crate) mod resources;
+pub(crate) mod resting;
 pub(crate) mod stored;
 pub(crate) mod turn;
 pub(crate) mod turn_task;

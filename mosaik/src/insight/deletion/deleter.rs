@@ -12,13 +12,13 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::sync::{Mutex, oneshot};
 
-use super::proto::{Answer, Holding, Request};
+use super::proto::{Answer, Backlog, Holding, Request};
 use crate::{
-    compact::VecMap,
+    compact::{VecMap, VecSet},
     groups::{
         Groups,
         facts::GroupFacts,
-        layer::{Eraser, Erasure, Responder, StoredLog},
+        layer::{Appraisal, Eraser, Erasure, Responder, StoredLog},
     },
     id::{TOPIC_PREFIX, keyed, topic_folder},
     insight::node::Insight,
@@ -26,6 +26,8 @@ use crate::{
     wire::{self, EncodeError},
 };
 
+/// The kind of setting that an outbox with `to` adds to a schema.
+const LINK_SETTING: &str = "outbox";
 /// How long a leader may take to report on its outboxes.
 const REPORT_TIME: Duration = Duration::from_secs(2);
 /// The interval at which those reports are read meanwhile.
@@ -112,6 +114,7 @@ impl Deleter {
                 name: group.into(),
                 logs,
                 folder: folder(group),
+                files: holding.files,
             };
             eraser.erase(&erasure).await?;
         }
@@ -136,6 +139,7 @@ impl Deleter {
             && let Some((eraser, dir)) = groups.eraser().zip(groups.data_dir())
         {
             read_disk(&eraser, dir, group, &mut holding).await?;
+            add_stopped_senders(groups, &eraser, &mut holding).await?;
         }
         let names = groups.peer_table().mesh().discovery.names();
         for member in BTreeSet::from_iter(holding.logs.iter().flat_map(|log| &log.members)) {
@@ -149,9 +153,28 @@ impl Deleter {
 
 async fn read_disk(eraser: &Eraser, dir: &Path, group: &str, holding: &mut Holding) -> Result<()> {
     holding.key_of = recorded_family(dir, group).await?;
-    // Only a running member can read the state, which may have dead letters.
-    let is_topic = group.starts_with(TOPIC_PREFIX);
-    holding.logs.extend(eraser.describe(group, is_topic).await?);
+    let mut files = Vec::new();
+    if let Some(folder) = folder(group) {
+        let folder = dir.join(folder);
+        files = rt::blocking(move || fs::files_in(&folder)).await?;
+    }
+    let appraisal = match group.starts_with(TOPIC_PREFIX) {
+        true => eraser.appraise(group, files.clone()).await?,
+        false => Appraisal {
+            keeps_log: false,
+            disposable: files.clone(),
+        },
+    };
+    holding
+        .logs
+        .extend(eraser.describe(group, appraisal.keeps_log).await?);
+    let disposable = VecSet::from_iter(appraisal.disposable);
+    for path in files {
+        match disposable.contains(&path) {
+            true => holding.files.extend(path.file_name().map(PathBuf::from)),
+            false => holding.kept.push(path.display().to_string()),
+        }
+    }
     let family = keyed::family_of_directory(group).map(str::to_owned);
     if family.is_some() {
         for name in eraser.names().await? {
@@ -159,11 +182,6 @@ async fn read_disk(eraser: &Eraser, dir: &Path, group: &str, holding: &mut Holdi
                 holding.logs.extend(eraser.describe(&name, false).await?);
             }
         }
-    }
-    if let Some(folder) = folder(group) {
-        let folder = dir.join(folder);
-        let files = rt::blocking(move || fs::files_in(&folder)).await?;
-        holding.has_files = !files.is_empty();
     }
     // The exports of deleted keys count too.
     let keys = family.map(|family| keyed::group_name(&family, ""));
@@ -195,8 +213,26 @@ fn folder(group: &str) -> Option<PathBuf> {
     }
 }
 
+async fn add_stopped_senders(
+    groups: &Groups,
+    eraser: &Eraser,
+    holding: &mut Holding,
+) -> Result<()> {
+    for name in eraser.names().await? {
+        let is_erased = holding.logs.iter().any(|log| log.name == name);
+        if !is_erased
+            && groups.joined_options(&name).is_none()
+            && let Some(log) = eraser.log(&name).await?
+            && log.may_have_setting(LINK_SETTING).await
+        {
+            holding.senders.push((name, Backlog::Stopped));
+        }
+    }
+    Ok(())
+}
+
 /// Waits for reports that cover all messages which are queued by now.
-async fn senders(groups: &Groups, group: &str) -> Vec<(String, Option<bool>)> {
+async fn senders(groups: &Groups, group: &str) -> Vec<(String, Backlog)> {
     let mut applied = VecMap::new();
     for member in groups.joined_or_failed() {
         applied.insert(member.id(), member.progress().get());
@@ -217,9 +253,13 @@ async fn senders(groups: &Groups, group: &str) -> Vec<(String, Option<bool>)> {
             let mut links = outboxes
                 .iter()
                 .filter(|link| link.to.as_deref() == Some(receiver));
-            senders.push((member.name, Some(links.any(|link| link.backlog > 0))));
-        } else if groups.has_setting(member.id, "outbox") {
-            senders.push((member.name, None));
+            let backlog = match links.any(|link| link.backlog > 0) {
+                true => Backlog::Queued,
+                false => Backlog::Empty,
+            };
+            senders.push((member.name, backlog));
+        } else if groups.has_setting(member.id, LINK_SETTING) {
+            senders.push((member.name, Backlog::Unreported));
         }
     }
     senders

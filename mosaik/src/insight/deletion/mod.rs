@@ -4,5 +4,8 @@
 //! the logs that it has reported, and no others. No member runs, so no log orders these steps, and each is safe to repeat.
 
 pub(super) mod deleter;
+#[cfg(any(test, fuzzing))]
+#[path = "../../../harnesses/deletion.rs"]
+mod fuzz;
 pub(super) mod operator;
 pub(super) mod proto;

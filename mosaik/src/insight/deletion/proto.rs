@@ -26,6 +26,8 @@ pub struct Deletion {
     pub kept: Vec<(PeerId, PathBuf)>,
     /// The nodes that were left out or gave no answer. Their disks stay as they are.
     pub skipped: Vec<PeerId>,
+    /// The stored groups that may have messages for the name, but that no node runs. Such messages stay in their outboxes.
+    pub stopped_senders: Vec<String>,
 }
 
 /// Why a [deletion](crate::Network::delete) has failed. Only after [`Unfinished`](Self::Unfinished) has anything changed.
@@ -89,17 +91,29 @@ pub(super) struct Holding {
     /// The keyed group, if the group is one of its keys.
     pub(super) key_of: Option<String>,
     pub(super) logs: Vec<StoredLog>,
-    pub(super) has_files: bool,
+    /// The names of the segments or records that go.
+    pub(super) files: Vec<PathBuf>,
     pub(super) kept: Vec<String>,
     /// The names of the members, which may be dead.
     pub(super) names: Vec<(PeerId, String)>,
-    /// The node's groups with links. A leader adds whether the group has messages for the name.
-    pub(super) senders: Vec<(String, Option<bool>)>,
+    /// The node's groups with links.
+    pub(super) senders: Vec<(String, Backlog)>,
+}
+
+/// A node's knowledge of one sender's messages for the name. Among the answers of all nodes, the greatest counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Backlog {
+    /// The node has the sender's log, but no member.
+    Stopped,
+    /// The member does not lead, or its report is old.
+    Unreported,
+    Empty,
+    Queued,
 }
 
 impl Holding {
     pub(super) fn has_data(&self) -> bool {
-        self.has_files || !self.logs.is_empty()
+        !self.files.is_empty() || !self.logs.is_empty()
     }
 }
 
@@ -190,7 +204,7 @@ impl Poll {
         }
         needed.retain(|peer| !self.holdings.contains_key(peer));
         self.require(needed.clone(), without)?;
-        self.check_links()?;
+        deletion.stopped_senders = self.check_links()?;
         needed.extend(self.silent.keys());
         deletion.skipped.extend(needed);
         Ok(deletion)
@@ -212,20 +226,24 @@ impl Poll {
         }
     }
 
-    fn check_links(&self) -> Result<(), DeleteError> {
-        let mut senders = VecMap::<&String, Option<bool>>::new();
-        for (group, has_messages) in self.holdings.values().flat_map(|holding| &holding.senders) {
-            let known = senders.entry(group).or_default();
-            *known = (*known).max(*has_messages);
+    /// Returns the senders that no node runs.
+    fn check_links(&self) -> Result<Vec<String>, DeleteError> {
+        let mut senders = VecMap::<&String, Backlog>::new();
+        for (group, backlog) in self.holdings.values().flat_map(|holding| &holding.senders) {
+            let known = senders.entry(group).or_insert(*backlog);
+            *known = (*known).max(*backlog);
         }
-        for (group, has_messages) in senders {
-            match has_messages {
-                Some(false) => {}
-                Some(true) => return Err(DeleteError::Messages(group.clone())),
-                None => return Err(DeleteError::UnknownMessages(group.clone())),
+        let mut stopped = Vec::new();
+        for (group, backlog) in senders {
+            match backlog {
+                // The erasure takes none of its messages. With a refusal, two dropped senders would keep each other for good.
+                Backlog::Stopped => stopped.push(group.clone()),
+                Backlog::Unreported => return Err(DeleteError::UnknownMessages(group.clone())),
+                Backlog::Empty => {}
+                Backlog::Queued => return Err(DeleteError::Messages(group.clone())),
             }
         }
-        Ok(())
+        Ok(stopped)
     }
 }
 
@@ -233,7 +251,7 @@ impl Poll {
 mod tests {
     use super::*;
 
-    fn poll(group: &str, reports: &[Option<bool>]) -> Poll {
+    fn poll(group: &str, reports: &[Backlog]) -> Poll {
         let holdings = reports.iter().zip(1..).map(|(report, number)| {
             let holding = Holding {
                 has_seen: true,
@@ -253,14 +271,14 @@ mod tests {
     fn sender_needs_a_leader_without_messages() {
         for (reports, error) in [
             (
-                [None, None],
+                [Backlog::Unreported, Backlog::Stopped],
                 Some(DeleteError::UnknownMessages("shop".into())),
             ),
             (
-                [Some(true), Some(false)],
+                [Backlog::Queued, Backlog::Empty],
                 Some(DeleteError::Messages("shop".into())),
             ),
-            ([Some(false), None], None),
+            ([Backlog::Empty, Backlog::Unreported], None),
         ] {
             assert_eq!(poll("old", &reports).judge(&[]).err(), error);
         }
@@ -268,7 +286,11 @@ mod tests {
 
     #[test]
     fn shared_name_is_refused_with_exact_names() {
-        let polls = Vec::from_iter(candidates("old").iter().map(|group| poll(group, &[None])));
+        let polls = Vec::from_iter(
+            candidates("old")
+                .iter()
+                .map(|group| poll(group, &[Backlog::Empty])),
+        );
         let exact = ["group:old", "topic:old", "keys:old"].map(String::from);
         let error = choose("old", polls, &[]).unwrap_err();
         assert_eq!(error, DeleteError::Ambiguous(exact.into()));

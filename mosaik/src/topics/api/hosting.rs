@@ -61,11 +61,10 @@ fn start(keeper: Arc<Keeper>, limits: Limits) {
             () = keeper.group.when().ended() => return,
             () = chores::find_files(&keeper) => {}
         }
-        let all: [fn(&Keeper) -> BoxFuture<'_, ()>; 6] = [
+        let all: [fn(&Keeper) -> BoxFuture<'_, ()>; 5] = [
             |it| chores::write_sealed(it).boxed(),
             |it| chores::sweep(it).boxed(),
             |it| chores::scrub(it).boxed(),
-            |it| chores::note_letters(it).boxed(),
             |it| repair::run(it).boxed(),
             |it| repair::inform_group(it).boxed(),
         ];

@@ -1,6 +1,6 @@
 //! Writes the sealed segments, deletes the dropped ones, and rereads the rest.
 
-use std::{collections::BTreeSet, io, path::Path, time::Duration};
+use std::{collections::BTreeSet, io, time::Duration};
 
 use tracing::warn;
 
@@ -9,7 +9,7 @@ use super::{
     keeper::{Keeper, RECHECK},
 };
 use crate::{
-    rt::{self, fs},
+    rt,
     topics::{
         segment,
         state::log::{Log, SegmentId},
@@ -138,40 +138,6 @@ pub(crate) async fn scrub(keeper: &Keeper) {
         }
         rt::sleep_until(began + SCRUB.1).await;
     }
-}
-
-/// Keeps a note on disk while the topic has no dead letters. A deletion cannot read the state, and copies a log without that note.
-pub(crate) async fn note_letters(keeper: &Keeper) {
-    let Some(eraser) = keeper.access.reach.groups.eraser() else {
-        return;
-    };
-    let has_letters = |log: &Log| log.shares.values().any(|share| !share.letters.is_empty());
-    // Until then, the replay may not have reached the letters.
-    keeper.group.when().online().await;
-    loop {
-        let had_letters = keeper.look(has_letters).await;
-        let path = eraser.disposable_note(keeper.group.id());
-        match rt::retry_blocking(move || set_note(&path, !had_letters)).await {
-            Ok(()) => {
-                keeper
-                    .until(|log| (has_letters(log) != had_letters).then_some(()))
-                    .await
-            }
-            Err(error) => {
-                warn!(topic = keeper.access.topic(), %error, "the note on dead letters cannot be changed now");
-                rt::sleep(SURVEY.1).await;
-            }
-        }
-    }
-}
-
-fn set_note(path: &Path, is_wanted: bool) -> io::Result<()> {
-    if is_wanted {
-        // A lost note costs only a needless copy, so it needs no sync.
-        return fs::File::create_private(path).map(drop);
-    }
-    files::remove(path)?;
-    path.parent().map_or(Ok(()), fs::sync_dir)
 }
 
 fn sound(found: &[Found]) -> BTreeSet<SegmentId> {

@@ -48,10 +48,7 @@ impl Files {
     pub(super) fn prepare(&self) -> io::Result<Vec<Found>> {
         let _changing = lock(&self.changing);
         fs::create_dir_all(&self.dir)?;
-        for path in fs::list(&self.dir)?
-            .iter()
-            .filter(|it| id_beneath(it, PARTIAL).is_some())
-        {
+        for path in fs::list(&self.dir)?.iter().filter(|it| is_partial(it)) {
             fs::remove(path)?;
         }
         fs::sync_dir(&self.dir)?;
@@ -60,17 +57,14 @@ impl Files {
 
     pub(super) fn list(&self) -> io::Result<Vec<Found>> {
         let paths = if_present(fs::list(&self.dir))?.unwrap_or_default();
-        let found = paths
-            .into_iter()
-            .filter(|it| id_beneath(it, PARTIAL).is_none())
-            .map(|path| {
-                let damaged = id_beneath(&path, DAMAGED);
-                Found {
-                    id: damaged.or(id_of(&path)),
-                    is_damaged: damaged.is_some(),
-                    path,
-                }
-            });
+        let found = paths.into_iter().filter(|it| !is_partial(it)).map(|path| {
+            let damaged = id_beneath(&path, DAMAGED);
+            Found {
+                id: damaged.or(id_of(&path)),
+                is_damaged: damaged.is_some(),
+                path,
+            }
+        });
         Ok(found.collect())
     }
 
@@ -169,7 +163,11 @@ fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-fn id_of(path: &Path) -> Option<SegmentId> {
+pub(super) fn is_partial(path: &Path) -> bool {
+    id_beneath(path, PARTIAL).is_some()
+}
+
+pub(super) fn id_of(path: &Path) -> Option<SegmentId> {
     SegmentId::of_file_name(path.file_name()?.to_str()?)
 }
 

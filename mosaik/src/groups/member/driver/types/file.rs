@@ -20,8 +20,9 @@ use crate::{
         proto::founding::message::Record,
         schema::{FIRST_REVISION, GroupSchema, Placed, SchemaState, Selector},
         snapshot::store::SnapshotStore,
-        storage::{GroupLog, Kind, log_metadata},
+        storage::{GroupLog, GroupState, Kind, log_metadata},
     },
+    id::GroupId,
     rt::{self, fs},
     wire,
 };
@@ -256,9 +257,24 @@ pub(crate) async fn can_read(parts: &DriverParts, log: &GroupLog) -> Result<bool
     }
 }
 
+/// The schemas of a log that no member has opened, if they can be read.
+pub(crate) async fn stored_schemas(
+    dir: &Path,
+    group: GroupId,
+    state: &GroupState,
+) -> Option<StoredSchemas> {
+    match read(path_in(dir, group), true).await {
+        Ok(Ok(file)) => Some(file),
+        _ => decode(state.metadata.get(&log_metadata::TYPES_KEY)?).ok(),
+    }
+}
+
 fn path(parts: &DriverParts) -> Option<PathBuf> {
-    let name = format!("{}.types", parts.shared.id());
-    Some(parts.dir.as_ref()?.join(name))
+    Some(path_in(parts.dir.as_ref()?, parts.shared.id()))
+}
+
+fn path_in(dir: &Path, group: GroupId) -> PathBuf {
+    dir.join(format!("{group}.types"))
 }
 
 /// Replaces the file, if the group is durable.

@@ -1,0 +1,8 @@
+//! Harnesses for the messages and the marker of a deletion.
+
+use super::proto::{Answer, Request};
+use crate::{fuzz::round_trips, groups::layer::Erasure};
+
+round_trips!("frames": Request, Answer);
+
+round_trips!("records": Erasure);
