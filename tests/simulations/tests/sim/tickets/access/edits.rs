@@ -1,6 +1,10 @@
 //! Keys and ticket classes that change in a running group.
 
-use mosaik::{Group, Network, groups::GroupBuilder, sim::World};
+use mosaik::{
+    Group, Network,
+    groups::{GroupBuilder, Options},
+    sim::World,
+};
 use mosaik_tests::{Fleet, machines::Counter, within};
 
 use super::site::*;
@@ -330,5 +334,42 @@ fn keyed_group_creates_keys_during_each_edit() {
         WAIT.until(|| fleet.nodes.iter().all(is_healthy)).await;
         fleet.nodes[0].shutdown().await;
         assert_eq!(guests.get(1_u32).visit().await.unwrap(), 2);
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn link_and_worker_outlast_edits_of_their_hosts() {
+    SIMULATION.run(async |world| {
+        let mut fleet = fleet(world).await;
+        for node in &fleet.nodes {
+            drop(Depot::join(node));
+            Sale::topic_builder(node).join();
+        }
+        let sender = node(world, "user member").await;
+        let shop = Shop::join(&sender);
+        let producer = Sale::producer(&sender);
+        let mut worker = Sale::consumer_builder(&sender).share("all").build();
+        within(worker.when().online()).await;
+        let mut edited = Options::default();
+        edited.key = Some("new".into());
+        edited.also_accept_key = Some(KEY.into());
+        edited.tickets.require(Class("member"));
+        for node in &fleet.nodes {
+            node.shutdown().await;
+        }
+        wipe(&fleet, 1).await;
+        let mut depots = Vec::new();
+        for at in 0..3 {
+            let node = restart(&mut fleet, at).await;
+            depots.push(Depot::group_builder(node).options(edited.clone()).join());
+            Sale::topic_builder(node).options(edited.clone()).join();
+        }
+        shop.order(7).await.unwrap();
+        within(async { while depots[1].read(|it| it.last).await.unwrap() != 7 {} }).await;
+        producer.send(Sale(7)).await.unwrap();
+        assert_eq!(within(worker.recv()).await.unwrap().ack().0, 7);
+        let is_healthy = |node: &Network| node.health().problems.is_empty();
+        WAIT.until(|| fleet.nodes.iter().all(is_healthy)).await;
     });
 }
