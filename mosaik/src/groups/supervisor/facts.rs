@@ -128,7 +128,7 @@ pub(crate) struct GroupFacts {
     /// Whether the voters and learners announce more than one zone.
     pub(crate) spans_zones: bool,
     /// Whether this member has a key, but also accepts nodes without a key.
-    pub(crate) is_key_optional: bool,
+    pub(crate) has_optional_proof: bool,
     pub(crate) replica: Option<ReplicaFacts>,
 }
 
@@ -176,7 +176,7 @@ impl GroupFacts {
             queries,
             zones,
             spans_zones,
-            is_key_optional: member.is_some_and(|it| it.keys().is_optional()),
+            has_optional_proof: member.is_some_and(|it| it.keys().is_optional()),
             replica: replica.map(|replica| ReplicaFacts::of(shared, &replica)),
         }
     }

@@ -120,7 +120,7 @@ impl AllGroups {
 
 /// The directory of a keyed group reports this risk for all its keys.
 fn optional_key(facts: &GroupFacts) -> Option<Problem> {
-    (facts.is_key_optional && facts.family().is_none()).then(|| {
+    (facts.has_optional_proof && facts.family().is_none()).then(|| {
         Subject::new(Kind::Group, &facts.name).risk(
             Code::GroupOpen,
             "the group is open to nodes without its key",
