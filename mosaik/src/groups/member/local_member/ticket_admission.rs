@@ -77,7 +77,13 @@ impl LocalMember {
 
     /// Whether the peer is a writer that holds the group's state already, and has no vote.
     fn is_spare_writer(&self, core: &MemberState, conn: &PeerConnection) -> bool {
-        let Some(held) = conn.admissions.written_charter(self.group()) else {
+        // A writer outside the membership names its charter only in its stance, which precedes its declaration.
+        let stance = core.stances.get(&conn.connection.peer());
+        let followed = stance
+            .filter(|(on, _)| *on == conn.connection.stable_id())
+            .and_then(|(_, it)| it.follows.or(it.stranded.map(|log| log.charter_id)))
+            .map(|id| *id.as_bytes());
+        let Some(held) = conn.admissions.written_charter(self.group()).or(followed) else {
             return false;
         };
         let own = core.claim.as_ref().map(|it| it.charter.charter_id);

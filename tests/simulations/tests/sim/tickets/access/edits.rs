@@ -228,15 +228,22 @@ fn added_class_ends_lax_observer_and_awaits_spare_writer() {
         let mut counters = Counters::found(world, lax).await;
         let watcher = node(world, "user").await;
         let observer = lax(counts(&watcher)).observe();
-        let fourth = node(world, "user disk").await;
-        let spare = lax(counts(&fourth)).join();
         observer.query(()).await.unwrap();
-        spare.query(()).await.unwrap();
+        // The third spare writer is no learner.
+        let mut spares = Vec::new();
+        for _ in 0..3 {
+            let host = node(world, "user disk").await;
+            let spare = lax(counts(&host)).join();
+            spare.query(()).await.unwrap();
+            spares.push((host, spare));
+        }
         counters.roll(&|it| lax(it).ticket(Class("user"))).await;
         await_omission(&observer).await;
         let newcomer = node(world, "user disk").await;
         await_omission(&lax(counts(&newcomer)).join()).await;
-        assert_eq!(spare.query(()).await.unwrap(), counters.count);
+        for (_, spare) in &spares {
+            assert_eq!(spare.query(()).await.unwrap(), counters.count);
+        }
         counters.roll(&|it| lax(it).withdraw_ticket("user")).await;
         assert_eq!(observer.query(()).await.unwrap(), counters.count);
     });
