@@ -14,6 +14,9 @@ pub(super) type Ref = u32;
 /// The separator between the names of a member with aliases.
 pub(super) const OR: &str = " or ";
 
+/// Ends the name of a written variant whose fields the reader cannot read.
+pub(super) const CHANGED: &str = " (with other fields)";
+
 /// The types that a datum is made of, in the order of a breadth-first walk from the root.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Table {
@@ -130,6 +133,14 @@ impl Table {
     /// Returns the type at `at`, a reference that [`check`](Self::check) has validated.
     pub(super) fn get(&self, at: Ref) -> &Type {
         &self.types[at as usize]
+    }
+
+    /// Renames a variant, so that no variant of a reader matches it.
+    pub(super) fn mark_changed(&mut self, at: Ref, index: usize) {
+        if let Type::Enum { variants, .. } = &mut self.types[at as usize] {
+            let name = &mut variants[index].name;
+            *name = name.replace(OR, "/") + CHANGED;
+        }
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Type> {

@@ -8,7 +8,7 @@ use super::{
     plan::{Plan, Step, VariantId},
 };
 use crate::schema::{
-    model::Type,
+    model::{CHANGED, Type},
     reader::{
         Container, Empty, Identifier, Layout, Mark, Member, ReadError, Reader, RustType, Source,
     },
@@ -276,6 +276,9 @@ impl<'de> Source<'de> for Decoder<'_, 'de> {
         self.step = &self.plan.steps[*body];
         Ok(match id {
             VariantId::Known(index) => Identifier::Index(*index),
+            VariantId::Unknown(name) if name.ends_with(CHANGED) => {
+                return Err(ReadError::custom(format!("unknown variant {name}")));
+            }
             // serde names the variant in its error, or chooses the `#[serde(other)]` variant.
             VariantId::Unknown(name) => Identifier::Name(name),
         })

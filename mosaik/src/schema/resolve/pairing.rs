@@ -24,6 +24,8 @@ pub(super) struct Pairing<'a, S> {
     queue: VecDeque<Pair>,
     /// Whether the current pair is part of a map key. A changed key could merge or reorder entries.
     pub(super) in_key: bool,
+    /// The innermost written variant around the current pair, if the planner tracks it.
+    pub(super) variant: Option<(Ref, usize)>,
     pub(super) work: usize,
 }
 
@@ -35,6 +37,7 @@ pub(super) struct Pair {
     pub(super) written: Ref,
     pub(super) read: Ref,
     in_key: bool,
+    variant: Option<(Ref, usize)>,
 }
 
 /// The common form of a pair. Each array has the writer's side first.
@@ -62,6 +65,7 @@ impl<'a, S> Pairing<'a, S> {
             planned: HashMap::new(),
             queue: VecDeque::new(),
             in_key: false,
+            variant: None,
             work: 0,
         };
         pairing.pair("the value", Table::ROOT, Table::ROOT);
@@ -74,7 +78,7 @@ impl<'a, S> Pairing<'a, S> {
             return Err("the schemas are too large to read by name".into());
         }
         let pair = self.queue.pop_front();
-        Ok(pair.inspect(|pair| self.in_key = pair.in_key))
+        Ok(pair.inspect(|pair| (self.in_key, self.variant) = (pair.in_key, pair.variant)))
     }
 
     pub(super) fn set(&mut self, pair: &Pair, step: S) {
@@ -105,6 +109,7 @@ impl<'a, S> Pairing<'a, S> {
                 written,
                 read,
                 in_key,
+                variant: self.variant,
             });
             id
         })

@@ -72,14 +72,16 @@ impl Codec {
 
     /// Checks that the own type reads the datums of a layout.
     ///
-    /// The type may lack variants, because no datum need have them. If a datum does, a consumer gets an error for it.
-    pub(super) fn check_reads(&self, written: &Layout) -> Result<(), String> {
-        match (self.plan(written)?, &self.own) {
-            (Some(_), Some((own, _))) => {
-                Transcoder::new(&Arc::new(written.decode()?), own)?.check_common_variants()
-            }
-            _ => Ok(()),
-        }
+    /// The type may lack or change variants, because no datum need have them. If a datum does, a consumer gets
+    /// an error for it. Returns those variants.
+    pub(super) fn check_reads(&self, written: &Layout) -> Result<Vec<String>, String> {
+        let (Some(_), Some((own, _))) = (self.plan(written)?, &self.own) else {
+            return Ok(Vec::new());
+        };
+        let written = Transcoder::without_changed_variants(written.decode()?, own);
+        let transcoder = Transcoder::new(&Arc::new(written), own)?;
+        transcoder.check_common_variants()?;
+        Ok(transcoder.changes().lost_variants.clone())
     }
 
     pub(crate) fn learn(&mut self, layouts: &[Layout]) {
@@ -120,9 +122,11 @@ impl Codec {
             return Ok(None);
         }
         let (own, resolve) = self.own.as_ref().ok_or("this handle has no type")?;
-        Ok(Some(Arc::new(resolve(
-            &own.schema,
-            &written.decode()?.schema,
-        )?)))
+        let written = written.decode()?;
+        let plan = resolve(&own.schema, &written.schema).or_else(|why| {
+            let rest = Transcoder::without_changed_variants(written, own);
+            resolve(&own.schema, &rest.schema).map_err(|_| why)
+        })?;
+        Ok(Some(Arc::new(plan)))
     }
 }

@@ -109,7 +109,12 @@ impl Writer {
         let mut readable = Vec::new();
         for (layout, is_retained) in known {
             match self.codec.check_reads(layout) {
-                Ok(()) => readable.push(layout.id()),
+                Ok(variants) => {
+                    if *is_retained && !variants.is_empty() {
+                        tracing::warn!(topic = %self.caller.shared.name(), ?variants, "the producer's type cannot read retained datums with these variants");
+                    }
+                    readable.push(layout.id());
+                }
                 Err(why) if *is_retained => {
                     return Err(AppendError::Refused(format!(
                         "its type cannot read the datums that the topic retains: {why}"

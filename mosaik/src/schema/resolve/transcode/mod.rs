@@ -16,7 +16,10 @@ pub(crate) use self::losses::Losses;
 use self::plan::{Changes, Step};
 use super::{full::FullSchema, input::Input, pairing::StepId};
 use crate::{
-    schema::model::{Table, Type},
+    schema::{
+        Kind,
+        model::{Table, Type},
+    },
     wire,
 };
 
@@ -80,6 +83,17 @@ impl Transcoder {
             Some(name) => Err(format!("the consumer lacks `{name}`")),
             None => Ok(()),
         }
+    }
+
+    /// Returns `from` as if `to` lacked each variant whose fields it cannot read.
+    pub(crate) fn without_changed_variants(mut from: FullSchema, to: &FullSchema) -> FullSchema {
+        while let Some((source, target)) = from.table().zip(to.table())
+            && let Some((at, index)) = plan::changed_variant((&from, source), (to, target))
+            && let Kind::Traced(table) = &mut from.schema.kind
+        {
+            table.mark_changed(at, index);
+        }
+        from
     }
 
     /// Like `check_reader`, but only for the values whose variants the reader has.

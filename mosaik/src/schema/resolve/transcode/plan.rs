@@ -77,12 +77,7 @@ pub(super) fn plan(
     to: Side<'_>,
     mut list: Option<&[bool]>,
 ) -> Result<(Vec<Step>, Changes), String> {
-    let mut planner = Planner {
-        from: from.0,
-        to: to.0,
-        pairs: Pairing::new(from.1, to.1),
-        changes: Changes::default(),
-    };
+    let mut planner = Planner::new(from, to);
     while let Some(pair) = planner.pairs.next_pair()? {
         // The first pair holds the roots.
         let step = match list.take() {
@@ -94,6 +89,17 @@ pub(super) fn plan(
     Ok((planner.pairs.finish(), planner.changes))
 }
 
+/// The variant of the source that contains the first type which the target cannot read.
+pub(super) fn changed_variant(from: Side<'_>, to: Side<'_>) -> Option<Owner> {
+    let mut planner = Planner::new(from, to);
+    loop {
+        let pair = planner.pairs.next_pair().ok()??;
+        if planner.step(&pair).is_err() || planner.changes.narrowed.is_some() {
+            return planner.pairs.variant;
+        }
+    }
+}
+
 struct Planner<'a> {
     from: &'a FullSchema,
     to: &'a FullSchema,
@@ -101,7 +107,16 @@ struct Planner<'a> {
     changes: Changes,
 }
 
-impl Planner<'_> {
+impl<'a> Planner<'a> {
+    fn new(from: Side<'a>, to: Side<'a>) -> Self {
+        Self {
+            from: from.0,
+            to: to.0,
+            pairs: Pairing::new(from.1, to.1),
+            changes: Changes::default(),
+        }
+    }
+
     fn step(&mut self, pair: &Pair) -> Result<Step, String> {
         let (label, source, target) = (&pair.label, self.pairs.writer, self.pairs.reader);
         let change = || {
@@ -253,6 +268,7 @@ impl Planner<'_> {
             if at != index {
                 self.rewrites(&format!("`{owner}`"))?;
             }
+            self.pairs.variant = Some((source, index));
             let owners = [(source, index), (target, at)];
             let body = self.body(&names, owners, [&variant.body, &to[at].body])?;
             steps.push(Ok((at, self.pairs.push(body))));

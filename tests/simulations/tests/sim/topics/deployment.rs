@@ -7,7 +7,7 @@ use mosaik::{
 };
 
 use super::store::{PLAIN, TOPIC, with_store};
-use crate::outbox::site::SIMULATION;
+use crate::outbox::site::{SIMULATION, check_words};
 
 #[mosaik::stream(retain = "1h", join = tag("items"))]
 enum Withdrawn {
@@ -109,5 +109,57 @@ fn volatile_topic_becomes_durable_without_loss() {
         // The sort is stable, so it keeps the order of each producer.
         received.sort_by_key(|number| number / 20);
         assert_eq!(received, Vec::from_iter(0..40));
+    });
+}
+
+#[test]
+fn variant_that_returns_with_other_fields_is_never_misread() {
+    #[mosaik::stream(retain = "1h", join = tag("items"))]
+    enum Before {
+        Paid(u64),
+        Refunded(u32),
+        Disputed,
+    }
+
+    #[mosaik::stream(retain = "1h", join = tag("items"))]
+    #[derive(Debug, PartialEq)]
+    enum After {
+        Paid(u64),
+        Refunded(String),
+        Disputed {
+            reason: String,
+        },
+        #[serde(other)]
+        Other,
+    }
+
+    #[mosaik::stream(retain = "1h", join = tag("items"))]
+    enum Unrelated {
+        Paid(String),
+    }
+
+    with_store(1, PLAIN, async |store| {
+        let before = Before::topic_builder(&store.desk).named(TOPIC).producer();
+        before.send(Before::Paid(1)).await.unwrap();
+        // These bytes are also an empty string.
+        before.send(Before::Refunded(0)).await.unwrap();
+        let after = || After::topic_builder(&store.desk).named(TOPIC);
+        let refund = || After::Refunded("late".into());
+        after().producer().send(refund()).await.unwrap();
+
+        let mut reader = after().consumer();
+        assert_eq!(reader.recv().await.unwrap().0, After::Paid(1));
+        assert!(matches!(
+            reader.recv().await,
+            Err(ReadError::Unreadable { .. })
+        ));
+        assert!(reader.skip_gap());
+        assert_eq!(reader.recv().await.unwrap().0, refund());
+
+        let unrelated = Unrelated::topic_builder(&store.desk)
+            .named(TOPIC)
+            .producer();
+        let refused = unrelated.send(Unrelated::Paid(String::new())).await;
+        check_words(refused.unwrap_err(), "cannot be read as");
     });
 }
