@@ -1,6 +1,6 @@
 //! `mosaik schema` and `mosaik group upgrade`: print, compare and switch schemas.
 
-use std::path::Path;
+use std::{cell::Cell, collections::BTreeSet, path::Path};
 
 use anyhow::{Context as _, ensure};
 
@@ -191,48 +191,82 @@ pub(super) async fn upgrade(args: args::Upgrade, interrupt: &Interrupt) -> anyho
     .await
 }
 
-/// The directory gets the order first, so each key is either listed or takes the order from the directory.
+/// The keys are listed after the directory's order, so each key is either listed or takes the order from the directory.
+/// A switch cannot be undone, so the directory switches only once the known keys have.
 async fn upgrade_family(network: &Network, args: &args::Upgrade) -> anyhow::Result<()> {
     let family = &Family::new(network, &args.group, args.key.get(), None);
-    let list = async || {
+    let directory = directory_name(family.name);
+    let order_directory = async |order| {
+        let ordered = network
+            .groups()
+            .upgrade(&directory, order, args.key.get())
+            .await;
+        ordered.with_context(|| format!("`{}` did not take the order", printable(&directory)))
+    };
+    let (order, _) = order_of(args);
+    let mut done = None;
+    if order != Upgrade::Now {
+        // Unlike an order, this call waits for the directory's leader.
         family
             .operator
             .list()
             .await
-            .with_context(|| family.unlisted())
-    };
-    // Unlike an order, this call waits for the directory's leader.
-    list().await?;
-    let directory = directory_name(family.name);
-    let (order, _) = order_of(args);
-    let ordered = network
-        .groups()
-        .upgrade(&directory, order, args.key.get())
-        .await;
-    ordered.with_context(|| {
-        format!(
-            "no key got the order, because of `{}`",
-            printable(&directory)
-        )
-    })?;
+            .with_context(|| family.unlisted())?;
+        order_directory(order).await?;
+    } else {
+        let has_switched = upgrade_keys(network, args, family, &mut done).await?;
+        order_directory(order).await?;
+        if has_switched {
+            // A directory that has never recorded the older types has no switch to end its hold.
+            order_directory(Upgrade::Release).await?;
+        }
+    }
+    upgrade_keys(network, args, family, &mut done)
+        .await
+        .map(drop)
+}
+
+/// Gives the order to the keys that are not in `done`, and adds them. Returns whether a key has switched.
+async fn upgrade_keys(
+    network: &Network,
+    args: &args::Upgrade,
+    family: &Family<'_>,
+    done: &mut Option<BTreeSet<String>>,
+) -> anyhow::Result<bool> {
     // The founders of a planned key may have read the directory before the order.
-    let planned: VecMap<_, _> = list()
-        .await?
+    let keys = family.operator.list().await;
+    let planned: VecMap<_, _> = keys
+        .with_context(|| family.unlisted())?
         .into_iter()
         .filter(|info| info.phase == KeyPhase::Planned && !info.exists)
         .map(|info| (group_name(family.name, &info.key), info.key))
         .collect();
     let mut groups = family.listed().await?;
     groups.extend(planned.keys().cloned());
+    if let Some(done) = done {
+        groups.retain(|group| !done.contains(group));
+        if groups.is_empty() {
+            return Ok(false);
+        }
+    }
+    done.get_or_insert_default().extend(groups.iter().cloned());
+    let has_switched = Cell::new(false);
     let upgrade = async |group: &str| {
         if let Some(key) = planned.get(group) {
             family.operator.create(key).await?;
         }
-        upgrade_one(network, args, group).await
+        // If the key does not answer, the order says why.
+        let before = network.groups().schema(group).await;
+        let number = upgrade_one(network, args, group).await?;
+        if before.is_ok_and(|before| before.number < number) {
+            has_switched.set(true);
+        }
+        anyhow::Ok(())
     };
     family
         .each(&groups, &|group| Box::pin(upgrade(group)))
-        .await
+        .await?;
+    Ok(has_switched.get())
 }
 
 /// Returns the order, and the end of the line that confirms it.
@@ -244,7 +278,8 @@ fn order_of(args: &args::Upgrade) -> (Upgrade, &'static str) {
     }
 }
 
-async fn upgrade_one(network: &Network, args: &args::Upgrade, group: &str) -> anyhow::Result<()> {
+/// Returns the number of the schema afterwards.
+async fn upgrade_one(network: &Network, args: &args::Upgrade, group: &str) -> anyhow::Result<u32> {
     let (order, effect) = order_of(args);
     keyed::check_name(network, group).await?;
     let (number, early) = network
@@ -258,7 +293,7 @@ async fn upgrade_one(network: &Network, args: &args::Upgrade, group: &str) -> an
         "`{}` writes schema {number}{effect}",
         printable(group)
     ));
-    Ok(())
+    Ok(number)
 }
 
 fn read(path: &Path) -> anyhow::Result<ProgramSchemas> {

@@ -110,6 +110,8 @@ pub(crate) struct UpgradeState {
     pub(crate) has_values: bool,
     /// Unless these counts are empty, only an order switches.
     pub(crate) early: EarlyCounts,
+    /// Whether the groups of this placer cannot follow its switch, so that only an order switches.
+    pub(crate) is_held_by_placed: bool,
 }
 
 impl Selector {
@@ -159,6 +161,22 @@ impl Selector {
             placer.get().placed,
             Some(Placed::Current { has_switched: true })
         )
+    }
+
+    /// The placer's view of its switch, while new groups begin in an older schema.
+    pub(crate) fn placer_upgrade(&self) -> Option<UpgradeState> {
+        let Relation::PlacedBy { placer, .. } = self.versions.relation.get()? else {
+            return None;
+        };
+        matches!(placer.get().placed, Some(Placed::Older { .. })).then(|| placer.upgrade().clone())
+    }
+
+    /// Whether the group keeps its older types until an operator acts.
+    pub(crate) fn needs_order(&self) -> bool {
+        let now = self.get();
+        let upgrade = self.upgrade();
+        let has_failed = matches!(upgrade.wait, Some(Wait::Failed(_)));
+        now.is_pending() && (now.state.is_held || has_failed || !upgrade.early.is_empty())
     }
 
     /// Compares a placer's record with this program's types for the placed groups.

@@ -19,7 +19,10 @@ use crate::{
         facts::GroupInner,
         layer::{Caller, Placed, Responder, Selector},
     },
-    id::{GroupId, PeerId, Sentence, keyed::MAX_HOSTED},
+    id::{
+        GroupId, PeerId, Sentence,
+        keyed::{MAX_HOSTED, directory_name},
+    },
     insight::KeyHost,
     keyed::{
         access::{Access, Answer, Question, SILENCE},
@@ -85,18 +88,61 @@ impl Host {
                 "{key:?} does not have the type of the keys on {me}"
             )));
         }
-        let selection = self.schemas().get();
-        if selection.state.is_held
-            && let Some(Placed::Unfit(why)) = &selection.placed
-        {
-            let upgrade = suggest("group upgrade {}", &[&self.access.family]);
-            return Ok(Some(format!(
-                "the keys are held at types that {me} cannot run: {why}; roll back, or run {upgrade}"
-            )));
-        }
         let is_stray =
             self.access.reach.groups.holds(&name).await? && self.held(key).record.is_none();
         Ok(is_stray.then(|| format!("{me} has a group `{name}` that it does not know as a key; give the keyed group another name, or replace that node")))
+    }
+
+    /// Why this program cannot run the recorded types, if a hold or a key depends on them.
+    fn misfit(&self) -> Option<String> {
+        let selection = self.schemas().get();
+        let Some(Placed::Unfit(why)) = &selection.placed else {
+            return None;
+        };
+        // The record is outdated if this host runs all its keys, as after `ignore_stored_types` or the deletion of all older keys.
+        let runs_all = {
+            let keys = lock(&self.keys);
+            let is_refused = |member: &Group<()>| member.joined().shared.routes().borrow().is_err();
+            !keys.is_empty()
+                && !keys
+                    .values()
+                    .filter_map(|it| it.member.as_ref())
+                    .any(is_refused)
+        };
+        let is_needed = !runs_all && self.directory.look(|it| !it.entries.is_empty());
+        (selection.state.is_held || is_needed).then(|| why.clone())
+    }
+
+    fn has_key_that_needs_order(&self) -> bool {
+        let keys = lock(&self.keys);
+        let mut members = keys.values().filter_map(|it| it.member.as_ref());
+        members.any(|it| it.joined().shared.program().schemas().needs_order())
+    }
+
+    /// Keeps the directory from switching by itself while the keys cannot follow.
+    pub(super) fn restrain_directory(&self) {
+        let is_held = self.schemas().get().awaits_switch()
+            && (self.misfit().is_some() || self.has_key_that_needs_order());
+        self.schemas().upgrade().is_held_by_placed = is_held;
+    }
+
+    /// Says why a rollback would lose a new key, if it would.
+    fn rollback_objection(&self) -> Option<String> {
+        if let Some(why) = self.misfit() {
+            let me = self.access.me().short();
+            let upgrade = suggest("group upgrade {}", &[&directory_name(&self.access.family)]);
+            return Some(format!(
+                "the keys have types that {me} cannot run: {why}; deploy a program that fits, or give new keys its types with {upgrade}"
+            ));
+        }
+        let selection = self.schemas().get();
+        let is_unrecorded = selection.state.is_held
+            && !selection.awaits_switch()
+            && self.has_key_that_needs_order();
+        is_unrecorded.then(|| {
+            let upgrade = suggest("group upgrade {}", &[&self.access.family]);
+            format!("the keys are held at types that the directory has not recorded, so a rollback would lose a new key; roll back, or run {upgrade}")
+        })
     }
 
     /// The directory's schemas, which have the hold and the types for new keys.
@@ -174,7 +220,10 @@ impl Host {
         let groups = &self.access.reach.groups;
         let objection = match self.held(key).record {
             Some(_) => Ok(None),
-            None => self.objection(key).await,
+            None => self
+                .objection(key)
+                .await
+                .map(|why| why.or_else(|| self.rollback_objection())),
         };
         let Held {
             record,

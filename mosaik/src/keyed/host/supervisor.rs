@@ -125,6 +125,7 @@ async fn follow(host: &Arc<Host>) {
             host.changes.send_replace(true);
         }
         mark_doubts(host, is_online);
+        host.restrain_directory();
         // The version starts again with a new charter, which only the tick notices.
         let _ = rt::timeout(
             TICK,

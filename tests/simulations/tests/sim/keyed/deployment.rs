@@ -44,6 +44,7 @@ macro_rules! version {
 
 version!(clearing(name = "clearing market") {} #[command] pub(super) fn clear(&mut self) { self.orders.clear() });
 version!(titled(name = "titled market") { title: Option<String> } #[command] fn clear(&mut self) { self.orders.clear() });
+version!(unfit(name = "unfit market") { limit: u64 });
 version!(revised(name = "revised market", revision = 1..=2) {});
 version!(timed(name = "timed market") {} #[timer] fn close(&mut self) { self.orders.clear() });
 
@@ -55,6 +56,7 @@ fn market<M: Application + DeclaredGroup>(node: &Network) -> GroupBuilder<M> {
 const FIRST: Program = |node| Box::new(market::<Market>(node).host_keys());
 const CLEARING: Program = |node| Box::new(market::<clearing::Market>(node).host_keys());
 const TITLED: Program = |node| Box::new(market::<titled::Market>(node).host_keys());
+const UNFIT: Program = |node| Box::new(market::<unfit::Market>(node).host_keys());
 const REVISED: Program = |node| Box::new(market::<revised::Market>(node).host_keys());
 /// Without a hold, a restart of all hosts switches to this program at once.
 const TIMED: Program = |node| Box::new(market::<timed::Market>(node).host_keys());
@@ -143,6 +145,8 @@ fn key_on_new_host_during_deployment_is_rolled_back() {
             engines.add(&hosts[1], newer).await;
             engines.open(2).await;
             assert_eq!(engines.info(2).await.unwrap().hosts, [hosts[1].peer()]);
+            engines.deploy(&hosts[1], newer).await;
+            world.sleep(2 * UPGRADE_AFTER).await;
             engines.deploy(&hosts[1], FIRST).await;
             engines.check_serves(2).await;
         });
@@ -237,5 +241,99 @@ fn unfit_program_creates_no_key_during_hold() {
         );
         engines.order(DIRECTORY, Upgrade::Now).await;
         engines.open(1).await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn unfit_program_creates_no_key_beside_older_keys() {
+    SIMULATION.run(async |world| {
+        let hosts = world.make_hosts(1);
+        let engines = Engines::begin(world, &hosts, FIRST).await;
+        engines.open(1).await;
+        engines.deploy(&hosts[0], UNFIT).await;
+        world.sleep(2 * UPGRADE_AFTER).await;
+        check_words(
+            engines.markets.create(2).await.unwrap_err(),
+            "`Market.limit`",
+        );
+        engines.deploy(&hosts[0], FIRST).await;
+        engines.check_serves(1).await;
+        engines.open(2).await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn held_key_restrains_its_directory() {
+    SIMULATION.run(async |world| {
+        let hosts = world.make_hosts(1);
+        let engines = Engines::begin(world, &hosts, FIRST).await;
+        engines.open(1).await;
+        engines.order("market/1", Upgrade::Hold).await;
+        engines.deploy(&hosts[0], TITLED).await;
+        world.sleep(2 * UPGRADE_AFTER).await;
+        assert_eq!(engines.schema(DIRECTORY).await.number, 1);
+        engines.order("market/1", Upgrade::Now).await;
+        engines.until_schema(DIRECTORY, 2).await;
+    });
+}
+
+#[test]
+fn hold_of_unrecorded_types_refuses_new_keys() {
+    SIMULATION.run(async |world| {
+        let hosts = world.make_hosts(1);
+        let engines = Engines::begin(world, &hosts, FIRST).await;
+        engines.open(1).await;
+        engines.order("market/1", Upgrade::Hold).await;
+        engines.deploy(&hosts[0], TITLED).await;
+        engines.order(DIRECTORY, Upgrade::Now).await;
+        engines.order(DIRECTORY, Upgrade::Hold).await;
+        engines.check_serves(1).await;
+        check_words(
+            engines.markets.create(2).await.unwrap_err(),
+            "has not recorded",
+        );
+        engines.order("market/1", Upgrade::Now).await;
+        engines.open(2).await;
+    });
+}
+
+#[test]
+fn held_key_without_commands_refuses_unfit_program() {
+    SIMULATION.run(async |world| {
+        let hosts = world.make_hosts(1);
+        let engines = Engines::begin(world, &hosts, FIRST).await;
+        engines.order(DIRECTORY, Upgrade::Hold).await;
+        engines.markets.create(1).await.unwrap();
+        engines.deploy(&hosts[0], UNFIT).await;
+        engines.markets.get(1).submit(0).await.unwrap_err();
+        engines.deploy(&hosts[0], FIRST).await;
+        engines
+            .until_ok("the key", async || engines.markets.get(1).orders().await)
+            .await;
+    });
+}
+
+#[test]
+fn held_key_switches_for_newer_import() {
+    SIMULATION.run(async |world| {
+        let hosts = world.make_hosts(1);
+        let engines = Engines::begin(world, &hosts, FIRST).await;
+        engines.order(DIRECTORY, Upgrade::Hold).await;
+        engines.deploy(&hosts[0], TITLED).await;
+        engines.open(1).await;
+        engines.order("market/1", Upgrade::Now).await;
+        let saved = export(&engines.desk, "market/1").await;
+        engines.markets.delete(1).await.unwrap();
+        engines
+            .markets
+            .operator()
+            .prepare_import("1")
+            .await
+            .unwrap();
+        engines.order("market/1", Upgrade::Now).await;
+        import(&engines.desk, &saved).await;
+        engines.check_serves(1).await;
     });
 }

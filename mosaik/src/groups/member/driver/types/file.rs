@@ -86,7 +86,7 @@ pub(crate) async fn open(
         let copy = log.metadata(log_metadata::TYPES_KEY);
         let copy = copy.and_then(|copy| decode(&copy).ok());
         let file = read(path.clone(), copy.is_some()).await?;
-        if has_values {
+        if has_values || (file.is_ok() && is_held(log).await?) {
             let known = file.clone().or_else(|lost| {
                 let path = path.display();
                 let warn = |_: &_| warn!(%path, ?lost, "restoring the types file from the log");
@@ -101,7 +101,7 @@ pub(crate) async fn open(
                 let dir = path.ancestors().nth(2).unwrap_or(&path).to_path_buf();
                 DriverExit::Refused(Refusal::StoredTypes { dir, why })
             })?;
-        } else if let Some(base) = older_base(schemas, log, file.as_ref().ok()).await? {
+        } else if let Some(base) = older_base(schemas, file.as_ref().ok()) {
             stored = unswitched(base);
         }
         stored.base = schemas
@@ -117,30 +117,17 @@ pub(crate) async fn open(
     Ok(stored)
 }
 
-/// Returns the older schema in which a log without values must begin, so that a rollback stays possible.
-async fn older_base(
-    schemas: &Selector,
-    log: &GroupLog,
-    file: Option<&StoredSchemas>,
-) -> Result<Option<Arc<GroupSchema>>, DriverExit> {
-    if let Some(file) = file {
-        let is_older =
-            file.state.tag.number == 0 && schemas.preview(&file.base, &file.state).is_pending();
-        let is_kept = is_older
-            && (schemas.placer().is_some()
-                || has_item(log, |item| matches!(item, Item::Hold(true))).await?);
-        return Ok(is_kept.then(|| file.base.clone()));
+/// Returns the older schema in which a placed group without values must begin, so that a rollback stays possible.
+fn older_base(schemas: &Selector, file: Option<&StoredSchemas>) -> Option<Arc<GroupSchema>> {
+    let placer = schemas.placer()?.get();
+    match (file, &placer.placed) {
+        (Some(StoredSchemas { base, state }), _) => {
+            let is_older = state.tag.number == 0 && schemas.preview(base, state).is_pending();
+            is_older.then(|| base.clone())
+        }
+        (None, Some(Placed::Older { schema, .. })) => Some(schema.clone()),
+        (None, _) => None,
     }
-    let Some(placer) = schemas.placer() else {
-        return Ok(None);
-    };
-    let Some(Placed::Older { schema, .. }) = &placer.get().placed else {
-        return Ok(None);
-    };
-    // The founders may all run the newer program, while other hosts do not.
-    let is_rolling = placer.upgrade().is_rolling;
-    schemas.upgrade().is_rolling |= is_rolling;
-    Ok(Some(schema.clone()))
 }
 
 /// Returns the schemas in which this program reads the stored values, or the reason for a refusal.
@@ -354,8 +341,24 @@ pub(crate) async fn holds_values(log: &GroupLog) -> Result<bool, DriverExit> {
     has_item(log, is_value).await
 }
 
+/// Whether the last order in a log without values is a hold.
+async fn is_held(log: &GroupLog) -> Result<bool, DriverExit> {
+    let mut is_held = false;
+    has_item(log, |item| {
+        if let Item::Hold(holds) = item {
+            is_held = *holds;
+        }
+        false
+    })
+    .await?;
+    Ok(is_held)
+}
+
 /// Whether the log has such an item, or an entry that cannot be decoded.
-async fn has_item(log: &GroupLog, is_wanted: fn(&Item<&[u8]>) -> bool) -> Result<bool, DriverExit> {
+async fn has_item(
+    log: &GroupLog,
+    mut is_wanted: impl FnMut(&Item<&[u8]>) -> bool,
+) -> Result<bool, DriverExit> {
     let state = log.state();
     let mut next = state.first;
     loop {
@@ -368,7 +371,7 @@ async fn has_item(log: &GroupLog, is_wanted: fn(&Item<&[u8]>) -> bool) -> Result
         let is_found = records.iter().any(|record| {
             matches!(record.kind, Kind::Commands { .. })
                 && Entry::decode(&record.payload)
-                    .map_or(true, |entry| entry.items.iter().any(is_wanted))
+                    .map_or(true, |entry| entry.items.iter().any(&mut is_wanted))
         });
         if is_found {
             return Ok(true);

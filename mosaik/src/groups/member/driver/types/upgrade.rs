@@ -112,17 +112,20 @@ impl Upgrading {
             return;
         }
         self.collect_failure();
-        let participants = self.participants(host);
+        let mut participants = self.participants(host);
         let has_early_values = self.has_early_values(host, &participants);
+        add_hosts_of_placer(host, &mut participants);
         let is_restart = !schemas.upgrade().is_rolling && now.is_slight();
         let delay = host.resolved().options.upgrade_after;
         let is_ordered = !self.orders.is_empty();
+        let is_held_by_placed = schemas.upgrade().is_held_by_placed;
         let policy = match now.state.is_held || has_early_values {
             _ if is_ordered => Policy::Now,
             // An absent member may run a version in which each switch ends the hold.
             true if now.needs_refresh() => Policy::After(Duration::ZERO),
             false if now.needs_refresh() => Policy::Now,
             true => Policy::Held,
+            false if is_held_by_placed => Policy::Held,
             // The placer has waited for all hosts, so a group that began meanwhile does not wait again.
             false if schemas.has_placer_switched() => Policy::After(Duration::ZERO),
             false if is_restart && delay != Duration::MAX => Policy::After(Duration::ZERO),
@@ -222,6 +225,24 @@ impl Upgrading {
             Ok(())
         }));
     }
+}
+
+/// Lets a placed group wait for the hosts that its placer waits for. Its own members may all run the newer
+/// program while the deployment can still be rolled back.
+fn add_hosts_of_placer(host: &Host, participants: &mut Vec<Participant>) {
+    let Some(placer) = host.schemas().placer_upgrade() else {
+        return;
+    };
+    host.schemas().upgrade().is_rolling |= placer.is_rolling;
+    let Some(Wait::Peers(mut peers)) = placer.wait else {
+        return;
+    };
+    peers.retain(|peer| participants.iter().all(|one| one.peer != *peer));
+    participants.extend(peers.into_iter().map(|peer| Participant {
+        peer,
+        program: PeerProgram::Away,
+        is_member: false,
+    }));
 }
 
 /// Tries the conversion, then proposes the switch. Fails only if another attempt would fail too.
