@@ -189,6 +189,11 @@ impl Entry {
         self.record.group(group)
     }
 
+    /// Whether the peer announces that a charter which was founded in memory is on disk now.
+    pub(crate) fn has_on_disk(&self, charter: [u8; 16]) -> bool {
+        self.offer(&offer::disk_name(charter)).is_some()
+    }
+
     /// The kind of a group that the peer takes part in.
     pub(crate) fn kind_of(&self, name: &str) -> Option<GroupKind> {
         let id = GroupId::from_name(name);

@@ -370,12 +370,18 @@ impl Discovery {
     }
 
     /// Replaces the groups in the local entry. A new group that does not fit is [left out](Self::left_out).
-    pub(crate) fn set_groups(&self, groups: Vec<(GroupInfo, GroupKind)>) -> Result<(), EntryError> {
+    pub(crate) fn set_groups(
+        &self,
+        groups: Vec<(GroupInfo, GroupKind)>,
+        on_disk: &[[u8; 16]],
+    ) -> Result<(), EntryError> {
         let id_of = |group: &GroupInfo| GroupId::from_name(&group.name);
         let listed: VecSet<_> = groups.iter().map(|(group, _)| id_of(group)).collect();
         self.edit(|body| {
-            body.consumes
-                .retain(|old| !old.name.starts_with(offer::KIND));
+            body.consumes.retain(|old| !offer::describes_group(old));
+            for charter in on_disk {
+                Offer::OnDisk(*charter).encode(&mut body.produces, &mut body.consumes);
+            }
             for (group, kind) in &groups {
                 if *kind != GroupKind::implied(&group.name, &|id| listed.contains(&id)) {
                     Offer::Kind(id_of(group), *kind).encode(&mut body.produces, &mut body.consumes);
@@ -383,6 +389,11 @@ impl Discovery {
             }
             body.groups = groups.into_iter().map(|(group, _)| group).collect();
         })
+    }
+
+    /// Whether this node or a peer announces that a charter which was founded in memory is on disk now.
+    pub(crate) fn is_on_disk(&self, charter: [u8; 16]) -> bool {
+        self.me().has_on_disk(charter) || self.catalog().iter().any(|it| it.has_on_disk(charter))
     }
 
     /// The groups of this node whose names no entry can hold.

@@ -247,7 +247,7 @@ async fn groups_are_carried_and_their_changes_seen() {
                 writer: true,
             };
             a.discovery
-                .set_groups(vec![(info.clone(), GroupKind::Plain)])
+                .set_groups(vec![(info.clone(), GroupKind::Plain)], &[])
                 .unwrap();
             assert_eq!(a.discovery.me().group("g".into()), Some(&info));
             let carried = |c: &Catalog| {
@@ -257,7 +257,7 @@ async fn groups_are_carried_and_their_changes_seen() {
             };
             b.until("the group arrived", carried).await;
         }
-        a.discovery.set_groups(vec![]).unwrap();
+        a.discovery.set_groups(vec![], &[]).unwrap();
         let left = |c: &Catalog| c.get(&a.id()).is_some_and(|e| e.groups().is_empty());
         b.until("the group is gone", left).await;
     }
@@ -283,7 +283,7 @@ async fn entry_states_only_the_kinds_that_names_do_not_imply() {
         let [a, b] = &nodes[..] else { panic!() };
         let labels = a.discovery.me().consumed_count();
         let groups = kinds.map(|(name, kind)| (info(name), kind));
-        a.discovery.set_groups(groups.to_vec()).unwrap();
+        a.discovery.set_groups(groups.to_vec(), &[]).unwrap();
         a.discovery.set_offers([]).unwrap();
         assert_eq!(a.discovery.me().consumed_count(), labels + 4);
         assert_eq!(a.discovery.me().topics().count(), 0);
@@ -295,7 +295,7 @@ async fn entry_states_only_the_kinds_that_names_do_not_imply() {
             };
             b.until("the kind arrived", is_known).await;
         }
-        a.discovery.set_groups(vec![]).unwrap();
+        a.discovery.set_groups(vec![], &[]).unwrap();
         assert_eq!(a.discovery.me().consumed_count(), labels);
     }
 }

@@ -20,6 +20,7 @@ pub(crate) const RESTORE: &str = "mosaik/fence/ restore";
 const NAME: &str = "mosaik/fence/ name/";
 pub(crate) const COMMAND: &str = "mosaik/fence/ command";
 pub(crate) const KIND: &str = "mosaik/fence/ kind/";
+const DISK: &str = "mosaik/fence/ disk/";
 /// A name has up to 256 bytes, and travels in the place of fingerprints.
 const NAME_PARTS: usize = 8;
 /// The byte after the instance of a service.
@@ -50,6 +51,8 @@ pub(crate) enum Offer<'a> {
     Command,
     /// The kind of a group, if it is not the [implied](GroupKind::implied) kind.
     Kind(GroupId, GroupKind),
+    /// A charter that was founded in memory, and whose members have got disks.
+    OnDisk([u8; 16]),
 }
 
 /// A node's part in the wait for a restore. The numbers travel in entries.
@@ -100,6 +103,7 @@ impl Offer<'_> {
                 }));
             }
             Self::Kind(group, kind) => (format!("{KIND}{group}"), Some(padded(&[kind as u64]))),
+            Self::OnDisk(charter) => (disk_name(charter), None),
             Self::Command => (COMMAND.into(), None),
             Self::OpenJobs(topic) => (jobs_name(&topic.name), topic.fingerprint),
         };
@@ -162,6 +166,10 @@ pub(crate) fn set_ready(offer: &mut TopicInfo, is_ready: bool) {
     }
 }
 
+pub(crate) fn disk_name(charter: [u8; 16]) -> String {
+    format!("{DISK}{:x}", u128::from_be_bytes(charter))
+}
+
 pub(crate) fn jobs_name(topic: &str) -> String {
     format!("{JOBS}{topic}")
 }
@@ -177,8 +185,13 @@ pub(crate) fn as_service(topic: &TopicInfo) -> Option<&str> {
 
 /// Whether a consumed topic stands for an offer that streams do not make.
 pub(crate) fn is_foreign(topic: &TopicInfo) -> bool {
-    let is_of_groups = topic.name == RESTORE || topic.name.starts_with(KIND);
+    let is_of_groups = topic.name == RESTORE || describes_group(topic);
     as_service(topic).is_some() || is_of_groups || is_label(topic)
+}
+
+/// Whether a consumed topic adds a detail to one of the listed groups.
+pub(crate) fn describes_group(topic: &TopicInfo) -> bool {
+    topic.name.starts_with(KIND) || topic.name.starts_with(DISK)
 }
 
 /// Whether a consumed topic only describes the node, so that the node works without it.

@@ -67,12 +67,15 @@ pub(super) fn is_granted(
     charter_id: CharterId,
     is_member: impl Fn() -> bool,
 ) -> bool {
+    let is_in_memory =
+        |it: CharterId| it.began_in_memory() && !conn.admissions.is_on_disk(*it.as_bytes());
     match right {
         Right::Client => true,
         Right::Member => is_member(),
-        Right::VolatileLink(sender) => conn.admissions.written_charter(sender).is_some_and(|it| {
-            charter_id.is_in_memory() || CharterId::from_bytes(it).is_in_memory()
-        }),
+        Right::VolatileLink(sender) => conn
+            .admissions
+            .written_charter(sender)
+            .is_some_and(|it| is_in_memory(charter_id) || is_in_memory(CharterId::from_bytes(it))),
         Right::Operator => false,
     }
 }

@@ -104,6 +104,14 @@ impl Declarations {
         self.all(|it| it.founders == 1)
     }
 
+    pub(crate) fn has_durable_voter(&self) -> bool {
+        self.voters.values().flatten().any(|it| it.durable)
+    }
+
+    pub(crate) fn are_voters_durable(&self) -> bool {
+        self.all_voters(|it| it.durable)
+    }
+
     /// The time without a quorum after which the group is founded again.
     pub(crate) fn recover_after(&self) -> Option<Duration> {
         let is_agreed = !self.voters.is_empty() && self.all(|it| it.recover_after.is_some());
@@ -111,7 +119,7 @@ impl Declarations {
         longest.filter(|_| is_agreed)
     }
 
-    /// The options for a recovery. `durable` says whether a survivor has a disk.
+    /// The options for a recovery. `durable` says whether a voter or a survivor has a disk.
     pub(crate) fn recovery_options(&self, durable: bool) -> membership::Options {
         // A voter that declares `recover_after` has given up the shorter wait of development mode.
         let is_hasty = self.all(|it| it.founders == 1 && it.recover_after.is_none());
@@ -157,6 +165,11 @@ impl Declarations {
         if is_measured && declared.all(|it| it.timing.is_none()) {
             return None;
         }
+        // Measuring only lowers the charter's timing, so a fast charter returns to the default instead.
+        let is_slow = charter > Timing::default() && Timing::default().is_faster_than(&charter);
+        if is_slow && self.all_voters(|it| it.timing.is_none()) {
+            return None;
+        }
         let undeclared = if is_measured {
             charter
         } else {
@@ -189,6 +202,12 @@ impl Declarations {
     /// Whether this member and all voters are known to meet a condition.
     pub(crate) fn all(&self, condition: impl Fn(&Declaration) -> bool) -> bool {
         self.voters.values().all(Option::is_some) && self.known().all(condition)
+    }
+
+    /// Whether there are voters, and all are known to meet a condition.
+    fn all_voters(&self, condition: fn(&Declaration) -> bool) -> bool {
+        let mut voters = self.voters.values();
+        !self.voters.is_empty() && voters.all(|it| it.as_deref().is_some_and(condition))
     }
 
     /// The declarations of this member and of the voters, as far as they are known.
@@ -342,7 +361,7 @@ pub(crate) mod tests {
         let fast = Timing::default();
         for (other, is_measured, expected) in [
             (Some(None), true, None),
-            (Some(None), false, Some(fast)),
+            (Some(None), false, None),
             (None, false, Some(charter)),
             (Some(Some(fast)), true, Some(charter)),
             (Some(Some(slower)), true, Some(slower)),
@@ -350,5 +369,11 @@ pub(crate) mod tests {
             let group = group(&[Some(None), other], |it, timing| it.timing = timing);
             assert_eq!(group.timing(charter, is_measured), expected, "{group:?}");
         }
+        let hasty = Timing {
+            heartbeat: fast.heartbeat / 2,
+            ..fast
+        };
+        let undeclared = group(&[Some(None)], |it, timing| it.timing = timing);
+        assert_eq!(undeclared.timing(hasty, false), Some(fast));
     }
 }

@@ -15,7 +15,7 @@ use super::{
     pinned_charter::PinnedCharter,
 };
 use crate::{
-    compact::VecMap,
+    compact::{VecMap, VecSet},
     discovery::{Catalog, RestoreStage},
     groups::{
         client::{
@@ -222,14 +222,24 @@ impl ConnectorState {
 
     /// Updates the candidate members from the charters that the other nodes and the local node
     /// hold.
-    fn list(&mut self, holders: Vec<(PeerId, CharterId)>, own: Option<(PeerId, CharterId)>) {
+    fn list(
+        &mut self,
+        holders: Vec<(PeerId, CharterId)>,
+        own: Option<(PeerId, CharterId)>,
+        is_in_memory: impl Fn(CharterId) -> bool,
+    ) {
         let held: Vec<(PeerId, CharterId)> = holders.iter().copied().chain(own).collect();
-        let eligible = self.pinned.as_mut().map(|pinned| pinned.eligible(&held));
+        let mut in_memory: VecSet<_> = held.iter().map(|(_, charter)| *charter).collect();
+        in_memory.retain(|it| is_in_memory(*it));
+        let eligible = self
+            .pinned
+            .as_mut()
+            .map(|pinned| pinned.eligible(&held, &in_memory));
         let fits = |(_, charter): &(PeerId, CharterId)| {
             let eligible = eligible.as_ref();
             eligible.is_none_or(|eligible| eligible.contains(charter))
         };
-        let members = ordered(holders).into_iter().filter(fits);
+        let members = ordered(holders, &in_memory).into_iter().filter(fits);
         self.members = members.map(|(peer, _)| peer).collect();
         self.own = own.filter(fits).map(|(peer, _)| peer);
         self.refusals
@@ -345,7 +355,9 @@ impl Connector {
                 .as_mut()
                 .and_then(|own| Some(own.borrow_and_update().as_ref()?.charter_id()));
             let own = own.map(|charter| (connector.shared.peer(), charter));
-            known.list(connector.holders(&catalog.borrow_and_update()), own);
+            let holders = connector.holders(&catalog.borrow_and_update());
+            let is_in_memory = |it| connector.peer_table.is_in_memory(connector.shared.id(), it);
+            known.list(holders, own, is_in_memory);
             known.retry_renewed(&catalog.borrow());
             let (members, own) = (&known.members, known.own);
             let current = known.served.as_ref().map(Served::current);

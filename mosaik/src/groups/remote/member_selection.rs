@@ -13,7 +13,7 @@
 use std::{cmp::Reverse, time::Duration};
 
 use crate::{
-    compact::{Order as _, VecMap},
+    compact::{Order as _, VecMap, VecSet},
     groups::proto::founding::{charter::CharterId, verdict::rank},
     id::PeerId,
     rt::{Backoff, Instant},
@@ -30,13 +30,17 @@ const STAGGER: Duration = Duration::from_millis(300);
 
 /// Sorts the nodes into the order in which a client tries them, with the holders of the best
 /// charter first.
-pub(crate) fn ordered(mut holders: Vec<(PeerId, CharterId)>) -> Vec<(PeerId, CharterId)> {
+pub(crate) fn ordered(
+    mut holders: Vec<(PeerId, CharterId)>,
+    in_memory: &VecSet<CharterId>,
+) -> Vec<(PeerId, CharterId)> {
     let mut counts: VecMap<CharterId, usize> = VecMap::new();
     for (_, held) in &holders {
         *counts.entry(*held).or_default() += 1;
     }
     let count = |held: &CharterId| counts.get(held).copied().unwrap_or_default();
-    holders.order_by_key(|(peer, held)| (Reverse(rank(count(held), *held)), *peer));
+    let rank_of = |held: &CharterId| rank(count(held), *held, in_memory.contains(held));
+    holders.order_by_key(|(peer, held)| (Reverse(rank_of(held)), *peer));
     holders
 }
 
@@ -186,7 +190,9 @@ mod tests {
     async fn most_held_charter_is_tried_first() {
         let charter_id = |n| CharterId::from_bytes([n; 16]);
         let holders = [(1, 1), (2, 5), (3, 2), (4, 5)].map(|(n, held)| (peer(n), charter_id(held)));
-        let members = ordered(holders.into()).into_iter().map(|(peer, _)| peer);
+        let members = ordered(holders.into(), &VecSet::new())
+            .into_iter()
+            .map(|(peer, _)| peer);
         let members: Vec<PeerId> = members.collect();
         assert_eq!(members, [2, 4, 3, 1].map(peer));
         let (mut choice, mut now) = (MemberSelection::default(), rt::now());

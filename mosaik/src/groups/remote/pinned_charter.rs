@@ -15,6 +15,8 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct PinnedCharter {
     charter: CharterId,
+    /// Whether no holder has been seen with a disk.
+    is_in_memory: bool,
     /// The time at which the charter lost its leader, if it has none.
     lost: Option<Instant>,
     /// The nodes that last held the charter.
@@ -25,6 +27,7 @@ impl PinnedCharter {
     pub(crate) fn new(charter: CharterId) -> Self {
         Self {
             charter,
+            is_in_memory: charter.began_in_memory(),
             lost: None,
             holders: VecSet::new(),
         }
@@ -54,15 +57,20 @@ impl PinnedCharter {
     /// While any node holds the pinned charter, no other charter qualifies. Otherwise, the charters
     /// that its former holders now hold qualify too. If the pinned charter's log was in memory, the
     /// log is gone, and every later charter also qualifies.
-    pub(crate) fn eligible(&mut self, held: &[(PeerId, CharterId)]) -> VecSet<CharterId> {
+    pub(crate) fn eligible(
+        &mut self,
+        held: &[(PeerId, CharterId)],
+        in_memory: &VecSet<CharterId>,
+    ) -> VecSet<CharterId> {
         let holds = held.iter().filter(|(_, charter)| *charter == self.charter);
         let holders: VecSet<PeerId> = holds.map(|(peer, _)| *peer).collect();
         if !holders.is_empty() {
             self.holders = holders;
+            self.is_in_memory &= in_memory.contains(&self.charter);
             return VecSet::from([self.charter]);
         }
         let follows = |(peer, charter): &&(PeerId, CharterId)| {
-            self.holders.contains(peer) || (self.charter.is_in_memory() && *charter > self.charter)
+            self.holders.contains(peer) || (self.is_in_memory && *charter > self.charter)
         };
         let others = held.iter().filter(follows).map(|(_, charter)| *charter);
         others.chain([self.charter]).collect()
@@ -97,24 +105,30 @@ mod tests {
     fn unheld_charter_admits_only_successors() {
         let (old, young) = (on_disk(1), on_disk(9));
         let ours = on_disk(5);
-        for (ours, expected) in [
-            (ours, vec![ours]),
+        for (ours, is_in_memory, expected) in [
+            (ours, false, vec![ours]),
+            (ours.in_memory(), false, vec![ours.in_memory()]),
             // An in-memory charter cannot come back.
-            (ours.in_memory(), vec![ours.in_memory(), young]),
+            (ours.in_memory(), true, vec![ours.in_memory(), young]),
         ] {
             let mut pinned = PinnedCharter::new(ours);
+            let in_memory: VecSet<_> = is_in_memory.then_some(ours).into_iter().collect();
             let beside = [(peer(1), old), (peer(2), young)];
             let before = [beside[0], beside[1], (peer(3), ours), (peer(4), ours)];
-            assert_eq!(pinned.eligible(&before), [ours].into());
-            assert_eq!(pinned.eligible(&beside), expected.into_iter().collect());
+            assert_eq!(pinned.eligible(&before, &in_memory), [ours].into());
+            assert_eq!(
+                pinned.eligible(&beside, &in_memory),
+                expected.into_iter().collect()
+            );
             // A former holder now holds the charter under which the group was founded again.
             let next = on_disk(10);
             let after = [beside[0], (peer(4), next)];
             assert!(
-                pinned.eligible(&after).contains(&next) && !pinned.eligible(&after).contains(&old)
+                pinned.eligible(&after, &in_memory).contains(&next)
+                    && !pinned.eligible(&after, &in_memory).contains(&old)
             );
             assert_eq!(
-                pinned.eligible(&before),
+                pinned.eligible(&before, &in_memory),
                 [ours].into(),
                 "pinned charter is back"
             );

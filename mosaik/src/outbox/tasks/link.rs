@@ -369,9 +369,12 @@ impl Link<'_> {
 
     /// Whether a charter has its log in memory, and no known node holds a rival.
     fn is_sole_volatile(&self, group: GroupId, charter: Option<CharterId>) -> bool {
-        let catalog = self.groups.peer_table().catalog();
+        let peer_table = self.groups.peer_table();
+        let catalog = peer_table.catalog();
         let mut held = catalog.charters(group);
-        charter.is_some_and(|own| own.is_in_memory() && held.all(|it| it == *own.as_bytes()))
+        charter.is_some_and(|own| {
+            peer_table.is_in_memory(group, own) && held.all(|it| it == *own.as_bytes())
+        })
     }
 }
 

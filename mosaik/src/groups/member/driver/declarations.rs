@@ -47,9 +47,21 @@ impl Census {
         let basis = (host.me(), running.charter().charter_id, membership.log_id);
         if self.basis.replace(basis) != Some(basis) || has_new_peers {
             let voters = voters(host, running.charter(), &membership);
-            self.note_differences(&writers(host, &voters));
+            let mut found = differences(&writers(host, &voters));
             store(host, &voters).await?;
+            let had_disk = host.member().has_disk();
             host.member().set_voter_declarations(voters);
+            if host.member().has_disk() != had_disk {
+                host.peer_table().announce();
+            }
+            // A durable group may have writers without a disk for good. They never vote.
+            if host
+                .running()
+                .is_some_and(|it| host.needs_disk(it.charter()))
+            {
+                found.retain(|it| it.option != "durable");
+            }
+            self.note_differences(found);
         }
         host.revise_memory().await
     }
@@ -66,9 +78,9 @@ impl Census {
         status.differing_options = lasting.map(|(it, _)| it.clone()).collect();
     }
 
-    fn note_differences(&mut self, nodes: &VecMap<PeerId, Arc<Declaration>>) {
+    fn note_differences(&mut self, found: Vec<Difference>) {
         let before = std::mem::take(&mut self.differing);
-        for difference in differences(nodes) {
+        for difference in found {
             let known = before.iter().find(|(it, _)| it.option == difference.option);
             let since = known.map_or_else(rt::now, |(_, since)| *since);
             self.differing.push((difference, since));

@@ -143,9 +143,12 @@ impl Host {
 
     /// Whether the running charter outlives its processes. A volatile charter does, once a voter or this writer has a disk.
     pub(super) fn is_on_disk(&self, charter: &Charter) -> bool {
-        let declarations = self.member.declarations();
-        let mut voters = declarations.voters.values().flatten();
-        charter.terms.durable || self.remembers() || voters.any(|it| it.durable)
+        charter.terms.durable || self.remembers() || self.member.has_disk()
+    }
+
+    /// Whether only a writer with a disk may vote in the running charter, or continue it.
+    pub(super) fn needs_disk(&self, charter: &Charter) -> bool {
+        charter.terms.durable || self.member.declarations().are_voters_durable()
     }
 
     /// Whether the last published status was online.

@@ -172,7 +172,9 @@ fn has_fellow(host: &Host, membership: &Membership) -> bool {
 
 /// Whether this member can have a vote, and a connected writer that can have a vote stays behind.
 fn has_heir(host: &Host) -> bool {
-    let needs_disk = host.running().is_some_and(|it| it.charter().terms.durable);
+    let needs_disk = host
+        .running()
+        .is_some_and(|it| host.needs_disk(it.charter()));
     let can_vote = |is_durable: bool| is_durable || !needs_disk;
     can_vote(host.resolved().durable)
         && host.member().peer_sessions().iter().any(|session| {

@@ -66,7 +66,7 @@ pub(super) fn logged_charter(log: &GroupLog) -> Option<CharterId> {
     let (purged, last) = log.ends();
     let charter_id = log_metadata::decode_id(&log.metadata(CHARTER_KEY)?)?;
     // The ids of version 0.1.0 are random, and a volatile charter keeps its id when its members get disks.
-    let is_durable = !charter_id.is_in_memory() || noted_charter(log) == Some(charter_id);
+    let is_durable = !charter_id.began_in_memory() || noted_charter(log) == Some(charter_id);
     (last.or(purged)?.index > 0 && is_durable).then_some(charter_id)
 }
 

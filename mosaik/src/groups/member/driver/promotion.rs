@@ -52,7 +52,7 @@ impl Promotion {
     fn awaits_vote(&self, host: &Host, online_for: Duration) -> Option<bool> {
         let (running, member, me) = (host.running()?, host.member(), host.me());
         let charter = running.charter();
-        if !member.writer() || (charter.terms.durable && !host.resolved().durable) {
+        if !member.writer() || (host.needs_disk(charter) && !host.resolved().durable) {
             return Some(false);
         }
         let membership = running.machine().membership?;

@@ -348,18 +348,18 @@ impl Recovery {
         reports: &VecMap<MemberId, Report>,
     ) -> Loss {
         let declarations = host.member().declarations();
-        // Once a survivor has a disk, neither a proof nor development mode refounds a volatile charter.
-        let has_disk = |member| {
+        // Once a voter or a survivor has a disk, neither a proof nor development mode refounds a volatile charter.
+        let has_disk = |member: &MemberId| {
             host.member()
                 .peer_session(member)
                 .is_some_and(|it| it.durable)
         };
-        let durable = lost.replica.durable || reports.keys().any(has_disk);
+        let durable = host.is_on_disk(&lost.charter) || reports.keys().any(has_disk);
         let others = reports.iter().map(|(member, report)| {
             let replica = Replica {
                 last: report.last,
                 membership: report.membership,
-                durable,
+                durable: lost.charter.terms.durable || has_disk(member),
                 writer: true,
             };
             (*member, replica)
@@ -618,7 +618,7 @@ fn lost(host: &Host, is_leaving: bool) -> Result<LostCharter, RecoverError> {
     let durable = host.resolved().durable;
     let me = host.me();
     let member = membership.votes(&me) || membership.learners.contains(&me);
-    if !member || is_leaving || (charter.terms.durable && !durable) {
+    if !member || is_leaving || (host.needs_disk(charter) && !durable) {
         return Err(RecoverError::NotMember);
     }
     if host.has_quorum(membership) {
@@ -666,7 +666,7 @@ pub(super) fn later_charter(host: &Host, ours: CharterId) -> Option<String> {
 fn stranded_logs(host: &Host, lost: &LostCharter) -> impl Iterator<Item = (MemberId, Stranded)> {
     let is_fit = |writer| {
         let session = host.member().peer_session(&writer);
-        session.is_some_and(|it| it.durable || !lost.charter.terms.durable)
+        session.is_some_and(|it| it.durable || !host.needs_disk(&lost.charter))
     };
     let stances = host.member().stances().into_iter();
     let logs = stances.filter_map(|(writer, it)| Some((writer, it.stranded?)));

@@ -187,15 +187,7 @@ impl Rivals {
     pub(super) fn yields_to(&self, host: &Host, ours: CharterId, commands: bool) -> Option<&Rival> {
         let unattended = host.is_unattended();
         let mut rivals = self.rivals.iter();
-        rivals.find(|other| {
-            // A volatile charter may have got disks later, and a forgotten disk must not end a group.
-            let mut sessions = other
-                .members
-                .iter()
-                .filter_map(|it| host.member().peer_session(it));
-            let is_in_memory = sessions.all(|it| !it.durable);
-            ends_for(ours, commands, other, unattended && is_in_memory)
-        })
+        rivals.find(|other| ends_for(ours, commands, other, unattended))
     }
 }
 

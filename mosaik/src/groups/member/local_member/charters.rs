@@ -87,7 +87,12 @@ impl MemberState {
             let received = peer_session.claim.as_deref()?;
             Some((peer_session.member, &received.claim, received.served()))
         });
-        rivals(claims.filter(|(_, claim, _)| wanted(claim.charter.charter_id)))
+        let mut announced = rivals(claims.filter(|(_, claim, _)| wanted(claim.charter.charter_id)));
+        for rival in &mut announced {
+            let mut sessions = self.peer_sessions.values();
+            rival.has_disk = sessions.any(|it| it.durable && rival.members.contains(&it.member));
+        }
+        announced
     }
 
     /// Passes the announcement of the best charter to a restarted founding protocol, preferring

@@ -25,6 +25,11 @@ impl LocalMember {
         self.core().declarations.clone()
     }
 
+    /// Whether this writer or a voter keeps the log on disk.
+    pub(crate) fn has_disk(&self) -> bool {
+        (self.writer() && self.resolved.durable) || self.declarations().has_durable_voter()
+    }
+
     pub(crate) fn set_voter_declarations(&self, voters: Voters) {
         Arc::make_mut(&mut self.core().declarations).voters = voters;
         self.review_classes();

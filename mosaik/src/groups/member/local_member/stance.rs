@@ -178,7 +178,7 @@ impl LocalMember {
             let lost = core.lost.get(&member);
             let has_disk = core.declared.get(&member).is_some_and(|it| it.durable);
             if let Some(Tie::Holds(id)) = stance.ballot.tie
-                && (has_disk || !id.is_in_memory())
+                && (has_disk || !id.began_in_memory())
                 && !is_ended(id)
                 && lost.is_some_and(|at| at.elapsed() < STAYS_KNOWN)
             {

@@ -103,6 +103,11 @@ impl Admissions {
             .charter
     }
 
+    /// Whether the members of a charter that was founded in memory have got disks.
+    pub(crate) fn is_on_disk(&self, charter: [u8; 16]) -> bool {
+        self.mesh.discovery.is_on_disk(charter)
+    }
+
     /// Wakes the task that reviews tickets, because a refusal may end at a known time.
     pub(crate) fn schedule_review(&self) {
         self.news.notify_one();

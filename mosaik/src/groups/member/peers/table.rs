@@ -30,6 +30,7 @@ use crate::{
         leader::peer_clocks::{self, Clocks},
         member::{local_member::LocalMember, stopped::Stopped},
         message::peer::{Control, Presence},
+        proto::founding::charter::CharterId,
     },
     id::{GroupId, PeerId},
     mesh::Mesh,
@@ -465,6 +466,17 @@ impl PeerTable {
         self.inner.mesh.discovery.catalog()
     }
 
+    /// Whether a charter is lost for good once all its members stop, as far as its live holders tell.
+    pub(crate) fn is_in_memory(&self, group: GroupId, charter: CharterId) -> bool {
+        // The own entry follows the local member with a delay.
+        let holds_on_disk = |member: Arc<LocalMember>| {
+            member.announced_charter() == Some(*charter.as_bytes()) && member.has_disk()
+        };
+        charter.began_in_memory()
+            && !self.local_member(&group).is_some_and(holds_on_disk)
+            && !self.inner.mesh.discovery.is_on_disk(*charter.as_bytes())
+    }
+
     /// Subscribes to catalog changes.
     pub(crate) fn catalogs(&self) -> watch::Receiver<Catalog> {
         self.inner.mesh.discovery.snapshots()
@@ -491,13 +503,17 @@ impl PeerTable {
 
     fn announce_now(&self) {
         let local_members = self.local_members();
-        let mut groups = Vec::new();
+        let (mut groups, mut on_disk) = (Vec::new(), Vec::new());
         for local_member in &local_members {
             let info = GroupInfo {
                 name: local_member.shared().name().into(),
                 writer: local_member.writer(),
                 charter: local_member.announced_charter(),
             };
+            let has_got_disk = |it: &[u8; 16]| {
+                CharterId::from_bytes(*it).began_in_memory() && local_member.has_disk()
+            };
+            on_disk.extend(info.charter.filter(has_got_disk));
             groups.push((info, local_member.kind()));
         }
         let state = self.state();
@@ -512,7 +528,7 @@ impl PeerTable {
             groups.push((info, sickness.kind));
         }
         drop(state);
-        match self.inner.mesh.discovery.set_groups(groups) {
+        match self.inner.mesh.discovery.set_groups(groups, &on_disk) {
             Ok(()) | Err(EntryError::ShutDown) => {}
             Err(error) => warn!(%error, "groups cannot be announced"),
         }

@@ -42,9 +42,8 @@ impl CharterId {
         self
     }
 
-    /// Whether the charter is lost for good once all its members stop. This is part of the id
-    /// because clients learn nothing else about the charter.
-    pub(crate) fn is_in_memory(&self) -> bool {
+    /// Whether the founders had no disks. If the members get disks later, they announce that in the catalog.
+    pub(crate) fn began_in_memory(&self) -> bool {
         let (at, mark) = IN_MEMORY;
         self.0[at] == mark
     }

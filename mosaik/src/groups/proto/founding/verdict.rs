@@ -41,6 +41,8 @@ pub(crate) struct Rival {
     pub(crate) served: Duration,
     /// The members that announce the charter.
     pub(crate) members: BTreeSet<MemberId>,
+    /// Whether one of these members has a disk. A volatile charter may have got disks later.
+    pub(crate) has_disk: bool,
 }
 
 impl Rival {
@@ -51,6 +53,7 @@ impl Rival {
             commands: false,
             served: Duration::ZERO,
             members: BTreeSet::new(),
+            has_disk: false,
         }
     }
 
@@ -70,7 +73,12 @@ impl Rival {
     }
 
     fn rank(&self) -> impl Ord + use<> {
-        rank(self.members.len(), self.charter.charter_id)
+        let id = self.charter.charter_id;
+        rank(
+            self.members.len(),
+            id,
+            id.began_in_memory() && !self.has_disk,
+        )
     }
 
     /// Merges one member's claim. `served` is the time with a quorum as of now.
@@ -109,7 +117,7 @@ pub(crate) fn ends_for(ours: CharterId, commands: bool, other: &Rival, unattende
         && match (commands, other.commands) {
             (false, true) => true,
             (false, false) => older,
-            (true, true) => unattended && older && !other.charter.terms.durable,
+            (true, true) => unattended && older && !other.charter.terms.durable && !other.has_disk,
             (true, false) => false,
         }
 }
@@ -143,8 +151,9 @@ pub(crate) fn takes_effect(empty: bool, commands: bool) -> bool {
 pub(crate) fn rank(
     holders: usize,
     charter: CharterId,
+    is_in_memory: bool,
 ) -> (usize, Option<Reverse<CharterId>>, CharterId) {
-    let in_memory = charter.is_in_memory().then_some(Reverse(charter));
+    let in_memory = is_in_memory.then_some(Reverse(charter));
     (holders, in_memory, charter)
 }
 

@@ -231,12 +231,12 @@ pub(crate) fn refound(loss: &Loss) -> Result<Descendant, RecoveryBlocked> {
     })
 }
 
-/// The most up-to-date replica: greatest last log id, then lowest id.
+/// The most up-to-date replica: greatest last log id, then a disk, then lowest id.
 fn best(survivors: &VecMap<MemberId, Replica>) -> Option<(MemberId, Replica)> {
     let replicas = survivors
         .iter()
         .map(|(member, replica)| (*member, *replica));
-    replicas.min_by_key(|(member, replica)| (Reverse(replica.last), *member))
+    replicas.min_by_key(|(member, replica)| (Reverse(replica.last), !replica.durable, *member))
 }
 
 /// Returns the justification for founding a descendant now, or the reason to wait.

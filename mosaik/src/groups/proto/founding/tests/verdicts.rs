@@ -101,11 +101,18 @@ fn newcomer_prefers_most_holders_until_online() {
 fn charters_with_equal_holders_rank_by_age() {
     let ids = [1, 2].map(|founded| CharterId::founded_at(founded, [255; 12]));
     let [older, younger] = ids;
-    assert!(rank(1, older) < rank(1, younger));
-    assert!(rank(2, older) > rank(1, younger));
+    assert!(rank(1, older, false) < rank(1, younger, false));
+    assert!(rank(2, older, false) > rank(1, younger, false));
     let [older, younger] = ids.map(CharterId::in_memory);
-    assert!(rank(1, older) > rank(1, younger), "the older charter wins");
-    assert!(rank(1, ids[1]) < rank(1, older));
+    assert!(
+        rank(1, older, true) > rank(1, younger, true),
+        "the older charter wins"
+    );
+    assert!(rank(1, ids[1], false) < rank(1, older, true));
+    assert!(
+        rank(1, older, false) < rank(1, younger, true),
+        "the older charter has got disks"
+    );
 }
 
 #[test]

@@ -290,6 +290,9 @@ fn freshest_replica_founds_and_lists_unfenced() {
     assert_eq!(refound(&five()).unwrap().unfenced, set(&[3, 4, 5]));
     let known = five().superseded(&[4]);
     assert_eq!(refound(&known).unwrap().unfenced, set(&[3, 5]));
+    // Among equal logs, a disk goes first.
+    let with_disk = five().with(|loss| loss.survivors.get_mut(&n(2)).unwrap().durable = true);
+    assert_eq!(refound(&with_disk).unwrap().founder, n(2));
     // A learner may have the latest log. An observer is never a co-founder.
     let learner = five().with(|loss| {
         let replica = loss.survivors[&n(1)];

@@ -1,5 +1,6 @@
 //! Options that a deployment edits in a running group.
 
+use futures::future::{join, join_all};
 use mosaik::{groups::GroupBuilder, insight::Code};
 use mosaik_tests::{Observed, machines::Counter};
 
@@ -23,6 +24,19 @@ impl Writers {
             let is_ready = || self.group(at).is_online() && self.network(at).health().is_ready;
             self.until_within(secs(30), "ready", is_ready).await;
             self.count_on(sum).await;
+        }
+    }
+
+    /// Founds a volatile group of three, and gives disks to the first `count` writers.
+    async fn convert(&mut self, count: usize, release: Release) {
+        self.node = |node| node;
+        self.options = release;
+        self.found(3).await;
+        self.until_voters(3).await;
+        self.node = |node| node.data_dir("data");
+        for at in 0..count {
+            self.roll([at], release).await;
+            self.until_voters(3).await;
         }
     }
 
@@ -212,15 +226,7 @@ fn group_made_durable_recovers_only_on_request() {
     let releases: [Release; 2] = [|group| group, |group| group.founders(1)];
     for release in releases {
         with_writers(8, 3, async |it: &mut Writers| {
-            it.node = |node| node;
-            it.options = release;
-            it.found(3).await;
-            it.until_voters(3).await;
-            it.node = |node| node.data_dir("data");
-            for at in 0..3 {
-                it.roll([at], release).await;
-                it.until_voters(3).await;
-            }
+            it.convert(3, release).await;
             it.kill(0..3).await;
             it.found(3).await;
             it.count_on(9).await;
@@ -237,6 +243,56 @@ fn group_made_durable_recovers_only_on_request() {
             it.count_on(12).await;
         });
     }
+}
+
+#[test]
+#[ignore = "long"]
+fn member_without_a_disk_waits_for_voters_with_disks() {
+    with_writers(10, 3, async |it: &mut Writers| {
+        it.convert(2, |group| group.founders(1)).await;
+        it.cut_off(&[2]);
+        it.check_waits(2, 25).await;
+        it.world.heal_all();
+        it.online(60).await;
+        it.count_on(6).await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn learner_without_a_disk_does_not_continue_a_group_made_durable() {
+    with_writers(11, 4, async |it: &mut Writers| {
+        it.convert(3, |group| group).await;
+        it.node = |node| node;
+        it.start([3]).await;
+        it.until_within(secs(30), "a learner", || it.place(3, 3) == Some(false))
+            .await;
+        it.kill(0..3).await;
+        it.check_waits(3, 5).await;
+        it.group(3).recover().await.unwrap_err();
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn client_stays_with_a_group_made_durable() {
+    with_writers(12, 5, async |it: &mut Writers| {
+        it.convert(3, |group| group.founders(1)).await;
+        let node = it.build(4, 0..3).await;
+        let builder: GroupBuilder<Counter> = node.groups().builder("g");
+        let client = builder.command_timeout(secs(90)).connect();
+        assert_eq!(client.query(()).await.unwrap(), 9);
+        join_all((0..3).map(|at| it.network(at).shutdown())).await;
+        it.kill(0..3).await;
+        it.start_with(3, [4]).await;
+        it.online(30).await;
+        let restart = async {
+            it.world.sleep(secs(10)).await;
+            it.start(0..3).await;
+        };
+        let (sum, ()) = join(client.execute(1), restart).await;
+        assert_eq!(sum.unwrap(), 10);
+    });
 }
 
 #[test]
