@@ -22,6 +22,27 @@ impl Schema {
         self.part(&[vec![1; index], vec![0]].concat())
     }
 
+    /// The first `count` items of such a list, without aliases and lengths.
+    pub(crate) fn list_prefix(&self, count: usize) -> Option<Self> {
+        let Kind::Traced(table) = &self.kind else {
+            return None;
+        };
+        let mut types: Vec<_> = table.iter().cloned().collect();
+        let root = types.len() as Ref;
+        let mut rest = Table::ROOT;
+        // An item may share its type with a rest of the list, so the pairs are copied.
+        for _ in 0..count {
+            let Type::Tuple(pair) = table.get(rest) else {
+                return None;
+            };
+            let next = types.len() as Ref + 1;
+            types.push(Type::Tuple(vec![*pair.first()?, next]));
+            rest = *pair.get(1)?;
+        }
+        types.push(Type::Unit);
+        Some(Self::of_kind(Kind::Traced(Table::canonical(&types, root))))
+    }
+
     /// The name of the struct or the enum.
     #[cfg(feature = "cli")]
     pub(crate) fn name(&self) -> Option<&str> {

@@ -224,19 +224,32 @@ impl ImportOffer {
         }
     }
 
-    /// Returns the offered schema, if the member could switch from it to the schema that its group writes.
-    fn convertible(&self, member: &LocalMember) -> Option<Arc<Selection>> {
-        let (types, schemas) = (self.types.as_ref()?, member.shared().program().schemas());
-        let mut from = schemas.preview(types, &SchemaState::default());
+    /// Returns the schema of a state with another layout, if the member can convert it to the schema that its group writes.
+    fn convertible(&self, member: &LocalMember) -> Result<Arc<Selection>, ImportRefused> {
+        let schemas = member.shared().program().schemas();
+        let (program, layout) = (schemas.current(), self.header.layout);
+        let mut known = self.types.iter().chain([&program.schema]);
+        let known = known.find(|it| it.fingerprint() == layout).cloned();
+        let types = known
+            .or_else(|| program.earlier_store(layout))
+            .ok_or(ImportRefused::Layout)?;
+        let mut from = schemas.preview(&types, &SchemaState::default());
         // A conversion runs no command, so the program may have dropped the state's revision.
-        let newest = schemas.current().revisions.newest;
+        let newest = program.revisions.newest;
         if from.runs.is_err() && types.revision() < newest {
             from = schemas.preview(&types.at_revision(newest), &SchemaState::default());
         }
-        let fits = types.fingerprint() == self.header.layout
-            && from.is_pending()
-            && !schemas.get().is_pending();
-        fits.then_some(from)
+        match &from.runs {
+            Ok(_) if schemas.get().is_pending() => Err(ImportRefused::Unreadable(format!(
+                "it has other types than the group, whose switch is pending; first run {}",
+                suggest("group upgrade {}", &[member.shared().name()])
+            ))),
+            Ok(_) if from.is_pending() => Ok(from),
+            Err(why) if types.is_store() => Err(ImportRefused::Unreadable(format!(
+                "it has other types, so import it with the program that wrote it: {why}"
+            ))),
+            _ => Err(ImportRefused::Layout),
+        }
     }
 
     /// Checks that a group which writes this schema can take the state as it is.
@@ -648,10 +661,11 @@ impl ImportReplicator {
         }
         let selection = local_member.shared().program().schemas().get();
         let layout = selection.written.fingerprint();
-        let older = announced.convertible(local_member);
-        if older.is_none() {
-            announced.check_layout(local_member.shared().name(), &selection.written)?;
-        }
+        let older = match announced.check_layout(local_member.shared().name(), &selection.written) {
+            Ok(()) => None,
+            Err(ImportRefused::Layout) => Some(announced.convertible(local_member)?),
+            Err(refused) => return Err(refused),
+        };
         let replica = local_member.serving().borrow().clone();
         let mut steps = Self {
             local_member: local_member.clone(),

@@ -20,8 +20,8 @@ use crate::{
             versions::{Announced, MAX_METHODS, Methods, Signature},
         },
         schema::{
-            self, Compound, FIRST_REVISION, ProgramSchema, Revisions, Role, Setting, Skip, Slot,
-            revise_fingerprint, skip,
+            self, Compound, FIRST_REVISION, GroupSchema, ProgramSchema, Revisions, Role, Setting,
+            Skip, Slot, revise_fingerprint, skip,
         },
     },
     schema::{Effort, FullSchema, Schema, SchemaError, find_unordered},
@@ -196,7 +196,8 @@ impl Interface {
         describe_snapshot: Describe,
         keys: Trace,
     ) -> Self {
-        let (mut interface, _) = Self::with_layout(schema, layout);
+        let (mut interface, layout) = Self::with_layout(schema, layout);
+        interface.program.store_layout = Some(layout);
         let snapshot = describe_snapshot(&interface.derived(snapshot), &interface.rules);
         interface.program.add(schema::STATE, STATE.into(), snapshot);
         let keys = FullSchema::bare(&interface.derived(keys));
@@ -323,12 +324,7 @@ impl Interface {
         for name in retired {
             self.program.schema_mut().retire(name);
         }
-        let mut hasher = blake3::Hasher::new_derive_key(PARTS_CONTEXT);
-        for name in names {
-            hasher.update(&(name.len() as u64).to_le_bytes());
-            hasher.update(name.as_bytes());
-        }
-        self.layout.push(*hasher.finalize().as_bytes());
+        self.layout.push(names_digest(&self.program.schema));
     }
 
     /// Declares the type of the events that commands emit.
@@ -522,13 +518,7 @@ impl Interface {
 
     /// The fingerprint in the first revision.
     fn fingerprint_if(&self, checks_overflow: bool) -> [u8; 32] {
-        let mut hasher = blake3::Hasher::new_derive_key(CONTEXT);
-        for digest in &self.layout {
-            hasher.update(digest);
-        }
-        self.program.schema.hash_clauses(&mut hasher);
-        hasher.update(&[u8::from(checks_overflow)]);
-        *hasher.finalize().as_bytes()
+        fingerprint(&self.layout, &self.program.schema, checks_overflow)
     }
 
     /// Returns the full schemas.
@@ -569,6 +559,46 @@ impl Interface {
             .map(|(number, method)| (*number, method.name.into()))
             .collect()
     }
+}
+
+impl ProgramSchema {
+    /// Finds the schema with this fingerprint among those from which the store has only gained or retired collections.
+    pub(crate) fn earlier_store(&self, wanted: [u8; 32]) -> Option<Arc<GroupSchema>> {
+        let list = self.store_layout.as_ref()?;
+        for count in 1..=self.slots.len() {
+            // A stated schema stands for any number of collections.
+            let types = digest(list.list_prefix(count).as_ref().unwrap_or(list));
+            for keeps_retired in [false, true] {
+                let mut earlier = self.schema.with_first_slots(count, keeps_retired);
+                let layout = [types, names_digest(&earlier)];
+                earlier.fingerprints =
+                    [false, true].map(|checks| fingerprint(&layout, &earlier, checks));
+                if earlier.fingerprint() == wanted {
+                    return Some(Arc::new(earlier));
+                }
+            }
+        }
+        None
+    }
+}
+
+fn fingerprint(layout: &[[u8; 32]], schema: &GroupSchema, checks_overflow: bool) -> [u8; 32] {
+    let mut hasher = blake3::Hasher::new_derive_key(CONTEXT);
+    for digest in layout {
+        hasher.update(digest);
+    }
+    schema.hash_clauses(&mut hasher);
+    hasher.update(&[u8::from(checks_overflow)]);
+    *hasher.finalize().as_bytes()
+}
+
+fn names_digest(store: &GroupSchema) -> [u8; 32] {
+    let mut hasher = blake3::Hasher::new_derive_key(PARTS_CONTEXT);
+    for name in store.store_commands() {
+        hasher.update(&(name.len() as u64).to_le_bytes());
+        hasher.update(name.as_bytes());
+    }
+    *hasher.finalize().as_bytes()
 }
 
 fn digest(schema: &Schema) -> [u8; 32] {

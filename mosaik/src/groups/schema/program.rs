@@ -11,7 +11,7 @@ use super::{
 use crate::{
     compact::VecMap,
     groups::proto::versions::Methods,
-    schema::FullSchema,
+    schema::{FullSchema, Schema},
     wire::{self, DecodeError},
 };
 
@@ -79,6 +79,8 @@ pub(crate) struct ProgramSchema {
     /// The number and the walk of the transaction command.
     pub(crate) compound: Option<(u64, Compound)>,
     pub(crate) slots: Vec<Slot>,
+    /// The list of a store's collections, as the fingerprint covers it.
+    pub(crate) store_layout: Option<Schema>,
     pub(super) members: Arc<Members>,
     /// Finds the end of each unchanged value. A stated schema cannot do that.
     pub(super) skips: VecMap<Key, Skip>,

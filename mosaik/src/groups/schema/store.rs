@@ -52,13 +52,25 @@ impl GroupSchema {
         gained.unwrap_or_default()
     }
 
+    /// The schema with only the first `count` collections. It keeps all parts, so no value is converted.
+    pub(crate) fn with_first_slots(&self, count: usize, keeps_retired: bool) -> Self {
+        let mut earlier = self.clone();
+        earlier.collections.truncate(count);
+        for command in &self.collections[..count] {
+            if keeps_retired && self.is_retired(command) {
+                earlier.retire(command);
+            }
+        }
+        earlier
+    }
+
     /// Checks that no retired collection is among the slots that hold items.
     pub(crate) fn check_retired(&self, filled: &[usize]) -> Result<(), String> {
         let mut retired = self.retired_slots().into_iter();
         match retired.find(|slot| filled.contains(slot)) {
             Some(slot) => Err(format!(
-                "{} is not empty, so it cannot be retired; empty it with a release that lacks \
-                 `#[collection(retired)]`",
+                "{} is not empty, so it cannot be retired; run a release that lacks \
+                 `#[collection(retired)]`, and empty the collection or keep it",
                 label(&self.collections[slot])
             )),
             None => Ok(()),
@@ -68,8 +80,7 @@ impl GroupSchema {
     /// Whether this program could take the bytes of `written` without giving one collection the items of
     /// another, or skipping the check of a retirement.
     pub(crate) fn may_reinterpret(&self, written: &Self) -> bool {
-        let mut slots = written.store_commands().iter().enumerate();
-        slots.all(|(slot, command)| self.slot_of(command).is_none_or(|own| own == slot))
+        (!written.is_store() || self.store_commands() == written.store_commands())
             && self.retired_slots() == written.retired_slots()
     }
 
@@ -102,6 +113,10 @@ impl GroupSchema {
         Ok(())
     }
 
+    fn is_traced(&self) -> bool {
+        self.state().is_some_and(|state| !state.schema.is_stated())
+    }
+
     fn slot_of(&self, command: &str) -> Option<usize> {
         self.store_commands().iter().position(|it| it == command)
     }
@@ -111,9 +126,8 @@ impl GroupSchema {
     /// A transaction consists of the reads and writes of single collections, which have parts of their own.
     pub(super) fn never_writes(&self, part: &Part) -> bool {
         // With a stated schema, only the commands show the kind of a retired collection.
-        let is_traced = self.state().is_some_and(|state| !state.schema.is_stated());
         let is_unused =
-            |method: &str| method == TRANSACTION || (is_traced && self.is_retired(method));
+            |method: &str| method == TRANSACTION || (self.is_traced() && self.is_retired(method));
         self.is_store() && part.method().is_some_and(is_unused)
     }
 
@@ -153,7 +167,9 @@ impl GroupSchema {
 
     /// The remedy for a program whose collections have types that do not fit `written`.
     pub(super) fn store_advice(&self, written: &Self) -> &'static str {
-        if self.retired_slots() != written.retired_slots() {
+        if self.is_store() && !(self.is_traced() && written.is_traced()) {
+            "; a store with untraced types changes only if both releases state the same `schema`"
+        } else if self.retired_slots() != written.retired_slots() {
             "; a collection keeps its types until the switch that retires it"
         } else if self.is_store() {
             "; for such a change, append a collection, move the items, and retire the old collection"
@@ -172,7 +188,10 @@ impl GroupSchema {
             let name = label(command);
             let mut changes = self.replicated_differences(deployed);
             if self.is_retired(command) && !deployed.is_retired(command) {
-                notes += &format!("; the switch fails unless {name} is empty");
+                notes += &format!("; a new node stops unless {name} is empty");
+                if !self.gained_since(deployed).is_empty() {
+                    notes += ", so move its items in an earlier release";
+                }
             } else if self.is_retired(command)
                 && changes.any(|(_, part, _)| part.method() == Some(command.as_str()))
             {
