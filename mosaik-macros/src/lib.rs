@@ -291,7 +291,7 @@ pub fn group(args: TokenStream, item: TokenStream) -> TokenStream {
 ///
 /// - `#[collection(name = "orders")]` gives the stored name of a renamed field. The name is `""` for
 ///   the collection of a newtype, or of a builder such as `Map::builder`.
-/// - `#[collection(retired)]` removes the field from the handles. The store switches to this release
+/// - `#[collection(retired)]` removes the field from the handles. A node with this release comes online
 ///   only if the collection is empty. After that switch, its types may become `()`, as in `Map<(), ()>`.
 ///
 /// # Options

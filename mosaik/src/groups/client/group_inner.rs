@@ -59,6 +59,8 @@ pub(crate) struct GroupInner {
     /// Whether calls fail at once while there is no quorum.
     fail_fast: bool,
     holds_calls: AtomicBool,
+    /// Whether this node has yet to check that its retired collections are empty.
+    awaits_check: AtomicBool,
     /// The time of the last warning about a wait, and whether that warning included a cause.
     reported: Mutex<Option<(Instant, bool)>>,
     charter_requests: CharterRequests,
@@ -214,6 +216,7 @@ impl GroupInner {
             discovery: setup.discovery,
             fail_fast: setup.fail_fast,
             holds_calls: AtomicBool::new(false),
+            awaits_check: AtomicBool::new(false),
             reported: Mutex::default(),
             charter_requests: CharterRequests::default(),
             founding_delay: FoundingDelay::new(),
@@ -315,6 +318,15 @@ impl GroupInner {
     /// Returns the previous value.
     pub(crate) fn set_holds_calls(&self, waits: bool) -> bool {
         self.holds_calls.swap(waits, Ordering::AcqRel)
+    }
+
+    pub(crate) fn set_awaits_check(&self, waits: bool) {
+        self.awaits_check.store(waits, Ordering::Release);
+    }
+
+    /// Whether this node's own calls wait, for a restore or for the check of a retirement.
+    pub(crate) fn delays_calls(&self) -> bool {
+        self.holds_calls() || self.awaits_check.load(Ordering::Acquire)
     }
 
     /// Whether calls fail immediately in this status instead of waiting.

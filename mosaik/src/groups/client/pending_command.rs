@@ -126,7 +126,7 @@ impl PendingCommand {
         let mut pending = Self::new(shared, 1, command)?;
         let (shared, command) = (&pending.shared, &pending.commands);
         if shared.is_led()
-            && !shared.holds_calls()
+            && !shared.delays_calls()
             && let Some(wait) = shared
                 .client()
                 .batcher()
@@ -255,7 +255,7 @@ impl PendingCommand {
 
     /// Makes one attempt to send the item. Returns `false` if a retry is needed.
     async fn send(&mut self, route: &LeaderRoute) -> Result<bool, GroupError> {
-        if self.sends == 0 && self.shared.holds_calls() {
+        if self.sends == 0 && self.shared.delays_calls() {
             return Ok(false);
         }
         if !self.has_slot(route.charter_id())? {

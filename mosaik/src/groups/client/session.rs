@@ -179,13 +179,13 @@ impl ClientSession {
     /// Like `catch_up`, but also waits for an awaited restore, so that no query sees the empty state.
     pub(crate) async fn catch_up_restored(shared: &Arc<GroupInner>) -> Result<u64, GroupError> {
         loop {
-            let has_waited = shared.holds_calls();
+            let has_waited = shared.delays_calls();
             let entries = Self::catch_up(shared).await?;
-            if !has_waited && !shared.holds_calls() {
+            if !has_waited && !shared.delays_calls() {
                 return Ok(entries);
             }
             let mut routes = shared.routes();
-            while shared.holds_calls() {
+            while shared.delays_calls() {
                 wait_for_route(shared, &mut routes).boxed().await?;
                 pause(&mut routes).boxed().await;
             }

@@ -428,6 +428,13 @@ impl Replica {
         self.applied.watch().wait_for(covers).await.is_ok()
     }
 
+    /// The slots of a store's collections that are not empty.
+    pub(crate) fn filled_slots(&self) -> Result<Vec<usize>, String> {
+        self.checker
+            .filled_slots(None)
+            .map_err(|error| error.to_string())
+    }
+
     /// Tries a switch on a copy of the state.
     pub(crate) async fn check_switch(&self, switch: Switch) -> Result<(), String> {
         let checker = self.checker.clone();

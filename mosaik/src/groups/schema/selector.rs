@@ -406,6 +406,11 @@ impl Selection {
         self.is_pending() || matches!(self.placed, Some(Placed::Older { .. } | Placed::Unfit(_)))
     }
 
+    /// Whether the program retires a collection that the store still has.
+    pub(crate) fn awaits_retirement(&self) -> bool {
+        self.is_pending() && self.written.retired_slots() != self.running.schema.retired_slots()
+    }
+
     /// Whether the next switch only refreshes a placer's record.
     pub(crate) fn needs_refresh(&self) -> bool {
         !self.is_pending() && matches!(self.placed, Some(Placed::Stale))
@@ -424,7 +429,7 @@ impl Selection {
             _ => {
                 self.runs == Ok(Runs::Current)
                     && self.written.revision() == self.running.revisions.newest
-                    && self.written.retired_slots() == self.running.schema.retired_slots()
+                    && !self.awaits_retirement()
                     && self.translation.keeps_bytes()
             }
         }

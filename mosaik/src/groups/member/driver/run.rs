@@ -68,7 +68,9 @@ use super::{
     start,
     timing::Measured,
     tokens::Tokens,
-    types::{self, base::BaseSchema, upgrade::Upgrading, versions::Versions},
+    types::{
+        self, base::BaseSchema, retirement::RetirementCheck, upgrade::Upgrading, versions::Versions,
+    },
 };
 use crate::{
     discovery::RestoreStage,
@@ -116,6 +118,7 @@ pub(crate) struct Driver {
     base: BaseSchema,
     versions: Versions,
     upgrading: Upgrading,
+    retirement: RetirementCheck,
     rivals: Rivals,
     arbiter: Arbiter,
     recovery: Recovery,
@@ -162,6 +165,7 @@ impl Driver {
             base: BaseSchema::new(stored),
             versions: Versions::restore(&state),
             upgrading: Upgrading::default(),
+            retirement: RetirementCheck::default(),
             rivals: Rivals::default(),
             arbiter: Arbiter::default(),
             recovery: Recovery::restore(&state, host.shared().asked().subscribe()),
@@ -225,6 +229,7 @@ impl Driver {
         // Steps 4 to 7: the types.
         self.agree_on_base().await?;
         self.founding.update(&self.host, &self.base);
+        self.retirement.update(&self.host);
         self.upgrading
             .advance(&self.host, &mut self.versions, &mut self.changes);
         let promoted = self.changes.promoted();
@@ -268,7 +273,7 @@ impl Driver {
             .check(host, &self.measured, &self.repair, rest, is_new);
         self.canvass.update(&self.host, &self.base, &self.memory);
         self.share_stance();
-        self.publish_status();
+        self.publish_status()?;
         self.builds.update(&self.host, self.has_new_peers);
         self.has_new_peers = false;
         if self.host.is_stopping() {
@@ -375,7 +380,7 @@ impl Driver {
         let lost = format!("acknowledged commands were lost: {contradiction}");
         self.data_loss.note_lost_commands(lost.clone());
         self.host.stop_serving();
-        self.publish_status();
+        self.publish_status()?;
         let mut rescue = Rescue::new(replica.clone(), &contradiction, lost).await;
         self.stop_replica().await;
         self.host.member().set_claim(None);
@@ -385,7 +390,7 @@ impl Driver {
                 Ok(message) => break message,
                 Err(message) => self.data_loss.note_lost_commands(message),
             }
-            self.publish_status();
+            self.publish_status()?;
             let stopped = self.host.events().0.wait_for(|stop| *stop != Stop::No);
             if rt::timeout(rt::jitter(RESCUE_RETRY), stopped).await.is_ok() {
                 return Err(DriverExit::Asked);
@@ -395,7 +400,7 @@ impl Driver {
         self.host.shared().discard_events();
         self.data_loss.note_lost_commands(message);
         self.data_loss.count_lost_commands();
-        self.publish_status();
+        self.publish_status()?;
         if replica.node().is_none() {
             // The state is saved, and no quorum counts on a replica without Raft.
             return self.replace_boot(Some(charter_id)).await;
@@ -786,7 +791,7 @@ impl Driver {
     }
 
     /// Publishes the group's status if it has changed. The notes appear in the order of these calls.
-    fn publish_status(&mut self) {
+    fn publish_status(&mut self) -> Result<(), DriverExit> {
         let (host, repair, health) = (&self.host, &self.repair, &self.health);
         let mut status = describe::begin(host, &self.data_loss, repair, health, &mut self.catch_up);
         repair.describe(&mut status);
@@ -812,7 +817,13 @@ impl Driver {
             self.host.note_online(charter_id);
         }
         restore::describe(&self.host, &mut status);
+        if status.online {
+            self.retirement
+                .judge(&self.host)
+                .map_err(DriverExit::Halted)?;
+        }
         self.host.shared().set_status(status);
+        Ok(())
     }
 }
 

@@ -8,6 +8,7 @@ use tracing::{debug, error, info};
 
 use super::{
     super::{host::Host, membership::MembershipChanges},
+    retirement,
     survey::Survey,
     versions::Versions,
 };
@@ -133,7 +134,12 @@ impl Upgrading {
         };
         let elapsed = self.began.get_or_insert_with(rt::now).elapsed();
         let wait = self.countdown.update(elapsed, &participants, policy);
-        let failure = self.failure.clone().filter(|_| !is_ordered);
+        let filled = || {
+            host.is_online()
+                .then(|| retirement::check_empty(host))?
+                .err()
+        };
+        let failure = self.failure.clone().or_else(filled).filter(|_| !is_ordered);
         let wait = failure.map_or(wait, Wait::Failed);
         if host.shared().is_led() {
             self.led.get_or_insert_with(rt::now);

@@ -4,12 +4,17 @@ mod releases;
 
 use std::{
     cell::Cell,
+    fs,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
 
-use mosaik::{GroupError, ProgramSchemas, collections::Store, groups::Upgrade};
+use mosaik::{
+    GroupError, ProgramSchemas,
+    collections::{Map, Store},
+    groups::Upgrade,
+};
 use mosaik_tests::{Observed as _, Simulation};
 
 use super::{Deployment, Program, check_words, with_deployment};
@@ -35,7 +40,7 @@ macro_rules! opening {
     };
 }
 
-const LACKS_COUNT: &str = "`#[collection(name = \"count\")]`";
+const EVERY_KIND: Program = |node| Arc::new(lone(EveryKind::builder(node)).writer().by_number);
 const WRONG_EDITS: [([Program; 2], &str); 6] = [
     (
         opening!(Inserted),
@@ -45,7 +50,7 @@ const WRONG_EDITS: [([Program; 2], &str); 6] = [
     (opening!(Removed), "`#[collection(retired)]`"),
     (opening!(Rekeyed), "append a collection, move the items"),
     (opening!(Typeless), "keeps its types until the switch"),
-    (opening!(Unmarked), LACKS_COUNT),
+    (opening!(Unmarked), "`#[collection(name = \"count\")]`"),
 ];
 
 fn with_hosts(scenario: impl AsyncFnOnce(&Deployment)) {
@@ -138,6 +143,16 @@ fn diff_judges_each_edit_of_collections() {
             "unless the collection `by_number` is empty",
         )
         .await;
+        check(FIRST, RETIRED, true, "move its items in an earlier release").await;
+        let traced: Program =
+            |node| Arc::new(lone(Map::<u64, u64>::builder(node, "desk")).writer());
+        check(
+            traced,
+            opening!(EveryKind, false),
+            false,
+            "state the same `schema`",
+        )
+        .await;
         check(RETIRED, TYPELESS, true, "must have passed the switch").await;
         check(RETIRED, GAINED, false, "retired for ever").await;
         check(
@@ -174,11 +189,8 @@ fn refused_start_leaves_data_to_earlier_release() {
             for ([plain, ignoring], words) in WRONG_EDITS {
                 deployment.start(0, plain).await;
                 check_words(&deployment.refusal(0).await, words);
-                // A snapshot holds no names, so its bytes do mean the same after a rename.
-                if !(has_snapshot && words == LACKS_COUNT) {
-                    deployment.start(0, ignoring).await;
-                    check_words(&deployment.refusal(0).await, "still starts");
-                }
+                deployment.start(0, ignoring).await;
+                check_words(&deployment.refusal(0).await, "still starts");
                 deployment.stop(0).await;
                 assert!(files() == before, "{words}");
             }
@@ -299,9 +311,7 @@ fn only_empty_collection_is_retired_by_switch_or_restore() {
         deployment.operate(&["restore", &first]).await.unwrap();
 
         deployment.start(0, alone!(Retired)).await;
-        deployment.place(0).await;
-        let failure = deployment.upgrade(0, Upgrade::Now).await.unwrap_err();
-        check_words(&failure.to_string(), not_empty);
+        check_words(&deployment.refusal(0).await, not_empty);
         deployment.start(0, alone!(Gained)).await;
         let moving = deployment.on(0, async |(node, _)| {
             move_all(lone(Gained::builder(&node)).writer()).await
@@ -309,6 +319,8 @@ fn only_empty_collection_is_retired_by_switch_or_restore() {
         moving.await;
         deployment.start(0, alone!(Retired)).await;
         deployment.operate(&["backup", &moved]).await.unwrap();
+        let pending = deployment.operate(&["restore", &first]).await.unwrap_err();
+        check_words(&pending, "group upgrade desk");
         assert_eq!(deployment.schema(0).await.number, 0);
         assert_eq!(deployment.upgrade(0, Upgrade::Now).await, Ok(1));
         deployment.operate(&clear).await.unwrap_err();
@@ -316,6 +328,9 @@ fn only_empty_collection_is_retired_by_switch_or_restore() {
         deployment.start(0, alone!(Gained)).await;
         check_words(&deployment.refusal(0).await, "has switched to schema 1");
 
+        deployment.start_without_data(0, alone!(Typeless)).await;
+        let unfit = deployment.operate(&["restore", &moved]).await.unwrap_err();
+        check_words(&unfit, "keeps its types until the switch");
         deployment.start_without_data(0, alone!(Retired)).await;
         deployment.operate(&["restore", &moved]).await.unwrap();
         assert_eq!(deployment.memos(0).await, 0);
@@ -323,8 +338,65 @@ fn only_empty_collection_is_retired_by_switch_or_restore() {
 }
 
 #[test]
+#[ignore = "long"]
+fn early_retirement_stops_first_node_and_late_item_fails_switch() {
+    const READER: Program = |node| Arc::new(Store::clone(&trio(Retired::builder(node)).reader()));
+    let not_empty = "the collection `by_number` is not empty";
+    for is_durable in [true, false] {
+        with_deployment(1, is_durable, [FIRST; 3], async |deployment| {
+            deployment.deploy(GAINED).await;
+            assert_eq!(deployment.upgrade(0, Upgrade::Now).await, Ok(1));
+            for (at, program) in [(0, RETIRED), (3, READER)] {
+                deployment.start(at, program).await;
+                check_words(&deployment.refusal(at).await, not_empty);
+                deployment.stop(at).await;
+            }
+            // The stopped member still has the items on its disk.
+            deployment
+                .on(1, async |(node, _)| move_all(gained(&node)).await)
+                .await;
+            deployment.start(0, RETIRED).await;
+            assert_eq!(deployment.memos(0).await, 0);
+
+            let late = deployment.on(1, async |(node, _)| gained(&node).old.insert(0, 0).await);
+            late.await.unwrap();
+            let is_reported =
+                async || format!("{:?}", deployment.schema(0).await).contains(not_empty);
+            deployment
+                .until_async("the failure of the switch", is_reported)
+                .await;
+            deployment.place(0).await;
+        });
+    }
+}
+
+#[test]
+fn backup_without_types_is_restored_after_gain() {
+    let releases: [[Program; 2]; 2] = [
+        [alone!(First), alone!(Gained)],
+        [alone!(Stated), EVERY_KIND],
+    ];
+    for [old, new] in releases {
+        let parent = tempfile::tempdir().unwrap();
+        let backup = folder(parent.path(), "backup");
+        with_hosts(async |deployment| {
+            deployment.start(0, old).await;
+            deployment.place(0).await;
+            deployment.operate(&["backup", &backup]).await.unwrap();
+            let path = Path::new(&backup).join("manifest.json");
+            let manifest = fs::read_to_string(&path).unwrap();
+            check_words(&manifest, "\"types\"");
+            fs::write(path, manifest.replace("\"types\"", "\"unknown\"")).unwrap();
+            deployment.start_without_data(0, new).await;
+            deployment.operate(&["restore", &backup]).await.unwrap();
+            deployment.place(0).await;
+            assert_eq!(deployment.memos(0).await, 0);
+        });
+    }
+}
+
+#[test]
 fn lone_collection_with_stated_schema_gains_every_kind() {
-    const EVERY_KIND: Program = |node| Arc::new(lone(EveryKind::builder(node)).writer().by_number);
     with_hosts(async |deployment| {
         let programs: [Program; 4] = [alone!(Stated), EVERY_KIND, alone!(Stated), EVERY_KIND];
         for program in programs {
