@@ -359,7 +359,7 @@ fn partial_list_hides_no_edit() {
         let declared = none().with_durable_topic::<day::Sale>().unwrap();
         let built = ProgramSchemas::of(node).with_durable_topic::<day::Sale>();
         check(&declared.diff(&built.unwrap()), false, "`also_accept_key`");
-        let datum_only = none().with_stream::<day::Sale>().unwrap();
+        let datum_only = none().with_topic::<day::Sale>("saved sales").unwrap();
         assert!(datum_only.unlisted().contains(&"saved sales"));
 
         let _tenants = Tenant::group_builder(node).host_keys();
