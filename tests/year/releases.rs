@@ -24,6 +24,8 @@ pub(super) struct Release {
     edit: fn(&mut Program),
     /// The new groups. They need three nodes with this release, so no node waits for them to be ready.
     pub(super) founds: &'static [&'static str],
+    /// The group that the release drops. It loses its quorum during the deployment.
+    pub(super) drops: Option<&'static str>,
     /// Whether the release can be rolled back. A seed rolls back every second release of this kind.
     pub(super) is_reversible: bool,
     pub(super) before: &'static [Step],
@@ -53,6 +55,7 @@ const PLAIN: Release = Release {
     name: "",
     edit: |_| {},
     founds: &[],
+    drops: None,
     is_reversible: false,
     before: &[],
     on_trial: &[],
@@ -71,6 +74,7 @@ pub(super) const RELEASES: &[Release] = &[
             program.nodes = 3;
             program.options.founders = Some(3);
             program.options.voters = 3;
+            program.options.evict_after = Duration::from_secs(4);
         },
         ..PLAIN
     },
@@ -86,7 +90,7 @@ pub(super) const RELEASES: &[Release] = &[
             program.options.heartbeat = Some(Duration::from_millis(400));
             program.options.election_timeout =
                 Some((Duration::from_secs(1), Duration::from_millis(1500)));
-            program.options.evict_after = Duration::from_secs(10);
+            program.options.evict_after = Duration::from_secs(5);
             program.options.upgrade_after = Duration::from_secs(1);
         },
         is_reversible: true,
@@ -177,6 +181,7 @@ pub(super) const RELEASES: &[Release] = &[
             program.clicks = None;
             program.set_keys(Some("autumn"), None);
         },
+        drops: Some("topic:clicks"),
         before: &[Step::Abandon(Book::Clicks)],
         after: &[Step::Delete("clicks")],
         ..PLAIN

@@ -96,7 +96,7 @@ impl<M: Machines> Year<'_, M> {
         }
         while !earlier.is_empty() {
             let at = earlier.swap_remove(self.pick(earlier.len()));
-            self.stop(at).await;
+            self.stop(at, RELEASES[release].drops).await;
             // A node keeps its id in its data directory.
             if !Program::of(self.site.nodes[at].release).has_disks {
                 self.site.nodes[at].secret_key = self.site.new_secret_key();
@@ -113,9 +113,9 @@ impl<M: Machines> Year<'_, M> {
         self.site.await_ready(at).await;
     }
 
-    async fn stop(&self, at: usize) {
+    async fn stop(&self, at: usize, dropped: Option<&str>) {
         let name = &self.site.nodes[at].name;
-        self.site.await_may_stop(at).await;
+        self.site.await_may_stop(at, dropped).await;
         self.note(&format!("{name} stops"));
         self.put_calls_in_flight().await;
         self.machines.stop(name).await;
@@ -146,7 +146,7 @@ impl<M: Machines> Year<'_, M> {
             self.put_calls_in_flight().await;
             self.machines.kill(&name).await;
         } else {
-            self.stop(at).await;
+            self.stop(at, None).await;
         }
         self.machines.wipe(&name);
         if !keeps_id {

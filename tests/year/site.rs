@@ -102,9 +102,14 @@ impl<'a, M: Machines> Site<'a, M> {
             .await;
     }
 
-    pub(super) async fn await_may_stop(&self, at: usize) {
+    /// Waits until no service and no group needs the node, apart from a `dropped` group.
+    pub(super) async fn await_may_stop(&self, at: usize, dropped: Option<&str>) {
         self.await_survey("a node that may stop", &|survey| {
-            survey.needed_for(self.peer(at))
+            let mut reasons = survey.needed_for(self.peer(at));
+            if let Some(group) = dropped {
+                reasons.retain(|reason| !reason.contains(group));
+            }
+            reasons
         })
         .await;
     }
