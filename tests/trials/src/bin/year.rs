@@ -90,7 +90,7 @@ impl Processes {
 }
 
 impl Machines for Processes {
-    const PAUSE: Duration = Duration::from_millis(100);
+    const PAUSE: Duration = Duration::from_millis(500);
 
     fn random(&self, limit: u64) -> u64 {
         self.random.borrow_mut().random_range(0..limit)
