@@ -73,6 +73,8 @@ pub(crate) struct GroupInner {
     pub(crate) alarm: Arc<AlarmState>,
     /// Whether this client works for a higher layer. The node's status and readiness leave such a client out.
     pub(crate) is_internal: AtomicBool,
+    /// Whether this client has a key, but also uses members without a key.
+    pub(crate) has_optional_proof: AtomicBool,
     /// Whether this client has no handle, and so no part in any report of the node.
     pub(crate) is_unused: AtomicBool,
     responder: Option<Weak<dyn Responder>>,
@@ -227,6 +229,7 @@ impl GroupInner {
             alarm: Arc::default(),
             reporters: Mutex::default(),
             is_internal: AtomicBool::new(false),
+            has_optional_proof: AtomicBool::new(false),
             is_unused: AtomicBool::new(false),
             responder: setup.responder,
             has_seat: setup.has_seat,

@@ -89,6 +89,10 @@ pub(crate) struct GroupStatus {
     pub(crate) founders: usize,
     /// The options on which the writers have differed for longer than a deployment takes.
     pub(crate) differing_options: Vec<Difference>,
+    /// The spare writers that do not check a ticket class which all voters require, each with that class.
+    pub(crate) lax_writers: Vec<(PeerId, String)>,
+    /// A ticket class that this member both requires and withdraws.
+    pub(crate) waived_class: Option<String>,
     /// Whether the log is on disk.
     pub(crate) durable: bool,
     /// While the quorum is lost, the condition that recovery waits for.

@@ -44,6 +44,12 @@ impl Declaration {
         self.tickets.iter().chain(&self.member_tickets)
     }
 
+    /// A class that the member both requires and withdraws. It then admits members that do not check the class.
+    pub(crate) fn waived_class(&self) -> Option<&String> {
+        self.classes()
+            .find(|it| self.withdrawn_tickets.contains(it))
+    }
+
     /// The declaration of a member that has the same digests. No digest covers the durability.
     pub(crate) fn with_durability(self: &Arc<Self>, durable: bool) -> Arc<Self> {
         let mut declaration = self.clone();

@@ -127,7 +127,7 @@ pub(crate) struct GroupFacts {
     pub(crate) zones: Vec<Arc<str>>,
     /// Whether the voters and learners announce more than one zone.
     pub(crate) spans_zones: bool,
-    /// Whether this member has a key, but also accepts nodes without a key.
+    /// Whether this member or client has a key, but also accepts nodes without a key.
     pub(crate) has_optional_proof: bool,
     pub(crate) replica: Option<ReplicaFacts>,
 }
@@ -176,7 +176,8 @@ impl GroupFacts {
             queries,
             zones,
             spans_zones,
-            has_optional_proof: member.is_some_and(|it| it.keys().is_optional()),
+            has_optional_proof: member.is_some_and(|it| it.keys().is_optional())
+                || shared.has_optional_proof.load(Relaxed),
             replica: replica.map(|replica| ReplicaFacts::of(shared, &replica)),
         }
     }

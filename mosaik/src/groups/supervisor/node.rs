@@ -353,6 +353,9 @@ impl Node {
             ..self.setup(&resolved.options)
         };
         let shared = self.open(name, setup, &tasks);
+        shared
+            .has_optional_proof
+            .store(resolved.keys.is_optional(), Ordering::Relaxed);
         lock(&self.failed).remove(&(shared.id(), Side::Client));
         let stopping = {
             let mut state = lock(&self.state);

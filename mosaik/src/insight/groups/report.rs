@@ -72,12 +72,15 @@ impl AllGroups {
         for facts in &self.node.joined {
             report.problems.extend(crowded_zone(facts));
             report.problems.extend(optional_key(facts));
+            report.problems.extend(optional_tickets(facts));
             report.add(facts, Side::Member, self.weight(facts));
         }
         for (side, facts) in &self.node.failed {
             report.add(facts, *side, self.weight(facts));
         }
         for facts in &self.node.clients {
+            let risk = optional_key(facts).filter(|it| !report.problems.contains(it));
+            report.problems.extend(risk);
             // A key that no host announces may not exist. If it does, the directory's leader reports it.
             if facts.family().is_none() || self.node.catalog.has_holder(facts.id) {
                 report.add(facts, Side::Client, self.weight(facts));
@@ -127,6 +130,26 @@ fn optional_key(facts: &GroupFacts) -> Option<Problem> {
             "once all nodes have the final `key`, remove `also_accept_key`",
         )
     })
+}
+
+/// The directory of a keyed group reports these risks for all its keys.
+fn optional_tickets(facts: &GroupFacts) -> Vec<Problem> {
+    let mut found = Vec::new();
+    if facts.family().is_some() {
+        return found;
+    }
+    let subject = Subject::new(Kind::Group, &facts.name);
+    for (peer, class) in &facts.status.lax_writers {
+        let omission = format!(" requires no ticket of class `{class}`, and so gets no vote");
+        let cause = Sentence::about("writer ", *peer, &omission);
+        found.push(subject.risk(Code::GroupOpen, cause, "finish the deployment on that node"));
+    }
+    if let Some(class) = &facts.status.waived_class {
+        let cause = format!("the group admits members that require no ticket of class `{class}`");
+        let remedy = "once the deployment has ended, remove `withdraw_ticket`";
+        found.push(subject.risk(Code::GroupOpen, cause, remedy));
+    }
+    found
 }
 
 impl Report {

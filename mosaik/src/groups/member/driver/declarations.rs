@@ -30,6 +30,7 @@ pub(super) struct Census {
     basis: Option<(MemberId, CharterId, LogId)>,
     /// The options that differ, each with the time since which it does.
     differing: Vec<(Difference, Instant)>,
+    lax_writers: Vec<(PeerId, String)>,
 }
 
 impl Census {
@@ -62,6 +63,8 @@ impl Census {
                 found.retain(|it| it.option != "durable");
             }
             self.note_differences(found);
+            let omission = |it: MemberId| Some((it.peer, host.member().class_omitted_by(&it)?));
+            self.lax_writers = host.live().into_iter().filter_map(omission).collect();
         }
         host.revise_memory().await
     }
@@ -71,6 +74,8 @@ impl Census {
             status.refusals.extend(host.member().unfit_founders());
             return;
         }
+        status.lax_writers.clone_from(&self.lax_writers);
+        status.waived_class = host.member().declarations().own.waived_class().cloned();
         let lasting = self
             .differing
             .iter()

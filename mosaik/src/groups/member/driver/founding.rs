@@ -6,13 +6,21 @@ use std::time::Duration;
 use super::{host::Host, memory, types::base::BaseSchema};
 use crate::{
     compact::VecMap,
-    groups::proto::{
-        fencing,
-        founding::{
-            charter::CharterId,
-            message::{Awaited, Input, Timer},
+    discovery::Catalog,
+    groups::{
+        common::{
+            error::Refusal,
+            status::{GroupStatus, PeerRefusal, Phase},
+        },
+        proto::{
+            fencing,
+            founding::{
+                charter::CharterId,
+                message::{Awaited, Input, Timer},
+            },
         },
     },
+    id::PeerId,
     rt::{self, Instant},
 };
 
@@ -23,6 +31,8 @@ pub(super) struct Founding {
     timers_set: u64,
     /// The peers whose answers founding waits for.
     awaited: Vec<Awaited>,
+    /// A writer that holds a charter, and the key or ticket that keeps this member from joining it.
+    holder: Option<(PeerId, Refusal)>,
 }
 
 impl Founding {
@@ -66,6 +76,12 @@ impl Founding {
         }
     }
 
+    pub(super) fn describe(&self, status: &mut GroupStatus) {
+        if let (Phase::Founding(text), Some((peer, why))) = (&mut status.phase, &self.holder) {
+            *text = format!("the group exists on {}, but {why}", peer.short());
+        }
+    }
+
     pub(super) fn awaits_peers(&self) -> bool {
         !self.awaited.is_empty()
     }
@@ -73,17 +89,21 @@ impl Founding {
     /// Tells the founding protocol whether it may found, and which peers and lookups it no longer needs to
     /// wait for.
     pub(super) fn update(&mut self, host: &Host, base: &BaseSchema) {
-        // A running replica ties the member to its charter anyway.
-        if host.running().is_none() {
-            let may_found = host.may_found() && !base.forbids_founding();
-            host.member().set_may_found(may_found);
-        }
-        if self.awaited.is_empty() {
+        self.holder = None;
+        if host.running().is_some() && self.awaited.is_empty() {
             return;
         }
         let (peer_table, local_member) = (host.peer_table(), host.member());
         let catalog = peer_table.catalog();
         let mut refused = local_member.refusals();
+        // A running replica ties the member to its charter anyway.
+        if host.running().is_none() {
+            self.holder = closed_holder(host, &catalog, &refused);
+            let may_found = host.may_found() && !base.forbids_founding() && self.holder.is_none();
+            local_member.set_may_found(may_found);
+        }
+        // Only the catalog shows whether a peer that denies access holds a charter.
+        refused.retain(|(peer, why)| denied_access(why).is_none() || catalog.get(peer).is_some());
         refused.retain(|(peer, _)| !base.is_examining(host, peer));
         let answered = |awaited: &Awaited| match awaited {
             Awaited::Peer(peer) => {
@@ -106,6 +126,34 @@ impl Founding {
             !done
         });
     }
+}
+
+/// Finds a holder of a charter that this member cannot join for a key or a ticket. A founding beside it would serve an empty state.
+fn closed_holder(
+    host: &Host,
+    catalog: &Catalog,
+    refused: &[(PeerId, PeerRefusal)],
+) -> Option<(PeerId, Refusal)> {
+    // A directory knows whether its key has been founded.
+    if host.shared().seat().is_some() {
+        return None;
+    }
+    refused.iter().find_map(|(peer, refusal)| {
+        let why = denied_access(refusal)?;
+        let entry = catalog.get(peer)?;
+        let charter = entry.group(host.group()).filter(|it| it.writer)?.charter?;
+        (!host.has_forgotten(CharterId::from_bytes(charter))).then(|| (*peer, why.clone()))
+    })
+}
+
+/// The reason, if it concerns a key or a ticket. Between members, `BadOptions` stands for an omitted ticket class.
+fn denied_access(refusal: &PeerRefusal) -> Option<&Refusal> {
+    let (PeerRefusal::Sent(why) | PeerRefusal::Received(why)) = refusal;
+    matches!(
+        why,
+        Refusal::Key | Refusal::Ticket { .. } | Refusal::BadOptions(_)
+    )
+    .then_some(why)
 }
 
 /// Generates the id of a charter that is founded now.

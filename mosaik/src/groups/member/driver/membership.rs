@@ -287,6 +287,11 @@ impl MembershipChanges {
             };
             let writer = session.is_none_or(|session| session.writer);
             let durable = session.map_or(host.resolved().durable, |session| session.durable);
+            // With a vote, such a writer would lift the class for the whole group.
+            let program = match host.member().class_omitted_by(member) {
+                Some(_) => Program::Outdated,
+                None => programs.get(member).copied().unwrap_or(Program::NoResponse),
+            };
             let known = Facts {
                 role: if writer { Role::Writer } else { Role::Observer },
                 durable,
@@ -300,7 +305,7 @@ impl MembershipChanges {
                 site: None,
                 is_steady: false,
                 is_complete: host.member().is_complete(member),
-                program: programs.get(member).copied().unwrap_or(Program::NoResponse),
+                program,
                 reach: match membership.votes(member) {
                     true => health.reach(host, repair, member),
                     false => Reach::Equal,

@@ -37,8 +37,14 @@ impl LocalMember {
                 leave_reason,
                 last_membership,
                 ..
-            } => self.absent(peer, boot, leave_reason, last_membership),
-            Control::Refused { why, .. } => self.refused(peer, why),
+            } => {
+                // The peer may open the group again with other keys. A new incarnation keeps them.
+                if leave_reason != Some(LeaveReason::Replaced) {
+                    conn.admissions.forget_key_refusal(&self.group());
+                }
+                self.absent(peer, boot, leave_reason, last_membership);
+            }
+            Control::Refused { why, .. } => self.refused(conn, why),
             Control::Admitted { to, .. } => self.admitted(conn, to),
             Control::Founding {
                 from, to, message, ..
@@ -123,6 +129,8 @@ impl LocalMember {
                 group: self.group(),
                 why,
             });
+        } else if conn.admissions.refuses_key(&self.group()) {
+            self.core().refused_by(peer, Refusal::Key);
         } else if self.doubts(conn) {
             self.lost(&conn.connection);
             let mut core = self.core();
@@ -280,13 +288,18 @@ impl LocalMember {
     }
 
     /// Records that a peer refused this member.
-    fn refused(&self, peer: PeerId, why: Refusal) {
+    fn refused(&self, conn: &PeerConnection, why: Refusal) {
+        if why == Refusal::Key {
+            // With a second key, this member may have accepted the peer, which ignores that session.
+            conn.admissions.record_key_refusal(self.group());
+            self.lost(&conn.connection);
+        }
         let mut core = self.core();
         // Types are compared on both sides alike. The local result covers the latest base schemas.
         if matches!(why, Refusal::Machine | Refusal::Signature { .. }) {
             return;
         }
-        core.refused_by(peer, why);
+        core.refused_by(conn.connection.peer(), why);
         core.notices.push_back(Notice::PeersChanged);
         drop(core);
         self.news.notify_one();

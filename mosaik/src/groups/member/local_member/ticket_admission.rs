@@ -14,7 +14,7 @@ use crate::{
         member::peers::PeerConnection,
         message::peer::{Control, Presence},
     },
-    id::PeerId,
+    id::{MemberId, PeerId},
     tickets::NotAdmitted,
     transport::CloseCode,
 };
@@ -62,11 +62,19 @@ impl LocalMember {
         }
     }
 
+    /// A class that all voters require, and that an admitted writer does not check.
+    pub(crate) fn class_omitted_by(&self, writer: &MemberId) -> Option<String> {
+        let core = self.core();
+        core.declarations
+            .omitted_class(core.declared.get(writer)?)
+            .cloned()
+    }
+
     /// The refusal of a peer that would serve nodes without a ticket which all voters require.
     fn omission(&self, core: &MemberState, request: &JoinRequest) -> Option<Refusal> {
         let theirs = self.declaration_in(core, &request.conn, &request.presence)?;
         let class = core.declarations.omitted_class(&theirs)?;
-        // The group chooses its voters, so a deployment may reach a spare writer last. A lasting difference is reported as a risk.
+        // The group chooses its voters, so a deployment may reach a spare writer last. That writer gets no vote, and is reported.
         if self.is_spare_writer(core, &request.conn) {
             return None;
         }

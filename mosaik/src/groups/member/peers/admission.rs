@@ -5,6 +5,7 @@
 //! groups, without the group that required the ticket.
 
 use std::{
+    collections::BTreeSet,
     fmt,
     sync::{Arc, Mutex},
     time::SystemTime,
@@ -31,6 +32,8 @@ pub(crate) struct Admissions {
     held: Mutex<VecMap<(GroupId, usize), Authorization>>,
     /// The group keys that the peer has proved. Only this node's own keys can be proved, which limits their number.
     proved: Mutex<Vec<[u8; 32]>>,
+    /// The local groups in which the peer's member has refused this node's key.
+    refusing: Mutex<BTreeSet<GroupId>>,
 }
 
 impl Admissions {
@@ -42,6 +45,7 @@ impl Admissions {
             news,
             held: Mutex::default(),
             proved: Mutex::default(),
+            refusing: Mutex::default(),
         }
     }
 
@@ -55,6 +59,18 @@ impl Admissions {
     pub(super) fn has_proved(&self, keys: &GroupKeys) -> bool {
         let proved = lock(&self.proved);
         keys.find(|key| proved.contains(key)).is_some()
+    }
+
+    pub(crate) fn record_key_refusal(&self, group: GroupId) {
+        lock(&self.refusing).insert(group);
+    }
+
+    pub(crate) fn forget_key_refusal(&self, group: &GroupId) {
+        lock(&self.refusing).remove(group);
+    }
+
+    pub(crate) fn refuses_key(&self, group: &GroupId) -> bool {
+        lock(&self.refusing).contains(group)
     }
 
     /// Checks the peer's tickets for a group. On success, the authorization is monitored from then
@@ -116,6 +132,7 @@ impl Admissions {
     /// Drops the authorization after this node or the peer has left the group.
     pub(crate) fn forget(&self, group: &GroupId) {
         lock(&self.held).retain(|(of, _), _| of != group);
+        self.forget_key_refusal(group);
     }
 
     /// Rechecks authorizations that have expired or whose catalog entry has changed. Returns the

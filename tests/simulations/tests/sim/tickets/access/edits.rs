@@ -114,11 +114,15 @@ impl Counters {
     }
 
     fn is_called_open(&self) -> bool {
-        let problems = self.fleet.nodes[0].health().problems;
-        problems
-            .iter()
-            .any(|it| it.code.to_string() == "group_open")
+        is_called_open(&self.fleet.nodes[0])
     }
+}
+
+fn is_called_open(node: &Network) -> bool {
+    let problems = node.health().problems;
+    problems
+        .iter()
+        .any(|it| it.code.to_string() == "group_open")
 }
 
 async fn export_and_import(operator: &Network, key: &str) -> anyhow::Result<()> {
@@ -171,6 +175,90 @@ fn key_changed_at_once_shuts_out_observer() {
         assert!(observer.query(()).await.is_err());
         let explanation = observer.explain().to_string();
         assert!(explanation.contains("keys differ"), "{explanation}");
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn refused_writer_founds_only_once_holder_is_gone() {
+    SIMULATION.run(async |world| {
+        let edits: [(Release<'_>, &str); 3] = [
+            (&|it| it.ticket(Class("user")).key("new"), "keys differ"),
+            (&|it| it, "withdraw_ticket"),
+            (
+                &|it| it.ticket(Class("user")).member_ticket(Class("member")),
+                "class `member`",
+            ),
+        ];
+
+        for (edit, reason) in edits {
+            let (holders, members) =
+                voters(world, &["user"], |it| counts(it).ticket(Class("user"))).await;
+            members[0].execute(5).await.unwrap();
+            let edited = node(world, "user member").await;
+            let member = edit(counts(&edited)).join();
+            assert!(member.query(()).await.is_err(), "{reason}");
+            let health = edited.health();
+            assert!(
+                !health.is_ready && health.to_string().contains(reason),
+                "{health}"
+            );
+            holders[0].shutdown().await;
+            within(member.when().online()).await;
+            edited.shutdown().await;
+        }
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn voter_that_refuses_key_counts_as_missing() {
+    SIMULATION.run(async |world| {
+        let swapped: Release<'_> = &|it| it.key("new").also_accept_key("old");
+        let mut counters = Counters::found(world, swapped).await;
+        counters.deploy(2, &|it| it.key("old")).await;
+        let says = |words| counters.members[0].explain().to_string().contains(words);
+        WAIT.until(|| says("keys differ")).await;
+        counters.fleet.nodes[1].shutdown().await;
+        check_refused(counters.members[0].query(()).await, "1 of");
+        counters.deploy(2, swapped).await;
+        assert_eq!(counters.members[2].query(()).await.unwrap(), counters.count);
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn lax_spare_writer_is_reported_and_gets_no_vote() {
+    SIMULATION.run(async |world| {
+        let lax: Release<'_> = &|it| it.founders(3).voters(3);
+        let strict: Release<'_> = &|it| lax(it).ticket(Class("user"));
+        let mut counters = Counters::found(world, lax).await;
+        let host = node(world, "user disk").await;
+        let spare = lax(counts(&host)).join();
+        spare.query(()).await.unwrap();
+        counters.roll(strict).await;
+        WAIT.until(|| counters.is_called_open()).await;
+        counters.fleet.nodes[1].shutdown().await;
+        world.sleep(Options::default().evict_after * 2).await;
+        assert!(counters.is_called_open());
+        host.shutdown().await;
+        counters.members[0].execute(1).await.unwrap();
+        WAIT.until(|| !counters.is_called_open()).await;
+    });
+}
+
+#[test]
+fn options_left_behind_are_reported() {
+    SIMULATION.run(async |world| {
+        let (nodes, _members) = voters(world, &["user member"], |it| {
+            guarded(it).withdraw_ticket("user")
+        })
+        .await;
+        assert!(is_called_open(&nodes[0]));
+        let outside = node(world, "user").await;
+        let client = guarded(&outside).also_accept_key("").connect();
+        client.query(()).await.unwrap();
+        assert!(is_called_open(&outside));
     });
 }
 
