@@ -214,6 +214,25 @@ fn volatile_side_that_began_empty_resumes_by_itself() {
 }
 
 #[test]
+#[ignore = "long"]
+fn empty_receiver_that_has_got_a_disk_waits() {
+    SIMULATION.run_and_compare(async |world| {
+        let a = Hosted::found(world, "a", 1, V1, durable).await;
+        let mut b = Hosted::found(world, "b", 3, V1, routed).await;
+        deliver(&a, [1]).await;
+        a.crash().await;
+        b.begin_empty(V1).await;
+        b.configure = Box::new(durable);
+        b.replace(&b.hosts[0], V1).await;
+        a.start(V1).await;
+        a.pay([2]).await;
+        a.until_flow(OutboxFlow::Waiting).await;
+        assert_eq!(resume(&a).await, 2);
+        b.until_received([2]).await;
+    });
+}
+
+#[test]
 fn volatile_side_that_was_restored_waits() {
     SIMULATION.run_and_compare(async |world| {
         let a = Hosted::found(world, "a", 1, V1, routed).await;

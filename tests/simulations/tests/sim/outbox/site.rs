@@ -89,7 +89,7 @@ pub(crate) struct Hosted<H> {
     pub(crate) world: World,
     pub(crate) hosts: Vec<Host>,
     group: &'static str,
-    configure: Box<dyn Fn(Builder) -> Builder>,
+    pub(crate) configure: Box<dyn Fn(Builder) -> Builder>,
     nodes: RefCell<BTreeMap<String, Node<H>>>,
 }
 

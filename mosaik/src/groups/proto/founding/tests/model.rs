@@ -709,8 +709,7 @@ impl Model for Plan {
             Property::<Self>::sometimes("a charter", |_, state| !state.established.is_empty()),
         ];
         if self.live {
-            let live = |plan: &Self, state: &State| fair::establishes(plan, state);
-            properties.push(Property::<Self>::always("never stuck", live));
+            properties.push(Property::<Self>::always("never stuck", fair::establishes));
         }
         properties
     }

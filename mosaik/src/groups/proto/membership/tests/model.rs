@@ -164,7 +164,7 @@ impl Group {
         if self.edit.is_none() {
             return self.options.clone();
         }
-        let declare = |member| Arc::new(declaration(self.declared(state, member)));
+        let declare = |member: &MemberId| Arc::new(declaration(self.declared(state, member)));
         let voters = state.membership.configs().flatten();
         let declarations = Declarations {
             own: declare(leader),
@@ -591,7 +591,8 @@ fn respects_declarations(group: &Group, state: &State) -> bool {
     let dismisses = remove.iter().any(|it| state.nodes[it].reachable());
     voters.iter().all(|voter| {
         let wanted = group.declared(state, voter);
-        let is_overdue = |it| secs(SILENCE[state.nodes[it].silence]) >= wanted.evict_after;
+        let is_overdue =
+            |it: &MemberId| secs(SILENCE[state.nodes[it].silence]) >= wanted.evict_after;
         size <= wanted.target().max(voters.len() | 1)
             && (!dismisses || size >= wanted.target())
             && evicted.iter().all(is_overdue)
