@@ -324,7 +324,7 @@ fn held_key_switches_for_newer_import() {
         engines.deploy(&hosts[0], TITLED).await;
         engines.open(1).await;
         engines.order("market/1", Upgrade::Now).await;
-        let saved = export(&engines.desk, "market/1").await;
+        let saved = export(&engines.desk, "market/1").await.unwrap();
         engines.markets.delete(1).await.unwrap();
         engines
             .markets
@@ -333,7 +333,7 @@ fn held_key_switches_for_newer_import() {
             .await
             .unwrap();
         engines.order("market/1", Upgrade::Now).await;
-        import(&engines.desk, &saved).await;
+        import(&engines.desk, &saved, false).await.unwrap();
         engines.check_serves(1).await;
     });
 }
