@@ -1,14 +1,19 @@
 //! The deletion of groups, durable topics and keyed groups that the program has dropped.
 
 use std::{
+    path::PathBuf,
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
 use mosaik::{
     Ctx, Group, Network, PeerId,
+    collections::Map,
     insight::{DeleteError, Deletion},
-    outbox::{Inbox, Outbox},
+    outbox::{self, Inbox, Outbox},
+    sim::Damage,
+    streams::Job,
+    topics::{self, ReadError},
 };
 use mosaik_tests::{Fleet, Simulation, Wait, build_on, machines::Counter, until};
 
@@ -60,6 +65,11 @@ impl Receiver {
     #[command(inbox)]
     fn take(&mut self, amount: u64) {
         self.sum += amount;
+    }
+
+    #[query]
+    fn sum(&self) -> u64 {
+        self.sum
     }
 }
 
@@ -131,6 +141,38 @@ async fn delete(fleet: &Fleet, name: &str, without: &[PeerId]) -> Result<Deletio
 fn has_file(fleet: &Fleet, part: &str) -> bool {
     let mut files = fleet.hosts.iter().flat_map(|host| host.disk().files());
     files.any(|file| file.to_string_lossy().contains(part))
+}
+
+fn segments(fleet: &Fleet) -> Vec<PathBuf> {
+    let mut files = fleet.hosts[0].disk().files();
+    files.retain(|file| file.starts_with("/data/topics"));
+    files
+}
+
+/// Stores the topic on the first node, and adds several segments.
+async fn fill(fleet: &Fleet) {
+    let node = &fleet.nodes[0];
+    Note::topic_builder(node).retain_bytes(1 << 20).join();
+    let producer = Note::producer(node);
+    let wanted = segments(fleet).len() + 4;
+    while segments(fleet).len() < wanted {
+        let text = "x".repeat(10_000);
+        producer.send(Note { text }).await.unwrap();
+    }
+}
+
+/// Kills the nodes, deletes the topic, and returns the paths that stay.
+async fn delete_notes(fleet: &mut Fleet) -> Vec<PathBuf> {
+    drop_all(fleet, 1).await;
+    let deletion = delete(fleet, "dropped notes", &[]).await.unwrap();
+    deletion.kept.into_iter().map(|(_, path)| path).collect()
+}
+
+async fn until_sum(node: &Network, sum: u64) {
+    let receiver = Receiver::join(node);
+    Wait::DEFAULT
+        .until_async(async || receiver.sum().await.unwrap() == sum)
+        .await;
 }
 
 #[test]
@@ -212,6 +254,12 @@ fn queued_message_prevents_the_deletion() {
         sender.give().await.unwrap();
         let queued = DeleteError::Messages("sender to dropped".into());
         assert_eq!(delete(fleet, NAME, &[]).await, Err(queued));
+
+        drop_all(fleet, 1).await;
+        let deletion = delete(fleet, NAME, &[]).await.unwrap();
+        assert_eq!(deletion.stopped_senders, ["sender to dropped"]);
+        Sender::join(&fleet.nodes[0]);
+        until_sum(&fleet.nodes[0], 1).await;
     });
 }
 
@@ -219,18 +267,10 @@ fn queued_message_prevents_the_deletion() {
 #[ignore = "long"]
 fn deleted_topic_leaves_no_file_and_starts_empty() {
     with_fleet(1, async |fleet| {
-        Note::topic_builder(&fleet.nodes[0])
-            .retain_bytes(16 << 20)
-            .join();
-        let producer = Note::producer(&fleet.nodes[0]);
-        while !has_file(fleet, "/topics/") {
-            producer
-                .send(Note {
-                    text: "x".repeat(200_000),
-                })
-                .await
-                .unwrap();
-        }
+        fill(fleet).await;
+        // The stop takes a snapshot.
+        fleet.nodes[0].shutdown().await;
+        assert!(has_file(fleet, ".snapshot"));
         drop_all(fleet, 1).await;
         assert_eq!(delete(fleet, "dropped notes", &[]).await.unwrap().kept, []);
         assert!(!has_file(fleet, "/topics/") && !has_file(fleet, "/snapshots/"));
@@ -324,5 +364,218 @@ fn contradicted_log_is_kept() {
                 .files()
                 .contains(&kept[0].1.join("groups.redb"))
         );
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn topic_log_is_kept_only_with_dead_letters() {
+    for (has_snapshot, is_discarded) in [(false, false), (true, false), (false, true)] {
+        with_fleet(1, async |fleet| {
+            fill(fleet).await;
+            let node = &fleet.nodes[0];
+            let mut worker = Note::consumer_builder(node).share("all").build();
+            Job::control(&worker.recv().await.unwrap()).never_retry("too hard");
+            let operator = topics::operator::Operator::new(node.groups());
+            let letters = async || {
+                operator
+                    .letters("dropped notes", "all", 0, 1)
+                    .await
+                    .unwrap()
+            };
+            Wait::DEFAULT
+                .until_async(async || !letters().await.is_empty())
+                .await;
+            if is_discarded {
+                operator
+                    .discard("dropped notes", "all", None)
+                    .await
+                    .unwrap();
+            }
+            if has_snapshot {
+                node.shutdown().await;
+            }
+            assert_eq!(has_file(fleet, ".snapshot"), has_snapshot);
+            assert_eq!(delete_notes(fleet).await.is_empty(), is_discarded);
+            assert_eq!(has_file(fleet, "/kept/"), !is_discarded);
+            assert!(segments(fleet).is_empty());
+        });
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn pinned_damaged_and_foreign_segments_stay() {
+    with_fleet(1, async |fleet| {
+        fill(fleet).await;
+        // The backup waits for this segment, and holds its pin meanwhile.
+        fleet.hosts[0]
+            .disk()
+            .damage(&segments(fleet)[0], Damage::Cut);
+        let dir = tempfile::tempdir().unwrap();
+        let copy = dir.path().join("copy");
+        let ticket = fleet.nodes[0].local().ticket();
+        let options =
+            format!("--network fleet --offline --operator-secret sesame --bootstrap {ticket}");
+        let mut args = vec!["backup", copy.to_str().unwrap()];
+        args.extend(options.split(' '));
+        let host = fleet.world.host("operator");
+        tokio::select! {
+            biased;
+            ended = mosaik::cli::simulate(&host, &args) => panic!("{ended:?}"),
+            () = until(|| has_file(fleet, ".damaged")) => host.kill().await,
+        }
+        let pinned = segments(fleet);
+        assert!(delete_notes(fleet).await.starts_with(&pinned));
+        assert_eq!(segments(fleet), pinned);
+        assert!(has_file(fleet, "/kept/"));
+
+        // Those files are foreign to the next topic of this name.
+        fill(fleet).await;
+        let own = segments(fleet)
+            .into_iter()
+            .find(|file| !pinned.contains(file))
+            .unwrap();
+        // A segment in the tail would just be written again.
+        fill(fleet).await;
+        fleet.hosts[0].disk().damage(&own, Damage::Cut);
+        let operator = topics::operator::Operator::new(fleet.nodes[0].groups());
+        operator.verify("dropped notes").await.unwrap();
+        // The next file makes the new name durable.
+        fill(fleet).await;
+        let mut spared = [pinned, vec![own.with_added_extension("damaged")]].concat();
+        spared.sort();
+        let mut kept = delete_notes(fleet).await;
+        kept.retain(|path| path.starts_with("/data/topics"));
+        assert_eq!(kept, spared);
+        assert_eq!(segments(fleet), spared);
+    });
+}
+
+#[test]
+fn deleted_store_starts_empty_with_other_types() {
+    with_fleet(1, async |fleet| {
+        let old = Map::<u64, u64>::builder(&fleet.nodes[0], "prices").writer();
+        old.insert(1, 2).await.unwrap();
+        drop_all(fleet, 1).await;
+        delete(fleet, "prices", &[]).await.unwrap();
+        let new = Map::<u64, bool>::builder(&fleet.nodes[0], "prices").writer();
+        new.insert(2, true).await.unwrap();
+        assert_eq!([new.get(&1), new.get(&2)], [None, Some(true)]);
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn marker_spares_a_log_that_has_grown() {
+    const MARKER: &str = "/data/groups/groups.deleting";
+    with_fleet(1, async |fleet| {
+        count(fleet, "old").await;
+        let disk = fleet.hosts[0].disk();
+        for changes in 0.. {
+            drop_all(fleet, 1).await;
+            fleet.nodes[0].plan_deletion("old", &[]).await.unwrap();
+            disk.cut_power_after(changes);
+            delete(fleet, "old", &[]).await.unwrap_err();
+            fleet.hosts[0].crash().await;
+            if disk.read(MARKER).is_some() {
+                break;
+            }
+        }
+        // Like an earlier version, a node cannot act on a damaged marker.
+        let image = disk.image();
+        disk.damage(MARKER, Damage::FlipBit);
+        drop_all(fleet, 1).await;
+        assert_eq!(count(fleet, "old").await, 2);
+        assert!(disk.restore_file(&image, MARKER));
+        drop_all(fleet, 1).await;
+        assert_eq!(disk.read(MARKER), None);
+        assert_eq!(count(fleet, "old").await, 3);
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn learner_must_answer_and_absent_observer_follows_the_new_group() {
+    let start = |fleet: &Fleet, at: usize| {
+        let builder = fleet.nodes[at].groups().builder::<Counter>("old").voters(1);
+        if at < 2 {
+            builder.join()
+        } else {
+            builder.observe()
+        }
+    };
+    with_fleet(3, async |fleet| {
+        for at in 0..3 {
+            start(fleet, at).execute(100).await.unwrap();
+        }
+        drop_all(fleet, 1).await;
+        let absent = vec![(fleet.hosts[1].peer(), "it does not run".into())];
+        assert_eq!(
+            delete(fleet, "old", &[]).await,
+            Err(DeleteError::Unanswered(absent))
+        );
+        drop_all(fleet, 2).await;
+        delete(fleet, "old", &[]).await.unwrap();
+        assert_eq!(start(fleet, 0).execute(1).await.unwrap(), 1);
+        fleet.nodes.push(fleet.restart(2).await);
+        let observer = start(fleet, 2);
+        observer.when().online().await;
+        assert_eq!(observer.execute(0).await.unwrap(), 1);
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn running_users_do_not_mistake_a_reused_name() {
+    const SENDER: &str = "sender to dropped";
+    with_fleet(2, async |fleet| {
+        let user = fleet.nodes[1].clone();
+        fill(fleet).await;
+        let mut consumer = Note::consumer_builder(&user).name("audit").build();
+        Note::producer(&user)
+            .send(Note {
+                text: "last".into(),
+            })
+            .await
+            .unwrap();
+        let position = loop {
+            let (note, position) = consumer.recv().await.unwrap();
+            if note.text == "last" {
+                break position;
+            }
+        };
+        join(&fleet.nodes[0], "old", 1);
+        let client = user.groups().connect::<Counter>("old");
+        client.execute(100).await.unwrap();
+        let sender = Sender::join(&user);
+        sender.give().await.unwrap();
+        until_sum(&fleet.nodes[0], 1).await;
+        let operator = outbox::operator::Operator::new(user.groups());
+        until(|| {
+            user.status()
+                .groups
+                .iter()
+                .flat_map(|group| &group.outboxes)
+                .any(|link| link.sent == 1 && link.backlog == 0)
+        })
+        .await;
+
+        fleet.nodes[0] = fleet.restart(0).await;
+        until(|| !fleet.nodes[0].discovery().catalog().is_empty()).await;
+        for name in ["old", "dropped notes", "dropped receiver"] {
+            delete(fleet, name, &[]).await.unwrap();
+        }
+        join(&fleet.nodes[0], "old", 1);
+        Receiver::join(&fleet.nodes[0]);
+        fill(fleet).await;
+
+        assert_eq!(consumer.recv().await.err(), Some(ReadError::Replaced));
+        consumer.commit(position).await.unwrap_err();
+        assert_eq!(client.execute(1).await.unwrap(), 1);
+        sender.give().await.unwrap();
+        until(|| user.health().to_string().contains("has gone back")).await;
+        operator.resume(SENDER, "amounts", 2).await.unwrap();
+        until_sum(&fleet.nodes[0], 1).await;
     });
 }
