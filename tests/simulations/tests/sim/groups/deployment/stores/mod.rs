@@ -4,7 +4,6 @@ mod releases;
 
 use std::{
     cell::Cell,
-    fs,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -293,7 +292,8 @@ fn key_type_changes_under_load_without_failed_call() {
 #[ignore = "long"]
 fn only_empty_collection_is_retired_by_switch_or_restore() {
     let backups = tempfile::tempdir().unwrap();
-    let [first, moved] = ["first", "moved"].map(|name| folder(backups.path(), name));
+    let [first, moved, export] =
+        ["first", "moved", "export"].map(|name| folder(backups.path(), name));
     with_hosts(async |deployment| {
         let not_empty = "the collection `by_number` is not empty";
         let clear = ["call", "--write", "desk", "by_number.write", "\"Clear\""];
@@ -301,6 +301,10 @@ fn only_empty_collection_is_retired_by_switch_or_restore() {
         deployment.operate(&clear).await.unwrap();
         deployment.place(0).await;
         deployment.operate(&["backup", &first]).await.unwrap();
+        deployment
+            .operate(&["group", "export", "desk", &export])
+            .await
+            .unwrap();
 
         deployment.start_without_data(0, alone!(Retired)).await;
         check_words(
@@ -319,7 +323,10 @@ fn only_empty_collection_is_retired_by_switch_or_restore() {
         moving.await;
         deployment.start(0, alone!(Retired)).await;
         deployment.operate(&["backup", &moved]).await.unwrap();
-        let pending = deployment.operate(&["restore", &first]).await.unwrap_err();
+        let pending = deployment
+            .operate(&["group", "import", "desk", &export])
+            .await
+            .unwrap_err();
         check_words(&pending, "group upgrade desk");
         assert_eq!(deployment.schema(0).await.number, 0);
         assert_eq!(deployment.upgrade(0, Upgrade::Now).await, Ok(1));
@@ -330,7 +337,7 @@ fn only_empty_collection_is_retired_by_switch_or_restore() {
 
         deployment.start_without_data(0, alone!(Typeless)).await;
         let unfit = deployment.operate(&["restore", &moved]).await.unwrap_err();
-        check_words(&unfit, "keeps its types until the switch");
+        check_words(&unfit, "cannot take the backup");
         deployment.start_without_data(0, alone!(Retired)).await;
         deployment.operate(&["restore", &moved]).await.unwrap();
         assert_eq!(deployment.memos(0).await, 0);
@@ -371,24 +378,26 @@ fn early_retirement_stops_first_node_and_late_item_fails_switch() {
 }
 
 #[test]
-fn backup_without_types_is_restored_after_gain() {
+fn export_is_imported_after_gain() {
     let releases: [[Program; 2]; 2] = [
         [alone!(First), alone!(Gained)],
         [alone!(Stated), EVERY_KIND],
     ];
     for [old, new] in releases {
         let parent = tempfile::tempdir().unwrap();
-        let backup = folder(parent.path(), "backup");
+        let file = folder(parent.path(), "desk.export");
         with_hosts(async |deployment| {
             deployment.start(0, old).await;
             deployment.place(0).await;
-            deployment.operate(&["backup", &backup]).await.unwrap();
-            let path = Path::new(&backup).join("manifest.json");
-            let manifest = fs::read_to_string(&path).unwrap();
-            check_words(&manifest, "\"types\"");
-            fs::write(path, manifest.replace("\"types\"", "\"unknown\"")).unwrap();
+            deployment
+                .operate(&["group", "export", "desk", &file])
+                .await
+                .unwrap();
             deployment.start_without_data(0, new).await;
-            deployment.operate(&["restore", &backup]).await.unwrap();
+            deployment
+                .operate(&["group", "import", "desk", &file])
+                .await
+                .unwrap();
             deployment.place(0).await;
             assert_eq!(deployment.memos(0).await, 0);
         });
