@@ -287,9 +287,9 @@ impl MembershipChanges {
             };
             let writer = session.is_none_or(|session| session.writer);
             let durable = session.map_or(host.resolved().durable, |session| session.durable);
-            // With a vote, such a writer would lift the class for the whole group.
+            // With a vote, such a writer would lift the class for the whole group. As `Outdated`, it would lose its state.
             let program = match host.member().class_omitted_by(member) {
-                Some(_) => Program::Outdated,
+                Some(_) => Program::NoResponse,
                 None => programs.get(member).copied().unwrap_or(Program::NoResponse),
             };
             let known = Facts {
