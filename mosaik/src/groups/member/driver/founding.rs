@@ -31,7 +31,7 @@ pub(super) struct Founding {
     timers_set: u64,
     /// The peers whose answers founding waits for.
     awaited: Vec<Awaited>,
-    /// A writer that holds a charter, and the key or ticket that keeps this member from joining it.
+    /// A writer that holds a charter, and the option that keeps this member from joining it.
     holder: Option<(PeerId, Refusal)>,
 }
 
@@ -128,7 +128,7 @@ impl Founding {
     }
 }
 
-/// Finds a holder of a charter that this member cannot join for a key or a ticket. A founding beside it would serve an empty state.
+/// Finds a holder of a charter that this member cannot join with its options. A founding beside it would serve an empty state.
 fn closed_holder(
     host: &Host,
     catalog: &Catalog,
@@ -146,12 +146,17 @@ fn closed_holder(
     })
 }
 
-/// The reason, if it concerns a key or a ticket. Between members, `BadOptions` stands for an omitted ticket class.
+/// The reason, if it concerns an option. Between members, `BadOptions` stands for an omitted ticket class.
+/// A version before 0.1.4 refuses each edited option.
 fn denied_access(refusal: &PeerRefusal) -> Option<&Refusal> {
     let (PeerRefusal::Sent(why) | PeerRefusal::Received(why)) = refusal;
     matches!(
         why,
-        Refusal::Key | Refusal::Ticket { .. } | Refusal::BadOptions(_)
+        Refusal::Key
+            | Refusal::Ticket { .. }
+            | Refusal::BadOptions(_)
+            | Refusal::Options
+            | Refusal::Timing
     )
     .then_some(why)
 }
