@@ -35,8 +35,8 @@ pub(crate) struct BaseSchema {
     misfits: VecMap<PeerId, String>,
     /// The peers with another base that this program can read.
     readable: BTreeSet<PeerId>,
-    /// The peers that hold values in a revision which this program cannot run.
-    out_of_range: BTreeSet<PeerId>,
+    /// The peers that hold values in a revision or a collection which this program cannot run.
+    closed: BTreeSet<PeerId>,
 }
 
 /// A request to stop the replica, to call [`BaseSchema::adopt`], and to start the replica again.
@@ -53,7 +53,7 @@ impl BaseSchema {
             strangers: Survey::default(),
             misfits: VecMap::new(),
             readable: BTreeSet::new(),
-            out_of_range: BTreeSet::new(),
+            closed: BTreeSet::new(),
         }
     }
 
@@ -74,8 +74,7 @@ impl BaseSchema {
         let strangers = host.member().strangers();
         self.misfits.retain(|peer, _| strangers.contains_key(peer));
         self.readable.retain(|peer| strangers.contains_key(peer));
-        self.out_of_range
-            .retain(|peer| strangers.contains_key(peer));
+        self.closed.retain(|peer| strangers.contains_key(peer));
         for peer in strangers.keys() {
             // The first release sends no schema, so its digests must do. A later version ends the stream
             // in the same way if its answer times out.
@@ -170,8 +169,10 @@ impl BaseSchema {
             }
             let (peer_has_values, _) = status.rank;
             let revisions = schemas.current().revisions;
-            if peer_has_values && !revisions.contains(joined.written.revision()) {
-                self.out_of_range.insert(peer);
+            let lacks_revision = !revisions.contains(joined.written.revision());
+            let lacks_slot = current.is_store() && current.check_slots(&joined.written).is_err();
+            if peer_has_values && (lacks_revision || lacks_slot) {
+                self.closed.insert(peer);
             }
             // A newer peer without a replica is about to take this member's base.
             let outranks = host.member().schema_status(false).rank > status.rank;
@@ -225,10 +226,10 @@ impl BaseSchema {
         host.member().strangers().contains_key(peer) && self.strangers.answer(peer).is_none()
     }
 
-    /// Whether the group exists in a revision that this program cannot run. Founding would then begin a second
+    /// Whether the group exists with a revision or a collection that this program lacks. Founding would then begin a second
     /// history. The member does not stop, because the peer may yet reach a switch.
     pub(crate) fn forbids_founding(&self) -> bool {
-        !self.out_of_range.is_empty()
+        !self.closed.is_empty()
     }
 
     /// Whether a member of an established charter has another base, which this program could take without its log.
