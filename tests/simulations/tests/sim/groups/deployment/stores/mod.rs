@@ -423,3 +423,16 @@ fn lone_collection_with_stated_schema_gains_every_kind() {
         }
     });
 }
+
+#[test]
+fn newcomer_without_a_collection_founds_no_empty_store() {
+    with_hosts(async |deployment| {
+        deployment.start(0, alone!(First)).await;
+        deployment.place(0).await;
+        deployment.start(1, opening!(Removed, false)).await;
+        let read = deployment.on(1, |(_, desk)| desk.orders()).await;
+        assert!(read.is_err());
+        let explanation = deployment.node(1).0.explain().to_string();
+        check_words(&explanation, "`#[collection(retired)]`");
+    });
+}
