@@ -5,14 +5,14 @@ use std::time::Duration;
 use mosaik::{Network, insight::Code};
 use mosaik_tests::{Fleet, Simulation, Wait, within};
 
-#[mosaik::group(name = "stall", per = u32)]
+#[mosaik::group(name = "florist", per = u32)]
 #[derive(Default)]
-struct Stall {
+struct Florist {
     visits: u64,
 }
 
 #[mosaik::group]
-impl Stall {
+impl Florist {
     #[command]
     fn visit(&mut self) -> u64 {
         self.visits += 1;
@@ -20,13 +20,13 @@ impl Stall {
     }
 }
 
-#[mosaik::stream(name = "stall rents", retain = "1h", join = tag("stall rents"))]
+#[mosaik::stream(name = "florist rents", retain = "1h", join = tag("florist rents"))]
 struct Rent(u64);
 
 fn serve(node: &Network, founders: usize, evict_after: u64) {
     let time = Duration::from_secs(evict_after);
-    let stalls = Stall::group_builder(node).founders(founders);
-    drop(stalls.evict_after(time).host_keys());
+    let florists = Florist::group_builder(node).founders(founders);
+    drop(florists.evict_after(time).host_keys());
     let rents = Rent::topic_builder(node).founders(founders);
     drop(rents.evict_after(time).join());
 }
@@ -51,9 +51,9 @@ fn raised_founders_protect_topic_and_new_or_restored_keys() {
         });
         fleet.start_all().await;
         serve(&fleet.nodes[0], 1, 30);
-        let stalls = Stall::keyed(&fleet.nodes[2]);
-        stalls.create(1_u32).await.unwrap();
-        stalls.get(1_u32).visit().await.unwrap();
+        let florists = Florist::keyed(&fleet.nodes[2]);
+        florists.create(1_u32).await.unwrap();
+        florists.get(1_u32).visit().await.unwrap();
         let producer = Rent::topic_builder(&fleet.nodes[2]).producer();
         producer.send(Rent(7)).await.unwrap();
 
@@ -62,8 +62,8 @@ fn raised_founders_protect_topic_and_new_or_restored_keys() {
             serve(node, 3, evict_after);
         }
         until_problems(&fleet, &[Code::TooFewVoters]).await;
-        stalls.create(2_u32).await.unwrap();
-        stalls.get(2_u32).visit().await.unwrap();
+        florists.create(2_u32).await.unwrap();
+        florists.get(2_u32).visit().await.unwrap();
 
         // The remedy of that risk.
         let command = async |line: &str| {
@@ -77,13 +77,13 @@ fn raised_founders_protect_topic_and_new_or_restored_keys() {
         let dir = tempfile::tempdir().unwrap();
         let copy = dir.path().join("copy");
         command(&format!("backup {}", copy.display())).await;
-        command("keyed delete stall/1").await;
-        command(&format!("restore {} stall/1", copy.display())).await;
+        command("keyed delete florist/1").await;
+        command(&format!("restore {} florist/1", copy.display())).await;
         until_problems(&fleet, &[]).await;
 
         fleet.hosts[0].kill().await;
         for key in [1_u32, 2] {
-            assert_eq!(stalls.get(key).visit().await.unwrap(), 2);
+            assert_eq!(florists.get(key).visit().await.unwrap(), 2);
         }
         producer.send(Rent(8)).await.unwrap();
         let rents = Rent::topic_builder(&fleet.nodes[2]).consumer_builder();

@@ -273,12 +273,12 @@ fn key_type_changes_under_load_without_failed_call() {
             assert_eq!(deployment.upgrade(0, Upgrade::Now).await, Ok(number));
         };
         deployment.deploy(GAINED).await;
-        deployment.while_placing(1, switch(1)).await;
+        deployment.while_placing(1, Box::pin(switch(1))).await;
         let moving = deployment.on(0, async |(node, _)| move_all(gained(&node)).await);
         deployment.while_placing(1, moving).await;
         for (number, program) in [(2, RETIRED), (3, TYPELESS)] {
             deployment.deploy(program).await;
-            deployment.while_placing(1, switch(number)).await;
+            deployment.while_placing(1, Box::pin(switch(number))).await;
             deployment.start_without_data(2, program).await;
             deployment.until_all_vote(0).await;
             for at in 0..3 {
