@@ -46,6 +46,8 @@ use crate::{
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time that a member waits for a leader, per step.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
+/// Time that a member waits for a placer to record the schema of its groups.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for the member to validate the state.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(600);
 /// The slowest expected decoding, in bytes per second. The time limits of a large state grow by it.
@@ -659,7 +661,13 @@ impl ImportReplicator {
         if local_member.shared().program().keeps_files && !announced.brings_files {
             return Err(ImportRefused::Unreadable(KEEPS_FILES.into()));
         }
-        let selection = local_member.shared().program().schemas().get();
+        // A new placer switches at once, which would drop the import. Beside an older host, that switch never comes.
+        let schemas = local_member.shared().program().schemas();
+        let began = rt::now();
+        while schemas.get().needs_refresh() && began.elapsed() < REFRESH_TIMEOUT {
+            rt::sleep(RETRY).await;
+        }
+        let selection = schemas.get();
         let layout = selection.written.fingerprint();
         let older = match announced.check_layout(local_member.shared().name(), &selection.written) {
             Ok(()) => None,
