@@ -6,7 +6,7 @@ use super::survey::{Node, Survey};
 use crate::{
     compact::VecMap,
     id::PeerId,
-    status::{Group, Recent, Role, Server, Severity, Status, Voter},
+    status::{Code, Group, Recent, Role, Server, Severity, Status, Voter},
 };
 
 /// A voter that lacks more committed entries than this does not count. Under load, some entries are always in flight.
@@ -41,7 +41,8 @@ impl Survey {
             }
             let mut alike: VecMap<_, Vec<&str>> = VecMap::new();
             for (name, views) in &groups {
-                if let Some(why) = objection(views, node.peer) {
+                let why = objection(views, node.peer).or_else(|| rollback(views, node.peer));
+                if let Some(why) = why {
                     alike.entry((keyed.line(name), why)).or_default().push(name);
                 }
             }
@@ -151,6 +152,20 @@ fn objection(views: &[View<'_>], peer: PeerId) -> Option<&'static str> {
         );
     }
     (!keeps_quorum(views, led, peer)).then_some("needs this node for its quorum")
+}
+
+/// Objects if the peer's working replica would not start with the newer program.
+fn rollback(views: &[View<'_>], peer: PeerId) -> Option<&'static str> {
+    let is_online = view_of(views, peer).is_some_and(|(_, group)| group.is_online);
+    let has_retired_items = views.iter().any(|(status, group)| {
+        status.health.problems.iter().any(|it| {
+            it.code == Code::SwitchFailed
+                && it.severity == Severity::Fault
+                && it.subject.name == group.name
+        })
+    });
+    (is_online && has_retired_items)
+        .then_some("has items in a retired collection, so stop this node only to roll it back")
 }
 
 /// Whether a majority of the voters works without the peer. `led` is the leader's view.

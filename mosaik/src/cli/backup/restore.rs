@@ -85,6 +85,7 @@ pub(super) async fn run(args: Restore, interrupt: &Interrupt) -> anyhow::Result<
         let keys = Vec::from_iter(keys.map(|saved| saved.group.as_str()));
         let restorer = Restorer {
             deleted: RefCell::default(),
+            converted: RefCell::default(),
             network,
             operator,
             links: &manifest.links,
@@ -220,7 +221,14 @@ struct Restorer<'a> {
     export_access: Access,
     /// The keys that this run leaves deleted.
     deleted: RefCell<Vec<String>>,
+    /// The groups that must convert their states, and whether each is a store.
+    converted: RefCell<VecMap<String, bool>>,
 }
+
+/// Marks a failure that a repetition cannot mend.
+#[derive(Debug, thiserror::Error)]
+#[error("the backup does not fit the running program")]
+struct Unfit;
 
 /// The groups whose states `--replace` discards.
 #[derive(Default)]
@@ -267,7 +275,11 @@ impl Restorer<'_> {
                 }
             }
             let imported = Box::pin(self.import(ready, deliveries, &mut versions)).await;
-            imported.with_context(|| partial(versions.len()))?;
+            let is_unfit = imported.as_ref().is_err_and(anyhow::Error::is::<Unfit>);
+            imported.with_context(|| match versions.len() {
+                done if is_unfit => format!("only {done} of {all} groups are restored"),
+                done => partial(done),
+            })?;
             Box::pin(self.skip_deleted(&mut versions)).await?;
         }
         // The imports have replaced these holds, so a release would not find them.
@@ -284,9 +296,14 @@ impl Restorer<'_> {
         // A sender without a hold delivers from its import on, and any group may create keys from its import on.
         let rank = |at: usize| {
             let group = &self.groups[at].group;
+            // A conversion may fail, so it comes before other states are discarded. A store creates no keys.
+            let is_store = self.converted.borrow().get(group).copied();
+            let is_first = is_store == Some(true) && self.groups[at].as_key().is_none();
             (
                 self.links.unheld.contains(group),
+                !is_first,
                 self.groups[at].as_directory().is_none(),
+                is_store.is_none(),
             )
         };
         let mut ready = Vec::from_iter(ready);
@@ -480,6 +497,13 @@ impl Restorer<'_> {
             accepted(answer.await, groups.is_before_0_1_2(at))
         };
         let answer = self.access.round(self.network, group, &attempt).await?;
+        if replace && answer == Some(true) {
+            let types = saved.schema().map_err(Failure::Lasting)?;
+            let is_store = types.is_some_and(|it| it.is_store());
+            self.converted
+                .borrow_mut()
+                .insert(saved.group.clone(), is_store);
+        }
         Ok(answer.is_some())
     }
 
@@ -603,7 +627,7 @@ impl Restorer<'_> {
         match started.map_err(anyhow::Error::from).with_context(failed)? {
             Some((mut importing, header)) => {
                 let version = import::transfer(&mut importing, &header, !is_small_key(saved)).await;
-                Ok(Some(version.map_err(Failure::Lasting)?))
+                Ok(Some(version.map_err(failed_import)?))
             }
             None => Ok(None),
         }
@@ -612,6 +636,18 @@ impl Restorer<'_> {
     async fn load(&self, saved: &Saved) -> anyhow::Result<Export> {
         let (dir, saved) = (self.dir.to_owned(), saved.clone());
         rt::blocking(move || verify::load(&dir, &saved)).await
+    }
+}
+
+fn failed_import(error: anyhow::Error) -> anyhow::Error {
+    let is_unfit = matches!(
+        error.downcast_ref::<ImportError>(),
+        Some(ImportError::NoImport(ImportRefused::Unreadable(_)))
+    );
+    let error = anyhow::Error::from(Failure::Lasting(error));
+    match is_unfit {
+        true => error.context(Unfit),
+        false => error,
     }
 }
 

@@ -63,7 +63,7 @@ impl Upgrade {
                     SchemaStatus::fetch(session.conn.connection, local_member.group(), false).await;
                 status.map(|status| (peer, status)).map_err(|error| {
                     format!(
-                        "{} does not answer, or runs version 0.1.0: {error}",
+                        "{} has a stopped replica, does not answer, or runs version 0.1.0: {error}",
                         peer.short()
                     )
                 })

@@ -279,7 +279,10 @@ impl Translating {
             return Ok(());
         }
         let filled = self.filled_slots(encoded);
-        schema.check_retired(&filled.map_err(|error| error.to_string())?)
+        schema.check_retired(
+            &filled.map_err(|error| error.to_string())?,
+            encoded.is_some(),
+        )
     }
 
     /// Encodes the state in the group's schema. `reset` receives the early values that the result lacks.

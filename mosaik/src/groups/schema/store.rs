@@ -13,6 +13,7 @@ use crate::schema::{FullSchema, Schema, Transcoder};
 
 /// The name of the command that writes to several collections if its reads are still valid.
 pub(crate) const TRANSACTION: &str = "transaction";
+const NOT_EMPTY: &str = "is not empty, so it cannot be retired";
 
 /// The stored name of the collection with this write command. It is empty for a collection that stands alone.
 fn stored_name(command: &str) -> String {
@@ -64,17 +65,27 @@ impl GroupSchema {
         earlier
     }
 
-    /// Checks that no retired collection is among the slots that hold items.
-    pub(crate) fn check_retired(&self, filled: &[usize]) -> Result<(), String> {
+    /// Checks that no retired collection is among the slots that hold items, in a saved or a running state.
+    pub(crate) fn check_retired(&self, filled: &[usize], is_saved: bool) -> Result<(), String> {
+        let remedy = match is_saved {
+            true => "restore it with the release that wrote it, on empty data directories",
+            false => {
+                "run a release that lacks `#[collection(retired)]`, and empty the collection or keep it"
+            }
+        };
         let mut retired = self.retired_slots().into_iter();
         match retired.find(|slot| filled.contains(slot)) {
             Some(slot) => Err(format!(
-                "{} is not empty, so it cannot be retired; run a release that lacks \
-                 `#[collection(retired)]`, and empty the collection or keep it",
+                "{} {NOT_EMPTY}; {remedy}",
                 label(&self.collections[slot])
             )),
             None => Ok(()),
         }
+    }
+
+    /// Whether a failure comes from [`check_retired`](Self::check_retired).
+    pub(crate) fn is_failed_retirement(why: &str) -> bool {
+        why.contains(NOT_EMPTY)
     }
 
     /// Whether this program could take the bytes of `written` without giving one collection the items of

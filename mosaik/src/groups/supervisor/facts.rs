@@ -26,7 +26,7 @@ use crate::{
         leader::alarm::Looping,
         member::{local_member::LocalMember, replica::Replica},
         proto::{founding::charter::CharterId, upgrade::Wait},
-        schema::EarlySends,
+        schema::{EarlySends, GroupSchema},
     },
     id::{GroupId, MemberId},
     rt::lock,
@@ -196,6 +196,8 @@ pub(crate) struct ReplicaFacts {
     /// The number of times that the group has switched its schema.
     pub(crate) switches: u32,
     pub(crate) has_failed_switch: bool,
+    /// Whether the switch fails because a retired collection has items.
+    pub(crate) has_retired_items: bool,
     pub(crate) log_bytes: u64,
     pub(crate) snapshot_bytes: u64,
     /// The number of snapshots that this replica has found damaged.
@@ -209,11 +211,16 @@ impl ReplicaFacts {
     fn of(shared: &GroupInner, replica: &Replica) -> Self {
         let schemas = shared.program().schemas();
         let has_failed_switch = matches!(schemas.upgrade().wait, Some(Wait::Failed(_)));
+        let has_retired_items = matches!(
+            &schemas.upgrade().wait,
+            Some(Wait::Failed(why)) if GroupSchema::is_failed_retirement(why)
+        );
         Self {
             charter: replica.charter_id(),
             position: LogPosition::of(replica),
             switches: schemas.get().state.tag.number,
             has_failed_switch,
+            has_retired_items,
             log_bytes: replica.log().sizes(|it| it.bytes(it.first()..it.next())),
             snapshot_bytes: replica.store().bytes_on_disk(),
             damaged_snapshots: replica.store().damages(),

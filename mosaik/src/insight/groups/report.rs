@@ -306,11 +306,13 @@ impl Report {
         }
         self.problems.extend(facts.layers.problems.iter().cloned());
         self.incidents.extend(incidents(&subject, facts));
-        if facts
-            .replica
-            .as_ref()
-            .is_some_and(|it| it.has_failed_switch)
-        {
+        let replica = facts.replica.as_ref();
+        if replica.is_some_and(|it| it.has_retired_items) {
+            let cause = "a retired collection has items, so this replica stops at its next start";
+            let remedy = "roll back, and empty the collection or keep it";
+            self.problems
+                .push(subject.fault(Code::SwitchFailed, cause, remedy));
+        } else if replica.is_some_and(|it| it.has_failed_switch) {
             // The failure's own text can hold the application's data.
             let cause = "the switch to the new types has failed";
             self.problems

@@ -37,6 +37,7 @@ impl ImportRefused {
 
 impl Groups {
     /// Asks whether a group would accept the state with this BLAKE3 digest. Leaves the group's state as it is.
+    /// Returns whether the group must convert the state, which may still fail.
     pub(crate) async fn check_restore(
         &self,
         (header, digest): (ExportHeader, [u8; 32]),
@@ -45,7 +46,7 @@ impl Groups {
         key: Option<&str>,
         replace: bool,
         brings_files: bool,
-    ) -> Result<(), ImportError> {
+    ) -> Result<bool, ImportError> {
         let offer = ImportOffer {
             header,
             digest,
@@ -53,7 +54,8 @@ impl Groups {
             types: None,
             brings_files,
         };
-        self.offer_in(offer, types, at, key).await.map(drop)
+        let (_, converts) = self.offer_in(offer, types, at, key).await?;
+        Ok(converts)
     }
 
     /// Like [`import`](Self::import). Without `replace`, a repetition fails as already restored,
@@ -71,26 +73,26 @@ impl Groups {
             brings_files,
             ..ImportOffer::of(&export, self.restore_mode(at, replace))
         };
-        let route = self.offer_in(offer, types, at, key).await?;
+        let (route, _) = self.offer_in(offer, types, at, key).await?;
         Importing::start(at, route, export.state.into()).await
     }
 
-    /// Offers a state as it is. If the group has another layout, offers the state again with its schema.
+    /// Offers a state as it is. If the group has another layout, offers the state again with its schema, and returns `true`.
     async fn offer_in(
         &self,
         offer: ImportOffer,
         types: Option<Arc<GroupSchema>>,
         at: PeerId,
         key: Option<&str>,
-    ) -> Result<ImportRoute, ImportError> {
+    ) -> Result<(ImportRoute, bool), ImportError> {
         match self.offer(offer.clone(), at, key).await {
             Err(ImportError::NoImport(ImportRefused::Layout)) if types.is_some() => {}
-            answer => return answer,
+            answer => return answer.map(|route| (route, false)),
         }
         match self.offer(ImportOffer { types, ..offer }, at, key).await {
             // A member before 0.1.3 ends the stream at a frame that it does not know.
             Err(ImportError::Unanswered(Unanswered::NoPart)) => Err(ImportRefused::Layout.into()),
-            answer => answer,
+            answer => answer.map(|route| (route, true)),
         }
     }
 

@@ -34,7 +34,10 @@ impl RetirementCheck {
 pub(super) fn check_empty(host: &Host) -> Result<(), String> {
     let now = host.schemas().get();
     match host.replica().filter(|_| now.awaits_retirement()) {
-        Some(replica) => now.running.schema.check_retired(&replica.filled_slots()?),
+        Some(replica) => now
+            .running
+            .schema
+            .check_retired(&replica.filled_slots()?, false),
         None => Ok(()),
     }
 }

@@ -307,10 +307,10 @@ fn only_empty_collection_is_retired_by_switch_or_restore() {
             .unwrap();
 
         deployment.start_without_data(0, alone!(Retired)).await;
-        check_words(
-            &deployment.operate(&["restore", &first]).await.unwrap_err(),
-            not_empty,
-        );
+        let refusal = deployment.operate(&["restore", &first]).await.unwrap_err();
+        for words in [not_empty, "does not fit", "on empty data directories"] {
+            check_words(&refusal, words);
+        }
         deployment.start_without_data(0, alone!(Gained)).await;
         deployment.operate(&["restore", &first]).await.unwrap();
 
@@ -372,6 +372,8 @@ fn early_retirement_stops_first_node_and_late_item_fails_switch() {
             deployment
                 .until_async("the failure of the switch", is_reported)
                 .await;
+            let health = deployment.on(0, async |(node, _)| node.health().to_string());
+            check_words(&health.await, "stops at its next start");
             deployment.place(0).await;
         });
     }
