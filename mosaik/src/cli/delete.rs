@@ -61,7 +61,14 @@ impl Command {
             print(lines(&plan.deletion))?;
             for peer in &plan.deletion.skipped {
                 note(format_args!(
-                    "warning: node {} is left out; if its disk has `{name}` and returns, that history can return too",
+                    "warning: node {} is left out; if its disk has `{name}` and returns, that history can return too; \
+                     so start that node without the declaration and delete again, before you reuse the name",
+                    peer.short()
+                ));
+            }
+            for peer in &plan.deletion.clients {
+                note(format_args!(
+                    "warning: node {} still has a client of `{name}`; backups wait for the group until its program drops that handle",
                     peer.short()
                 ));
             }

@@ -41,6 +41,18 @@ pub(crate) struct Inventory {
 }
 
 impl Inventory {
+    /// Whether the program has a handle for the group. A directory stands for its keys.
+    pub(super) fn has_handle(sources: &Sources, group: &str) -> bool {
+        let facts = AllGroups::of(&sources.groups, &sources.keys);
+        let held = facts.report().groups;
+        let names = KeyedNames::of(&facts.keyed(&held, &mut Vec::new()));
+        held.values().any(|it| it.name == group)
+            || names
+                .families
+                .iter()
+                .any(|it| keyed::directory_name(it) == group)
+    }
+
     pub(super) async fn take(sources: &Sources, sightings: &Mutex<Sightings>) -> Self {
         let groups = &sources.groups;
         let stored = groups.peer_table().own_writers().stored().await;

@@ -82,8 +82,10 @@ pub enum ReadError {
         /// The difference between the types.
         why: String,
     },
-    /// A later consumer holds the name, an operator has changed or removed the name, or the topic was restored.
-    #[error("this handle has lost its name to a later consumer, an operator or a restore")]
+    /// A later consumer holds the name, an operator has changed or removed the name, or the topic was restored or deleted.
+    #[error(
+        "this handle has lost its name to a later consumer, an operator or a restore, or the topic was deleted"
+    )]
     Replaced,
     /// The options or the type do not fit the topic.
     #[error("the consumer was refused: {0}")]

@@ -367,7 +367,7 @@ impl<'a> Search<'a> {
         let lines = lines.collect::<Vec<_>>().join("\n");
         (!lines.is_empty()).then(|| {
             format!(
-                "no member of these groups runs; start the members, or pass `--skip GROUP`; `mosaik delete NAME` erases a group that no program declares any more\n{lines}"
+                "no member of these groups runs; start the members, or pass `--skip GROUP`; `mosaik delete NAME` erases a group that no program declares any more, but a program must drop its own handles\n{lines}"
             )
         })
     }

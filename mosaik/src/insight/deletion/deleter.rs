@@ -21,7 +21,7 @@ use crate::{
         layer::{Appraisal, Eraser, Erasure, Responder, StoredLog},
     },
     id::{TOPIC_PREFIX, keyed, topic_folder},
-    insight::node::Insight,
+    insight::{inventory::Inventory, node::Insight},
     rt::{self, fs, lock},
     wire::{self, EncodeError},
 };
@@ -128,8 +128,10 @@ impl Deleter {
         let groups = self.groups();
         let senders = senders(groups, group).await;
         let has_seen = lock(&self.insight.sightings).has(group);
+        let has_client = Inventory::has_handle(&self.insight.sources, group);
         let mut holding = Holding {
             runs: groups.has_member(group),
+            has_client,
             has_secret: groups.has_operator_secret(),
             has_seen,
             senders,

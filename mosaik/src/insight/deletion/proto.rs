@@ -28,6 +28,8 @@ pub struct Deletion {
     pub skipped: Vec<PeerId>,
     /// The stored groups that may have messages for the name, but that no node runs. Such messages stay in their outboxes.
     pub stopped_senders: Vec<String>,
+    /// The nodes whose programs still have a client of the name. Backups wait for the group while such a handle exists.
+    pub clients: Vec<PeerId>,
 }
 
 /// Why a [deletion](crate::Network::delete) has failed. Only after [`Unfinished`](Self::Unfinished) has anything changed.
@@ -85,6 +87,7 @@ pub(super) type Answer = Result<Holding, String>;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Holding {
     pub(super) runs: bool,
+    pub(super) has_client: bool,
     pub(super) has_secret: bool,
     /// Whether the node remembers a member, and so expects the group in backups.
     pub(super) has_seen: bool,
@@ -184,6 +187,7 @@ impl Poll {
             if holding.has_data() && !holding.has_secret {
                 return Err(DeleteError::NoSecret(*peer));
             }
+            deletion.clients.extend(holding.has_client.then_some(*peer));
             deletion.nodes.extend(holding.has_data().then_some(*peer));
             deletion
                 .kept

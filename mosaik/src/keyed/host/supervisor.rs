@@ -169,10 +169,11 @@ async fn oversee(host: &Host, mut damaged: Vec<std::path::PathBuf>) {
         if host.directory.is_leader() && host.directory.is_online() {
             if host.directory.look(Directory::check_whole).is_err() {
                 let adopt = suggest("keyed adopt {}", &[&host.access.family]);
+                let delete = suggest("keyed delete --force GROUP/KEY", &[]);
                 problems.push(host.fault(
                     Code::KeysForeign,
                     "a host has keys of another directory".into(),
-                    &format!("start all hosts, and run {adopt}"),
+                    &format!("start all hosts, and run {adopt}; if those keys were deleted on purpose, then drop each with {delete}"),
                 ));
             }
             silent = select(host, |entry| Some(entry.phase));

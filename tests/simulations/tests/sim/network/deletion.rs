@@ -437,10 +437,16 @@ fn pinned_damaged_and_foreign_segments_stay() {
             .find(|file| !pinned.contains(file))
             .unwrap();
         // A segment in the tail would just be written again.
-        fill(fleet).await;
-        fleet.hosts[0].disk().damage(&own, Damage::Cut);
         let operator = topics::operator::Operator::new(fleet.nodes[0].groups());
-        operator.verify("dropped notes").await.unwrap();
+        let verify = async || {
+            let mut members = operator.verify("dropped notes").await.unwrap();
+            members.remove(0).answer.unwrap()
+        };
+        Wait::DEFAULT
+            .until_async(async || verify().await.sound > 0)
+            .await;
+        fleet.hosts[0].disk().damage(&own, Damage::Cut);
+        assert_eq!(verify().await.bad.len(), 1);
         // The next file makes the new name durable.
         fill(fleet).await;
         let mut spared = [pinned, vec![own.with_added_extension("damaged")]].concat();
@@ -517,7 +523,10 @@ fn learner_must_answer_and_absent_observer_follows_the_new_group() {
         );
         drop_all(fleet, 2).await;
         delete(fleet, "old", &[]).await.unwrap();
-        assert_eq!(start(fleet, 0).execute(1).await.unwrap(), 1);
+        // A founder first waits for its absent bootstrap peer.
+        let founder = start(fleet, 0);
+        founder.when().online().await;
+        assert_eq!(founder.execute(1).await.unwrap(), 1);
         fleet.nodes.push(fleet.restart(2).await);
         let observer = start(fleet, 2);
         observer.when().online().await;
@@ -563,6 +572,8 @@ fn running_users_do_not_mistake_a_reused_name() {
 
         fleet.nodes[0] = fleet.restart(0).await;
         until(|| !fleet.nodes[0].discovery().catalog().is_empty()).await;
+        let plan = fleet.nodes[0].plan_deletion("old", &[]).await.unwrap();
+        assert_eq!(plan.clients, [fleet.hosts[1].peer()]);
         for name in ["old", "dropped notes", "dropped receiver"] {
             delete(fleet, name, &[]).await.unwrap();
         }
