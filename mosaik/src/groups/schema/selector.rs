@@ -112,6 +112,8 @@ pub(crate) struct UpgradeState {
     pub(crate) early: EarlyCounts,
     /// Whether the groups of this placer cannot follow its switch, so that only an order switches.
     pub(crate) is_held_by_placed: bool,
+    /// Whether a collection that the pending switch retires has items.
+    pub(crate) has_retired_items: bool,
 }
 
 impl Selector {

@@ -13,7 +13,6 @@ use crate::schema::{FullSchema, Schema, Transcoder};
 
 /// The name of the command that writes to several collections if its reads are still valid.
 pub(crate) const TRANSACTION: &str = "transaction";
-const NOT_EMPTY: &str = "is not empty, so it cannot be retired";
 
 /// The stored name of the collection with this write command. It is empty for a collection that stands alone.
 fn stored_name(command: &str) -> String {
@@ -76,16 +75,11 @@ impl GroupSchema {
         let mut retired = self.retired_slots().into_iter();
         match retired.find(|slot| filled.contains(slot)) {
             Some(slot) => Err(format!(
-                "{} {NOT_EMPTY}; {remedy}",
+                "{} is not empty, so it cannot be retired; {remedy}",
                 label(&self.collections[slot])
             )),
             None => Ok(()),
         }
-    }
-
-    /// Whether a failure comes from [`check_retired`](Self::check_retired).
-    pub(crate) fn is_failed_retirement(why: &str) -> bool {
-        why.contains(NOT_EMPTY)
     }
 
     /// Whether this program could take the bytes of `written` without giving one collection the items of

@@ -26,7 +26,7 @@ use crate::{
         leader::alarm::Looping,
         member::{local_member::LocalMember, replica::Replica},
         proto::{founding::charter::CharterId, upgrade::Wait},
-        schema::{EarlySends, GroupSchema},
+        schema::EarlySends,
     },
     id::{GroupId, MemberId},
     rt::lock,
@@ -211,10 +211,7 @@ impl ReplicaFacts {
     fn of(shared: &GroupInner, replica: &Replica) -> Self {
         let schemas = shared.program().schemas();
         let has_failed_switch = matches!(schemas.upgrade().wait, Some(Wait::Failed(_)));
-        let has_retired_items = matches!(
-            &schemas.upgrade().wait,
-            Some(Wait::Failed(why)) if GroupSchema::is_failed_retirement(why)
-        );
+        let has_retired_items = has_failed_switch && schemas.upgrade().has_retired_items;
         Self {
             charter: replica.charter_id(),
             position: LogPosition::of(replica),

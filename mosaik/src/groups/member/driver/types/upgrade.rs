@@ -134,12 +134,12 @@ impl Upgrading {
         };
         let elapsed = self.began.get_or_insert_with(rt::now).elapsed();
         let wait = self.countdown.update(elapsed, &participants, policy);
-        let filled = || {
-            host.is_online()
-                .then(|| retirement::check_empty(host))?
-                .err()
+        let filled = match host.is_online() {
+            true => retirement::check_empty(host).err(),
+            false => None,
         };
-        let failure = self.failure.clone().or_else(filled).filter(|_| !is_ordered);
+        schemas.upgrade().has_retired_items = filled.is_some();
+        let failure = self.failure.clone().or(filled).filter(|_| !is_ordered);
         let wait = failure.map_or(wait, Wait::Failed);
         if host.shared().is_led() {
             self.led.get_or_insert_with(rt::now);
