@@ -76,7 +76,8 @@ impl Founding {
         }
     }
 
-    pub(super) fn describe(&self, status: &mut GroupStatus) {
+    pub(super) fn describe(&self, host: &Host, status: &mut GroupStatus) {
+        status.namesake = namesake(host, &status.refusals);
         if let (Phase::Founding(text), Some((peer, why))) = (&mut status.phase, &self.holder) {
             *text = format!("the group exists on {}, but {why}", peer.short());
         }
@@ -140,9 +141,24 @@ fn closed_holder(
     }
     refused.iter().find_map(|(peer, refusal)| {
         let why = denied_access(refusal)?;
+        // Released programs found an open group beside a group with a key. Health reports that.
+        if *why == Refusal::Key && host.resolved().options.key.is_none() {
+            return None;
+        }
         let entry = catalog.get(peer)?;
         let charter = entry.group(host.group()).filter(|it| it.writer)?.charter?;
         (!host.has_forgotten(CharterId::from_bytes(charter))).then(|| (*peer, why.clone()))
+    })
+}
+
+/// Finds a writer that holds another charter under another key. Such a writer has no session, and so is no rival.
+fn namesake(host: &Host, refused: &[(PeerId, PeerRefusal)]) -> Option<PeerId> {
+    let own = host.running()?.charter().charter_id;
+    refused.iter().find_map(|(peer, refusal)| {
+        denied_access(refusal).filter(|why| **why == Refusal::Key)?;
+        let entry = host.peer_table().catalog().get(peer)?;
+        let charter = entry.group(host.group()).filter(|it| it.writer)?.charter?;
+        (charter != *own.as_bytes()).then_some(*peer)
     })
 }
 

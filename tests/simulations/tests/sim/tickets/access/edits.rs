@@ -212,6 +212,20 @@ fn refused_writer_founds_only_once_holder_is_gone() {
 
 #[test]
 #[ignore = "long"]
+fn open_group_beside_a_group_with_a_key_is_a_fault() {
+    SIMULATION.run(async |world| {
+        let (_holders, members) = voters(world, &["user"], |it| counts(it).key("old")).await;
+        members[0].execute(5).await.unwrap();
+        let open = node(world, "user member").await;
+        let member = counts(&open).join();
+        within(member.when().online()).await;
+        WAIT.until(|| open.health().to_string().contains("under another key"))
+            .await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
 fn voter_that_refuses_key_counts_as_missing() {
     SIMULATION.run(async |world| {
         let swapped: Release<'_> = &|it| it.key("new").also_accept_key("old");
