@@ -437,9 +437,12 @@ fn pinned_damaged_and_foreign_segments_stay() {
             .find(|file| !pinned.contains(file))
             .unwrap();
         // A segment in the tail would just be written again.
-        let operator = topics::operator::Operator::new(fleet.nodes[0].groups());
         let verify = async || {
-            let mut members = operator.verify("dropped notes").await.unwrap();
+            let operator = topics::operator::Operator::new(fleet.nodes[0].groups());
+            // Only a task of the host sees its disk.
+            let verified =
+                fleet.hosts[0].run(async move { operator.verify("dropped notes").await });
+            let mut members = verified.await.unwrap().unwrap();
             members.remove(0).answer.unwrap()
         };
         Wait::DEFAULT
