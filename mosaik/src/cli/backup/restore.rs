@@ -221,7 +221,7 @@ struct Restorer<'a> {
     export_access: Access,
     /// The keys that this run leaves deleted.
     deleted: RefCell<Vec<String>>,
-    /// The groups that must convert their states, and whether each is a store.
+    /// The groups that may have to convert their states, and whether each is a store.
     converted: RefCell<VecMap<String, bool>>,
 }
 
@@ -497,12 +497,15 @@ impl Restorer<'_> {
             accepted(answer.await, groups.is_before_0_1_2(at))
         };
         let answer = self.access.round(self.network, group, &attempt).await?;
-        if replace && answer == Some(true) {
+        if replace && let Some(converts) = answer {
             let types = saved.schema().map_err(Failure::Lasting)?;
             let is_store = types.is_some_and(|it| it.is_store());
-            self.converted
-                .borrow_mut()
-                .insert(saved.group.clone(), is_store);
+            // A member converts an earlier state of a store without asking for its types.
+            if converts || is_store {
+                self.converted
+                    .borrow_mut()
+                    .insert(saved.group.clone(), is_store);
+            }
         }
         Ok(answer.is_some())
     }
