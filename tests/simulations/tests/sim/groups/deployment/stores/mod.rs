@@ -14,7 +14,7 @@ use mosaik::{
     collections::{Map, Store},
     groups::Upgrade,
 };
-use mosaik_tests::{Observed as _, Simulation};
+use mosaik_tests::{Observed as _, Simulation, machines::Counter};
 
 use super::{Deployment, Program, check_words, with_deployment};
 use releases::*;
@@ -436,5 +436,38 @@ fn newcomer_without_a_collection_founds_no_empty_store() {
         assert!(read.is_err());
         let explanation = deployment.node(1).0.explain().to_string();
         check_words(&explanation, "`#[collection(retired)]`");
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn refused_store_stops_a_restore_before_other_groups_change() {
+    let backups = tempfile::tempdir().unwrap();
+    let backup = folder(backups.path(), "first");
+    with_hosts(async |deployment| {
+        // This group precedes the store by its name.
+        let add = |amount| {
+            deployment.on(0, async move |(node, _)| {
+                let builder = node.groups().builder::<Counter>("counter");
+                let counter = builder.founders(1).join();
+                // A founder first waits for its absent bootstrap peers.
+                mosaik_tests::within(counter.when().online()).await;
+                counter.execute(amount).await.unwrap()
+            })
+        };
+        deployment.start(0, alone!(Gained)).await;
+        let filled = deployment.on(0, async |(node, _)| {
+            let shop = lone(Gained::builder(&node)).writer();
+            shop.old.insert(1, 1).await
+        });
+        filled.await.unwrap();
+        add(1).await;
+        deployment.operate(&["backup", &backup]).await.unwrap();
+
+        deployment.start_without_data(0, alone!(Retired)).await;
+        add(5).await;
+        let restored = deployment.operate(&["restore", "--replace", &backup]).await;
+        check_words(&restored.unwrap_err(), "is not empty");
+        assert_eq!(add(1).await, 6);
     });
 }
