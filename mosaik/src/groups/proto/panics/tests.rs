@@ -286,7 +286,7 @@ fn record_that_arrives_during_its_entry_overrules() {
 }
 
 #[test]
-fn repeated_panic_of_contradicted_replay_is_passed_but_not_stored() {
+fn repeated_panic_after_contradiction_is_deferred() {
     let mut panics = panicked(9);
     panics.set_confirmed(9);
     panics.distrust_replay(PLACE.index + 1..9);

@@ -260,7 +260,7 @@ fn member_without_a_disk_waits_for_voters_with_disks() {
 
 #[test]
 #[ignore = "long"]
-fn learner_without_a_disk_does_not_continue_a_group_made_durable() {
+fn learner_without_disk_founds_no_descendant() {
     with_writers(11, 4, async |it: &mut Writers| {
         it.convert(3, |group| group).await;
         it.node = |node| node;

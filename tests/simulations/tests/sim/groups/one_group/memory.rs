@@ -306,7 +306,7 @@ fn spare_writer_with_unreadable_log_keeps_running_and_remembers() {
 
 #[test]
 #[ignore = "heavy"]
-fn spare_writer_keeps_a_damaged_log_before_it_joins_another_charter() {
+fn spare_writer_with_damaged_log_keeps_copy() {
     with_writers(4, 8, async |it: &mut Writers| {
         let ([spare, ..], members) = crowd(it).await;
         // After an orderly stop of the members, a new writer starts from their snapshot.

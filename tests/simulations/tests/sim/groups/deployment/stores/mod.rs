@@ -202,7 +202,7 @@ fn refused_start_leaves_data_to_earlier_release() {
 
 #[test]
 #[ignore = "long"]
-fn gained_collection_is_empty_and_refuses_writes_until_switch() {
+fn gained_collection_before_switch_refuses_writes() {
     const OLD_READER: Program = |node| Arc::new(Store::clone(&trio(First::builder(node)).reader()));
     const NEW_READER: Program =
         |node| Arc::new(Store::clone(&trio(Gained::builder(node)).reader()));
@@ -346,7 +346,7 @@ fn only_empty_collection_is_retired_by_switch_or_restore() {
 
 #[test]
 #[ignore = "long"]
-fn early_retirement_stops_first_node_and_late_item_fails_switch() {
+fn retirement_with_items_is_refused() {
     const READER: Program = |node| Arc::new(Store::clone(&trio(Retired::builder(node)).reader()));
     let not_empty = "the collection `by_number` is not empty";
     for is_durable in [true, false] {
@@ -441,7 +441,7 @@ fn newcomer_without_a_collection_founds_no_empty_store() {
 
 #[test]
 #[ignore = "long"]
-fn refused_store_stops_a_restore_before_other_groups_change() {
+fn restore_with_refused_store_changes_nothing() {
     let backups = tempfile::tempdir().unwrap();
     let backup = folder(backups.path(), "first");
     with_hosts(async |deployment| {
