@@ -351,7 +351,8 @@ fn service_name(service: &Service, options: &Options) -> TokenStream {
 /// The statements that add each `Method` to a client's builder, or to a listing.
 fn add_methods(service: &Service, builder: &Ident) -> TokenStream {
     let statements = service.calls.iter().enumerate().map(|(at, call)| {
-        let (method, cfgs) = (names(at).1, call.cfgs());
+        let method = names(at).1;
+        let cfgs = call.cfgs();
         let kind = local(if call.is_stream { "stream" } else { "call" });
         quote!(#(#cfgs)* let #builder = #builder.#kind(#method);)
     });

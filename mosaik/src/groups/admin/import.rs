@@ -229,7 +229,8 @@ impl ImportOffer {
     /// Returns the schema of a state with another layout, if the member can convert it to the schema that its group writes.
     fn convertible(&self, member: &LocalMember) -> Result<Arc<Selection>, ImportRefused> {
         let schemas = member.shared().program().schemas();
-        let (program, layout) = (schemas.current(), self.header.layout);
+        let program = schemas.current();
+        let layout = self.header.layout;
         let mut known = self.types.iter().chain([&program.schema]);
         let known = known.find(|it| it.fingerprint() == layout).cloned();
         let types = known

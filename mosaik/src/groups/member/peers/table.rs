@@ -503,7 +503,8 @@ impl PeerTable {
 
     fn announce_now(&self) {
         let local_members = self.local_members();
-        let (mut groups, mut on_disk) = (Vec::new(), Vec::new());
+        let mut groups = Vec::new();
+        let mut on_disk = Vec::new();
         for local_member in &local_members {
             let info = GroupInfo {
                 name: local_member.shared().name().into(),
