@@ -2,7 +2,7 @@
 
 use proc_macro2::{TokenStream, TokenTree};
 use syn::{
-    Token,
+    LitStr, Token,
     meta::{ParseNestedMeta, parser},
     parse::{ParseStream, Parser},
 };
@@ -33,6 +33,7 @@ pub(crate) fn parse(
     } = names;
     let mut errors = Vec::new();
     let mut seen: Vec<String> = Vec::new();
+    let args = without_bare_texts(args, names, &mut errors);
     let parsed = parser(|meta| {
         let name = meta.path.get_ident().map(ToString::to_string);
         let name = name.unwrap_or_default();
@@ -66,6 +67,39 @@ pub(crate) fn parse(
     .parse2(args);
     errors.extend(parsed.err());
     errors
+}
+
+/// Reports and removes each string that stands in place of an option, as in `#[stream("prices")]`.
+pub(crate) fn without_bare_texts(
+    args: TokenStream,
+    names: Names<'_>,
+    errors: &mut Vec<syn::Error>,
+) -> TokenStream {
+    let is_comma = |token: &TokenTree| matches!(token, TokenTree::Punct(it) if it.as_char() == ',');
+    let mut kept = TokenStream::new();
+    // A comma can also be inside a value, among generic arguments or a closure's parameters. No string stands there.
+    for part in Vec::from_iter(args).split_inclusive(is_comma) {
+        match syn::parse2::<LitStr>(part[0].clone().into()) {
+            Ok(text) => errors.push(syn::Error::new(text.span(), advice(&text, names))),
+            Err(_) => kept.extend(part.iter().cloned()),
+        }
+    }
+    kept
+}
+
+/// Names the option that a bare string is probably meant for.
+fn advice(text: &LitStr, names: Names<'_>) -> String {
+    let text = text.token();
+    let (misplaced, place) = names.elsewhere;
+    let meant = ["name", "every"]
+        .into_iter()
+        .find(|option| names.valid.contains(option));
+    let remedy = match meant {
+        Some(option) => format!("write `{option} = {text}`"),
+        None if misplaced.contains(&"name") => format!("write `name = {text}` in {place}"),
+        None => format!("the valid options are {}", list(names.valid)),
+    };
+    format!("this value lacks its option: {remedy}")
 }
 
 /// Returns the tokens after an option's `=`. If the `=` is missing, the error points at the option.

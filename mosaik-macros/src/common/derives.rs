@@ -125,7 +125,7 @@ pub(crate) fn complete(declared: &Declared, skip: Derives, runtime: &Runtime) ->
     }
     let mut declared = declared.clone();
     let (reports, own) = (
-        fields::check(&mut declared, runtime),
+        fields::check(&mut declared, scope.as_ref(), runtime),
         take_serde(&mut declared.item),
     );
     let (private, item) = (runtime.private(), &declared.item);

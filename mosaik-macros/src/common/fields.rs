@@ -5,9 +5,16 @@
 
 use proc_macro2::TokenStream;
 use quote::{ToTokens as _, quote};
-use syn::{Attribute, Field, GenericArgument, Item, PathArguments, Type};
+use syn::{
+    Attribute, Field, GenericArgument, Item, Path, PathArguments, Type,
+    visit::{self, Visit},
+};
 
-use super::{checks, item::Declared, source};
+use super::{
+    checks,
+    item::Declared,
+    source::{self, Scope},
+};
 use crate::path::Runtime;
 
 /// With one of these words in an attribute, serde may need less of a field, or cannot borrow it.
@@ -27,6 +34,19 @@ const CUSTOM: [&str; 15] = [
     "borrow",
     "flatten",
     "packed",
+];
+
+/// The types of `mosaik::collections` that stand for the collections of a store.
+const COLLECTIONS: [&str; 9] = [
+    "Map",
+    "SortedMap",
+    "Vec",
+    "Set",
+    "Cell",
+    "Once",
+    "PriorityQueue",
+    "Counter",
+    "Lock",
 ];
 
 /// Generates the checks that the fields are `Send` and `Sync`.
@@ -52,17 +72,55 @@ pub(super) fn shared(declared: &Declared, runtime: &Runtime) -> Option<TokenStre
 }
 
 /// Gives a checked type to each field that serde encodes by itself. Returns the item that reports failed checks.
-pub(super) fn check(declared: &mut Declared, runtime: &Runtime) -> TokenStream {
+pub(super) fn check(
+    declared: &mut Declared,
+    scope: Option<&Scope>,
+    runtime: &Runtime,
+) -> TokenStream {
     // `serialize_with` would spare a later error, but hide the type name by which a digest knows an unordered set.
     let mut types = Vec::new();
     for field in select(&mut declared.item, is_plain) {
-        if checks::is_concrete(&field.ty, &declared.generics) {
+        if !checks::is_concrete(&field.ty, &declared.generics) {
+            continue;
+        }
+        if names_collection(&field.ty, scope) {
+            let ty = checks::checked("plain", &field.ty, &declared.generics, &runtime.private());
+            // `restore` skips a type in parentheses. So `Default`, `Clone` and the uses of the field report nothing more.
+            field.ty = Type::Verbatim(quote!((#ty)));
+        } else {
             let ty = checks::encodable(&field.ty, &declared.generics, &runtime.private());
             types.push(ty.clone());
             field.ty = Type::Verbatim(ty);
         }
     }
     checks::first(&declared.item, &quote!((#(#types,)*)))
+}
+
+/// Whether the type seems to hold one of [`COLLECTIONS`]. The compiler still decides whether the type is valid.
+fn names_collection(ty: &Type, scope: Option<&Scope>) -> bool {
+    struct Paths(Vec<Vec<String>>);
+
+    impl Visit<'_> for Paths {
+        fn visit_path(&mut self, path: &Path) {
+            let names = path
+                .segments
+                .iter()
+                .map(|segment| segment.ident.to_string());
+            self.0.push(names.collect());
+            visit::visit_path(self, path);
+        }
+    }
+
+    let mut paths = Paths(Vec::new());
+    paths.visit_type(ty);
+    let is_from = |module, name: &str| scope.is_some_and(|scope| scope.is_from(module, name));
+    paths.0.iter().any(|path| match &path[..] {
+        [.., name] if !COLLECTIONS.contains(&name.as_str()) => false,
+        [name] => is_from("mosaik::collections", name),
+        [module, _] => module == "collections" && is_from("mosaik", module),
+        [root, module, _] => root == "mosaik" && module == "collections",
+        _ => false,
+    })
 }
 
 /// Whether a field under this attribute still needs `Serialize` and `Deserialize`.

@@ -7,7 +7,7 @@ use proc_macro2::{Span, TokenStream};
 use quote::{ToTokens, quote};
 use syn::{Generics, Ident, Signature, ext::IdentExt as _};
 
-use super::checks;
+use super::{checks, item::variable};
 
 /// Returns the names of the functions that take `self`, each once.
 pub(crate) fn methods<'a>(functions: impl Iterator<Item = &'a Signature>) -> Vec<Ident> {
@@ -16,6 +16,19 @@ pub(crate) fn methods<'a>(functions: impl Iterator<Item = &'a Signature>) -> Vec
     names.sort();
     names.dedup();
     names
+}
+
+/// Generates hints for the functions that open a group, on an `owner` that is no group.
+pub(crate) fn for_group_functions(
+    owner: &impl ToTokens,
+    generics: &Generics,
+    advice: &TokenStream,
+) -> TokenStream {
+    let names = ["join", "observe", "connect"].map(variable);
+    names
+        .iter()
+        .map(|name| hint(owner, generics, name, advice))
+        .collect()
 }
 
 /// Generates a hint for calls of `name` on `owner`. `advice` is a trait of `mosaik::__private::checks`.

@@ -65,6 +65,8 @@ struct Block {
     by_head: BTreeMap<String, Vec<usize>>,
     /// The words of all imports, and whether each occurs only in imports from serde.
     imported: BTreeMap<String, bool>,
+    /// The whole path of each import.
+    paths: Vec<String>,
 }
 
 /// The tokens up to a `;` or the end of a block, which is an item in all cases that matter here.
@@ -128,6 +130,14 @@ impl Scope {
         self.block.imported.get(name) == Some(&true)
     }
 
+    /// Whether `name` is imported here from `module`, by itself or through a glob.
+    pub(crate) fn is_from(&self, module: &str, name: &str) -> bool {
+        let has = |last: &str| self.block.paths.contains(&format!("{module}::{last}"));
+        let is_named =
+            self.block.imported.contains_key(name) || self.with_head(name).next().is_some();
+        has(name) || has(&format!("{name}::self")) || (has("*") && !is_named)
+    }
+
     /// Whether `ty` is defined here, without an attribute that could be a macro.
     pub(crate) fn is_undeclared(&self, ty: &Type) -> bool {
         let first = ty.to_token_stream().into_iter().next();
@@ -185,6 +195,24 @@ impl Block {
         let is_serde = tokens.iter().any(|it| it.text == "serde") && !words.contains(&"as");
         for word in words {
             *self.imported.entry(word.into()).or_insert(true) &= is_serde;
+        }
+        if let Some(tree) = tokens
+            .split(|token| matches!(&*token.text, "use" | ";"))
+            .nth(1)
+        {
+            self.add_paths("", tree);
+        }
+    }
+
+    fn add_paths(&mut self, prefix: &str, tree: &[Token]) {
+        match tree {
+            [path @ .., group] if group.text == "{" => {
+                let prefix = format!("{prefix}{}", lexer::text(path));
+                for branch in group.inner.split(|token| token.text == ",") {
+                    self.add_paths(&prefix, branch);
+                }
+            }
+            path => self.paths.push(format!("{prefix}{}", lexer::text(path))),
         }
     }
 }

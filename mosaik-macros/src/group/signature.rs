@@ -33,11 +33,13 @@ pub(super) struct Parsed {
 /// Parses a signature and removes the attributes that the compiler would not recognize.
 pub(super) fn parse(kind: Kind, signature: &mut Signature) -> Parsed {
     let excepted = exceptions(signature);
+    let serde_errors = serde_attributes(kind, signature);
     let signature = &*signature;
     let mut errors = Vec::new();
     modifiers(kind, signature, &mut errors);
     errors.extend(receiver(kind, signature));
     let errors_before_types = errors.len();
+    errors.extend(serde_errors);
     let mut has_context = false;
     let mut arguments = Vec::new();
     let first = usize::from(signature.receiver().is_some());
@@ -107,6 +109,24 @@ fn exceptions(signature: &mut Signature) -> Vec<usize> {
         }
     }
     found
+}
+
+/// Removes `#[serde(…)]` from the arguments, and returns an error for each. The arguments travel as a tuple.
+fn serde_attributes(kind: Kind, signature: &mut Signature) -> Vec<syn::Error> {
+    let text = format!(
+        "an argument of a {kind} cannot have `#[serde]`: put it on the field of a newtype, or take a \
+         `mosaik::json::Json<T>` if the type needs a self-describing format"
+    );
+    let mut errors = Vec::new();
+    for input in &mut signature.inputs {
+        if let FnArg::Typed(input) = input {
+            let removed = input
+                .attrs
+                .extract_if(.., |attribute| attribute.path().is_ident("serde"));
+            errors.extend(removed.map(|attribute| syn::Error::new_spanned(attribute, &text)));
+        }
+    }
+    errors
 }
 
 /// Returns an error for each unordered collection in a command's argument type or return type.

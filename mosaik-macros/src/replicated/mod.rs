@@ -13,7 +13,7 @@ use syn::{
 
 use self::fields::{Field, Shape};
 use crate::common::{
-    checks, declaration, error,
+    checks, declaration, error, hints,
     item::{self, Declared},
     options::{self, Options},
     replace_self,
@@ -52,6 +52,7 @@ pub(crate) fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
     let expansion = Expansion::new(&declared, &options, &shape);
     let (content, declaration) = (expansion.content(), expansion.declaration());
     let joining = expansion.joining();
+    let hints = expansion.hints();
     let handles = match &shape {
         Shape::Named(fields) => expansion.handles(fields),
         Shape::Newtype(field) => expansion.newtype(field),
@@ -63,7 +64,7 @@ pub(crate) fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
         #item
         #content
         #handles
-        const _: () = { #declaration #joining };
+        const _: () = { #declaration #joining #hints };
     }
 }
 
@@ -165,6 +166,13 @@ impl<'a> Expansion<'a> {
             #[allow(missing_debug_implementations)]
             struct #ident #generics (::core::marker::PhantomData<fn() -> #store>) #conditions;
         }
+    }
+
+    /// Generates the advice for calls of a group's functions.
+    fn hints(&self) -> TokenStream {
+        let private = &self.private;
+        let advice = quote!(#private::checks::IsNoStore);
+        hints::for_group_functions(&self.store, &self.generics, &advice)
     }
 
     /// Generates the submission for `join` and `observe`.

@@ -1,6 +1,8 @@
 //! Parses `#[collection]`, which ties a field to a collection that is already stored.
 
-use syn::{Attribute, LitStr, meta::ParseNestedMeta};
+use syn::{Attribute, LitStr, Meta, meta::ParseNestedMeta};
+
+use crate::common::arguments::{Names, without_bare_texts};
 
 /// The options of one field.
 #[derive(Default)]
@@ -13,7 +15,14 @@ pub(super) struct Slot {
 impl Slot {
     pub(super) fn parse(attributes: &[Attribute], errors: &mut Vec<syn::Error>) -> Self {
         let mut slot = Self::default();
-        for attribute in attributes.iter().filter(|it| is_attribute(it)) {
+        let names = Names {
+            valid: &["name", "retired"],
+            ..Names::default()
+        };
+        for mut attribute in attributes.iter().filter(|it| is_attribute(it)).cloned() {
+            if let Meta::List(list) = &mut attribute.meta {
+                list.tokens = without_bare_texts(list.tokens.clone(), names, errors);
+            }
             errors.extend(attribute.parse_nested_meta(|meta| slot.set(&meta)).err());
         }
         slot

@@ -15,7 +15,10 @@ use super::{
     call::{Call, Parameter},
     options::{Options, Setting},
 };
-use crate::common::{checks, fields, hints::hint};
+use crate::common::{
+    checks, fields,
+    hints::{for_group_functions, hint},
+};
 
 /// The items beside the annotated item.
 pub(super) fn service(service: &Service, options: &Options) -> TokenStream {
@@ -88,9 +91,7 @@ fn hints(service: &Service, options: &Options) -> TokenStream {
     }
     if let Some(own) = &service.own {
         let advice = quote!(#private::checks::IsGroup);
-        all.extend(
-            ["join", "observe", "connect"].map(|it| hint(own, &generics, &local(it), &advice)),
-        );
+        all.extend(for_group_functions(own, &generics, &advice));
     }
     all
 }

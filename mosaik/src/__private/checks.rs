@@ -46,7 +46,7 @@ encodable! {
     EncodableTime,
         "a clock's `Instant` has no meaning on another machine: use a `SystemTime` or a `Duration`";
     EncodableArray,
-        "serde supports arrays of up to 32 elements: use a `Vec`, or a field with `#[serde(with = \"…\")]`";
+        "serde supports arrays of up to 32 elements: use a `Vec`, or a newtype whose field has `#[serde(with = \"…\")]`";
     EncodableResult,
         "an error is sent too: in place of `anyhow::Error`, `io::Error` or `dyn Error`, use `String` or an enum of yours";
     EncodableMap,
@@ -82,6 +82,23 @@ pub const fn map<T: EncodableMap + ?Sized>() -> bool {
 
 /// Compiles if `T` is [`EncodableOwned`].
 pub const fn owned<T: EncodableOwned + ?Sized>() -> bool {
+    true
+}
+
+/// Has the implementors of [`Encodable`], and is required of a type that names a replicated collection.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` belongs in a `#[mosaik::replicated]` struct",
+    label = "a collection of a store holds no data itself",
+    note = "a group replicates its whole state, and a stream sends whole datums: use plain types, such as `BTreeMap`, \
+            `BTreeSet` and `Vec` of std"
+)]
+pub trait Plain {}
+
+#[diagnostic::do_not_recommend]
+impl<T: Serialize + DeserializeOwned> Plain for T {}
+
+/// Compiles if `T` is [`Plain`].
+pub const fn plain<T: Plain + ?Sized>() -> bool {
     true
 }
 
@@ -157,6 +174,14 @@ pub trait MarkedAsCall {}
     note = "start a server with `value.serve(&network)`, or create a client with `{Self}::client(&network)`"
 )]
 pub trait IsGroup {}
+
+/// No type implements this trait. Its message answers `join`, `observe` and `connect` on a store.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is a store, and only a group has this function",
+    label = "not a function of a store",
+    note = "open the store with `{Self}::writer(&network)`, or with `{Self}::reader(&network)` if this node only reads"
+)]
+pub trait IsNoStore {}
 
 /// A state whose commands may emit an `E`. Without `strict = types`, a state may emit every type.
 #[diagnostic::on_unimplemented(

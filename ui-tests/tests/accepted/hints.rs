@@ -43,6 +43,20 @@ impl Kiosk {
     }
 }
 
+#[mosaik::replicated]
+struct Shelf<T>(mosaik::collections::Cell<T>);
+
+impl<T> Shelf<T> {
+    fn connect(value: T) -> T {
+        value
+    }
+}
+
+/// Names a collection, and can be sent nevertheless.
+#[mosaik::stream]
+#[derive(Debug, Default, PartialEq)]
+struct ShelfLabel(std::marker::PhantomData<mosaik::collections::Counter>);
+
 impl TillGroup {
     fn inherent(&self) -> u8 {
         1
@@ -68,6 +82,7 @@ trait Extension {
 impl Extension for TillGroup {}
 impl Extension for KioskClient {}
 impl Extension for Kiosk {}
+impl Extension for Shelf<u8> {}
 
 #[tokio::test]
 async fn own_methods_are_found() -> anyhow::Result<()> {
@@ -76,6 +91,8 @@ async fn own_methods_are_found() -> anyhow::Result<()> {
     assert_eq!((till.inherent(), till.extended()), (1, 2));
     assert_eq!((kiosk.inherent(), kiosk.extended()), (1, 2));
     assert_eq!((Kiosk::join(), Kiosk::connect(4)), (3, 4));
+    assert_eq!((Shelf::<u8>::join(), Shelf::connect(4)), (3, 4));
+    assert_eq!(ShelfLabel::default(), ShelfLabel(std::marker::PhantomData));
     let _: [bool; 2] = [till.is_leader(), kiosk.is_online()];
     network.shutdown().await;
     Ok(())
