@@ -160,6 +160,7 @@ impl Groups {
             name: group.name().into(),
             types: GroupTypes::of(group.program().schemas()),
             is_placed: group.placer().is_some(),
+            has_data_dir: Some(self.data_dir().is_some()),
             options: options.map(|options| Options {
                 founders: options.founders.or(Some(self.inner.config.founders)),
                 ..options.clone()

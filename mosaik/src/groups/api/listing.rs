@@ -14,6 +14,8 @@ pub struct Listing {
     pub(crate) is_placed: bool,
     /// `None` for a client.
     pub(crate) options: Option<Options>,
+    /// `None` without a node.
+    pub(crate) has_data_dir: Option<bool>,
 }
 
 impl Listing {
@@ -31,6 +33,7 @@ impl Listing {
             types: GroupTypes::of(program.schemas()),
             is_placed: false,
             options: Some(resolved.map_err(|why| why.to_string())?.options),
+            has_data_dir: None,
         })
     }
 }

@@ -63,8 +63,10 @@ impl Verdict {
     }
 
     fn compare_storage(&mut self, old: &SavedMember, new: &SavedMember) {
+        let gains_data_dir = old.has_data_dir == Some(false) && new.has_data_dir == Some(true);
+        let loses_data_dir = old.has_data_dir == Some(true) && new.has_data_dir == Some(false);
         self.note_if(
-            old.is_volatile && !new.is_volatile,
+(old.is_volatile || gains_data_dir) && !new.is_volatile,
             "the state is only in memory so far, so replace the members one by one, and wait for each; start the \
              successor of a single member beside it",
         );
@@ -75,6 +77,10 @@ impl Verdict {
         self.object_if(
             !old.is_volatile && new.is_volatile,
             "`durable = volatile` gives up the data on disk; keep the option as it was, or declare a group with another name",
+        );
+        self.object_if(
+            !old.is_volatile && loses_data_dir,
+            "the new node has no data directory, and so gives up the data on disk; keep `data_dir`",
         );
         let loses_nodes = match (&old.join, &new.join) {
             (_, None) => false,

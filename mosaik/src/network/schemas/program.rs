@@ -51,7 +51,7 @@ impl ProgramSchemas {
 
     pub(crate) fn add_group(&mut self, mut group: Listing) {
         let given = group.options.as_ref();
-        let given = given.map(|options| SavedMember::of(&group.name, options));
+        let given = given.map(|options| SavedMember::of(&group.name, options, group.has_data_dir));
         let listed = self.groups.get(&group.name).and_then(GroupTypes::state);
         let member = match saved::read::<SavedGroup>(listed) {
             // A builder may have set options that the declaration lacks.

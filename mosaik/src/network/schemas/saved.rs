@@ -55,6 +55,8 @@ pub(super) struct SavedMember {
     pub(super) voters: usize,
     pub(super) is_volatile: bool,
     pub(super) needs_disk: bool,
+    /// `None` if the group was listed without a node.
+    pub(super) has_data_dir: Option<bool>,
     pub(super) evict_after: Duration,
     pub(super) recover_after: Option<Duration>,
     pub(super) heartbeat: Option<Duration>,
@@ -102,12 +104,13 @@ pub(crate) struct SavedLimits {
 }
 
 impl SavedMember {
-    pub(super) fn of(group: &str, options: &Options) -> Self {
+    pub(super) fn of(group: &str, options: &Options, has_data_dir: Option<bool>) -> Self {
         Self {
             founders: options.founders.unwrap_or(1),
             voters: options.voters,
             is_volatile: options.durable == Durability::Volatile,
             needs_disk: options.durable == Durability::Required,
+            has_data_dir,
             evict_after: options.evict_after,
             recover_after: options.recover_after,
             heartbeat: options.heartbeat,

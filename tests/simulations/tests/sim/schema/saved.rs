@@ -352,6 +352,20 @@ fn lost_tag_of_join_asks_for_drain() -> Result<(), SchemaError> {
 }
 
 #[test]
+fn removed_data_directory_does_not_fit() {
+    simulate(1, 1, async |fleet| {
+        let host = fleet.world.host("diskless");
+        let diskless = build_on(&host, host.builder("diskless", [])).await;
+        let [on_disk, in_memory] = [&fleet.nodes[0], &diskless].map(|node| {
+            let _desk = SavedDesk::join(node);
+            ProgramSchemas::of(node)
+        });
+        check(&through_files(&on_disk, &in_memory), false, "`data_dir`");
+        check(&through_files(&in_memory, &on_disk), true, "only in memory");
+    });
+}
+
+#[test]
 fn partial_list_hides_no_edit() {
     simulate(1, 1, async |fleet| {
         let node = &fleet.nodes[0];
