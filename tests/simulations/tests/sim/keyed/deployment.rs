@@ -300,19 +300,23 @@ fn hold_of_unrecorded_types_refuses_new_keys() {
 }
 
 #[test]
-fn held_key_without_commands_refuses_unfit_program() {
-    SIMULATION.run(async |world| {
-        let hosts = world.make_hosts(1);
-        let engines = Engines::begin(world, &hosts, FIRST).await;
-        engines.order(DIRECTORY, Upgrade::Hold).await;
-        engines.markets.create(1).await.unwrap();
-        engines.deploy(&hosts[0], UNFIT).await;
-        engines.markets.get(1).submit(0).await.unwrap_err();
-        engines.deploy(&hosts[0], FIRST).await;
-        engines
-            .until_ok("the key", async || engines.markets.get(1).orders().await)
-            .await;
-    });
+fn key_without_commands_refuses_unfit_program() {
+    for is_held in [false, true] {
+        SIMULATION.run(async |world| {
+            let hosts = world.make_hosts(1);
+            let engines = Engines::begin(world, &hosts, FIRST).await;
+            if is_held {
+                engines.order(DIRECTORY, Upgrade::Hold).await;
+            }
+            engines.markets.create(1).await.unwrap();
+            engines.deploy(&hosts[0], UNFIT).await;
+            engines.markets.get(1).submit(0).await.unwrap_err();
+            engines.deploy(&hosts[0], FIRST).await;
+            engines
+                .until_ok("the key", async || engines.markets.get(1).orders().await)
+                .await;
+        });
+    }
 }
 
 #[test]

@@ -86,7 +86,7 @@ pub(crate) async fn open(
         let copy = log.metadata(log_metadata::TYPES_KEY);
         let copy = copy.and_then(|copy| decode(&copy).ok());
         let file = read(path.clone(), copy.is_some()).await?;
-        if has_values || (file.is_ok() && is_held(log).await?) {
+        if has_values || (file.is_ok() && (has_unfit_placer(schemas) || is_held(log).await?)) {
             let known = file.clone().or_else(|lost| {
                 let path = path.display();
                 let warn = |_: &_| warn!(%path, ?lost, "restoring the types file from the log");
@@ -115,6 +115,13 @@ pub(crate) async fn open(
     schemas.set_state(&stored.state);
     schemas.upgrade().has_values = has_values;
     Ok(stored)
+}
+
+/// Whether this program cannot run the types that the group's placer has recorded. If an empty group took the program's
+/// types, no program could run all groups of that placer.
+fn has_unfit_placer(schemas: &Selector) -> bool {
+    let placer = schemas.placer();
+    placer.is_some_and(|placer| matches!(placer.get().placed, Some(Placed::Unfit(_))))
 }
 
 /// Returns the older schema in which a placed group without values must begin, so that a rollback stays possible.
