@@ -355,7 +355,8 @@ impl fmt::Display for Refusal {
             Self::Key => write!(f, "the group keys differ (1); give both the same `key`"),
             Self::Machine => write!(
                 f,
-                "the state machines differ (2); run versions on both whose state has the same layout"
+                "the state machines differ (2); run versions on both whose state has the same layout, \
+                 and do not mix debug and release builds"
             ),
             Self::Options => write!(f, "the options differ (3); declare the same on both"),
             Self::Timing => write!(

@@ -83,8 +83,8 @@ pub(crate) struct GroupStatus {
     pub(crate) membership_notes: Vec<String>,
     /// The peers that this member refuses, or that refuse this member.
     pub(crate) refusals: Vec<(PeerId, PeerRefusal)>,
-    /// A writer that holds another charter under another key.
-    pub(crate) namesake: Option<PeerId>,
+    /// A writer that holds another charter, and the reason why the two members cannot meet.
+    pub(crate) namesake: Option<(PeerId, Refusal)>,
     /// Other established charters of the group that are connected.
     pub(crate) conflicts: Vec<OtherCharter>,
     /// The declared number of founders. One founder means development mode.

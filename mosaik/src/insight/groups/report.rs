@@ -635,13 +635,11 @@ fn risks(subject: &Subject, status: &GroupStatus, group: &Group) -> Vec<Problem>
     if let Some(note) = &status.clock {
         found.push(subject.risk(Code::ClockWrong, note, "correct the machine's clock"));
     }
-    if let Some(peer) = status.namesake {
-        let cause = Sentence::about(
-            "node ",
-            peer,
-            " has another history of the group, under another key",
-        );
-        let remedy = "export the newer state, roll back, and change the key with `also_accept_key`; give unrelated groups different names";
+    if let Some((peer, why)) = &status.namesake {
+        let rest = format!(" has another history of the group, and {why}");
+        let cause = Sentence::about("node ", *peer, &rest);
+        let remedy = "export the newer state, and replace its nodes with new nodes that run the program of the older state; \
+                      give unrelated groups different names";
         found.push(subject.fault(Code::FoundedTwice, cause, remedy));
     }
     for other in &status.conflicts {

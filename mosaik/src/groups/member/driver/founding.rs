@@ -6,7 +6,6 @@ use std::time::Duration;
 use super::{host::Host, memory, types::base::BaseSchema};
 use crate::{
     compact::VecMap,
-    discovery::Catalog,
     groups::{
         common::{
             error::Refusal,
@@ -17,6 +16,7 @@ use crate::{
             founding::{
                 charter::CharterId,
                 message::{Awaited, Input, Timer},
+                verdict::KEEPS_CHARTER,
             },
         },
     },
@@ -31,8 +31,19 @@ pub(super) struct Founding {
     timers_set: u64,
     /// The peers whose answers founding waits for.
     awaited: Vec<Awaited>,
-    /// A writer that holds a charter, and the option that keeps this member from joining it.
-    holder: Option<(PeerId, Refusal)>,
+    /// The writer that keeps this member from founding.
+    holder: Option<Holder>,
+}
+
+/// A writer that holds a history of the group, which this member cannot join. A founding beside it would serve an empty state.
+struct Holder {
+    peer: PeerId,
+    why: Refusal,
+    /// `None` if the writer has values, but serves no replica now.
+    charter: Option<CharterId>,
+    is_on_disk: bool,
+    /// When this member stops waiting, if the writer has gone.
+    expires: Option<Instant>,
 }
 
 impl Founding {
@@ -54,7 +65,9 @@ impl Founding {
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.timers.first_key_value().map(|(at, _)| at.0)
+        let timer = self.timers.first_key_value().map(|(at, _)| at.0);
+        let expiry = self.holder.as_ref().and_then(|holder| holder.expires);
+        timer.into_iter().chain(expiry).min()
     }
 
     pub(super) fn fire_timers(&mut self, host: &Host) {
@@ -76,10 +89,23 @@ impl Founding {
         }
     }
 
-    pub(super) fn describe(&self, host: &Host, status: &mut GroupStatus) {
-        status.namesake = namesake(host, &status.refusals);
-        if let (Phase::Founding(text), Some((peer, why))) = (&mut status.phase, &self.holder) {
-            *text = format!("the group exists on {}, but {why}", peer.short());
+    pub(super) fn describe(&self, host: &Host, base: &BaseSchema, status: &mut GroupStatus) {
+        // Such a writer has no session, and so is no rival.
+        status.namesake = host.running().and_then(|running| {
+            let own = running.charter().charter_id;
+            let mut holders = closed_holders(host, base, &status.refusals).into_iter();
+            let other = holders.find(|holder| holder.charter.is_some_and(|id| id != own))?;
+            Some((other.peer, other.why))
+        });
+        if let (Phase::Founding(text), Some(holder)) = (&mut status.phase, &self.holder) {
+            *text = format!(
+                "the group exists on {}, but {}",
+                holder.peer.short(),
+                holder.why
+            );
+            if holder.expires.is_some() {
+                text.push_str("; that node has gone, and has a minute to return");
+            }
         }
     }
 
@@ -90,7 +116,7 @@ impl Founding {
     /// Tells the founding protocol whether it may found, and which peers and lookups it no longer needs to
     /// wait for.
     pub(super) fn update(&mut self, host: &Host, base: &BaseSchema) {
-        self.holder = None;
+        let former = self.holder.take();
         if host.running().is_some() && self.awaited.is_empty() {
             return;
         }
@@ -99,12 +125,14 @@ impl Founding {
         let mut refused = local_member.refusals();
         // A running replica ties the member to its charter anyway.
         if host.running().is_none() {
-            self.holder = closed_holder(host, &catalog, &refused);
-            let may_found = host.may_found() && !base.forbids_founding() && self.holder.is_none();
+            let holders = closed_holders(host, base, &refused);
+            let former = former.filter(|holder| !base.will_yield(&holder.peer));
+            self.holder = next_holder(holders, former);
+            let may_found = host.may_found() && self.holder.is_none();
             local_member.set_may_found(may_found);
         }
-        // Only the catalog shows whether a peer that denies access holds a charter.
-        refused.retain(|(peer, why)| denied_access(why).is_none() || catalog.get(peer).is_some());
+        // Only the catalog shows whether a refused peer holds a charter.
+        refused.retain(|(peer, _)| catalog.get(peer).is_some());
         refused.retain(|(peer, _)| !base.is_examining(host, peer));
         let answered = |awaited: &Awaited| match awaited {
             Awaited::Peer(peer) => {
@@ -129,52 +157,53 @@ impl Founding {
     }
 }
 
-/// Finds a holder of a charter that this member cannot join with its options. A founding beside it would serve an empty state.
-fn closed_holder(
+/// Lists the holders whose key, tickets, options or types do not fit this member.
+fn closed_holders(
     host: &Host,
-    catalog: &Catalog,
+    base: &BaseSchema,
     refused: &[(PeerId, PeerRefusal)],
-) -> Option<(PeerId, Refusal)> {
+) -> Vec<Holder> {
     // A directory knows whether its key has been founded.
     if host.shared().seat().is_some() {
-        return None;
+        return Vec::new();
     }
-    refused.iter().find_map(|(peer, refusal)| {
-        let why = denied_access(refusal)?;
-        // Released programs found an open group beside a group with a key. Health reports that.
-        if *why == Refusal::Key && host.resolved().options.key.is_none() {
-            return None;
-        }
-        let entry = catalog.get(peer)?;
-        let charter = entry.group(host.group()).filter(|it| it.writer)?.charter?;
-        (!host.has_forgotten(CharterId::from_bytes(charter))).then(|| (*peer, why.clone()))
-    })
+    let refused = refused.iter().map(|(peer, refusal)| {
+        let (PeerRefusal::Sent(why) | PeerRefusal::Received(why)) = refusal;
+        (*peer, why.clone())
+    });
+    // Types with equal digests can differ too, and cause no refusal.
+    let misfits = base.misfits().map(|peer| (peer, Refusal::Machine));
+    let peer_table = host.peer_table();
+    let holders = refused.chain(misfits).filter_map(|(peer, why)| {
+        let entry = peer_table.catalog().get(&peer)?;
+        let listed = entry.group(host.group()).filter(|listed| listed.writer)?;
+        let charter = listed.charter.map(CharterId::from_bytes);
+        let has_history = match charter {
+            Some(id) => !host.has_forgotten(id) && !base.will_yield(&peer),
+            None => base.has_values(&peer),
+        };
+        has_history.then(|| Holder {
+            peer,
+            why,
+            charter,
+            is_on_disk: charter.is_some_and(|id| !peer_table.is_in_memory(host.group(), id)),
+            expires: None,
+        })
+    });
+    holders.collect()
 }
 
-/// Finds a writer that holds another charter under another key. Such a writer has no session, and so is no rival.
-fn namesake(host: &Host, refused: &[(PeerId, PeerRefusal)]) -> Option<PeerId> {
-    let own = host.running()?.charter().charter_id;
-    refused.iter().find_map(|(peer, refusal)| {
-        denied_access(refusal).filter(|why| **why == Refusal::Key)?;
-        let entry = host.peer_table().catalog().get(peer)?;
-        let charter = entry.group(host.group()).filter(|it| it.writer)?.charter?;
-        (charter != *own.as_bytes()).then_some(*peer)
-    })
-}
-
-/// The reason, if it concerns an option. Between members, `BadOptions` stands for an omitted ticket class.
-/// A version before 0.1.4 refuses each edited option.
-fn denied_access(refusal: &PeerRefusal) -> Option<&Refusal> {
-    let (PeerRefusal::Sent(why) | PeerRefusal::Received(why)) = refusal;
-    matches!(
-        why,
-        Refusal::Key
-            | Refusal::Ticket { .. }
-            | Refusal::BadOptions(_)
-            | Refusal::Options
-            | Refusal::Timing
-    )
-    .then_some(why)
+/// Chooses the holder to wait for. A charter on a disk exists also while its `former` holder restarts.
+fn next_holder(present: Vec<Holder>, former: Option<Holder>) -> Option<Holder> {
+    let former = former.filter(|holder| holder.is_on_disk);
+    if let Some(mut holder) = present.into_iter().max_by_key(|holder| holder.is_on_disk) {
+        holder.is_on_disk |= former.is_some();
+        return Some(holder);
+    }
+    let mut former = former?;
+    let now = rt::now();
+    let expires = *former.expires.get_or_insert(now + KEEPS_CHARTER);
+    (now < expires).then_some(former)
 }
 
 /// Generates the id of a charter that is founded now.

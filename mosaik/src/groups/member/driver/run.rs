@@ -806,7 +806,7 @@ impl Driver {
         self.recovery.describe(&mut status);
         self.canvass.describe(host, &mut status);
         self.memory.describe(host, &mut status);
-        self.founding.describe(host, &mut status);
+        self.founding.describe(host, &self.base, &mut status);
         self.census.describe(host, &mut status);
         status.conflicts = self.rivals.others();
         status.is_younger = status.online && self.rivals.is_younger(host);

@@ -224,7 +224,7 @@ impl LocalMember {
         let has_values = schemas.upgrade().has_values;
         let is_known = |(on, is_equal): &(Connection, bool)| *is_equal && conn.is_on(on);
         let base = &schemas.get().base;
-        // A member with another length may found its own charter, and must stay apart afterwards.
+        // A member with another length may have founded its own charter, and must stay apart.
         (base.has_lengths() || (!has_values && base.has_aliases()))
             && !self
                 .core()

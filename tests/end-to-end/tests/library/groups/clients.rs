@@ -336,7 +336,8 @@ async fn client_skips_refusing_member() {
     let own = even
         .groups()
         .builder::<Counter>("counter")
-        .founders(1)
+        .key("other")
+        .also_accept_key("")
         .join();
     within(client.when().online()).await;
     assert_eq!(within(client.execute(3)).await.unwrap(), 3);

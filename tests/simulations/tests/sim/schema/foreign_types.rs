@@ -288,8 +288,7 @@ fn group_refuses_other_length_on_disk_member_and_client() {
         while !member.explain().to_string().contains(WIDENED) {
             fleet.world.sleep(Duration::from_millis(100)).await;
         }
-        // With one founder, a refused member starts its own group. The two groups never meet.
-        assert_eq!(member.deposit(fixed()).await.unwrap(), 1);
+        member.deposit(fixed()).await.unwrap_err();
         let node = fleet.restart(2).await;
         let member = wide::Ledger::join(&node);
         while !member.explain().to_string().contains(WIDENED) {

@@ -35,8 +35,8 @@ pub(crate) struct BaseSchema {
     misfits: VecMap<PeerId, String>,
     /// The peers with another base that this program can read.
     readable: BTreeSet<PeerId>,
-    /// The peers that hold values in a revision or a collection which this program cannot run.
-    closed: BTreeSet<PeerId>,
+    /// The peers without values whose newer types can read this member's base.
+    yielding: BTreeSet<PeerId>,
 }
 
 /// A request to stop the replica, to call [`BaseSchema::adopt`], and to start the replica again.
@@ -53,7 +53,7 @@ impl BaseSchema {
             strangers: Survey::default(),
             misfits: VecMap::new(),
             readable: BTreeSet::new(),
-            closed: BTreeSet::new(),
+            yielding: BTreeSet::new(),
         }
     }
 
@@ -74,7 +74,7 @@ impl BaseSchema {
         let strangers = host.member().strangers();
         self.misfits.retain(|peer, _| strangers.contains_key(peer));
         self.readable.retain(|peer| strangers.contains_key(peer));
-        self.closed.retain(|peer| strangers.contains_key(peer));
+        self.yielding.retain(|peer| strangers.contains_key(peer));
         for peer in strangers.keys() {
             // The first release sends no schema, so its digests must do. A later version ends the stream
             // in the same way if its answer times out.
@@ -162,17 +162,20 @@ impl BaseSchema {
         let has_values = file::holds_values(host.log()).await?;
         schemas.upgrade().has_values = has_values;
         let joined = schemas.preview(&theirs.base, &theirs.state);
+        let ours = &self.stored.base;
+        self.yielding.remove(&peer);
         if let Err(why) = &joined.runs {
             let current = &schemas.current().schema;
             if !has_values && theirs.state.has_retired(current, &joined.written) {
                 return Err(DriverExit::Halted(why.clone()));
             }
             let (peer_has_values, _) = status.rank;
-            let revisions = schemas.current().revisions;
-            let lacks_revision = !revisions.contains(joined.written.revision());
-            let lacks_slot = current.is_store() && current.check_slots(&joined.written).is_err();
-            if peer_has_values && (lacks_revision || lacks_slot) {
-                self.closed.insert(peer);
+            let (_, previous) = status.program;
+            // A schema does not say whether its program still runs an older revision.
+            let is_readable =
+                theirs.base.revision() == ours.revision() && follows(&theirs.base, ours);
+            if !peer_has_values && (is_readable || previous == Some(ours.id())) {
+                self.yielding.insert(peer);
             }
             // A newer peer without a replica is about to take this member's base.
             let outranks = host.member().schema_status(false).rank > status.rank;
@@ -188,7 +191,6 @@ impl BaseSchema {
                 needs_empty_log,
             })
         };
-        let ours = &self.stored.base;
         if ours.fingerprints == theirs.base.fingerprints && !ours.differs_from(&theirs.base) {
             let base = ours.with_commands(&theirs.base, |number| schemas.has_command(number));
             if !Arc::ptr_eq(&base, ours) {
@@ -226,10 +228,20 @@ impl BaseSchema {
         host.member().strangers().contains_key(peer) && self.strangers.answer(peer).is_none()
     }
 
-    /// Whether the group exists with a revision or a collection that this program lacks. Founding would then begin a second
-    /// history. The member does not stop, because the peer may yet reach a switch.
-    pub(crate) fn forbids_founding(&self) -> bool {
-        !self.closed.is_empty()
+    /// The peers whose types this program cannot read.
+    pub(crate) fn misfits(&self) -> impl Iterator<Item = PeerId> {
+        self.misfits.keys().copied()
+    }
+
+    /// Whether a peer with another base has reported values in its log.
+    pub(crate) fn has_values(&self, peer: &PeerId) -> bool {
+        let status = self.strangers.answer(peer).flatten();
+        status.is_some_and(|status| matches!(status.rank, (true, _)))
+    }
+
+    /// Whether a peer takes this member's base once this member has founded. The peer's empty charter then meets the new charter.
+    pub(crate) fn will_yield(&self, peer: &PeerId) -> bool {
+        self.yielding.contains(peer)
     }
 
     /// Whether a member of an established charter has another base, which this program could take without its log.
@@ -274,13 +286,15 @@ fn yields(
     if joined.runs == Ok(Runs::Previous) {
         return true;
     }
-    let follows = |new: &GroupSchema, old: &GroupSchema| {
-        new.revision() >= old.revision() && runs(new, None, old).is_ok()
-    };
     let is_newer = follows(base, &joined.base);
     let is_older = follows(&joined.base, base);
     let loses_tie = (our_id, base.fingerprints) > (their_id, joined.base.fingerprints);
     theirs.program.1 != Some(our_id) && is_newer && (!is_older || loses_tie)
+}
+
+/// Whether a program with the types `new` can read the types `old`.
+fn follows(new: &GroupSchema, old: &GroupSchema) -> bool {
+    new.revision() >= old.revision() && runs(new, None, old).is_ok()
 }
 
 fn end_doubt(host: &Host, peer: &PeerId) {

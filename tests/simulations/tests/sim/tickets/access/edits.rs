@@ -1,11 +1,17 @@
 //! Keys and ticket classes that change in a running group.
 
+use std::time::Duration;
+
 use mosaik::{
     Group, Network,
     groups::{GroupBuilder, Options},
     sim::World,
 };
-use mosaik_tests::{Fleet, machines::Counter, within};
+use mosaik_tests::{
+    Fleet, Wait,
+    machines::{Counter, Ledger},
+    within,
+};
 
 use super::site::*;
 
@@ -212,16 +218,66 @@ fn refused_writer_founds_only_once_holder_is_gone() {
 
 #[test]
 #[ignore = "long"]
-fn open_group_beside_a_group_with_a_key_is_a_fault() {
-    SIMULATION.run(async |world| {
-        let (_holders, members) = voters(world, &["user"], |it| counts(it).key("old")).await;
-        members[0].execute(5).await.unwrap();
-        let open = node(world, "user member").await;
-        let member = counts(&open).join();
-        within(member.when().online()).await;
-        WAIT.until(|| open.health().to_string().contains("under another key"))
+fn writer_without_key_awaits_restart_of_holder() {
+    mosaik_tests::simulate(1, 2, async |fleet| {
+        let holder = counts(&fleet.nodes[0]).key("old").join();
+        holder.execute(5).await.unwrap();
+        let open = counts(&fleet.nodes[1]).join();
+        check_refused(open.execute(1).await, "keys differ");
+        fleet.nodes[0].shutdown().await;
+        check_refused(open.execute(1).await, "a minute to return");
+        let restarted = fleet.restart(0).await;
+        let holder = counts(&restarted).key("old").join();
+        assert_eq!(holder.query(()).await.unwrap(), 5);
+        check_refused(open.execute(1).await, "keys differ");
+        restarted.shutdown().await;
+        Wait::at_most(Duration::from_secs(90))
+            .every_millis(200)
+            .until(|| open.is_online())
             .await;
     });
+}
+
+#[test]
+fn unfit_types_found_once_holder_is_gone() {
+    SIMULATION.run(async |world| {
+        let (holders, _members) = voters(world, &[""], counts).await;
+        let edited = node(world, "").await;
+        let member: Group<Ledger> = edited.groups().join("counts");
+        check_refused(member.query(String::new()).await, "debug and release");
+        assert!(!edited.health().is_ready);
+        holders[0].shutdown().await;
+        within(member.when().online()).await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn unfit_groups_founded_apart_are_a_fault() {
+    for (key, reason) in [("new", "keys differ"), ("old", "machines differ")] {
+        SIMULATION.run(async |world| {
+            world.cut(&world.host("first"), &world.host("second"));
+            let mut nodes = Vec::new();
+            for host in world.hosts() {
+                nodes.push(
+                    mosaik_tests::build_on(&host, host.builder("access", &world.hosts())).await,
+                );
+            }
+            let counter = counts(&nodes[0]).key("old").join();
+            let ledger = nodes[1]
+                .groups()
+                .builder::<Ledger>("counts")
+                .key(key)
+                .join();
+            within(counter.when().online()).await;
+            within(ledger.when().online()).await;
+            world.heal_all();
+            for node in &nodes {
+                let says = |words| node.health().to_string().contains(words);
+                WAIT.until(|| says("another history") && says(reason)).await;
+            }
+        });
+    }
 }
 
 #[test]

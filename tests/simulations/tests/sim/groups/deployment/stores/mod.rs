@@ -427,15 +427,34 @@ fn lone_collection_with_stated_schema_gains_every_kind() {
 }
 
 #[test]
-fn newcomer_without_a_collection_founds_no_empty_store() {
+fn unfit_newcomer_founds_no_empty_store() {
     with_hosts(async |deployment| {
         deployment.start(0, alone!(First)).await;
         deployment.place(0).await;
-        deployment.start(1, opening!(Removed, false)).await;
-        let read = deployment.on(1, |(_, desk)| desk.orders()).await;
-        assert!(read.is_err());
-        let explanation = deployment.node(1).0.explain().to_string();
-        check_words(&explanation, "`#[collection(retired)]`");
+        for ([program, _], advice) in &WRONG_EDITS[2..4] {
+            deployment.start(1, *program).await;
+            let read = deployment.on(1, |(_, desk)| desk.orders()).await;
+            assert!(read.is_err());
+            let explanation = deployment.node(1).0.explain().to_string();
+            check_words(&explanation, advice);
+        }
+        deployment.start(1, alone!(First)).await;
+        assert_eq!(deployment.memos(1).await, 0);
+    });
+}
+
+#[test]
+fn older_newcomer_meets_empty_store() {
+    with_hosts(async |deployment| {
+        deployment.start(0, alone!(Gained)).await;
+        assert_eq!(deployment.memos(0).await, 0);
+        deployment.start(1, alone!(First)).await;
+        deployment.place(1).await;
+        let has_order = async || {
+            let orders = deployment.on(0, |(_, desk)| desk.orders()).await;
+            orders.is_ok_and(|orders| orders.len() == 1)
+        };
+        deployment.until_async("one store", has_order).await;
     });
 }
 
