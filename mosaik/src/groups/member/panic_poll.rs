@@ -21,7 +21,7 @@ use crate::{
             founding::charter::CharterId,
             log_id::LogId,
             panics::{
-                Answer, Build, End, Panic, Panics, Place, Question, Reply, Round, Run, Verdict,
+                Announced, Answer, Build, Panic, Panics, Place, Question, Reply, Round, Verdict,
             },
         },
         storage::GroupLog,
@@ -67,6 +67,8 @@ struct Peer {
     version: Option<u64>,
     /// Whether the last exchange has timed out. A round does not wait for such a peer.
     is_silent: bool,
+    /// The entry for which a silent member before 0.1.4 owes a digest.
+    owed: Option<u64>,
 }
 
 /// The peer replies with an `Option<Reply>`, once it has stored the records.
@@ -109,14 +111,22 @@ impl PanicPoll {
     }
 
     /// Takes the runs that are connected now or have just stopped.
-    pub(crate) fn update_runs(&self, announced: &[(Run, End)]) {
-        let log_end = stored_panics::entries(&self.log).end;
+    pub(crate) fn update_runs(&self, announced: &Announced) {
+        let entries = stored_panics::entries(&self.log);
         self.recorder()
-            .review_panics(|panics| panics.update_runs(announced, log_end));
+            .review_panics(|panics| panics.update_runs(announced, entries));
     }
 
     /// Runs until the replica stops, or its storage fails.
     pub(crate) async fn run(self: Arc<Self>) {
+        tokio::select! {
+            biased;
+            () = self.decide_panics() => {}
+            () = self.recorder().limit_delays() => {}
+        }
+    }
+
+    async fn decide_panics(&self) {
         let recorder = self.recorder();
         let mut version = 0;
         loop {
@@ -178,10 +188,13 @@ impl PanicPoll {
     fn decide(&self, place: Place, verdict: Verdict) {
         debug!(?place, ?verdict, "the members have answered");
         let recorder = self.recorder();
-        if verdict == Verdict::Store && recorder.panics(|it| it.is_replayed(place.index)) {
+        let is_unproved = |panics: &Panics| {
+            panics.is_replayed(place.index) || panics.runs.has_unaware(place.index)
+        };
+        if verdict == Verdict::Store && recorder.panics(is_unproved) {
             warn!(
                 index = place.index,
-                "a command from before the restart panics without a record; another build may have acknowledged it"
+                "a command from before a restart panics without a record; another build may have acknowledged it"
             );
         }
         recorder.change_panics(|panics| panics.decide(place, verdict));
@@ -203,7 +216,10 @@ impl PanicPoll {
         let mut exchanges = FuturesUnordered::new();
         for member in membership.members() {
             if let Some((peer, _)) = self.peer(&member) {
-                awaited.extend((!peer.is_silent).then_some(member));
+                let is_back = peer
+                    .owed
+                    .is_some_and(|index| self.comparison.has_digest(&member, index));
+                awaited.extend((!peer.is_silent || is_back).then_some(member));
                 exchanges
                     .push(async move { (member, self.exchange(member, Some(question)).await) });
             }
@@ -242,8 +258,24 @@ impl PanicPoll {
         question: Option<Question>,
     ) -> Result<Option<Reply>, LinkError> {
         let (peer, conn) = self.peer(&member).ok_or(LinkError::Truncated)?;
+        let limit = PATIENCE + conn.connection.rtt().unwrap_or_default() * 4;
         if !conn.knows_panics() {
-            return Ok(Some(Reply::UNAWARE));
+            let Some(question) = question else {
+                return Ok(None);
+            };
+            let index = question.place.index;
+            let answer = self.comparison.infer_answer(member, index, limit).await;
+            let updated = Peer {
+                is_silent: answer.is_none(),
+                owed: Some(index),
+                ..peer
+            };
+            self.set_peer(member, updated);
+            let answer = answer.ok_or(LinkError::TIMED_OUT)?;
+            return Ok(Some(Reply {
+                answer,
+                ..Reply::UNAWARE
+            }));
         }
         let news = |panics: &Panics| (panics.version(), panics.shared(peer.version));
         let (version, records) = self.recorder().panics(news);
@@ -263,17 +295,21 @@ impl PanicPoll {
             link.tx.send(&Request { records, question }).await?;
             link.rx.answer().await
         };
-        let limit = PATIENCE + conn.connection.rtt().unwrap_or_default() * 4;
         let answer = rt::timeout(limit, asked).await;
         let updated = Peer {
             serial: peer.serial,
             version: matches!(answer, Ok(Ok(_))).then_some(version),
             is_silent: answer.is_err(),
+            owed: None,
         };
+        self.set_peer(member, updated);
+        answer.unwrap_or(Err(LinkError::TIMED_OUT))
+    }
+
+    fn set_peer(&self, member: MemberId, peer: Peer) {
         let mut peers = lock(&self.peers);
         peers.retain(|known, _| (self.session)(known).is_some());
-        peers.insert(member, updated);
-        answer.unwrap_or(Err(LinkError::TIMED_OUT))
+        peers.insert(member, peer);
     }
 
     /// Returns `None` if there is no session with the member.

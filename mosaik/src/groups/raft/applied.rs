@@ -179,7 +179,7 @@ impl Applied {
         }
     }
 
-    pub(super) fn visible(&self) -> &AppliedIndex {
+    pub(super) fn visible(&self) -> &Arc<AppliedIndex> {
         &self.shared.index
     }
 

@@ -74,6 +74,21 @@ struct UnpublishedResults {
     outcomes: Vec<LocalResult>,
 }
 
+impl UnpublishedResults {
+    fn deliver(self, index: &applied_index::AppliedIndex, visible: Option<u64>) {
+        // A caller that sees the index without its result takes the leader's result.
+        for outcome in self.outcomes {
+            outcome.deliver();
+        }
+        if let Some(visible) = visible {
+            index.advance(visible);
+        }
+        for (responder, reply) in self.answers {
+            responder.send(reply);
+        }
+    }
+}
+
 impl fmt::Debug for UnpublishedResults {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("UnpublishedResults")
@@ -218,20 +233,9 @@ impl RaftMachine {
         self.applier.settle();
         let visible = self.applier.last().filter(|_| !self.applier.is_hidden());
         let visible = visible.map(|last| last.index);
-        if self.applier.recorder().withhold(visible) {
-            // The callers retry, and their sessions give them the results of a sound replica.
-            return;
-        }
-        // A caller that sees the index without its result takes the leader's result.
-        for outcome in unpublished_results.outcomes {
-            outcome.deliver();
-        }
-        if let Some(index) = visible {
-            self.applied.visible().advance(index);
-        }
-        for (responder, reply) in unpublished_results.answers {
-            responder.send(reply);
-        }
+        let index = self.applied.visible().clone();
+        let deliver = move || unpublished_results.deliver(&index, visible);
+        self.applier.recorder().answer(visible, deliver);
     }
 
     /// See [`Applier::unrepeatable`].
@@ -460,10 +464,11 @@ impl SnapshotSource for RaftMachine {
 impl Drop for RaftMachine {
     /// Only now is the state final, because openraft applies entries until it drops the replica.
     fn drop(&mut self) {
+        let recorder = self.applier.recorder();
+        recorder.drop_answers();
         let Some(receiver) = self.applied.take_last_image_wish() else {
             return;
         };
-        let recorder = self.applier.recorder();
         let covered = self.store.current().map(|it| it.header().last.index);
         if self.applier.last_command().max(self.applier.unrepeatable()) > covered
             && !self.halted

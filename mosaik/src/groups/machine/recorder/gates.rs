@@ -18,13 +18,17 @@ pub(crate) struct Gates {
     pub(crate) keeps_log: bool,
     /// Whether the replica has passed a panic without a verdict, or is overruled.
     doubts_panic: bool,
+    /// The first entry without a verdict, while the replica runs ahead.
+    pub(super) delays_from: Option<u64>,
+    /// Whether the log has a panic that a rollback to a version before 0.1.4 may turn into a success.
+    has_unaware_panic: bool,
     /// Whether the replay has yet to be compared with the stored digests and the logged completions.
     pub(crate) is_unjudged: bool,
     /// Whether that comparison has failed.
     pub(crate) is_contradicted: bool,
     /// Whether the results or the state differ from those of a peer.
     pub(crate) differs: bool,
-    /// The applied index that was not published because the replica is withheld.
+    /// The applied index that was not published because the replica is withheld or runs ahead.
     unpublished: Option<u64>,
 }
 
@@ -36,7 +40,7 @@ impl Gates {
 
     /// Whether a snapshot may replace the log.
     pub(crate) fn allows_snapshot(&self) -> bool {
-        !self.withholds() && !self.keeps_log
+        !self.withholds() && !self.keeps_log && self.delays_from.is_none()
     }
 
     /// Whether leader tasks and outboxes may act on the state.
@@ -46,7 +50,7 @@ impl Gates {
 
     /// Whether a snapshot may be taken that the length of the log does not call for.
     pub(crate) fn allows_extra_snapshot(&self) -> bool {
-        self.allows_snapshot() && self.is_trusted() && !self.differs
+        self.allows_snapshot() && self.is_trusted() && !self.differs && !self.has_unaware_panic
     }
 }
 
@@ -68,18 +72,22 @@ impl Recorder {
             let before = *gates;
             change(gates);
             if !gates.withholds() {
-                unpublished = gates.unpublished.take();
+                unpublished = match gates.delays_from {
+                    Some(first) => gates.unpublished.min(first.checked_sub(1)),
+                    None => gates.unpublished.take(),
+                };
             }
             before != *gates
         });
         unpublished
     }
 
-    /// Like `change_gates`, and opens the gate for panics that have their verdicts.
-    pub(crate) fn review_gates(&self, change: impl FnOnce(&mut Gates)) -> Option<u64> {
+    /// Like `change_gates`, and sets the gates for panics from the current records.
+    pub(super) fn reopen_gates(&self, change: impl FnOnce(&mut Gates)) -> Option<u64> {
         self.change_gates(|gates| {
             change(gates);
             gates.doubts_panic = false;
+            gates.delays_from = None;
             lock(&self.inner).close(gates);
         })
     }
@@ -89,15 +97,16 @@ impl Recorder {
         self.change_gates(|gates| lock(&self.inner).close(gates));
     }
 
-    /// Returns whether the replica is withheld. If so, keeps the applied index for later.
-    pub(crate) fn withhold(&self, applied: Option<u64>) -> bool {
-        let mut withholds = false;
+    /// Returns the gates. If they hold results back, keeps the applied index for later.
+    pub(super) fn note_applied(&self, applied: Option<u64>) -> Gates {
+        let mut current = Gates::default();
         self.gates.send_if_modified(|gates| {
-            withholds = gates.withholds();
-            gates.unpublished = applied.filter(|_| withholds);
+            let is_closed = gates.withholds() || gates.delays_from.is_some();
+            gates.unpublished = applied.filter(|_| is_closed);
+            current = *gates;
             false
         });
-        withholds
+        current
     }
 
     /// Sets [`Gates::is_torn`]. The applier publishes its index after the entry.
@@ -128,6 +137,8 @@ impl Recorder {
 impl Inner {
     fn close(&self, gates: &mut Gates) {
         gates.doubts_panic |= self.panics.withholds();
+        gates.delays_from = gates.delays_from.or(self.panics.delays_from());
+        gates.has_unaware_panic = self.panics.has_unaware_panic();
         gates.is_unjudged |= self.stray_completion.is_some();
         gates.keeps_log |= self.stray_completion.is_some();
     }

@@ -62,13 +62,7 @@ impl Comparison {
                     .send_modify(|peers| peers.values_mut().for_each(|it| it.is_earlier = true));
             }
             self.ask_for(Some(index));
-            let cost = self.recorder.cost();
-            let cost = if cost == Duration::MAX {
-                PATIENCE
-            } else {
-                cost
-            };
-            let limit = (PATIENCE + cost * 4) * attempt;
+            let limit = (PATIENCE + self.digest_time() * 4) * attempt;
             let is_complete = rt::timeout(limit, self.completed(index)).await.is_ok();
             if is_complete || attempt == ATTEMPTS {
                 break self.verified(index).0;
@@ -86,6 +80,14 @@ impl Comparison {
             // The members report a difference themselves.
             Some(Box::pin(async move { drop(comparison.verify().await) }))
         }));
+    }
+
+    /// An estimate of the time that a member needs for a digest.
+    pub(super) fn digest_time(&self) -> Duration {
+        match self.recorder.cost() {
+            Duration::MAX => PATIENCE,
+            cost => cost,
+        }
     }
 
     fn ask_for(&self, index: Option<u64>) {

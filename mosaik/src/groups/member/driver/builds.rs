@@ -97,11 +97,12 @@ impl Builds {
                 0,
             ),
         };
-        if !runs.stop(host.member().run(), answered) {
+        let log_end = stored_panics::entries(log).end;
+        if !runs.stop(host.member().run(), answered, log_end) {
             return Ok(());
         }
         let last_stops = host.member().take_other_runs(&BTreeSet::new());
-        runs.update(&last_stops, stored_panics::entries(log).end);
+        runs.update(&last_stops.runs, log_end);
         let write = stored_panics::write_runs(charter_id, &runs).map_err(DriverExit::halted)?;
         log.write(vec![write]).await.map_err(DriverExit::storage)
     }

@@ -7,7 +7,7 @@ use crate::{
     groups::{
         member::peers::PeerConnection,
         message::peer::Control,
-        proto::panics::{Build, End, Run},
+        proto::panics::{Announced, Build, End, Run},
     },
     id::MemberId,
 };
@@ -32,7 +32,7 @@ impl LocalMember {
     }
 
     /// Returns the runs of the connected members, and the runs that have stopped since the last call.
-    pub(crate) fn take_other_runs(&self, members: &BTreeSet<MemberId>) -> Vec<(Run, End)> {
+    pub(crate) fn take_other_runs(&self, members: &BTreeSet<MemberId>) -> Announced {
         let mut core = self.core();
         let mut runs = Vec::from(std::mem::take(&mut core.stopped_runs));
         for (connection, run) in core.other_runs.values() {
@@ -43,7 +43,11 @@ impl LocalMember {
                 runs.push((*run, End::Open));
             }
         }
-        runs
+        let has_unaware = core
+            .peer_sessions
+            .values()
+            .any(|session| !session.conn.knows_panics() && members.contains(&session.member));
+        Announced { runs, has_unaware }
     }
 
     /// With tickets, the session may open only after this message.

@@ -577,7 +577,9 @@ impl PeerTable {
         };
         conn.send(Control::GREETING);
         conn.send(Control::KNOWS_STANCE);
-        conn.send(Control::KNOWS_PANICS);
+        if !plays_earlier_version() {
+            conn.send(Control::KNOWS_PANICS);
+        }
         // Send the clock probe before the presences, so that the peer's clock is known for its sessions.
         conn.send(self.inner.clocks.meet(conn.connection.peer()));
         let mut state = self.state();
@@ -639,7 +641,9 @@ impl PeerTable {
         }
         match message {
             _ if message == Control::KNOWS_STANCE => conn.record_knows_stance(),
-            _ if message == Control::KNOWS_PANICS => conn.record_knows_panics(),
+            _ if message == Control::KNOWS_PANICS && !plays_earlier_version() => {
+                conn.record_knows_panics()
+            }
             Control::Clock(message) => {
                 let answer = self.inner.clocks.received(conn.connection.peer(), message);
                 if let Some(answer) = answer {
@@ -688,4 +692,13 @@ impl Link {
         };
         local_member.presence(prove)
     }
+}
+
+/// Whether a simulated host stands in for version 0.1.3, which takes no questions about panics.
+fn plays_earlier_version() -> bool {
+    #[cfg(any(test, feature = "sim"))]
+    if let Some(machine) = rt::Machine::current() {
+        return machine.replicas().plays_earlier_version();
+    }
+    false
 }

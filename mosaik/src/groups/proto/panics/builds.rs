@@ -55,19 +55,53 @@ impl End {
     }
 }
 
+/// The current facts about the runs of the other members.
+#[derive(Debug)]
+pub(crate) struct Announced {
+    /// The runs that are connected now or have just stopped.
+    pub(crate) runs: Vec<(Run, End)>,
+    /// Whether a member before 0.1.4 is connected. Such a member announces no run.
+    pub(crate) has_unaware: bool,
+}
+
 /// The runs that one replica knows.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Runs {
     /// The run that writes this log.
     own: Option<(Run, End)>,
     /// The earlier runs on this log, and the runs of peers. Oldest first.
     others: Vec<(Run, End)>,
+    /// The limit of the entries that a version before 0.1.4 may have answered, on this log or as a peer.
+    unaware: End,
+    /// The end of the log after an orderly stop. A version before 0.1.4 has written any later entry.
+    stopped_at: Option<u64>,
+}
+
+impl Default for Runs {
+    fn default() -> Self {
+        Self {
+            own: None,
+            others: Vec::new(),
+            unaware: End::Lost(0),
+            stopped_at: Some(0),
+        }
+    }
 }
 
 impl Runs {
     /// Prepares the stored runs for a replica that starts with these entries.
     pub(crate) fn begin(&mut self, own: Option<Run>, entries: std::ops::Range<u64>) {
         let earlier = std::mem::replace(&mut self.own, own.map(|run| (run, End::Open)));
+        let is_new_build = earlier
+            .zip(own)
+            .is_some_and(|((last, _), own)| last.build != own.build);
+        if self.stopped_at.take().is_some_and(|end| end < entries.end) {
+            self.unaware = End::Open;
+        } else if is_new_build && self.unaware != End::Open {
+            // A further deployment shows that the upgrade stays.
+            self.unaware = End::Lost(0);
+        }
+        self.unaware.lose(entries.end);
         if let Some((run, end)) = earlier.filter(|(run, _)| Some(*run) != own) {
             if end == End::Open {
                 // This run covers the whole log, so a crash loop leaves one record.
@@ -83,10 +117,11 @@ impl Runs {
     }
 
     /// Records the orderly stop of the local member. Returns false if the log is not that run's.
-    pub(crate) fn stop(&mut self, own: Run, answered: u64) -> bool {
+    pub(crate) fn stop(&mut self, own: Run, answered: u64, log_end: u64) -> bool {
         let is_own = self.own.is_some_and(|(run, _)| run == own);
         if is_own {
             self.own = Some((own, End::Stopped(answered)));
+            self.stopped_at = Some(log_end);
         }
         is_own
     }
@@ -112,6 +147,21 @@ impl Runs {
             }
         }
         has_changed
+    }
+
+    /// Like `update`, for the members before 0.1.4.
+    pub(crate) fn update_unaware(&mut self, is_connected: bool, log_end: u64) -> bool {
+        let before = self.unaware;
+        match is_connected {
+            true => self.unaware = End::Open,
+            false => self.unaware.lose(log_end),
+        }
+        self.unaware != before
+    }
+
+    /// Whether a version before 0.1.4 may have answered the entry at `index`.
+    pub(crate) fn has_unaware(&self, index: u64) -> bool {
+        self.unaware.covers(index)
     }
 
     /// Drops the runs that bear only on the first `decided` entries.

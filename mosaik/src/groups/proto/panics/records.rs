@@ -5,10 +5,13 @@ use std::{collections::VecDeque, ops::Range};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    builds::{Build, End, Run, Runs},
+    builds::{Announced, Build, Runs},
     verdict::{Answer, Round, Verdict},
 };
-use crate::id::{MemberId, PeerId};
+use crate::{
+    groups::proto::comparison::Report,
+    id::{MemberId, PeerId},
+};
 
 /// The number of records that outlast their entries. An absent member may have those entries in its own log.
 const KEPT_RECORDS: usize = 256;
@@ -65,6 +68,10 @@ pub(crate) struct Panics {
     replay_end: Option<u64>,
     /// The replica waits for no verdict on the entries before this index.
     passed: u64,
+    /// See [`run_ahead`](Self::run_ahead).
+    is_ahead: bool,
+    /// The first entry of the local log.
+    log_start: u64,
     /// A comparison or an operator has confirmed the entries before this index.
     confirmed: u64,
     /// The entries whose replies may differ from those of the last run.
@@ -105,6 +112,7 @@ enum Stage {
 impl Panics {
     /// Returns the commands to skip in the entry at `index`, in the order of the log.
     pub(crate) fn begin(&mut self, index: u64) -> Vec<Panic> {
+        self.is_ahead = self.is_ahead && self.is_in_doubt();
         // An undo must repeat an earlier entry exactly.
         let is_new = index >= self.next;
         let mut skipped = Vec::new();
@@ -152,6 +160,18 @@ impl Panics {
         self.passed = self.passed.max(self.next);
     }
 
+    /// Lets the replica apply further entries before the open verdicts, and delays their answers.
+    ///
+    /// A member before 0.1.4 does not rest at a panic, so its next digest belongs to a later entry.
+    pub(crate) fn run_ahead(&mut self) {
+        self.is_ahead = true;
+    }
+
+    /// The first entry whose answers must wait, while the replica runs ahead.
+    pub(crate) fn delays_from(&self) -> Option<u64> {
+        self.doubted().filter(|_| self.is_ahead)
+    }
+
     /// Whether the replica must answer nothing.
     pub(crate) fn withholds(&self) -> bool {
         let has_passed = |place: Place| place.index < self.passed;
@@ -192,10 +212,18 @@ impl Panics {
         self.passed = replay_end;
     }
 
-    /// Takes the runs that are connected now or have just stopped. The local log has `log_end` entries.
-    pub(crate) fn update_runs(&mut self, announced: &[(Run, End)], log_end: u64) {
-        self.version += u64::from(self.runs.update(announced, log_end));
+    /// Takes the runs that are connected now or have just stopped. The local log has these `entries`.
+    pub(crate) fn update_runs(&mut self, announced: &Announced, entries: Range<u64>) {
+        self.version += u64::from(self.runs.update(&announced.runs, entries.end));
+        self.version += u64::from(self.runs.update_unaware(announced.has_unaware, entries.end));
         self.runs.forget(self.decided());
+        self.log_start = entries.start;
+    }
+
+    /// Whether the log has a panic in an entry that a version before 0.1.4 may have answered.
+    pub(crate) fn has_unaware_panic(&self) -> bool {
+        let mut indices = self.records.iter().map(|record| record.place.index);
+        indices.any(|index| index >= self.log_start && self.runs.has_unaware(index))
     }
 
     /// The number of entries whose results are final on this replica.
@@ -266,6 +294,25 @@ impl Panics {
             None if index < self.first => Answer::Past,
             None => Answer::Succeeded,
         }
+    }
+
+    /// The answer that the digests of a member before 0.1.4 give about the panic in the entry at `index`.
+    pub(crate) fn infer_answer(&self, index: u64, report: &Report) -> Answer {
+        if report.is_out {
+            return Answer::Unaware;
+        }
+        for point in &report.points {
+            let Some(own) = self.digest_before(point.index.saturating_add(1)) else {
+                continue;
+            };
+            match (point.index >= index, own == point.replies) {
+                (false, true) => {}
+                (true, false) => return Answer::Succeeded,
+                // The member has the same panic, or its results have differed before.
+                (true, true) | (false, false) => return Answer::Unaware,
+            }
+        }
+        Answer::Behind
     }
 
     /// Carries out a verdict, unless a peer's record has settled the panic meanwhile.

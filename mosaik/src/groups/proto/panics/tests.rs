@@ -2,7 +2,11 @@
 
 use super::{Answer::*, *};
 use crate::{
-    groups::proto::{log_id::LogId, membership::Membership},
+    groups::proto::{
+        comparison::{Point, Report},
+        log_id::LogId,
+        membership::Membership,
+    },
     id::{MemberId, PeerId},
 };
 
@@ -154,6 +158,8 @@ fn verdict_needs_the_result_of_each_other_build() {
 #[test]
 fn lost_run_counts_for_earlier_undecided_entries() {
     let mut runs = Runs::default();
+    runs.begin(None, 0..0);
+    let empty = runs.clone();
     let lost = run(1, 0);
     assert!(runs.update(&[(lost, End::Open)], 3));
     assert!(!runs.update(&[(lost, End::Open)], 5));
@@ -166,7 +172,7 @@ fn lost_run_counts_for_earlier_undecided_entries() {
     assert_eq!(runs.at(7), [lost]);
     assert_eq!(runs.at(8), []);
     runs.forget(8);
-    assert_eq!(runs, Runs::default());
+    assert_eq!(runs, empty);
     assert!(runs.learn(lost, 7) && !runs.learn(lost, 7));
     assert_eq!(runs, recalled);
 }
@@ -191,7 +197,7 @@ fn restarts_leave_few_earlier_runs() {
         let mut runs = Runs::default();
         for started in 0..20 {
             runs.begin(Some(run(0, started)), started..started + 1);
-            assert!(!is_orderly || runs.stop(run(0, started), started));
+            assert!(!is_orderly || runs.stop(run(0, started), started, started + 1));
         }
         assert_eq!(runs.at(0).len(), if is_orderly { 8 } else { 1 });
         assert_eq!(runs.at(17), [run(0, 18)]);
@@ -204,7 +210,7 @@ fn peer_of_the_same_build_outlasts_an_orderly_stop() {
     let mut runs = Runs::default();
     runs.begin(Some(run(0, 0)), 0..0);
     assert!(!runs.update(&[(run(1, 0), End::Open)], 3));
-    assert!(runs.stop(run(0, 0), PLACE.index));
+    assert!(runs.stop(run(0, 0), PLACE.index, PLACE.index + 1));
     runs.begin(None, 0..PLACE.index + 1);
     assert_eq!(runs.at(PLACE.index), [run(1, 0)]);
     // A recovery replays the log, and has nobody to ask.
@@ -317,5 +323,53 @@ fn disputed_panic_waits_although_no_run_is_known() {
             replies: (0..).map(member).zip(replies).collect(),
         };
         assert_eq!(round.verdict(true), expected, "{answer:?}");
+    }
+}
+
+#[test]
+fn digests_of_an_unaware_member_give_its_answer() {
+    let mut panics = panicked(0);
+    panics.applied(6, 100);
+    for (digests, expected) in [
+        (&[(4, 4)][..], Behind),
+        (&[(4, 4), (7, 7)], Behind),
+        (&[(4, 4), (6, 100)], Unaware),
+        (&[(5, 99), (6, 6)], Unaware),
+        (&[(4, 4), (6, 6)], Succeeded),
+        (&[(4, 77), (6, 6)], Unaware),
+    ] {
+        let point = |&(index, replies): &(u64, u64)| Point {
+            index,
+            replies,
+            events: None,
+            state: None,
+        };
+        let report = Report {
+            points: digests.iter().map(point).collect(),
+            ..Report::default()
+        };
+        assert_eq!(
+            panics.infer_answer(PLACE.index, &report),
+            expected,
+            "{digests:?}"
+        );
+    }
+}
+
+#[test]
+fn entries_of_an_unaware_version_count_for_one_build() {
+    let mut runs = Runs::default();
+    // The upgrade, a restart, the upgrade after a rollback, and a further deployment.
+    for (build, log_end, expected) in [(OLD, 5, 5), (OLD, 7, 5), (NEW, 12, 12), (OLD, 14, 0)] {
+        let own = Run {
+            build,
+            ..run(0, log_end)
+        };
+        runs.begin(Some(own), 0..log_end);
+        assert_eq!(
+            (0..20).filter(|index| runs.has_unaware(*index)).count(),
+            expected
+        );
+        assert!(runs.stop(own, log_end, log_end + 2));
     }
 }

@@ -22,7 +22,7 @@ pub(crate) enum Answer {
     Past,
     /// The member's result proves nothing, because its state differs or is in doubt.
     Abstains,
-    /// The member runs a version before 0.1.4, which keeps no records.
+    /// The member runs a version before 0.1.4, which keeps no records. Its digests show no success.
     Unaware,
 }
 
@@ -98,7 +98,7 @@ impl Round<'_> {
         let is_member = self.membership.members().contains(&self.me);
         let is_first_round = self.answer(&self.me) != Some(Answer::Stored);
         let agrees = |answer| matches!(answer, Answer::Panicked | Answer::Stored);
-        // A member before 0.1.4 may have succeeded, which only its digests show.
+        // A member before 0.1.4 stores no record, and may have sent no digests.
         let is_agreed = self.is_majority(agrees) && !self.has(Answer::Unaware);
         if is_member && is_first_round && is_agreed {
             return Some(Verdict::Store);

@@ -6,3 +6,4 @@ mod builds;
 mod campaign;
 mod office;
 mod panics;
+mod upgrade;

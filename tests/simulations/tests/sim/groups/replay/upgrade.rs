@@ -1,0 +1,63 @@
+//! A deployment upgrades mosaik, and the last earlier member takes no questions about panics.
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use mosaik::sim::World;
+use mosaik_tests::Simulation;
+
+use super::{
+    builds::{buggy, fixed},
+    office::{Office, Stop},
+};
+
+const THREE: Simulation = Simulation::DEFAULT.hosts(3);
+
+#[test]
+#[ignore = "long"]
+fn new_panic_yields_to_the_earlier_member() {
+    for (leader, caller) in [(0, 0), (1, 0), (1, 1), (1, 2)] {
+        THREE.run(async |world| {
+            let office = with_one_earlier_member(world).await;
+            if office.leader() != Some(leader) {
+                office.give_lead(leader).await;
+            }
+            let others = join_all((0..3).map(|at| office.work(at)));
+            let (result, _) = futures::join!(office.settle(caller, 0), others);
+            assert_eq!(result, Some(true));
+            office.check().await;
+        });
+    }
+}
+
+#[test]
+fn panic_without_the_earlier_member_keeps_the_log() {
+    THREE.run(async |world| {
+        let office = with_one_earlier_member(world).await;
+        if office.leader() == Some(0) {
+            office.give_lead(1).await;
+        }
+        let snapshots = office.snapshots(1);
+        office.host(0).pause();
+        assert_eq!(office.settle(1, 0).await, Some(false));
+        office.stop(0, Stop::Kill).await;
+        office.work(1).await;
+        for _ in 0..2 {
+            office.deploy(&[1], Stop::Orderly, buggy::join).await;
+            assert_eq!(office.snapshots(1), snapshots);
+        }
+        office.check_healthy().await;
+    });
+}
+
+/// The first member runs a sound build with the earlier version. The other members run a build with a new panic.
+async fn with_one_earlier_member(world: &World) -> Arc<Office> {
+    world.hosts()[0].__play_earlier_version(true);
+    let office = Office::open(world, fixed::join).await;
+    for at in [1, 2] {
+        office.deploy(&[at], Stop::Orderly, buggy::join).await;
+    }
+    office.work(0).await;
+    office.until_confirmed().await;
+    office
+}
