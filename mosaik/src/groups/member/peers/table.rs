@@ -697,7 +697,7 @@ impl Link {
 /// Whether a simulated host stands in for version 0.1.3, which takes no questions about panics.
 fn plays_earlier_version() -> bool {
     #[cfg(any(test, feature = "sim"))]
-    if let Some(machine) = rt::Machine::current() {
+    if let Some(machine) = rt::machine::Machine::current() {
         return machine.replicas().plays_earlier_version();
     }
     false
