@@ -2,12 +2,13 @@
 
 use proc_macro2::TokenStream;
 use quote::quote;
-use syn::Ident;
+use syn::{Expr, Ident, ext::IdentExt as _};
 
 use super::{
     method::{Kind, Method},
     methods::Expansion,
     variable,
+    wrapped::Wrapper,
 };
 
 impl Expansion<'_> {
@@ -134,7 +135,11 @@ impl Expansion<'_> {
             let (conditions, name) = (&method.conditions, method.name());
             let (arguments, output) = (self.sent(method), self.checked(&method.output));
             let add = variable(&method.kind.to_string());
-            quote!(#(#conditions)* interface.#add::<#arguments, #output>(#name);)
+            let names = method.argument_names();
+            quote! {
+                #(#conditions)* interface.#add::<#arguments, #output>(#name);
+                #(#conditions)* interface.arguments(#name, #names);
+            }
         });
         let hazards = self.hazards.iter();
         let hazards = hazards.map(|hazard| hazard.statement(self.is_generic, private));
@@ -266,6 +271,20 @@ fn number(at: usize) -> Ident {
 }
 
 impl Method {
+    /// Generates the list of the arguments' names, and the name of the argument that is the whole key of `once`.
+    fn argument_names(&self) -> TokenStream {
+        let idents = self.arguments.iter().map(|argument| &argument.ident);
+        let names = idents.map(|ident| ident.unraw().to_string());
+        if let Some(Wrapper::Once { key, .. }) = &self.wrapper
+            && let Expr::Path(key) = &**key
+            && let Some(key) = key.path.get_ident()
+        {
+            let key = key.unraw().to_string();
+            return quote!(&[#(#names),*], ::core::option::Option::Some(#key));
+        }
+        quote!(&[#(#names),*], ::core::option::Option::None)
+    }
+
     /// Returns hygienic variable names for the arguments.
     fn locals(&self) -> Vec<Ident> {
         let local = |at| variable(&format!("argument_{at}"));

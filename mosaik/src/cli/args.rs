@@ -16,6 +16,7 @@ use super::{
     networks::{DEFAULT_NETWORK, Served},
     outbox,
     reach::Reach,
+    readable::Readable,
     secrets::{OperatorSecret, SharedSecret},
     status, steer, topic, ui,
     variables::{Credential, parse_switch},
@@ -322,6 +323,8 @@ pub(super) struct Subscribe {
     /// Print datums that are bytes as they are, not as JSON
     #[arg(long, conflicts_with = "json")]
     pub(super) bytes: bool,
+    #[command(flatten)]
+    pub(super) readable: Readable,
     /// Exit after N datums
     #[arg(long, value_name = "N")]
     pub(super) count: Option<u64>,

@@ -48,6 +48,7 @@ mod output;
 mod peers;
 mod publish;
 mod reach;
+mod readable;
 mod recover;
 mod replace;
 mod run;

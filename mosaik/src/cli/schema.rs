@@ -16,14 +16,16 @@ use super::{
 use crate::{
     collections::outline::Outline,
     compact::{Order as _, VecMap},
+    declare::{Described, Description},
     groups::{GroupReport, Upgrade, UpgradeError},
     id::{
-        TopicId,
+        GroupId, TOPIC_PREFIX, TopicId,
         keyed::{directory_name, group_name},
     },
     keyed::KeyPhase,
     network::{Network, ProgramSchemas},
     schema::Schema,
+    topics::{backup::is_topic, operator::Operator},
 };
 
 pub(super) async fn run(args: args::Schema, interrupt: &Interrupt) -> anyhow::Result<End> {
@@ -42,8 +44,12 @@ pub(super) async fn run(args: args::Schema, interrupt: &Interrupt) -> anyhow::Re
     node::with(builder, interrupt, |network| async move {
         settled(&network).await;
         let mut texts = of_topic(&network, &name).await;
+        texts.extend(Box::pin(of_durable_topic(&network, &name)).await);
         if let Ok(report) = network.groups().report(&name).await {
             texts.extend(of_group(&network, &report).await?);
+            texts.extend(arguments(
+                &network.description(Described::Group, &name).await,
+            ));
         }
         match of_service(&network, &name).await {
             Ok(methods) => texts.extend(methods),
@@ -111,6 +117,54 @@ async fn of_group(network: &Network, report: &GroupReport) -> anyhow::Result<Vec
         )),
     }
     Ok(texts)
+}
+
+/// Lists the methods of a group with the names of their arguments.
+fn arguments(description: &Description) -> Option<String> {
+    let mut lines = Vec::new();
+    for (method, arguments) in &description.methods {
+        let call = format!("{method}({})", arguments.names.join(", "));
+        lines.push(one_line(&match &arguments.once {
+            Some(key) => format!("{call}, once for each `{key}`"),
+            None => call,
+        }));
+    }
+    (!lines.is_empty()).then(|| format!("// the arguments\n{}", lines.join("\n")))
+}
+
+/// Describes the type that a storing node declares. Older nodes know only the types of the stored datums.
+async fn of_durable_topic(network: &Network, name: &str) -> Option<String> {
+    let group = format!("{TOPIC_PREFIX}{name}");
+    let id = GroupId::from_name(&group);
+    let catalog = network.discovery().catalog();
+    let has_member = catalog.iter().any(|entry| entry.group(id).is_some());
+    if !has_member || is_topic(network.groups(), &group).await == Some(false) {
+        return None;
+    }
+    let description = network.description(Described::Topic, name).await;
+    let mut lines = vec![match &description.key_field {
+        Some(field) => format!(
+            "// durable topic `{name}`, with the key `{}`",
+            one_line(field)
+        ),
+        None => format!("// durable topic `{name}`"),
+    }];
+    match description.datum() {
+        Some(datum) => lines.push(one_line(&datum)),
+        None => match Operator::new(network.groups()).get(name).await {
+            Ok(topic) => lines.extend(
+                topic
+                    .schemas
+                    .iter()
+                    .map(|stored| one_line(&stored.definition)),
+            ),
+            Err(why) => note(format_args!(
+                "the topic's types are unknown: {}",
+                one_line(&why)
+            )),
+        },
+    }
+    Some(lines.join("\n"))
 }
 
 /// Describes the methods of a service. Fails only if the name has servers, and none of them answers.

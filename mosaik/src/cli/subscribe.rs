@@ -45,7 +45,10 @@ pub(super) async fn run(args: Subscribe, interrupt: &Interrupt) -> anyhow::Resul
         );
         let cursor = durable.open(&network, topic, &args.keys).await?;
         let has_keys = !args.keys.is_empty();
-        durable.print(cursor, args.count, has_keys, commits).await?;
+        let description = args.readable.of_topic(&network, topic).await;
+        durable
+            .print(cursor, description, args.count, has_keys, commits)
+            .await?;
         Ok(End::Done)
     };
     node::with_cleanup(builder, interrupt, work, commits.finish()).await

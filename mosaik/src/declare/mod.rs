@@ -6,6 +6,7 @@
 //!
 //! This layer is above discovery, because options hold ticket validators that read catalog entries.
 
+mod description;
 mod encoder;
 mod once;
 mod registry;
@@ -22,6 +23,7 @@ pub use topic::{
     TopicOptions, default_topic_name,
 };
 
+pub(crate) use description::{Arguments, Described, Description, Draft, Place};
 pub(crate) use encoder::DatumEncoder;
 pub(crate) use once::{TypeCache, checked, once, traced};
 pub(crate) use registry::{is_previous_type, register_instance};

@@ -235,6 +235,11 @@ impl Entry {
         self.is_before_0_1_2() || self.software() == "mosaik/0.1.2"
     }
 
+    /// Whether the peer runs version 0.1.3 or earlier.
+    pub(crate) fn is_before_0_1_4(&self) -> bool {
+        self.is_before_0_1_3() || self.software() == "mosaik/0.1.3"
+    }
+
     /// Whether a page of the entry has not arrived yet, so that its lists may be incomplete.
     pub(crate) fn lacks_pages(&self) -> bool {
         !self.record.missing().is_empty()

@@ -18,7 +18,9 @@ use super::{
 };
 use crate::{
     compact::{Order as _, VecMap},
+    declare::{Described, Description},
     discovery::{Entry, Role, WATCHER},
+    id::TOPIC_PREFIX,
     mesh::Mesh,
     rt,
     status::Status,
@@ -27,7 +29,7 @@ use crate::{
 };
 
 /// The largest question, in bytes.
-const MAX_QUESTION: usize = 64;
+const MAX_QUESTION: usize = 1024;
 /// The number of questions of one peer that are answered at a time.
 const MAX_ANSWERING: usize = 2;
 /// The number of peers that a survey asks at a time.
@@ -35,7 +37,7 @@ const MAX_ASKING: usize = 512;
 /// The time that a peer has to send its question and to read the answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 enum Question {
     /// The status, as JSON.
     Status,
@@ -43,6 +45,8 @@ enum Question {
     Explanation,
     /// The [`Inventory`], as JSON.
     Inventory,
+    /// The [`Description`] of a name, as JSON.
+    Description(Described, String),
 }
 
 /// The text that was asked for, or the reason why there is none.
@@ -53,8 +57,9 @@ pub(super) async fn serve(insight: Insight, connection: Connection) {
     let mesh = &insight.sources.mesh;
     while let Some((halves, permit)) = acceptor.next().await {
         let insight = insight.clone();
+        let asker = connection.clone();
         mesh.tasks.spawn(async move {
-            if let Err(error) = within(ANSWER_TIMEOUT, answer(&insight, halves)).await {
+            if let Err(error) = within(ANSWER_TIMEOUT, answer(&insight, &asker, halves)).await {
                 debug!(%error, "a request for the status has failed");
             }
             drop(permit);
@@ -63,7 +68,7 @@ pub(super) async fn serve(insight: Insight, connection: Connection) {
     mesh.sweep();
 }
 
-async fn answer(insight: &Insight, halves: Halves) -> Result<(), LinkError> {
+async fn answer(insight: &Insight, asker: &Connection, halves: Halves) -> Result<(), LinkError> {
     let mut link = Link::<(), Question>::resume(halves, MAX_QUESTION);
     let text = match link.rx.answer().await? {
         Question::Status => {
@@ -74,6 +79,14 @@ async fn answer(insight: &Insight, halves: Halves) -> Result<(), LinkError> {
             let inventory = Inventory::take(&insight.sources, &insight.sightings).await;
             serde_json::to_string(&inventory).map_err(|error| error.to_string())
         }
+        Question::Description(kind, name) => {
+            match describe(insight, kind, &name, Some(asker)).boxed().await {
+                Ok(description) => {
+                    serde_json::to_string(&description).map_err(|error| error.to_string())
+                }
+                Err(why) => Err(why),
+            }
+        }
     };
     let text = text.and_then(|text| match text.len() < MAX_FRAME - MAX_QUESTION {
         true => Ok(text),
@@ -83,6 +96,55 @@ async fn answer(insight: &Insight, halves: Halves) -> Result<(), LinkError> {
         )),
     });
     link.cast::<Answer, ()>(MAX_FRAME).tx.reply(&text).await
+}
+
+/// The description is empty if this node lacks the name. `asker` is `None` for this node itself.
+async fn describe(
+    insight: &Insight,
+    kind: Described,
+    name: &str,
+    asker: Option<&Connection>,
+) -> Result<Description, String> {
+    let sources = &insight.sources;
+    let draft = match kind {
+        Described::Group => sources.groups.draft(name),
+        Described::Service => Some(sources.services.draft(name, asker).await?),
+        Described::Topic => {
+            let stored = sources
+                .groups
+                .joined_options(&format!("{TOPIC_PREFIX}{name}"));
+            match stored.and_then(|options| options.datum.0) {
+                Some(draft) => draft(),
+                None => sources.streams.draft(name),
+            }
+        }
+    };
+    Ok(rt::compute(|| draft.unwrap_or_default().finish()).await)
+}
+
+/// Fetches the description of a name from a node, which may be this node.
+pub(crate) async fn description_of(
+    insight: &Insight,
+    entry: Entry,
+    kind: Described,
+    name: &str,
+    limit: Duration,
+) -> Result<Description, Silence> {
+    let mesh = &insight.sources.mesh;
+    if entry.peer() == mesh.me {
+        return describe(insight, kind, name, None).await.map_err(failed);
+    }
+    if entry.is_before_0_1_4() {
+        return Err(Silence::OldVersion);
+    }
+    let text = ask(
+        mesh,
+        &entry,
+        Question::Description(kind, name.into()),
+        limit,
+    )
+    .await?;
+    serde_json::from_str(&text).map_err(failed)
 }
 
 async fn ask(

@@ -8,6 +8,7 @@ mod bootstrap;
 mod builder;
 mod datadir;
 mod delete;
+mod description;
 mod drain;
 mod env;
 mod handle;

@@ -73,6 +73,7 @@ const KNOWN: &[(&str, Form)] = &[
     (ALSO_ACCEPTED_FILE, Form::File),
     (KEY_FILE, Form::ParsedFile),
     (TICKET_FILE, Form::ParsedFile),
+    ("MOSAIK_READABLE", Form::Switch),
 ];
 
 fn form(variable: &str) -> Option<Form> {

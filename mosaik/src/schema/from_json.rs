@@ -12,7 +12,10 @@ use std::{
 use serde::{Serialize, de::IgnoredAny};
 
 use super::{
-    Kind, Schema, SchemaError, Type, lengths,
+    Kind, Schema, SchemaError, Type,
+    format::Format,
+    forms::{Guide, Style},
+    lengths,
     model::{Body, Field, OR, Ref, Table, Variant},
     render,
 };
@@ -25,11 +28,14 @@ const MAX_ARGUMENTS: usize = 1024;
 /// The longest excerpt of a value in an error, in characters.
 const MAX_EXCERPT: usize = 60;
 
+const AMBIGUOUS: &str =
+    "the object fits both the argument and the list of arguments: give all fields";
+
 impl Schema {
-    /// Encodes one JSON value, which errors call `name`. A field that is an `Option` may be left out.
+    /// Encodes one JSON value, which errors call `name`. A field may be left out if it is an `Option`, or has a described default.
     pub(crate) fn encode_json(&self, name: &str, json: &str) -> Result<Vec<u8>, String> {
         let json = checked(name, json)?;
-        self.write(|writer| writer.value(Table::ROOT, name, json))
+        self.write(|writer| writer.root(name, json))
     }
 
     /// Like `encode_json`, but a string needs no quotes.
@@ -42,34 +48,66 @@ impl Schema {
         })
     }
 
-    /// Encodes a tuple or a struct from one JSON value for each member. A struct may also be given
+    /// Encodes a tuple or a struct from one JSON value for each member. Members with names may also be given
     /// as a single object.
     pub(crate) fn encode_arguments(&self, arguments: &[String]) -> Result<Vec<u8>, String> {
         let by_position = self.write(|writer| writer.arguments(arguments));
-        match (&by_position, arguments) {
-            (Err(_), [object]) if self.names_arguments(object) => self.encode_json("", object),
-            _ => by_position,
+        let by_name = match arguments {
+            [object] if self.names_arguments(object) => self.encode_json("", object),
+            _ => return by_position,
+        };
+        match (by_position, by_name) {
+            // Input that is valid without a description keeps that meaning.
+            (Ok(one), Ok(other)) if one != other && self.style.is_some() => {
+                let plain = Self {
+                    style: None,
+                    ..self.clone()
+                };
+                plain
+                    .encode_arguments(arguments)
+                    .map_err(|_| AMBIGUOUS.into())
+            }
+            (Ok(bytes), _) => Ok(bytes),
+            (Err(_), by_name) => by_name,
         }
     }
 
     /// Whether `json` is an object that stands for all arguments, and not for the only argument.
     fn names_arguments(&self, json: &str) -> bool {
-        let (Some(Type::Struct { body, .. }), Ok(json)) = (self.root(), checked("", json)) else {
+        let Ok(given) = checked("", json).and_then(|json| entries("", json)) else {
             return false;
         };
-        match (body, entries("", json)) {
-            (Body::Struct(fields), Ok(given)) if let [only] = &fields[..] => {
-                given.iter().any(|(key, _)| is_named(&only.name, key))
-            }
-            (_, given) => given.is_ok(),
+        let named = self.named_arguments();
+        let fields = match (&named, self.root()) {
+            (Some(fields), _)
+            | (
+                _,
+                Some(Type::Struct {
+                    body: Body::Struct(fields),
+                    ..
+                }),
+            ) => fields,
+            (None, root) => return matches!(root, Some(Type::Struct { .. })),
+        };
+        match &fields[..] {
+            [only] => given.iter().any(|(key, _)| is_named(&only.name, key)),
+            _ => true,
         }
+    }
+
+    /// The arguments of a group's method, if a description has named them all.
+    fn named_arguments(&self) -> Option<Vec<Field>> {
+        argument_fields(self.root()?, self.style.as_ref()?.arguments.as_ref()?)
     }
 
     fn write(&self, steps: impl Fn(&mut Writer<'_>) -> Written) -> Result<Vec<u8>, String> {
         let Kind::Traced(table) = &self.kind else {
             return Err(SchemaError::Opaque.to_string());
         };
+        let style = self.style.as_deref();
         let mut writer = Writer {
+            guide: style.map(Style::guide).unwrap_or_default(),
+            argument_names: style.and_then(|style| style.arguments.as_deref()),
             table,
             out: Vec::new(),
             depth: 0,
@@ -92,6 +130,9 @@ type Written = Result<(), String>;
 /// Takes only JSON texts that are valid and trimmed.
 struct Writer<'a> {
     table: &'a Table,
+    /// The forms of the current value.
+    guide: Guide<'a>,
+    argument_names: Option<&'a [String]>,
     out: Vec<u8>,
     depth: usize,
     /// Whether this is the second pass, whose output lacks the values of a fixed length.
@@ -100,7 +141,16 @@ struct Writer<'a> {
     quoted_keys: VecDeque<bool>,
 }
 
-impl Writer<'_> {
+impl<'a> Writer<'a> {
+    fn root(&mut self, path: &str, json: &str) -> Written {
+        let root = self.table.get(Table::ROOT);
+        let names = self.argument_names.filter(|_| json.starts_with('{'));
+        match names.and_then(|names| argument_fields(root, names)) {
+            Some(fields) => self.fields(&fields, path, json),
+            None => self.guided(self.guide, Table::ROOT, path, json),
+        }
+    }
+
     fn arguments(&mut self, given: &[String]) -> Written {
         let numbered = |types: &[Ref]| {
             let types = types.iter().zip(1..);
@@ -129,8 +179,61 @@ impl Writer<'_> {
                 count + 1
             ));
         }
-        let mut both = wanted.iter().zip(given);
-        both.try_for_each(|((name, ty), json)| self.value(*ty, name, checked(name, json)?))
+        for (index, ((name, ty), json)) in wanted.iter().zip(given).enumerate() {
+            let guide = match *ty {
+                Table::ROOT => self.guide,
+                _ => self.guide.field(index, name),
+            };
+            self.guided(guide, *ty, name, checked(name, json)?)?;
+        }
+        Ok(())
+    }
+
+    /// Writes a value whose forms are at `guide`.
+    fn guided(&mut self, guide: Guide<'a>, at: Ref, path: &str, json: &str) -> Written {
+        let plain = self.plain_form(guide, at, path, json)?;
+        let outer = std::mem::replace(&mut self.guide, guide);
+        let written = self.value(at, path, plain.as_deref().unwrap_or(json));
+        self.guide = outer;
+        written
+    }
+
+    /// Converts the text form of a value, such as `"0x01"`, to its plain JSON.
+    fn plain_form(
+        &self,
+        guide: Guide<'_>,
+        at: Ref,
+        path: &str,
+        json: &str,
+    ) -> Result<Option<String>, String> {
+        if json.starts_with(['[', '{']) {
+            return Ok(None);
+        }
+        let ty = self.table.get(at);
+        let is_byte = |item: &Ref| *self.table.get(*item) == Type::U8;
+        let is_bytes = match ty {
+            Type::Bytes => true,
+            Type::Seq(item) | Type::Array { item, .. } => is_byte(item),
+            Type::Tuple(items) => items.iter().all(is_byte),
+            Type::Enum { .. } => false,
+            _ if lengths::fixed_len(ty).is_some() => false,
+            // Text has its own meaning here, or the content decides.
+            _ => return Ok(None),
+        };
+        let is_hex = is_bytes && json.starts_with('"');
+        let Some(format) = guide.format().or(is_hex.then_some(Format::Hex)) else {
+            return Ok(None);
+        };
+        let text = serde_json::from_str::<String>(json);
+        let is_enum = matches!(ty, Type::Enum { .. });
+        match format.parse(text.as_deref().unwrap_or(json), is_enum) {
+            Some(plain) => Ok(Some(plain.to_string())),
+            None => Err(misfit(format.wanted(), path, json)),
+        }
+    }
+
+    fn item(&mut self, index: usize, at: Ref, path: &str, json: &str) -> Written {
+        self.guided(self.guide.item(index), at, path, json)
     }
 
     fn value(&mut self, at: Ref, path: &str, json: &str) -> Written {
@@ -140,7 +243,9 @@ impl Writer<'_> {
         self.depth += 1;
         let written = match self.table.get(at) {
             Type::Option(_) if json == "null" => self.put(&0_u8),
-            Type::Option(item) => self.put(&1_u8).and_then(|()| self.value(*item, path, json)),
+            Type::Option(item) => self
+                .put(&1_u8)
+                .and_then(|()| self.item(0, *item, path, json)),
             Type::Seq(item) => self.sequence(*item, path, json),
             Type::Array { item, len } => self.tuple((0..*len).map(|_| *item), path, json),
             Type::Tuple(items) => self.tuple(items.iter().copied(), path, json),
@@ -179,7 +284,7 @@ impl Writer<'_> {
     fn body(&mut self, body: &Body, path: &str, json: &str) -> Written {
         match body {
             Body::Unit => parsed("`null`", path, json),
-            Body::NewType(item) => self.value(*item, path, json),
+            Body::NewType(item) => self.guided(self.guide, *item, path, json),
             Body::Tuple(items) => self.tuple(items.iter().copied(), path, json),
             Body::Struct(fields) => self.fields(fields, path, json),
         }
@@ -197,12 +302,17 @@ impl Writer<'_> {
                 return Err(format!("`{}` is given twice", member(path, &key)));
             }
         }
-        for (field, value) in fields.iter().zip(values) {
+        for (index, (field, value)) in fields.iter().zip(values).enumerate() {
             let path = member(path, &field.name);
             let is_optional = matches!(self.table.get(field.ty), Type::Option(_));
             let value = value.or(is_optional.then_some("null"));
-            let value = value.ok_or_else(|| format!("`{path}` is missing"))?;
-            self.value(field.ty, &path, value)?;
+            let (guide, value) = match (value, self.guide.default_of(&field.name)) {
+                (Some(value), _) => (self.guide.field(index, &field.name), value),
+                // A default is complete, so a faulty peer's defaults cannot multiply.
+                (None, Some(default)) => (Guide::default(), checked(&path, default)?),
+                (None, None) => return Err(format!("`{path}` is missing")),
+            };
+            self.guided(guide, field.ty, &path, value)?;
         }
         Ok(())
     }
@@ -224,6 +334,7 @@ impl Writer<'_> {
             return Err(misfit(format_args!("one of {known}"), path, json));
         };
         self.put(&index)?;
+        self.guide = self.guide.member(&variants[index].name);
         match (&variants[index].body, body) {
             (Body::Unit, None) => Ok(()),
             (_, None) => Err(format!("`{path}` lacks its value: write {{{json}: …}}")),
@@ -249,7 +360,7 @@ impl Writer<'_> {
             return Err(misfit(wanted, path, json));
         }
         let mut both = types.zip(items).enumerate();
-        both.try_for_each(|(at, (ty, item))| self.value(ty, &format!("{path}[{at}]"), item))
+        both.try_for_each(|(at, (ty, item))| self.item(at, ty, &format!("{path}[{at}]"), item))
     }
 
     /// A key that is no string is written as JSON inside a string.
@@ -262,7 +373,7 @@ impl Writer<'_> {
             if !self.checks_lengths && !seen.insert(self.out[start..].to_vec()) {
                 return Err(format!("`{path}` is given twice"));
             }
-            self.value(value_type, &path, value)?;
+            self.item(1, value_type, &path, value)?;
         }
         Ok(())
     }
@@ -271,21 +382,33 @@ impl Writer<'_> {
         let (quoted, start) = (serde_json::Value::from(key).to_string(), self.out.len());
         if self.checks_lengths {
             return match self.quoted_keys.pop_front() {
-                Some(false) => self.value(ty, path, checked(path, key)?),
-                _ => self.value(ty, path, &quoted),
+                Some(false) => self.item(0, ty, path, checked(path, key)?),
+                _ => self.item(0, ty, path, &quoted),
             };
         }
-        let as_text = self.value(ty, path, &quoted);
+        let as_text = self.item(0, ty, path, &quoted);
         self.quoted_keys.push_back(as_text.is_ok());
         as_text.or_else(|error| {
             self.out.truncate(start);
-            self.value(ty, path, checked(path, key).or(Err(error))?)
+            self.item(0, ty, path, checked(path, key).or(Err(error))?)
         })
     }
 
     fn put(&mut self, value: &impl Serialize) -> Written {
         wire::encode_onto(value, &mut self.out).map_err(|error| error.to_string())
     }
+}
+
+/// Pairs the items of a tuple with their names, unless the numbers differ.
+fn argument_fields(tuple: &Type, names: &[String]) -> Option<Vec<Field>> {
+    let types = match tuple {
+        Type::Unit if names.is_empty() => Vec::new(),
+        Type::Tuple(types) if types.len() == names.len() => types.clone(),
+        Type::Array { item, len } if *len as usize == names.len() => vec![*item; names.len()],
+        _ => return None,
+    };
+    let pairs = names.iter().cloned().zip(types);
+    Some(pairs.map(|(name, ty)| Field { name, ty }).collect())
 }
 
 /// Returns the trimmed text of one valid JSON value.
@@ -306,14 +429,20 @@ fn parsed<'a, T: serde::Deserialize<'a>>(
     serde_json::from_str(json).map_err(|_| misfit(wanted, path, json))
 }
 
-/// An integer of 64 bits or more may be in quotes, because many tools would round it otherwise.
+/// An integer of 64 bits or more may be in quotes, because many tools would round it otherwise. It may then be hexadecimal.
 fn integer<T: FromStr + fmt::Display>(min: T, max: T, path: &str, json: &str) -> Result<T, String> {
     let digits = match size_of::<T>() >= size_of::<u64>() {
         true => json.trim_matches('"'),
         false => json,
     };
     let wrong = |_| misfit(format_args!("an integer from {min} to {max}"), path, json);
-    digits.parse().map_err(wrong)
+    let hex = digits
+        .strip_prefix("0x")
+        .filter(|hex| !hex.starts_with('+'));
+    match hex.and_then(|hex| u128::from_str_radix(hex, 16).ok()) {
+        Some(number) => number.to_string().parse().map_err(wrong),
+        None => digits.parse().map_err(wrong),
+    }
 }
 
 /// A fraction is rounded, but not to zero or infinity. An integer is never rounded.
@@ -330,10 +459,19 @@ fn float<T: FromStr + Copy + Into<f64>>(path: &str, json: &str) -> Result<T, Str
     number.ok_or_else(|| misfit(format_args!("a number that fits f{bits}"), path, json))
 }
 
-/// Checks the length of a string or of an array of bytes.
+/// Checks the length of hexadecimal text or of an array of bytes.
 fn check_len(len: usize, path: &str, json: &str) -> Written {
     let given = match serde_json::from_str::<String>(json) {
-        Ok(text) => text.len(),
+        Ok(text) => match text.strip_prefix("0x").unwrap_or(&text).len() {
+            digits if digits.is_multiple_of(2) => digits / 2,
+            _ => {
+                return Err(misfit(
+                    format_args!("{len} bytes of two digits each"),
+                    path,
+                    json,
+                ));
+            }
+        },
         Err(_) => items(path, json)?.len(),
     };
     match given == len {

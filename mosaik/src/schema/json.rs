@@ -8,6 +8,8 @@ use serde_json::{Map, Number, Value};
 
 use super::{
     SchemaError, Type,
+    format::Format,
+    forms::{Guide, Style},
     model::{Body, OR, Ref, Table},
 };
 
@@ -28,31 +30,44 @@ const VALUE_COST: usize = 32;
 
 /// Decodes the datum that fills `bytes`.
 #[cfg(any(feature = "cli", fuzzing))]
-pub(super) fn to_json(table: &Table, bytes: &[u8]) -> Result<Value, SchemaError> {
-    decode(table, bytes, MAX_JSON, false)
+pub(super) fn to_json(
+    table: &Table,
+    style: Option<&Style>,
+    bytes: &[u8],
+) -> Result<Value, SchemaError> {
+    decode(table, style, bytes, MAX_JSON, false)
 }
 
 /// Like `to_json`, with a budget that grows with the datum. A float that JSON lacks becomes `"NaN"`, `"inf"` or `"-inf"`.
 /// A field or variant with aliases gets one of its names.
-pub(super) fn to_large_json(table: &Table, bytes: &[u8]) -> Result<Value, SchemaError> {
+pub(super) fn to_large_json(
+    table: &Table,
+    style: Option<&Style>,
+    bytes: &[u8],
+) -> Result<Value, SchemaError> {
     let limit = MAX_JSON.saturating_add(bytes.len().saturating_mul(JSON_PER_BYTE));
-    decode(table, bytes, limit.min(MAX_LARGE_JSON), true)
+    decode(table, style, bytes, limit.min(MAX_LARGE_JSON), true)
 }
 
 fn decode(
     table: &Table,
+    style: Option<&Style>,
     bytes: &[u8],
     limit: usize,
     is_readable: bool,
 ) -> Result<Value, SchemaError> {
+    let style = style.filter(|style| style.is_readable);
     let mut reader = Reader {
         table,
         rest: bytes,
         limit,
         budget: limit,
-        is_readable,
+        is_readable: is_readable || style.is_some(),
+        uses_formats: style.is_some(),
+        guide: Guide::default(),
     };
-    let value = reader.value(Table::ROOT, 0)?;
+    let guide = style.map(Style::guide).unwrap_or_default();
+    let value = reader.guided(guide, Table::ROOT, 0)?;
     match reader.rest.len() {
         0 => Ok(value),
         extra => Err(SchemaError::Datum(format!("{extra} bytes follow it"))),
@@ -67,6 +82,9 @@ struct Reader<'a> {
     budget: usize,
     /// Whether floats and aliases take a form that can be read again. The released form has `null` and `"a or b"`.
     is_readable: bool,
+    uses_formats: bool,
+    /// The forms of the current value.
+    guide: Guide<'a>,
 }
 
 impl<'a> Reader<'a> {
@@ -85,6 +103,21 @@ impl<'a> Reader<'a> {
         })
     }
 
+    /// Reads a value whose forms are at `guide`.
+    fn guided(&mut self, guide: Guide<'a>, at: Ref, depth: usize) -> Result<Value, SchemaError> {
+        let outer = std::mem::replace(&mut self.guide, guide);
+        let plain = self.value(at, depth)?;
+        self.guide = outer;
+        let is_hex = self.uses_formats && *self.table.get(at) == Type::Bytes;
+        let format = guide.format().or(is_hex.then_some(Format::Hex));
+        let text = format.and_then(|format| format.show(&plain));
+        Ok(text.map_or(plain, Value::String))
+    }
+
+    fn item(&mut self, index: usize, at: Ref, depth: usize) -> Result<Value, SchemaError> {
+        self.guided(self.guide.item(index), at, depth + 1)
+    }
+
     fn value(&mut self, at: Ref, depth: usize) -> Result<Value, SchemaError> {
         self.spend(VALUE_COST)?;
         if depth > MAX_DEPTH {
@@ -96,7 +129,7 @@ impl<'a> Reader<'a> {
         match table.get(at) {
             Type::Option(item) => match self.take::<u8>()? {
                 0 => Ok(Value::Null),
-                1 => self.value(*item, depth + 1),
+                1 => self.item(0, *item, depth),
                 _ => Err(SchemaError::Datum("an option is neither 0 nor 1".into())),
             },
             Type::Seq(item) => {
@@ -117,6 +150,7 @@ impl<'a> Reader<'a> {
                     return self.text(name);
                 }
                 let key = self.key(name)?;
+                self.guide = self.guide.member(&variant.name);
                 let value = self.body(&variant.body, depth)?;
                 Ok(Value::Object(Map::from_iter([(key, value)])))
             }
@@ -162,14 +196,15 @@ impl<'a> Reader<'a> {
     fn body(&mut self, body: &Body, depth: usize) -> Result<Value, SchemaError> {
         match body {
             Body::Unit => Ok(Value::Null),
-            Body::NewType(item) => self.value(*item, depth + 1),
+            Body::NewType(item) => self.guided(self.guide, *item, depth + 1),
             Body::Tuple(items) => self.tuple(items, depth),
             Body::Struct(fields) => {
                 let mut object = Map::new();
                 for field in fields {
                     let name = self.name(&field.name, fields.iter().map(|it| &it.name));
                     let key = self.key(name)?;
-                    object.insert(key, self.value(field.ty, depth + 1)?);
+                    let guide = self.guide.member(&field.name);
+                    object.insert(key, self.guided(guide, field.ty, depth + 1)?);
                 }
                 Ok(Value::Object(object))
             }
@@ -177,13 +212,16 @@ impl<'a> Reader<'a> {
     }
 
     fn tuple(&mut self, items: &[Ref], depth: usize) -> Result<Value, SchemaError> {
-        items.iter().map(|at| self.value(*at, depth + 1)).collect()
+        let items = items.iter().enumerate();
+        items
+            .map(|(index, at)| self.item(index, *at, depth))
+            .collect()
     }
 
     fn repeat(&mut self, item: Ref, len: usize, depth: usize) -> Result<Value, SchemaError> {
         let mut items = Vec::new();
-        for _ in 0..len {
-            items.push(self.value(item, depth + 1)?);
+        for index in 0..len {
+            items.push(self.item(index, item, depth)?);
         }
         Ok(Value::Array(items))
     }
@@ -191,19 +229,22 @@ impl<'a> Reader<'a> {
     fn map(&mut self, key: Ref, value: Ref, depth: usize) -> Result<Value, SchemaError> {
         let mut object = Map::new();
         for _ in 0..self.take::<usize>()? {
-            let key = match self.value(key, depth + 1)? {
+            let key = match self.item(0, key, depth)? {
                 Value::String(text) => text,
                 other => other.to_string(),
             };
             self.spend(key.len())?;
-            object.insert(key, self.value(value, depth + 1)?);
+            object.insert(key, self.item(1, value, depth)?);
         }
         Ok(Value::Object(object))
     }
 
-    /// Picks the first of a member's names, because a schema does not say which are aliases. A name that was itself
+    /// Picks a member's primary name, or else its first name. A name that was itself
     /// written with " or " stays whole if its first part fits a sibling too.
     fn name<'n>(&self, names: &'n str, siblings: impl Iterator<Item = &'n String>) -> &'n str {
+        if let Some(primary) = self.guide.primary(names) {
+            return primary;
+        }
         let Some((first, _)) = names.split_once(OR).filter(|_| self.is_readable) else {
             return names;
         };

@@ -30,7 +30,6 @@ fn length(ty: &Type) -> Option<&str> {
 }
 
 /// The number of bytes, if the type stands for a value of a fixed length.
-#[cfg(feature = "cli")]
 pub(super) fn fixed_len(ty: &Type) -> Option<usize> {
     length(ty)?.strip_suffix(SUFFIX)?.parse().ok()
 }

@@ -5,8 +5,10 @@
 //! peers exchange schemas, and [`Schema::difference`] describes the mismatch. [`resolve`] reads
 //! one schema as another.
 
+mod describe;
 mod difference;
-#[cfg(feature = "cli")]
+mod format;
+mod forms;
 mod from_json;
 mod json;
 mod lengths;
@@ -18,6 +20,7 @@ mod resolve;
 #[cfg(test)]
 mod tests;
 mod trace;
+mod wide;
 
 use std::{fmt, sync::Arc};
 
@@ -26,11 +29,12 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::wire::{self, Rules};
 use difference::Purpose;
+pub(crate) use forms::{Forms, Style};
 pub(crate) use lengths::Lengths;
 use model::Table;
 use model::Type;
 use reader::TraceError;
-pub(crate) use reader::{Readable, Writable};
+pub(crate) use reader::{Origin, Readable, Writable};
 pub use resolve::Resolver;
 pub(crate) use resolve::{Dropped, FullSchema, Losses, Plan, Transcoder};
 pub(crate) use trace::Effort;
@@ -58,6 +62,9 @@ pub struct Schema {
     lengths: Option<Arc<Lengths>>,
     /// Whether the trace needed a search.
     is_searched: bool,
+    /// The type, if this program has traced it.
+    origin: Option<Arc<Origin>>,
+    style: Option<Arc<Style>>,
 }
 
 impl PartialEq for Schema {
@@ -89,7 +96,8 @@ impl Schema {
     }
 
     pub(crate) fn of_readable(ty: Readable, effort: Effort) -> Result<Self, SchemaError> {
-        Self::traced(trace::trace(ty, effort), ty.rust_name)
+        let schema = Self::traced(trace::trace(ty, effort), ty.rust_name)?;
+        Ok(schema.with_origin(ty.into()))
     }
 
     /// Checks that a type with a stated schema can be sent. A type that is too large to trace or
@@ -161,6 +169,8 @@ impl Schema {
             named: None,
             lengths: None,
             is_searched: false,
+            origin: None,
+            style: None,
         }
     }
 
@@ -182,6 +192,23 @@ impl Schema {
             named: None,
             lengths: self.lengths.clone(),
             is_searched: self.is_searched,
+            origin: self.origin.clone(),
+            style: self.style.clone(),
+        }
+    }
+
+    /// Names the type from which [`forms`](Self::forms) learns.
+    pub(crate) fn with_origin(self, origin: Origin) -> Self {
+        Self {
+            origin: Some(Arc::new(origin)),
+            ..self
+        }
+    }
+
+    pub(crate) fn with_style(&self, style: Style) -> Self {
+        Self {
+            style: Some(Arc::new(style)),
+            ..self.clone()
         }
     }
 
@@ -326,7 +353,7 @@ impl Schema {
     #[cfg(any(feature = "cli", fuzzing))]
     pub fn to_json(&self, bytes: &[u8]) -> Result<serde_json::Value, SchemaError> {
         match &self.kind {
-            Kind::Traced(table) => json::to_json(table, bytes),
+            Kind::Traced(table) => json::to_json(table, self.style.as_deref(), bytes),
             Kind::Stated { .. } => Err(SchemaError::Opaque),
         }
     }
@@ -334,7 +361,7 @@ impl Schema {
     /// Like [`Self::to_json`], with a size limit that grows with the datum.
     pub(crate) fn to_large_json(&self, bytes: &[u8]) -> Result<serde_json::Value, SchemaError> {
         match &self.kind {
-            Kind::Traced(table) => json::to_large_json(table, bytes),
+            Kind::Traced(table) => json::to_large_json(table, self.style.as_deref(), bytes),
             Kind::Stated { .. } => Err(SchemaError::Opaque),
         }
     }

@@ -13,7 +13,8 @@ impl Schema {
             return None;
         };
         let lengths = self.lengths().and_then(|it| part(it.table(), path));
-        let schema = Self::of_kind(Kind::Traced(part(table, path)?));
+        let mut schema = Self::of_kind(Kind::Traced(part(table, path)?));
+        schema.style = self.style.as_ref().map(|style| style.part(path).into());
         Some(schema.with_lengths(lengths.and_then(Lengths::new)))
     }
 
@@ -58,7 +59,6 @@ impl Schema {
         }
     }
 
-    #[cfg(feature = "cli")]
     pub(super) fn root(&self) -> Option<&Type> {
         match &self.kind {
             Kind::Traced(table) => Some(table.get(Table::ROOT)),

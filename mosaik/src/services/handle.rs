@@ -28,6 +28,7 @@ use super::{
 };
 use crate::{
     compact::Opaque,
+    declare::Draft,
     mesh::Mesh,
     rt::{self, Instant, lock, watch},
     status,
@@ -140,6 +141,14 @@ impl Services {
         server: crate::id::PeerId,
     ) -> Result<Vec<super::DynamicMethod>, String> {
         super::DynamicMethod::list(self.0.clone(), name, server).await
+    }
+
+    pub(crate) async fn draft(
+        &self,
+        name: &str,
+        asker: Option<&Connection>,
+    ) -> Result<Draft, String> {
+        self.0.draft(name, asker).await
     }
 
     /// Closes all servers. Each gets its grace period, but at most `limit`.

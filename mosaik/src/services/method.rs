@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     compact::Order as _,
-    declare::{self, DatumEncoder},
+    declare::{self, DatumEncoder, Draft, Place},
     rt,
     schema::{FullSchema, Lengths, Plan, Schema, SchemaError},
     status::Verdict,
@@ -248,6 +248,21 @@ impl Declaration {
             ..self.signature.clone()
         };
         (other, self.signature.clone())
+    }
+
+    /// Adds the types of a server's method to a description.
+    pub(super) fn describe(&self, draft: &mut Draft) -> Result<(), SchemaError> {
+        let name = self.options.name;
+        for (place, tracer) in [
+            (Place::Takes(name.into()), self.types.read),
+            (Place::Returns(name.into()), self.types.written),
+        ] {
+            let schema = tracer.schema(name, self.options.stated)?;
+            draft
+                .types
+                .push((place, schema.with_origin((tracer.origin)())));
+        }
+        Ok(())
     }
 
     /// Decodes the schema in a peer's signature.

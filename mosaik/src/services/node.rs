@@ -29,6 +29,7 @@ use super::{
 };
 use crate::{
     compact::VecMap,
+    declare::Draft,
     mesh::Mesh,
     rt::{join_all, lock},
     transport::{Acceptor, Connection, Halves, Link, LinkError, tcp::TcpCarrier, within},
@@ -315,6 +316,25 @@ impl Node {
             });
         }
         self.mesh.sweep();
+    }
+
+    /// Begins the description of a service, for this node or for a peer that may call the service.
+    pub(super) async fn draft(
+        &self,
+        service: &str,
+        asker: Option<&Connection>,
+    ) -> Result<Draft, String> {
+        let server = lock(&self.state).offered.get(service).cloned();
+        let server = server.ok_or("the server has closed")?;
+        if let Some(asker) = asker {
+            server.config.requirements.admit(&self.mesh, asker).await?;
+        }
+        let mut draft = Draft::default();
+        for handler in &server.config.handlers {
+            let described = handler.declaration.describe(&mut draft);
+            described.map_err(|error| error.to_string())?;
+        }
+        Ok(draft)
     }
 
     /// Sends the methods of a service to a peer that may call them.

@@ -12,7 +12,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::proto::frame::LARGE;
 use crate::{
     declare::{self, DatumEncoder},
-    schema::{Plan, Schema, SchemaError},
+    schema::{Origin, Plan, Schema, SchemaError},
     wire::{self, DecodeError, EncodeError},
 };
 
@@ -119,6 +119,7 @@ fn decode_by_position<T: Message>(bytes: &[u8]) -> Result<Incoming, DecodeError>
 pub(super) struct Tracer {
     traced: fn() -> Result<Schema, SchemaError>,
     checked: fn() -> Result<(), SchemaError>,
+    pub(super) origin: fn() -> Origin,
 }
 
 impl Tracer {
@@ -126,6 +127,7 @@ impl Tracer {
         Self {
             traced: declare::traced::<T>,
             checked: declare::checked::<T>,
+            origin: Origin::of::<T>,
         }
     }
 

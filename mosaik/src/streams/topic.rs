@@ -9,7 +9,7 @@ use crate::{
     discovery::Entry,
     discovery::MAX_LISTED,
     id::TopicId,
-    schema::{Fingerprint, Lengths, Plan, Schema, SchemaError},
+    schema::{Fingerprint, Lengths, Origin, Plan, Schema, SchemaError},
 };
 
 /// A topic as this node sees it.
@@ -124,6 +124,12 @@ impl Topic {
             options: decl.options.clone(),
             fence: None,
         })
+    }
+
+    /// Lets a description find the defaults and the primary names of the type.
+    pub(crate) fn with_origin(mut self, origin: Origin) -> Self {
+        self.schema = self.schema.map(|schema| schema.with_origin(origin));
+        self
     }
 
     /// The placeholder topic of a refused handle.

@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use crate::{
     cli::{
         args::{GroupKey, parse_duration},
+        readable::Readable,
         variables::Credential,
         watcher::Watcher,
     },
@@ -87,7 +88,7 @@ pub(in crate::cli) struct Call {
     pub(super) subject: String,
     /// Name of the method; a hand-written state machine has `query` and `command`
     pub(super) method: String,
-    /// One JSON value for each argument
+    /// One JSON value for each argument, or one object with their names
     #[arg(value_name = "JSON", allow_negative_numbers = true)]
     pub(super) arguments: Vec<String>,
     /// Send a command, which changes the group's state
@@ -161,6 +162,8 @@ pub(super) struct Common {
     /// Print each value on one line, also on a terminal
     #[arg(long)]
     pub(super) json: bool,
+    #[command(flatten)]
+    pub(super) readable: Readable,
     /// Time to wait for a connection, and for each answer
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_duration)]
     pub(super) timeout: Duration,

@@ -15,6 +15,7 @@ use crate::{
         keys::KeyOptions,
         node,
         peers::settled,
+        readable::Readable,
         signal::{End, Interrupt},
         watcher::Watcher,
     },
@@ -86,6 +87,8 @@ pub(in crate::cli) enum Command {
         #[arg(long, value_name = "COUNT", default_value_t = 100)]
         limit: usize,
         #[command(flatten)]
+        readable: Readable,
+        #[command(flatten)]
         one: One,
         /// Name of the share
         share: String,
@@ -101,6 +104,8 @@ pub(in crate::cli) enum Command {
     /// Print dead letters, and remove them for good
     #[command(after_help = EXAMPLES)]
     Discard {
+        #[command(flatten)]
+        readable: Readable,
         #[command(flatten)]
         order: Order,
         #[command(flatten)]
@@ -154,12 +159,23 @@ impl Command {
         let common = self.common();
         let keys = common.keys.read()?;
         node::with(common.watcher.builder()?, interrupt, |network| async move {
-            let operator = Operator::new(network.groups())
+            let mut operator = Operator::new(network.groups())
                 .timeout(common.timeout)
                 .keys(move |topic| {
                     keys.of(&format!("{GROUP_PREFIX}{topic}"))
                         .map(str::to_owned)
                 });
+            if let Self::Letters { one, readable, .. }
+            | Self::Discard {
+                order: Order { one, .. },
+                readable,
+                ..
+            } = self
+                && readable.is_on
+            {
+                settled(&network).await;
+                operator.description = readable.of_topic(&network, &one.topic).await;
+            }
             // A member may have written a part of the text.
             let safe = |error| anyhow!("{}", escaped_lines(&format!("{error:#}")).trim_end());
             self.work(&network, &operator).await.map_err(safe)?;
@@ -197,9 +213,10 @@ impl Command {
                 share,
                 from,
                 limit,
+                ..
             } => mender(one, false).letters(share, *from, *limit).await,
             Self::Requeue { one, chosen } => mender(one, false).requeue(chosen).await,
-            Self::Discard { order, chosen } => ordered(order).discard(chosen).await,
+            Self::Discard { order, chosen, .. } => ordered(order).discard(chosen).await,
             Self::AcceptLoss(order) => ordered(order).accept_loss().await,
         }
     }

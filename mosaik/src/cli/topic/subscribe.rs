@@ -15,6 +15,7 @@ use crate::{
         data::Printer,
         output::{Reader, note},
     },
+    declare::Description,
     network::Network,
     rt,
     status::text::escaped,
@@ -87,11 +88,13 @@ impl Reading {
     pub(in crate::cli) async fn print(
         &self,
         mut cursor: Cursor,
+        description: Description,
         count: Option<u64>,
         has_keys: bool,
         commits: &Commits,
     ) -> anyhow::Result<()> {
-        let (mut out, mut schemas) = (Printer::new(true), Schemas::default());
+        let mut out = Printer::new(true);
+        let mut schemas = Schemas::new(description);
         let (mut left, mut end) = (count.unwrap_or(u64::MAX), u64::MAX);
         loop {
             let mut has_moved = self.next_page(&mut cursor).await?;

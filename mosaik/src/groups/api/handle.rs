@@ -16,6 +16,7 @@ use super::{
     listing::Listing,
 };
 use crate::{
+    declare::Draft,
     groups::{
         admin,
         client::group_inner::GroupInner,
@@ -173,6 +174,12 @@ impl Groups {
             .iter()
             .map(|member| listing(&member.shared, Some(&member.options)));
         clients.chain(members).collect()
+    }
+
+    /// Begins the description of a group in which this node takes part.
+    pub(crate) fn draft(&self, name: &str) -> Option<Draft> {
+        let member = self.peer_table().local_member(&GroupId::from_name(name))?;
+        Some(member.shared().program().schemas().get().running.draft())
     }
 
     /// Gathers the facts for the node's status and its explanation.

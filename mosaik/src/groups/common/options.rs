@@ -144,6 +144,8 @@ pub struct Options {
     pub(crate) per: Uncompared<PerCheck>,
     pub(crate) locator: Uncompared<Option<Arc<dyn super::hooks::Locator>>>,
     pub(crate) relation: Uncompared<Option<crate::groups::schema::Relation>>,
+    /// Describes the type of the durable topic that the group stores.
+    pub(crate) datum: Uncompared<Option<fn() -> Option<crate::declare::Draft>>>,
     /// Weak, because a responder holds a handle of its member.
     pub(crate) responder: Uncompared<Option<std::sync::Weak<dyn super::hooks::Responder>>>,
 }
@@ -220,6 +222,7 @@ impl Default for Options {
             per: Uncompared(None),
             locator: Uncompared(None),
             relation: Uncompared(None),
+            datum: Uncompared(None),
             responder: Uncompared(None),
         }
     }

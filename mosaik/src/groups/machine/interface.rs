@@ -378,6 +378,16 @@ impl Interface {
         self.same_number(other, name);
     }
 
+    /// Names the arguments of a method for people. `once` is the argument that is the key against repetition.
+    pub fn arguments(
+        &mut self,
+        method: &'static str,
+        names: &'static [&'static str],
+        once: Option<&'static str>,
+    ) {
+        self.program.arguments.push((method, names, once));
+    }
+
     /// Adds a timer method. `every` is its period in milliseconds, or 0.
     pub fn timer(&mut self, name: &str, key_type: &str, every: u64) {
         let method = TimerMethod {

@@ -12,6 +12,7 @@
 //! Queries are not in the log. A client converts them to the types of the member that it asks.
 
 mod deployment;
+mod description;
 mod early;
 mod fit;
 #[cfg_attr(

@@ -68,6 +68,9 @@ pub(crate) struct Slot {
     pub(crate) unused_len: usize,
 }
 
+/// The name of a method, the names of its arguments, and the argument that is the key of `once`.
+pub(crate) type ArgumentNames = (&'static str, &'static [&'static str], Option<&'static str>);
+
 /// The schema of the local program.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ProgramSchema {
@@ -78,6 +81,7 @@ pub(crate) struct ProgramSchema {
     pub(crate) events: Option<Arc<FullSchema>>,
     /// The number and the walk of the transaction command.
     pub(crate) compound: Option<(u64, Compound)>,
+    pub(crate) arguments: Vec<ArgumentNames>,
     pub(crate) slots: Vec<Slot>,
     /// The list of a store's collections, as the fingerprint covers it.
     pub(crate) store_layout: Option<Schema>,

@@ -1,6 +1,6 @@
 //! A user's type as a value, so that the code which examines the type is not generic.
 
-use std::any::type_name;
+use std::{any::type_name, fmt};
 
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -21,7 +21,19 @@ pub(crate) struct Writable<'t> {
     pub(in crate::schema) readable: Readable,
     pub(in crate::schema) read: Read<Box<dyn Encodable + 't>>,
     pub(crate) read_back: ReadBack,
+    lend: Lend,
 }
+
+/// The type of a schema, kept for a later description.
+#[derive(Clone, Copy)]
+pub(crate) struct Origin {
+    pub(in crate::schema) readable: Readable,
+    /// Only a type that can be written reveals its defaults and its primary names.
+    pub(in crate::schema) lend: Option<Lend>,
+}
+
+/// Passes a [`Writable`] to a function. Unlike that value, this pointer has no lifetime.
+type Lend = fn(&mut dyn FnMut(Writable<'_>));
 
 type Read<T> = fn(&mut dyn Source<'_>) -> Result<T, ReadError>;
 
@@ -40,8 +52,43 @@ impl<'t> Writable<'t> {
             readable: Readable::of::<T>(),
             read: read_boxed::<T>,
             read_back: wire::read_back::<T>,
+            lend: lend::<T>,
         }
     }
+}
+
+impl Origin {
+    pub(crate) fn of<T: Serialize + DeserializeOwned>() -> Self {
+        Writable::of::<T>().into()
+    }
+}
+
+impl From<Readable> for Origin {
+    fn from(readable: Readable) -> Self {
+        Self {
+            readable,
+            lend: None,
+        }
+    }
+}
+
+impl From<Writable<'_>> for Origin {
+    fn from(ty: Writable<'_>) -> Self {
+        Self {
+            readable: ty.readable,
+            lend: Some(ty.lend),
+        }
+    }
+}
+
+impl fmt::Debug for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.readable.rust_name)
+    }
+}
+
+fn lend<T: Serialize + DeserializeOwned>(borrower: &mut dyn FnMut(Writable<'_>)) {
+    borrower(Writable::of::<T>());
 }
 
 fn read_and_drop<T: DeserializeOwned>(source: &mut dyn Source<'_>) -> Result<(), ReadError> {

@@ -10,7 +10,7 @@ mod error;
 mod source;
 
 pub(super) use deserializer::Reader;
-pub(crate) use erased::{Readable, Writable};
+pub(crate) use erased::{Origin, Readable, Writable};
 pub(super) use error::{ReadError, TraceError};
 pub(super) use source::{
     Container, Empty, Identifier, Layout, Mark, Member, Names, RustType, Source,

@@ -96,6 +96,10 @@ impl FullSchema {
         self.defaults.get(&OPTIONS).map(Vec::as_slice)
     }
 
+    pub(in crate::schema) fn default_of(&self, field: FieldId) -> Option<&[u8]> {
+        self.defaults.get(&field).map(Vec::as_slice)
+    }
+
     pub(super) fn table(&self) -> Option<&Table> {
         match &self.schema.kind {
             Kind::Traced(table) => Some(table),

@@ -37,6 +37,7 @@ use serde::Serialize;
 
 use super::{
     Lengths, SchemaError,
+    format::Format,
     model::{Body, Field, Ref, Table, Type, Variant},
     reader::{Names, ReadError, Readable, Source, TraceError, Writable},
 };
@@ -157,6 +158,16 @@ pub(super) fn find_unordered(ty: Readable) -> Option<String> {
     })
 }
 
+/// The types that stand for values with a format.
+pub(super) type Markers = HashMap<Type, Format>;
+
+/// Traces `ty` with a marker in place of each value that has a format.
+pub(super) fn with_markers(ty: Readable, is_searched: bool) -> Option<(Table, Markers)> {
+    let mut tracer = Tracer::new(MAX_TOTAL_VALUES).searching(is_searched.then(Search::default));
+    tracer.markers = Some(Markers::new());
+    tracer.table(ty).ok().zip(tracer.markers)
+}
+
 /// Returns a new search if a plain trace of `ty` fails.
 fn needed_search(ty: Readable) -> Option<Search> {
     let plain = Tracer::new(MAX_TOTAL_VALUES).table(ty);
@@ -222,6 +233,8 @@ struct Tracer {
     unnamed: HashMap<Type, Ref>,
     named: HashMap<Key, Named>,
     aliases: Aliases,
+    /// Set if the trace looks for formats.
+    markers: Option<Markers>,
     /// The trials that have not run yet.
     trials: VecSet<Trial>,
     /// The reason why the first failed trial failed.

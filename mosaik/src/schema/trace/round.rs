@@ -12,6 +12,7 @@ use super::{
     trial::RunningTrial,
 };
 use crate::schema::{
+    format::Format,
     model::{Body, Ref, Type},
     reader::{
         Container, Empty, Identifier, Layout, Mark, Member, Names, ReadError, RustType, Source,
@@ -78,6 +79,7 @@ struct Alternative {
 
 /// A member that has begun.
 struct OpenMember {
+    rust_name: &'static str,
     position: Position,
     /// The argument for `Tracer::end_field`, if the member is a named field.
     field: Option<(Option<usize>, bool)>,
@@ -136,6 +138,23 @@ impl<'a> Round<'a> {
         }
     }
 
+    /// Records a marker for the current position, if the trace looks for formats and the value has one.
+    fn mark(&mut self, visited: &str) {
+        if let Some(markers) = &mut self.tracer.markers
+            && let Some(Some(member)) = self.members.last()
+            && let Some(format) = Format::of(visited, member.rust_name)
+        {
+            // No Rust name has a space.
+            let name = format!("as {format:?}");
+            let marker = Type::Struct {
+                name,
+                body: Body::Unit,
+            };
+            markers.insert(marker.clone(), format);
+            self.write(Some(marker));
+        }
+    }
+
     /// Registers an occurrence of a named type. Also returns whether to explore the type.
     fn meet(&mut self, name: &'static str, members: MemberNames, ty: &RustType) -> (Key, bool) {
         let key = Key {
@@ -177,7 +196,11 @@ impl<'a> Round<'a> {
                 (samples.get(pick, refused.unwrap_or(0)), None)
             }
         };
+        let is_bytes = ty == Type::Bytes;
         self.write(Some(fixed.unwrap_or(ty)));
+        if is_bytes {
+            self.mark(rust_name);
+        }
         self.tracer.put(&sample);
         Ok(sample)
     }
@@ -396,6 +419,11 @@ impl Source<'static> for Round<'_> {
         if error.is_none() && !matches!(open, Open::Probe(_) | Open::Trial(_)) {
             self.tracer.leave();
         }
+        let visited = match &open {
+            Open::Newtype(key) | Open::Enum(Alternative { key, .. }) => Some(key.rust_name),
+            Open::Members(members) => Some(members.owner),
+            _ => None,
+        };
         match open {
             Open::Probe(_) => return Err(AliasProbe::end(self.tracer).into()),
             Open::Trial(trial) => trial.end(self.tracer, error.map(ReadError::cause))?,
@@ -411,6 +439,9 @@ impl Source<'static> for Round<'_> {
             Open::Newtype(_) => {}
             Open::Members(members) => self.end_members(members)?,
             Open::Enum(variant) => self.end_enum(variant)?,
+        }
+        if let Some(visited) = visited {
+            self.mark(visited);
         }
         Ok(())
     }
@@ -447,12 +478,19 @@ impl Source<'static> for Round<'_> {
         let field = position.names.map(|names| (names, position.index));
         let field = field.map(|field| self.tracer.begin_field(field));
         self.tracer.begin_member(position, rust_name);
-        self.members.push(Some(OpenMember { position, field }));
+        self.members.push(Some(OpenMember {
+            rust_name,
+            position,
+            field,
+        }));
         Ok(true)
     }
 
     fn end_member(&mut self, _: Member, error: Option<&ReadError>) -> Result<(), ReadError> {
-        let Some(OpenMember { position, field }) = self.members.pop().flatten() else {
+        let Some(OpenMember {
+            position, field, ..
+        }) = self.members.pop().flatten()
+        else {
             return Ok(());
         };
         let ended = self

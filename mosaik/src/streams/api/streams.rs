@@ -6,6 +6,7 @@ use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
 use crate::{
+    declare::Draft,
     id::{PeerId, TopicId},
     mesh::Mesh,
     rt::{self, join_all},
@@ -57,6 +58,14 @@ impl Streams {
     /// Fails if the peer is unknown, is unreachable, or does not produce the topic.
     pub async fn describe(&self, peer: PeerId, topic: &str) -> Result<Description, DescribeError> {
         describe::ask(&self.node, peer, TopicId::from_name(topic)).await
+    }
+
+    /// Begins the description of a topic that this node produces, or else consumes.
+    pub(crate) fn draft(&self, name: &str) -> Option<Draft> {
+        let mut topics = self.node.produced();
+        topics.extend(self.node.consumed());
+        let mut named = topics.iter().filter(|topic| topic.name == name);
+        named.find_map(|topic| Some(Draft::of_topic(topic.schema.clone()?, &topic.options)))
     }
 
     /// Rejects further sends, but keeps delivering buffered datums to connected consumers. Local

@@ -10,7 +10,7 @@ use super::{
     producer::DurableProducer,
 };
 use crate::{
-    declare::{GroupDecl, Lag, TopicDecl, TypeCache, once},
+    declare::{Draft, GroupDecl, Lag, TopicDecl, TypeCache, once},
     groups::{
         Durability, Group, GroupBuilder, GroupExplanation, Groups, Listing, Member, Options,
         Refusal, When, setters,
@@ -18,6 +18,7 @@ use crate::{
     id::PeerId,
     network::{Network, SavedLimits},
     operator::Reach,
+    schema::Origin,
     streams::Streams,
     topics::{
         client::{access::Access, codec::Codec},
@@ -95,7 +96,8 @@ impl<T: DurableTopic> TopicBuilder<T> {
 
     /// Makes this node store the topic, as the option `join` does. The node takes part until it stops.
     pub fn join(self) -> TopicMember {
-        let (builder, _) = self.group();
+        let (mut builder, _) = self.group();
+        builder.options.datum.0 = Some(draft::<T>);
         TopicMember(hosting::join(builder, self.limits))
     }
 
@@ -188,6 +190,19 @@ pub(super) fn codec_of<T: DurableTopic>() -> Result<Codec, String> {
     once(&FOUND, TypeId::of::<T>(), || {
         Codec::of::<T>(&T::declaration())
     })
+}
+
+fn draft<T: DurableTopic>() -> Option<Draft> {
+    draft_of(&T::declaration(), Origin::of::<T>())
+}
+
+/// A type without a schema has no member, and so no description.
+fn draft_of(declaration: &TopicDecl, origin: Origin) -> Option<Draft> {
+    let schema = declaration.schema.resolve(declaration.name).ok()?;
+    Some(Draft::of_topic(
+        schema.with_origin(origin),
+        &declaration.options,
+    ))
 }
 
 pub(super) fn options_of<T: DurableTopic>(groups: &Groups) -> Options {

@@ -14,6 +14,7 @@ use super::{
     },
 };
 use crate::{
+    declare::Description,
     groups::Groups,
     operator::Settings,
     streams::Key,
@@ -32,6 +33,8 @@ use crate::{
 #[derive(Clone)]
 pub struct Operator {
     settings: Settings,
+    /// The forms in which dead letters appear.
+    pub(crate) description: Description,
 }
 
 impl Operator {
@@ -39,6 +42,7 @@ impl Operator {
     pub fn new(groups: &Groups) -> Self {
         Self {
             settings: Settings::new(groups),
+            description: Description::default(),
         }
     }
 
@@ -160,7 +164,9 @@ impl Operator {
         mut from: u64,
         limit: usize,
     ) -> Result<Vec<DeadLetter>, OperatorError> {
-        let (topic, mut schemas, mut letters) = (self.open(topic), Schemas::default(), Vec::new());
+        let topic = self.open(topic);
+        let mut schemas = Schemas::new(self.description.clone());
+        let mut letters = Vec::new();
         while letters.len() < limit {
             let page: Option<LetterPage> =
                 topic.ask_any(&Request::Letters(share.into(), from)).await?;

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 
 use crate::{
+    declare::{Description, Place},
     groups::{
         Groups,
         api::{caller::Caller, follow::Reading},
@@ -122,6 +123,7 @@ impl DynamicClient {
         let dialer = self.caller.connected.as_ref().map(|it| it.dialer());
         DynamicFollower {
             reading: Reading::new(self.caller.clone(), dialer, cursor, None),
+            description: Description::default(),
             schema: None,
         }
     }
@@ -140,6 +142,7 @@ fn numbered(number: Option<u64>, arguments: &[u8]) -> Bytes {
 /// Reads events as JSON, each by the schema that it was written in.
 pub(crate) struct DynamicFollower {
     reading: Reading,
+    pub(crate) description: Description,
     /// The last schema, with its encoding.
     schema: Option<(Bytes, Schema)>,
 }
@@ -160,7 +163,10 @@ impl DynamicFollower {
         let encoded = &self.reading.schema;
         let schema = match self.schema.take().filter(|(known, _)| known == encoded) {
             Some((_, schema)) => schema,
-            None => Schema::decode(encoded).map_err(|error| error.to_string())?,
+            None => {
+                let schema = Schema::decode(encoded).map_err(|error| error.to_string())?;
+                self.description.apply(&Place::Event, &schema)
+            }
         };
         let (_, schema) = self.schema.insert((encoded.clone(), schema));
         each_event(events)

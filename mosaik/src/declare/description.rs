@@ -1,0 +1,129 @@
+//! The facts about a declaration that people need and schemas lack, such as the names of arguments.
+//!
+//! A node makes a description when a peer asks. It travels as JSON, and enters no fingerprint and no log.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::topic::TopicOptions;
+use crate::{
+    compact::VecMap,
+    schema::{Forms, Schema, Style},
+};
+
+/// The kind of a described name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Described {
+    /// A group, a store, or one key of a keyed group.
+    Group,
+    Service,
+    /// A durable topic, or else a volatile topic.
+    Topic,
+}
+
+/// The use of a type in a declaration. Each text is the name of a method.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Place {
+    Datum,
+    State,
+    Event,
+    Takes(String),
+    Returns(String),
+}
+
+/// The default stands for nodes up to version 0.1.3, and adds nothing to a schema.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Description {
+    /// The Rust name of a topic's field with `#[key]`.
+    pub(crate) key_field: Option<String>,
+    /// The commands and queries of a group.
+    pub(crate) methods: VecMap<String, Arguments>,
+    forms: Vec<(Place, Arc<Forms>)>,
+    /// The encoded schema of a topic's type, with the names of aliases.
+    datum: Option<Vec<u8>>,
+    #[serde(skip)]
+    is_readable: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Arguments {
+    pub(crate) names: Vec<String>,
+    /// The argument that is the whole key of `once = table[…]`.
+    pub(crate) once: Option<String>,
+}
+
+impl Description {
+    /// Chooses whether the schemas from [`apply`](Self::apply) print the forms that people write.
+    pub(crate) fn readable(self, is_readable: bool) -> Self {
+        Self {
+            is_readable,
+            ..self
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.forms.is_empty() && self.methods.is_empty() && self.datum.is_none()
+    }
+
+    /// Returns an equal schema that converts JSON with this description. It may belong to another version of the type.
+    pub(crate) fn apply(&self, place: &Place, schema: &Schema) -> Schema {
+        let found = self.forms.iter().find(|(known, _)| known == place);
+        let forms = found.map(|(_, forms)| forms.clone()).unwrap_or_default();
+        let arguments = match place {
+            Place::Takes(method) => self.methods.get(method),
+            _ => None,
+        };
+        let names = arguments.map(|arguments| arguments.names.clone());
+        schema.with_style(Style::new(forms, names, self.is_readable))
+    }
+
+    /// The declared type of a topic, unless the node has sent no valid schema.
+    pub(crate) fn datum(&self) -> Option<Schema> {
+        let schema = Schema::decode(self.datum.as_ref()?).ok()?;
+        Some(self.apply(&Place::Datum, &schema))
+    }
+
+    pub(crate) fn to_json(&self) -> serde_json::Value {
+        serde_json::json!({ "key_field": self.key_field, "methods": self.methods, "forms": self.forms })
+    }
+}
+
+/// The parts of a description that a node has at hand.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Draft {
+    pub(crate) key_field: Option<String>,
+    pub(crate) methods: VecMap<String, Arguments>,
+    pub(crate) types: Vec<(Place, Schema)>,
+}
+
+impl Draft {
+    pub(crate) fn of_topic(datum: Schema, options: &TopicOptions) -> Self {
+        let key = options.key.as_ref().filter(|key| !key.field.is_empty());
+        Self {
+            key_field: key.map(|key| key.field.trim_start_matches("r#").into()),
+            methods: VecMap::new(),
+            types: vec![(Place::Datum, datum)],
+        }
+    }
+
+    /// Traces each type again, which is too slow for an async task.
+    pub(crate) fn finish(self) -> Description {
+        let mut description = Description {
+            key_field: self.key_field,
+            methods: self.methods,
+            ..Description::default()
+        };
+        for (place, schema) in self.types {
+            if place == Place::Datum {
+                description.datum = Some(schema.with_aliases().encode());
+            }
+            if let Some(forms) = schema.forms() {
+                description.forms.push((place, Arc::new(forms)));
+            }
+        }
+        description
+    }
+}

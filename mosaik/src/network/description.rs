@@ -1,0 +1,102 @@
+//! Fetches the description of a name from the nodes that declare it.
+
+use std::time::Duration;
+
+use futures::{FutureExt as _, StreamExt as _, stream};
+use tracing::{debug, warn};
+
+use super::handle::Network;
+use crate::{
+    declare::{Described, Description},
+    discovery::Entry,
+    id::{GroupId, PeerId, TOPIC_PREFIX, TopicId},
+    insight::{self, Silence},
+    rt,
+};
+
+/// The most nodes that are asked at once.
+const MAX_ASKED: usize = 3;
+/// The time that all nodes together have to answer.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Network {
+    /// Returns the first answer, or an empty description. Input that needs a description is then refused.
+    pub(crate) async fn description(&self, kind: Described, name: &str) -> Description {
+        self.first_description(self.declarers(kind, name), kind, name)
+            .boxed()
+            .await
+    }
+
+    /// Like `description`, for the version that one node runs.
+    pub(crate) async fn description_at(
+        &self,
+        peer: PeerId,
+        kind: Described,
+        name: &str,
+    ) -> Description {
+        let entries = self.entries(&|entry| entry.peer() == peer);
+        self.first_description(entries, kind, name).boxed().await
+    }
+
+    fn declarers(&self, kind: Described, name: &str) -> Vec<Entry> {
+        let members = |group: &str| {
+            let id = GroupId::from_name(group);
+            self.entries(&|entry| entry.group(id).is_some())
+        };
+        match kind {
+            Described::Group => members(name),
+            Described::Service => self.entries(&|entry| entry.server(name).is_some()),
+            Described::Topic => {
+                let id = TopicId::from_name(name);
+                let mut found = members(&format!("{TOPIC_PREFIX}{name}"));
+                if found.is_empty() {
+                    found =
+                        self.entries(&|entry| entry.produces(id).or(entry.consumes(id)).is_some());
+                }
+                found
+            }
+        }
+    }
+
+    fn entries(&self, is_wanted: &dyn Fn(&Entry) -> bool) -> Vec<Entry> {
+        let catalog = self.discovery().catalog();
+        let all = [self.discovery().me()].into_iter().chain(catalog.iter());
+        all.filter(is_wanted).collect()
+    }
+
+    async fn first_description(
+        &self,
+        entries: Vec<Entry>,
+        kind: Described,
+        name: &str,
+    ) -> Description {
+        let mut questions = Vec::new();
+        for entry in entries {
+            questions.push(insight::description_of(
+                self.insight(),
+                entry,
+                kind,
+                name,
+                TIMEOUT,
+            ));
+        }
+        let mut answers = stream::iter(questions).buffer_unordered(MAX_ASKED);
+        let deadline = rt::now() + TIMEOUT;
+        loop {
+            match rt::timeout_at(deadline, answers.next()).await {
+                Ok(Some(Ok(description))) if !description.is_empty() => return description,
+                Ok(Some(Err(Silence::TimedOut))) | Err(_) => {
+                    warn!(
+                        name,
+                        "no description has arrived in time, so values keep their plain forms"
+                    );
+                    return Description::default();
+                }
+                Ok(Some(answer)) => {
+                    debug!(name, why = ?answer.err(), "a node gives no description")
+                }
+                Ok(None) => return Description::default(),
+            }
+        }
+    }
+}

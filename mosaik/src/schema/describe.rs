@@ -1,0 +1,217 @@
+//! Finds the [forms](super::forms) of one of this program's types. This runs only when a peer asks.
+
+use super::{
+    Effort, FullSchema, Kind, Schema, Writable,
+    forms::{Form, Forms, Member},
+    model::{Body, OR, Ref, Table, Type},
+    trace::{self, Markers},
+};
+use crate::{
+    compact::{VecMap, VecSet},
+    wire::{self, Written},
+};
+
+impl Schema {
+    /// Returns `None` unless this program has traced the schema.
+    pub(crate) fn forms(&self) -> Option<Forms> {
+        let origin = self.origin.as_ref()?;
+        let Kind::Traced(plain) = self.with_aliases().kind else {
+            return None;
+        };
+        let (marked, markers) = trace::with_markers(origin.readable, self.is_searched)?;
+        let mut builder = Builder {
+            plain: &plain,
+            marked: &marked,
+            markers,
+            full: FullSchema::bare(self),
+            written: VecSet::new(),
+            forms: Vec::new(),
+            known: VecMap::new(),
+        };
+        let has_members = plain.iter().any(|ty| ty.name().is_some());
+        if let Some(lend) = origin.lend.filter(|_| has_members) {
+            lend(&mut |ty| builder.learn(ty, self));
+        }
+        builder.form(Table::ROOT, Table::ROOT);
+        Some(Forms(builder.forms))
+    }
+}
+
+/// Walks two tables of one type together.
+struct Builder<'a> {
+    /// The table to which the defaults refer.
+    plain: &'a Table,
+    /// The table in which a marker stands for each value with a format.
+    marked: &'a Table,
+    markers: Markers,
+    full: FullSchema,
+    /// The names that the type writes. The entry of a variant has an empty field name.
+    written: VecSet<wire::Field>,
+    forms: Vec<Form>,
+    known: VecMap<(Ref, Ref), usize>,
+}
+
+/// A struct, or a variant.
+#[derive(Clone, Copy)]
+struct Owner<'a> {
+    /// The position in the plain table, and the index of the variant.
+    at: (Ref, usize),
+    name: &'a str,
+    /// The primary name of the variant. Empty for a struct.
+    variant: &'a str,
+}
+
+impl Builder<'_> {
+    fn learn(&mut self, ty: Writable<'_>, schema: &Schema) {
+        let (_, rules) = Schema::of_writable(ty, Effort::Search);
+        self.full = FullSchema::of_writable(ty, schema, &rules);
+        if !self.full.has_aliases() {
+            return;
+        }
+        trace::for_each_sample(ty, schema.is_searched, &mut |sample| {
+            // A sample that cannot be written shows no names.
+            if let Ok(Written { parts, .. }) = Written::new(sample) {
+                self.written.extend(parts.fields);
+                for (name, _, variant) in parts.variants {
+                    self.written.insert((name, variant, ""));
+                }
+            }
+        });
+    }
+
+    /// Adds the form of a type, and returns its position.
+    fn form(&mut self, plain: Ref, marked: Ref) -> usize {
+        if let Some(known) = self.known.get(&(plain, marked)) {
+            return *known;
+        }
+        let position = self.push(Form::Plain);
+        self.known.insert((plain, marked), position);
+        self.forms[position] = self.contents(plain, marked);
+        position
+    }
+
+    fn push(&mut self, form: Form) -> usize {
+        self.forms.push(form);
+        self.forms.len() - 1
+    }
+
+    fn contents(&mut self, at: Ref, marked: Ref) -> Form {
+        match (self.plain.get(at), self.marked.get(marked)) {
+            (_, marker) if let Some(format) = self.markers.get(marker) => Form::Leaf(*format),
+            (Type::Option(item), Type::Option(marked))
+            | (Type::Seq(item), Type::Seq(marked))
+            | (Type::Array { item, .. }, Type::Array { item: marked, .. }) => {
+                Form::Each(self.form(*item, *marked))
+            }
+            // The items differ only in their formats.
+            (Type::Array { item, .. }, Type::Tuple(marked)) => {
+                self.items(&vec![*item; marked.len()], marked)
+            }
+            (Type::Tuple(items), Type::Array { item, .. }) => {
+                self.items(items, &vec![*item; items.len()])
+            }
+            (Type::Tuple(items), Type::Tuple(marked)) => self.items(items, marked),
+            (
+                Type::Map { key, value },
+                Type::Map {
+                    key: marked_key,
+                    value: marked_value,
+                },
+            ) => self.items(&[*key, *value], &[*marked_key, *marked_value]),
+            (Type::Struct { name, body }, Type::Struct { body: marked, .. }) => {
+                let owner = Owner {
+                    at: (at, 0),
+                    name,
+                    variant: "",
+                };
+                self.body(owner, body, marked)
+            }
+            (
+                Type::Enum { name, variants },
+                Type::Enum {
+                    variants: marked, ..
+                },
+            ) => {
+                let mut members = Vec::new();
+                for (index, (variant, marked)) in variants.iter().zip(marked).enumerate() {
+                    let primary =
+                        self.primary(&variant.name, |variant| (name.as_str(), variant, ""));
+                    let owner = Owner {
+                        at: (at, index),
+                        name,
+                        variant: primary.unwrap_or(&variant.name),
+                    };
+                    let form = match (&variant.body, &marked.body) {
+                        // The content may be this enum.
+                        (Body::NewType(item), Body::NewType(marked)) => self.form(*item, *marked),
+                        (body, marked) => {
+                            let form = self.body(owner, body, marked);
+                            self.push(form)
+                        }
+                    };
+                    members.push(Member {
+                        names: variant.name.clone(),
+                        primary: primary.map(Into::into),
+                        default: None,
+                        form,
+                    });
+                }
+                Form::Members(members)
+            }
+            _ => Form::Plain,
+        }
+    }
+
+    fn items(&mut self, plain: &[Ref], marked: &[Ref]) -> Form {
+        let pairs = plain.iter().zip(marked);
+        Form::Items(
+            pairs
+                .map(|(item, marked)| self.form(*item, *marked))
+                .collect(),
+        )
+    }
+
+    fn body(&mut self, owner: Owner<'_>, plain: &Body, marked: &Body) -> Form {
+        match (plain, marked) {
+            (Body::NewType(item), Body::NewType(marked)) => self.contents(*item, *marked),
+            (Body::Tuple(items), Body::Tuple(marked)) => self.items(items, marked),
+            (Body::Struct(fields), Body::Struct(marked)) => {
+                let mut members = Vec::new();
+                for (index, (field, marked)) in fields.iter().zip(marked).enumerate() {
+                    let primary =
+                        self.primary(&field.name, |name| (owner.name, owner.variant, name));
+                    let default = self.full.default_of((owner.at, index));
+                    members.push(Member {
+                        names: field.name.clone(),
+                        primary: primary.map(Into::into),
+                        default: default.and_then(|bytes| self.exact_json(field.ty, bytes)),
+                        form: self.form(field.ty, marked.ty),
+                    });
+                }
+                Form::Members(members)
+            }
+            _ => Form::Plain,
+        }
+    }
+
+    /// Finds the written name of a member with aliases. `entry` makes an entry of `written` from a name.
+    fn primary<'n>(
+        &self,
+        names: &'n str,
+        entry: impl Fn(&'n str) -> (&'n str, &'n str, &'n str),
+    ) -> Option<&'n str> {
+        if !names.contains(OR) {
+            return None;
+        }
+        let mut candidates = [names].into_iter().chain(names.split(OR));
+        candidates.find(|name| self.written.iter().any(|written| *written == entry(name)))
+    }
+
+    /// Returns `None` for a value that JSON would change, such as `Some(None)`. The field then stays required.
+    fn exact_json(&self, ty: Ref, bytes: &[u8]) -> Option<String> {
+        let types: Vec<_> = self.plain.iter().cloned().collect();
+        let schema = Schema::of_kind(Kind::Traced(Table::canonical(&types, ty)));
+        let json = schema.to_large_json(bytes).ok()?.to_string();
+        (schema.encode_json("", &json).ok()? == bytes).then_some(json)
+    }
+}

@@ -1,0 +1,144 @@
+//! The forms in which people write a type: the formats of its leaves, its primary names and its defaults.
+//!
+//! Forms lie beside a schema, and enter no fingerprint and no log. A conversion walks both together, and matches members
+//! by name. So the forms of today's type also serve datums of older types. Forms may come from a faulty peer.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{format::Format, model::OR};
+
+/// The forms of a type and of its nested types. The first is the root. Newtypes are left out.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Forms(pub(super) Vec<Form>);
+
+/// The form of one type. Each number is a position in [`Forms`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Form {
+    Plain,
+    Leaf(Format),
+    /// The item of an option, a sequence or an array.
+    Each(usize),
+    /// The items of a tuple, or the key and the value of a map.
+    Items(Vec<usize>),
+    Members(Vec<Member>),
+}
+
+/// A named field, or a variant.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Member {
+    /// All names, as in a schema.
+    pub(super) names: String,
+    /// The name that the type writes, if the member has aliases.
+    pub(super) primary: Option<String>,
+    /// The text of the default, as plain JSON.
+    pub(super) default: Option<String>,
+    pub(super) form: usize,
+}
+
+/// The way in which one schema converts to and from JSON.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Style {
+    forms: Arc<Forms>,
+    /// The position of the schema's root in `forms`.
+    root: Option<usize>,
+    /// The names of the root's items, if these are the arguments of a group's method.
+    pub(super) arguments: Option<Vec<String>>,
+    /// Whether output uses the forms. Input always does.
+    pub(super) is_readable: bool,
+}
+
+impl Style {
+    pub(crate) fn new(
+        forms: Arc<Forms>,
+        arguments: Option<Vec<String>>,
+        is_readable: bool,
+    ) -> Self {
+        Self {
+            forms,
+            root: Some(0),
+            arguments,
+            is_readable,
+        }
+    }
+
+    pub(super) fn guide(&self) -> Guide<'_> {
+        Guide {
+            forms: &self.forms.0,
+            at: self.root,
+        }
+    }
+
+    /// The style of a nested type. Each step selects an item.
+    pub(super) fn part(&self, path: &[usize]) -> Self {
+        Self {
+            root: path.iter().copied().fold(self.guide(), Guide::item).at,
+            arguments: None,
+            ..self.clone()
+        }
+    }
+}
+
+/// A position in forms. The default knows nothing.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Guide<'a> {
+    forms: &'a [Form],
+    at: Option<usize>,
+}
+
+impl<'a> Guide<'a> {
+    pub(super) fn format(self) -> Option<Format> {
+        match self.form()? {
+            Form::Leaf(format) => Some(*format),
+            _ => None,
+        }
+    }
+
+    pub(super) fn item(self, index: usize) -> Self {
+        let at = match self.form() {
+            Some(Form::Each(item)) => Some(*item),
+            Some(Form::Items(items)) => items.get(index).copied(),
+            _ => None,
+        };
+        Self { at, ..self }
+    }
+
+    pub(super) fn member(self, names: &str) -> Self {
+        let at = self.find(names).map(|member| member.form);
+        Self { at, ..self }
+    }
+
+    /// A field of a struct, or a named item of a tuple.
+    pub(super) fn field(self, index: usize, names: &str) -> Self {
+        match self.form() {
+            Some(Form::Members(_)) => self.member(names),
+            _ => self.item(index),
+        }
+    }
+
+    /// Picks the primary name from a member's `names`.
+    pub(super) fn primary(self, names: &str) -> Option<&str> {
+        let primary = self.find(names)?.primary.as_deref()?;
+        names.split(OR).chain([names]).find(|name| *name == primary)
+    }
+
+    pub(super) fn default_of(self, names: &str) -> Option<&'a str> {
+        self.find(names)?.default.as_deref()
+    }
+
+    fn find(self, names: &str) -> Option<&'a Member> {
+        let Form::Members(members) = self.form()? else {
+            return None;
+        };
+        let is_wanted = |name: &str| names.split(OR).any(|wanted| wanted == name);
+        let shares_name = |member: &&Member| member.names.split(OR).any(is_wanted);
+        let same = members.iter().find(|member| member.names == names);
+        same.or_else(|| members.iter().find(shares_name))
+    }
+
+    fn form(self) -> Option<&'a Form> {
+        self.forms.get(self.at?)
+    }
+}
