@@ -84,6 +84,7 @@ pub mod collections;
 mod compact;
 pub mod declare;
 pub mod discovery;
+pub mod dynamic;
 mod explain;
 #[cfg(any(test, fuzzing))]
 #[path = "../harnesses/mod.rs"]

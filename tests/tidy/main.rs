@@ -20,7 +20,7 @@ use scanner::{Target, code, functions, paths, shipped, tokens, use_tree};
 /// The modules of `mosaik/src` that each module may use. Higher layers may use lower layers:
 /// `id, wire ← rt ← transport ← discovery ← tickets, schema ← declare ← mesh ← {streams, groups, services}`,
 /// `groups ← collections`, and `network` on top. `id` uses `wire` to encode tickets. All modules may use `compact`.
-const DIRECTION: [(&str, &str); 29] = [
+const DIRECTION: [(&str, &str); 30] = [
     ("compact", ""),
     ("wire", ""),
     ("id", "wire"),
@@ -74,10 +74,14 @@ const DIRECTION: [(&str, &str); 29] = [
         "testing",
         "id rt schema declare groups services key collections outbox network topics keyed",
     ),
+    (
+        "dynamic",
+        "id wire rt transport discovery schema declare streams groups services collections topics status network",
+    ),
     ("sim", "id rt transport network"),
     (
         "cli",
-        "id wire rt transport discovery tickets schema declare streams groups services collections outbox topics keyed explain insight status network metrics sim",
+        "id wire rt transport discovery tickets schema declare streams groups services collections outbox topics keyed explain insight status network metrics sim dynamic",
     ),
     (
         "__private",

@@ -58,8 +58,8 @@ Examples:
   mosaik pub --consumers 2 logs < big.log    wait for two consumers; both get every line
   mosaik pub --encoding latin-1 logs < old.log
                                              publish text that is not UTF-8
-  mosaik pub --key-field account trades < trades.jsonl
-                                             store lines of JSON in a durable topic
+  mosaik pub prices < prices.jsonl           publish lines of JSON to consumers that have a type
+  mosaik pub --durable trades < trades.jsonl store lines of JSON in a durable topic
 
 Exit codes:
   0    every line reached the requested number of consumers, or was stored by a durable topic

@@ -2,13 +2,13 @@
 //!
 //! - `mosaik pub` publishes lines of standard input (`input`, `encoding`) and tracks their delivery
 //!   (`delivery`).
-//! - `mosaik sub` prints a topic, decoded with its producers' schemas (`formats`).
+//! - `mosaik sub` prints a topic, decoded with its producers' schemas.
 //! - `mosaik beacon` runs a bootstrap peer.
 //! - `mosaik peers` lists the peers of a network.
 //! - `mosaik dht` prints the DHT records of a network.
 //! - `mosaik groups` lists the groups; `mosaik group` manages one group.
 //! - `mosaik status`, `top` and `explain` show the statuses of the nodes, and `ui` and `graph` draw them.
-//! - `mosaik get`, `call` and `follow` use stores, services and groups by their schemas (`data`).
+//! - `mosaik get`, `put`, `remove`, `call` and `follow` use stores, services and groups by their schemas (`data`).
 //! - `mosaik drain` retires a node (`steer`); `backup`, `restore` and `verify` handle backups.
 //! - `mosaik outbox` lists and mends outboxes, `mosaik topic` durable topics, and `mosaik keyed` the keys of keyed groups.
 //! - `mosaik delete` erases a group that no program runs any more.
@@ -32,7 +32,6 @@ mod delivery;
 mod dht;
 mod encoding;
 mod export;
-mod formats;
 mod groups;
 mod import;
 mod input;
@@ -66,6 +65,7 @@ mod subscribe;
 mod suggestion_tests;
 mod timers;
 mod topic;
+mod typed;
 mod ui;
 mod variables;
 mod verify;

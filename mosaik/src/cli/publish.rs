@@ -3,18 +3,21 @@
 use std::{cell::Cell, fmt, pin::pin, time::Duration};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use serde::{Serialize, de::DeserializeOwned};
+use serde::Serialize;
 
 use super::{
     args::Publish,
     delivery::Delivery,
     input::Lines,
     node,
-    output::note,
+    output::{note, printable},
     signal::{End, Interrupt},
     topic::unless_durable,
+    typed::{any_consumer, unless_typed},
 };
 use crate::{
+    declare::EncodedDatum,
+    dynamic::{self, Batch, Client, Input},
     network::Network,
     rt::{self, Instant},
     streams::{Condition, Producer, SendError, TrySendError},
@@ -28,30 +31,66 @@ const PATIENCE: Duration = Duration::from_secs(2);
 pub(super) async fn run(args: Publish, interrupt: &Interrupt) -> anyhow::Result<End> {
     let builder = node::builder(&args.network.name, &args.node, 0)?;
     node::with(builder, interrupt, |network| async move {
-        let volatile = async |has_begun: &Cell<bool>| {
-            if args.bytes {
-                let mut publisher = Publisher::new(&network, &args);
-                publisher.publish(&args, Lines::of_bytes, has_begun).await
-            } else {
-                let lines = || Lines::of_text(args.encoding);
-                let mut publisher = Publisher::new(&network, &args);
-                publisher.publish(&args, lines, has_begun).await
-            }
-        };
+        let volatile =
+            async |has_begun: &Cell<bool>| Box::pin(volatile(&network, &args, has_begun)).await;
         let Publish { topic, durable, .. } = &args;
         if durable.is_given() || unless_durable(&network, topic, volatile).await?.is_none() {
             ensure!(
                 !args.bytes && args.consumers == 1,
                 "`--bytes` and `--consumers` do not apply to a durable topic"
             );
-            let producer = durable
+            let publisher = durable
                 .open(&network, topic, args.wait, args.timeout)
                 .await?;
-            durable.store(producer, args.encoding).await?;
+            durable.store(publisher, args.encoding).await?;
         }
         Ok(End::Done)
     })
     .await
+}
+
+async fn volatile(network: &Network, args: &Publish, has_begun: &Cell<bool>) -> anyhow::Result<()> {
+    let topic = &args.topic;
+    if args.bytes {
+        let producer = network.streams().topic::<Vec<u8>>(topic).produce();
+        let mut publisher = Publisher::new(network, args, producer);
+        return publisher
+            .publish(args, Lines::of_bytes, unchanged, has_begun)
+            .await;
+    }
+    let lines = || Lines::of_text(args.encoding);
+    let text = async {
+        any_consumer(network, topic).await;
+        let producer = network.streams().topic::<String>(topic).produce();
+        let mut publisher = Publisher::new(network, args, producer);
+        publisher.publish(args, lines, unchanged, has_begun).await
+    };
+    let Some(consumed) = unless_typed(network, topic, Box::pin(text), has_begun).await? else {
+        return Ok(());
+    };
+    let client = Client::new(network).timeout(args.timeout);
+    let typed = client.publisher_of(topic, consumed).await;
+    let mut publisher = Publisher::new(network, args, typed.producer.clone());
+    let convert = async |lines| encoded(&typed, lines).await;
+    publisher.publish(args, lines, convert, has_begun).await
+}
+
+/// The datums of some lines, and the failure of the next line.
+type Converted<T> = (Vec<T>, Option<dynamic::Error>);
+
+async fn unchanged<T>(lines: Vec<T>) -> Converted<T> {
+    (lines, None)
+}
+
+/// A blank line holds no value, and is not counted.
+async fn encoded(
+    publisher: &dynamic::Publisher,
+    mut lines: Vec<String>,
+) -> Converted<EncodedDatum> {
+    lines.retain(|line| !line.trim().is_empty());
+    let inputs: Vec<_> = lines.into_iter().map(Input::json).collect();
+    let Batch { datums, failure } = publisher.prepare(&inputs).await;
+    (datums, failure)
 }
 
 /// Publishes lines as datums of type `T`.
@@ -68,10 +107,9 @@ struct Publisher<'a, T> {
 
 impl<'a, T> Publisher<'a, T>
 where
-    T: Serialize + DeserializeOwned + AsRef<[u8]> + Send + 'static,
+    T: Serialize + Send + 'static,
 {
-    fn new(network: &'a Network, args: &Publish) -> Self {
-        let producer = network.streams().topic::<T>(&args.topic).produce();
+    fn new(network: &'a Network, args: &Publish, producer: Producer<T>) -> Self {
         let enough = producer.when().subscribed().at_least(args.consumers);
         Self {
             network,
@@ -85,10 +123,11 @@ where
     }
 
     /// Publishes the lines, which are read once there are consumers.
-    async fn publish(
+    async fn publish<L: AsRef<[u8]> + Send + 'static>(
         &mut self,
         args: &Publish,
-        lines: impl FnOnce() -> Lines<T>,
+        lines: impl FnOnce() -> Lines<L>,
+        convert: impl AsyncFn(Vec<L>) -> Converted<T>,
         has_begun: &Cell<bool>,
     ) -> anyhow::Result<()> {
         self.first_consumers(args).await?;
@@ -104,7 +143,14 @@ where
                 batch = lines.next() => batch,
             };
             match batch {
-                Ok(Some(batch)) => self.send(batch).await?,
+                Ok(Some(batch)) => {
+                    let (datums, failure) = convert(batch).await;
+                    self.send(datums).await?;
+                    if let Some(failure) = failure {
+                        let line = self.sent + 1;
+                        break Some(anyhow!("line {line}: {}", printable(&failure.to_string())));
+                    }
+                }
                 Ok(None) => break None,
                 Err(error) => break Some(error),
             }

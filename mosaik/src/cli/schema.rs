@@ -6,7 +6,6 @@ use anyhow::{Context as _, ensure};
 
 use super::{
     args::{self, SchemaAction},
-    data::{methods_of, servers_of},
     keyed::{self, Family},
     names, node,
     output::{note, print, printable},
@@ -17,6 +16,7 @@ use crate::{
     collections::outline::Outline,
     compact::{Order as _, VecMap},
     declare::{Described, Description},
+    dynamic::{methods_of, servers_of},
     groups::{GroupReport, Upgrade, UpgradeError},
     id::{
         GroupId, TOPIC_PREFIX, TopicId,

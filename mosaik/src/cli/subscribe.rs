@@ -12,7 +12,6 @@ use tracing::info;
 
 use super::{
     args::Subscribe,
-    formats::{Format, Formats},
     node,
     output::{Output, Reader, note},
     signal::{End, Interrupt},
@@ -20,6 +19,7 @@ use super::{
     topic::{subscribe::Commits, unless_durable},
 };
 use crate::{
+    dynamic::{Client, Format, Formats},
     id::PeerId,
     network::Network,
     rt,
@@ -43,11 +43,12 @@ pub(super) async fn run(args: Subscribe, interrupt: &Interrupt) -> anyhow::Resul
             !args.bytes && args.history.is_none() && args.state.is_none(),
             "`--bytes`, `--history` and `--state` do not apply to a durable topic; see `--since` and `--name`"
         );
-        let cursor = durable.open(&network, topic, &args.keys).await?;
+        let subscriber = durable
+            .open(&network, topic, &args.keys, args.readable.is_on)
+            .await?;
         let has_keys = !args.keys.is_empty();
-        let description = args.readable.of_topic(&network, topic).await;
         durable
-            .print(cursor, description, args.count, has_keys, commits)
+            .print(subscriber, args.count, has_keys, commits)
             .await?;
         Ok(End::Done)
     };
@@ -64,7 +65,10 @@ async fn print(
         return Ok(End::Done);
     }
     let mut printer = Printer {
-        formats: Formats::follow(network, &args.topic),
+        formats: Formats::follow(
+            &Client::new(network).readable(args.readable.is_on),
+            &args.topic,
+        ),
         current: None,
         unreadable: BTreeSet::new(),
         json: args.json,
@@ -210,19 +214,16 @@ impl Printer {
                 Err(error) => Ok(Err(error.to_string())),
             };
         }
-        let line = match format {
-            Format::Text => match wire::decode::<&str>(datum) {
-                Ok(text) if self.json => serde_json::to_string(text)?,
-                Ok(text) => return self.out.verbatim(text.as_bytes()).map(Ok),
-                Err(error) => return Ok(Err(error.to_string())),
-            },
-            Format::Schema(schema) => match schema.to_json(datum) {
-                Ok(value) => value.to_string(),
-                Err(error) => return Ok(Err(error.to_string())),
-            },
-            Format::Unknown(reason) => return Ok(Err(reason.clone())),
-        };
-        self.out.line(line.as_bytes()).map(Ok)
+        if matches!(format, Format::Text) && !self.json {
+            return match wire::decode::<&str>(datum) {
+                Ok(text) => self.out.verbatim(text.as_bytes()).map(Ok),
+                Err(error) => Ok(Err(error.to_string())),
+            };
+        }
+        match format.to_json(datum) {
+            Ok(value) => self.out.line(value.to_string().as_bytes()).map(Ok),
+            Err(reason) => Ok(Err(reason)),
+        }
     }
 
     fn event(&mut self, event: Event<Bytes>) {

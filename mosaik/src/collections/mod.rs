@@ -38,7 +38,6 @@ mod handle;
 mod lock;
 mod map;
 mod once;
-#[cfg(feature = "cli")]
 pub(crate) mod outline;
 mod published;
 mod queue;
@@ -79,7 +78,6 @@ pub use queue::{
     PriorityQueueWriter,
 };
 pub use set::{Set, SetChange, SetReader, SetView, SetWriter};
-#[cfg(feature = "cli")]
 pub(crate) use state::rows::{Row, Verb};
 pub use store::Store;
 #[doc(hidden)]

@@ -66,6 +66,10 @@ impl DatumEncoder {
         &self.rules
     }
 
+    pub(crate) fn key_of(&self) -> Option<&KeyOf> {
+        self.key.as_ref()
+    }
+
     pub(crate) fn with_key(self: Arc<Self>, key: Option<KeyOf>) -> Arc<Self> {
         match key {
             None => self,

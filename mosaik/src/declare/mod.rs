@@ -13,6 +13,7 @@ mod registry;
 mod rules;
 mod tags;
 mod topic;
+mod verdict;
 
 pub use crate::schema::{Fingerprint, MAX_SCHEMA, Resolver, Schema, SchemaError};
 pub use registry::{
@@ -30,6 +31,7 @@ pub(crate) use registry::{is_previous_type, register_instance};
 pub(crate) use rules::{KeyOf, Predicates};
 pub(crate) use tags::{GroupTags, mistaken_tag, own_mistaken_tags, register_tags};
 pub(crate) use topic::topic_setters;
+pub(crate) use verdict::{AnyDatum, EncodedDatum, Verdict};
 
 #[doc(hidden)]
 pub use registry::Submission;

@@ -29,7 +29,6 @@ const MAX_DEPTH: usize = 128;
 const VALUE_COST: usize = 32;
 
 /// Decodes the datum that fills `bytes`.
-#[cfg(any(feature = "cli", fuzzing))]
 pub(super) fn to_json(
     table: &Table,
     style: Option<&Style>,

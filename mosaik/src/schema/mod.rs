@@ -350,7 +350,6 @@ impl Schema {
     /// # Errors
     /// Fails if the bytes are not exactly one datum of this schema, or exceed the depth or size
     /// limit. Also fails if the schema is stated by hand.
-    #[cfg(any(feature = "cli", fuzzing))]
     pub fn to_json(&self, bytes: &[u8]) -> Result<serde_json::Value, SchemaError> {
         match &self.kind {
             Kind::Traced(table) => json::to_json(table, self.style.as_deref(), bytes),

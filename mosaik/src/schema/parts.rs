@@ -45,13 +45,11 @@ impl Schema {
     }
 
     /// The name of the struct or the enum.
-    #[cfg(feature = "cli")]
     pub(crate) fn name(&self) -> Option<&str> {
         self.root()?.name()
     }
 
     /// Renders the type without the definitions of its structs and enums.
-    #[cfg(feature = "cli")]
     pub(crate) fn expression(&self) -> String {
         match &self.kind {
             Kind::Traced(table) => super::render::expression(table, Table::ROOT),

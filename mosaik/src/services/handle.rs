@@ -134,7 +134,6 @@ impl Services {
     }
 
     /// Asks a server on another node for the methods of a service.
-    #[cfg(feature = "cli")]
     pub(crate) async fn methods(
         &self,
         name: &str,

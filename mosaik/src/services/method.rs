@@ -224,10 +224,17 @@ impl Declaration {
     }
 
     /// Declares a client with the types that a server has described. Its values stay encoded.
-    #[cfg(feature = "cli")]
     pub(super) fn fetched(signature: Signature, reads: Schema) -> Result<Self, String> {
-        // The command declares one method in its life.
-        let method = Method::<(), ()>::new(signature.name.clone().leak());
+        // A name must be static, so each name that is called is leaked once.
+        static NAMES: std::sync::Mutex<Vec<&str>> = std::sync::Mutex::new(Vec::new());
+        let mut names = crate::rt::lock(&NAMES);
+        let known = names.iter().position(|name| *name == signature.name);
+        let index = known.unwrap_or_else(|| {
+            names.push(signature.name.clone().leak());
+            names.len() - 1
+        });
+        let method = Method::<(), ()>::new(names[index]);
+        drop(names);
         let types = Types {
             resolve: |_, _| Err("its type differs from the type that was fetched".into()),
             ..Types::of::<(), ()>()

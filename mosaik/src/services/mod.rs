@@ -65,9 +65,8 @@ mod tests;
 mod unknown;
 mod value;
 
-#[cfg(feature = "cli")]
-pub(crate) use client::DynamicMethod;
 pub use client::{Answers, Call, Client, ClientBuilder, Replies, WithMetadata};
+pub(crate) use client::{DynamicAnswers, DynamicMethod};
 pub use condition::{Condition, When};
 pub use error::{CallError, CallRefusal};
 pub use explanation::ServiceExplanation;

@@ -93,4 +93,5 @@ pub(crate) use topic::check_name;
 pub(crate) use {
     api::feed::Feed,
     proto::{key::Key, share::JobResult},
+    session::check::{ConsumedType, Judged},
 };

@@ -5,11 +5,12 @@ use std::any::TypeId;
 use serde::de::DeserializeOwned;
 
 use crate::{
-    declare::{self, SchemaSource, TopicDecl, TopicOptions, checked, traced},
+    declare::{self, AnyDatum, SchemaSource, TopicDecl, TopicOptions, checked, traced},
     discovery::Entry,
     discovery::MAX_LISTED,
     id::TopicId,
     schema::{Fingerprint, Lengths, Origin, Plan, Schema, SchemaError},
+    wire,
 };
 
 /// A topic as this node sees it.
@@ -21,6 +22,7 @@ pub(crate) struct Topic {
     pub(crate) schema: Option<Schema>,
     /// `None` for a topic without a type.
     pub(crate) resolve: Option<Resolve>,
+    pub(crate) decode: Option<DecodeAny>,
     /// Why the schema is missing, for diagnostics.
     pub(crate) unchecked: Option<SchemaError>,
     pub(crate) options: TopicOptions,
@@ -30,6 +32,14 @@ pub(crate) struct Topic {
 
 /// [`Schema::resolve`] for the topic's type.
 type Resolve = fn(&Schema, &Schema) -> Result<Plan, String>;
+pub(crate) type DecodeAny = fn(&[u8]) -> AnyDatum;
+
+fn decode_any<T: DeserializeOwned + 'static>(bytes: &[u8]) -> AnyDatum {
+    match wire::decode::<T>(bytes) {
+        Ok(datum) => Ok(Box::new(datum)),
+        Err(error) => Err(error.to_string()),
+    }
+}
 
 impl Topic {
     /// The topic that `T` declares, or else a topic named after `T` with default options.
@@ -68,6 +78,7 @@ impl Topic {
             name: name.into(),
             schema,
             resolve: Some(Schema::resolve::<T>),
+            decode: Some(decode_any::<T>),
             unchecked,
             options: TopicOptions::default(),
             fence: None,
@@ -93,6 +104,7 @@ impl Topic {
             name: name.into(),
             schema: None,
             resolve: None,
+            decode: None,
             unchecked: None,
             options: TopicOptions::default(),
             fence: None,
@@ -120,6 +132,7 @@ impl Topic {
             name: decl.name.into(),
             schema: Some(schema),
             resolve: Some(Schema::resolve::<T>),
+            decode: Some(decode_any::<T>),
             unchecked: None,
             options: decl.options.clone(),
             fence: None,

@@ -37,6 +37,10 @@ pub(crate) enum Request {
     Segments,
     /// Returns the `LetterPage` of a share from an offset on, or `None` for an unknown share.
     Letters(String, u64),
+    /// Returns this [`Layout`] if the member's type reads it, and else that type's layout. mosaik 0.1.3 lacks this request and the next.
+    Layout(Option<Layout>),
+    /// Decodes payloads with the member's type, and returns a `Verdict`.
+    Check(Layout, Vec<Bytes>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
@@ -49,6 +53,13 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
+    /// Released members have only this text for that fact.
+    pub(crate) const UNKNOWN_REQUEST: &str = "the member's version does not know this request";
+
+    pub(crate) fn is_unknown_request(&self) -> bool {
+        *self == Self::unavailable(Self::UNKNOWN_REQUEST)
+    }
+
     pub(crate) fn unavailable(why: impl ToString) -> Self {
         Self::Unavailable(why.to_string())
     }

@@ -45,10 +45,6 @@ mod leader;
 mod machine;
 mod member;
 mod message;
-#[cfg_attr(
-    not(feature = "cli"),
-    expect(dead_code, reason = "only the command uses some parts")
-)]
 pub mod operator;
 mod segment;
 mod state;

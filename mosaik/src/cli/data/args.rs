@@ -1,4 +1,4 @@
-//! The arguments and help texts of `mosaik get`, `call` and `follow`.
+//! The arguments and help texts of `mosaik get`, `put`, `remove`, `call` and `follow`.
 
 use std::time::Duration;
 
@@ -25,6 +25,20 @@ Examples:
 Exit codes:
   0    success, or the reader closed standard output
   1    failed at run time, or the collection lacks the key
+  2    invalid arguments
+  130  interrupted by Ctrl-C or SIGTERM";
+
+const WRITE_EXAMPLES: &str = "\
+Examples:
+  mosaik put shop.stock figs 3               a key of a map, or an index of a `Vec`, and its value
+  mosaik put shop.motto hello                set a cell or a counter, add to a set, or append to a `Vec`
+  mosaik put shop.jobs sweep true 3          a key of a queue, its value and its priority
+  mosaik remove shop.stock figs              print whether the item was there
+  mosaik remove shop.motto                   empty a cell
+
+Exit codes:
+  0    success
+  1    the JSON does not fit, the write failed, or its outcome is unknown
   2    invalid arguments
   130  interrupted by Ctrl-C or SIGTERM";
 
@@ -58,6 +72,12 @@ pub(in crate::cli) enum Command {
     /// Print a collection as JSON
     #[command(after_help = GET_EXAMPLES)]
     Get(Get),
+    /// Write one item of a collection
+    #[command(after_help = WRITE_EXAMPLES)]
+    Put(Put),
+    /// Remove one item of a collection
+    #[command(after_help = WRITE_EXAMPLES)]
+    Remove(Remove),
     /// Call a method of a service, or a query or command of a group
     #[command(after_help = CALL_EXAMPLES)]
     Call(Call),
@@ -77,6 +97,30 @@ pub(in crate::cli) struct Get {
     /// Print the contents as changes, and then each further change
     #[arg(long)]
     pub(super) watch: bool,
+    #[command(flatten)]
+    pub(super) common: Common,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Put {
+    /// Name of a collection, or of a store and its field
+    #[arg(value_name = "STORE[.FIELD]")]
+    pub(super) store: String,
+    /// Key or index, value and priority, as far as the collection has them; a string needs no quotes
+    #[arg(value_name = "JSON", required = true, allow_negative_numbers = true)]
+    pub(super) parts: Vec<String>,
+    #[command(flatten)]
+    pub(super) common: Common,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Remove {
+    /// Name of a collection, or of a store and its field
+    #[arg(value_name = "STORE[.FIELD]")]
+    pub(super) store: String,
+    /// Key or index as JSON; a string needs no quotes
+    #[arg(value_name = "KEY", allow_negative_numbers = true)]
+    pub(super) item: Option<String>,
     #[command(flatten)]
     pub(super) common: Common,
 }

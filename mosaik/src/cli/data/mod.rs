@@ -1,4 +1,4 @@
-//! `mosaik get`, `call` and `follow`: reads and calls programs by the schemas that they serve.
+//! `mosaik get`, `put`, `remove`, `call` and `follow`: the arguments and the output around [`crate::dynamic`].
 
 mod args;
 mod call;
@@ -6,10 +6,10 @@ mod follow;
 mod get;
 mod printer;
 mod reach;
+mod write;
 
 pub(super) use args::Command;
 pub(super) use printer::Printer;
-pub(super) use reach::{methods_of, servers_of};
 
 use anyhow::anyhow;
 
@@ -22,6 +22,8 @@ impl Command {
     pub(super) fn verbosity(&self) -> u8 {
         match self {
             Self::Get(args) => args.common.watcher.verbosity(),
+            Self::Put(args) => args.common.watcher.verbosity(),
+            Self::Remove(args) => args.common.watcher.verbosity(),
             Self::Call(args) => args.common.watcher.verbosity(),
             Self::Follow(args) => args.common.watcher.verbosity(),
         }
@@ -30,6 +32,8 @@ impl Command {
     pub(super) async fn run(self, interrupt: &Interrupt) -> anyhow::Result<End> {
         let end = match self {
             Self::Get(args) => Box::pin(get::run(&args, interrupt)).await,
+            Self::Put(args) => Box::pin(write::put(&args, interrupt)).await,
+            Self::Remove(args) => Box::pin(write::remove(&args, interrupt)).await,
             Self::Call(args) => Box::pin(call::run(&args, interrupt)).await,
             Self::Follow(args) => Box::pin(follow::run(&args, interrupt)).await,
         };

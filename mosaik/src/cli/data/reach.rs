@@ -1,27 +1,23 @@
-//! Finds groups and services by name, and fetches their types.
+//! Starts the command's node, and opens groups and stores by name.
 
-use std::sync::Arc;
+use std::{cell::Cell, iter};
 
-use anyhow::{anyhow, ensure};
-use futures::{StreamExt as _, stream};
+use anyhow::{Context as _, anyhow};
 
 use super::args::Common;
 use crate::{
     cli::{
         keyed, node,
-        output::printable,
+        output::note,
         peers::settled,
         signal::{End, Interrupt},
     },
-    compact::Order as _,
-    groups::{DynamicClient, GroupError, GroupSchema, Options, Refusal, Unavailable},
-    id::{GroupId, PeerId},
+    dynamic::{Client, Error, Group, Store, is_group},
     network::Network,
-    services::DynamicMethod,
+    services::Outcome,
 };
 
-/// The most servers that are asked for their methods at once.
-const MAX_ASKED: usize = 4;
+const UNKNOWN: &str = "the outcome is unknown, so check before you repeat the call";
 
 /// Starts the command's node, and does the work once discovery has settled.
 pub(super) async fn with_node(
@@ -37,80 +33,60 @@ pub(super) async fn with_node(
     .await
 }
 
-pub(super) fn is_group(network: &Network, name: &str) -> bool {
-    let (catalog, id) = (network.discovery().catalog(), GroupId::from_name(name));
-    catalog.iter().any(|entry| entry.group(id).is_some())
+pub(super) fn client(network: &Network, common: &Common) -> Client {
+    Client::new(network)
+        .key(common.key.get())
+        .timeout(common.timeout)
+        .readable(common.readable.is_on)
 }
 
-/// Connects to a group as a client, and returns the schema in which the group serves its clients.
-pub(super) async fn connect(
-    network: &Network,
-    name: &str,
-    common: &Common,
-) -> anyhow::Result<(DynamicClient, Arc<GroupSchema>)> {
+pub(super) async fn group(network: &Network, name: &str, common: &Common) -> anyhow::Result<Group> {
     keyed::check_name(network, name).await?;
-    ensure!(
-        is_group(network, name),
-        "no live peer takes part in a group `{name}`"
-    );
-    let options = Options {
-        key: common.key.get().map(str::to_owned),
-        command_timeout: common.timeout,
-        ..Options::default()
-    };
-    let connected = DynamicClient::connect(network.groups().clone(), name, options).await;
-    connected.map_err(|error| match error {
-        GroupError::Unavailable(Unavailable::Refused {
-            why: Refusal::Machine,
-            ..
-        }) => anyhow!("the members of `{name}` serve no schema; mosaik 0.1.0 cannot do that"),
-        error => anyhow!("cannot connect to `{name}`: {error}"),
-    })
+    Ok(client(network, common).group(name).await?)
 }
 
-pub(in crate::cli) fn servers_of(network: &Network, service: &str) -> Vec<PeerId> {
-    let catalog = network.discovery().catalog();
-    let servers = catalog.iter().filter(|it| it.server(service).is_some());
-    servers.map(|it| it.peer()).collect()
-}
-
-/// Returns the first server that describes the service, with its methods. During a deployment only
-/// some servers may have the `wanted` method, and these are preferred.
-pub(in crate::cli) async fn methods_of(
+/// Also returns the field that the name selects.
+pub(super) async fn store<'a>(
     network: &Network,
-    service: &str,
-    servers: &[PeerId],
-    wanted: Option<&str>,
-) -> anyhow::Result<(PeerId, Vec<DynamicMethod>)> {
-    let services = network.services();
-    let ask = async |server: &PeerId| (*server, services.methods(service, *server).await);
-    let mut answers = stream::iter(servers).map(ask).buffer_unordered(MAX_ASKED);
-    let mut best = Err(anyhow!("no live peer serves `{service}`"));
-    while let Some((server, answer)) = answers.next().await {
-        match answer {
-            Ok(methods) => {
-                let has = |name| methods.iter().any(|it| it.signature.name == name);
-                if wanted.is_none_or(has) {
-                    return Ok((server, methods));
-                }
-                best = Ok((server, methods));
-            }
-            Err(why) if best.is_err() => {
-                let (server, why) = (server.short(), printable(&why));
-                best = Err(anyhow!("{server} does not describe `{service}`: {why}"));
-            }
-            Err(_) => {}
-        }
-    }
-    best
+    name: &'a str,
+    common: &Common,
+) -> anyhow::Result<(Store, Option<&'a str>)> {
+    let (store, field) = split(network, name)?;
+    Ok((client(network, common).store(store).await?, field))
 }
 
-/// Lists names for an error, in order.
-pub(super) fn listed<'a>(names: impl Iterator<Item = &'a str>) -> String {
-    let mut names: Vec<_> = names.map(|name| format!("`{name}`")).collect();
-    names.order();
-    match names.is_empty() {
-        true => "none".into(),
-        false => names.join(", "),
+/// Splits a name into a store and a field. Both may contain dots, and the longest store wins.
+fn split<'a>(network: &Network, name: &'a str) -> anyhow::Result<(&'a str, Option<&'a str>)> {
+    let dots = name.rmatch_indices('.');
+    let splits = dots.map(|(at, _)| (&name[..at], Some(&name[at + 1..])));
+    let mut splits = iter::once((name, None)).chain(splits);
+    let found = splits.find(|(store, _)| is_group(network, store));
+    found.with_context(|| format!("no live peer takes part in a store `{name}`"))
+}
+
+/// Whether a call that may have effects has no answer yet.
+#[derive(Default)]
+pub(super) struct InFlight(Cell<bool>);
+
+impl InFlight {
+    pub(super) async fn during<T>(
+        &self,
+        has_effects: bool,
+        call: impl Future<Output = Result<T, Error>>,
+    ) -> anyhow::Result<T> {
+        self.0.set(has_effects);
+        let result = call.await;
+        self.0.set(false);
+        result.map_err(|error| match error.outcome() {
+            Outcome::MayHaveRun => anyhow!("{error}; {UNKNOWN}"),
+            Outcome::DidNotRun | Outcome::Ran => error.into(),
+        })
+    }
+
+    pub(super) fn conclude(&self, end: End) -> End {
+        if end == End::Interrupted && self.0.get() {
+            note(format_args!("interrupted; {UNKNOWN}"));
+        }
+        end
     }
 }

@@ -7,13 +7,14 @@ use serde_json::Value;
 
 use super::reach::{HEADING, TopicAccess};
 use crate::{
-    cli::{encoding::Encoding, input::Lines},
+    cli::{encoding::Encoding, input::Lines, output::note},
+    dynamic::{Batch, DurablePublisher, Input},
     network::Network,
     rt,
     status::text::escaped,
     topics::{
         AppendError, ReadError,
-        operator::{JsonProducer, Operator, Place, Queued, Schemas},
+        operator::{Operator, Place, Queued, Schemas},
     },
 };
 
@@ -23,10 +24,10 @@ const WINDOW: usize = 4;
 #[derive(Debug, Default, PartialEq, clap::Args)]
 #[command(next_help_heading = HEADING)]
 pub(in crate::cli) struct Storing {
-    /// Field that has `#[key]`, if it is a string, an integer or a boolean
+    /// Field that has `#[key]`, if it is a string, an integer or a boolean; needed only if the storing nodes cannot compute keys
     #[arg(long, value_name = "FIELD")]
     key_field: Option<String>,
-    /// Key of all datums, as the program displays it
+    /// Key of all datums, as the program displays it; a key that a storing node computes takes its place
     #[arg(long, value_name = "KEY", conflicts_with = "key_field")]
     key: Option<String>,
     #[command(flatten)]
@@ -44,22 +45,23 @@ impl Storing {
         topic: &str,
         wait: Option<Duration>,
         timeout: Duration,
-    ) -> anyhow::Result<JsonProducer> {
-        let found = self.access.operator(network, topic);
-        let operator = match wait {
+    ) -> anyhow::Result<DurablePublisher> {
+        let found = self.access.client(network, topic);
+        let client = match wait {
             Some(limit) => rt::timeout(limit, found)
                 .await
                 .map_err(|_| anyhow!("no node that stores `{topic}` was found within {limit:?}"))?,
             None => found.await,
         };
-        let operator = operator?.timeout(timeout);
-        let producer = operator.producer(topic).await;
-        let producer = producer.map_err(|error| anyhow!(escaped(&error.to_string())))?;
+        let client = client?.timeout(timeout);
+        let publisher = client.any_durable_publisher(topic).await;
+        let publisher = publisher.map_err(|error| anyhow!(escaped(&error.to_string())))?;
+        let producer = &publisher.producer;
         match (
             producer.has_key(),
             self.key.is_some() || self.key_field.is_some(),
         ) {
-            (true, false) => {
+            (true, false) if !producer.is_checked => {
                 bail!("the datums of `{topic}` have keys: give `--key-field FIELD` or `--key KEY`")
             }
             (false, true) => bail!(
@@ -68,13 +70,19 @@ impl Storing {
             _ => {}
         }
         if let Some(field) = &self.key_field {
+            let operator = client.operator(topic)?;
             let fits = rt::timeout(timeout, self.fits_newest(&operator, topic)).await;
             ensure!(
                 fits.map_err(|_| anyhow!("`{topic}` has not answered within {timeout:?}"))??,
                 "`{field}` is not the key of the newest datum of `{topic}`: name the field that has `#[key]`, or give `--key KEY`"
             );
         }
-        Ok(producer)
+        if !producer.is_checked {
+            note(
+                "warning: the storing nodes need an update to check datums; a value that the type rejects will stop its consumers",
+            );
+        }
+        Ok(publisher)
     }
 
     /// Whether a reader finds the newest datum by its `--key-field`. The stored schemas do not name that field.
@@ -109,11 +117,11 @@ impl Storing {
     /// Stores the lines up to the first failure, and no later line.
     pub(in crate::cli) async fn store(
         &self,
-        mut producer: JsonProducer,
+        publisher: DurablePublisher,
         encoding: Encoding,
     ) -> anyhow::Result<()> {
         let (mut lines, mut window) = (Lines::of_text(encoding), Window::default());
-        let input = 'input: loop {
+        let input = loop {
             let has_room = window.batches.len() < WINDOW;
             let batch = tokio::select! {
                 biased;
@@ -126,31 +134,50 @@ impl Storing {
             let Ok(Some(batch)) = batch else {
                 break batch.map(drop);
             };
-            for line in batch {
-                if line.trim().is_empty() {
-                    // A blank line holds no value. It still counts, so that errors give the input's line numbers.
-                    window.sent += 1;
-                    continue;
-                }
-                match self
-                    .key_of(&line)
-                    .and_then(|key| Ok(producer.push(&line, key.as_deref())?))
-                {
-                    Ok(queued) => window.push(queued),
-                    Err(error) => {
-                        break 'input Err(anyhow!(
-                            "line {}: {}",
-                            window.sent + 1,
-                            escaped(&format!("{error:#}"))
-                        ));
-                    }
-                }
+            if let Err(error) = self.queue(&publisher, &batch, &mut window).await {
+                let why = escaped(&format!("{error:#}"));
+                break Err(anyhow!("line {}: {why}", window.sent + 1));
             }
         };
         while let Some(settled) = window.settle().await {
             settled?;
         }
         input.with_context(|| format!("only the first {} line(s) are stored", window.stored))
+    }
+
+    /// Queues the lines up to the first failure.
+    async fn queue(
+        &self,
+        publisher: &DurablePublisher,
+        lines: &[String],
+        window: &mut Window,
+    ) -> anyhow::Result<()> {
+        let values = lines.iter().filter(|line| !line.trim().is_empty());
+        let inputs: Vec<_> = values.map(Input::json).collect();
+        let Batch { datums, failure } = publisher.prepare(&inputs).await;
+        let mut datums = datums.into_iter();
+        for line in lines {
+            if line.trim().is_empty() {
+                // A blank line holds no value. It still counts, so that errors give the input's line numbers.
+                window.sent += 1;
+                continue;
+            }
+            let given = self.key_of(line)?;
+            let Some(mut datum) = datums.next() else {
+                break;
+            };
+            if datum.key.is_none() {
+                datum.key = given;
+            } else if given.is_some() && given != datum.key && !window.has_replaced_key {
+                note("warning: a datum's `#[key]` differs from the given key, and takes its place");
+                window.has_replaced_key = true;
+            }
+            let queued = publisher
+                .producer
+                .push(&datum, None, window.last.as_ref())?;
+            window.push(queued);
+        }
+        failure.map_or(Ok(()), |failure| Err(failure.into()))
     }
 
     fn key_of(&self, line: &str) -> anyhow::Result<Option<String>> {
@@ -175,12 +202,16 @@ struct Window {
     batches: VecDeque<(Queued, u64)>,
     sent: u64,
     stored: u64,
+    /// The latest datum, without which no later datum may be stored.
+    last: Option<Queued>,
+    has_replaced_key: bool,
 }
 
 impl Window {
     fn push(&mut self, queued: Queued) {
         self.sent += 1;
         self.batches.pop_back_if(|it| it.0.shares_batch(&queued));
+        self.last = Some(queued.clone());
         self.batches.push_back((queued, self.sent));
     }
 

@@ -13,12 +13,10 @@ use crate::{
         variables::{Credential, doubts, without_blanks},
     },
     discovery::Catalog,
+    dynamic::Client,
     id::GroupId,
     network::{Network, values::read_secret},
-    topics::{
-        backup::is_topic,
-        operator::{GROUP_PREFIX, Operator},
-    },
+    topics::{backup::is_topic, operator::GROUP_PREFIX},
 };
 
 pub(super) const HEADING: &str = "Durable topics";
@@ -39,11 +37,7 @@ pub(super) struct TopicAccess {
 
 impl TopicAccess {
     /// Waits for a node that stores the topic.
-    pub(super) async fn operator(
-        &self,
-        network: &Network,
-        topic: &str,
-    ) -> anyhow::Result<Operator> {
+    pub(super) async fn client(&self, network: &Network, topic: &str) -> anyhow::Result<Client> {
         let key = match self.group_key.as_ref().or(self.group_key_file.as_ref()) {
             Some(key) => Some(key.clone()),
             None => key_of_variables()?,
@@ -54,7 +48,7 @@ impl TopicAccess {
             stored(network, topic),
         )
         .await;
-        Ok(Operator::new(network.groups()).keys(move |_| key.clone()))
+        Ok(Client::new(network).key(key.as_deref()))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, future::poll_fn, time::Duration};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{bail, ensure};
 use futures::future::BoxFuture;
 use serde_json::json;
 
@@ -15,13 +15,13 @@ use crate::{
         data::Printer,
         output::{Reader, note},
     },
-    declare::Description,
+    dynamic::{DurableSubscriber, Stored},
     network::Network,
     rt,
     status::text::escaped,
     topics::{
         CommitError, ReadError,
-        operator::{Cursor, ERROR_PAUSE, Place, Schemas},
+        operator::{Cursor, ERROR_PAUSE, Place},
     },
 };
 
@@ -71,63 +71,63 @@ impl Reading {
         network: &Network,
         topic: &str,
         keys: &[String],
-    ) -> anyhow::Result<Cursor> {
+        is_readable: bool,
+    ) -> anyhow::Result<DurableSubscriber> {
         let place = self.since.or(self.after).unwrap_or(if self.latest {
             Place::Latest
         } else {
             Place::Oldest
         });
-        Ok(self.access.operator(network, topic).await?.cursor(
-            topic,
-            place,
-            keys,
-            self.name.clone(),
-        ))
+        let client = self
+            .access
+            .client(network, topic)
+            .await?
+            .readable(is_readable);
+        Ok(client
+            .durable_subscriber(topic, place, keys, self.name.as_deref())
+            .await?)
     }
 
     pub(in crate::cli) async fn print(
         &self,
-        mut cursor: Cursor,
-        description: Description,
+        mut subscriber: DurableSubscriber,
         count: Option<u64>,
         has_keys: bool,
         commits: &Commits,
     ) -> anyhow::Result<()> {
         let mut out = Printer::new(true);
-        let mut schemas = Schemas::new(description);
         let (mut left, mut end) = (count.unwrap_or(u64::MAX), u64::MAX);
         loop {
-            let mut has_moved = self.next_page(&mut cursor).await?;
+            let cursor = &mut subscriber.cursor;
+            let mut has_moved = self.next_page(cursor).await?;
             if has_keys && cursor.layouts.iter().any(|it| !it.has_key) {
                 note("warning: datums that were stored without a key are printed despite `--key`");
             }
-            schemas.learn(std::mem::take(&mut cursor.layouts));
             if self.to_end && end == u64::MAX {
                 end = cursor.end;
             }
-            while let Some((run, payload)) = cursor
-                .peek()
-                .filter(|it| left > 0 && it.0.first.offset() <= end)
+            while left > 0
+                && let Some(Stored {
+                    value,
+                    position,
+                    time_ms,
+                }) = subscriber.take(end)?
             {
-                let payload = payload.with_context(|| {
-                    format!("the datum at offset {} is malformed", run.first.offset())
-                })?;
-                let value = schemas.decode(run.layout, payload);
                 out.print(&match self.positions {
-                    true => json!({ "position": run.first.to_string(), "time_ms": run.time, "value": value }),
+                    true => json!({ "position": position.to_string(), "time_ms": time_ms, "value": value }),
                     false => value,
                 })?;
-                cursor.advance();
                 (left, has_moved) = (left - 1, true);
             }
             if out.flush()? == Reader::Gone {
                 return Ok(());
             }
+            let cursor = &subscriber.cursor;
             let is_done = left == 0
                 || cursor.peek().is_some()
                 || cursor.position.is_some_and(|it| it.offset() >= end);
             if self.name.is_some() && (has_moved || is_done) {
-                commits.commit(&cursor).await?;
+                commits.commit(cursor).await?;
             }
             if is_done {
                 return Ok(());

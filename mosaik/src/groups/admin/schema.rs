@@ -17,7 +17,7 @@ use crate::{
         common::error::Refusal,
         member::{early_values, peers::PeerConnection, schema_status::SchemaStatus},
         proto::upgrade::Wait,
-        schema::{Count, EarlyValues, FIRST_REVISION},
+        schema::{Count, EarlyValues, FIRST_REVISION, GroupSchema},
     },
     id::{GroupId, PeerId},
     rt::{self, join_all},
@@ -25,9 +25,7 @@ use crate::{
 };
 
 #[cfg(feature = "cli")]
-use crate::groups::{
-    member::schema_status::RunningTypes, message::peer::Header, schema::GroupSchema,
-};
+use crate::groups::{member::schema_status::RunningTypes, message::peer::Header};
 
 /// The schema that a group writes, and the state of the switch to the next schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -148,7 +146,6 @@ impl Groups {
     }
 
     /// Asks a member for the schema in which it writes its state.
-    #[cfg(feature = "cli")]
     pub(crate) async fn written_types(
         &self,
         group: GroupId,
@@ -158,7 +155,6 @@ impl Groups {
     }
 
     /// Like `written_types`. Also returns whether the member's program has newer types.
-    #[cfg(feature = "cli")]
     pub(crate) async fn written_and_pending(
         &self,
         group: GroupId,

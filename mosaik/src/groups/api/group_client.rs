@@ -1,9 +1,5 @@
 //! A handle of a group for nodes without a replica.
 
-#[cfg_attr(
-    not(feature = "cli"),
-    expect(dead_code, reason = "only the command uses some parts")
-)]
 pub(crate) mod dynamic;
 
 use std::{fmt, marker::PhantomData};

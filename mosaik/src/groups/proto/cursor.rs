@@ -31,6 +31,13 @@ impl Cursor {
     /// The place before the first command of any charter.
     pub const START: Self = Self::bare(0);
 
+    pub(crate) fn in_charter(charter: Option<[u8; 16]>, after: u64) -> Self {
+        Self {
+            charter: charter.map(CharterId::from_bytes),
+            ..Self::bare(after)
+        }
+    }
+
     /// A version in an unknown history.
     pub(crate) const fn bare(after: u64) -> Self {
         Self {

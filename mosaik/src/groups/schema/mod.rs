@@ -15,10 +15,6 @@ mod deployment;
 mod description;
 mod early;
 mod fit;
-#[cfg_attr(
-    not(feature = "cli"),
-    expect(dead_code, reason = "only the command uses some parts")
-)]
 pub(crate) mod methods;
 mod model;
 mod placed;

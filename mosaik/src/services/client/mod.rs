@@ -8,7 +8,6 @@
 
 mod attempts;
 mod connect;
-#[cfg(feature = "cli")]
 mod dynamic;
 mod handle;
 mod hooked;
@@ -17,8 +16,7 @@ mod routes;
 mod session;
 mod with_metadata;
 
-#[cfg(feature = "cli")]
-pub(crate) use dynamic::DynamicMethod;
+pub(crate) use dynamic::{DynamicAnswers, DynamicMethod};
 pub use handle::{Client, ClientBuilder};
 pub use results::{Answers, Call, Replies};
 pub use with_metadata::WithMetadata;

@@ -3,13 +3,14 @@
 //! - `streams` is the entry point, to which `named` and `builder` add the methods that create handles.
 //! - `producer` sends datums, and `dead_letters` returns its abandoned jobs.
 //! - `consumer` receives datums, and can save its `position`. `worker` is a consumer in a share, and yields a `job`.
-//! - `feed` is the producer of a durable share.
+//! - `feed` is the producer of a durable share, and `encoded` makes a producer without a type.
 //! - `condition` waits for a state of either side.
 
 pub(super) mod builder;
 pub(super) mod condition;
 pub(super) mod consumer;
 pub(super) mod dead_letters;
+mod encoded;
 pub(super) mod feed;
 pub(super) mod job;
 pub(super) mod named;

@@ -63,6 +63,10 @@ pub(crate) enum ConsumerMessage {
         extras: Extras,
         joinable: Vec<(u64, u64)>,
     },
+    /// From a producer without the type, to a consumer: see `session::check`. mosaik 0.1.3 lacks this message.
+    Check {
+        topic: TopicId,
+    },
 }
 
 /// The options of a consumer that `Subscribe` has no place for.

@@ -14,6 +14,7 @@ use futures::FutureExt as _;
 use tokio::sync::OwnedSemaphorePermit;
 use tracing::{debug, warn};
 
+use super::check::Judge;
 use crate::{
     id::{PeerId, TopicId},
     mesh::{Admission, Denied},
@@ -144,6 +145,12 @@ async fn stream(
         }
         Ok(Some(ConsumerMessage::List { topic, share })) => {
             list(node, connection, link, topic, share.as_deref()).await
+        }
+        Ok(Some(ConsumerMessage::Check { topic })) => {
+            match Judge::find(node, connection, topic).await {
+                Ok(judge) => judge.serve(link).await,
+                Err((code, reason)) => refuse(link, code, &reason).await,
+            }
         }
         Ok(Some(ConsumerMessage::Describe { topic })) => {
             describe(node, link, topic, Schema::encode).await

@@ -23,6 +23,7 @@ use crate::{
     topics::{
         client::{access::Access, codec::Codec},
         machine::GROUP_PREFIX,
+        member::check::Checker,
         state::{limits::Limits, log::Log},
     },
 };
@@ -96,9 +97,9 @@ impl<T: DurableTopic> TopicBuilder<T> {
 
     /// Makes this node store the topic, as the option `join` does. The node takes part until it stops.
     pub fn join(self) -> TopicMember {
-        let (mut builder, _) = self.group();
+        let (mut builder, codec) = self.group();
         builder.options.datum.0 = Some(draft::<T>);
-        TopicMember(hosting::join(builder, self.limits))
+        TopicMember(hosting::join(builder, self.limits, Checker::of::<T>(codec)))
     }
 
     /// Creates a producer. Clone it to share its batches.

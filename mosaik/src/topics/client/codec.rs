@@ -6,7 +6,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
     compact::VecMap,
-    declare::{DatumEncoder, TopicDecl},
+    declare::{DatumEncoder, KeyOf, TopicDecl},
     rt,
     schema::{FullSchema, Plan, Schema, Transcoder},
     streams::Key,
@@ -90,6 +90,20 @@ impl Codec {
                 self.plans.insert(layout.id(), self.plan(layout));
             }
         }
+    }
+
+    /// Returns a codec that also decodes this layout.
+    pub(crate) fn reading(&self, layout: &Layout) -> Result<Self, String> {
+        let mut codec = self.clone();
+        codec.learn(std::slice::from_ref(layout));
+        match codec.plans.get(&layout.id()) {
+            Some(Err(why)) => Err(why.clone()),
+            _ => Ok(codec),
+        }
+    }
+
+    pub(crate) fn key(&self) -> Option<&KeyOf> {
+        self.encoder.key_of()
     }
 
     pub(crate) fn key_of(&self, datum: &dyn Any) -> Option<Key> {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::sync::{Mutex, Notify, Semaphore, watch};
 use tracing::{info, warn};
 
-use super::files::Files;
+use super::{check::Checker, files::Files};
 use crate::{
     groups::Group,
     rt,
@@ -35,6 +35,7 @@ pub(crate) struct Keeper {
     pub(crate) access: Access,
     /// The limits that this node's program declares.
     pub(super) program: Limits,
+    pub(super) checker: Checker,
     pub(crate) holdings: watch::Sender<Holdings>,
     /// The segments whose files are synced, and not known to be damaged.
     pub(super) held: watch::Sender<BTreeSet<SegmentId>>,
@@ -47,11 +48,18 @@ pub(crate) struct Keeper {
 }
 
 impl Keeper {
-    pub(crate) fn new(group: Group<Log>, access: Access, dir: PathBuf, program: Limits) -> Self {
+    pub(crate) fn new(
+        group: Group<Log>,
+        access: Access,
+        dir: PathBuf,
+        program: Limits,
+        checker: Checker,
+    ) -> Self {
         Self {
             group,
             access,
             program,
+            checker,
             holdings: watch::Sender::default(),
             held: watch::Sender::default(),
             has_lost: Notify::new(),

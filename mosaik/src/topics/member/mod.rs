@@ -2,9 +2,10 @@
 //!
 //! `keeper` has the state that all tasks share, and `files` does the I/O. `chores` writes, deletes and rereads files, and `repair`
 //! fetches those that are missing. `serve` answers requests, with `pages` and `seek` for readers. `report` makes the status.
-//! `appraisal` advises a deletion.
+//! `appraisal` advises a deletion, and `check` decodes the datums that were made from JSON.
 
 mod appraisal;
+pub(super) mod check;
 pub(super) mod chores;
 mod files;
 pub(super) mod keeper;

@@ -50,7 +50,7 @@ impl Responder for Keeper {
         Box::pin(async move {
             let failed = |why| encode::<()>(Err(Failure::unavailable(why)));
             let Ok(request) = wire::decode(&request) else {
-                return failed("the member's version does not know this request");
+                return failed(Failure::UNKNOWN_REQUEST);
             };
             rt::timeout(TIMEOUT, execute(self, request))
                 .await
@@ -96,6 +96,8 @@ async fn execute(keeper: &Keeper, request: Request) -> Result<Vec<u8>, EncodeErr
         Request::Letters(share, from) => {
             encode(current(keeper, |log| LetterPage::of(log, &share, from)).await)
         }
+        Request::Layout(newest) => encode(Ok(keeper.checker.layout(newest))),
+        Request::Check(layout, payloads) => encode(keeper.checker.check(&layout, &payloads)),
         Request::Holdings => encode(Ok(&*keeper.holdings.borrow())),
     }
 }

@@ -2,12 +2,11 @@
 
 use std::{collections::BTreeSet, fmt, ops::RangeInclusive, sync::Arc, time::Duration};
 
-#[cfg(feature = "cli")]
-use super::producer::JsonProducer;
 use super::{
     connection::Connection,
     files,
     json::Schemas,
+    producer::RawProducer,
     view::{
         DeadLetter, FileCheck, MemberFiles, MemberView, OperatorError, Place, TopicLimits,
         TopicView, offsets,
@@ -248,9 +247,8 @@ impl Operator {
         Ok(offsets(&lost))
     }
 
-    #[cfg(feature = "cli")]
-    pub(crate) async fn producer(&self, topic: &str) -> Result<JsonProducer, OperatorError> {
-        JsonProducer::open(self.open(topic)).await
+    pub(crate) async fn producer(&self, topic: &str) -> Result<RawProducer, OperatorError> {
+        RawProducer::open(self.open(topic)).await
     }
 
     /// Without keys, the cursor reads all datums.

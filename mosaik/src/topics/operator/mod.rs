@@ -4,7 +4,6 @@ mod connection;
 mod files;
 mod handle;
 mod json;
-#[cfg(feature = "cli")]
 mod producer;
 mod view;
 
@@ -13,14 +12,8 @@ pub use view::{
     ConsumerView, DeadLetter, FileCheck, MemberFiles, MemberView, OperatorError, Place, SchemaView,
     ShareView, TopicLimits, TopicView,
 };
-#[cfg(feature = "cli")]
-pub(crate) use {json::Schemas, producer::JsonProducer};
+pub(crate) use {json::Schemas, producer::RawProducer};
 
 #[cfg(feature = "cli")]
-pub(crate) use super::{
-    client::{
-        batcher::Queued,
-        cursor::{Cursor, ERROR_PAUSE},
-    },
-    machine::GROUP_PREFIX,
-};
+pub(crate) use super::client::{batcher::Queued, cursor::ERROR_PAUSE};
+pub(crate) use super::{client::cursor::Cursor, machine::GROUP_PREFIX};

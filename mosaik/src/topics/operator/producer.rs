@@ -1,10 +1,15 @@
-//! Appends JSON to a topic whose type this program lacks.
+//! Appends encoded datums to a topic whose type this program lacks.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::{StreamExt as _, stream::FuturesUnordered};
 
 use super::{connection::Connection, view::OperatorError};
 use crate::{
-    schema::FullSchema,
+    declare::{EncodedDatum, Verdict},
+    rt,
+    schema::Schema,
     streams::Key,
     topics::{
         client::{
@@ -13,32 +18,43 @@ use crate::{
             writer::Writer,
         },
         error::AppendError,
-        state::block::Record,
+        message::Request,
+        state::block::{Layout, Record},
     },
 };
 
-/// Appends datums in the schema of the topic's newest datum. After a failure, no later datum is stored.
-pub(crate) struct JsonProducer {
+/// After an older member has answered, a newer member gets this time to answer too.
+const NEWER_MEMBER: Duration = Duration::from_secs(2);
+
+pub(crate) struct RawProducer {
+    topic: Connection,
     batcher: Arc<Batcher>,
-    written: FullSchema,
-    last: Option<Queued>,
+    pub(crate) schema: Schema,
+    /// Whether a member can check datums, which mosaik 0.1.3 cannot.
+    pub(crate) is_checked: bool,
 }
 
-impl JsonProducer {
+impl RawProducer {
     pub(super) async fn open(topic: Connection) -> Result<Self, OperatorError> {
         let summary = topic.summary().await?;
-        let mut codec = Codec::default();
-        let Some((layout, _)) = summary.layouts.into_iter().max_by_key(|it| it.1) else {
+        let newest = summary.layouts.into_iter().max_by_key(|(_, last)| *last);
+        let newest = newest.map(|(layout, _)| layout);
+        let checked = checked_layout(&topic, newest.clone()).await?;
+        let is_checked = checked.is_some();
+        let Some(layout) = checked.or(newest) else {
             return Err(OperatorError::Refused(
                 "the topic has no schema yet: a program must send its first datum".into(),
             ));
         };
-        let written = layout.decode().map_err(OperatorError::Refused)?;
+        let schema = layout.decode().map_err(OperatorError::Refused)?.schema;
+        let mut codec = Codec::default();
         codec.layout = layout;
+        let writer = Writer::new(topic.0.caller.clone(), codec);
         Ok(Self {
-            batcher: Batcher::new(Writer::new(topic.0.caller, codec), summary.limits),
-            written,
-            last: None,
+            topic,
+            batcher: Batcher::new(writer, summary.limits),
+            schema,
+            is_checked,
         })
     }
 
@@ -46,17 +62,54 @@ impl JsonProducer {
         self.batcher.writer.codec.layout.has_key
     }
 
-    pub(crate) fn push(&mut self, json: &str, key: Option<&str>) -> Result<Queued, AppendError> {
-        let payload = self
-            .written
-            .schema
-            .encode_json("datum", json)
-            .map_err(AppendError::Encode)?;
+    pub(crate) async fn check(&self, payloads: Vec<Bytes>) -> Result<Verdict, OperatorError> {
+        let layout = self.batcher.writer.codec.layout.clone();
+        self.topic.ask_any(&Request::Check(layout, payloads)).await
+    }
+
+    /// See [`Batcher::push`].
+    pub(crate) fn push(
+        &self,
+        datum: &EncodedDatum,
+        once: Option<&str>,
+        follows: Option<&Queued>,
+    ) -> Result<Queued, AppendError> {
+        let key = datum.key.as_deref().filter(|_| self.has_key());
+        if self.has_key() && key.is_none() {
+            let why = "the topic's datums have keys, but the storing node's type has no `#[key]`";
+            return Err(AppendError::Refused(why.into()));
+        }
         let record = Record {
             key: key.map(Key::of),
-            payload: &payload,
+            payload: &datum.payload,
         };
-        let queued = self.batcher.push(record, None, self.last.as_ref())?;
-        Ok(self.last.insert(queued).clone())
+        self.batcher.push(record, once, follows)
+    }
+}
+
+/// Asks for a layout whose datums a member can check. Returns `None` if only older members answer.
+async fn checked_layout(
+    topic: &Connection,
+    newest: Option<Layout>,
+) -> Result<Option<Layout>, OperatorError> {
+    let request = &Request::Layout(newest);
+    let mut answers = FuturesUnordered::new();
+    for peer in topic.0.hosts() {
+        answers.push(topic.ask::<Layout>(peer, request));
+    }
+    let mut has_older = false;
+    loop {
+        let answer = match has_older {
+            true => rt::timeout(NEWER_MEMBER, answers.next())
+                .await
+                .unwrap_or(None),
+            false => answers.next().await,
+        };
+        match answer {
+            Some(Ok(layout)) => return Ok(Some(layout)),
+            Some(Err(failure)) => has_older |= failure.is_unknown_request(),
+            None if has_older => return Ok(None),
+            None => return topic.ask_any(request).await.map(Some),
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    num::NonZeroU8,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -222,6 +223,74 @@ async fn watch_prints_each_change_and_outlives_its_member() {
     while next(all) != set("c", 4) {}
     all.signal("-INT");
     assert_eq!(block_in_place(|| all.code()), 130);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn put_and_remove_write_every_kind() {
+    let (shell, network) = Shell::new("put").await;
+    let shop = Shop::builder(&network).writer();
+    let alone = Cell::<u8>::writer(&network, "alone");
+    within(shop.when().online()).await;
+    within(alone.when().online()).await;
+    shell
+        .check(&[
+            ("put eu.shop.stock 42 3", 0, ""),
+            (r#"put eu.shop.orders [1,-1] {"size":1,"cents":2}"#, 0, ""),
+            ("put eu.shop.tags new", 0, ""),
+            ("put eu.shop.log -5", 0, ""),
+            ("put eu.shop.motto hello", 0, ""),
+            ("put eu.shop.founded 1999", 0, ""),
+            ("put eu.shop.jobs sweep true 3", 0, ""),
+            ("put eu.shop.visits -7", 0, ""),
+            ("put alone 9", 0, ""),
+            ("put eu.shop.stock figs", 1, "takes a key and a value"),
+            ("put eu.shop.stock figs x", 1, "`value` must be"),
+            ("put eu.shop.nightly 1", 1, "held by a program"),
+        ])
+        .await;
+    within(shop.jobs.set_limit(LIMIT)).await.unwrap();
+    shell
+        .check(&[
+            ("put eu.shop.log 0 6", 0, ""),
+            ("put eu.shop.log 1 6", 1, "beyond the end"),
+            ("put eu.shop.founded 2000", 1, "has a value already"),
+            ("put eu.shop.jobs dust true 1", 1, "evicted the new item"),
+        ])
+        .await;
+    assert_eq!(shop.stock.get(&"42".into()), Some(3));
+    assert_eq!(shop.log.get(0), Some(6));
+    assert_eq!((shop.visits.get(), alone.get()), (-7, Some(9)));
+    shell
+        .check(&[
+            ("remove eu.shop.stock 42", 0, "true"),
+            ("remove eu.shop.stock figs", 0, "false"),
+            ("remove eu.shop.orders [1,-1]", 0, "true"),
+            ("remove eu.shop.tags new", 0, "true"),
+            ("remove eu.shop.log 0", 0, "true"),
+            ("remove eu.shop.motto", 0, "true"),
+            ("remove eu.shop.jobs sweep", 0, "true"),
+            ("remove eu.shop.stock", 1, "needs the key"),
+        ])
+        .await;
+    assert!(shop.stock.is_empty() && shop.jobs.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pub_sends_json_up_to_a_rejected_line() {
+    let (shell, network) = Shell::new("typed").await;
+    let mut sizes = network.streams().topic::<NonZeroU8>("sizes").consume();
+    let mut publish = shell.start("pub sizes");
+    publish.feed("1\n2\n0\n3\n");
+    let (_, code, notes) = run(publish).await;
+    let says = notes
+        .join("\n")
+        .contains("line 3: the declared type rejects");
+    assert!(code == 1 && says, "{code}: {notes:#?}");
+    for expected in [1, 2] {
+        assert_eq!(within(sizes.recv()).await.unwrap().get(), expected);
+    }
+    assert!(sizes.try_recv().is_err());
 }
 
 #[mosaik::group(name = "bank", event = (String, u64))]

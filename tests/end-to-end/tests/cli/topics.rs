@@ -38,9 +38,7 @@ const KEY: &str = "sesame";
 async fn pub_stores_lines_that_sub_replays() {
     let site = Trades::new(1).await;
     let publish = "pub trades --key-field account";
-    site.fails(publish, "has no schema yet");
-    site.send("a1", 1).await;
-    site.fails("pub trades", "have keys");
+    site.run("pub trades", &lines(1..=1), 0, "");
     site.fails("pub trades --key-field cents", "is not the key");
     site.fails("pub trades --key a --group-key wrong", "refuses this node");
     site.fails("sub trades --history 1", "do not apply to a durable topic");

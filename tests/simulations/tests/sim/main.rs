@@ -2,6 +2,7 @@
 
 mod collections;
 mod discovery;
+mod dynamic;
 mod groups;
 mod insight;
 mod keyed;

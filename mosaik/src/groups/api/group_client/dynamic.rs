@@ -22,7 +22,7 @@ use crate::{
         },
         machine::Program,
         message::client::Unanswered,
-        proto::{cursor::Cursor, founding::charter::CharterId, journal::each_event},
+        proto::{cursor::Cursor, journal::each_event},
         schema::GroupSchema,
     },
     rt::{self, Instant},
@@ -33,7 +33,7 @@ use crate::{
 const SETTLE: Duration = Duration::from_secs(1);
 
 /// Sends encoded calls, and returns encoded results.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct DynamicClient {
     groups: Groups,
     options: Options,
@@ -114,12 +114,7 @@ impl DynamicClient {
         }
     }
 
-    /// Follows the events after a version of a charter.
-    pub(crate) fn follow(&self, charter: Option<[u8; 16]>, after: u64) -> DynamicFollower {
-        let cursor = Cursor {
-            charter: charter.map(CharterId::from_bytes),
-            ..Cursor::bare(after)
-        };
+    pub(crate) fn follow(&self, cursor: Cursor) -> DynamicFollower {
         let dialer = self.caller.connected.as_ref().map(|it| it.dialer());
         DynamicFollower {
             reading: Reading::new(self.caller.clone(), dialer, cursor, None),
@@ -148,15 +143,19 @@ pub(crate) struct DynamicFollower {
 }
 
 impl DynamicFollower {
-    /// Returns a version and its events. `None` means that the events up to that version are lost.
+    /// Returns a place and its events. `None` means that the events up to that place are lost.
     pub(crate) async fn next(
         &mut self,
-    ) -> Result<(u64, Option<Vec<serde_json::Value>>), GroupError> {
+    ) -> Result<(Cursor, Option<Vec<serde_json::Value>>), GroupError> {
         let Some((version, events)) = self.reading.next().await? else {
-            return Ok((self.reading.from.after, None));
+            return Ok((self.reading.from, None));
         };
         let events = self.decode(&events).map_err(GroupError::Encoding)?;
-        Ok((version, Some(events)))
+        let cursor = Cursor {
+            after: version,
+            ..self.reading.from
+        };
+        Ok((cursor, Some(events)))
     }
 
     fn decode(&mut self, events: &[u8]) -> Result<Vec<serde_json::Value>, String> {

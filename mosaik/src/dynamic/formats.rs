@@ -5,15 +5,18 @@ use std::{
     time::Duration,
 };
 
+use serde_json::Value;
 use tracing::{Span, debug};
 
+use super::client::Client;
 use crate::{
     compact::VecMap,
+    declare::{Described, Description, Place},
     discovery::Catalog,
     id::{PeerId, TopicId},
-    network::Network,
     rt::{self, Tasks, watch},
     schema::{Fingerprint, Schema},
+    wire,
 };
 
 /// The maximum number of schema requests to a producer.
@@ -25,7 +28,7 @@ const MAX_PRODUCERS: usize = 4096;
 
 /// How to decode a producer's datums.
 #[derive(Debug)]
-pub(super) enum Format {
+pub(crate) enum Format {
     Text,
     Schema(Schema),
     /// The reason why the datums cannot be decoded.
@@ -33,8 +36,19 @@ pub(super) enum Format {
 }
 
 impl Format {
+    pub(crate) fn to_json(&self, datum: &[u8]) -> Result<Value, String> {
+        match self {
+            Self::Text => wire::decode::<&str>(datum)
+                .map(Value::from)
+                .map_err(|error| error.to_string()),
+            Self::Schema(schema) => schema.to_json(datum).map_err(|error| error.to_string()),
+            Self::Unknown(reason) => Err(reason.clone()),
+        }
+    }
+
     /// Whether the datums are strings or bytes, which look the same on the wire.
-    pub(super) fn is_bytes(&self) -> bool {
+    #[cfg(feature = "cli")]
+    pub(crate) fn is_bytes(&self) -> bool {
         match self {
             Self::Text => true,
             Self::Schema(schema) => schema.is_bytes(),
@@ -45,14 +59,21 @@ impl Format {
 
 /// The formats of a topic's producers. Each schema is requested as soon as its producer is
 /// discovered, because the producer may leave before its datums are read.
-#[derive(Clone, Debug)]
-pub(super) struct Formats {
+#[derive(Debug)]
+pub(crate) struct Formats {
     shared: Arc<FormatCache>,
+    tasks: Tasks,
+}
+
+impl Drop for Formats {
+    fn drop(&mut self) {
+        self.tasks.cancel();
+    }
 }
 
 #[derive(Debug)]
 struct FormatCache {
-    network: Network,
+    client: Client,
     topic: String,
     /// The formats of `mosaik pub`, whose process may end before it can be asked.
     own: Vec<(Fingerprint, Arc<Format>)>,
@@ -69,13 +90,14 @@ struct ProducerFormat {
 
 impl Formats {
     /// Starts watching the producers of `topic`.
-    pub(super) fn follow(network: &Network, topic: &str) -> Self {
+    pub(crate) fn follow(client: &Client, topic: &str) -> Self {
         let text = Schema::trace::<String>();
         let text = text.map(|schema| (schema.fingerprint(), Arc::new(Format::Text)));
-        let bytes = Schema::trace::<Vec<u8>>();
+        let plain = Description::default().readable(client.is_readable);
+        let bytes = Schema::trace::<Vec<u8>>().map(|schema| plain.apply(&Place::Datum, &schema));
         let bytes = bytes.map(|schema| (schema.fingerprint(), Arc::new(Format::Schema(schema))));
         let shared = Arc::new(FormatCache {
-            network: network.clone(),
+            client: client.clone(),
             topic: topic.to_owned(),
             // If tracing fails, the schema is requested from the producer instead.
             own: [text, bytes].into_iter().flatten().collect(),
@@ -84,11 +106,11 @@ impl Formats {
         });
         let tasks = Tasks::new(Span::none());
         tasks.spawn(follow(shared.clone(), tasks.clone()));
-        Self { shared }
+        Self { shared, tasks }
     }
 
     /// The format of a producer's datums.
-    pub(super) async fn of(&self, peer: PeerId) -> Arc<Format> {
+    pub(crate) async fn of(&self, peer: PeerId) -> Arc<Format> {
         let mut changes = self.shared.changes.subscribe();
         let known = async {
             loop {
@@ -111,7 +133,7 @@ impl Formats {
 /// Requests the schema of each producer that appears in the catalog.
 async fn follow(shared: Arc<FormatCache>, tasks: Tasks) {
     let topic = TopicId::from_name(&shared.topic);
-    let mut snapshots = shared.network.discovery().watch();
+    let mut snapshots = shared.client.network.discovery().watch();
     while let Some(catalog) = snapshots.next().await {
         for entry in catalog.iter() {
             let Some(info) = entry.produces(topic) else {
@@ -130,9 +152,21 @@ async fn ask(shared: Arc<FormatCache>, peer: PeerId, fingerprint: Option<Fingerp
     let mut tries = 0;
     let format = loop {
         tries += 1;
-        let described = shared.network.streams().describe(peer, &shared.topic).await;
+        let described = shared
+            .client
+            .network
+            .streams()
+            .describe(peer, &shared.topic)
+            .await;
         match described.map(|description| description.schema) {
-            Ok(Some(schema)) => break Format::Schema(schema),
+            Ok(Some(schema)) if !shared.client.is_readable => break Format::Schema(schema),
+            Ok(Some(schema)) => {
+                let description = shared
+                    .client
+                    .description_at(peer, Described::Topic, &shared.topic)
+                    .await;
+                break Format::Schema(description.apply(&Place::Datum, &schema));
+            }
             Ok(None) => break Format::Unknown("it serves no schema".into()),
             Err(error) if tries == TRIES => {
                 break Format::Unknown(format!("its schema cannot be fetched: {error}"));

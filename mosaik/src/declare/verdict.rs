@@ -1,0 +1,63 @@
+//! Lets a topic's type judge the datums that were encoded without that type.
+
+use std::any::Any;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize, Serializer, ser::SerializeTuple as _};
+
+use super::rules::KeyOf;
+use crate::rt;
+
+/// A datum whose type is erased, or the reason why the type rejects it.
+pub(crate) type AnyDatum = Result<Box<dyn Any>, String>;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Verdict {
+    /// The key of each datum before the first rejected datum.
+    pub(crate) keys: Vec<Option<String>>,
+    /// Empty if all datums are accepted.
+    pub(crate) rejection: String,
+}
+
+impl Verdict {
+    pub(crate) fn of(
+        payloads: &[Bytes],
+        key_of: Option<&KeyOf>,
+        decode: &dyn Fn(&[u8]) -> AnyDatum,
+    ) -> Self {
+        let mut keys = Vec::new();
+        let judge = |payload: &Bytes| -> Result<(), String> {
+            let datum = decode(payload)?;
+            let mut key: Option<String> = None;
+            if let Some(key_of) = key_of {
+                let written = key_of.write(&*datum, key.insert(String::new()));
+                written.map_err(|_| "its key cannot be displayed")?;
+            }
+            keys.push(key);
+            Ok(())
+        };
+        let rejection = match rt::caught(|| payloads.iter().try_for_each(judge)) {
+            Ok(Ok(())) => String::new(),
+            Ok(Err(why)) => why,
+            Err(_) => "the type has panicked".into(),
+        };
+        Self { keys, rejection }
+    }
+}
+
+/// A datum that is encoded already.
+pub(crate) struct EncodedDatum {
+    pub(crate) key: Option<String>,
+    pub(crate) payload: Bytes,
+}
+
+/// Writes exactly the payload, because a tuple has no length in postcard.
+impl Serialize for EncodedDatum {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut tuple = serializer.serialize_tuple(self.payload.len())?;
+        for byte in &self.payload {
+            tuple.serialize_element(byte)?;
+        }
+        tuple.end()
+    }
+}

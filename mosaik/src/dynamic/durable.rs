@@ -1,0 +1,215 @@
+//! Appends to a durable topic, and reads it.
+
+use std::{fmt, future::poll_fn, slice};
+
+use serde_json::Value;
+
+use super::{
+    client::Client,
+    error::{Error, ErrorKind},
+    group::is_group,
+    value::{Batch, Input, describe_topic},
+};
+use crate::{
+    declare::{self, Described, Description},
+    schema::Schema,
+    topics::{
+        CommitError, MAX_DATUM, ReadError, TopicPosition,
+        operator::{Cursor, GROUP_PREFIX, Operator, Place, RawProducer, Schemas},
+    },
+};
+
+/// Appends datums in the schema of the topic's newest datum, or else in the declared schema. From [`Client::durable_publisher`].
+///
+/// A storing node first decodes each datum with the declared type, and computes its key.
+pub struct DurablePublisher {
+    pub(crate) producer: RawProducer,
+    schema: Schema,
+    description: Description,
+}
+
+/// Reads each datum by the schema that it was stored in. From [`Client::durable_subscriber`].
+pub struct DurableSubscriber {
+    pub(crate) cursor: Cursor,
+    schemas: Schemas,
+}
+
+/// A datum of a durable topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Stored {
+    /// The datum, or `{"undecoded":HEX}` if its schema does not describe it.
+    pub value: Value,
+    /// The position, after which a subscriber can resume.
+    pub position: TopicPosition,
+    /// When the datum was stored, in milliseconds since 1970.
+    pub time_ms: u64,
+}
+
+impl Client {
+    /// Connects to a durable topic, which may be empty.
+    ///
+    /// # Errors
+    /// Fails if the topic is unknown, does not answer or refuses this node, or if no storing node can check datums.
+    pub async fn durable_publisher(&self, topic: &str) -> Result<DurablePublisher, Error> {
+        let publisher = self.any_durable_publisher(topic).await?;
+        if !publisher.producer.is_checked {
+            let why = format!("the nodes that store `{topic}` cannot check datums; update them");
+            return Err(ErrorKind::Outdated.because(why));
+        }
+        Ok(publisher)
+    }
+
+    /// Also accepts storing nodes that cannot check datums.
+    pub(crate) async fn any_durable_publisher(
+        &self,
+        topic: &str,
+    ) -> Result<DurablePublisher, Error> {
+        let operator = self.operator(topic)?;
+        let producer = Box::pin(operator.producer(topic))
+            .await
+            .map_err(Error::of_topic)?;
+        let description = self.description(Described::Topic, topic).await;
+        Ok(DurablePublisher {
+            schema: description.apply(&declare::Place::Datum, &producer.schema),
+            producer,
+            description,
+        })
+    }
+
+    /// Reads a durable topic from a place on. Without `keys`, reads all datums. A known `name` continues at its committed position.
+    ///
+    /// # Errors
+    /// Fails if the topic is unknown.
+    pub async fn durable_subscriber(
+        &self,
+        topic: &str,
+        place: Place,
+        keys: &[String],
+        name: Option<&str>,
+    ) -> Result<DurableSubscriber, Error> {
+        let cursor = self
+            .operator(topic)?
+            .cursor(topic, place, keys, name.map(str::to_owned));
+        let schemas = match self.is_readable {
+            true => Schemas::new(self.description(Described::Topic, topic).await),
+            false => Schemas::default(),
+        };
+        Ok(DurableSubscriber { cursor, schemas })
+    }
+
+    pub(crate) fn operator(&self, topic: &str) -> Result<Operator, Error> {
+        if !is_group(&self.network, &format!("{GROUP_PREFIX}{topic}")) {
+            return Err(ErrorKind::NotFound.because(format!("no live peer stores `{topic}`")));
+        }
+        let key = self.key.clone();
+        let operator = Operator::new(self.network.groups()).timeout(self.timeout);
+        Ok(operator.keys(move |_| key.clone()))
+    }
+}
+
+impl DurablePublisher {
+    /// Returns an object with the type of a `datum`, and the key field and formats of the `declaration`.
+    pub fn describe(&self) -> Value {
+        describe_topic(&self.schema, &self.description)
+    }
+
+    /// Returns once a majority has synced the datum. Concurrent calls have no order.
+    ///
+    /// # Errors
+    /// Fails if the datum does not fit, or is not acknowledged. The publisher stays usable.
+    pub async fn send(&self, datum: &Input) -> Result<TopicPosition, Error> {
+        self.store(datum, None).await
+    }
+
+    /// Like [`send`](Self::send), but stores nothing while the topic remembers `id`, and then returns the first position.
+    ///
+    /// # Errors
+    /// See [`send`](Self::send). A repetition is safe.
+    pub async fn send_once(&self, id: &str, datum: &Input) -> Result<TopicPosition, Error> {
+        self.store(datum, Some(id)).await
+    }
+
+    async fn store(&self, datum: &Input, once: Option<&str>) -> Result<TopicPosition, Error> {
+        let datum = self.prepare(slice::from_ref(datum)).await.only()?;
+        let queued = self
+            .producer
+            .push(&datum, once, None)
+            .map_err(Error::of_append)?;
+        queued.stored().await.map_err(Error::of_append)
+    }
+
+    pub(crate) async fn prepare(&self, inputs: &[Input]) -> Batch {
+        let mut batch = Batch::encode(&self.schema, inputs, MAX_DATUM);
+        if self.producer.is_checked && !batch.datums.is_empty() {
+            let verdict = Box::pin(self.producer.check(batch.payloads())).await;
+            batch.apply(verdict.map_err(Error::of_topic));
+        }
+        batch
+    }
+}
+
+impl DurableSubscriber {
+    /// Waits for the next datum. Cancel-safe.
+    ///
+    /// # Errors
+    /// Fails as a typed consumer does, and stays in its place.
+    pub async fn recv(&mut self) -> Result<Stored, ReadError> {
+        loop {
+            if let Some(stored) = self.take(u64::MAX)? {
+                return Ok(stored);
+            }
+            poll_fn(|cx| self.cursor.poll_page(cx)).await?;
+        }
+    }
+
+    /// Continues after datums that are dropped or lost. Returns `false` if the last error was of another kind.
+    pub fn skip_gap(&mut self) -> bool {
+        self.cursor.skip_gap()
+    }
+
+    /// Stores a position under the subscriber's name.
+    ///
+    /// # Errors
+    /// Fails without a name, or if the topic does not answer.
+    pub fn commit(
+        &self,
+        position: TopicPosition,
+    ) -> impl Future<Output = Result<(), CommitError>> + Send + use<> {
+        self.cursor.commit(position)
+    }
+
+    /// Takes the next datum of the current page, unless its offset is beyond `end`.
+    pub(crate) fn take(&mut self, end: u64) -> Result<Option<Stored>, ReadError> {
+        self.schemas.learn(std::mem::take(&mut self.cursor.layouts));
+        let next = self.cursor.peek();
+        let Some((run, payload)) = next.filter(|(run, _)| run.first.offset() <= end) else {
+            return Ok(None);
+        };
+        let payload = payload.ok_or_else(|| ReadError::Unreadable {
+            position: run.first,
+            why: "it is malformed".into(),
+        })?;
+        let stored = Stored {
+            value: self.schemas.decode(run.layout, payload),
+            position: run.first,
+            time_ms: run.time,
+        };
+        self.cursor.advance();
+        Ok(Some(stored))
+    }
+}
+
+impl fmt::Debug for DurablePublisher {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DurablePublisher").finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for DurableSubscriber {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DurableSubscriber")
+            .field("position", &self.cursor.position)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,182 @@
+//! The queries and commands of a group.
+
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use super::{
+    client::Client,
+    error::{Error, ErrorKind, listed},
+    value::{Answer, Input, Signature},
+};
+use crate::{
+    collections::outline::Outline,
+    declare::{Described, Description},
+    groups::{DynamicClient, GroupError, GroupSchema, Method, Options, Refusal, Unavailable},
+    id::GroupId,
+    network::Network,
+};
+
+/// A client of a group, from [`Client::group`].
+#[derive(Debug)]
+pub struct Group {
+    pub(super) client: Client,
+    pub(super) name: String,
+    /// The schema in which the group serves its clients.
+    pub(super) schema: Arc<GroupSchema>,
+    pub(super) description: Description,
+    /// Reads collections and events, which come with their own schemas.
+    pub(super) untyped: DynamicClient,
+    /// Connects at the first call of a method.
+    typed: OnceLock<Result<DynamicClient, Error>>,
+}
+
+impl Client {
+    /// Connects to a group. One key of a keyed group has the name `GROUP/KEY`.
+    ///
+    /// # Errors
+    /// Fails if the group is unknown, does not answer, or refuses this node.
+    pub async fn group(&self, name: &str) -> Result<Group, Error> {
+        if !is_group(&self.network, name) {
+            let why = format!("no live peer takes part in a group `{name}`");
+            return Err(ErrorKind::NotFound.because(why));
+        }
+        let options = Options {
+            key: self.key.clone(),
+            command_timeout: self.timeout,
+            ..Options::default()
+        };
+        let connecting = DynamicClient::connect(self.network.groups().clone(), name, options);
+        let (untyped, schema) = Box::pin(connecting).await.map_err(|error| match error {
+            GroupError::Unavailable(Unavailable::Refused {
+                why: Refusal::Machine,
+                ..
+            }) => ErrorKind::Outdated.because(format!(
+                "the members of `{name}` serve no schema; mosaik 0.1.0 cannot do that"
+            )),
+            error => Error::of_group(error).context(format!("cannot connect to `{name}`")),
+        })?;
+        let description = self.description(Described::Group, name).await;
+        Ok(Group {
+            client: self.clone(),
+            name: name.into(),
+            schema: schema.described(&description),
+            description,
+            untyped,
+            typed: OnceLock::new(),
+        })
+    }
+}
+
+impl Group {
+    /// Returns an object with the `methods`, a store's `collections`, and the argument names and formats of the `declaration`.
+    pub fn describe(&self) -> Value {
+        let methods = self.methods().map(|method| {
+            json!({
+                "name": method.name,
+                "is_command": method.is_command,
+                "takes": method.takes.to_string(),
+                "returns": method.returns.to_string(),
+            })
+        });
+        let outlines = Outline::of(&self.schema);
+        json!({
+            "methods": methods.collect::<Value>(),
+            "collections": outlines.iter().map(Outline::to_string).collect::<Value>(),
+            "declaration": self.description.to_json(),
+        })
+    }
+
+    /// Whether a method can change the state.
+    ///
+    /// # Errors
+    /// Fails if the group has no such method.
+    pub fn is_command(&self, method: &str) -> Result<bool, Error> {
+        Ok(self.find(method)?.is_command)
+    }
+
+    /// Runs a linearizable query. Give one value for each argument, or one object with their names.
+    ///
+    /// # Errors
+    /// Fails if the method is no query, the arguments do not fit, or the group does not answer.
+    pub async fn query(&self, method: &str, arguments: &[Input]) -> Result<Answer, Error> {
+        self.call(method, arguments, false).await
+    }
+
+    /// Applies a command once, with arguments as for a [`query`](Self::query).
+    ///
+    /// # Errors
+    /// Fails as a query does. Check [`Error::outcome`] before a repetition.
+    pub async fn command(&self, method: &str, arguments: &[Input]) -> Result<Answer, Error> {
+        self.call(method, arguments, true).await
+    }
+
+    async fn call(
+        &self,
+        name: &str,
+        arguments: &[Input],
+        is_command: bool,
+    ) -> Result<Answer, Error> {
+        let method = self.find(name)?;
+        if method.is_command != is_command {
+            let kind = if is_command { "command" } else { "query" };
+            return Err(ErrorKind::Invalid.because(format!("`{name}` is no {kind}")));
+        }
+        let signature = Signature {
+            name,
+            takes: method.takes,
+            is_list: method.number.is_some(),
+            returns: method.returns,
+        };
+        let result = self.send(method, &signature.encode(arguments)?).await?;
+        Answer::decode(method.returns, &result)
+    }
+
+    /// The leader decodes a client's command before it proposes that command, so no rejected value enters the log.
+    pub(super) async fn send(&self, method: Method<'_>, arguments: &[u8]) -> Result<Bytes, Error> {
+        let connect = || {
+            self.untyped
+                .clone()
+                .with_types(self.schema.clone())
+                .map_err(Error::of_group)
+        };
+        let typed = self
+            .typed
+            .get_or_init(connect)
+            .as_ref()
+            .map_err(Error::clone)?;
+        let result = match method.is_command {
+            true => Box::pin(typed.command(method.number, arguments)).await,
+            false => Box::pin(typed.query(method.number, arguments)).await,
+        };
+        result.map_err(|error| Error::of_method(error, method.is_command))
+    }
+
+    pub(super) fn find(&self, wanted: &str) -> Result<Method<'_>, Error> {
+        self.methods().find(|method| method.name == wanted).ok_or_else(|| {
+            let [queries, commands] = [false, true].map(|is_command| {
+                let methods = self.methods().filter(|method| method.is_command == is_command);
+                listed(methods.map(|method| method.name))
+            });
+            ErrorKind::NoMethod.because(format!(
+                "`{}` has no method `{wanted}`; its queries are {queries}, and its commands are {commands}",
+                self.name
+            ))
+        })
+    }
+
+    fn methods(&self) -> impl Iterator<Item = Method<'_>> {
+        // The schema of a store's transaction does not describe its bytes.
+        let is_store = self.schema.is_store();
+        self.schema
+            .methods()
+            .filter(move |method| !is_store || method.name != "transaction")
+    }
+}
+
+pub(crate) fn is_group(network: &Network, name: &str) -> bool {
+    let catalog = network.discovery().catalog();
+    let id = GroupId::from_name(name);
+    catalog.iter().any(|entry| entry.group(id).is_some())
+}

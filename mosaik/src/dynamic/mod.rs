@@ -1,0 +1,62 @@
+//! Calls, reads, writes and follows programs whose types this program lacks. All values are JSON.
+//!
+//! A [`Client`] fetches the types from the other nodes. The `mosaik` command is built on this module.
+//!
+//! ```no_run
+//! use mosaik::dynamic::{Client, Error};
+//! use serde_json::json;
+//!
+//! # async fn run(network: mosaik::Network) -> Result<(), Error> {
+//! let client = Client::new(&network).readable(true);
+//!
+//! let bank = client.group("bank").await?;
+//! println!("{}", bank.describe());
+//! bank.command("deposit", &[json!({ "account": "ada", "cents": 5 }).into()]).await?;
+//!
+//! let shop = client.store("shop").await?;
+//! shop.put(Some("stock"), &[json!("figs").into(), json!(3).into()]).await?;
+//!
+//! let orders = client.durable_publisher("orders").await?;
+//! orders.send(&json!({ "size": 2 }).into()).await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # What is checked
+//! JSON that does not fit the schema is not sent. A type may reject more values than its schema does, so a node
+//! with that type decodes each value before it takes effect. That node is the leader, the server, a storing node or a consumer.
+//!
+//! Each [`Error`] has a [kind](ErrorKind), and says whether the operation [may have run](Error::outcome).
+
+mod client;
+mod durable;
+mod error;
+mod follow;
+mod formats;
+mod group;
+mod reading;
+mod service;
+mod shape;
+mod store;
+mod value;
+mod volatile;
+mod writing;
+
+pub use client::Client;
+pub use durable::{DurablePublisher, DurableSubscriber, Stored};
+pub use error::{Error, ErrorKind};
+pub use follow::{Followed, Follower};
+pub use group::Group;
+pub use reading::Reading;
+pub use service::{Answers, Method};
+pub use store::Store;
+pub use value::{Answer, Input};
+pub use volatile::{Publisher, Subscriber};
+
+#[cfg(feature = "cli")]
+pub(crate) use {
+    formats::{Format, Formats},
+    group::is_group,
+    service::{methods_of, servers_of},
+    value::Batch,
+};

@@ -1,0 +1,200 @@
+//! The methods of a service.
+
+use std::time::Duration;
+
+use futures::{StreamExt as _, stream};
+use serde_json::{Value, json};
+
+use super::{
+    client::Client,
+    error::{Error, ErrorKind, listed},
+    value::{Answer, Input, Signature},
+};
+use crate::{
+    declare::{Described, Description, Place},
+    id::PeerId,
+    network::Network,
+    schema::Schema,
+    services::{DynamicAnswers, DynamicMethod, Metadata},
+    status::text::escaped,
+};
+
+/// The most servers that are asked for their methods at once.
+const MAX_ASKED: usize = 4;
+
+/// A method of a service, from [`Client::method`]. All calls go to the server that has described the method.
+#[derive(Debug)]
+pub struct Method {
+    fetched: DynamicMethod,
+    description: Description,
+    timeout: Duration,
+}
+
+/// The answer of a call, or the items of its stream.
+#[derive(Debug)]
+pub struct Answers {
+    encoded: DynamicAnswers,
+    schema: Schema,
+}
+
+impl Client {
+    /// Returns the methods of one server of a service.
+    ///
+    /// # Errors
+    /// Fails if no server describes the service.
+    pub async fn methods(&self, service: &str) -> Result<Vec<Method>, Error> {
+        self.fetch_methods(service, None, None).await
+    }
+
+    /// Returns a method of the server `at`, or of any server that has the method.
+    ///
+    /// # Errors
+    /// Fails if no such server describes the method.
+    pub async fn method(
+        &self,
+        service: &str,
+        name: &str,
+        at: Option<PeerId>,
+    ) -> Result<Method, Error> {
+        let mut methods = self.fetch_methods(service, Some(name), at).await?;
+        let Some(index) = methods.iter().position(|method| method.name() == name) else {
+            let known = listed(methods.iter().map(Method::name));
+            let why = format!("`{service}` has no method `{name}`; its methods are {known}");
+            return Err(ErrorKind::NoMethod.because(why));
+        };
+        Ok(methods.swap_remove(index))
+    }
+
+    async fn fetch_methods(
+        &self,
+        service: &str,
+        wanted: Option<&str>,
+        at: Option<PeerId>,
+    ) -> Result<Vec<Method>, Error> {
+        let mut servers = servers_of(&self.network, service);
+        if let Some(at) = at {
+            if !servers.contains(&at) {
+                let why = format!("{} does not serve `{service}`", at.short());
+                return Err(ErrorKind::NotFound.because(why));
+            }
+            servers = vec![at];
+        }
+        let (server, methods) = methods_of(&self.network, service, &servers, wanted).await?;
+        let description = self
+            .description_at(server, Described::Service, service)
+            .await;
+        let methods = methods.into_iter().map(|mut fetched| {
+            let name = &fetched.signature.name;
+            fetched.takes = description.apply(&Place::Takes(name.clone()), &fetched.takes);
+            fetched.returns = description.apply(&Place::Returns(name.clone()), &fetched.returns);
+            Method {
+                fetched,
+                description: description.clone(),
+                timeout: self.timeout,
+            }
+        });
+        Ok(methods.collect())
+    }
+}
+
+impl Method {
+    /// The name of the method.
+    pub fn name(&self) -> &str {
+        &self.fetched.signature.name
+    }
+
+    /// Whether a call is safe to repeat.
+    pub fn is_idempotent(&self) -> bool {
+        self.fetched.signature.is_idempotent
+    }
+
+    /// Whether a call has any number of answers.
+    pub fn is_stream(&self) -> bool {
+        self.fetched.signature.is_stream
+    }
+
+    /// Returns an object with the types that the method `takes` and `returns`, and the formats of the service's `declaration`.
+    pub fn describe(&self) -> Value {
+        json!({
+            "takes": self.fetched.takes.to_string(),
+            "returns": self.fetched.returns.to_string(),
+            "declaration": self.description.to_json(),
+        })
+    }
+
+    /// Waits for the first answer. Give one value for each argument, or one object with their names.
+    ///
+    /// # Errors
+    /// Fails if the arguments do not fit, or the call fails. Check [`Error::outcome`] before a repetition.
+    pub async fn call(&self, arguments: &[Input], metadata: Metadata) -> Result<Answers, Error> {
+        let DynamicMethod { takes, returns, .. } = &self.fetched;
+        let signature = Signature {
+            name: self.name(),
+            takes,
+            // The attribute puts the arguments into a struct with the name of the method.
+            is_list: takes.name() == Some(self.name()),
+            returns,
+        };
+        let request = signature.encode(arguments)?.into();
+        let called = Box::pin(self.fetched.call(request, metadata, self.timeout)).await;
+        Ok(Answers {
+            encoded: called.map_err(Error::of_call)?,
+            schema: returns.clone(),
+        })
+    }
+}
+
+impl Answers {
+    /// Returns the next answer, or `None` after the last.
+    ///
+    /// # Errors
+    /// Fails if the stream breaks, or the answer cannot be converted.
+    pub async fn recv(&mut self) -> Result<Option<Answer>, Error> {
+        let answer = self.encoded.next().await.map_err(Error::of_call)?;
+        answer
+            .map(|bytes| Answer::decode(&self.schema, &bytes))
+            .transpose()
+    }
+}
+
+pub(crate) fn servers_of(network: &Network, service: &str) -> Vec<PeerId> {
+    let catalog = network.discovery().catalog();
+    let servers = catalog.iter().filter(|it| it.server(service).is_some());
+    servers.map(|it| it.peer()).collect()
+}
+
+/// Returns the first server that describes the service, with its methods. During a deployment only
+/// some servers may have the `wanted` method, and these are preferred.
+pub(crate) async fn methods_of(
+    network: &Network,
+    service: &str,
+    servers: &[PeerId],
+    wanted: Option<&str>,
+) -> Result<(PeerId, Vec<DynamicMethod>), Error> {
+    let services = network.services();
+    let ask = |server: PeerId| async move { (server, services.methods(service, server).await) };
+    let mut answers = stream::iter(servers.iter().copied())
+        .map(ask)
+        .buffer_unordered(MAX_ASKED)
+        .boxed();
+    let mut best = Err(ErrorKind::NotFound.because(format!("no live peer serves `{service}`")));
+    while let Some((server, answer)) = answers.next().await {
+        match answer {
+            Ok(methods) => {
+                let has = |name| methods.iter().any(|it| it.signature.name == name);
+                if wanted.is_none_or(has) {
+                    return Ok((server, methods));
+                }
+                best = Ok((server, methods));
+            }
+            Err(why) if best.is_err() => {
+                let context = format!("{} does not describe `{service}`", server.short());
+                best = Err(ErrorKind::Unavailable
+                    .because(escaped(&why))
+                    .context(context));
+            }
+            Err(_) => {}
+        }
+    }
+    best
+}

@@ -1,0 +1,140 @@
+//! Converts the rows of one collection to JSON.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde_json::{Map, Value, json};
+
+use super::{
+    error::{Error, ErrorKind},
+    value::Input,
+};
+use crate::{
+    collections::{
+        Row, Verb,
+        outline::{Kind, Outline},
+    },
+    groups::GroupSchema,
+    id::PeerId,
+    schema::Schema,
+    wire,
+};
+
+/// A collection, as one member declares it.
+#[derive(Debug)]
+pub(super) struct Shape {
+    pub(super) schema: Arc<GroupSchema>,
+    /// The position of the collection in its store.
+    pub(super) index: usize,
+    pub(super) outline: Outline,
+    pub(super) kind: Kind,
+}
+
+/// A part of an item.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Part {
+    Key,
+    Value,
+    Priority,
+}
+
+impl Shape {
+    /// The type of a part, and its name in errors.
+    pub(super) fn part(&self, part: Part) -> Result<(Schema, &'static str), Error> {
+        let kind = self.kind;
+        let (schema, name) = match (part, kind) {
+            (Part::Key, Kind::Vec) => (Schema::trace::<u64>().ok(), "index"),
+            (Part::Key, _) => (self.outline.key.clone(), "key"),
+            (Part::Value, Kind::Counter) => (Schema::trace::<i128>().ok(), "value"),
+            (Part::Value, _) => (self.outline.value.clone(), "value"),
+            (Part::Priority, _) => (self.outline.priority.clone(), "priority"),
+        };
+        let lacking = || ErrorKind::Invalid.because(format!("a `{kind:?}` has no {name}s"));
+        Ok((schema.ok_or_else(lacking)?, name))
+    }
+
+    pub(super) fn key(&self, key: &Input, watches: bool) -> Result<Bytes, Error> {
+        if watches && self.kind == Kind::Vec {
+            return Err(ErrorKind::Invalid.because("elements move, so watch the whole `Vec`"));
+        }
+        let (schema, name) = self.part(Part::Key)?;
+        key.encode(&schema, name)
+    }
+
+    /// The line for an item. If the caller has given the key, the line leaves it out.
+    pub(super) fn item(&self, row: &Row, is_keyed: bool) -> Result<Value, Error> {
+        let mut parts = self.parts(row)?;
+        let only = match self.kind {
+            Kind::Set if is_keyed => return Ok(true.into()),
+            Kind::Set => "key",
+            Kind::Map | Kind::SortedMap if is_keyed => "value",
+            Kind::Map | Kind::SortedMap | Kind::PriorityQueue => return Ok(parts.into()),
+            Kind::Vec | Kind::Cell | Kind::Once | Kind::Counter | Kind::Lock => "value",
+        };
+        Ok(parts.remove(only).unwrap_or_default())
+    }
+
+    /// The line for a reading without items.
+    pub(super) fn absent(&self, key: Option<&Input>) -> Result<Option<Value>, Error> {
+        match (self.kind, key) {
+            (Kind::Set, Some(_)) => Ok(Some(false.into())),
+            (_, Some(key)) => {
+                Err(ErrorKind::NotFound
+                    .because(format!("the collection has no item `{}`", key.text)))
+            }
+            (Kind::Cell | Kind::Once | Kind::Lock, None) => Ok(Some(Value::Null)),
+            (_, None) => Ok(None),
+        }
+    }
+
+    pub(super) fn change(&self, row: &Row) -> Result<Value, Error> {
+        let mut parts = self.parts(row)?;
+        let verb = format!("{:?}", row.verb).to_lowercase();
+        parts.insert("change".into(), verb.into());
+        Ok(parts.into())
+    }
+
+    fn parts(&self, row: &Row) -> Result<Map<String, Value>, Error> {
+        let mut parts = Map::new();
+        if matches!(row.verb, Verb::Reset | Verb::Listed | Verb::Cleared) {
+            return Ok(parts);
+        }
+        let index = |bytes| {
+            wire::decode::<u64>(bytes)
+                .map(Value::from)
+                .map_err(Error::unreadable)
+        };
+        if let Some(key) = &self.outline.key {
+            parts.insert("key".into(), decode(key, &row.key)?);
+        } else if self.kind == Kind::Vec {
+            parts.insert("index".into(), index(&row.key)?);
+        }
+        if row.verb == Verb::Swapped {
+            parts.insert("with".into(), index(&row.value)?);
+        }
+        if matches!(row.verb, Verb::Set | Verb::Inserted) {
+            parts.extend(self.value(&row.value)?.map(|it| ("value".into(), it)));
+            if let Some(priority) = &self.outline.priority {
+                parts.insert("priority".into(), decode(priority, &row.priority)?);
+            }
+        }
+        Ok(parts)
+    }
+
+    fn value(&self, bytes: &[u8]) -> Result<Option<Value>, Error> {
+        Ok(match (&self.outline.value, self.kind) {
+            (Some(schema), _) => Some(decode(schema, bytes)?),
+            (None, Kind::Counter) => Some(decode(&self.part(Part::Value)?.0, bytes)?),
+            (None, Kind::Lock) => {
+                let (holder, token): (PeerId, u64) =
+                    wire::decode(bytes).map_err(Error::unreadable)?;
+                Some(json!({ "holder": holder.to_string(), "token": token }))
+            }
+            (None, _) => None,
+        })
+    }
+}
+
+fn decode(schema: &Schema, bytes: &[u8]) -> Result<Value, Error> {
+    schema.to_large_json(bytes).map_err(Error::unreadable)
+}

@@ -1,0 +1,175 @@
+//! The JSON that goes in and comes out.
+
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use super::error::{Error, ErrorKind};
+use crate::{
+    declare::{Description, EncodedDatum, Verdict},
+    schema::{Schema, SchemaError},
+    services::Outcome,
+};
+
+/// One JSON value, from a [`Value`] or from text. Only text keeps all digits of a number beyond 64 bits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Input {
+    pub(super) text: String,
+    is_word: bool,
+}
+
+impl Input {
+    /// Takes JSON text, which is checked when it is used.
+    pub fn json(text: impl Into<String>) -> Self {
+        Self {
+            text: text.into(),
+            is_word: false,
+        }
+    }
+
+    /// Like [`json`](Self::json), but a string needs no quotes. That holds for all inputs except the arguments of a method.
+    pub fn word(text: impl Into<String>) -> Self {
+        Self {
+            text: text.into(),
+            is_word: true,
+        }
+    }
+
+    /// Errors call the value `name`.
+    pub(super) fn encode(&self, schema: &Schema, name: &str) -> Result<Bytes, Error> {
+        let encoded = match self.is_word {
+            true => schema.encode_word(name, &self.text),
+            false => schema.encode_json(name, &self.text),
+        };
+        encoded
+            .map(Bytes::from)
+            .map_err(|why| ErrorKind::Invalid.because(why))
+    }
+
+    /// Returns one valid JSON value that fits the schema, for use inside a larger text.
+    pub(super) fn fitted(&self, schema: &Schema, name: &str) -> Result<String, Error> {
+        if schema.encode_json(name, &self.text).is_ok() {
+            return Ok(self.text.clone());
+        }
+        self.encode(schema, name)?;
+        Ok(json!(self.text).to_string())
+    }
+}
+
+impl From<Value> for Input {
+    fn from(value: Value) -> Self {
+        Self::json(value.to_string())
+    }
+}
+
+/// The result of a method, or one item of its stream.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Answer {
+    /// A `Result` appears as `{"Ok":…}` or `{"Err":…}`.
+    pub value: Value,
+    /// Whether the method returns a `Result`, and has returned `Err`.
+    pub is_err: bool,
+}
+
+impl Answer {
+    pub(super) fn decode(schema: &Schema, bytes: &[u8]) -> Result<Self, Error> {
+        let value = schema.to_large_json(bytes).map_err(|error| {
+            Error::unreadable(error)
+                .context("the method ran, but its result cannot be shown")
+                .with_outcome(Outcome::Ran)
+        })?;
+        let is_err = schema.name() == Some("Result") && value.get("Err").is_some();
+        Ok(Self { value, is_err })
+    }
+}
+
+/// The types of a method of a group or a service.
+pub(super) struct Signature<'a> {
+    pub(super) name: &'a str,
+    pub(super) takes: &'a Schema,
+    /// Whether each member of `takes` is one argument.
+    pub(super) is_list: bool,
+    pub(super) returns: &'a Schema,
+}
+
+impl Signature<'_> {
+    pub(super) fn encode(&self, arguments: &[Input]) -> Result<Vec<u8>, Error> {
+        let Self { name, takes, .. } = self;
+        let texts: Vec<_> = arguments.iter().map(|input| input.text.clone()).collect();
+        let encoded = match &texts[..] {
+            _ if self.returns.is_stated() => Err(SchemaError::Opaque.to_string()),
+            arguments if self.is_list => takes.encode_arguments(arguments),
+            [] => (takes.encode_json("request", "null"))
+                .or(Err(format!("`request` is missing: give {takes}"))),
+            [request] => takes.encode_json("request", request),
+            _ => Err("the method takes one JSON value".into()),
+        };
+        encoded.map_err(|why| {
+            ErrorKind::Invalid.because(format!("nothing was sent to `{name}`: {why}"))
+        })
+    }
+}
+
+pub(super) fn describe_topic(schema: &Schema, description: &Description) -> Value {
+    json!({ "datum": schema.to_string(), "declaration": description.to_json() })
+}
+
+/// The datums of some inputs, up to the first input that fails.
+pub(crate) struct Batch {
+    pub(crate) datums: Vec<EncodedDatum>,
+    pub(crate) failure: Option<Error>,
+}
+
+impl Batch {
+    /// `limit` is the size of the largest datum, in bytes.
+    pub(super) fn encode(schema: &Schema, inputs: &[Input], limit: usize) -> Self {
+        let mut datums = Vec::new();
+        let encoded: Result<(), Error> = inputs.iter().try_for_each(|input| {
+            let payload = input.encode(schema, "datum")?;
+            let len = payload.len();
+            if len > limit {
+                let why = format!("it has {len} bytes, and the limit is {limit}: send it in parts");
+                return Err(ErrorKind::Invalid.because(why));
+            }
+            datums.push(EncodedDatum { key: None, payload });
+            Ok(())
+        });
+        let failure = encoded
+            .err()
+            .map(|error| error.context("the datum cannot be sent"));
+        Self { datums, failure }
+    }
+
+    pub(super) fn payloads(&self) -> Vec<Bytes> {
+        self.datums
+            .iter()
+            .map(|datum| datum.payload.clone())
+            .collect()
+    }
+
+    /// Keeps only the datums that the declared type has accepted, and gives them their keys.
+    pub(super) fn apply(&mut self, verdict: Result<Verdict, Error>) {
+        let (keys, failure) = match verdict {
+            Ok(Verdict { keys, rejection }) => {
+                let why = format!("the declared type rejects the datum: {rejection}");
+                (keys, ErrorKind::Rejected.because(why))
+            }
+            Err(error) => (Vec::new(), error),
+        };
+        if keys.len() < self.datums.len() {
+            self.datums.truncate(keys.len());
+            self.failure = Some(failure);
+        }
+        for (datum, key) in self.datums.iter_mut().zip(keys) {
+            datum.key = key;
+        }
+    }
+
+    /// The datum of a batch with one input.
+    pub(super) fn only(mut self) -> Result<EncodedDatum, Error> {
+        match self.failure {
+            Some(failure) => Err(failure),
+            None => Ok(self.datums.remove(0)),
+        }
+    }
+}

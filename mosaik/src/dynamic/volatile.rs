@@ -1,0 +1,242 @@
+//! Publishes to a volatile topic, and subscribes to it.
+
+use std::{slice, time::Duration};
+
+use bytes::Bytes;
+use futures::{FutureExt as _, StreamExt as _, stream};
+use serde_json::Value;
+
+use super::{
+    client::Client,
+    error::{Error, ErrorKind},
+    formats::Formats,
+    value::{Batch, Input, describe_topic},
+};
+use crate::{
+    declare::{Described, Description, EncodedDatum, Place, Verdict},
+    id::{PeerId, TopicId},
+    rt,
+    schema::Schema,
+    services::Outcome,
+    streams::{ConsumedType, Consumer, Event, Judged, Producer, RecvError, When},
+    transport::{CloseCode, ConnectError},
+    wire::MAX_FRAME,
+};
+
+/// The most consumers that are asked at once, so that a dead consumer costs no time.
+const MAX_ASKED: usize = 3;
+/// The pause while no consumer checks datums.
+const RETRY: Duration = Duration::from_millis(200);
+/// The largest datum, in bytes: 15 MiB. The frame of its check may hold further datums.
+const MAX_DATUM: usize = MAX_FRAME - (1 << 20);
+
+/// Sends datums in the type of one of the topic's consumers, from [`Client::publisher`].
+///
+/// A node with that type first decodes each datum, and computes its key.
+#[derive(Debug)]
+pub struct Publisher {
+    client: Client,
+    pub(crate) producer: Producer<EncodedDatum>,
+    consumed: ConsumedType,
+    schema: Schema,
+    description: Description,
+}
+
+/// Reads each datum by the schema of its producer, from [`Client::subscriber`].
+#[derive(Debug)]
+pub struct Subscriber {
+    consumer: Consumer<Bytes>,
+    formats: Formats,
+    /// An event that waits for the schema of its producer.
+    held: Option<Event<Bytes>>,
+}
+
+impl Client {
+    /// Creates a producer of a volatile topic.
+    ///
+    /// # Errors
+    /// Fails if no consumer on another node gives its type.
+    pub async fn publisher(&self, topic: &str) -> Result<Publisher, Error> {
+        let consumed = self.consumed_type(topic).await?;
+        Ok(self.publisher_of(topic, consumed).await)
+    }
+
+    /// Creates a [passive](crate::ConsumerBuilder::passive) consumer of a volatile topic, which slows no producer.
+    /// Without `keys`, it receives all datums.
+    pub fn subscriber(&self, topic: &str, keys: &[String]) -> Subscriber {
+        let mut builder = self
+            .network
+            .streams()
+            .topic::<Bytes>(topic)
+            .raw_builder()
+            .passive();
+        if !keys.is_empty() {
+            builder = builder.keys(keys);
+        }
+        Subscriber {
+            formats: Formats::follow(self, topic),
+            consumer: builder.build_raw(),
+            held: None,
+        }
+    }
+
+    pub(crate) async fn consumed_type(&self, topic: &str) -> Result<ConsumedType, Error> {
+        let (consumed, _) = self.ask_consumers(topic, None, &[]).await?;
+        Ok(consumed)
+    }
+
+    pub(crate) async fn publisher_of(&self, topic: &str, consumed: ConsumedType) -> Publisher {
+        let description = self.description(Described::Topic, topic).await;
+        Publisher {
+            client: self.clone(),
+            producer: self.network.streams().produce_encoded(topic, &consumed),
+            schema: description.apply(&Place::Datum, &consumed.full.schema),
+            consumed,
+            description,
+        }
+    }
+
+    /// Returns the first answer of a consumer with the `wanted` type.
+    async fn ask_consumers(
+        &self,
+        topic: &str,
+        wanted: Option<&ConsumedType>,
+        payloads: &[Bytes],
+    ) -> Result<Judged, Error> {
+        let id = TopicId::from_name(topic);
+        let ask = |peer: PeerId| {
+            let asked = self.network.streams().check_at(peer, id, payloads.to_vec());
+            rt::timeout(self.timeout, asked).boxed()
+        };
+        let consumers = stream::iter(self.typed_consumers(id));
+        let mut answers = consumers.map(ask).buffer_unordered(MAX_ASKED).boxed();
+        let mut failure = ErrorKind::NotFound.because("no live peer consumes that type");
+        while let Some(answer) = answers.next().await {
+            match answer.unwrap_or(Err(ConnectError::TimedOut)) {
+                Ok(judged) if wanted.is_none_or(|wanted| *wanted == judged.0) => return Ok(judged),
+                Ok(_) => {}
+                Err(error) => failure = unanswered(&error),
+            }
+        }
+        Err(failure.context(format!("no consumer of `{topic}` checks JSON")))
+    }
+
+    fn typed_consumers(&self, topic: TopicId) -> Vec<PeerId> {
+        let catalog = self.network.discovery().catalog();
+        let consumers = catalog.iter().filter(|entry| {
+            entry
+                .consumes(topic)
+                .is_some_and(|info| info.fingerprint.is_some())
+        });
+        consumers.map(|entry| entry.peer()).collect()
+    }
+}
+
+fn unanswered(error: &ConnectError) -> Error {
+    let ConnectError::Refused { code, .. } = error else {
+        return ErrorKind::Unavailable.because(error);
+    };
+    match code {
+        CloseCode::Malformed => ErrorKind::Outdated.because("its version of mosaik is too old"),
+        CloseCode::NotFound => ErrorKind::NotFound.because(error),
+        _ => ErrorKind::Refused.because(error),
+    }
+}
+
+impl Publisher {
+    /// Returns an object with the type of a `datum`, and the key field and formats of the `declaration`.
+    pub fn describe(&self) -> Value {
+        describe_topic(&self.schema, &self.description)
+    }
+
+    /// Builds conditions, such as a number of subscribed consumers.
+    pub fn when(&self) -> When {
+        self.producer.when()
+    }
+
+    /// Has the datum checked, and then sends it as [`Producer::send`] does.
+    ///
+    /// # Errors
+    /// Fails if the datum does not fit, or if no consumer checks it within the timeout.
+    pub async fn send(&self, datum: &Input) -> Result<(), Error> {
+        let datum = self.prepare(slice::from_ref(datum)).await.only()?;
+        self.producer.send(datum).await.map_err(Error::of_send)
+    }
+
+    /// Waits until the consumers have all datums.
+    ///
+    /// # Errors
+    /// Fails as [`Producer::flush`] does.
+    pub async fn flush(&self) -> Result<(), Error> {
+        let flushed = self.producer.flush().await;
+        flushed.map_err(|error| Error::of_send(error).with_outcome(Outcome::MayHaveRun))
+    }
+
+    pub(crate) async fn prepare(&self, inputs: &[Input]) -> Batch {
+        let mut batch = Batch::encode(&self.schema, inputs, MAX_DATUM);
+        if !batch.datums.is_empty() {
+            let verdict = self.check(&batch.payloads()).await;
+            batch.apply(verdict);
+        }
+        batch
+    }
+
+    /// Outlasts a restart of the consumer.
+    async fn check(&self, payloads: &[Bytes]) -> Result<Verdict, Error> {
+        let began = rt::now();
+        let topic = self.producer.topic();
+        loop {
+            match self
+                .client
+                .ask_consumers(topic, Some(&self.consumed), payloads)
+                .await
+            {
+                Ok((_, verdict)) => return Ok(verdict),
+                Err(error) if began.elapsed() >= self.client.timeout => return Err(error),
+                Err(_) => rt::sleep(RETRY).await,
+            }
+        }
+    }
+}
+
+impl Subscriber {
+    /// Builds conditions, such as a number of connected producers.
+    pub fn when(&self) -> When {
+        self.consumer.when()
+    }
+
+    /// Waits for the next datum, gap or change of producers. Cancel-safe.
+    ///
+    /// # Errors
+    /// Fails if the consumer is refused or closed. [`ErrorKind::Unreadable`] concerns only one datum.
+    pub async fn recv(&mut self) -> Result<Event<Value>, Error> {
+        if self.held.is_none() {
+            self.held = self.consumer.next_event().await;
+        }
+        let format = match (&self.held, self.consumer.origin()) {
+            (Some(Event::Datum(_)), Some(producer)) => Some(self.formats.of(producer).await),
+            _ => None,
+        };
+        let event = self
+            .held
+            .take()
+            .ok_or_else(|| match self.consumer.closed() {
+                error @ RecvError::Refused(_) => ErrorKind::Refused.because(error),
+                error => ErrorKind::Failed.because(error),
+            })?;
+        let decode = |datum: &[u8]| {
+            let format = format.ok_or_else(|| Error::unreadable("a datum without a producer"))?;
+            format.to_json(datum).map_err(Error::unreadable)
+        };
+        Ok(match event {
+            Event::Datum(datum) | Event::Abandoned { datum, .. } => Event::Datum(decode(&datum)?),
+            Event::Lagged { producer, missed } => Event::Lagged { producer, missed },
+            Event::Fenced { producer, dropped } => Event::Fenced { producer, dropped },
+            Event::Joined(peer) => Event::Joined(peer),
+            Event::Left(peer) => Event::Left(peer),
+            Event::Restarted(peer) => Event::Restarted(peer),
+            Event::HistoryEnd(peer) => Event::HistoryEnd(peer),
+            Event::HistoryIncomplete(peer) => Event::HistoryIncomplete(peer),
+        })
+    }
+}

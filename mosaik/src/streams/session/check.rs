@@ -1,0 +1,118 @@
+//! Lends a consumer's type to a producer that has only JSON.
+//!
+//! The producer sends `Check`, and the consumer's node agrees with a `Description`. One larger frame follows in each
+//! direction: the payloads, and then the type with its verdict.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    declare::{Verdict, traced},
+    id::{PeerId, TopicId},
+    mesh::Denied,
+    schema::FullSchema,
+    streams::{
+        node::Node,
+        proto::subscription::{ConsumerMessage, MAX_MESSAGE, ProducerMessage},
+        topic::{DecodeAny, Topic},
+    },
+    transport::{CloseCode, ConnectError, Connection, Link, LinkError, within},
+    wire::MAX_FRAME,
+};
+
+/// The time for the largest payloads on a slow link.
+const TRANSFER: Duration = Duration::from_secs(60);
+
+/// The type of a consumer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ConsumedType {
+    pub(crate) full: FullSchema,
+    pub(crate) has_key: bool,
+    /// Whether the type reads the datums of a producer of strings.
+    pub(crate) reads_text: bool,
+}
+
+pub(crate) type Judged = (ConsumedType, Verdict);
+
+pub(crate) async fn ask(
+    node: &Node,
+    peer: PeerId,
+    topic: TopicId,
+    payloads: Vec<Bytes>,
+) -> Result<Judged, ConnectError> {
+    let connection = node.mesh().connect(&peer).await?;
+    let request = ConsumerMessage::Check { topic };
+    let mut link = Link::<_, ProducerMessage>::request(&connection, MAX_MESSAGE, &request).await?;
+    if let ProducerMessage::Refuse { code, reason } = link.rx.answer().await? {
+        let code = CloseCode::from_code(code);
+        return Err(ConnectError::Refused { code, reason });
+    }
+    let mut link = Link::<Vec<Bytes>, Judged>::resume(link.into_halves(), MAX_FRAME);
+    link.tx.send(&payloads).await?;
+    Ok(link.rx.answer().await?)
+}
+
+/// A local consumer whose schema describes its datums.
+pub(super) struct Judge {
+    topic: Arc<Topic>,
+    consumed: ConsumedType,
+    decode: DecodeAny,
+}
+
+impl Judge {
+    /// Only a peer that may produce the topic can make this node decode its datums.
+    pub(super) async fn find(
+        node: &Node,
+        connection: &Connection,
+        topic: TopicId,
+    ) -> Result<Self, Denied> {
+        let found = node
+            .consumers()
+            .iter()
+            .find_map(|(queue, _)| Self::of(queue.topic(), topic));
+        let Some(judge) = found else {
+            let why = "this peer has no consumer of that topic with a traced schema";
+            return Err((CloseCode::NotFound, why.into()));
+        };
+        let options = &judge.topic.options;
+        node.mesh()
+            .admit(connection, &options.tickets, &options.consumer_requires)
+            .await?;
+        Ok(judge)
+    }
+
+    fn of(topic: &Arc<Topic>, wanted: TopicId) -> Option<Self> {
+        if topic.id != wanted || topic.is_stated() || topic.options.is_feed {
+            return None;
+        }
+        let schema = topic.schema.as_ref()?;
+        let resolve = topic.resolve?;
+        let consumed = ConsumedType {
+            full: FullSchema::bare(schema),
+            has_key: topic.options.key.is_some(),
+            reads_text: traced::<String>().is_ok_and(|text| resolve(schema, &text).is_ok()),
+        };
+        Some(Self {
+            topic: topic.clone(),
+            consumed,
+            decode: topic.decode?,
+        })
+    }
+
+    pub(super) async fn serve(
+        self,
+        mut link: Link<ProducerMessage, ConsumerMessage>,
+    ) -> Result<(), LinkError> {
+        let agreement = ProducerMessage::Description {
+            name: self.topic.name.clone(),
+            schema: None,
+        };
+        within(TRANSFER, link.tx.send(&agreement)).await?;
+        let mut link = Link::<Judged, Vec<Bytes>>::resume(link.into_halves(), MAX_FRAME);
+        let payloads = within(TRANSFER, link.rx.answer()).await?;
+        let verdict = Verdict::of(&payloads, self.topic.options.key.as_ref(), &self.decode);
+        within(TRANSFER, link.tx.reply(&(self.consumed, verdict))).await
+    }
+}

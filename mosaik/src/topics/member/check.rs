@@ -1,0 +1,37 @@
+//! Lends a member's type to the producers that have only JSON.
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+
+use crate::{
+    declare::{AnyDatum, Verdict},
+    topics::{client::codec::Codec, message::Failure, state::block::Layout},
+};
+
+pub(crate) struct Checker {
+    codec: Codec,
+    decode: fn(&Codec, u64, &[u8]) -> AnyDatum,
+}
+
+impl Checker {
+    pub(crate) fn of<T: DeserializeOwned + 'static>(codec: Codec) -> Self {
+        Self {
+            codec,
+            decode: |codec, layout, payload| Ok(Box::new(codec.decode::<T>(layout, payload)?)),
+        }
+    }
+
+    /// Prefers the newest datum's layout, because the producers may be newer than this member.
+    pub(super) fn layout(&self, newest: Option<Layout>) -> Layout {
+        let readable = newest.filter(|layout| self.codec.reading(layout).is_ok());
+        readable.unwrap_or_else(|| self.codec.layout.clone())
+    }
+
+    pub(super) fn check(&self, layout: &Layout, payloads: &[Bytes]) -> Result<Verdict, Failure> {
+        // During a deployment, another member may read this layout.
+        let codec = self.codec.reading(layout).map_err(Failure::Unavailable)?;
+        let id = layout.id();
+        let decode = |payload: &[u8]| (self.decode)(&codec, id, payload);
+        Ok(Verdict::of(payloads, codec.key(), &decode))
+    }
+}

@@ -1,0 +1,200 @@
+//! A node without the types uses groups, stores, services and topics through JSON.
+
+use std::{net::Ipv4Addr, num::NonZeroU32, time::Duration};
+
+use mosaik::{
+    Ctx,
+    collections::Map,
+    dynamic::{Client, Error, ErrorKind, Input},
+    services::{Metadata, Outcome},
+    streams::Event,
+    topics::operator::Place,
+};
+use mosaik_tests::{simulate, within};
+use serde_json::{Value, json};
+
+#[mosaik::stream(name = "probes", retain = "1h", founders = 1, join = tag("probes"))]
+struct Probe {
+    #[key]
+    host: Ipv4Addr,
+    size: NonZeroU32,
+}
+
+#[mosaik::stream(name = "live probes")]
+struct LiveProbe {
+    #[key]
+    host: Ipv4Addr,
+    size: NonZeroU32,
+}
+
+#[mosaik::group(name = "hopper", founders = 1, event = u32)]
+#[derive(Default)]
+struct Hopper {
+    total: u32,
+}
+
+#[mosaik::group]
+impl Hopper {
+    #[command]
+    fn fill(&mut self, ctx: &Ctx, size: NonZeroU32) -> u32 {
+        self.total += size.get();
+        ctx.emit(self.total);
+        self.total
+    }
+}
+
+#[mosaik::replicated(name = "racks", founders = 1)]
+struct Racks {
+    sizes: Map<NonZeroU32, Option<NonZeroU32>>,
+}
+
+struct Splitter;
+
+#[mosaik::service(name = "splitter")]
+impl Splitter {
+    #[call]
+    async fn split(&self, parts: NonZeroU32) -> u32 {
+        12 / parts
+    }
+}
+
+fn probe(host: u8, size: u32) -> Value {
+    json!({ "host": [10, 0, 0, host], "size": size })
+}
+
+/// Waits until the catalog has the name. A server can use only futures that are `Send`.
+async fn found<T, F: Future<Output = Result<T, Error>> + Send>(open: impl Fn() -> F) -> T {
+    within(async {
+        loop {
+            match open().await {
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                opened => return opened.unwrap(),
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    })
+    .await
+}
+
+async fn ok<T, E: std::fmt::Debug>(call: impl Future<Output = Result<T, E>> + Send) -> T {
+    within(call).await.unwrap()
+}
+
+async fn fails<T>(kind: ErrorKind, call: impl Future<Output = Result<T, Error>> + Send) {
+    let error = within(call).await.err().expect("the call succeeds");
+    assert_eq!(
+        (error.kind(), error.outcome()),
+        (kind, Outcome::DidNotRun),
+        "{error}"
+    );
+}
+
+#[test]
+fn storing_node_checks_and_keys_json() {
+    simulate(1, 2, async |fleet| {
+        let node = fleet.nodes[0].clone();
+        let joining = async move { Probe::topic_builder(&node).join() };
+        let member = fleet.hosts[0].run(joining).await.unwrap();
+        within(member.when().online()).await;
+        let client = Client::new(&fleet.nodes[1]).readable(true);
+        let publisher = found(|| client.durable_publisher("probes")).await;
+        ok(publisher.send(&probe(1, 1).into())).await;
+        fails(ErrorKind::Rejected, publisher.send(&probe(2, 0).into())).await;
+        fails(ErrorKind::Invalid, publisher.send(&json!({}).into())).await;
+        let readable = json!({ "host": "10.0.0.2", "size": 2 });
+        for _ in 0..2 {
+            let position = ok(publisher.send_once("a", &readable.clone().into())).await;
+            assert_eq!(position.offset(), 2);
+        }
+        let keys = ["10.0.0.2".to_owned()];
+        let mut subscriber =
+            ok(client.durable_subscriber("probes", Place::Oldest, &keys, None)).await;
+        assert_eq!(ok(subscriber.recv()).await.value, readable);
+    });
+}
+
+#[test]
+fn consumer_checks_and_keys_json() {
+    simulate(1, 3, async |fleet| {
+        let mut typed = LiveProbe::consumer_builder(&fleet.nodes[0])
+            .keys(["10.0.0.2"])
+            .build();
+        let client = Client::new(&fleet.nodes[1]);
+        let publisher = found(|| client.publisher("live probes")).await;
+        let mut untyped = Client::new(&fleet.nodes[2]).subscriber("live probes", &[]);
+        assert!(matches!(ok(untyped.recv()).await, Event::Joined(_)));
+        ok(publisher.send(&probe(1, 1).into())).await;
+        fails(ErrorKind::Rejected, publisher.send(&probe(2, 0).into())).await;
+        ok(publisher.send(&probe(2, 2).into())).await;
+        assert_eq!(ok(typed.recv()).await.size.get(), 2);
+        for expected in [probe(1, 1), probe(2, 2)] {
+            assert_eq!(ok(untyped.recv()).await, Event::Datum(expected));
+        }
+        ok(publisher.flush()).await;
+    });
+}
+
+#[test]
+fn rejected_arguments_run_no_method() {
+    simulate(1, 2, async |fleet| {
+        let node = fleet.nodes[0].clone();
+        let starting = async move { (Hopper::join(&node), Splitter.serve(&node)) };
+        let (hopper, _server) = fleet.hosts[0].run(starting).await.unwrap();
+        within(hopper.when().online()).await;
+        let client = Client::new(&fleet.nodes[1]);
+        let zero = [Input::json("0")];
+        let group = found(|| client.group("hopper")).await;
+        assert_eq!(group.describe()["methods"][0]["name"], "fill");
+        let (state, mut cursor) = ok(group.state()).await;
+        assert_eq!(state, json!({ "total": 0 }));
+        fails(ErrorKind::Rejected, group.command("fill", &zero)).await;
+        let named = [json!({ "size": 2 }).into()];
+        fails(ErrorKind::Invalid, group.query("fill", &named)).await;
+        for total in [2, 4] {
+            assert_eq!(ok(group.command("fill", &named)).await.value, total);
+            let step = ok(group.follow(cursor).unwrap().recv()).await;
+            assert_eq!(step.events, Some(vec![json!(total)]));
+            cursor = step.cursor;
+        }
+        let split = found(|| client.method("splitter", "split", None)).await;
+        fails(ErrorKind::Rejected, split.call(&zero, Metadata::new())).await;
+        let mut answers = ok(split.call(&[Input::json("3")], Metadata::new())).await;
+        assert_eq!(ok(answers.recv()).await.unwrap().value, 4);
+    });
+}
+
+#[test]
+fn rejected_item_enters_no_store() {
+    simulate(1, 2, async |fleet| {
+        let mut writers = Vec::new();
+        for (host, node) in fleet.hosts.iter().zip(fleet.nodes.clone()) {
+            let racks = host
+                .run(async move { Racks::builder(&node).writer() })
+                .await
+                .unwrap();
+            within(racks.when().online()).await;
+            writers.push(racks);
+        }
+        // One client shares its node with the leader, which does not check its own member's commands.
+        for node in &fleet.nodes {
+            let client = Client::new(node);
+            let store = found(|| client.store("racks")).await;
+            for parts in [["0", "1"], ["1", "0"]] {
+                fails(
+                    ErrorKind::Rejected,
+                    store.put(None, &parts.map(Input::json)),
+                )
+                .await;
+            }
+            ok(store.put(None, &["1", "null"].map(Input::json))).await;
+            let items = ok(store.read(None, None).page()).await;
+            assert_eq!(items, Some(vec![json!({ "key": 1, "value": null })]));
+            for was_there in [true, false] {
+                assert_eq!(
+                    ok(store.remove(None, Some(&Input::json("1")))).await,
+                    was_there
+                );
+            }
+        }
+    });
+}
