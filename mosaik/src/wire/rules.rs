@@ -128,8 +128,18 @@ impl Rules {
 
     /// Marks the rules as incomplete, so that values of the type must be read back.
     pub(crate) fn partial(mut self) -> Self {
+        // If each variant of the readers has a sample, they would take a further variant for one of those.
+        let open = self
+            .enums
+            .iter()
+            .filter(|known| known.sampled.len() < known.accepted.len());
+        self.open.extend(open.map(|known| known.name));
+        self.reading_back()
+    }
+
+    /// Makes values of the type be read back, although all its variants are known.
+    pub(crate) fn reading_back(mut self) -> Self {
         self.partial = true;
-        self.open.extend(self.enums.iter().map(|known| known.name));
         self
     }
 
@@ -261,7 +271,8 @@ impl Rules {
         }
         let (name, _, field) = field;
         Err(Unwritable::new(format!(
-            "the field `{field}` of `{name}` is left out, and readers expect it: remove `skip_serializing_if` from it"
+            "the field `{field}` of `{name}` is left out, and readers expect it: remove `skip_serializing_if` from it, \
+             and also a `with` that writes nothing for this value"
         )))
     }
 }
@@ -395,6 +406,8 @@ mod tests {
         // Enums of different lengths do not push each other off the fast path.
         assert_eq!([plain("Large"), plain("Side"), plain("Other")], [3, 1, 4]);
         let partial = Rules::new(vec![side()], vec![], vec![]).partial();
+        assert!(partial.index("Side", 1, "Internal").is_err());
+        let partial = Rules::new(vec![unsampled(&["Buy"], false)], vec![], vec![]).partial();
         assert_eq!(partial.index("Side", 1, "Internal"), Ok(1));
     }
 

@@ -5,7 +5,7 @@
 //! have a different index for readers. A field may be only written, only read, or omitted.
 //!
 //! If samples differ, more samples are written with the inferred rules and read back. If any sample
-//! fails to round-trip, the rules are partial, and every value must be read back.
+//! fails to round-trip or cannot be written, the rules are partial, and every value must be read back.
 
 #[cfg(test)]
 mod tests;
@@ -46,34 +46,56 @@ pub(in crate::schema) fn trace_written(
         lessons.are_complete = lessons.compare(ty, &tracer);
     }
     let differs = lessons.differs;
+    let is_unproven = lessons.refused || lessons.folds_empty_text;
     let (traced, rules) = lessons.conclude(&tracer, traced);
-    if traced.is_err() || rules.is_partial() || !differs {
+    if traced.is_err() || rules.is_partial() {
         return (traced, rules);
     }
-    // A search gives some members only one value, which cannot reveal swapped fields.
-    if tracer.search.is_none() && samples_round_trip(ty, &rules) {
-        return (traced, rules);
-    }
-    (traced, rules.partial())
+    let proof = match &tracer.search {
+        _ if !differs => Proof::Complete,
+        // A search gives some members only one value, which cannot reveal swapped fields.
+        Some(_) => Proof::Failed,
+        None => round_trip_samples(ty, &rules),
+    };
+    let rules = match proof {
+        Proof::Complete if !is_unproven => rules,
+        Proof::Complete | Proof::Incomplete => rules.reading_back(),
+        Proof::Failed => rules.partial(),
+    };
+    (traced, rules)
 }
 
-/// Whether all samples of `ty` round-trip under `rules`. Any two positions in a value hold different
+/// How far the samples show that values round-trip.
+enum Proof {
+    Complete,
+    /// Some samples cannot be written, and so prove nothing about their other fields.
+    Incomplete,
+    Failed,
+}
+
+/// Writes and reads the samples of `ty` under `rules`. Any two positions in a value hold different
 /// samples in at least one trace, which detects swapped fields.
-fn samples_round_trip(ty: Writable<'_>, rules: &Rules) -> bool {
-    (0..PLACE_BITS).all(|bit| {
+fn round_trip_samples(ty: Writable<'_>, rules: &Rules) -> Proof {
+    let mut are_written = true;
+    let all_arrive = (0..PLACE_BITS).all(|bit| {
         let mut tracer = Tracer::comparing(Choice::Bit(bit), usize::MAX);
         let mut arrive = true;
         let traced = rt::caught(|| {
             let run = tracer.run(ty.read, &mut |sample, _: &Read| {
                 let mut bytes = Vec::new();
-                // A producer that sends a sample which cannot be written gets the same error.
                 let is_written = wire::write_erased(&**sample, rules, &mut bytes).is_ok();
+                are_written &= is_written;
                 arrive &= !is_written || (ty.read_back)(&bytes, rules).is_ok();
             });
             run.is_ok()
         });
         arrive && matches!(traced, Ok(true))
-    })
+    });
+    match (all_arrive, are_written) {
+        (true, true) => Proof::Complete,
+        (true, false) => Proof::Incomplete,
+        (false, _) => Proof::Failed,
+    }
 }
 
 /// The bytes, variants and fields that a sample was read from.
@@ -85,6 +107,8 @@ pub(super) struct Read {
     variants: Variants,
     /// The named fields, each before its nested fields.
     fields: Vec<ReadField>,
+    /// The offset in `bytes` of the last string.
+    last_text: Option<usize>,
 }
 
 /// The input that a named field was read from.
@@ -98,11 +122,17 @@ struct ReadField {
     next: usize,
     /// Whether a single zero byte decodes to the same value.
     is_zero: bool,
+    /// Whether a function of the attribute `with` or `deserialize_with` has read `Some("")`.
+    is_parsed_empty_text: bool,
 }
 
 impl Read {
     pub(super) fn put<P: Serialize>(&mut self, part: &P) {
         wire::encode_onto(part, &mut self.bytes).expect("parts are of types that postcard has");
+    }
+
+    pub(super) fn begin_text(&mut self) {
+        self.last_text = Some(self.bytes.len());
     }
 
     pub(super) fn put_variant(&mut self, key: Key, index: u32) {
@@ -118,11 +148,12 @@ impl Read {
             variants: variants..variants,
             next: 0,
             is_zero: false,
+            is_parsed_empty_text: false,
         });
         self.fields.len() - 1
     }
 
-    pub(super) fn end_field(&mut self, number: usize) {
+    pub(super) fn end_field(&mut self, number: usize, is_parsed_option: bool) {
         let next = self.fields.len();
         let field = &mut self.fields[number];
         field.next = next;
@@ -132,6 +163,9 @@ impl Read {
             (&self.bytes[field.start..], variants),
             ([0], []) | ([], [(_, 0)])
         );
+        field.is_parsed_empty_text = is_parsed_option
+            && self.bytes[field.start..] == [1, 0]
+            && self.last_text == Some(field.start + 1);
     }
 
     /// Whether the fields and variants were read and written with the same names.
@@ -200,6 +234,8 @@ struct Lessons {
     differs: bool,
     /// Whether there are samples that `Serialize` refuses.
     refused: bool,
+    /// Whether a field is omitted after it was read from `Some("")`. A sender may still hold that value.
+    folds_empty_text: bool,
     /// Whether there was a sample of every variant.
     are_complete: bool,
 }
@@ -257,7 +293,6 @@ impl Lessons {
 
     fn learn(&mut self, read: &Read, written: Result<Written, Unwritable>) {
         let Ok(Written { bytes, parts }) = written else {
-            // A producer that sends such a value gets the same error.
             self.refused = true;
             return;
         };
@@ -306,11 +341,16 @@ impl Lessons {
     fn learn_left_out(&mut self, fields: &[&ReadField], parts: &SampleParts) {
         for (place, field) in parts.fields.iter().enumerate() {
             let zero = fields.get(place).filter(|read| read.is_zero);
+            let is_empty_text = fields
+                .get(place)
+                .is_some_and(|read| read.is_parsed_empty_text);
             match (parts.is_left_out(place), zero) {
                 (true, Some(read)) => {
                     self.omissible.insert(*field);
                     self.left_out.insert(read.place);
                 }
+                // The function has made `None` of the empty string, as `rust_decimal::serde::str_option` does.
+                (true, None) if is_empty_text => self.folds_empty_text = true,
                 (true, None) | (false, Some(_)) => {
                     self.required.insert(*field);
                 }
@@ -430,12 +470,19 @@ fn compare(
     mut tracer: Tracer,
     mut learn: impl FnMut(&Read, Result<Written, Unwritable>),
 ) -> (Tracer, bool) {
+    let mut is_writing = false;
     // A type may reject a later sample or panic. The results of earlier samples remain valid.
     let compared = rt::caught(|| {
         drop(tracer.run(ty.read, &mut |sample, read: &Read| {
+            is_writing = true;
             learn(read, Written::new(&**sample));
+            is_writing = false;
         }));
     });
+    if is_writing {
+        let panicked = Unwritable::new("`Serialize` has panicked".into());
+        learn(&Read::default(), Err(panicked));
+    }
     let is_cut = compared.is_ok() && tracer.is_cut;
     (tracer, is_cut)
 }

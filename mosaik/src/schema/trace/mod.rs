@@ -560,10 +560,10 @@ impl Tracer {
         (begun, was_omissible)
     }
 
-    fn end_field(&mut self, (begun, was_omissible): (Option<usize>, bool)) {
+    fn end_field(&mut self, (begun, was_omissible): (Option<usize>, bool), is_parsed_option: bool) {
         self.is_omissible = was_omissible;
         if let (Some(field), Some(read)) = (begun, &mut self.read) {
-            read.end_field(field);
+            read.end_field(field, is_parsed_option);
         }
     }
 

@@ -8,7 +8,7 @@ use super::{
     Key, MemberNames, Tracer, Trial,
     aliases::AliasProbe,
     samples::{BOOLS, BYTES, CHARS, Sample, Samples, TEXTS, UNITS, integers},
-    search::Position,
+    search::{Position, has_own_reader},
     trial::RunningTrial,
 };
 use crate::schema::{
@@ -196,6 +196,9 @@ impl<'a> Round<'a> {
                 (samples.get(pick, refused.unwrap_or(0)), None)
             }
         };
+        if let (Type::Str, Some(read)) = (&ty, &mut self.tracer.read) {
+            read.begin_text();
+        }
         let is_bytes = ty == Type::Bytes;
         self.write(Some(fixed.unwrap_or(ty)));
         if is_bytes {
@@ -488,7 +491,9 @@ impl Source<'static> for Round<'_> {
 
     fn end_member(&mut self, _: Member, error: Option<&ReadError>) -> Result<(), ReadError> {
         let Some(OpenMember {
-            position, field, ..
+            position,
+            rust_name,
+            field,
         }) = self.members.pop().flatten()
         else {
             return Ok(());
@@ -502,7 +507,10 @@ impl Source<'static> for Round<'_> {
             _ if has_failed => {}
             Some(Open::Members(members)) => {
                 if let Some(begun) = field {
-                    self.tracer.end_field(begun);
+                    let found = self.site.found().map(|at| &self.tracer.types[at as usize]);
+                    let is_option = matches!(found, Some(Type::Option(_)));
+                    self.tracer
+                        .end_field(begun, is_option && has_own_reader(rust_name));
                 }
                 members.seen.push(self.site.found());
             }

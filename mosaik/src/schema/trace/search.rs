@@ -141,7 +141,7 @@ impl Search {
 
     fn begin(&mut self, rust_name: &'static str, position: Position) {
         // serde gives one name to the wrappers of all fields that have the attribute `with`.
-        let is_ambiguous = rust_name.contains("__DeserializeWith");
+        let is_ambiguous = has_own_reader(rust_name);
         let place = (rust_name, is_ambiguous.then_some(position));
         self.scopes.push(Scope {
             place,
@@ -189,6 +189,11 @@ impl Search {
             None => (sample, Some(lengths::fixed(len))),
         }
     }
+}
+
+/// Whether a member with this Rust name has the attribute `with` or `deserialize_with`.
+pub(super) fn has_own_reader(rust_name: &str) -> bool {
+    rust_name.contains("__DeserializeWith")
 }
 
 /// Selects the sample of the value at `place` in its member. First all values change together, and
