@@ -18,7 +18,7 @@ pub(crate) fn check(declared: &Declared, carrier: &str) -> Vec<syn::Error> {
 const FORBIDDEN: [(&str, &str); 7] = [
     (
         "skip_serializing_if",
-        "a field cannot be left out: use an `Option`",
+        "the encoding has every field, and `None` takes one byte: remove this attribute",
     ),
     ("untagged", "a variant cannot be guessed from its content"),
     (
