@@ -47,6 +47,7 @@ use proc_macro::TokenStream;
 /// | `max_consumers = N` | 4096 | maximum number of consumers that a producer serves at once, at least 1 |
 /// | `online_when = N` | 1 | consumers needed before a producer is online; 0 means online immediately |
 /// | `ticket = …` | none | a `mosaik::tickets::TicketValidator` for a ticket that producers and consumers require of each other; if repeated, all tickets are required |
+/// | `samples("ETH-USD", 8453)` | | further guesses for tracing the types that check their values |
 /// | `schema = "…"` | traced | a version that identifies the type's schema, if the schema cannot be traced |
 /// | `derive(none)` | | adds no derives |
 /// | `derive(skip(Clone, …))` | | omits the listed derives out of `Clone`, `Serialize`, `Deserialize` |
@@ -57,7 +58,7 @@ use proc_macro::TokenStream;
 /// # Durable topics
 ///
 /// With `retain`, the datums are stored, and the handles are those of `mosaik::topics`. Such a type is not generic. Of the
-/// options above, it takes `name`, `lag` (`block` or `drop_oldest`), `ticket`, `schema`, `derive` and `crate`.
+/// options above, it takes `name`, `lag` (`block` or `drop_oldest`), `ticket`, `samples`, `schema`, `derive` and `crate`.
 ///
 /// | option | default | meaning |
 /// |---|---|---|
@@ -164,6 +165,7 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | `ticket = …` | none | a `mosaik::tickets::TicketValidator` for a ticket that members and clients must hold; if repeated, all tickets are required |
 /// | `member_ticket = …` | none | like `ticket`, for a further ticket that only members, observers and exporting nodes must hold; clients check it of the members |
 /// | `withdraw_ticket = "…"` | none | a ticket class that this deployment stops requiring; may be repeated |
+/// | `samples("ETH-USD", 8453)` | | further guesses for tracing the types that check their values |
 /// | `schema = "…"` | traced | a version that identifies the schema of the state, and of arguments and results that cannot be traced |
 /// | `derive(none)`, `derive(skip(Clone, …))` | | omits all derives, or the listed ones |
 /// | `crate = path` | `::mosaik` | the path of the runtime crate; must be given on the `impl` block too |
@@ -376,6 +378,7 @@ pub fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | `grace = "5s"` | 5 s | the time that a closing server waits for its calls and streams |
 /// | `server_hook = hook`, `client_hook = hook` | | a `services::Hook` around each call; may be repeated |
 /// | `require`, `server_require`, `client_require` | | a predicate on the other side's `Entry`, which both sides, the server or the client apply |
+/// | `samples("ETH-USD", 8453)` | | further guesses for tracing the types that check their values |
 /// | `ticket = validator` | | a ticket that both sides require of each other |
 /// | `crate = path` | `::mosaik` | the path of the library |
 ///

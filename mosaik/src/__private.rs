@@ -29,6 +29,7 @@ pub use crate::groups::{
 };
 pub use crate::groups::{LeadTask, Listing, PerCheck, Resources, TaskOutcome};
 pub use crate::network::{Joining, Nodes};
+pub use crate::schema::DeclaredSamples;
 pub use crate::services::{Items, ListedService, ServiceListing};
 pub use crate::topics::topic_group;
 use crate::{

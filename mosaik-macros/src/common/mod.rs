@@ -13,5 +13,6 @@ mod lexer;
 pub(crate) mod literal;
 pub(crate) mod options;
 pub(crate) mod replace_self;
+pub(crate) mod samples;
 pub(crate) mod serde;
 pub(crate) mod source;

@@ -10,11 +10,12 @@ use crate::{
         derives::{self, Derives},
         joining::{Joining, Nodes},
         literal::{self, MAX_NAME, Name},
+        samples::Samples,
     },
     path::Runtime,
 };
 
-pub(crate) const VALID: [&str; 31] = [
+pub(crate) const VALID: [&str; 32] = [
     "name",
     "per",
     "join",
@@ -37,6 +38,7 @@ pub(crate) const VALID: [&str; 31] = [
     "ticket",
     "member_ticket",
     "withdraw_ticket",
+    "samples",
     "schema",
     "event",
     "previous",
@@ -65,6 +67,7 @@ const MAX_VOTERS: u64 = 9;
 #[derive(Default)]
 pub(crate) struct Options {
     pub(crate) name: Option<Name>,
+    pub(crate) samples: Samples,
     pub(crate) schema: Option<Name>,
     /// The type of the events that commands emit.
     pub(crate) event: Option<syn::Type>,
@@ -157,6 +160,7 @@ impl Options {
     pub(crate) fn set(&mut self, key: &str, meta: &ParseNestedMeta<'_>) -> syn::Result<()> {
         match key {
             "name" => self.name = Some(Name::parse(value(meta)?, MAX_NAME)?),
+            "samples" => self.samples = Samples::parse(meta)?,
             "schema" => self.schema = Some(Name::parse(value(meta)?, MAX_NAME)?),
             "join" => self.joining.join = Some(Nodes::parse(meta)?),
             "observe" => self.joining.observe = Some(Nodes::parse(meta)?),

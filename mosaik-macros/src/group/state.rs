@@ -126,6 +126,7 @@ impl<'a> Expansion<'a> {
         let name = declaration::name(self.declared, options.name.as_ref(), &options.runtime);
         let schema = declaration::schema(options.schema.as_ref(), &options.runtime);
         let settings = options.statements();
+        let samples = options.samples.submission(&options.runtime);
         let (previous, replaced) = self.previous().unzip();
         let constants = self.constants();
         let (layer, markers) = fields::expand(fields, ident, &options.runtime).unzip();
@@ -184,6 +185,7 @@ impl<'a> Expansion<'a> {
             #replaced
             #markers
             #submission
+            #samples
         }
     }
 

@@ -209,6 +209,7 @@ impl<'a> Expansion<'a> {
             None => quote!(#private::SchemaSource::Traced(#private::trace_store::<Self>)),
         };
         let settings = options.statements();
+        let samples = options.samples.submission(&options.runtime);
         let types = self.shape.fields().iter().map(|field| self.stored(field));
         let collections = list(types);
         let writes = self.shape.fields().iter().map(Field::command);
@@ -266,6 +267,7 @@ impl<'a> Expansion<'a> {
                 }
             }
             #submission
+            #samples
         }
     }
 }

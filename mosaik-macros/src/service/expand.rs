@@ -45,6 +45,7 @@ pub(super) fn service(service: &Service, options: &Options) -> TokenStream {
         .map(|own| entries(service, own, options));
     let with_metadata = [&client, &all].map(|it| with_metadata(it, &root));
     let hints = hints(service, options);
+    let samples = options.samples.submission(&options.runtime);
     let listing = listing(service, options);
     let allowed = quote! {
         #[allow(dead_code, private_interfaces, clippy::too_many_arguments, clippy::used_underscore_binding)]
@@ -64,6 +65,7 @@ pub(super) fn service(service: &Service, options: &Options) -> TokenStream {
             #entries
             #hints
             #listing
+            #samples
             #(#with_metadata)*
 
             #allowed

@@ -7,6 +7,7 @@ use crate::{
     common::{
         arguments::{self, Names, value},
         literal::{self, Name},
+        samples::Samples,
     },
     path::Runtime,
 };
@@ -29,6 +30,7 @@ const SERVICE: &[&str] = &[
     "ticket",
     "server_hook",
     "client_hook",
+    "samples",
     "crate",
 ];
 const CALL: &[&str] = &[
@@ -75,6 +77,7 @@ pub(super) type Setting = (Ident, Expr);
 #[derive(Default)]
 pub(super) struct Options {
     pub(super) name: Option<Name>,
+    pub(super) samples: Samples,
     pub(super) runtime: Runtime,
     pub(super) server: Vec<Setting>,
     pub(super) client: Vec<Setting>,
@@ -91,6 +94,7 @@ impl Options {
     fn set(&mut self, key: &str, meta: &ParseNestedMeta<'_>) -> syn::Result<()> {
         match key {
             "name" => self.name = Some(Name::parse(value(meta)?, MAX_NAME)?),
+            "samples" => self.samples = Samples::parse(meta)?,
             "crate" => self.runtime = Runtime::at(Path::parse_mod_style(value(meta)?)?),
             "timeout" => self.client.push(setting(key, duration(meta)?)),
             "grace" | "handler_timeout" => self.server.push(setting(key, duration(meta)?)),

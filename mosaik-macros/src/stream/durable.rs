@@ -32,7 +32,9 @@ const OF_GROUP: [&str; 13] = [
     "preference",
 ];
 /// The options that a durable topic shares with a volatile topic.
-const SHARED: [&str; 6] = ["name", "lag", "ticket", "schema", "derive", "crate"];
+const SHARED: [&str; 7] = [
+    "name", "lag", "ticket", "samples", "schema", "derive", "crate",
+];
 
 /// The options that only a durable topic has.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {

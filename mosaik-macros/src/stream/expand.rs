@@ -14,12 +14,14 @@ pub(crate) fn expand(declared: &Declared, options: &Options) -> TokenStream {
     let mut stripped = declared.clone();
     stripped.strip(valid::is_key);
     let item = derives::complete(&stripped, options.skip, &options.runtime);
+    let samples = options.samples.submission(&options.runtime);
     let implementation = implementation(declared, options);
     quote! {
         #item
 
         const _: () = {
             #implementation
+            #samples
         };
     }
 }

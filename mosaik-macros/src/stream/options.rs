@@ -12,11 +12,12 @@ use crate::{
         arguments::{self, Names, value},
         derives::{self, Derives},
         literal::{self, MAX_NAME, Name},
+        samples::Samples,
     },
     path::Runtime,
 };
 
-const VALID: [&str; 17] = [
+const VALID: [&str; 18] = [
     "name",
     "capacity",
     "capacity_bytes",
@@ -31,6 +32,7 @@ const VALID: [&str; 17] = [
     "producer_require",
     "consumer_require",
     "ticket",
+    "samples",
     "schema",
     "derive",
     "crate",
@@ -50,6 +52,7 @@ const REPEATED: [&str; 6] = [
 #[derive(Default)]
 pub(crate) struct Options {
     pub(crate) name: Option<Name>,
+    pub(crate) samples: Samples,
     pub(crate) schema: Option<Name>,
     pub(crate) runtime: Runtime,
     /// The derives that the user opted out of.
@@ -91,6 +94,7 @@ impl Options {
         match key {
             _ if durable::names().any(|it| it == key) => self.durable.set(key, meta)?,
             "name" => self.name = Some(Name::parse(value(meta)?, MAX_NAME)?),
+            "samples" => self.samples = Samples::parse(meta)?,
             "schema" => self.schema = Some(Name::parse(value(meta)?, MAX_NAME)?),
             "history_bytes" | "capacity" | "capacity_bytes" | "max_consumers" => {
                 self.count(meta, 1)?

@@ -15,7 +15,9 @@ mod tags;
 mod topic;
 mod verdict;
 
-pub use crate::schema::{Fingerprint, MAX_SCHEMA, Resolver, Schema, SchemaError};
+pub use crate::schema::{
+    Fingerprint, MAX_SCHEMA, Resolver, Sample, Schema, SchemaError, add_samples,
+};
 pub use registry::{
     ConflictError, check_declarations, declarations, generic_origin, topic_of_type,
 };

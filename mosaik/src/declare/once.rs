@@ -10,18 +10,30 @@ use serde::de::DeserializeOwned;
 
 use crate::{
     rt::lock,
-    schema::{Effort, Readable, Schema, SchemaError},
+    schema::{Effort, Readable, Schema, SchemaError, sample_count},
 };
 
-pub(crate) type TypeCache<V> = Mutex<HashMap<TypeId, V>>;
+/// Each result follows the number of samples with which it was found.
+pub(crate) type TypeCache<V> = Mutex<HashMap<TypeId, (usize, V)>>;
 
 /// Returns the result for a type from the cache. `find` computes it the first time.
 pub(crate) fn once<V: Clone>(known: &TypeCache<V>, ty: TypeId, find: impl FnOnce() -> V) -> V {
-    let found = lock(known).get(&ty).cloned();
-    found.unwrap_or_else(|| {
-        let found = find();
-        lock(known).entry(ty).or_insert(found).clone()
-    })
+    let samples = sample_count();
+    // If a builder has added samples since, a refused type may be traceable now.
+    let current = |cache: &HashMap<TypeId, (usize, V)>| match cache.get(&ty) {
+        Some((tried, found)) if *tried >= samples => Some(found.clone()),
+        _ => None,
+    };
+    if let Some(found) = current(&lock(known)) {
+        return found;
+    }
+    let found = find();
+    let mut cache = lock(known);
+    if let Some(earlier) = current(&cache) {
+        return earlier;
+    }
+    cache.insert(ty, (samples, found.clone()));
+    found
 }
 
 /// Traces each type once.

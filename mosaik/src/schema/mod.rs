@@ -10,6 +10,7 @@ mod difference;
 mod format;
 mod forms;
 mod from_json;
+mod given;
 mod json;
 mod lengths;
 mod model;
@@ -30,6 +31,8 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use crate::wire::{self, Rules};
 use difference::Purpose;
 pub(crate) use forms::{Forms, Style};
+pub use given::{DeclaredSamples, Sample, add_samples};
+pub(crate) use given::{sample_count, samples_setter};
 pub(crate) use lengths::Lengths;
 use model::Table;
 use model::Type;
@@ -90,7 +93,7 @@ impl Schema {
     /// # Errors
     /// Fails if `T` needs a self-describing format (`untagged`, `tag`, `flatten`,
     /// `serde_json::Value`). Such a type cannot be sent. Also fails if `T` rejects all samples; in
-    /// that case, put `schema = "v1"` on the declaration.
+    /// that case, put `samples(…)` on the declaration.
     pub fn trace<T: DeserializeOwned>() -> Result<Self, SchemaError> {
         Self::of_readable(Readable::of::<T>(), Effort::Search)
     }
@@ -448,10 +451,10 @@ pub enum SchemaError {
         /// A description of the first mismatched field.
         reason: String,
     },
-    /// The type accepts none of the sample values, or is too large or too deep to trace. State a
+    /// The type accepts none of the sample values, or is too large or too deep to trace. Add `samples(…)`, or state a
     /// version with `schema = "v1"` on the declaration, and change it whenever the type changes.
     #[error(
-        "the schema of `{type_name}` cannot be traced: {reason}; state a version with \
+        "the schema of `{type_name}` cannot be traced: {reason}; as a last resort, state a version with \
          `schema = \"v1\"` on its declaration"
     )]
     Untraceable {

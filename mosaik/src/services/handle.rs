@@ -193,7 +193,7 @@ pub struct ServerBuilder {
 struct Settings {
     node: Arc<Node>,
     name: String,
-    handlers: Vec<Result<Handler, String>>,
+    handlers: Vec<(MethodOptions, Types, Function)>,
     limits: Limits,
     rules: Rules,
     grace: Duration,
@@ -304,8 +304,7 @@ impl ServerBuilder {
     }
 
     fn with_handler(mut self, options: MethodOptions, types: &Types, function: Function) -> Self {
-        let handler = Handler::new(options, types, function);
-        self.settings.handlers.push(handler);
+        self.settings.handlers.push((options, *types, function));
         self
     }
 
@@ -373,6 +372,7 @@ impl ServerBuilder {
     }
 
     requirement_setters!();
+    crate::schema::samples_setter!();
 
     /// Starts the server, and announces it in the catalog.
     ///
@@ -385,7 +385,10 @@ impl ServerBuilder {
             handler.tally = lock(&settings.node.served).get(&settings.name, method);
             Arc::new(handler)
         };
-        let handlers = settings.handlers.into_iter().map(|it| it.map(counted));
+        let handlers = settings
+            .handlers
+            .into_iter()
+            .map(|(options, types, function)| Handler::new(options, &types, function).map(counted));
         let handlers: Result<Vec<_>, _> = handlers.collect();
         let checked = method::check_name(&settings.name).and_then(|()| match &handlers {
             Ok(handlers) => {

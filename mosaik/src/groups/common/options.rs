@@ -478,6 +478,8 @@ fn digest<T: serde::Serialize>(what: &str, value: &T) -> Result<Digest, Refusal>
 /// Generates a setter for each option, for a builder with an `options` field.
 macro_rules! setters {
     () => {
+        $crate::schema::samples_setter!();
+
         /// Replaces all options.
         pub fn options(mut self, options: $crate::groups::Options) -> Self {
             self.options = options;

@@ -15,7 +15,7 @@ use std::{collections::HashMap, ops::Range};
 use serde::Serialize;
 
 use super::{
-    Effort, Key, MAX_DEPTH, MemberNames, Named, Traced, Tracer,
+    Effort, Key, MAX_DEPTH, MemberNames, Named, Search, Traced, Tracer,
     samples::{Choice, ODD, PLACE_BITS},
 };
 use crate::{
@@ -46,7 +46,9 @@ pub(in crate::schema) fn trace_written(
         lessons.are_complete = lessons.compare(ty, &tracer);
     }
     let differs = lessons.differs;
-    let is_unproven = lessons.refused || lessons.folds_empty_text;
+    // A type that refuses all guesses may also refuse a value that its own program has made.
+    let is_checked = tracer.search.as_ref().is_some_and(Search::needs_given);
+    let is_unproven = is_checked || lessons.refused || lessons.folds_empty_text;
     let (traced, rules) = lessons.conclude(&tracer, traced);
     if traced.is_err() || rules.is_partial() {
         return (traced, rules);

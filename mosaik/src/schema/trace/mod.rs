@@ -138,7 +138,10 @@ fn trace_with_tracer(ty: Readable, effort: Effort) -> (Result<Traced, TraceError
             Err(TraceError::Refused(why)) => {
                 let field = searcher.failed_field.map(|field| field.label());
                 let field = field.unwrap_or_else(|| "it".into());
-                let why = format!("{field} accepts no sample value: {why}");
+                let why = format!(
+                    "{field} accepts no sample value: {why}; add a string or number that it accepts, as in \
+                     `samples(\"ETH-USD\", 8453)`, to the attribute or with the builder's `samples`"
+                );
                 traced = Err(TraceError::Refused(why));
             }
             Err(_) => {}

@@ -4,6 +4,8 @@ use std::sync::LazyLock;
 
 use serde::Serialize;
 
+use crate::schema::given::Value;
+
 /// The number of odd (edge-case) values to try, one per trace.
 pub(super) const ODD: usize = 16;
 
@@ -175,6 +177,11 @@ pub(super) const BYTES: Samples<&[u8]> = Samples {
 
 /// A kind of sample value. A [search](super::search) knows more values of some kinds.
 pub(super) trait Sample: Copy + Serialize + 'static {
+    /// Converts a sample of the program, if it is of this kind.
+    fn from_given(_value: Value) -> Option<Self> {
+        None
+    }
+
     /// The samples that a search tries after the usual samples.
     fn further() -> &'static [Self] {
         &[]
@@ -191,10 +198,48 @@ pub(super) trait Sample: Copy + Serialize + 'static {
     }
 }
 
-macro_rules! plain_samples {
-    ($($ty:ty),+) => {$( impl Sample for $ty {} )+};
+impl Sample for () {}
+
+impl Sample for bool {}
+
+macro_rules! integer_samples {
+    ($($ty:ty),+) => {$(
+        impl Sample for $ty {
+            fn from_given(value: Value) -> Option<Self> {
+                match value {
+                    Value::Integer(number) => Self::try_from(number).ok(),
+                    _ => None,
+                }
+            }
+        }
+    )+};
 }
-plain_samples! { (), bool, char, f32, f64, i8, i16, i32, i64, i128, u8, u16, u32, u64, u128 }
+integer_samples! { i8, i16, i32, i64, i128, u8, u16, u32, u64, u128 }
+
+impl Sample for f64 {
+    fn from_given(value: Value) -> Option<Self> {
+        match value {
+            Value::Float(bits) => Some(Self::from_bits(bits)),
+            Value::Integer(number) => Some(number as Self),
+            _ => None,
+        }
+    }
+}
+
+impl Sample for f32 {
+    fn from_given(value: Value) -> Option<Self> {
+        f64::from_given(value).map(|number| number as Self)
+    }
+}
+
+impl Sample for char {
+    fn from_given(value: Value) -> Option<Self> {
+        match value {
+            Value::Char(letter) => Some(letter),
+            _ => None,
+        }
+    }
+}
 
 /// The longest sample, in bytes. A measurement also tries twice that length.
 const MAX_LENGTH: usize = 4096;
@@ -210,6 +255,13 @@ fn lengths() -> impl Iterator<Item = usize> {
 }
 
 impl Sample for &'static [u8] {
+    fn from_given(value: Value) -> Option<Self> {
+        match value {
+            Value::Bytes(bytes) => Some(bytes),
+            _ => None,
+        }
+    }
+
     fn further() -> &'static [Self] {
         static FURTHER: LazyLock<Vec<&[u8]>> =
             LazyLock::new(|| lengths().map(|len| &ZEROS[..len]).collect());
@@ -226,6 +278,13 @@ impl Sample for &'static [u8] {
 }
 
 impl Sample for &'static str {
+    fn from_given(value: Value) -> Option<Self> {
+        match value {
+            Value::Text(text) => Some(text),
+            _ => None,
+        }
+    }
+
     fn further() -> &'static [Self] {
         static FURTHER: LazyLock<Vec<&str>> = LazyLock::new(|| {
             let words = ["A", "AAA", "0.5", "a@a.aa"].into_iter();

@@ -3,7 +3,7 @@
 //! A plain trace counts refusals by the type that took the sample. That fails if two types parse a
 //! `String`, or if a type checks a tuple. A search blames the innermost member that fails, and gives
 //! that member other samples. A search runs only after a plain trace, so that every type which a plain
-//! trace accepts keeps its fingerprint.
+//! trace accepts keeps its fingerprint. For the same reason, a member gets the program's own samples last.
 
 use std::collections::HashMap;
 
@@ -12,6 +12,7 @@ use super::{
     samples::{Sample, Samples},
 };
 use crate::schema::{
+    given::Given,
     lengths,
     model::Type,
     reader::{Names, TraceError},
@@ -22,6 +23,12 @@ const MAX_SINGLES: usize = 8;
 
 /// The number of samples for a value that changes alone.
 const SINGLE_SAMPLES: usize = 24;
+
+/// The number of the first attempt with the program's samples. It exceeds the number of all other attempts.
+const FIRST_GIVEN: usize = 1 << 16;
+
+/// The most combinations of the program's samples that the values of one member get.
+const MAX_COMBINATIONS: usize = 4096;
 
 /// The lengths that a type must refuse to count as fixed, besides the neighbours of its own length.
 const OTHER_LENGTHS: [usize; 10] = [4, 8, 16, 20, 32, 33, 48, 64, 65, 96];
@@ -52,6 +59,7 @@ type Place = (&'static str, Option<Position>);
 /// The results of a search so far.
 #[derive(Clone, Default)]
 pub(super) struct Search {
+    given: Given,
     /// The current attempt of each member that has failed.
     attempts: HashMap<Place, usize>,
     /// The members around the current position, outermost first.
@@ -74,6 +82,23 @@ struct Scope {
     samples: usize,
     /// Whether the member was offered another length.
     is_probed: bool,
+    /// The number of ways to give each of the `values` a sample of the program, or its usual sample.
+    combinations: usize,
+}
+
+impl Scope {
+    /// Returns `None` if the member has had all samples.
+    fn next_attempt(&self) -> Option<usize> {
+        let next = self.attempt.map_or(0, |attempt| attempt + 1);
+        let singles = Some(self.values.min(MAX_SINGLES)).filter(|values| *values > 1);
+        if next < self.samples.max(SINGLE_SAMPLES) + singles.unwrap_or(0) * SINGLE_SAMPLES {
+            return Some(next);
+        }
+        let combination = next.saturating_sub(FIRST_GIVEN);
+        // The last combination has only usual samples.
+        (combination + 1 < self.combinations.min(MAX_COMBINATIONS))
+            .then_some(FIRST_GIVEN + combination)
+    }
 }
 
 impl Tracer {
@@ -109,16 +134,16 @@ impl Tracer {
         }
         if matches!(error, Some(TraceError::Refused(_))) && !self.retry && !search.has_blamed {
             search.has_blamed = true;
-            let next = scope.attempt.map_or(0, |attempt| attempt + 1);
-            search.attempts.insert(scope.place, next);
-            let singles = Some(scope.values.min(MAX_SINGLES)).filter(|values| *values > 1);
-            self.retry =
-                next < scope.samples.max(SINGLE_SAMPLES) + singles.unwrap_or(0) * SINGLE_SAMPLES;
+            if let Some(next) = scope.next_attempt() {
+                search.attempts.insert(scope.place, next);
+                self.retry = true;
+            }
         }
         if scope.attempt.is_none()
             && let Some(outer) = search.scopes.last_mut()
         {
             outer.values += scope.values;
+            outer.combinations = outer.combinations.saturating_mul(scope.combinations);
             outer.samples = outer.samples.max(scope.samples);
         }
         Ok(())
@@ -132,6 +157,13 @@ impl Search {
             measured: Some(HashMap::new()),
             ..self
         }
+    }
+
+    /// Whether a member accepts only samples of the program.
+    pub(super) fn needs_given(&self) -> bool {
+        self.attempts
+            .values()
+            .any(|attempt| *attempt >= FIRST_GIVEN)
     }
 
     pub(super) fn start_round(&mut self) {
@@ -149,6 +181,7 @@ impl Search {
             values: 0,
             samples: 0,
             is_probed: false,
+            combinations: 1,
         });
     }
 
@@ -160,19 +193,35 @@ impl Search {
         usual: S,
     ) -> (S, Option<Type>) {
         let mut before = 0;
+        let mut combinations_before = 1_usize;
         let ruling = self.scopes.iter().rev().find_map(|scope| {
             before += scope.values;
+            combinations_before = combinations_before.saturating_mul(scope.combinations);
             scope.attempt
         });
         let count = samples.searched_count();
-        let sample = ruling.map_or(usual, |attempt| {
-            samples.searched(sample_index(attempt, count, before))
-        });
+        let given: Vec<S> = self.given.values().filter_map(S::from_given).collect();
+        let choices = given.len() + 1;
+        let combination = ruling.and_then(|attempt| attempt.checked_sub(FIRST_GIVEN));
+        let sample = match (combination, ruling) {
+            // Each value of the member is one digit of the combination.
+            (Some(combination), _) => {
+                let digit = combination / combinations_before % choices;
+                given.get(digit).copied().unwrap_or(samples.searched(0))
+            }
+            (None, Some(attempt)) => samples.searched(sample_index(attempt, count, before)),
+            (None, None) => usual,
+        };
         let Some(scope) = self.scopes.last_mut() else {
             return (sample, None);
         };
         scope.values += 1;
         scope.samples = scope.samples.max(count);
+        scope.combinations = scope.combinations.saturating_mul(choices);
+        if combination.is_some() {
+            // The member refuses zeros of every length, so they cannot measure it.
+            return (sample, None);
+        }
         let (Some(measured), Some(len), Some(_)) = (&self.measured, sample.length(), scope.attempt)
         else {
             return (sample, None);

@@ -44,7 +44,8 @@ pub struct ClientBuilder<C = Client> {
 struct Settings {
     node: Arc<Node>,
     name: String,
-    methods: Vec<Result<Declaration, String>>,
+    /// Each method with its types, and whether it has an answer stream.
+    methods: Vec<(MethodOptions, Types, bool)>,
     timeout: Duration,
     fail_fast: bool,
     requirements: Requirements,
@@ -79,8 +80,7 @@ impl ClientBuilder {
     }
 
     fn with_method(mut self, options: MethodOptions, types: &Types, is_stream: bool) -> Self {
-        let declaration = Declaration::new(options, types, is_stream);
-        self.settings.methods.push(declaration);
+        self.settings.methods.push((options, *types, is_stream));
         self
     }
 
@@ -113,6 +113,7 @@ impl<C> ClientBuilder<C> {
     }
 
     requirement_setters!();
+    crate::schema::samples_setter!();
 
     /// Creates the client, which connects to all servers in the background.
     ///
@@ -140,6 +141,7 @@ impl Client {
         let methods = settings
             .methods
             .into_iter()
+            .map(|(options, types, is_stream)| Declaration::new(options, &types, is_stream))
             .collect::<Result<Vec<_>, _>>()
             .and_then(|methods| {
                 method::check_name(&settings.name)?;

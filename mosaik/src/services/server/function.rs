@@ -1,6 +1,7 @@
 //! Erases the types of the application's handlers and of their futures.
 
 use std::{
+    fmt,
     future::poll_fn,
     pin::Pin,
     task::{Context, Poll},
@@ -22,6 +23,12 @@ use crate::{
 
 /// The application's function for one method.
 pub(in crate::services) struct Function(pub(super) Kind);
+
+impl fmt::Debug for Function {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Function").finish_non_exhaustive()
+    }
+}
 
 pub(super) enum Kind {
     Call(Box<CallFn>),

@@ -14,6 +14,7 @@ use super::{
 use crate::{
     declare::{self, KeyOf, Lag, TopicOptions, topic_setters},
     discovery::Entry,
+    schema::samples_setter,
     streams::topic::Topic,
     tickets::{RequiredTickets, TicketValidator},
 };
@@ -49,6 +50,7 @@ pub struct NamedTopic<T> {
 
 impl<T> NamedTopic<T> {
     topic_setters!();
+    samples_setter!(#[must_use]);
 
     pub(crate) fn with_tickets(mut self, tickets: RequiredTickets) -> Self {
         self.options.tickets = tickets;

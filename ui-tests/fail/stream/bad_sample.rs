@@ -1,0 +1,4 @@
+#[mosaik::stream(samples("ETH-USD", true))]
+struct Price(u64);
+
+fn main() {}
