@@ -657,6 +657,9 @@ pub(super) enum SchemaAction {
         /// A declared name that the next program drops on purpose; may be repeated
         #[arg(long, value_name = "NAME")]
         dropping: Vec<String>,
+        /// A field or type that accepts other values on purpose; may be repeated
+        #[arg(long, value_name = "LEAF")]
+        accepting: Vec<String>,
     },
 }
 

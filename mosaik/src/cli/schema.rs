@@ -33,9 +33,10 @@ pub(super) async fn run(args: args::Schema, interrupt: &Interrupt) -> anyhow::Re
         deployed,
         next,
         dropping,
+        accepting,
     }) = &args.action
     {
-        return diff(&read(deployed)?, &read(next)?, dropping);
+        return diff(&read(deployed)?, &read(next)?, dropping, accepting);
     }
     let name = args
         .subject
@@ -73,10 +74,14 @@ fn diff(
     deployed: &ProgramSchemas,
     next: &ProgramSchemas,
     dropping: &[String],
+    accepting: &[String],
 ) -> anyhow::Result<End> {
     let mut diff = deployed.diff(next);
     for name in dropping {
         diff = diff.dropping(name);
+    }
+    for leaf in accepting {
+        diff = diff.accepting(leaf);
     }
     print(diff.to_string().lines().map(printable))?;
     if deployed.lacks_options() != next.lacks_options() {

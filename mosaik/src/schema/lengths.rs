@@ -17,6 +17,24 @@ const SUFFIX: &str = " bytes";
 /// The maximum number of types and members to pair. A peer's table can cause quadratically many.
 const MAX_WORK: usize = 1 << 22;
 
+/// The length of the longest tuple that serde supports.
+pub(super) const LONGEST_TUPLE: u32 = 16;
+
+/// The start of the name of a numbered leaf.
+const LEAF: &str = "leaf ";
+
+/// The type that stands for a leaf in a table of accepted values.
+pub(super) fn numbered(leaf: usize) -> Type {
+    Type::Struct {
+        name: format!("{LEAF}{leaf}"),
+        body: Body::Unit,
+    }
+}
+
+pub(super) fn leaf_number(ty: &Type) -> Option<usize> {
+    ty.name()?.strip_prefix(LEAF)?.parse().ok()
+}
+
 /// The type that stands for a value of `len` bytes.
 pub(super) fn fixed(len: usize) -> Type {
     Type::Struct {
@@ -72,24 +90,34 @@ impl Lengths {
 
     /// Returns the place and both lengths of the first difference.
     pub(super) fn change<'a>(&'a self, other: &'a Self) -> Option<(String, &'a str, &'a str)> {
-        let mut queue = VecDeque::from([("the value".to_owned(), Table::ROOT, Table::ROOT)]);
-        let (mut seen, mut work) = (HashSet::new(), 0);
-        while let Some((label, here, there)) = queue.pop_front().filter(|_| work < MAX_WORK) {
-            let (a, b) = (self.0.get(here), other.0.get(there));
-            if let (Some(a), Some(b)) = (length(a), length(b))
-                && a != b
-            {
-                return Some((label, a, b));
-            }
-            for (member, here, there) in children((here, a), (there, b), &mut work) {
-                if seen.insert((here, there)) {
-                    let label = member.map_or_else(|| label.clone(), |name| format!("`{name}`"));
-                    queue.push_back((label, here, there));
-                }
+        pairs(&self.0, &other.0).find_map(|(member, here, there)| {
+            let here = length(here)?;
+            let there = length(there).filter(|there| *there != here)?;
+            let label = member.map_or_else(|| "the value".into(), |name| format!("`{name}`"));
+            Some((label, here, there))
+        })
+    }
+}
+
+/// The types in the same places of two tables, outermost first, each pair with the innermost named member around it.
+pub(super) fn pairs<'a>(
+    ours: &'a Table,
+    theirs: &'a Table,
+) -> impl Iterator<Item = (Option<String>, &'a Type, &'a Type)> {
+    let mut queue: VecDeque<Child> = VecDeque::from([(None, Table::ROOT, Table::ROOT)]);
+    let mut seen = HashSet::new();
+    let mut work = 0;
+    std::iter::from_fn(move || {
+        let (label, here, there) = queue.pop_front().filter(|_| work < MAX_WORK)?;
+        let our_type = ours.get(here);
+        let their_type = theirs.get(there);
+        for (member, here, there) in children((here, our_type), (there, their_type), &mut work) {
+            if seen.insert((here, there)) {
+                queue.push_back((member.or_else(|| label.clone()), here, there));
             }
         }
-        None
-    }
+        Some((label, our_type, their_type))
+    })
 }
 
 /// Two types in the same place, and the path of their member if that has a name.
@@ -143,8 +171,6 @@ fn fields(owner: &str, here: &Body, there: &Body, work: &mut usize) -> Vec<Child
 
 /// The parts of a type without a name. An array stands for a tuple of equal types.
 fn items(ty: &Type) -> Vec<Ref> {
-    /// The length of the longest tuple that serde supports.
-    const LONGEST_TUPLE: u32 = 16;
     match ty {
         Type::Option(item) | Type::Seq(item) => vec![*item],
         Type::Map { key, value } => vec![*key, *value],

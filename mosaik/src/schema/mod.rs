@@ -39,7 +39,7 @@ use model::Type;
 use reader::TraceError;
 pub(crate) use reader::{Origin, Readable, Writable};
 pub use resolve::Resolver;
-pub(crate) use resolve::{Dropped, FullSchema, Losses, Plan, Transcoder};
+pub(crate) use resolve::{Dropped, FullSchema, Losses, Plan, Transcoder, ValueChange};
 pub(crate) use trace::Effort;
 use trace::Traced;
 
@@ -99,8 +99,7 @@ impl Schema {
     }
 
     pub(crate) fn of_readable(ty: Readable, effort: Effort) -> Result<Self, SchemaError> {
-        let schema = Self::traced(trace::trace(ty, effort), ty.rust_name)?;
-        Ok(schema.with_origin(ty.into()))
+        Self::traced(trace::trace(ty, effort), ty)
     }
 
     /// Checks that a type with a stated schema can be sent. A type that is too large to trace or
@@ -134,13 +133,11 @@ impl Schema {
         effort: Effort,
     ) -> (Result<Self, SchemaError>, Rules) {
         let (traced, rules) = trace::trace_written(ty, effort);
-        (Self::traced(traced, ty.readable.rust_name), rules)
+        (Self::traced(traced, ty.readable), rules)
     }
 
-    fn traced(
-        traced: Result<Traced, TraceError>,
-        type_name: &'static str,
-    ) -> Result<Self, SchemaError> {
+    fn traced(traced: Result<Traced, TraceError>, ty: Readable) -> Result<Self, SchemaError> {
+        let type_name = ty.rust_name;
         let traced = traced.map_err(|error| error.for_type(type_name))?;
         let schema = Self::of_table(traced.announced, type_name)?;
         let named = traced.named.filter(|table| {
@@ -151,6 +148,7 @@ impl Schema {
             named,
             lengths: traced.lengths.map(Arc::new),
             is_searched: traced.is_searched,
+            origin: Some(Arc::new(ty.into())),
             ..schema
         })
     }

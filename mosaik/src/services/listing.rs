@@ -83,5 +83,7 @@ fn full_schema<T: Message>(
 ) -> Result<Arc<FullSchema>, SchemaError> {
     let schema = Tracer::of::<T>().schema(method, stated)?;
     let (_, rules) = Schema::trace_written::<T>(schema.is_stated());
-    Ok(Arc::new(FullSchema::of::<T>(&schema, &rules)))
+    let mut full = FullSchema::of::<T>(&schema, &rules);
+    full.record_values();
+    Ok(Arc::new(full))
 }

@@ -165,6 +165,21 @@ pub(crate) enum DecodeError {
     },
 }
 
+impl DecodeError {
+    /// Describes the error for a member that cannot read a log entry or a snapshot.
+    pub(crate) fn for_member(&self) -> String {
+        match self {
+            // postcard discards the type's own message.
+            Self::Malformed(postcard::Error::SerdeDeCustom) => {
+                "a type refuses a value in it, such as a new variant of a numbered enum; this member needs the program that \
+                 wrote the value, or a later program that accepts it"
+                    .into()
+            }
+            error => error.to_string(),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -416,7 +416,7 @@ enum Reason {
     Method(u64),
     #[error("it is too short to have a number")]
     Short,
-    #[error(transparent)]
+    #[error("{}", .0.for_member())]
     Arguments(DecodeError),
 }
 

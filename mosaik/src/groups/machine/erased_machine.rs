@@ -360,7 +360,7 @@ pub(crate) enum QueryError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RestoreError {
     /// The snapshot comes from a version that this one cannot read: update this member.
-    #[error("not a snapshot of this version: {0}")]
+    #[error("not a snapshot of this version: {}", .0.for_member())]
     Unknown(#[from] DecodeError),
     /// The state cannot be converted to this program's types.
     #[error("{0}")]

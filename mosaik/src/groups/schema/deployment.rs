@@ -11,7 +11,7 @@ use super::{
     selector::Selector,
 };
 use crate::{
-    schema::{FullSchema, Transcoder},
+    schema::{FullSchema, Schema, Transcoder, ValueChange},
     wire,
 };
 
@@ -20,6 +20,8 @@ use crate::{
 pub(crate) struct GroupTypes {
     current: Arc<GroupSchema>,
     previous: Option<Arc<GroupSchema>>,
+    #[serde(skip)]
+    store_layout: Option<Schema>,
 }
 
 impl GroupTypes {
@@ -27,7 +29,11 @@ impl GroupTypes {
         let program = schemas.current();
         let mut current = program.schema.with_revisions(program.revisions);
         if let Some(state) = Arc::make_mut(&mut current).parts.get_mut(&STATE) {
-            let events = wire::encode(&program.events);
+            let mut events = program.events.clone();
+            if let Some(events) = &mut events {
+                Arc::make_mut(events).record_values();
+            }
+            let events = wire::encode(&events);
             Arc::make_mut(&mut state.full)
                 .attach(events.expect("postcard can encode every schema"));
         }
@@ -35,7 +41,46 @@ impl GroupTypes {
         Self {
             current,
             previous: previous.map(|(schema, revisions)| schema.with_revisions(revisions)),
+            store_layout: program.store_layout.clone(),
         }
+    }
+
+    /// Records the sample values that the state and the methods accept.
+    pub(crate) fn record_values(&mut self) {
+        // The layout has each key and value of a store once. If it is stated, the commands may still be traced.
+        if let Some(layout) = self
+            .store_layout
+            .take()
+            .filter(|layout| !layout.is_stated())
+            && let Some(state) = self.state_mut()
+        {
+            state.record_values_of(&layout);
+            return;
+        }
+        for schema in self.previous.iter_mut().chain([&mut self.current]) {
+            for part in Arc::make_mut(schema).parts.values_mut() {
+                Arc::make_mut(&mut part.full).record_values();
+            }
+        }
+    }
+
+    /// Lists the leaves that accept other values than in `deployed`.
+    pub(crate) fn value_changes(&self, deployed: &Self) -> Result<Vec<ValueChange>, String> {
+        let previous = self.previous.as_deref();
+        let runs = runs(&self.current, previous, &deployed.current)?;
+        let running = previous
+            .filter(|_| runs == Runs::Previous)
+            .unwrap_or(&self.current);
+        let mut changes = Vec::new();
+        for (key, old) in &deployed.current.parts {
+            if let Some(new) = running.parts.get(key) {
+                changes.extend(old.full.value_changes(&new.full)?);
+            }
+        }
+        if let (Some(Some(old)), Some(Some(new))) = (deployed.events()?, self.events()?) {
+            changes.extend(old.value_changes(&new)?);
+        }
+        Ok(changes)
     }
 
     pub(crate) fn state(&self) -> Option<&FullSchema> {

@@ -21,6 +21,7 @@ use crate::{
 pub struct SchemaDiff {
     lines: Vec<(String, Finding)>,
     dropped: Vec<String>,
+    accepted: Vec<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -62,9 +63,18 @@ impl SchemaDiff {
         self
     }
 
+    /// Confirms that a string or a number accepts other values on purpose, as a numbered enum with a new variant does.
+    ///
+    /// The objection names the `leaf`, such as `Order.kind`.
+    #[must_use]
+    pub fn accepting(mut self, leaf: &str) -> Self {
+        self.accepted.push(leaf.into());
+        self
+    }
+
     fn verdict(&self, finding: &Finding) -> Verdict {
         match finding {
-            Finding::Compared(verdict) => verdict.clone(),
+            Finding::Compared(verdict) => verdict.clone().judge_values(&self.accepted),
             Finding::Vanished(gone) => gone.judge(self.dropped.contains(&gone.name)).into(),
             Finding::Unserved { path, .. } if self.dropped.contains(path) => {
                 Ok("removed".into()).into()
@@ -80,7 +90,9 @@ impl SchemaDiff {
 impl fmt::Display for SchemaDiff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (what, finding) in &self.lines {
-            let Verdict { notes, objections } = self.verdict(finding);
+            let Verdict {
+                notes, objections, ..
+            } = self.verdict(finding);
             match objections.is_empty() {
                 true => writeln!(f, "{what} fits: {}", notes.join("; "))?,
                 false => writeln!(f, "{what} does not fit: {}", objections.join("; "))?,
@@ -162,6 +174,7 @@ impl ProgramSchemas {
         SchemaDiff {
             lines,
             dropped: Vec::new(),
+            accepted: Vec::new(),
         }
     }
 
@@ -172,7 +185,7 @@ impl ProgramSchemas {
         if let Some(family) = self.family_of(name) {
             // All keys have the same types. The line of the directory covers the options and the name.
             return Ok(match next.any_key(family) {
-                Some(new) => Finding::Compared(new.replacing(old).into()),
+                Some(new) => Finding::Compared(compare_groups(old, new)),
                 None if next.groups.contains_key(&keyed::directory_name(family)) => {
                     return Err("the next program lists no key, so the types cannot be compared; list the group with `with_group`".into());
                 }
@@ -193,7 +206,7 @@ impl ProgramSchemas {
                 successor: self.successor(next, old),
             }));
         };
-        let mut verdict = Verdict::from(new.replacing(old));
+        let mut verdict = compare_groups(old, new);
         if let Some(old) = old_options.and_then(|options| options.member)
             && let Some(new) = saved::read::<SavedGroup>(new.state())?
         {
@@ -236,7 +249,8 @@ impl ProgramSchemas {
                 successor: successor.cloned(),
             }));
         };
-        let mut verdict = Verdict::from(compare_datums(old, new));
+        let mut verdict =
+            Verdict::from(compare_datums(old, new)).with_values(old.value_changes(new));
         if let (Some(old), Some(new)) = (old_options, saved::read::<SavedTopic>(Some(new))?) {
             verdict.compare_topics(name, &old, &new);
         }
@@ -244,11 +258,19 @@ impl ProgramSchemas {
     }
 }
 
+fn compare_groups(old: &GroupTypes, new: &GroupTypes) -> Verdict {
+    Verdict::from(new.replacing(old)).with_values(new.value_changes(old))
+}
+
 fn diff_method(old: &SavedService, new: &SavedService, path: &str, method: &str) -> Finding {
     match (old.methods.get(method), new.methods.get(method)) {
         (None, _) => Finding::plain("added, so its calls need a new server"),
         (_, None) => Finding::unserved(path, method),
-        (Some(old), Some(new)) => Finding::Compared(compare_methods(old, new).into()),
+        (Some(old), Some(new)) => Finding::Compared(
+            Verdict::from(compare_methods(old, new))
+                .with_values(old.request.value_changes(&new.request))
+                .with_values(old.answer.value_changes(&new.answer)),
+        ),
     }
 }
 

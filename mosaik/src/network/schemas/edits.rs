@@ -1,7 +1,7 @@
 //! Says when each edit of an option takes effect, or why it cannot be deployed node by node.
 
 use super::saved::{KeyMark, SavedLimits, SavedMember, SavedTopic};
-use crate::{id::keyed, status::suggest};
+use crate::{id::keyed, schema::ValueChange, status::suggest};
 
 /// The findings about one name.
 #[derive(Clone, Debug, Default)]
@@ -9,6 +9,8 @@ pub(super) struct Verdict {
     pub(super) notes: Vec<String>,
     /// The reasons why the programs do not fit, each with its remedy.
     pub(super) objections: Vec<String>,
+    /// The changes that are objections unless the user accepts them.
+    values: Vec<ValueChange>,
 }
 
 impl From<Result<String, String>> for Verdict {
@@ -23,6 +25,54 @@ impl From<Result<String, String>> for Verdict {
 }
 
 impl Verdict {
+    /// Adds the changes of accepted values, unless the types do not fit anyway.
+    pub(super) fn with_values(mut self, changes: Result<Vec<ValueChange>, String>) -> Self {
+        match changes {
+            _ if !self.objections.is_empty() => {}
+            Ok(changes) => {
+                for change in changes {
+                    if !self.values.contains(&change) {
+                        self.values.push(change);
+                    }
+                }
+            }
+            Err(why) => self.objections.push(why),
+        }
+        self
+    }
+
+    /// Turns the changes of accepted values into notes and objections.
+    pub(super) fn judge_values(mut self, accepted: &[String]) -> Self {
+        const ORDER: &str = "deploy everywhere first, and only then write them";
+        for change in std::mem::take(&mut self.values) {
+            let leaf = &change.leaf;
+            let mut findings = Vec::new();
+            if let Some(value) = &change.gained {
+                findings.push(format!(
+                    "`{leaf}` accepts more values, such as {value}, which old nodes cannot read: {ORDER}"
+                ));
+            } else if let Some(value) = &change.untried {
+                self.notes.push(format!(
+                    "`{leaf}` accepts values that the deployed program has not tried, such as {value}: if they are new, {ORDER}"
+                ));
+            }
+            if let Some(value) = &change.lost {
+                findings.push(format!(
+                    "`{leaf}` no longer accepts values such as {value}: no node may write them, and no log or snapshot may hold them"
+                ));
+            }
+            if accepted.contains(leaf) {
+                self.notes.extend(findings);
+            } else if !findings.is_empty() {
+                self.objections.extend(findings);
+                self.objections.push(format!(
+                    "confirm it with `--accepting {leaf:?}` or `SchemaDiff::accepting`"
+                ));
+            }
+        }
+        self
+    }
+
     pub(super) fn compare_members(&mut self, group: &str, old: &SavedMember, new: &SavedMember) {
         self.note_if(
             old.founders != new.founders,

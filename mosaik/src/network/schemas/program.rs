@@ -65,6 +65,12 @@ impl ProgramSchemas {
         if let Some(state) = group.types.state_mut() {
             saved::attach(state, &options);
         }
+        // The groups of durable topics and the directories have only the library's types.
+        if !group.name.starts_with(TOPIC_PREFIX)
+            && keyed::family_of_directory(&group.name).is_none()
+        {
+            group.types.record_values();
+        }
         self.groups.insert(group.name, group.types);
     }
 
@@ -104,6 +110,7 @@ impl ProgramSchemas {
     ) {
         let options = declared.map(|declared| declared.options.clone());
         let options = SavedTopic::of(&options.unwrap_or_default(), limits);
+        datum.record_values();
         saved::attach(&mut datum, &options);
         self.topics.insert(name.into(), Arc::new(datum));
     }

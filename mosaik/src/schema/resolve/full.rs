@@ -18,6 +18,7 @@ use crate::{
 const LENGTHS: FieldId = ((u32::MAX, 0), 0);
 const ATTACHMENT: FieldId = ((u32::MAX, 0), 1);
 const OPTIONS: FieldId = ((u32::MAX, 1), 0);
+const VALUES: FieldId = ((u32::MAX, 3), 0);
 
 /// Everything that a node needs to convert the values of a type that it does not have.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,6 +99,15 @@ impl FullSchema {
 
     pub(in crate::schema) fn default_of(&self, field: FieldId) -> Option<&[u8]> {
         self.defaults.get(&field).map(Vec::as_slice)
+    }
+
+    /// Like `attach`, for the accepted values in a file of schemas.
+    pub(super) fn attach_values(&mut self, bytes: Vec<u8>) {
+        self.defaults.insert(VALUES, bytes);
+    }
+
+    pub(super) fn values(&self) -> Option<&[u8]> {
+        self.defaults.get(&VALUES).map(Vec::as_slice)
     }
 
     pub(super) fn table(&self) -> Option<&Table> {

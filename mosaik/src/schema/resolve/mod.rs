@@ -8,6 +8,7 @@
 //! Groups also write the older version. [`probe`] adds a type's defaults to its schema, and a
 //! [`Transcoder`] converts bytes between two such schemas without either type.
 
+mod accepted;
 mod decoder;
 mod full;
 mod input;
@@ -24,6 +25,7 @@ use std::{fmt, marker::PhantomData};
 use serde::de::DeserializeOwned;
 
 pub(crate) use self::{
+    accepted::ValueChange,
     full::FullSchema,
     plan::Plan,
     transcode::{Dropped, Losses, Transcoder},

@@ -97,6 +97,11 @@ impl FullSchema {
     }
 }
 
+/// The plan that reads a schema as itself.
+pub(super) fn plan_by_position(table: &Table) -> Plan {
+    Prober::new(table, &|_, _| None).plan
+}
+
 /// Reads a schema as itself, except for one struct at a time.
 struct Prober<'a> {
     /// The step of each type has the type's position.

@@ -29,6 +29,7 @@ mod lessons;
 mod round;
 mod samples;
 mod search;
+mod tape;
 mod trial;
 
 use std::collections::HashMap;
@@ -53,6 +54,7 @@ use samples::{Choice, Pick};
 use search::{Position, Search};
 
 pub(super) use lessons::trace_written;
+pub(super) use tape::{Input, Span, Tape};
 pub(super) use trial::{StructId, Trial, run_trials};
 
 /// The maximum number of rounds per trace. Each round explores a variant or tries another sample.
@@ -192,6 +194,22 @@ pub(super) fn for_each_sample(
     }));
 }
 
+/// Records inputs that together hold every leaf of `ty`. In the table, a leaf's number stands for the leaf.
+pub(super) fn record(ty: Readable) -> Result<(Table, Tape), TraceError> {
+    let record_with = |search: Option<Search>| {
+        let mut first = Tracer::new(MAX_TOTAL_VALUES).searching(search);
+        first.table(ty)?;
+        let mut tracer = Tracer::comparing(Choice::First, usize::MAX).searching(first.search);
+        tracer.most_values = MAX_TOTAL_VALUES;
+        tracer.aliases = first.aliases.asking().unwrap_or_default();
+        tracer.tape = Some(Tape::default());
+        let table = tracer.table(ty)?;
+        Ok((table, tracer.tape.unwrap_or_default()))
+    };
+    // In a search, the sample of one member does not depend on the other members, which the next program may change.
+    record_with(Some(Search::default())).or_else(|_: TraceError| record_with(None))
+}
+
 impl TraceError {
     pub(super) fn for_type(self, type_name: &'static str) -> SchemaError {
         match self {
@@ -261,6 +279,7 @@ struct Tracer {
     search: Option<Search>,
     /// The input of this round's sample. Recorded only if samples are compared.
     read: Option<Read>,
+    tape: Option<Tape>,
     /// The variants that this round has explored, if samples are compared.
     explored: Vec<(Key, u32)>,
     choice: Choice,
@@ -388,6 +407,9 @@ impl Tracer {
             let mut round = Round::new(self);
             let sample = read(&mut round);
             let root = round.root();
+            if let Some(tape) = &mut self.tape {
+                tape.end_round(sample.is_ok());
+            }
             if let (Ok(sample), Some(read)) = (&sample, &self.read) {
                 on_sample(sample, read);
                 for (key, index) in std::mem::take(&mut self.explored) {
@@ -548,6 +570,9 @@ impl Tracer {
         if let Some(read) = &mut self.read {
             read.put(part);
         }
+        if let Some(tape) = &mut self.tape {
+            tape.put(part);
+        }
     }
 
     /// Selects the sample for the current position.
@@ -658,6 +683,9 @@ impl Tracer {
         variants.open.push(index);
         if let Some(read) = &mut self.read {
             read.put_variant(key, index);
+        }
+        if let Some(tape) = &mut self.tape {
+            tape.put(&index);
         }
         Ok(index)
     }

@@ -13,6 +13,7 @@ use super::{
 };
 use crate::schema::{
     format::Format,
+    lengths::{LONGEST_TUPLE, numbered},
     model::{Body, Ref, Type},
     reader::{
         Container, Empty, Identifier, Layout, Mark, Member, Names, ReadError, RustType, Source,
@@ -199,13 +200,47 @@ impl<'a> Round<'a> {
         if let (Type::Str, Some(read)) = (&ty, &mut self.tracer.read) {
             read.begin_text();
         }
+        let number = self.taped_place().and_then(|(path, member)| {
+            self.tracer
+                .tape
+                .as_mut()?
+                .begin_leaf(path, &ty, member, sample)
+        });
         let is_bytes = ty == Type::Bytes;
-        self.write(Some(fixed.unwrap_or(ty)));
+        self.write(Some(number.map(numbered).or(fixed).unwrap_or(ty)));
         if is_bytes {
             self.mark(rust_name);
         }
         self.tracer.put(&sample);
         Ok(sample)
+    }
+
+    /// If a tape records this position: the path from here to the innermost named type, and the member's Rust name.
+    fn taped_place(&mut self) -> Option<(Vec<usize>, &'static str)> {
+        if self.tracer.tape.is_none() || !self.site.is_explored() {
+            return None;
+        }
+        let member = self.members.last()?.as_ref()?.rust_name;
+        let mut path = Vec::new();
+        for (_, open) in self.containers.iter().rev() {
+            let (index, key) = match open {
+                Open::Members(members) => match members.container {
+                    // The first item stands for all items of an array.
+                    Container::Tuple(len) if len > LONGEST_TUPLE as usize => (0, None),
+                    _ => (members.seen.len(), members.key),
+                },
+                Open::Enum(variant) => (variant.index as usize, Some(variant.key)),
+                Open::Newtype(key) => (0, Some(*key)),
+                Open::Some | Open::Probe(_) | Open::Trial(_) => (0, None),
+            };
+            path.push(index);
+            if let Some(key) = key {
+                path.push(self.tracer.named(key).at as usize);
+                return Some((path, member));
+            }
+        }
+        path.push(usize::MAX);
+        Some((path, member))
     }
 
     /// Enters a container. `explore` applies to the content of an option or a newtype.
