@@ -165,7 +165,11 @@ async fn ask(shared: Arc<FormatCache>, peer: PeerId, fingerprint: Option<Fingerp
                     .client
                     .description_at(peer, Described::Topic, &shared.topic)
                     .await;
-                break Format::Schema(description.apply(&Place::Datum, &schema));
+                // The producer's own answer has numbers in place of the names of members with aliases.
+                let named = description.datum();
+                break Format::Schema(
+                    named.unwrap_or_else(|| description.apply(&Place::Datum, &schema)),
+                );
             }
             Ok(None) => break Format::Unknown("it serves no schema".into()),
             Err(error) if tries == TRIES => {
