@@ -19,6 +19,7 @@ mod operating;
 mod outboxes;
 mod page;
 mod peer_names;
+mod readable;
 mod remedies;
 mod schemas;
 mod site;
