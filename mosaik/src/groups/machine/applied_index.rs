@@ -22,6 +22,8 @@ use crate::rt::lock;
 pub(crate) struct AppliedIndex {
     /// The index plus one. Zero means that nothing has been applied.
     next: AtomicU64,
+    /// One past the last entry that was applied on top of a panic without a verdict.
+    tentative: AtomicU64,
     waiting: Mutex<IndexWaiters>,
     outcomes: LocalResults,
 }
@@ -39,9 +41,14 @@ impl AppliedIndex {
         self.next.load(Ordering::Acquire).checked_sub(1)
     }
 
-    /// Whether the first `count` entries are applied.
+    /// Whether the first `count` entries are applied, and the state has no tentative entry.
     pub(crate) fn covers(&self, count: u64) -> bool {
-        self.next.load(Ordering::Acquire) >= count
+        self.next.load(Ordering::Acquire) >= count.max(self.tentative.load(Ordering::Acquire))
+    }
+
+    /// Holds linearizable reads back until this index is reached. Call this before the entry changes the state.
+    pub(crate) fn mark_tentative(&self, index: u64) {
+        self.tentative.store(index + 1, Ordering::Release);
     }
 
     /// Returns the local replica's results for items that this node sent to the leader.
@@ -68,6 +75,7 @@ impl AppliedIndex {
     /// Resets the index after the state was discarded. Waiters keep waiting.
     pub(crate) fn reset(&self) {
         self.next.store(0, Ordering::Release);
+        self.tentative.store(0, Ordering::Release);
     }
 
     /// Waits until everything up to `index` is applied.

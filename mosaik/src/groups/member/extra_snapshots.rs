@@ -58,7 +58,13 @@ pub(super) async fn run(
         let has_failed = || progress.borrow().snapshot_failure.is_some();
         let is_due = || has_failed() || goal >= Some(covered(&store));
         if is_due() && !has_failed() {
-            recorder.until(Gates::allows_extra_snapshot).await;
+            // The gate may stay closed for days, and a regular snapshot may fail meanwhile.
+            let mut failures = applied.watch();
+            tokio::select! {
+                biased;
+                () = recorder.until(Gates::allows_extra_snapshot) => {}
+                _ = failures.wait_for(|it| it.snapshot_failure.is_some()) => {}
+            }
             let checker = checker.clone();
             if rt::blocking(move || checker.has_early_values()).await {
                 rt::sleep(PAUSE).await;

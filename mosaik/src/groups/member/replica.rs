@@ -451,7 +451,12 @@ impl Replica {
 
     /// Answers a query from the current local state.
     pub(crate) fn query(&self, query: &[u8]) -> Result<Vec<u8>, QueryError> {
-        self.checker.query(query)
+        let answer = self.checker.query(query);
+        // A repair may yet replace the state from which the answer comes.
+        match self.comparison.recorder().is_in_doubt() {
+            true => Err(QueryError::Restoring),
+            false => answer,
+        }
     }
 
     /// Returns the index that must be applied before a linearizable query can be answered.

@@ -59,6 +59,8 @@ pub(crate) struct RaftMachine {
     unpublished_results: UnpublishedResults,
     /// Whether an entry failed to apply. If so, the state may be inconsistent.
     halted: bool,
+    /// Whether a panic may still lack its verdict.
+    awaits_verdict: bool,
     checkpoint_due: Option<Instant>,
 }
 
@@ -141,6 +143,7 @@ impl RaftMachine {
             applied: applied.clone(),
             unpublished_results: UnpublishedResults::default(),
             halted: false,
+            awaits_verdict: false,
             checkpoint_due: None,
         };
         Ok((machine, applied))
@@ -268,9 +271,14 @@ impl RaftMachine {
 
     /// Applies an entry. If a command panics, also waits until the members have decided that result.
     async fn apply_record(&mut self, record: &Record) -> Result<Vec<ItemReply>, FatalError> {
+        self.awaits_verdict = self.awaits_verdict && self.applier.recorder().is_in_doubt();
+        if self.awaits_verdict {
+            self.applied.visible().mark_tentative(record.id.index);
+        }
         let applied = replay::apply(&mut self.applier, record, &self.store, &self.log).await;
         let items = applied.inspect_err(|halt| drop(self.halt(halt.clone())))?;
         if self.applier.has_panicked() {
+            self.awaits_verdict = true;
             Box::pin(self.applier.recorder().await_verdicts()).await;
         }
         Ok(items)

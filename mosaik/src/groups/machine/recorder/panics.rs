@@ -30,16 +30,29 @@ impl Recorder {
         self.panics_changed.notify_waiters();
     }
 
+    /// See [`Panics::is_in_doubt`].
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        self.panics(Panics::is_in_doubt)
+    }
+
+    /// The time that a peer may need to digest its state on request.
+    pub(crate) fn digest_allowance(&self) -> Duration {
+        match self.cost() {
+            Duration::MAX => Duration::ZERO,
+            cost => cost * 4,
+        }
+    }
+
     /// Whether all results in the state will last, as far as this member can know.
     pub(crate) fn is_certain(&self) -> bool {
-        !self.panics(Panics::is_in_doubt) && self.gates().is_trusted()
+        !self.is_in_doubt() && self.gates().is_trusted()
     }
 
     /// Waits until the panics of the last entry have their verdicts, or the replica runs ahead or is withheld.
     pub(crate) async fn await_verdicts(&self) {
         let may_continue =
             |panics: &Panics| !panics.is_in_doubt() || panics.delays_from().is_some();
-        self.await_in_time(&may_continue).await;
+        self.await_in_time(VERDICT, &may_continue).await;
         self.change_panics(|panics| {
             if panics.delays_from().is_none() {
                 panics.pass();
@@ -57,16 +70,17 @@ impl Recorder {
             let applied = self.position().index.max(self.panics(Panics::doubted));
             let is_decided =
                 |panics: &Panics| panics.doubted().is_none_or(|first| Some(first) > applied);
-            if !self.await_in_time(&is_decided).await {
+            let limit = VERDICT + self.digest_allowance();
+            if !self.await_in_time(limit, &is_decided).await {
                 self.change_panics(Panics::pass);
             }
         }
     }
 
     /// Waits until a condition holds, or the replica is withheld. Returns false if that takes too long.
-    async fn await_in_time(&self, condition: &Condition<'_>) -> bool {
+    async fn await_in_time(&self, limit: Duration, condition: &Condition<'_>) -> bool {
         let ends = |panics: &Panics| condition(panics) || panics.withholds();
-        let is_in_time = rt::timeout(VERDICT, self.until_panics(&ends)).await.is_ok();
+        let is_in_time = rt::timeout(limit, self.until_panics(&ends)).await.is_ok();
         if !is_in_time {
             tracing::warn!(
                 "this member answers nothing until a majority of the voters confirms a panic"

@@ -229,7 +229,7 @@ impl Review {
         self.set_gates();
         self.publish(&peers, sources, position, wanted);
         // A corrected build would contradict the digest of a panic that has never become a result.
-        if position.has_history && !self.parts.recorder.panics(Panics::is_in_doubt) {
+        if position.has_history && !self.parts.recorder.is_in_doubt() {
             self.persist().await;
         }
         let has_states = self.judge.stability() != Stability::Unstable;

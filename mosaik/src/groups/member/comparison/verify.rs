@@ -1,6 +1,6 @@
 //! Compares all connected replicas on request.
 
-use std::time::Duration;
+use std::{convert::Infallible, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -62,12 +62,33 @@ impl Comparison {
                     .send_modify(|peers| peers.values_mut().for_each(|it| it.is_earlier = true));
             }
             self.ask_for(Some(index));
-            let limit = (PATIENCE + self.digest_time() * 4) * attempt;
+            let cost = self.recorder.cost();
+            let cost = if cost == Duration::MAX {
+                PATIENCE
+            } else {
+                cost
+            };
+            let limit = (PATIENCE + cost * 4) * attempt;
             let is_complete = rt::timeout(limit, self.completed(index)).await.is_ok();
             if is_complete || attempt == ATTEMPTS {
                 break self.verified(index).0;
             }
             attempt += 1;
+        }
+    }
+
+    /// Asks the peers for a digest at any index from the current index on, until it is cancelled.
+    pub(super) async fn keep_asking(&self) -> Infallible {
+        let _turn = self.verifying.lock().await;
+        let _asking = Asking(self);
+        let position = || self.recorder.position().index.unwrap_or(0);
+        let first = position();
+        loop {
+            // A resting peer is at the current index. A busy peer needs an index that it has not passed.
+            for factor in [0, 1] {
+                self.ask_for(Some(position() + (position() - first + 1) * factor));
+                rt::sleep(SAMPLE + self.recorder.digest_allowance() / 2).await;
+            }
         }
     }
 
@@ -80,14 +101,6 @@ impl Comparison {
             // The members report a difference themselves.
             Some(Box::pin(async move { drop(comparison.verify().await) }))
         }));
-    }
-
-    /// An estimate of the time that a member needs for a digest.
-    pub(super) fn digest_time(&self) -> Duration {
-        match self.recorder.cost() {
-            Duration::MAX => PATIENCE,
-            cost => cost,
-        }
     }
 
     fn ask_for(&self, index: Option<u64>) {

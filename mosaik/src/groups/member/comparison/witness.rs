@@ -27,17 +27,12 @@ impl Comparison {
             return Some(known);
         }
         self.recorder.change_panics(Panics::run_ahead);
-        let deadline = rt::now() + patience + self.digest_time() * 4;
+        let deadline = rt::now() + patience + self.recorder.digest_allowance();
         // The request makes the member record a digest now, and not only after its next burst.
-        let requests = async {
-            loop {
-                self.verify().await;
-            }
-        };
         tokio::select! {
             biased;
             answer = self.await_digest(member, index, deadline) => answer,
-            never = requests => never,
+            never = self.keep_asking() => match never {},
         }
     }
 
@@ -80,7 +75,8 @@ impl Comparison {
                 false => Answer::Behind,
             };
         };
+        let own = self.report.borrow().1.clone();
         self.recorder
-            .panics(|panics| panics.infer_answer(index, &report))
+            .panics(|panics| panics.infer_answer(index, &own, &report))
     }
 }

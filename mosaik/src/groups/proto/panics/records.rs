@@ -297,15 +297,17 @@ impl Panics {
     }
 
     /// The answer that the digests of a member before 0.1.4 give about the panic in the entry at `index`.
-    pub(crate) fn infer_answer(&self, index: u64, report: &Report) -> Answer {
+    pub(crate) fn infer_answer(&self, index: u64, own: &Report, report: &Report) -> Answer {
         if report.is_out {
             return Answer::Unaware;
         }
         for point in &report.points {
-            let Some(own) = self.digest_before(point.index.saturating_add(1)) else {
+            let recent = self.digest_before(point.index.saturating_add(1));
+            let older = own.at(point.index).map(|own| own.replies);
+            let Some(replies) = recent.or(older) else {
                 continue;
             };
-            match (point.index >= index, own == point.replies) {
+            match (point.index >= index, replies == point.replies) {
                 (false, true) => {}
                 (true, false) => return Answer::Succeeded,
                 // The member has the same panic, or its results have differed before.

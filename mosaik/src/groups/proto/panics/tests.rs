@@ -349,7 +349,7 @@ fn digests_of_an_unaware_member_give_its_answer() {
             ..Report::default()
         };
         assert_eq!(
-            panics.infer_answer(PLACE.index, &report),
+            panics.infer_answer(PLACE.index, &Report::default(), &report),
             expected,
             "{digests:?}"
         );
